@@ -32,6 +32,8 @@ pub enum LaterRule {
     ChangesKeepAWorkingMajority,
     /// A removed member gets the log up to its removal, so that it stops campaigning.
     RemovedMembersAreTold,
+    /// A host that asks for it writes a leader's snapshot without holding the node.
+    InstallsRunOutsideTheNode,
 
     // --- the state machine
     /// A host that asks for it runs the state machine without holding the node.

@@ -35,6 +35,7 @@ mod transfer;
 pub use self::builder::NodeBuilder;
 pub use self::lend::Loan;
 pub use self::machine::StateMachine;
+pub use self::receive::InstallLoan;
 pub use self::request::{Input, Output, Reply, Request, RequestKind};
 
 use self::backlog::Backlog;
@@ -118,6 +119,8 @@ pub struct Node<S> {
     /// The current snapshot's last index.
     saved_index: Index,
     receiving: Receiving,
+    /// For how long the host has had an `InstallLoan`.
+    install_lent_ticks: Option<u64>,
     transfers: Transfers,
     /// What the store was last told to keep for followers that are catching up.
     retained_from: Option<Index>,
@@ -175,6 +178,7 @@ impl<S: StateMachine> Node<S> {
             save_delay_ticks: 0,
             space: SpaceWatch::default(),
             receiving,
+            install_lent_ticks: None,
             transfers: Transfers::default(),
             retained_from: None,
             clients: Clients::default(),
@@ -194,6 +198,7 @@ impl<S: StateMachine> Node<S> {
                 self.transfers
                     .tick(self.settings.config.transfer_idle_ticks());
                 self.receiving.tick();
+                self.install_lent_ticks = self.install_lent_ticks.map(|ticks| ticks + 1);
                 self.save_delay_ticks = self.save_delay_ticks.saturating_sub(1);
                 self.watch_space()?;
                 self.raft.tick(&self.store, self.host.env.random())?;
@@ -340,7 +345,8 @@ impl<S: StateMachine> Node<S> {
     /// Whether a write has been waiting for the disk, which is full or hangs, for two election
     /// timeouts.
     pub fn is_disk_stalled(&self) -> bool {
-        self.raft.is_stalled()
+        let install_ticks = self.install_lent_ticks.unwrap_or(0);
+        self.raft.is_stalled() || self.raft.counts_as_stalled(install_ticks)
     }
     pub fn term(&self) -> Term {
         self.raft.term()

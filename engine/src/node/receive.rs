@@ -2,7 +2,8 @@
 //! the store's current snapshot), then the state machine is restored from it.
 //!
 //! `ready.rs` passes in the pieces that the *core* (`self.raft`) has accepted. The disk work is
-//! done in `step_install`, when the host runs `Task::Install`. `drain` does what the core asks for.
+//! done in `step_install`, when the host runs `Task::Install`, or in an [`InstallLoan`]. `drain`
+//! does what the core asks for.
 
 use crate::error::Result;
 use crate::ids::{NodeId, Term};
@@ -11,6 +12,7 @@ use crate::raft::SnapshotPiece;
 use crate::rule::rule;
 use crate::sometimes::sometimes;
 use crate::store::{Install, Installed};
+use crate::tasks::LentStep;
 
 use super::ready::Unsubmitted;
 use super::replica::Restore;
@@ -41,7 +43,28 @@ pub(super) enum Receiving {
     Restoring(Restore),
 }
 
+/// One file operation on a leader's snapshot. See [`Node::lend_install`].
+#[derive(Debug)]
+#[must_use = "the node receives no snapshot until it has the loan back"]
+pub struct InstallLoan(LentStep);
+
+impl InstallLoan {
+    /// Runs the operation, which may block.
+    pub fn run(&mut self) {
+        self.0.run();
+    }
+}
+
 impl Receiving {
+    fn install(&mut self) -> Option<&mut Install> {
+        match self {
+            Receiving::Pieces { install, .. } | Receiving::Finishing { install, .. } => {
+                Some(install)
+            }
+            Receiving::Nothing | Receiving::Restoring(_) => None,
+        }
+    }
+
     /// Whether entries may be applied. They may not while the log is being replaced, or the state
     /// machine's state is.
     pub fn may_apply(&self) -> bool {
@@ -56,6 +79,30 @@ impl Receiving {
 }
 
 impl<S: StateMachine> Node<S> {
+    /// Hands out the next step of [`Task::Install`](super::Task::Install), if that is a file
+    /// operation. This is for a host that must not hold the node while a disk hangs: it calls
+    /// [`InstallLoan::run`] on any thread, and then [`Node::take_install_back`].
+    pub fn lend_install(&mut self) -> Option<InstallLoan> {
+        if self.install_lent_ticks.is_some() || !rule!(InstallsRunOutsideTheNode) {
+            return None;
+        }
+        let step = self.receiving.install()?.lend()?;
+        self.install_lent_ticks = Some(0);
+        Some(InstallLoan(step))
+    }
+
+    /// Goes on with the snapshot, unless it was given up meanwhile. An error is fatal for this node.
+    pub fn take_install_back(&mut self, loan: InstallLoan) -> Result<()> {
+        self.install_lent_ticks = None;
+        // The core must hear of the durable batches before the install replaces their log.
+        self.release_persisted()?;
+        let install = self.receiving.install();
+        match install.and_then(|install| install.take_back(loan.0)) {
+            Some(stepped) => self.install_stepped(stepped).map(drop),
+            None => Ok(()),
+        }
+    }
+
     pub(super) fn take_piece(&mut self, piece: SnapshotPiece) {
         match &self.receiving {
             // The core hands out no further piece until this node has answered the previous one.
@@ -109,7 +156,7 @@ impl<S: StateMachine> Node<S> {
             idle_ticks,
             ..
         } = &mut self.receiving
-            && !install.has_work()
+            && install.is_idle()
             && let Some(leader) = reply_to.take()
         {
             *idle_ticks = 0;
@@ -153,7 +200,7 @@ impl<S: StateMachine> Node<S> {
         match &self.receiving {
             Receiving::Nothing => false,
             Receiving::Pieces { install, .. } | Receiving::Finishing { install, .. } => {
-                install.has_work()
+                install.has_work() && self.install_lent_ticks.is_none()
             }
             Receiving::Restoring(_) => !self.lends_machine(),
         }
@@ -172,9 +219,15 @@ impl<S: StateMachine> Node<S> {
             }
             Receiving::Pieces { install, .. } | Receiving::Finishing { install, .. } => install,
         };
-        match install.step() {
+        let stepped = install.step();
+        self.install_stepped(stepped)
+    }
+
+    fn install_stepped(&mut self, stepped: Result<Step>) -> Result<Step> {
+        match stepped {
             Ok(step) => {
-                if let Some(outcome) = install.outcome() {
+                let install = self.receiving.install();
+                if let Some(outcome) = install.and_then(|install| install.outcome()) {
                     self.installed(outcome)?;
                 } else {
                     self.ask_for_next_piece();

@@ -94,7 +94,11 @@ impl Raft {
 
     /// Whether a write has been waiting for the disk for two election timeouts.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.durability.waited_ticks() >= self.timeouts(STALLED_TIMEOUTS)
+        self.counts_as_stalled(self.durability.waited_ticks())
+    }
+
+    pub(crate) fn counts_as_stalled(&self, waited_ticks: u64) -> bool {
+        waited_ticks >= self.timeouts(STALLED_TIMEOUTS)
     }
 
     /// Whether this member leaves elections to the others.

@@ -38,6 +38,26 @@ struct Inbox {
     done: bool,
     waits_for_piece: bool,
     waits_for_log_sync: bool,
+    /// The job is in a `LentStep`.
+    is_lent: bool,
+    /// The snapshot is durable. The next step only changes the store's state.
+    is_published: bool,
+}
+
+/// One step of an install, for a thread that does not hold the install's owner.
+#[derive(Debug)]
+pub(crate) struct LentStep {
+    inbox: Arc<Mutex<Inbox>>,
+    job: Option<Job<Result<Installed>>>,
+    result: Option<Result<Installed>>,
+}
+
+impl LentStep {
+    pub(crate) fn run(&mut self) {
+        if self.job.is_some() && !lock(&self.inbox).is_published {
+            self.result = step_running(&mut self.job);
+        }
+    }
 }
 
 /// How an install ended.
@@ -111,6 +131,43 @@ impl Install {
             self.outcome = Some(result?);
         }
         Ok(Step::Ran)
+    }
+
+    /// Hands out the next step. There is no work until it is taken back.
+    pub(crate) fn lend(&mut self) -> Option<LentStep> {
+        self.has_work().then(|| {
+            lock(&self.inbox).is_lent = true;
+            LentStep {
+                inbox: self.inbox.clone(),
+                job: self.job.take(),
+                result: None,
+            }
+        })
+    }
+
+    /// Has the result of [`Install::step`]. `None`: the step is that of an earlier install.
+    pub(crate) fn take_back(&mut self, step: LentStep) -> Option<Result<Step>> {
+        if !Arc::ptr_eq(&self.inbox, &step.inbox) {
+            return None;
+        }
+        self.job = step.job;
+        let mut inbox = lock(&self.inbox);
+        inbox.is_lent = false;
+        let is_published = inbox.is_published;
+        drop(inbox);
+        Some(match step.result {
+            Some(result) => result.map(|installed| {
+                self.outcome = Some(installed);
+                Step::Ran
+            }),
+            None if is_published => self.step(),
+            None => Ok(Step::Ran),
+        })
+    }
+
+    /// Whether all that was pushed is in the file.
+    pub(crate) fn is_idle(&self) -> bool {
+        !self.has_work() && !lock(&self.inbox).is_lent
     }
 
     /// Returns the rest of the install as one job. All pieces must have been pushed, but without
@@ -227,6 +284,11 @@ async fn make_current(
         shared.observe(Event::TruncateRequested { from });
     }
     let reader = publish(shared, finished).await?;
+    if lock(inbox).is_lent {
+        // The owner reads the log meanwhile, so the log must change while it is held.
+        lock(inbox).is_published = true;
+        yield_now().await;
+    }
     let meta = reader.meta().clone();
     {
         let mut state = shared.state();

@@ -21,6 +21,7 @@ mod writer;
 pub use all::Tasks;
 pub use cleaner::Cleaner;
 pub use hint_writer::CommitHintWriter;
+pub(crate) use install::LentStep;
 pub use install::{Install, Installed};
 pub(crate) use new_segment::{NewSegment, link_before, publish_segment};
 pub use preallocator::Preallocator;
