@@ -7,7 +7,7 @@
 //! | A member comes close to the commit index | A majority, with the member and the leader | `GRACE`, and the time to catch up |
 //! | A learner is promoted | The same | The same |
 //! | A removed voter learns of that, and stops campaigning | The same | The same |
-//! | `status` is answered | That server | `STATUS_TIME` |
+//! | `status` is answered | That server, though its disk may hang or be full | `STATUS_TIME` |
 //! | A leader stays, unless an operator acts | All servers | `SETTLED` |
 //!
 //! The time for a call begins again while a server of the majority is catching up, but not for
@@ -148,8 +148,18 @@ pub fn group(state: &State, duty: Duty) -> Option<Group> {
     match duty {
         Duty::Write | Duty::Read => health.majority(&state.members(), &[]),
         Duty::Status(id) => {
-            let opened_at = health.members.get(&id)?.process.opened_at?;
-            let since = match health.since(&[id])? {
+            let member = health.members.get(&id)?;
+            let opened_at = member.process.opened_at?;
+            // A bad disk may keep a server from starting or restarting, but not from reporting.
+            let is_excused = |(ailment, since): (&Ailment, &Duration)| {
+                matches!(ailment, Ailment::Down | Ailment::Paused)
+                    || *since < opened_at + 2 * ELECTION_TIMEOUT
+                    || member.troubled_at > opened_at
+            };
+            if member.ailments.iter().any(is_excused) {
+                return None;
+            }
+            let since = match member.troubled_at {
                 // A fault may have stopped it, and it restarts only once a slow call has returned.
                 troubled_at if troubled_at > opened_at => troubled_at + SLOW_CALL,
                 _ => opened_at,

@@ -34,14 +34,14 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use afterimage_madsim::{Error, Report, Test};
+use afterimage_madsim::{Error, NodeDisk, Report, Test};
 use afterimage_server::{Client, ClientConfig, NodeId};
 use madsim::net::NetSim;
 
 use monitor::{Coverage, Seen};
 use run::Wanted;
 use seeded_bugs::Bug;
-use world::{World, address};
+use world::{ELECTION_TIMEOUT, World, address, now};
 
 /// Runs the seeds, unless the `MADSIM_TEST_*` variables choose others, and adds up what they meet.
 fn simulate(
@@ -135,6 +135,35 @@ fn a_client_outlasts_a_leader_that_is_slower_than_one_attempt() {
             .await
             .unwrap()
             .unwrap();
+    });
+}
+
+/// A call that is queued behind a sync which hangs must not cost its client a whole attempt.
+#[test]
+fn a_leader_whose_disk_hangs_sends_all_its_callers_on() {
+    Test::new().seeds(2).run(|| async {
+        let world = World::start(3);
+        let in_world = world.clone();
+        let calls = async move {
+            let (world, patience) = (in_world, 100 * ELECTION_TIMEOUT);
+            let mut clients = [(); 4].map(|()| world.client_with(3, patience, patience));
+            for (number, client) in clients.iter_mut().enumerate() {
+                client.propose(format!("put a {number} ")).await.unwrap();
+            }
+            NodeDisk::of(world.machine(clients[3].leader().unwrap())).hang();
+            let (hung_at, mut calls) = (now(), Vec::new());
+            for (number, mut client) in clients.into_iter().enumerate() {
+                let call = async move { client.propose(format!("put b late{number} ")).await };
+                calls.push(madsim::task::spawn(call));
+                madsim::time::sleep(ELECTION_TIMEOUT / 4).await;
+            }
+            for call in calls {
+                call.await.unwrap().unwrap();
+            }
+            now() - hung_at
+        };
+        let took = world.add_client_machine().spawn(calls).await.unwrap();
+        assert!(took < 4 * ELECTION_TIMEOUT, "{took:?}");
     });
 }
 

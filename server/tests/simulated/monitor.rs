@@ -63,6 +63,7 @@ seen! {
     StatusDone,
     LiveVoterToBeRemoved,
     DistantLearnerPromotedUnderLoad,
+    InstallOverAThinLink,
     LargeCommand,
     DiskWrittenOver,
     Backlog,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use afterimage_server::{Config, NodeId};
 
 use crate::monitor::Seen;
+use crate::relay::Link;
 use crate::world::{ELECTION_TIMEOUT, draw, pick};
 
 /// How long one slow call of the state machine takes.
@@ -12,6 +13,8 @@ pub const SLOW_CALL: Duration = ELECTION_TIMEOUT.saturating_mul(5);
 /// So many commands come at once in a backlog, and together take as long as one slow call.
 pub const CROWD: u32 = 50;
 const CHUNK_BYTES: usize = 512;
+/// What a thin link carries in an election timeout. The ordinary clients take an eighth of that.
+const THIN_BYTES: usize = 32 << 10;
 
 /// Where the state machine takes longer than any election timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,8 +32,8 @@ pub struct Resources {
     pub slow: Option<Slow>,
     /// The size of each disk. Only snapshots that follow the free space keep the log within it.
     pub disk_bytes: Option<u64>,
-    /// A server behind a long link, and what that adds to a round trip.
-    pub distant: Option<(NodeId, Duration)>,
+    /// A server behind a long or thin link.
+    pub distant: Option<(NodeId, Link)>,
     /// What the state machine adds to each snapshot, so that it takes many round trips.
     pub ballast_bytes: usize,
     /// Clients that write without a pause.
@@ -45,9 +48,14 @@ impl Resources {
         use Slow::*;
         let one_in = |n| draw(0..n) == 0;
         let spare = founders + 1;
+        if one_in(12) {
+            return Resources::with_thin_link(NodeId(draw(1..spare + 1)));
+        }
         let distant = one_in(4).then(|| {
             let id = NodeId(pick(&[spare, spare, draw(1..spare)]));
-            (id, Duration::from_millis(draw(30..70)))
+            let delay = Duration::from_millis(draw(30..70));
+            let per_byte = Duration::ZERO;
+            (id, Link { delay, per_byte })
         });
         let disk_bytes = one_in(8).then(|| draw(256..384) << 10);
         let is_loaded = disk_bytes.is_some() || (distant.is_some() && !one_in(3)) || one_in(10);
@@ -64,11 +72,30 @@ impl Resources {
         }
     }
 
+    /// One chunk of a snapshot takes this link two election timeouts.
+    fn with_thin_link(id: NodeId) -> Self {
+        let link = Link {
+            delay: Duration::from_millis(draw(0..30)),
+            per_byte: ELECTION_TIMEOUT / THIN_BYTES as u32,
+        };
+        Resources {
+            distant: Some((id, link)),
+            ballast_bytes: 4 * THIN_BYTES,
+            command_bytes: &[0],
+            ..Resources::default()
+        }
+    }
+
+    pub fn is_thin(&self) -> bool {
+        (self.distant).is_some_and(|(_, link)| !link.per_byte.is_zero())
+    }
+
     /// Whether a run with these resources can meet that at all.
     pub fn allow(&self, seen: Seen) -> bool {
         match seen {
             Seen::DistantLearnerPromotedUnderLoad => self.distant.is_some() && self.writers > 0,
             Seen::LargeCommand => self.writers > 0 && self.command_bytes.len() > 1,
+            Seen::InstallOverAThinLink => self.is_thin(),
             Seen::DiskWrittenOver => self.disk_bytes.is_some(),
             Seen::Backlog => self.slow == Some(Slow::Backlog),
             Seen::SlowApply => self.slow == Some(Slow::Apply),
@@ -80,7 +107,9 @@ impl Resources {
     }
 
     pub fn adjust(&self, config: &mut Config) {
-        if self.ballast_bytes > 0 {
+        if self.is_thin() {
+            config.store.chunk_bytes = 2 * THIN_BYTES;
+        } else if self.ballast_bytes > 0 {
             config.store.chunk_bytes = CHUNK_BYTES;
         }
         // A member can catch up only if the settings leave it more bandwidth than the load takes:
@@ -110,13 +139,16 @@ impl Resources {
         self.slow.map_or(Duration::ZERO, |_| SLOW_CALL)
     }
 
-    /// Enough to receive a snapshot twice, at one chunk per round trip, and the log after it.
+    /// Enough to receive a snapshot twice, and the log after it: at one chunk per round trip, or
+    /// with a third of a thin link.
     pub fn catch_up_time(&self) -> Duration {
-        let round_trip = Duration::from_millis(25) + self.distant.map_or(Duration::ZERO, |d| d.1);
+        let link = self.distant.map(|(_, link)| link).unwrap_or_default();
         let chunks = match self.ballast_bytes {
+            _ if self.is_thin() => 16,
             0 => 64,
             bytes => 8 + (bytes / CHUNK_BYTES) as u32,
         };
-        2 * (chunks * round_trip + self.machine_time())
+        let round_trips = chunks * (Duration::from_millis(25) + link.delay);
+        2 * (round_trips + 3 * self.ballast_bytes as u32 * link.per_byte + self.machine_time())
     }
 }

@@ -108,6 +108,14 @@ fn coverage(world: &World) -> Coverage {
     if world.resources.disk_bytes.is_some_and(is_exceeded) {
         coverage.insert(Seen::DiskWrittenOver, 1);
     }
+    if let Some((id, _)) = world
+        .resources
+        .distant
+        .filter(|_| world.resources.is_thin())
+    {
+        let installs = world.monitor.state().health.member(id).process.installs;
+        coverage.insert(Seen::InstallOverAThinLink, installs);
+    }
     for id in world.ids() {
         let stats = NodeDisk::of(world.machine(id)).stats();
         for (seen, count) in [

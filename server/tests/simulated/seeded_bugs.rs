@@ -42,6 +42,9 @@ bugs! {
     Rule::InstallsBringTheirMembers, 9, "", quick;
     LaterRule::MachinesRunOutsideTheNode, 6, "does not report its status", slow;
     LaterRule::StalledLeadersHandOver, 8, "the disk of leader", quick;
+    LaterRule::StuckLeadersStepDown, 0, "a write is not answered", quick;
+    LaterRule::InstallsRunOutsideTheNode, 0, "does not report its status", quick;
+    LaterRule::PiecesFollowTheLink, 0, "unavailable", thin;
     LaterRule::LogsAreKeptForCatchingUp, 705, "unavailable", distant;
     LaterRule::LearnersThatKeepUpArePromoted, 62, "is not promoted", distant;
     LaterRule::ChangesKeepAWorkingMajority, 406, "accepts the voters", quick;
@@ -51,7 +54,7 @@ bugs! {
 }
 
 fn quick(resources: &Resources) -> bool {
-    resources.writers == 0 && resources.slow.is_none()
+    resources.writers == 0 && resources.slow.is_none() && !resources.is_thin()
 }
 
 fn slow(resources: &Resources) -> bool {
@@ -60,6 +63,10 @@ fn slow(resources: &Resources) -> bool {
 
 fn distant(resources: &Resources) -> bool {
     resources.distant.is_some() && resources.writers > 0
+}
+
+fn thin(resources: &Resources) -> bool {
+    resources.is_thin()
 }
 
 fn finite(resources: &Resources) -> bool {

@@ -176,13 +176,13 @@ async fn serve(world: Arc<World>, mut config: Config) {
     let (id, monitor) = (config.id, &world.monitor);
     monitor.state().health.cure(id, Ailment::Down);
     monitor.state().health.trouble(id);
-    if let Some((_, delay)) = world
+    if let Some((_, link)) = world
         .resources
         .distant
         .filter(|(distant, _)| *distant == id)
     {
         let private = config.listen.insert(format!("10.0.0.{id}:7001"));
-        madsim::task::spawn(relay::run(address(id), private.clone(), delay));
+        madsim::task::spawn(relay::run(address(id), private.clone(), link));
     }
     loop {
         config.observer = Some(monitor.observer(id));
