@@ -1,5 +1,5 @@
 //! The engine's node, and the calls that wait for it. The workers share it behind a lock. Nothing
-//! here waits, except for reads of the log and the steps of an install.
+//! here waits, except for reads of the log and the snapshot.
 
 mod admin;
 mod upgrade;
@@ -97,7 +97,6 @@ impl Core {
     fn notice_changes(&mut self) {
         let node = self.shared.config.id.0;
         let is_stalled = self.node.is_disk_stalled();
-        self.shared.inbox.set_log_stalled(is_stalled);
         match (
             std::mem::replace(&mut self.was_stalled, is_stalled),
             is_stalled,

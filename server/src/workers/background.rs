@@ -1,12 +1,15 @@
-//! The thread for the disk work that no call waits for. It looks for work at each tick.
+//! The thread for the disk work beside the log. It looks for work at each tick.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
+use afterimage_engine::node::Task;
 use afterimage_engine::store::{Cleaner, CommitHintWriter, Preallocator};
 use afterimage_engine::{Result as StoreResult, Step};
 
 use super::{Workers, run_step};
 use crate::config::ELECTION_TICKS;
+use crate::core::Core;
 use crate::{Error, lock, rt};
 
 pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
@@ -34,6 +37,10 @@ pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
                 Err(unfinished) => save = Some(unfinished),
             }
         }
+        if workers.due.install.load(Relaxed) {
+            ran = true;
+            step_install(&workers).await?;
+        }
         if !ran {
             stop.run_until_cancelled(workers.due.background.notified())
                 .await;
@@ -48,6 +55,29 @@ pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
                 *pause = pause.saturating_sub(1);
             }
         }
+    }
+    Ok(())
+}
+
+async fn step_install(workers: &Workers) -> Result<(), Error> {
+    let loan = workers.with_core(|core| Ok(core.node.lend_install()));
+    if let Some(mut loan) = loan.await? {
+        let run = move || {
+            loan.run();
+            loan
+        };
+        let loan = rt::blocking(run).await;
+        let take_back = |core: &mut Core| core.node.take_install_back(loan);
+        workers.with_core(take_back).await?;
+    } else {
+        // The snapshot was given up meanwhile, or a seeded bug keeps the step in the node.
+        let due = workers.due.clone();
+        let step = move |core: &mut Core| due.after(core, |core| core.node.step(Task::Install));
+        workers.core.blocking(step).await.ok_or(Error::Panicked)??;
+    }
+    // The other threads write what the install has held back, and restore the state machine.
+    if workers.due.machine.load(Relaxed) || workers.store.status().queued > 0 {
+        workers.shared.inbox.wake_control();
     }
     Ok(())
 }

@@ -1,12 +1,11 @@
 //! The bounded queues into the threads. A sender waits while one is full, and with it its socket.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use afterimage_engine::raft::{Body, Message};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-use super::lanes::{Kind, Lane, Lanes};
+use super::lanes::{Kind, Lanes};
 use crate::Error;
 use crate::buffers::{Buffers, Held};
 use crate::call::{Answer, Call};
@@ -61,7 +60,6 @@ pub struct Inbox {
     log: Sender,
     control: Sender,
     lanes: Arc<Lanes>,
-    is_log_stalled: AtomicBool,
 }
 
 /// The receiving ends. They are closed when this is dropped.
@@ -78,33 +76,20 @@ impl Inbox {
         let channel = |kind| {
             let (queue, receiver) = mpsc::channel(QUEUE_MAX);
             let bytes = Semaphore::new(QUEUE_BYTES_MAX).into();
-            (
-                Sender { queue, bytes, kind },
-                Lane {
-                    kind,
-                    queue: receiver,
-                },
-            )
+            (Sender { queue, bytes, kind }, receiver)
         };
         let ((to_log, log), (to_control, control)) = (channel(Kind::Log), channel(Kind::Control));
-        let lanes = Arc::new(Lanes::new(vec![log, control]));
+        let lanes = Arc::new(Lanes::new(log, control));
         let inbox = Inbox {
             log: to_log,
             control: to_control,
             lanes: lanes.clone(),
-            is_log_stalled: AtomicBool::new(false),
         };
         (inbox, Queues(lanes))
     }
 
-    /// While the log's thread hangs in a sync, its work goes to the other queue. Clients are then
-    /// sent on to the new leader, and a full queue does not block the heartbeats on its socket.
-    pub fn set_log_stalled(&self, is_stalled: bool) {
-        self.is_log_stalled.store(is_stalled, Ordering::Relaxed);
-    }
-
     pub async fn send(&self, work: Work) -> Result<(), Error> {
-        let to = if work.needs_sync() && !self.is_log_stalled.load(Ordering::Relaxed) {
+        let to = if work.needs_sync() {
             &self.log
         } else {
             &self.control

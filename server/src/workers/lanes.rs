@@ -12,43 +12,51 @@ use tokio::sync::{Notify, mpsc};
 use super::inbox::Queued;
 use crate::lock;
 
+/// The most work that is taken at once.
+const BATCH_MAX: usize = 1024;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Log,
     Control,
 }
 
-/// The receiving end of a queue. Whoever has it serves the queue.
-pub struct Lane {
-    pub kind: Kind,
-    pub queue: mpsc::Receiver<Queued>,
-}
-
 pub struct Lanes {
+    /// By `Kind`.
+    queues: [Mutex<mpsc::Receiver<Queued>>; 2],
     unserved: Mutex<Unserved>,
     is_due: Notify,
 }
 
 struct Unserved {
-    parked: Vec<Lane>,
+    parked: Vec<Kind>,
     /// Those with work. A thread was woken for each.
-    due: VecDeque<Lane>,
+    due: VecDeque<Kind>,
 }
 
 impl Lanes {
-    pub fn new(parked: Vec<Lane>) -> Self {
-        let due = VecDeque::new();
+    pub fn new(log: mpsc::Receiver<Queued>, control: mpsc::Receiver<Queued>) -> Self {
         Lanes {
-            unserved: Mutex::new(Unserved { parked, due }),
+            queues: [log, control].map(Mutex::new),
+            unserved: Mutex::new(Unserved {
+                parked: vec![Kind::Log, Kind::Control],
+                due: VecDeque::new(),
+            }),
             is_due: Notify::new(),
         }
     }
 
+    /// Moves what is queued into `batch`.
+    pub fn fill(&self, lane: Kind, batch: &mut Vec<Queued>) {
+        let mut queue = lock(&self.queues[lane as usize]);
+        batch.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(BATCH_MAX));
+    }
+
     /// Call this after each addition to the queue.
-    pub fn announce(&self, kind: Kind) {
+    pub fn announce(&self, lane: Kind) {
         let mut unserved = lock(&self.unserved);
-        if let Some(at) = unserved.parked.iter().position(|lane| lane.kind == kind) {
-            let lane = unserved.parked.swap_remove(at);
+        if let Some(at) = unserved.parked.iter().position(|parked| *parked == lane) {
+            unserved.parked.swap_remove(at);
             unserved.due.push_back(lane);
             drop(unserved);
             // The thread that ran last has the warmest cache.
@@ -56,20 +64,19 @@ impl Lanes {
         }
     }
 
-    pub fn park(&self, lane: Lane) {
-        let kind = lane.kind;
+    pub fn park(&self, lane: Kind) {
         let mut unserved = lock(&self.unserved);
         // Under the lock: work that comes later finds the lane parked.
-        let has_work = !lane.queue.is_empty();
+        let has_work = !lock(&self.queues[lane as usize]).is_empty();
         unserved.parked.push(lane);
         drop(unserved);
         if has_work {
-            self.announce(kind);
+            self.announce(lane);
         }
     }
 
     /// Waits for a lane that has work.
-    pub async fn take(&self) -> Lane {
+    pub async fn take(&self) -> Kind {
         loop {
             // Before the look, or two announcements in between would wake only one thread.
             let mut is_due = pin!(self.is_due.notified());
@@ -81,10 +88,11 @@ impl Lanes {
         }
     }
 
-    /// Closes the queues and drops their work, which tells its callers. No thread may have a lane.
+    /// Closes the queues and drops their work, which tells its callers.
     pub fn close(&self) {
-        let unserved = &mut *lock(&self.unserved);
-        unserved.parked.clear();
-        unserved.due.clear();
+        for queue in &self.queues {
+            // Only dropping the receiver also drops what a sender is just putting in.
+            *lock(queue) = mpsc::channel(1).1;
+        }
     }
 }

@@ -1,13 +1,13 @@
 //! The four threads of a server, which alone touch the disk and the state machine. One runs
-//! `background`, which saves snapshots, preallocates segments and deletes old ones. The other three
-//! share three duties, each of which has at most one thread at a time (see `lanes`):
+//! `background`, which saves and installs snapshots, preallocates segments and deletes old ones.
+//! The other three share three duties, each of which has at most one thread at a time (see `lanes`):
 //!
 //! - `log` takes what needs a sync: commands, and a leader's entries. It proposes all that has
 //!   queued up as one batch, which goes to the followers at once, and then writes and syncs it.
 //! - `control` takes all else, so that heartbeats and acknowledgements wait for no sync.
 //! - `run_machine` borrows the state machine from the node, so that nothing else waits for it.
 //!
-//! Each holds the core's lock only between file operations, except for those of an install.
+//! None holds the core's lock while it changes a file.
 
 mod background;
 mod identity;
@@ -35,8 +35,6 @@ use crate::core::Core;
 use crate::net::Shared;
 use crate::{Error, lock, rt};
 
-/// The most work that is taken at once.
-const BATCH_MAX: usize = 1024;
 /// How long the state machine runs before its answers are sent, unless one call takes longer.
 const LOAN_TIME: Duration = Duration::from_millis(1);
 
@@ -82,6 +80,8 @@ struct Due {
     machine: AtomicBool,
     /// A snapshot that the background thread is to save.
     save: Mutex<Option<Job<afterimage_engine::Result<bool>>>>,
+    /// A leader's snapshot has work for the background thread.
+    install: AtomicBool,
     background: Notify,
 }
 
@@ -101,6 +101,10 @@ impl Due {
         let value = result?;
         if let Some(save) = core.node.begin_save() {
             *lock(&self.save) = Some(save);
+            self.background.notify_one();
+        }
+        let may_install = core.node.has_work(Task::Install);
+        if !self.install.swap(may_install, Relaxed) && may_install {
             self.background.notify_one();
         }
         self.machine.store(core.node.has_machine_work(), Relaxed);
@@ -159,10 +163,10 @@ impl Workers {
     async fn work(self: Arc<Self>) -> Result<(), Error> {
         let (lanes, stop) = (&self.queues.0, &self.shared.stop);
         let mut batch = Vec::new();
-        while let Some(mut lane) = stop.run_until_cancelled(lanes.take()).await {
+        while let Some(lane) = stop.run_until_cancelled(lanes.take()).await {
             while !stop.is_cancelled() {
-                batch.extend(std::iter::from_fn(|| lane.queue.try_recv().ok()).take(BATCH_MAX));
-                match lane.kind {
+                lanes.fill(lane, &mut batch);
+                match lane {
                     _ if batch.is_empty() => break,
                     Kind::Log => self.log(&mut batch).await?,
                     Kind::Control => self.control(&mut batch).await?,
@@ -188,15 +192,7 @@ impl Workers {
             let counters = &self.shared.counters;
             counters.log_syncs.add(1);
             counters.log_sync_us.add(began.elapsed().as_micros() as u64);
-            let may_install = self
-                .with_core(|core| {
-                    core.node.handle_persisted()?;
-                    Ok(core.node.has_work(Task::Install))
-                })
-                .await?;
-            if may_install {
-                self.shared.inbox.wake_control();
-            }
+            self.with_core(|core| core.node.handle_persisted()).await?;
         }
         if has_more {
             self.shared.inbox.wake_log();
@@ -222,19 +218,15 @@ impl Workers {
 
     async fn control(&self, batch: &mut Vec<Queued>) -> Result<(), Error> {
         let has_ticked = batch.iter().any(|(work, _)| matches!(work, Work::Tick(_)));
-        let may_install = self
-            .with_core(|core| {
-                batch.drain(..).try_for_each(|(work, _)| core.take(work))?;
-                Ok(core.node.has_work(Task::Install))
-            })
-            .await?;
-        if may_install {
-            // One step at a time, so that messages are answered in between.
-            let due = self.due.clone();
-            let step = move |core: &mut Core| due.after(core, |core| core.node.step(Task::Install));
-            self.core.blocking(step).await.ok_or(Error::Panicked)??;
-            self.shared.inbox.wake_control();
-        }
+        self.with_core(|core| {
+            // The log's thread may hang in a sync. The callers behind it are sent on to the new
+            // leader from here, and a full queue does not block the heartbeats on its socket.
+            if core.node.is_disk_stalled() {
+                self.queues.0.fill(Kind::Log, batch);
+            }
+            batch.drain(..).try_for_each(|(work, _)| core.take(work))
+        })
+        .await?;
         let status = self.store.status();
         if status.is_poisoned {
             return Err(afterimage_engine::Error::Poisoned.into());

@@ -43,7 +43,7 @@ bugs! {
     LaterRule::MachinesRunOutsideTheNode, 6, "does not report its status", slow;
     LaterRule::StalledLeadersHandOver, 8, "the disk of leader", quick;
     LaterRule::StuckLeadersStepDown, 0, "a write is not answered", quick;
-    LaterRule::InstallsRunOutsideTheNode, 0, "does not report its status", quick;
+    LaterRule::InstallsRunOutsideTheNode, 255, "does not report its status", quick;
     LaterRule::PiecesFollowTheLink, 0, "unavailable", thin;
     LaterRule::LogsAreKeptForCatchingUp, 705, "unavailable", distant;
     LaterRule::LearnersThatKeepUpArePromoted, 62, "is not promoted", distant;
