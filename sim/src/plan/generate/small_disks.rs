@@ -27,8 +27,10 @@ pub(super) fn filling(plan: &mut Plan, generator: &mut FaultGenerator) {
         let at_ms = generator.rng.below(plan.cluster.duration_ms);
         generator.plan_fault(kind, at_ms);
     }
-    // The others might all have no effect.
-    generator.kill(200);
+    // The others might all have no effect, and there may be no leader yet.
+    let target = Target::Node(NodeId(generator.rng.between(1, generator.nodes)));
+    let down_ms = generator.down_ms();
+    generator.push(200, Action::Kill { target, down_ms });
 }
 
 /// The logs have grown on large disks. Then no byte is left on any, and all members restart, so
