@@ -127,3 +127,36 @@ fn shrink_refuses_a_passing_seed_and_wrong_arguments() {
     shell.refuses("shrink 7 --budget 0", "--budget");
     shell.refuses("shrink", "SEED_OR_FILE");
 }
+
+/// The bug needs a slow state machine, which only the section `node` gives.
+#[test]
+fn the_setup_of_the_nodes_stays_with_a_failure_that_needs_it() {
+    let shell = Shell::new();
+    let bug = "--mutant applies-inside-the-node";
+    let original = root().join("seeds/applies-inside-the-node-serving.toml");
+    let original = fs::read_to_string(original).expect("a seed file");
+    let node = original.lines().find(|line| line.starts_with("node "));
+    let node = node.expect("a section");
+    shell.put("slow.toml", &original);
+    shell.put("quick.toml", &original.replace(node, ""));
+    shell.json(&format!("replay quick.toml {bug}"), 0);
+
+    shell.json("shrink slow.toml -o small.toml --budget 2", 0);
+    assert!(shell.read("small.toml").contains(node));
+    let replayed = shell.text(&format!("replay small.toml {bug} --events events"), 1);
+    assert!(shell.read("events").contains(node));
+    let portable = replayed.split_once(" replay plan:").expect("a command").1;
+    let portable = portable.lines().next().expect("a word");
+    shell.json(&format!("replay plan:{portable}"), 1);
+}
+
+#[test]
+fn the_setup_of_the_nodes_is_dropped_from_a_failure_that_does_not_need_it() {
+    let shell = Shell::new();
+    let original = root().join("seeds/stalled-leader-stays-serving.toml");
+    let original = fs::read_to_string(original).expect("a seed file");
+    assert!(original.contains("\nnode "));
+    shell.put("original.toml", &original);
+    shell.json("shrink original.toml -o small.toml --budget 1", 0);
+    assert!(shell.read("small.toml").contains("plan 1\n"));
+}

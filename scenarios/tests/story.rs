@@ -6,17 +6,19 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use afterimage_sim::mutants::{self, MutantInfo};
-use afterimage_sim::plan::seed_file::SeedFile;
-use afterimage_sim::plan::{Plan, STORE, generate};
+use afterimage_sim::plan::generate::generate_full;
+use afterimage_sim::plan::seed_file::FullSeedFile;
+use afterimage_sim::plan::{FullPlan, Plan, STORE, generate};
 use afterimage_sim::report::RunReport;
-use afterimage_sim::run::{Detail, RunOptions, run_fresh};
+use afterimage_sim::run::{Detail, RunOptions};
+use afterimage_sim::runner::Runner;
 use afterimage_sim::walkthrough::{Note, Story, Tone};
 
 const SERVING: &str = "serving";
 
 /// Plans that fail with a planted bug: name, plan and bug. They come from `seeds/`. For a bug
 /// without a file there, the plan comes from the first seed that finds it: `seeds`, 0 if unknown.
-fn planted_failures() -> Vec<(String, Plan, &'static MutantInfo)> {
+fn planted_failures() -> Vec<(String, FullPlan, &'static MutantInfo)> {
     let mut all = Vec::new();
     let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../seeds");
     let files = fs::read_dir(seeds).expect("the directory of the seeds");
@@ -27,7 +29,7 @@ fn planted_failures() -> Vec<(String, Plan, &'static MutantInfo)> {
             continue;
         }
         let text = fs::read_to_string(&path).expect("a text");
-        let file = SeedFile::parse(&text).expect("a seed file");
+        let file: FullSeedFile = text.parse().expect("a seed file");
         let Some(mutant) = file.expect.iter().find_map(|one| one.mutant.as_deref()) else {
             continue;
         };
@@ -37,7 +39,7 @@ fn planted_failures() -> Vec<(String, Plan, &'static MutantInfo)> {
     }
     let kept: BTreeSet<&str> = all.iter().map(|(.., mutant)| mutant.name).collect();
     for bug in mutants::catalogue().filter(|bug| bug.seeds > 0 && !kept.contains(bug.name)) {
-        let plan = generate(bug.scenario, bug.seeds).expect("a known scenario");
+        let plan = generate_full(bug.scenario, bug.seeds, false).expect("a known scenario");
         all.push((format!("{} at seed {}", bug.name, bug.seeds), plan, bug));
     }
     all
@@ -146,7 +148,7 @@ fn the_power_cut_on_a_copy_is_not_taken_for_one_of_the_plan() {
 fn a_sync_that_silently_loses_a_write_is_not_said_to_fail() {
     let plan = "plan 1\nscenario store\ns1 append 1/1:8\ns2 fail op=sync:log-* fault=lost
                 s3 append 1/2:8\ns4 install last=5 term=1\ns5 restart\ns6 check";
-    let notes = story_in(&run_traced(&plan.parse().unwrap(), "starts-at-one")).notes;
+    let notes = story_in(&run_traced(&plan.parse::<Plan>().unwrap(), "starts-at-one")).notes;
     let fault = notes.iter().find(|note| note.tone == Tone::Fault).unwrap();
     assert!(fault.text.contains("reports success"), "{}", fault.text);
 }
@@ -156,13 +158,16 @@ fn story_of(bug: &str, scenario: &str, seed: u64) -> Story {
     story_in(&run_traced(&plan, bug))
 }
 
-fn run_traced(plan: &Plan, bug: &str) -> RunReport {
+fn run_traced(plan: &(impl Into<FullPlan> + Clone), bug: &str) -> RunReport {
+    let plan: FullPlan = plan.clone().into();
     let options = RunOptions {
         mutant: Some(mutants::find(bug).expect("a known bug")),
         trace: Some(Detail::Story),
         ..RunOptions::default()
     };
-    run_fresh(plan, options)
+    Runner::new(None)
+        .for_plan(&plan)
+        .run_with(&plan.base, options)
 }
 
 fn story_in(report: &RunReport) -> Story {

@@ -10,7 +10,7 @@ use afterimage_engine::NodeId;
 use serde::{Serialize, Serializer};
 
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord, Pattern};
-use crate::plan::{Action, NODE, Plan, Step, StoreOp, Target};
+use crate::plan::{Action, FullPlan, NODE, Step, StoreOp, Target};
 use crate::report::RunReport;
 use crate::trace::{Record, TraceEvent};
 use crate::verdict::Verdict;
@@ -89,7 +89,7 @@ pub fn idle_steps(report: &RunReport) -> Vec<IdleStep> {
 /// Whether the text is a bare plan, other than as the simulator prints it. A generated or shrunk
 /// plan may have idle steps by chance. In a hand-written plan, each step is meant to happen.
 pub fn is_hand_written(text: &str) -> bool {
-    text.parse::<Plan>().is_ok_and(|plan| {
+    text.parse::<FullPlan>().is_ok_and(|plan| {
         let lines = text
             .lines()
             .map(|line| line.trim_start_matches('\u{feff}').trim());

@@ -4,7 +4,7 @@
 use std::sync::OnceLock;
 
 use crate::member::Member;
-use crate::plan::{Plan, STORE};
+use crate::plan::{NodeSetup, Plan, STORE};
 use crate::protocol::Protocol;
 use crate::report::RunReport;
 pub use crate::run_options::{Detail, RunOptions, Safeguard};
@@ -36,12 +36,16 @@ pub fn set_protocol<M: Member>() {
 /// Carries out `plan` on this thread. The run is reproducible only on a new thread, because std
 /// seeds its hash maps once per thread: see [`run_fresh`].
 pub fn run(plan: &Plan, options: &RunOptions) -> RunReport {
+    run_with_nodes(plan, NodeSetup::default(), options)
+}
+
+pub(crate) fn run_with_nodes(plan: &Plan, node: NodeSetup, options: &RunOptions) -> RunReport {
     if let Some(run) = CUSTOM_RUN.get() {
         run(plan, options)
     } else if plan.scenario == STORE {
         crate::single::run(plan, options)
     } else {
-        crate::engine::run(plan, options)
+        crate::engine::run(plan, node, options)
     }
 }
 

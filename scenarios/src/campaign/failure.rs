@@ -63,8 +63,8 @@ impl Failure {
     ) -> Result<Failure, Error> {
         let (mut report, mutant) = (run.report.clone(), campaign.mutant);
         let mut path = args.out.join(seed::file::name(&report.resolved, mutant));
-        files::write(&path, &seed::file::of_failure(&report, mutant))?;
-        let (runner, can_be_repeated) = (campaign.runner(), run.can_be_repeated());
+        let (mut runner, can_be_repeated) = (run.runner, run.can_be_repeated());
+        files::write(&path, &seed::file::of_failure(&runner, &report, mutant))?;
 
         let mut shrunk = None;
         if can_be_repeated && !args.no_shrink {
@@ -73,6 +73,7 @@ impl Failure {
             } else {
                 CANDIDATES_LATER
             };
+            (runner, report) = runner.simplest(report, &[]);
             let smallest = runner.smallest(report, &[], budget, |steps| {
                 let left = plural(steps as u64, "step");
                 progress.set_note(|| format!(", shrinking a failure: {left} left"));
@@ -85,7 +86,7 @@ impl Failure {
                 original: path.display().to_string(),
             });
             path = seed::file::path_of_shrunk(&path);
-            files::write(&path, &seed::file::of_failure(&report, mutant))?;
+            files::write(&path, &seed::file::of_failure(&runner, &report, mutant))?;
         }
 
         let mut failure = Failure {

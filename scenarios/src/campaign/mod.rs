@@ -59,18 +59,14 @@ impl Campaign {
         self.mutant.is_none() && self.profile == Profile::POSIX_WORST && !self.unbounded
     }
 
-    pub fn runner(&self) -> Runner {
-        let runner = Runner::new(self.mutant).jobs(self.jobs);
-        runner.until(interrupt::requested)
-    }
-
     /// Runs the campaign, and hands over each run in the order of the seeds. A run's `number`
     /// counts the runs of other shards too.
     pub fn run(
         &self,
         mut take: impl FnMut(SeedRun) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
-        let runner = self.runner();
+        let runner = Runner::new(self.mutant).jobs(self.jobs);
+        let runner = runner.until(interrupt::requested);
         let in_campaign = |number: u64| self.shard.number + number * self.shard.of;
         let plan_of = |number| {
             let (&scenario, seed) =
@@ -82,12 +78,12 @@ impl Campaign {
         };
         let repeat = |plan: &Plan, run: &SeedRun| {
             if self.twice {
-                twice::compare(plan, self.mutant, &run.report)
+                twice::compare(plan, self.mutant, run)
             } else {
                 Ok(runner.spot_check(plan, run))
             }
         };
-        runner.campaign(self.total(), self.time, plan_of, repeat, |mut run| {
+        runner.campaign_of_full_plans(self.total(), self.time, plan_of, repeat, |mut run| {
             run.number = in_campaign(run.number);
             take(run)
         })

@@ -7,9 +7,8 @@ use std::process::{Command, Stdio};
 
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::{Heal, Plan};
-use afterimage_sim::report::RunReport;
-use afterimage_sim::run::{Detail, RunOptions, run_fresh};
-use afterimage_sim::runner::{Difference, Runner, fingerprint};
+use afterimage_sim::run::{Detail, RunOptions};
+use afterimage_sim::runner::{Difference, Runner, SeedRun, fingerprint};
 use afterimage_sim::verdict::Verdict;
 
 use crate::cli::AgainArgs;
@@ -21,7 +20,7 @@ use crate::status::Status;
 /// The running executable. Its usual path is not used, because a rebuild may have replaced it.
 const CURRENT_EXE: &str = "/proc/self/exe";
 
-/// Runs the seed again in a fresh process. Returns `None` if that run matches `report`.
+/// Runs the seed again in a fresh process. Returns `None` if it matches `run`.
 ///
 /// State that leaks from one run to the next (a counter, a hasher's keys) makes a run depend on
 /// those before it. In a fresh process there are none before it, so the leak shows up as a
@@ -29,13 +28,13 @@ const CURRENT_EXE: &str = "/proc/self/exe";
 pub fn compare(
     plan: &Plan,
     mutant: Option<&'static MutantInfo>,
-    report: &RunReport,
+    run: &SeedRun,
 ) -> Result<Option<Difference>, Error> {
     let again = |trace: Option<Detail>| {
         let options = trace.map(|_| "--trace");
         second_process(plan, mutant, options.as_slice())
     };
-    let compared = Runner::new(mutant).compare(plan, report, again);
+    let compared = run.runner.compare(plan, &run.report, again);
     compared.map_err(|what| Error::SecondProcess {
         scenario: plan.scenario.clone(),
         seed: plan.seed,
@@ -91,7 +90,8 @@ pub fn again(args: &AgainArgs) -> Result<Status, Error> {
     let plan = draw(&args.scenario, args.seed, profile, args.unbounded)?;
     let mut options = RunOptions::with_mutant(args.mutant);
     options.trace = args.trace.then_some(Detail::Everything);
-    let report = run_fresh(&plan, options);
+    let runner = Runner::new(args.mutant).for_plan(&plan);
+    let report = runner.run_with(&plan.base, options);
     let mut out = Out::stdout();
     writeln!(out, "{}", fingerprint(&report))?;
     if let Some(trace) = &report.trace {

@@ -13,7 +13,7 @@ use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::report::RunReport;
-use afterimage_sim::run::{Detail, RunOptions, run_fresh};
+use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::runner::{Explained, Runner};
 use afterimage_sim::verdict::{Invariant, Verdict};
 use serde::Serialize;
@@ -59,7 +59,8 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     let mut options = RunOptions::with_mutant(mutant).traced(Detail::Story);
     options.history = history.is_some();
     let clock = Stopwatch::start();
-    let mut report = run_fresh(&loaded.plan, options);
+    let runner = Runner::new(mutant).for_plan(&loaded.plan);
+    let mut report = runner.run_with(&loaded.plan.base, options);
     let wall = clock.elapsed();
     if loaded.is_hand_written {
         require_effects(&mut report);
@@ -76,13 +77,13 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     // Save a failing plan that has no file yet. `report.resolved` is the plan as it actually ran.
     let (command, file) = if loaded.file.is_none() && invariant.is_some() {
         let path = Path::new(DEFAULT_DIR).join(seed::file::name(&report.resolved, mutant));
-        files::write(&path, &seed::file::of_failure(&report, mutant))?;
+        files::write(&path, &seed::file::of_failure(&runner, &report, mutant))?;
         // The file includes the disk profile, so the command needs no `--profile`.
         (cli::replay_command(&path, mutant_name), Some(path))
     } else {
         (same_command(args, &report.resolved), loaded.file.clone())
     };
-    let run = Runner::new(mutant).explain_report(report, command);
+    let run = runner.explain_report(report, command);
     let report = &run.report;
 
     if let Some(trace) = report.trace.as_ref().filter(|_| args.trace) {
@@ -107,7 +108,11 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         writeln!(out, "  replay    {}", run.replay)?;
         if loaded.file.is_some() {
             // The file is local, so also print a command that works on any machine.
-            writeln!(out, "  portable  {}", packed_command(report, mutant)?)?;
+            writeln!(
+                out,
+                "  portable  {}",
+                packed_command(&runner, report, mutant)?
+            )?;
         }
     }
     write_events(&run, page, events, perfetto)?;
@@ -212,8 +217,12 @@ fn json_lines(document: &Value) -> String {
 }
 
 /// The command that contains the whole plan of a failed run, as one word.
-fn packed_command(failed: &RunReport, mutant: Option<&MutantInfo>) -> Result<String, Error> {
-    let word = packed::word(&seed::file::of_failure(failed, mutant).to_string())?;
+fn packed_command(
+    runner: &Runner,
+    failed: &RunReport,
+    mutant: Option<&MutantInfo>,
+) -> Result<String, Error> {
+    let word = packed::word(&seed::file::of_failure(runner, failed, mutant).to_string())?;
     let mutant = cli::option("mutant", mutant.map(|mutant| mutant.name));
     Ok(format!(
         "{} replay {PACKED_PREFIX}{word}{mutant}",

@@ -9,9 +9,10 @@ use afterimage_disk::recording;
 use afterimage_sim::__private::is_hand_written;
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::Plan;
-use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
+use afterimage_sim::plan::seed_file::{Expectation, FullSeedFile};
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::is_known;
+use afterimage_sim::runner::Runner;
 
 use super::SeedOrFile;
 use crate::error::{Error, one_line};
@@ -20,7 +21,7 @@ use crate::out::packed;
 
 /// A seed file or a bare plan, as read from a file.
 pub struct PlanFile {
-    pub file: SeedFile,
+    pub file: FullSeedFile,
     /// Whether a step without an effect makes its run vacuous.
     pub is_hand_written: bool,
 }
@@ -54,7 +55,7 @@ pub fn scenario_of(source: &SeedOrFile) -> Option<String> {
         SeedOrFile::Packed(word) => packed::unpack(word).ok()?,
         _ => return None,
     };
-    Some(SeedFile::parse(&text).ok()?.plan.scenario)
+    Some(text.parse::<FullSeedFile>().ok()?.plan.base.scenario)
 }
 
 /// What a directory of seed files holds, in the order of the names.
@@ -102,8 +103,10 @@ pub fn unpack(word: &str) -> Result<PlanFile, Error> {
 
 fn parse(text: &str, path: &Path) -> Result<PlanFile, Error> {
     let bad = |what: String| Error::in_file(path, what);
-    let file = SeedFile::parse(text).map_err(|error| bad(error.to_string()))?;
-    let scenario = &file.plan.scenario;
+    let file = text
+        .parse::<FullSeedFile>()
+        .map_err(|error| bad(error.to_string()))?;
+    let scenario = &file.plan.base.scenario;
     if is_known(scenario) {
         let is_hand_written = is_hand_written(text);
         Ok(PlanFile {
@@ -116,17 +119,17 @@ fn parse(text: &str, path: &Path) -> Result<PlanFile, Error> {
 }
 
 /// The plan of a failed run as it was carried out, in a seed file that expects this failure.
-pub fn of_failure(failed: &RunReport, mutant: Option<&MutantInfo>) -> SeedFile {
+pub fn of_failure(
+    runner: &Runner,
+    failed: &RunReport,
+    mutant: Option<&MutantInfo>,
+) -> FullSeedFile {
     let Plan { scenario, seed, .. } = &failed.resolved;
     let (verdict, detail) = (failed.verdict, failed.detail());
-    SeedFile {
-        about: one_line(&format!("{scenario}, seed {seed:#x}: {verdict}: {detail}")),
-        expect: vec![Expectation {
-            mutant: mutant.map(|mutant| mutant.name.to_owned()),
-            verdict,
-        }],
-        plan: failed.resolved.clone(),
-    }
+    let about = one_line(&format!("{scenario}, seed {seed:#x}: {verdict}: {detail}"));
+    let mutant = mutant.map(|mutant| mutant.name.to_owned());
+    let plan = runner.full_plan(&failed.resolved);
+    FullSeedFile::new(about, vec![Expectation { mutant, verdict }], plan)
 }
 
 /// The file name for a failure of this plan. There is one for each scenario, seed, profile and

@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 
 use afterimage_disk::disk::Profile;
-use afterimage_sim::plan::Plan;
-use afterimage_sim::plan::generate::{generate, generate_unbounded};
+use afterimage_sim::plan::FullPlan;
+use afterimage_sim::plan::generate::generate_full;
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::SCENARIOS;
 
@@ -15,7 +15,7 @@ use crate::error::Error;
 
 /// A plan to run, and where it came from.
 pub struct LoadedPlan {
-    pub plan: Plan,
+    pub plan: FullPlan,
     pub seed: Seed,
     pub file: Option<PathBuf>,
     /// The seed file's description, and the verdicts that it expects. Both are empty for a seed.
@@ -54,19 +54,19 @@ pub fn load_plan(
             });
         }
     };
-    if let Some(asked) = scenario.filter(|asked| *asked != file.plan.scenario) {
+    if let Some(asked) = scenario.filter(|asked| *asked != file.plan.base.scenario) {
         return Err(Error::OtherScenario {
-            of: file.plan.scenario,
+            of: file.plan.base.scenario,
             asked: asked.to_owned(),
         });
     }
-    if let Some(other) = profile.filter(|asked| *asked != file.plan.disk.profile) {
-        file.plan.disk.profile = other;
+    if let Some(other) = profile.filter(|asked| *asked != file.plan.base.disk.profile) {
+        file.plan.base.disk.profile = other;
         // The expected verdicts hold only for the file's own profile.
         file.expect.clear();
     }
     Ok(LoadedPlan {
-        seed: Seed::Number(file.plan.seed),
+        seed: Seed::Number(file.plan.base.seed),
         plan: file.plan,
         file: path,
         about: file.about,
@@ -76,13 +76,14 @@ pub fn load_plan(
 }
 
 /// Generates the plan of a seed. `unbounded` lets any number of disks go bad.
-pub fn draw(scenario: &str, seed: u64, profile: Profile, unbounded: bool) -> Result<Plan, Error> {
-    let drawn = if unbounded {
-        generate_unbounded(scenario, seed)
-    } else {
-        generate(scenario, seed)
-    };
+pub fn draw(
+    scenario: &str,
+    seed: u64,
+    profile: Profile,
+    unbounded: bool,
+) -> Result<FullPlan, Error> {
+    let drawn = generate_full(scenario, seed, unbounded);
     let mut plan = drawn.map_err(|error| Error::Generate(error.to_string()))?;
-    plan.disk.profile = profile;
+    plan.base.disk.profile = profile;
     Ok(plan)
 }

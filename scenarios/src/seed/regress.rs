@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use afterimage_disk::numbers::plural;
 use afterimage_sim::__private::{IdleStep, idle_steps, require_effects};
 use afterimage_sim::mutants::{self, MutantInfo};
-use afterimage_sim::run::{Detail, RunOptions, run_fresh};
-use afterimage_sim::runner::pool;
+use afterimage_sim::run::{Detail, RunOptions};
+use afterimage_sim::runner::{Runner, pool};
 use afterimage_sim::verdict::Verdict;
 use serde::Serialize;
 
@@ -136,7 +136,9 @@ impl Case<'_> {
         if !matches!(self.expected, Verdict::Fail(_)) {
             options = options.traced(Detail::Story);
         }
-        let mut report = run_fresh(&self.file.file.plan, options);
+        let plan = &self.file.file.plan;
+        let runner = Runner::new(self.mutant).for_plan(plan);
+        let mut report = runner.run_with(&plan.base, options);
         if self.file.is_hand_written {
             require_effects(&mut report);
         }

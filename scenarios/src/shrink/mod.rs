@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use afterimage_disk::numbers::{plural, seconds};
 use afterimage_sim::mutants;
-use afterimage_sim::plan::Plan;
-use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
+use afterimage_sim::plan::seed_file::{Expectation, FullSeedFile};
+use afterimage_sim::plan::{FullPlan, Plan};
 use afterimage_sim::report::RunReport;
-use afterimage_sim::run::{RunOptions, run_fresh};
+use afterimage_sim::run::RunOptions;
+use afterimage_sim::runner::Runner;
 use afterimage_sim::shrink::{Shrunk, StopReason};
 use afterimage_sim::verdict::Verdict;
 use serde::Serialize;
@@ -42,12 +43,14 @@ pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
 
     let clock = Stopwatch::start();
     let before = failed.resolved.clone();
-    let shrunk = smallest_with_progress(&goal, failed, cli::jobs(args.jobs), args.budget);
+    let runner = Runner::new(goal.mutant).for_plan(&loaded.plan);
+    let (runner, shrunk) =
+        smallest_with_progress(runner, &goal, failed, cli::jobs(args.jobs), args.budget);
     let wall = clock.elapsed();
 
-    let file = seed_file(&loaded, &goal, &shrunk.report);
+    let file = seed_file(&runner, &loaded, &goal, &shrunk.report);
     sink.write(file.to_string().as_bytes())?;
-    print(&mut out, &goal, &before, &shrunk, wall)?;
+    print(&mut out, &goal, &before, &file.plan, &shrunk, wall)?;
     let command = cli::replay_command(&path, goal.mutant.map(|mutant| mutant.name));
     writeln!(out, "  replay    {command}")?;
     out.flush()?;
@@ -101,14 +104,15 @@ fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, RunReport), 
         let fails = |(_, verdict): &&(Mutant, Verdict)| matches!(verdict, Verdict::Fail(_));
         suspects.extend(expected.iter().filter(fails).map(|(mutant, _)| *mutant));
     }
+    let runner = Runner::new(None).for_plan(&loaded.plan);
     let mut last_verdict = Verdict::Pass;
     for mutant in suspects {
-        let report = run_fresh(&loaded.plan, RunOptions::with_mutant(mutant));
+        let report = runner.run_with(&loaded.plan.base, RunOptions::with_mutant(mutant));
         if let Verdict::Fail(invariant) = report.verdict {
             // Shrinking must also preserve the file's other expectations, if they hold now.
             let name = mutant.map(|mutant| mutant.name);
             expected.retain(|(other, _)| other.map(|other| other.name) != name);
-            expected.retain(|other| is_met(&report.resolved, *other));
+            expected.retain(|other| is_met(&runner, &report.resolved, *other));
             let goal = Goal {
                 mutant,
                 invariant,
@@ -118,7 +122,7 @@ fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, RunReport), 
         }
         last_verdict = report.verdict;
     }
-    let (scenario, seed) = (&loaded.plan.scenario, loaded.plan.seed);
+    let (scenario, seed) = (&loaded.plan.base.scenario, loaded.plan.base.seed);
     let with = asked.map_or(String::new(), |mutant| {
         format!(" with seeded bug {}", mutant.name)
     });
@@ -139,8 +143,10 @@ fn expected_mutant(expectation: &Expectation) -> Result<Mutant, Error> {
 }
 
 /// Whether the file's expectation is right. If not, shrinking cannot preserve it.
-fn is_met(plan: &Plan, (mutant, verdict): (Mutant, Verdict)) -> bool {
-    let got = run_fresh(plan, RunOptions::with_mutant(mutant)).verdict;
+fn is_met(runner: &Runner, plan: &Plan, (mutant, verdict): (Mutant, Verdict)) -> bool {
+    let got = runner
+        .run_with(plan, RunOptions::with_mutant(mutant))
+        .verdict;
     if got != verdict {
         let on = mutant.map_or("the engine", |mutant| mutant.name);
         note(&format!(
@@ -155,14 +161,19 @@ fn default_path(loaded: &LoadedPlan, mutant: Mutant) -> Result<PathBuf, Error> {
     files::prepare_dir(dir)?;
     let name = match loaded.file.as_deref().and_then(Path::file_name) {
         Some(name) => dir.join(name),
-        None => dir.join(seed::file::name(&loaded.plan, mutant)),
+        None => dir.join(seed::file::name(&loaded.plan.base, mutant)),
     };
     Ok(seed::file::path_of_shrunk(&name))
 }
 
 /// The original file with the smaller plan, or a new file if there was only a seed.
-fn seed_file(loaded: &LoadedPlan, goal: &Goal, smallest: &RunReport) -> SeedFile {
-    let mut file = seed::file::of_failure(smallest, goal.mutant);
+fn seed_file(
+    runner: &Runner,
+    loaded: &LoadedPlan,
+    goal: &Goal,
+    smallest: &RunReport,
+) -> FullSeedFile {
+    let mut file = seed::file::of_failure(runner, smallest, goal.mutant);
     if !loaded.about.is_empty() {
         file.about.clone_from(&loaded.about);
     }
@@ -185,6 +196,7 @@ fn print(
     out: &mut Out,
     goal: &Goal,
     before: &Plan,
+    smallest: &FullPlan,
     shrunk: &Shrunk,
     wall: Duration,
 ) -> Result<(), Error> {
@@ -195,7 +207,7 @@ fn print(
         format!(", with seeded bug {}", mutant.name)
     });
     writeln!(out, "{} {:#x}: {verdict}{with}", after.scenario, after.seed)?;
-    for line in after.to_string().lines() {
+    for line in smallest.to_string().lines() {
         writeln!(out, "    {line}")?;
     }
     writeln!(out, "  observed  {}", report.detail())?;

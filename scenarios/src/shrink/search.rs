@@ -22,14 +22,22 @@ pub struct Goal {
     pub others: Vec<(Mutant, Verdict)>,
 }
 
-/// Shrinks the plan of a failed run, trying at most `budget` candidates.
-pub fn smallest_with_progress(goal: &Goal, failed: RunReport, jobs: usize, budget: u64) -> Shrunk {
+/// Shrinks the plan of a failed run, trying at most `budget` candidates. Also returns the runner
+/// that repeats the smaller one.
+pub fn smallest_with_progress(
+    runner: Runner,
+    goal: &Goal,
+    failed: RunReport,
+    jobs: usize,
+    budget: u64,
+) -> (Runner, Shrunk) {
     let mut progress = Progress::new("candidates", None);
-    let runner = Runner::new(goal.mutant).jobs(jobs);
-    let runner = runner.until(interrupt::requested);
-    runner.smallest(failed, &goal.others, budget, |steps| {
+    let runner = runner.jobs(jobs).until(interrupt::requested);
+    let (runner, failed) = runner.simplest(failed, &goal.others);
+    let shrunk = runner.smallest(failed, &goal.others, budget, |steps| {
         progress.advance(|| format!(", {} left", plural(steps as u64, "step")));
-    })
+    });
+    (runner, shrunk)
 }
 
 #[cfg(test)]

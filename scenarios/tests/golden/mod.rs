@@ -9,7 +9,7 @@ use std::process::Command;
 
 use afterimage_disk::recording::Recording;
 use afterimage_prerequisites::require;
-use afterimage_sim::plan::seed_file::SeedFile;
+use afterimage_sim::plan::seed_file::{FullSeedFile, SeedFile};
 use serde_json::{Deserializer, Value};
 
 use crate::machine::recorder;
@@ -208,6 +208,23 @@ fn released_seed_files_and_plans_are_read_whole() {
         let bare = text.split("'''\n").nth(1).expect("a plan");
         assert_eq!(bare.parse(), Ok(file.plan));
     }
+}
+
+#[test]
+fn a_plan_of_version_2_is_read_whole() {
+    let text = read(&golden("plan-2.toml"));
+    let file: FullSeedFile = text.parse().expect("a seed file");
+    let node = file.plan.node;
+    assert_eq!(
+        (
+            node.plain,
+            node.snapshot_bytes,
+            node.backlog_max,
+            node.apply_us
+        ),
+        (true, 4096, 16, 2000)
+    );
+    assert_eq!(file.to_string(), text);
 }
 
 /// Reports name their recording by its fingerprint, and `merge` compares it.

@@ -3,8 +3,8 @@
 
 mod machine;
 mod message;
-mod setup;
 
+use std::cell::Cell;
 use std::path::Path;
 
 use afterimage_engine::job::yield_now;
@@ -16,10 +16,10 @@ use afterimage_engine::{Host, Membership, Step};
 pub(crate) use self::machine::take_machine_us;
 
 use self::machine::TimedKv;
-use self::setup::Setup;
 use crate::check::available::DEADLINE_TIMEOUTS;
 use crate::member::{Answer, Error, Input, Member, Operate, Out, Start, Status};
-use crate::plan::{Cluster, Heal, Plan};
+use crate::mutants::MutantInfo;
+use crate::plan::{Cluster, Heal, NamedPlan, NodeSetup, Plan};
 use crate::report::RunReport;
 use crate::run_options::RunOptions;
 use crate::trace::Contents;
@@ -33,13 +33,25 @@ pub(crate) const MACHINE_TASK: usize = Task::ALL.len();
 /// A loan is given back after this many steps at the latest.
 const LOAN_STEPS_MAX: u32 = 4;
 
+thread_local! {
+    /// That of the run on this thread. `Start` is released, and can't bring it to `open`.
+    static SETUP: Cell<NodeSetup> = Cell::default();
+}
+
 /// Carries out a plan with the engine's nodes.
-pub(crate) fn run(plan: &Plan, options: &RunOptions) -> RunReport {
-    let setup = Setup::of(plan, options.mutant);
-    setup.make_current();
+pub(crate) fn run(plan: &Plan, mut setup: NodeSetup, options: &RunOptions) -> RunReport {
+    if options.mutant.is_some_and(MutantInfo::has_plain_nodes) {
+        setup = NodeSetup {
+            plain: true,
+            ..NodeSetup::default()
+        };
+    }
+    // Their steps wait for the messages of that protocol, and their traces pin it.
+    setup.plain |= NamedPlan::story(&plan.scenario).is_some();
+    SETUP.set(setup);
     let deadline_us = DEADLINE_TIMEOUTS * world::timeout_us(plan);
     // `--unbounded` heals nobody, and checks safety alone.
-    let must_serve = setup.keeps_serving && plan.cluster.heal != Heal::Nobody;
+    let must_serve = !setup.plain && plan.cluster.heal != Heal::Nobody;
     world::run_with_deadline::<Engine>(plan, options, must_serve.then_some(deadline_us))
 }
 
@@ -88,12 +100,12 @@ impl Member for Engine {
 
     async fn open(start: Start) -> Result<Self, Error> {
         let mut builder = NodeBuilder::new(config(&start));
-        let setup = Setup::current();
-        if setup.keeps_serving {
+        let setup = SETUP.get();
+        if !setup.plain {
             builder = builder.keep_serving().follow_space(setup.snapshot_bytes);
         }
-        if let Some(backlog_max) = setup.backlog_max {
-            builder = builder.lend_machine(backlog_max);
+        if setup.backlog_max > 0 {
+            builder = builder.lend_machine(setup.backlog_max);
         }
         let machine = TimedKv::new(setup.apply_us);
         let (node, _report) = builder
@@ -157,7 +169,7 @@ impl Member for Engine {
     fn operate(&mut self, ask: Operate, out: &mut Out<Message>) -> Result<Option<Answer>, Error> {
         // `Refused` has no variant for this. Without an answer, the operator asks again.
         if let Operate::Change(Change::Remove(id)) = ask
-            && Setup::current().keeps_serving
+            && !SETUP.get().plain
             && self.node.check_removal(id).is_err()
         {
             return Ok(None);

@@ -28,13 +28,13 @@ mod workload;
 
 pub use self::protocol::Fault;
 pub(crate) use self::protocol::{add_lasting_faults, generate_with};
-pub(crate) use self::serving::{SERVING, has_slow_machine};
+pub(crate) use self::serving::SERVING;
 pub use self::storm::STORM;
 
 use self::generator::Focus;
 use self::kind::Kind;
 use self::settings::{draw_cluster, draw_disk, draw_net, draw_workload, with_store_options};
-use super::{Heal, NamedPlan, Plan, STORE, STORIES, WORKLOADS};
+use super::{FullPlan, Heal, NamedPlan, Plan, STORE, STORIES, WORKLOADS};
 use crate::protocol::{Protocol, custom};
 use crate::rng::{Ratio, SimRng};
 
@@ -67,18 +67,25 @@ fn known_names() -> String {
     names.join(", ")
 }
 
-/// The plan of `seed`. It always has at least one step.
+/// The base of the plan of `seed`: see [`generate_full`].
 pub fn generate(scenario: &str, seed: u64) -> Result<Plan, UnknownScenario> {
-    draw_by_name(scenario, seed, /* unbounded */ false)
+    Ok(generate_full(scenario, seed, /* unbounded */ false)?.base)
 }
 
-/// Like [`generate`], but any number of disks may go bad, and the cluster need not converge at the
-/// end: this tests safety alone. It changes only the drawn plans for clusters of the engine.
+/// Like [`generate`], with `unbounded`.
 pub fn generate_unbounded(scenario: &str, seed: u64) -> Result<Plan, UnknownScenario> {
-    draw_by_name(scenario, seed, /* unbounded */ true)
+    Ok(generate_full(scenario, seed, /* unbounded */ true)?.base)
 }
 
-fn draw_by_name(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, UnknownScenario> {
+/// The plan of `seed`. It always has at least one step.
+///
+/// `unbounded`: any number of disks may go bad, and the cluster need not converge at the end. This
+/// tests safety alone. It changes only the drawn plans for clusters of the engine.
+pub fn generate_full(
+    scenario: &str,
+    seed: u64,
+    unbounded: bool,
+) -> Result<FullPlan, UnknownScenario> {
     let unknown = || UnknownScenario {
         name: scenario.to_string(),
     };
@@ -88,29 +95,26 @@ fn draw_by_name(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, Unkn
         let Protocol {
             name, has_leader, ..
         } = *protocol;
-        return Ok(generate_with(
-            name,
-            has_leader,
-            members,
-            seed,
-            Fault::DEFAULT,
-        ));
+        return Ok(generate_with(name, has_leader, members, seed, Fault::DEFAULT).into());
     }
     if let Some(workload) = NamedPlan::workload(scenario) {
-        return Ok(workload::draw(workload, seed));
+        return Ok(workload::draw(workload, seed).into());
     }
     if let Some(story) = NamedPlan::story(scenario).map(NamedPlan::plan) {
-        return Ok(Plan { seed, ..story });
+        return Ok(Plan { seed, ..story }.into());
     }
     Ok(match scenario {
-        STORE => store::draw(seed),
-        SWARM => swarm::draw(seed, unbounded),
+        STORE => store::draw(seed).into(),
+        SWARM => FullPlan {
+            base: swarm::draw(seed, unbounded),
+            node: swarm::node_setup(seed),
+        },
         SERVING => serving::draw(seed, unbounded),
-        STORM => storm::draw(seed, unbounded),
+        STORM => storm::draw(seed, unbounded).into(),
         _ => {
             let found = CLUSTERS.into_iter().find(|(name, ..)| *name == scenario);
             let (_, nodes, more_kinds) = found.ok_or_else(unknown)?;
-            draw_plan(scenario, seed, nodes, more_kinds, unbounded)
+            draw_plan(scenario, seed, nodes, more_kinds, unbounded).into()
         }
     })
 }

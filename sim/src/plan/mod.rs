@@ -17,6 +17,7 @@ mod action_text;
 mod disk_fault_text;
 mod edit;
 mod fields;
+mod full;
 mod kinds;
 mod milestone;
 mod named;
@@ -30,6 +31,7 @@ mod words;
 mod tests;
 
 pub use action::{Action, Ask, CountFrom, Side, Target};
+pub use full::{FullPlan, NodeSetup};
 #[doc(hidden)]
 pub use generate::{UnknownScenario, generate};
 pub use milestone::{MessageKind, Milestone};
@@ -47,8 +49,8 @@ use afterimage_engine::NodeId;
 use crate::disk::{Fates, SimFs};
 use crate::rng::hash;
 
-/// The version of the text form that is written, and the newest that is read.
-const VERSION: u32 = 1;
+/// The newest version of the text form. A plan is written in the oldest one that can say it.
+const VERSION: u32 = 2;
 
 /// The scenario whose steps drive one store directly: all of them are
 /// [`Action::Store`], and no other scenario has such steps.
@@ -57,7 +59,8 @@ pub const STORE: &str = "store";
 /// The node to which the events of that scenario belong.
 pub(crate) const NODE: NodeId = NodeId(1);
 
-/// A run, fully described: replaying it draws no fault from a random stream.
+/// A run, fully described unless it is the base of a [`FullPlan`]: replaying it draws no fault from
+/// a random stream.
 /// Latencies and the faults of single messages follow from `seed` by hashing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Plan {

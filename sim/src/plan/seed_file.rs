@@ -23,7 +23,7 @@ use std::str::FromStr;
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::{Plan, PlanError};
+use super::{FullPlan, Plan, PlanError};
 use crate::verdict::Verdict;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +33,25 @@ pub struct SeedFile {
     /// At least one, each for a different mutant.
     pub expect: Vec<Expectation>,
     pub plan: Plan,
+}
+
+/// The open form of a [`SeedFile`], which can hold any plan.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FullSeedFile {
+    pub about: String,
+    pub expect: Vec<Expectation>,
+    pub plan: FullPlan,
+}
+
+impl FullSeedFile {
+    pub fn new(about: String, expect: Vec<Expectation>, plan: FullPlan) -> Self {
+        FullSeedFile {
+            about,
+            expect,
+            plan,
+        }
+    }
 }
 
 /// The verdict that the plan must give with one of the bugs planted, or without any.
@@ -80,28 +99,44 @@ impl FromStr for SeedFile {
     type Err = SeedFileError;
 
     fn from_str(text: &str) -> Result<SeedFile, SeedFileError> {
-        let text = text.trim_start_matches('\u{feff}');
-        if is_bare_plan(text) {
-            return Ok(SeedFile {
-                about: String::new(),
-                expect: vec![Expectation {
-                    mutant: None,
-                    verdict: Verdict::Pass,
-                }],
-                plan: text.parse().map_err(SeedFileError::Plan)?,
-            });
-        }
-        let raw: RawFile = toml::from_str(text).map_err(|e| SeedFileError::Toml {
-            line: e.span().map_or(1, |span| line_of(text, span.start)),
-            // The parser's message may have several lines.
-            message: e.message().lines().collect::<Vec<_>>().join(", "),
-        })?;
+        let (about, expect, plan) = read(text)?;
         Ok(SeedFile {
-            about: raw.about,
-            expect: read_expectations(text, &raw.expect)?,
-            plan: read_plan(text, &raw.plan)?,
+            about,
+            expect,
+            plan,
         })
     }
+}
+
+impl FromStr for FullSeedFile {
+    type Err = SeedFileError;
+
+    fn from_str(text: &str) -> Result<FullSeedFile, SeedFileError> {
+        let (about, expect, plan) = read(text)?;
+        Ok(FullSeedFile::new(about, expect, plan))
+    }
+}
+
+fn read<P>(text: &str) -> Result<(String, Vec<Expectation>, P), SeedFileError>
+where
+    P: FromStr<Err = PlanError>,
+{
+    let text = text.trim_start_matches('\u{feff}');
+    if is_bare_plan(text) {
+        let passes = Expectation {
+            mutant: None,
+            verdict: Verdict::Pass,
+        };
+        let plan = text.parse().map_err(SeedFileError::Plan)?;
+        return Ok((String::new(), vec![passes], plan));
+    }
+    let raw: RawFile = toml::from_str(text).map_err(|e| SeedFileError::Toml {
+        line: e.span().map_or(1, |span| line_of(text, span.start)),
+        // The parser's message may have several lines.
+        message: e.message().lines().collect::<Vec<_>>().join(", "),
+    })?;
+    let expect = read_expectations(text, &raw.expect)?;
+    Ok((raw.about, expect, read_plan(text, &raw.plan)?))
 }
 
 impl SeedFile {
@@ -163,7 +198,10 @@ fn read_expectations(
 }
 
 /// Parses the embedded plan. The line number of an error is converted to that in the whole file.
-fn read_plan(text: &str, raw: &Spanned<String>) -> Result<Plan, SeedFileError> {
+fn read_plan<P>(text: &str, raw: &Spanned<String>) -> Result<P, SeedFileError>
+where
+    P: FromStr<Err = PlanError>,
+{
     let span = raw.span();
     let source = text.get(span.clone()).unwrap_or_default();
     // A newline right after the opening quotes is not part of the string.
@@ -179,6 +217,13 @@ fn read_plan(text: &str, raw: &Spanned<String>) -> Result<Plan, SeedFileError> {
 }
 
 impl fmt::Display for SeedFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let file = self.clone();
+        FullSeedFile::new(file.about, file.expect, file.plan.into()).fmt(f)
+    }
+}
+
+impl fmt::Display for FullSeedFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "about = {}", quoted(&self.about))?;
         writeln!(f, "expect = [")?;

@@ -24,6 +24,9 @@
 //! in milliseconds unless the key ends in `_us`. A target is a member (`n2`), the `leader`, or
 //! `follower.0` and so on, at the moment when the step is carried out.
 //!
+//! `plan 2` adds the section `node`, such as `node backlog_max=16 apply_us=2000`. Only a
+//! [`FullPlan`] can have it.
+//!
 //! A plan of the scenario `store` drives one store, step by step:
 //!
 //! ```text
@@ -46,21 +49,33 @@ use super::fields;
 use super::problem::{PlanError, Problem, quote};
 use super::store_op_text::store_actions;
 use super::words::HOUR_MS;
-use super::{Action, Cluster, Plan, STORE, Step, VERSION};
+use super::{Action, Cluster, FullPlan, NodeSetup, Plan, STORE, Step, VERSION};
+use crate::protocol;
 
 const SCENARIO_BYTES_MAX: usize = 64;
-const SECTIONS: [&str; 6] = ["scenario", "seed", "cluster", "net", "disk", "workload"];
+const SECTIONS: [&str; 7] = [
+    "scenario", "seed", "cluster", "node", "net", "disk", "workload",
+];
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "plan {VERSION}")?;
-        writeln!(f, "scenario {}", self.scenario)?;
-        writeln!(f, "seed {:#x}", self.seed)?;
-        write_section(f, "cluster", &self.cluster)?;
-        write_section(f, "net", &self.net)?;
-        write_section(f, "disk", &self.disk)?;
-        write_section(f, "workload", &self.workload)?;
-        for step in &self.steps {
+        FullPlan::from(self.clone()).fmt(f)
+    }
+}
+
+impl fmt::Display for FullPlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let FullPlan { base, node } = self;
+        let version = if *node == NodeSetup::default() { 1 } else { 2 };
+        writeln!(f, "plan {version}")?;
+        writeln!(f, "scenario {}", base.scenario)?;
+        writeln!(f, "seed {:#x}", base.seed)?;
+        write_section(f, "cluster", &base.cluster)?;
+        write_section(f, "node", node)?;
+        write_section(f, "net", &base.net)?;
+        write_section(f, "disk", &base.disk)?;
+        write_section(f, "workload", &base.workload)?;
+        for step in &base.steps {
             writeln!(f, "{step}")?;
         }
         Ok(())
@@ -95,16 +110,22 @@ impl fmt::Display for Step {
 impl FromStr for Plan {
     type Err = PlanError;
 
-    /// Reads a plan. Never panics, and uses memory only in proportion to the text.
+    /// Reads a plan. Never panics, and uses memory only in proportion to the text. One that needs a
+    /// [`FullPlan`] is refused.
     fn from_str(text: &str) -> Result<Plan, PlanError> {
-        let text = text.trim_start_matches('\u{feff}');
-        let mut parser = Parser::default();
-        let in_line = |line| move |problem| PlanError { line, problem };
-        for (number, line) in (1..).zip(text.lines()) {
-            parser.line(line).map_err(in_line(number))?;
-        }
-        let last_line = text.lines().count().max(1);
-        parser.finish().map_err(in_line(last_line))
+        let parser = Parser {
+            is_base_only: true,
+            ..Parser::default()
+        };
+        Ok(parser.read(text)?.base)
+    }
+}
+
+impl FromStr for FullPlan {
+    type Err = PlanError;
+
+    fn from_str(text: &str) -> Result<FullPlan, PlanError> {
+        Parser::default().read(text)
     }
 }
 
@@ -122,14 +143,27 @@ fn without_comment(line: &str) -> &str {
 
 #[derive(Default)]
 struct Parser {
-    version_read: bool,
+    is_base_only: bool,
+    /// 0 until it is read.
+    version: u32,
     /// The plan so far. Sections that were not read have their defaults.
     plan: Plan,
+    node: NodeSetup,
     sections_read: BTreeSet<&'static str>,
     step_ids: BTreeSet<u32>,
 }
 
 impl Parser {
+    fn read(mut self, text: &str) -> Result<FullPlan, PlanError> {
+        let text = text.trim_start_matches('\u{feff}');
+        let in_line = |line| move |problem| PlanError { line, problem };
+        for (number, line) in (1..).zip(text.lines()) {
+            self.line(line).map_err(in_line(number))?;
+        }
+        let last_line = text.lines().count().max(1);
+        self.finish().map_err(in_line(last_line))
+    }
+
     fn line(&mut self, line: &str) -> Result<(), Problem> {
         let line = without_comment(line);
         if line.contains(|c: char| c.is_control() && c != '\t') {
@@ -139,9 +173,9 @@ impl Parser {
         let Some((&first, rest)) = tokens.split_first() else {
             return Ok(());
         };
-        if !self.version_read {
-            self.version_read = true;
-            return read_version(first, rest);
+        if self.version == 0 {
+            self.version = read_version(first, rest)?;
+            return Ok(());
         }
         match SECTIONS.into_iter().find(|section| *section == first) {
             Some(section) => self.section(section, rest),
@@ -155,6 +189,7 @@ impl Parser {
             "scenario" => plan.scenario = read_scenario(only_word(name, rest)?)?,
             "seed" => plan.seed = read_seed(only_word(name, rest)?)?,
             "cluster" => plan.cluster = read_cluster(rest)?,
+            "node" => fields::read(&mut self.node, rest)?,
             "net" => fields::read(&mut plan.net, rest)?,
             "disk" => fields::read(&mut plan.disk, rest)?,
             "workload" => fields::read(&mut plan.workload, rest)?,
@@ -167,7 +202,23 @@ impl Parser {
             let what = format!("section `{name}`");
             return Err(Problem::Duplicate { what });
         }
-        Ok(())
+        self.check_node()
+    }
+
+    /// Refuses a section `node` that would have no effect, or that an older version would refuse.
+    fn check_node(&self) -> Result<(), Problem> {
+        let allowed = if !self.sections_read.contains("node") {
+            return Ok(());
+        } else if self.plan.scenario == STORE || protocol::custom().is_some() {
+            "only for a cluster of the engine"
+        } else if self.is_base_only {
+            "only in a `FullPlan`, for a cluster of the engine"
+        } else if self.version < 2 {
+            "only after the line `plan 2`"
+        } else {
+            return Ok(());
+        };
+        Err(Problem::invalid("a section", "node", allowed))
     }
 
     fn step(&mut self, first: &str, rest: &[&str]) -> Result<(), Problem> {
@@ -203,8 +254,8 @@ impl Parser {
         Ok(())
     }
 
-    fn finish(self) -> Result<Plan, Problem> {
-        if !self.version_read {
+    fn finish(self) -> Result<FullPlan, Problem> {
+        if self.version == 0 {
             return Err(Problem::Header {
                 found: "nothing".to_string(),
             });
@@ -213,7 +264,8 @@ impl Parser {
             let what = "section `scenario`";
             return Err(Problem::Missing { what });
         }
-        Ok(self.plan)
+        let (base, node) = (self.plan, self.node);
+        Ok(FullPlan { base, node })
     }
 }
 
@@ -233,14 +285,14 @@ fn default_action(name: &str, on_store: bool) -> Result<Action, Problem> {
     })
 }
 
-fn read_version(first: &str, rest: &[&str]) -> Result<(), Problem> {
+fn read_version(first: &str, rest: &[&str]) -> Result<u32, Problem> {
     let version = match rest {
         [version] if first == "plan" => version.parse().ok(),
         _ => None,
     };
     match version {
         Some(found) if found > VERSION => Err(Problem::Version { found }),
-        Some(VERSION) => Ok(()),
+        Some(found @ 1..) => Ok(found),
         _ => Err(Problem::Header {
             found: quote(&[&[first], rest].concat().join(" ")),
         }),

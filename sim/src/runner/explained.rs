@@ -153,13 +153,16 @@ impl Explained {
             None => None,
         };
         let planted = mutant.map(|mutant| mutant.name);
-        walkthrough.data(
+        let mut document = walkthrough.data(
             &self.report,
             self.story.as_ref(),
             passing_run.as_ref(),
             &self.replay,
             planted,
-        )
+        );
+        let plan = self.runner.full_plan(&self.report.resolved).to_string();
+        document["run"]["plan"] = plan.trim_end().into();
+        document
     }
 
     /// The HTML report. `run.js` draws it from `document`, the result of [`Explained::document`].

@@ -12,7 +12,7 @@ pub use self::seeds::{Difference, SeedRun, fingerprint};
 
 use crate::member::Member;
 use crate::mutants::MutantInfo;
-use crate::plan::Plan;
+use crate::plan::{FullPlan, NodeSetup, Plan};
 use crate::report::RunReport;
 use crate::run_options::{Detail, RunOptions};
 use crate::watchdog::run_fresh;
@@ -21,7 +21,8 @@ use crate::{protocol, run, world};
 /// Runs plans with the members of one protocol, and one seeded bug or none.
 #[derive(Debug, Clone, Copy)]
 pub struct Runner {
-    run: fn(&Plan, &RunOptions, Option<u64>) -> RunReport,
+    run: fn(&Runner, &Plan, &RunOptions) -> RunReport,
+    node: NodeSetup,
     /// Within which a healthy majority of a user's members must answer.
     deadline_us: Option<u64>,
     is_engine: bool,
@@ -34,7 +35,8 @@ impl Runner {
     /// For the protocol of this program: the engine, unless [`run::set_protocol`] was called.
     pub fn new(mutant: Option<&'static MutantInfo>) -> Self {
         Runner {
-            run: |plan, options, _| run::run(plan, options),
+            run: |runner, plan, options| run::run_with_nodes(plan, runner.node, options),
+            node: NodeSetup::default(),
             deadline_us: None,
             is_engine: protocol::custom().is_none(),
             mutant,
@@ -48,7 +50,9 @@ impl Runner {
         deadline_us: Option<u64>,
     ) -> Self {
         Runner {
-            run: world::run_with_deadline::<M>,
+            run: |runner, plan, options| {
+                world::run_with_deadline::<M>(plan, options, runner.deadline_us)
+            },
             deadline_us,
             is_engine: false,
             ..Runner::new(mutant)
@@ -71,15 +75,25 @@ impl Runner {
         RunOptions::with_mutant(self.mutant)
     }
 
-    fn run_with(&self, plan: &Plan, options: RunOptions) -> RunReport {
-        let Runner {
-            run, deadline_us, ..
-        } = *self;
-        run_fresh(
-            move |plan, options| run(plan, options, deadline_us),
-            plan,
-            options,
-        )
+    /// Takes over what `plan` has beyond its base. Each [`Plan`] is then run, shrunk and explained
+    /// together with that.
+    pub fn for_plan(mut self, plan: &FullPlan) -> Self {
+        let FullPlan { base: _, node } = plan;
+        self.node = *node;
+        self
+    }
+
+    /// The whole plan that this runner carries out for `base`.
+    pub fn full_plan(&self, base: &Plan) -> FullPlan {
+        let (base, node) = (base.clone(), self.node);
+        FullPlan { base, node }
+    }
+
+    /// Carries out a plan on a thread of its own. `options` says which bug is seeded.
+    pub fn run_with(&self, plan: &Plan, options: RunOptions) -> RunReport {
+        let runner = *self;
+        let run = move |plan: &Plan, options: &RunOptions| (runner.run)(&runner, plan, options);
+        run_fresh(run, plan, options)
     }
 
     fn run(&self, plan: &Plan) -> RunReport {

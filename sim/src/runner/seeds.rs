@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use super::{Runner, pool};
-use crate::plan::Plan;
+use crate::plan::{FullPlan, Plan};
 use crate::report::RunReport;
 use crate::run_options::Detail;
 use crate::trace::first_difference;
@@ -24,6 +24,8 @@ pub struct SeedRun {
     pub scenario: &'static str,
     pub seed: u64,
     pub report: RunReport,
+    /// The one that repeats it: see [`Runner::for_plan`].
+    pub runner: Runner,
     pub wall: Duration,
     /// How the second run differed.
     pub difference: Option<Difference>,
@@ -74,22 +76,24 @@ impl Runner {
     ///
     /// `repeat` is called for each run, on its thread: see [`Runner::spot_check`].
     #[allow(clippy::disallowed_methods)] // The limit is in real time, and no run reads it.
-    pub fn campaign<E: Send>(
+    pub fn campaign_of_full_plans<E: Send>(
         &self,
         runs: Option<u64>,
         time: Option<Duration>,
-        plan_of: impl Fn(u64) -> Result<(&'static str, Plan), E> + Sync,
+        plan_of: impl Fn(u64) -> Result<(&'static str, FullPlan), E> + Sync,
         repeat: impl Fn(&Plan, &SeedRun) -> Result<Option<Difference>, E> + Sync,
         mut take: impl FnMut(SeedRun) -> Result<ControlFlow<()>, E>,
     ) -> Result<(), E> {
         let run_one = |number| {
             let began = Instant::now();
             let (scenario, plan) = plan_of(number)?;
+            let (runner, plan) = (self.for_plan(&plan), plan.base);
             let mut run = SeedRun {
                 number,
                 scenario,
                 seed: plan.seed,
-                report: self.run(&plan),
+                report: runner.run(&plan),
+                runner,
                 wall: began.elapsed(),
                 difference: None,
             };
@@ -110,6 +114,19 @@ impl Runner {
         stopped.unwrap_or(Ok(()))
     }
 
+    /// [`Runner::campaign_of_full_plans`] for plans that have only a base.
+    pub fn campaign<E: Send>(
+        &self,
+        runs: Option<u64>,
+        time: Option<Duration>,
+        plan_of: impl Fn(u64) -> Result<(&'static str, Plan), E> + Sync,
+        repeat: impl Fn(&Plan, &SeedRun) -> Result<Option<Difference>, E> + Sync,
+        take: impl FnMut(SeedRun) -> Result<ControlFlow<()>, E>,
+    ) -> Result<(), E> {
+        let plan_of = |number| plan_of(number).map(|(name, plan)| (name, self.full_plan(&plan)));
+        self.campaign_of_full_plans(runs, time, plan_of, repeat, take)
+    }
+
     /// Repeats the run in this process if it failed, or is one of the first of a user's protocol.
     pub fn spot_check(&self, plan: &Plan, run: &SeedRun) -> Option<Difference> {
         let is_early = !self.is_engine && run.number < REPEATED_RUNS;
@@ -117,10 +134,10 @@ impl Runner {
         if !(is_early || has_failed) || !run.can_be_repeated() {
             return None;
         }
-        let Ok(difference) = self.compare(plan, &run.report, |trace| {
+        let Ok(difference) = run.runner.compare(plan, &run.report, |trace| {
             let mut options = self.options();
             options.trace = trace;
-            let again = self.run_with(plan, options);
+            let again = run.runner.run_with(plan, options);
             Ok::<_, Infallible>((fingerprint(&again), again.trace.unwrap_or_default()))
         });
         difference

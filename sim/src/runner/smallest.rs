@@ -5,13 +5,43 @@ use std::ops::ControlFlow;
 use super::{Runner, pool};
 use crate::check::available::is_unavailability;
 use crate::mutants::MutantInfo;
-use crate::plan::Plan;
+use crate::plan::{NodeSetup, Plan};
 use crate::report::RunReport;
 use crate::run_options::RunOptions;
 use crate::shrink::{Shrunk, Tried, shrink};
 use crate::verdict::Verdict;
 
 impl Runner {
+    /// Leaves out what [`Runner::for_plan`] has added, if the run fails without it as `smallest`
+    /// demands. Call this before that.
+    pub fn simplest(
+        self,
+        failed: RunReport,
+        others: &[(Option<&'static MutantInfo>, Verdict)],
+    ) -> (Runner, RunReport) {
+        let node = NodeSetup::default();
+        let bare = Runner { node, ..self };
+        let goal = kind_of_failure(&failed);
+        let report = (self.node != node).then(|| bare.fails_alike(&failed.resolved, goal, others));
+        report
+            .flatten()
+            .map_or((self, failed), |report| (bare, report))
+    }
+
+    fn fails_alike(
+        &self,
+        candidate: &Plan,
+        goal: (Verdict, bool, bool),
+        others: &[(Option<&'static MutantInfo>, Verdict)],
+    ) -> Option<RunReport> {
+        let report = self.run(candidate);
+        let as_expected = |(mutant, verdict): &(_, Verdict)| {
+            let options = RunOptions::with_mutant(*mutant);
+            self.run_with(&report.resolved, options).verdict == *verdict
+        };
+        (kind_of_failure(&report) == goal && others.iter().all(as_expected)).then_some(report)
+    }
+
     /// Shrinks the plan of a failed run, trying at most `budget` candidates. A candidate must fail
     /// in the same way, and give each verdict of `others` with its seeded bug. `on_progress` is
     /// called after each candidate, with the lowest step count so far.
@@ -24,14 +54,6 @@ impl Runner {
     ) -> Shrunk {
         let mut fewest_steps = failed.resolved.steps.len();
         let goal = kind_of_failure(&failed);
-        let run_candidate = |candidate: &Plan| {
-            let report = self.run(candidate);
-            let as_expected = |(mutant, verdict): &(_, Verdict)| {
-                let options = RunOptions::with_mutant(*mutant);
-                self.run_with(&report.resolved, options).verdict == *verdict
-            };
-            (kind_of_failure(&report) == goal && others.iter().all(as_expected)).then_some(report)
-        };
         // `shrink` asks for the first candidate of each batch that still fails. Results are taken in
         // order, so the number of rejected candidates is also the index of that one.
         shrink(failed, budget, &mut |candidates| {
@@ -40,7 +62,7 @@ impl Runner {
                 self.jobs,
                 candidates.len() as u64,
                 || !(self.is_interrupted)(),
-                |number| run_candidate(&candidates[number as usize]),
+                |number| self.fails_alike(&candidates[number as usize], goal, others),
                 |_, accepted| {
                     if let Some(report) = accepted {
                         fewest_steps = fewest_steps.min(report.resolved.steps.len());

@@ -9,7 +9,7 @@ use super::kind::Kind;
 use super::settings::{draw_cluster, draw_disk, draw_net, draw_workload, with_store_options};
 use super::{faults, ratio, small_disks};
 use crate::plan::words::HOUR_MS;
-use crate::plan::{Action, Ask, Cluster, Heal, Net, Plan, Target, Workload};
+use crate::plan::{Action, Ask, Cluster, FullPlan, Heal, Net, NodeSetup, Plan, Target, Workload};
 use crate::rng::{Ratio, SimRng};
 use crate::world::timeout_us;
 
@@ -26,19 +26,15 @@ const HARDSHIPS: &[fn(&mut Plan, &mut FaultGenerator)] = &[
     distant_learner,
 ];
 
-/// Whether the state machine of this seed takes time: see `engine/setup.rs`.
-pub(crate) fn has_slow_machine(seed: u64) -> bool {
-    seed % 10 == 9
-}
-
 /// `unbounded`: the cluster need not converge at the end.
-pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
+pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
     let stream = |concern: &str| SimRng::new(seed, &format!("serving/{concern}"));
     let mut rng = stream("hardship");
     let nodes = *rng.pick(&[3, 3, 4, 5]);
     let hardship = *rng.pick(HARDSHIPS);
+    let has_slow_machine = seed % 10 == 9;
     let hardship = match seed % 10 {
-        _ if has_slow_machine(seed) => slow_machine,
+        _ if has_slow_machine => slow_machine,
         2 => small_disks::filling,
         6 => small_disks::filled,
         _ => hardship,
@@ -64,7 +60,14 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
         plan.cluster.heal = Heal::Nobody;
     }
     plan.steps = faults::numbered(generator.planned, plan.cluster.duration_ms);
-    plan
+    let mut node = NodeSetup {
+        backlog_max: 16,
+        ..NodeSetup::default()
+    };
+    if has_slow_machine {
+        (node.backlog_max, node.apply_us) = (10_000, timeout_us(&plan) / 10);
+    }
+    FullPlan { base: plan, node }
 }
 
 /// A minority has faults that never end, sometimes beside a few that do.
@@ -127,6 +130,11 @@ fn thin_links(plan: &mut Plan, generator: &mut FaultGenerator) {
     absence(plan, generator, down_ms);
     plan.disk.sync_us_max = *generator.rng.pick(&[1000, timeout_us(plan) / 5]);
     plan.workload.think_ms_max = timeout_us(plan) / 1000;
+    if value_bytes_max == 500 && generator.rng.chance(ratio(2, 3)) {
+        // The snapshot takes so long that the leader saves several more meanwhile.
+        plan.workload.keys = 256;
+        (plan.cluster.snapshot_every, plan.cluster.trailing_entries) = (8, 0);
+    }
 }
 
 /// Under a steady load, a follower is down for seconds.

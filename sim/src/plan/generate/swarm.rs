@@ -10,7 +10,7 @@ use super::settings::{
     draw_cluster, draw_disk, draw_net, draw_workload, thousandths, with_store_options,
 };
 use super::{SWARM, faults, ratio};
-use crate::plan::{Action, Cluster, Heal, Net, Plan, Step, Target, Workload};
+use crate::plan::{Action, Cluster, Heal, Net, NodeSetup, Plan, Step, Target, Workload};
 use crate::rng::{Ratio, SimRng};
 
 /// A `snapshot_every` that is more entries than a run writes.
@@ -150,4 +150,16 @@ fn gap_and_focus(rng: &mut SimRng, nodes: u64) -> (Ratio, Focus) {
         _ => Focus::None,
     };
     (gap, focus)
+}
+
+/// Half of the seeds have nodes other than the usual ones.
+pub(super) fn node_setup(seed: u64) -> NodeSetup {
+    let mut node = NodeSetup::default();
+    match seed % 8 {
+        1 => node.snapshot_bytes = 4096,
+        3 | 5 => node.backlog_max = 16,
+        7 => node.plain = true,
+        _ => {}
+    }
+    node
 }

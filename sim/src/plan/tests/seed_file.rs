@@ -58,8 +58,8 @@ fn refusals_of_seed_files() {
         "line 5: target is missing",
     );
     assert_refused(
-        &format!("{pass}plan = \"plan 2\""),
-        "line 3: plan version 2, this build knows up to 1",
+        &format!("{pass}plan = \"plan 3\""),
+        "line 3: plan version 3, this build knows up to 2",
     );
     assert_refused(
         "# a bare plan\nplan 1\nnet x=1",

@@ -180,7 +180,7 @@ fn the_defaults_of_version_1() {
 fn refusals_of_the_header() {
     check("", "line 1: expected `plan 1`, found nothing");
     check("\n# x\n", "line 2: expected `plan 1`, found nothing");
-    check("plan 2", "line 1: plan version 2, this build knows up to 1");
+    check("plan 3", "line 1: plan version 3, this build knows up to 2");
     check("plan 0", "line 1: expected `plan 1`, found `plan 0`");
     check(
         "plan one two",
@@ -237,7 +237,7 @@ fn refusals_of_sections() {
           ! line 4: section `net` after the first step; sections come first
         nett
           ! line 3: unknown section or step `nett`; \
-            known: scenario, seed, cluster, net, disk, workload, and steps such as `s1`
+            known: scenario, seed, cluster, node, net, disk, workload, and steps such as `s1`
         net \u{7}
           ! line 3: a control character";
     check_refusals("raft-3", cases);
@@ -336,4 +336,27 @@ fn refusals_of_store_steps() {
         s1 unreadable bit=1
           ! line 3: unknown key `bit`; known: file, sector";
     check_refusals("store", cases);
+}
+
+#[test]
+fn the_section_node_needs_version_2_and_a_cluster_of_the_engine() {
+    use crate::plan::FullPlan;
+    let text = "plan 2\nscenario raft-3\nseed 0x0\nnode plain backlog_max=4 apply_us=9\n";
+    let mut plan: FullPlan = text.parse().unwrap();
+    assert_eq!(plan.to_string(), text);
+    plan.node = Default::default();
+    assert_eq!(plan.to_string(), "plan 1\nscenario raft-3\nseed 0x0\n");
+    assert_eq!("plan 2\nscenario raft-3".parse(), Ok(plan.base));
+
+    let refusal = |text: &str| text.parse::<FullPlan>().unwrap_err().to_string();
+    assert_eq!(
+        refusal(&text.replace("plan 2", "plan 1")),
+        "line 4: a section is `node`; allowed: only after the line `plan 2`"
+    );
+    for text in ["node plain\nscenario store", "scenario store\nnode plain"] {
+        assert!(refusal(&format!("plan 2\n{text}")).ends_with("for a cluster of the engine"));
+    }
+    // Dropping the section would give another run.
+    let base_only = text.parse::<Plan>().unwrap_err().to_string();
+    assert!(base_only.contains("only in a `FullPlan`"), "{base_only}");
 }
