@@ -1,5 +1,7 @@
 //! One run: the workload under faults, the recovery, and the checks at the end.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use std::{env, fmt};
@@ -23,12 +25,21 @@ pub type Wanted<'a> = &'a (dyn Fn(&Resources) -> bool + Sync);
 /// New faults and changes of the members come for this long.
 const FAULTS_LAST: Duration = Duration::from_secs(3);
 const RECOVERY_MAX: Duration = Duration::from_secs(6);
+/// How often a server may log the same line in a second.
+const REPEATS_MAX: u32 = 50;
 
 /// Does nothing unless the resources that the seed draws are wanted.
 pub async fn run(is_wanted: Wanted<'_>) -> Coverage {
     dice::seed();
-    logs::capture(|line| {
+    let repeats = RefCell::new(BTreeMap::new());
+    logs::capture(move |line| {
         narrate(format_args!("{line}"));
+        let mut repeats = repeats.borrow_mut();
+        let count = repeats
+            .entry((now().as_secs(), line.to_owned()))
+            .or_insert(0);
+        *count += 1;
+        assert!(*count <= REPEATS_MAX, "the log is flooded: {line}");
         // All parties are correct, so only a slow one may be turned away.
         let is_refusal = line.starts_with("closed a connection") && !line.contains("timed out");
         assert!(!is_refusal, "{line}");

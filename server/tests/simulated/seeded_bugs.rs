@@ -34,23 +34,23 @@ macro_rules! bugs {
 
 bugs! {
     Rule::FailedSyncsAreFinal, 215, "", quick;
-    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 51, "", quick;
-    Rule::CleaningWaitsForTheSnapshot, 199, "", quick;
+    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 62, "", quick;
+    Rule::CleaningWaitsForTheSnapshot, 261, "", quick;
     Rule::OneVoteATerm, 132, "", quick;
-    Rule::FollowersAcknowledgeWhatIsDurable, 48, "", quick;
-    Rule::ReadsAskAQuorum, 301, "", quick;
+    Rule::FollowersAcknowledgeWhatIsDurable, 183, "", quick;
+    Rule::ReadsAskAQuorum, 325, "", quick;
     Rule::InstallsBringTheirMembers, 9, "", quick;
     LaterRule::MachinesRunOutsideTheNode, 6, "does not report its status", slow;
-    LaterRule::StalledLeadersHandOver, 8, "the disk of leader", quick;
-    LaterRule::StuckLeadersStepDown, 0, "a write is not answered", quick;
+    LaterRule::StalledLeadersHandOver, 45, "the disk of leader", quick;
+    LaterRule::StalledMembersPromiseNoVote, 8630, "no recovery", distant;
     LaterRule::InstallsRunOutsideTheNode, 255, "does not report its status", quick;
-    LaterRule::PiecesFollowTheLink, 0, "unavailable", thin;
-    LaterRule::LogsAreKeptForCatchingUp, 705, "unavailable", distant;
-    LaterRule::LearnersThatKeepUpArePromoted, 62, "is not promoted", distant;
-    LaterRule::ChangesKeepAWorkingMajority, 406, "accepts the voters", quick;
+    LaterRule::PiecesFollowTheLink, 658, "unavailable", thin;
+    LaterRule::LogsAreKeptForCatchingUp, 0, "does not catch up", thin;
+    LaterRule::LearnersThatKeepUpArePromoted, 121, "is not promoted", distant;
+    LaterRule::ChangesKeepAWorkingMajority, 718, "accepts the voters", quick;
     LaterRule::RemovedMembersAreTold, 17, "is not told of its removal", quick;
-    LaterRule::SnapshotsFollowFreeSpace, 60, "out of space", finite;
-    LaterRule::TrailsFollowFreeSpace, 151, "out of space", finite;
+    LaterRule::SnapshotsFollowFreeSpace, 207, "out of space", finite;
+    LaterRule::TrailsFollowFreeSpace, 266, "out of space", finite;
 }
 
 fn quick(resources: &Resources) -> bool {

@@ -15,10 +15,13 @@ const LAG_TIMEOUTS: u64 = 2;
 const LOAD_SHARE: u64 = 4;
 /// The most bytes that may be sent for each byte that is needed.
 const WASTE_MAX: u64 = 2;
+/// So many healthy leaders in a row may give a transfer up, as an operator may make them.
+const RESTARTS_MAX: u32 = 2;
 
 #[derive(Clone, Default)]
 pub(super) struct CatchUp {
     behind: BTreeMap<NodeId, Behind>,
+    abandoned: BTreeMap<NodeId, Abandoned>,
     /// When a member last asked another for its vote.
     campaigned_us: BTreeMap<Link, u64>,
 }
@@ -37,6 +40,19 @@ struct Behind {
     sent_entries: BTreeSet<u64>,
     snapshot_bytes: u64,
     snapshots_begun: u64,
+}
+
+/// The transfers of a snapshot that a member's leaders have left unfinished. Each new leader begins
+/// again, which must not count as necessary work without an end.
+#[derive(Clone)]
+struct Abandoned {
+    /// The last of those leaders, and when its transfer began.
+    leader: NodeId,
+    since_us: u64,
+    durable: Index,
+    count: u32,
+    /// The furthest that one has come.
+    snapshot_bytes: u64,
 }
 
 impl CatchUp {
@@ -74,6 +90,7 @@ impl CatchUp {
 
     pub fn check(&mut self, scene: &Scene) -> Checked {
         let mut before = std::mem::take(&mut self.behind);
+        self.note_abandoned(scene, &before);
         let Some(leader) = scene.leader().filter(|_| scene.resources.is_engine) else {
             return Ok(());
         };
@@ -96,7 +113,9 @@ impl CatchUp {
                 sent_bytes: 0,
                 needed_bytes: 0,
                 sent_entries: BTreeSet::new(),
-                snapshot_bytes: 0,
+                snapshot_bytes: (self.abandoned.get(&id))
+                    .filter(|abandoned| abandoned.count > RESTARTS_MAX)
+                    .map_or(0, |abandoned| abandoned.snapshot_bytes),
                 snapshots_begun: 0,
             });
             if let Some(symptom) = behind.symptom(scene, id) {
@@ -110,6 +129,33 @@ impl CatchUp {
             self.behind.insert(id, behind);
         }
         Ok(())
+    }
+
+    fn note_abandoned(&mut self, scene: &Scene, behind: &BTreeMap<NodeId, Behind>) {
+        let durable = |id| scene.model.node(id).store.durable_index();
+        for (&id, behind) in behind.iter().filter(|(_, it)| it.snapshot_bytes > 0) {
+            let (leader, term) = behind.leader;
+            if scene.leader() == Some(leader) && scene.model.node(leader).leader_term == Some(term)
+            {
+                continue;
+            }
+            let earlier = self.abandoned.remove(&id);
+            let (count, bytes) = earlier.map_or((0, 0), |it| (it.count, it.snapshot_bytes));
+            let abandoned = Abandoned {
+                leader,
+                since_us: behind.since_us,
+                durable: durable(id),
+                count: count + 1,
+                snapshot_bytes: bytes.max(behind.snapshot_bytes),
+            };
+            self.abandoned.insert(id, abandoned);
+        }
+        // Progress or a fault excuses them.
+        self.abandoned.retain(|&id, abandoned| {
+            let healthy_us = scene.group_since_us(&[abandoned.leader, id]);
+            abandoned.durable == durable(id)
+                && healthy_us.is_some_and(|us| us <= abandoned.since_us)
+        });
     }
 
     fn is_behind(&self, scene: &Scene, leader: NodeId, id: NodeId) -> bool {

@@ -57,6 +57,20 @@ fn a_leader_with_a_bad_disk_is_named() {
     }
 }
 
+/// The follower is busy all the time, with snapshots that it never gets to the end of.
+#[cfg(feature = "mutants")]
+#[test]
+fn a_snapshot_that_each_leader_begins_again_is_no_progress() {
+    let steps = "cluster nodes=5 election_ticks=10 duration_ms=22000 snapshot_every=8 \
+                 trail_entries=0 append_bytes_max=1000 chunk_bytes=1024 segment_bytes=4000\n\
+                 net latency_us=2000..2000 bandwidth=75\n\
+                 workload clients=2 keys=256 value_bytes_max=500 think_ms_max=50 reads=0/1 readers=0\n\
+                 s1 @1000 kill follower.0 down=8000\n\
+                 s2 @9100 kill follower.1 down=3600000\ns3 @9100 kill follower.2 down=3600000";
+    let text = fails_only_with("impatient-leader", steps);
+    assert!(text.contains("has had no answer"), "{text}");
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn a_leader_that_only_the_stalled_hear_gives_way() {
@@ -188,4 +202,17 @@ fn a_distant_follower_catches_up_with_one_entry_in_each_message() {
          inflight_max=16\nnet latency_us=25000..25000\n\
          workload clients=3 reads=0/1 think_ms_max=5\ns1 @1000 kill follower.0 down=2000",
     );
+}
+
+#[test]
+fn a_member_whose_disk_hangs_lets_nobody_begin_an_election() {
+    let report = passes(
+        "cluster duration_ms=6000\ns1 @1000 transfer n1\n\
+         s2 @2000 slow n2 factor=1000000 for=9000\ns3 @3000 kill n1 down=9000",
+    );
+    let trace = report.trace.unwrap();
+    let (_, alone) = trace.split_once(" s3 ").unwrap();
+    let (alone, _) = alone.split_once("\n   6000.000").unwrap();
+    assert!(alone.contains(" pre-candidate term="), "{alone}");
+    assert!(!alone.contains(" candidate term="), "{alone}");
 }

@@ -134,6 +134,9 @@ fn thin_links(plan: &mut Plan, generator: &mut FaultGenerator) {
         // The snapshot takes so long that the leader saves several more meanwhile.
         plan.workload.keys = 256;
         (plan.cluster.snapshot_every, plan.cluster.trailing_entries) = (8, 0);
+        if generator.rng.chance(ratio(2, 3)) {
+            kill_the_other_followers(plan, generator, 1100 + down_ms);
+        }
     }
 }
 
@@ -188,9 +191,14 @@ fn slow_machine(plan: &mut Plan, generator: &mut FaultGenerator) {
     plan.cluster.converge_ms = 30_000;
     let (target, down_ms) = (Target::Follower(0), 50);
     generator.push(7000, Action::Kill { target, down_ms });
+    kill_the_other_followers(plan, generator, 7500);
+}
+
+/// So many that the majority needs the first follower.
+fn kill_the_other_followers(plan: &Plan, generator: &mut FaultGenerator, at_ms: u64) {
     for follower in 1..=(plan.cluster.nodes - 1) / 2 {
         let (target, down_ms) = (Target::Follower(follower), HOUR_MS);
-        generator.push(7500, Action::Kill { target, down_ms });
+        generator.push(at_ms, Action::Kill { target, down_ms });
     }
 }
 
