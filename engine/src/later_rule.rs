@@ -18,6 +18,10 @@ pub enum LaterRule {
     StalledLeadersHandOver,
     /// A leader that commits nothing steps down if the others may have a majority that can.
     StuckLeadersStepDown,
+    /// It stays while the member that its majority needs is catching up.
+    LeadersWaitForThoseWhoCatchUp,
+    /// A member that could not store a vote grants no pre-vote.
+    StalledMembersPromiseNoVote,
     /// The pieces of a snapshot grow until they fill the link.
     PiecesFollowTheLink,
     /// The log after a snapshot is kept for the follower that receives it.

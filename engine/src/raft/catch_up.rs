@@ -28,10 +28,13 @@ impl CatchUp {
         }
     }
 
-    pub(super) fn wants(&mut self, offset: u64, tick: u64) {
-        if offset > self.offset {
+    /// Returns whether that is further than ever.
+    pub(super) fn wants(&mut self, offset: u64, tick: u64) -> bool {
+        let is_further = offset > self.offset;
+        if is_further {
             (self.offset, self.advanced_tick) = (offset, tick);
         }
+        is_further
     }
 
     /// The member has the snapshot, and now gets entries.

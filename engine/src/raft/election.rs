@@ -203,6 +203,11 @@ impl Raft {
             self.tell_if_removed(from, term, log);
             return Ok(());
         }
+        // It could not store its vote. The elections that fail for lack of that would keep
+        // postponing the one of a member that can win.
+        if self.serving.is_some() && self.is_stalled() && rule!(StalledMembersPromiseNoVote) {
+            return Ok(());
+        }
         if term > self.term() && self.is_up_to_date(last_index, last_term, log)? {
             self.send_now(from, term, Body::PreVoteReply { granted: true });
         } else {

@@ -25,6 +25,8 @@ pub(super) struct Progress {
     heard_tick: u64,
     /// When the member last answered something other than a heartbeat.
     answered_tick: u64,
+    /// When it last got further, in the log or in a snapshot.
+    advanced_tick: u64,
     /// Both only with the rules of `serving.rs`.
     window: Option<Window>,
     catch_up: Option<CatchUp>,
@@ -86,6 +88,7 @@ impl Progress {
             ticks: 0,
             heard_tick: 0,
             answered_tick: 0,
+            advanced_tick: 0,
             window,
             catch_up: None,
         }
@@ -107,6 +110,10 @@ impl Progress {
 
     pub(super) fn unanswered_ticks(&self) -> u64 {
         self.ticks - self.answered_tick
+    }
+
+    pub(super) fn ticks_without_advance(&self) -> u64 {
+        self.ticks - self.advanced_tick
     }
 
     pub(super) fn piece_bytes(&self) -> Option<usize> {
@@ -194,7 +201,9 @@ impl Progress {
     /// because within a term this index only rises.
     pub(super) fn accepted(&mut self, match_index: Index) {
         self.answered();
-        self.match_index = self.match_index.max(match_index);
+        if match_index > self.match_index {
+            (self.match_index, self.advanced_tick) = (match_index, self.ticks);
+        }
         self.next_index = self.next_index.max(self.match_index.next());
         match &mut self.mode {
             Mode::Probe { .. } => self.replicate(),
@@ -298,8 +307,10 @@ impl Progress {
             {
                 window.answered(stamp, self.ticks);
             }
-            if let Some(catch_up) = &mut self.catch_up {
-                catch_up.wants(offset, self.ticks);
+            if let Some(catch_up) = &mut self.catch_up
+                && catch_up.wants(offset, self.ticks)
+            {
+                self.advanced_tick = self.ticks;
             }
             transfer.last_index = last_index;
             transfer.offset = offset;

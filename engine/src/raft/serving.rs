@@ -183,6 +183,19 @@ impl Raft {
             && quorum::holds_for_majority(self.membership(), |id| {
                 leader.progress.get(&id).is_some_and(may_be_able)
             })
+            && !(self.is_about_to_commit(leader) && rule!(LeadersWaitForThoseWhoCatchUp))
+    }
+
+    /// Whether a majority has the next entry, or is on its way there. Another leader would begin
+    /// each snapshot again.
+    fn is_about_to_commit(&self, leader: &Leader) -> bool {
+        quorum::holds_for_majority(self.membership(), |id| match leader.progress.get(&id) {
+            Some(progress) => {
+                progress.match_index() > self.commit_index
+                    || progress.ticks_without_advance() < self.timeouts(STUCK_TIMEOUTS)
+            }
+            None => !self.is_stalled(),
+        })
     }
 
     fn resign(&mut self) {

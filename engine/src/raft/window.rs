@@ -12,6 +12,9 @@ const PIECE_BYTES_MAX: usize = 4 << 20;
 /// The window starts at this part of the largest message, and shrinks to this part at most.
 const INITIAL_DIVISOR: usize = 4;
 const MIN_DIVISOR: usize = 64;
+/// Neither of the two is above this. A first message that held up the heartbeats on a thin link
+/// could depose each new leader before it has learned anything.
+const SAFE_BYTES: usize = 4 << 10;
 /// After this many late answers in a row, the delay is measured again.
 const LATE_ROUNDS_MAX: u32 = 4;
 
@@ -44,8 +47,8 @@ impl Window {
     pub(super) fn new(config: &Config, chunk_bytes: usize) -> Self {
         let message_bytes = config.append_bytes_max.max(chunk_bytes);
         Window {
-            bytes: message_bytes.div_ceil(INITIAL_DIVISOR).max(1),
-            bytes_min: message_bytes.div_ceil(MIN_DIVISOR).max(1),
+            bytes: message_bytes.div_ceil(INITIAL_DIVISOR).clamp(1, SAFE_BYTES),
+            bytes_min: message_bytes.div_ceil(MIN_DIVISOR).clamp(1, SAFE_BYTES),
             piece_bytes_max: PIECE_BYTES_MAX.max(chunk_bytes),
             election_ticks: config.election_ticks.into(),
             base_ticks: u64::MAX,
@@ -144,7 +147,7 @@ mod tests {
     fn it_fills_a_long_link() {
         for latency_ticks in [0, 8, 30] {
             let mut window = window();
-            settle(&mut window, 6, latency_ticks, 100 * MIB);
+            settle(&mut window, 12, latency_ticks, 100 * MIB);
             assert_eq!(window.bytes(), 16 * MIB, "{latency_ticks}");
             assert_eq!(window.piece_bytes(), 4 * MIB);
         }
@@ -153,7 +156,7 @@ mod tests {
     #[test]
     fn it_follows_a_link_that_becomes_thin_and_wide_again() {
         let mut window = window();
-        settle(&mut window, 10, 1, 100 * MIB);
+        settle(&mut window, 16, 1, 100 * MIB);
         settle(&mut window, 10, 1, MIB / 20);
         let longest = (0..5).map(|_| settle(&mut window, 1, 1, MIB / 20)).max();
         assert!((5..=11).contains(&longest.unwrap()), "{longest:?}");
@@ -169,7 +172,7 @@ mod tests {
             for _ in 0..lost_pieces {
                 window.timed_out();
             }
-            settle(&mut window, 15, latency_ticks, 100 * MIB);
+            settle(&mut window, 20, latency_ticks, 100 * MIB);
             assert!(window.bytes() >= 16 * MIB, "{latency_ticks} {lost_pieces}");
         }
     }
@@ -187,6 +190,12 @@ mod tests {
     }
 
     #[test]
+    fn a_new_leader_does_not_flood_a_thin_link() {
+        let mut window = window();
+        assert!((0..50).all(|_| settle(&mut window, 1, 2, 1600) < 20));
+    }
+
+    #[test]
     fn small_messages_limit_neither_entries_nor_pieces() {
         let config = Config {
             append_bytes_max: 1,
@@ -201,10 +210,10 @@ mod tests {
     fn it_grows_only_if_it_was_used_and_once_per_round_trip() {
         let mut window = window();
         window.answered(window.stamp(0, 100), 0);
-        assert_eq!(window.bytes(), MIB / 4);
-        let full = window.stamp(0, MIB / 4);
+        assert_eq!(window.bytes(), SAFE_BYTES);
+        let full = window.stamp(0, SAFE_BYTES);
         window.answered(full, 0);
         window.answered(full, 0);
-        assert_eq!(window.bytes(), MIB / 2);
+        assert_eq!(window.bytes(), 2 * SAFE_BYTES);
     }
 }

@@ -32,6 +32,14 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         ),
     ),
     (
+        LaterRule::LeadersWaitForThoseWhoCatchUp,
+        in_serving(
+            "impatient-leader",
+            "each leader steps down before the member that its majority needs has a snapshot",
+            58,
+        ),
+    ),
+    (
         LaterRule::PiecesFollowTheLink,
         in_serving(
             "one-chunk-a-round-trip",
@@ -44,7 +52,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_serving(
             "purged-during-transfer",
             "the log after a snapshot is purged while a follower receives that snapshot",
-            38,
+            150,
         ),
     ),
     (
