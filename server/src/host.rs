@@ -1,6 +1,7 @@
 //! The engine's clock and entropy. Its events become log lines and counters.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use afterimage_engine::{Env, Event, Role};
@@ -13,6 +14,8 @@ pub struct ServerEnv {
     pub id: NodeId,
     pub counters: Arc<Counters>,
     pub observer: Option<Observer>,
+    /// No write has succeeded since the last warning of that.
+    pub is_out_of_space: AtomicBool,
 }
 
 impl Env for ServerEnv {
@@ -52,7 +55,11 @@ impl Env for ServerEnv {
                 info!(node, index = %meta.last_index, "installed a snapshot");
             }
             Event::Decided { what } => debug!(node, "recovery: {what}"),
-            Event::Stalled => warn!(node, "writes wait for disk space or a file descriptor"),
+            // The writer tries again at each tick.
+            Event::Stalled if !self.is_out_of_space.swap(true, Relaxed) => {
+                warn!(node, "writes wait for disk space or a file descriptor");
+            }
+            Event::Durable { .. } => self.is_out_of_space.store(false, Relaxed),
             Event::PutOff { why } => warn!(node, "background work is deferred: {why}"),
             _ => {}
         }

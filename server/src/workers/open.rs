@@ -94,6 +94,7 @@ pub fn host(shared: &Shared, fs: Arc<dyn Fs>) -> Host {
         id: shared.config.id,
         counters: shared.counters.clone(),
         observer: shared.config.observer.clone(),
+        is_out_of_space: false.into(),
     });
     Host { fs, env }
 }
