@@ -91,8 +91,8 @@ impl<S: StateMachine> Node<S> {
             // After a restart nothing is known to be committed until an entry of the new term is.
             Some(Overdraft::NewTerm)
         } else {
-            // A vote is written after the entries that wait.
-            self.leader().is_none().then_some(Overdraft::Ordinary)
+            // A vote is written after the entries that wait, and is not even promised before that.
+            (!self.raft.is_in_lease()).then_some(Overdraft::Ordinary)
         })
     }
 }

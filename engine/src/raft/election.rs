@@ -303,7 +303,7 @@ impl Raft {
 
     /// The *lease*, during which candidates are ignored: whether this node heard from a leader
     /// within the shortest election timeout. Always true on a leader, until it steps down.
-    fn is_in_lease(&self) -> bool {
+    pub(crate) fn is_in_lease(&self) -> bool {
         self.leader.is_some() && self.timer.elapsed_ticks < self.config.election_ticks
     }
 

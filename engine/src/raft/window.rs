@@ -9,12 +9,10 @@ use super::Config;
 
 /// The most data in one piece of a snapshot, unless a chunk is larger.
 const PIECE_BYTES_MAX: usize = 4 << 20;
-/// The window starts at this part of the largest message, and shrinks to this part at most.
-const INITIAL_DIVISOR: usize = 4;
-const MIN_DIVISOR: usize = 64;
-/// Neither of the two is above this. A first message that held up the heartbeats on a thin link
-/// could depose each new leader before it has learned anything.
-const SAFE_BYTES: usize = 4 << 10;
+/// The window starts at this size, and is never smaller, unless the settings ask for smaller
+/// messages. So little measures the delay of any link without its bandwidth, and holds up no
+/// heartbeat. A larger first message could depose each new leader before it has learned anything.
+const BYTES_MIN: usize = 256;
 /// After this many late answers in a row, the delay is measured again.
 const LATE_ROUNDS_MAX: u32 = 4;
 
@@ -46,9 +44,10 @@ impl Window {
     /// It has no maximum, because it grows only while it is used.
     pub(super) fn new(config: &Config, chunk_bytes: usize) -> Self {
         let message_bytes = config.append_bytes_max.max(chunk_bytes);
+        let bytes_min = message_bytes.div_ceil(4).clamp(1, BYTES_MIN);
         Window {
-            bytes: message_bytes.div_ceil(INITIAL_DIVISOR).clamp(1, SAFE_BYTES),
-            bytes_min: message_bytes.div_ceil(MIN_DIVISOR).clamp(1, SAFE_BYTES),
+            bytes: bytes_min,
+            bytes_min,
             piece_bytes_max: PIECE_BYTES_MAX.max(chunk_bytes),
             election_ticks: config.election_ticks.into(),
             base_ticks: u64::MAX,
@@ -147,7 +146,7 @@ mod tests {
     fn it_fills_a_long_link() {
         for latency_ticks in [0, 8, 30] {
             let mut window = window();
-            settle(&mut window, 12, latency_ticks, 100 * MIB);
+            settle(&mut window, 16, latency_ticks, 100 * MIB);
             assert_eq!(window.bytes(), 16 * MIB, "{latency_ticks}");
             assert_eq!(window.piece_bytes(), 4 * MIB);
         }
@@ -156,7 +155,7 @@ mod tests {
     #[test]
     fn it_follows_a_link_that_becomes_thin_and_wide_again() {
         let mut window = window();
-        settle(&mut window, 16, 1, 100 * MIB);
+        settle(&mut window, 20, 1, 100 * MIB);
         settle(&mut window, 10, 1, MIB / 20);
         let longest = (0..5).map(|_| settle(&mut window, 1, 1, MIB / 20)).max();
         assert!((5..=11).contains(&longest.unwrap()), "{longest:?}");
@@ -172,7 +171,7 @@ mod tests {
             for _ in 0..lost_pieces {
                 window.timed_out();
             }
-            settle(&mut window, 20, latency_ticks, 100 * MIB);
+            settle(&mut window, 24, latency_ticks, 100 * MIB);
             assert!(window.bytes() >= 16 * MIB, "{latency_ticks} {lost_pieces}");
         }
     }
@@ -180,7 +179,7 @@ mod tests {
     #[test]
     fn a_thin_link_stays_busy_and_its_queue_short() {
         let mut window = window();
-        settle(&mut window, 10, 2, MIB / 20);
+        settle(&mut window, 14, 2, MIB / 20);
         let rounds: Vec<u64> = (0..500)
             .map(|_| settle(&mut window, 1, 2, MIB / 20))
             .collect();
@@ -191,8 +190,11 @@ mod tests {
 
     #[test]
     fn a_new_leader_does_not_flood_a_thin_link() {
-        let mut window = window();
-        assert!((0..50).all(|_| settle(&mut window, 1, 2, 1600) < 20));
+        for bytes_per_tick in (6..20).map(|power| 3 << power) {
+            let mut window = window();
+            let longest = (0..50).map(|_| settle(&mut window, 1, 3, bytes_per_tick));
+            assert!(longest.max() < Some(20), "{bytes_per_tick}");
+        }
     }
 
     #[test]
@@ -210,10 +212,10 @@ mod tests {
     fn it_grows_only_if_it_was_used_and_once_per_round_trip() {
         let mut window = window();
         window.answered(window.stamp(0, 100), 0);
-        assert_eq!(window.bytes(), SAFE_BYTES);
-        let full = window.stamp(0, SAFE_BYTES);
+        assert_eq!(window.bytes(), BYTES_MIN);
+        let full = window.stamp(0, BYTES_MIN);
         window.answered(full, 0);
         window.answered(full, 0);
-        assert_eq!(window.bytes(), 2 * SAFE_BYTES);
+        assert_eq!(window.bytes(), 2 * BYTES_MIN);
     }
 }
