@@ -149,6 +149,9 @@ impl Raft {
                 true
             }
             _ => {
+                if matches!(body, Body::Vote { .. }) {
+                    self.prolong_abstention();
+                }
                 self.become_follower(term, None, Why::NewerTerm);
                 true
             }

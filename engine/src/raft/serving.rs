@@ -204,6 +204,14 @@ impl Raft {
         self.become_follower(self.term(), None, None);
     }
 
+    /// Another member has won a pre-vote, so the others can elect a leader. They may need several
+    /// attempts, and the one that has resigned would win in between with its longer log.
+    pub(super) fn prolong_abstention(&mut self) {
+        if self.abstain_ticks > 0 {
+            self.abstain_ticks = self.timeouts(STUCK_TIMEOUTS);
+        }
+    }
+
     /// On a leader: whether member `id` answers, and is at most an election timeout behind.
     pub(super) fn keeps_up(&self, id: NodeId) -> bool {
         let State::Leader(leader) = &self.state else {
