@@ -17,6 +17,9 @@ use super::replica::{Replica, Restore};
 use super::request::Reply;
 use super::{Node, StateMachine};
 
+/// A loan has room for so many answers at first. It may be given back long before its last entry.
+const APPLIED_RESERVED: usize = 256;
+
 /// The node's replica, and what the node must know of it while it is lent.
 pub(super) struct Lender<S> {
     /// `None` while it is lent.
@@ -171,7 +174,7 @@ impl<S: StateMachine> Node<S> {
             }
             Purpose::Serve {
                 answers: Vec::new(),
-                applied: Vec::new(),
+                applied: Vec::with_capacity(assigned.entries.len().min(APPLIED_RESERVED)),
             }
         };
         Ok(Some(Loan {

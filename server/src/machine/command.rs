@@ -50,7 +50,9 @@ impl<'a> Command<'a> {
         };
         let mut bytes = Vec::with_capacity(1 + size_of_val(numbers) + rest.len());
         bytes.push(tag);
-        bytes.extend(numbers.iter().flat_map(|number| number.to_le_bytes()));
+        for number in numbers {
+            bytes.extend_from_slice(&number.to_le_bytes());
+        }
         bytes.extend_from_slice(rest);
         bytes
     }

@@ -12,12 +12,13 @@ use super::command::Outcome;
 use crate::Index;
 use crate::call::Session;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Sessions {
     max: u64,
     /// The last sequence number, and the index of the last use.
     by_client: BTreeMap<u64, (u64, u64)>,
-    /// The first expires first.
+    /// Each client at one of its uses. Commands are far more frequent than expiries, so only an
+    /// expiry moves a client to its last use.
     by_use: BTreeMap<u64, u64>,
 }
 
@@ -43,10 +44,13 @@ impl Sessions {
         if self.renew(index, client).is_some() {
             return;
         }
-        if self.by_client.len() as u64 >= self.max
-            && let Some((_, oldest)) = self.by_use.pop_first()
+        while self.by_client.len() as u64 >= self.max
+            && let Some((listed, oldest)) = self.by_use.pop_first()
         {
-            self.by_client.remove(&oldest);
+            match self.by_client[&oldest] {
+                (_, used) if used > listed => drop(self.by_use.insert(used, oldest)),
+                _ => drop(self.by_client.remove(&oldest)),
+            }
         }
         self.by_client.insert(client, (0, index.0));
         self.by_use.insert(index.0, client);
@@ -55,8 +59,7 @@ impl Sessions {
     /// Makes the session the last to expire, and returns its last sequence number.
     pub fn renew(&mut self, index: Index, client: u64) -> Option<&mut u64> {
         let (sequence, used) = self.by_client.get_mut(&client)?;
-        self.by_use.remove(&std::mem::replace(used, index.0));
-        self.by_use.insert(index.0, client);
+        *used = index.0;
         Some(sequence)
     }
 
@@ -80,6 +83,28 @@ impl From<Stored> for Sessions {
             max,
             by_use: uses.collect(),
             by_client,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sessions_expire_in_the_order_of_their_last_use() {
+        // Each sequence of six calls of five clients.
+        for calls in 0..5u64.pow(6) {
+            let (mut sessions, mut by_last_use) = (Sessions::new(3), Vec::new());
+            for at in 0..6 {
+                let client = calls / 5u64.pow(at) % 5;
+                sessions.register(Index(1 + u64::from(at)), client);
+                by_last_use.retain(|other| *other != client);
+                by_last_use.insert(0, client);
+                by_last_use.truncate(3);
+            }
+            by_last_use.sort_unstable();
+            assert_eq!(Vec::from_iter(sessions.by_client.into_keys()), by_last_use);
         }
     }
 }

@@ -8,6 +8,7 @@
 mod encoding;
 
 use std::collections::BTreeMap;
+use std::iter::repeat_n;
 use std::sync::Arc;
 
 pub use self::encoding::{Decoder, Frozen};
@@ -29,11 +30,13 @@ pub struct Command<'a> {
 impl<'a> Command<'a> {
     /// The entry's data.
     pub fn encode(&self) -> Arc<[u8]> {
-        let mut data = Vec::with_capacity(COMMAND_HEADER + self.body.len());
-        data.extend_from_slice(&self.client.to_le_bytes());
-        data.extend_from_slice(&self.sequence.to_le_bytes());
-        data.extend_from_slice(self.body);
-        data.into()
+        // A `Vec` would be copied once more.
+        let mut data: Arc<[u8]> = repeat_n(0, COMMAND_HEADER + self.body.len()).collect();
+        let (header, body) = Arc::make_mut(&mut data).split_at_mut(COMMAND_HEADER);
+        header[..8].copy_from_slice(&self.client.to_le_bytes());
+        header[8..].copy_from_slice(&self.sequence.to_le_bytes());
+        body.copy_from_slice(self.body);
+        data
     }
 
     /// `None` if the data is too short to be a command.
@@ -70,13 +73,20 @@ impl Limits {
 /// When the table exceeds one of its [`Limits`], the client whose last use is oldest (in log order)
 /// is forgotten. A retry of its last command would then be applied again. So a command is applied
 /// exactly once only if its client stops retrying it before that.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Eq)]
 pub struct Sessions {
     by_client: BTreeMap<u64, Session>,
-    /// The clients by the log index of their last command. The first is forgotten first.
+    /// Each client at the log index of one of its commands. Those are far more frequent than a full
+    /// table, so only `forget_oldest` moves a client to its last one.
     by_use: BTreeMap<Index, u64>,
     answer_bytes: usize,
     limits: Limits,
+}
+
+impl PartialEq for Sessions {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.by_client, self.limits) == (&other.by_client, other.limits)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,7 +134,11 @@ impl Sessions {
 
     /// The index of the newest command that the table has seen; 0 if it is empty.
     pub(super) fn last_use(&self) -> Index {
-        self.by_use.keys().next_back().copied().unwrap_or_default()
+        self.by_client
+            .values()
+            .map(|it| it.used)
+            .max()
+            .unwrap_or_default()
     }
 
     /// Call this before applying the command at `index`; if it is `New`, apply it and call
@@ -137,8 +151,6 @@ impl Sessions {
             return Seen::New;
         }
         assert!(index > session.used, "each entry is applied once, in order");
-        self.by_use.remove(&session.used);
-        self.by_use.insert(index, client);
         session.used = index;
         if sequence == session.sequence {
             Seen::Duplicate(session.answer.clone())
@@ -159,10 +171,9 @@ impl Sessions {
         if let Some(old) = self.by_client.insert(client, session) {
             assert!(sequence > old.sequence && index > old.used);
             self.answer_bytes -= old.answer.len();
-            self.by_use.remove(&old.used);
+        } else {
+            self.list(index, client);
         }
-        let previous = self.by_use.insert(index, client);
-        assert!(previous.is_none(), "one command per entry");
         while self.is_over_limits() && self.by_client.len() > 1 {
             self.forget_oldest();
         }
@@ -173,11 +184,20 @@ impl Sessions {
             || self.answer_bytes > self.limits.answer_bytes_max
     }
 
+    fn list(&mut self, index: Index, client: u64) {
+        let previous = self.by_use.insert(index, client);
+        assert!(previous.is_none(), "one command per entry");
+    }
+
     fn forget_oldest(&mut self) {
-        if let Some((_, client)) = self.by_use.pop_first()
-            && let Some(session) = self.by_client.remove(&client)
-        {
-            self.answer_bytes -= session.answer.len();
+        while let Some((listed, client)) = self.by_use.pop_first() {
+            let Session { used, answer, .. } = &self.by_client[&client];
+            if *used == listed {
+                self.answer_bytes -= answer.len();
+                self.by_client.remove(&client);
+                break;
+            }
+            self.list(*used, client);
         }
         assert_eq!(self.by_use.len(), self.by_client.len());
     }
@@ -336,6 +356,23 @@ mod tests {
                     prop_assert_eq!(run(restored, index, client, sequence), answer);
                     prop_assert_eq!(&*restored, &original);
                 }
+            }
+        }
+
+        #[test]
+        fn clients_are_forgotten_in_the_order_of_their_last_use(
+            commands in prop::collection::vec((0..8u64, 0..6u64), 0..100),
+        ) {
+            let mut sessions = Sessions::new(SMALL);
+            let mut by_last_use = Vec::new();
+            for (index, (client, sequence)) in (1..).zip(commands) {
+                run(&mut sessions, Index(index), client, sequence);
+                by_last_use.retain(|other| *other != client);
+                by_last_use.insert(0, client);
+                by_last_use.truncate(SMALL.clients_max);
+                prop_assert_eq!(sessions.len(), by_last_use.len());
+                prop_assert!(by_last_use.iter().all(|it| sessions.by_client.contains_key(it)));
+                prop_assert_eq!(sessions.last_use(), Index(index));
             }
         }
 
