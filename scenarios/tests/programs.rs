@@ -9,6 +9,7 @@ mod isolation;
 mod memory;
 mod observe;
 mod old_or_new;
+mod originals;
 mod recorders;
 mod resume;
 mod servers;

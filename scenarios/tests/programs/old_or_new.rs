@@ -238,10 +238,10 @@ fn what_cannot_be_copied_is_named() {
         ("--copy e -- true", "is not UTF-8"),
         ("--copy f -- true", "a directory that is not copied"),
         ("--copy g -- true", "outside of the copy"),
-        ("--copy save -- rm $PWD/save", "could change the original"),
+        ("--copy save -- rm $PWD/save", "a change of your own files"),
         (
             "--copy d --setup \"rm $PWD/d/save\" -- true",
-            "its copy is ./d",
+            "a change of your own files",
         ),
     ] {
         shell.refuses(&format!("test {arguments}"), 2, why);
