@@ -18,6 +18,7 @@ pub mod call {
     pub const DUP3: isize = 292;
     pub const GETPID: isize = 39;
     pub const STATX: isize = 332;
+    pub const RENAMEAT2: isize = 316;
 }
 
 #[cfg(target_arch = "aarch64")]
@@ -35,6 +36,7 @@ pub mod call {
     pub const DUP3: isize = 24;
     pub const GETPID: isize = 172;
     pub const STATX: isize = 291;
+    pub const RENAMEAT2: isize = 276;
 }
 
 /// Returns the kernel's result, in which an error is its negated number.

@@ -22,10 +22,12 @@ mod libc;
 mod node;
 pub mod output;
 
-use core::ffi::{c_int, c_long, c_void};
+use core::ffi::{c_char, c_int, c_long, c_void};
 
 use kernel::{call, notify_recorder, syscall};
 use libc::libc_result;
+
+const AT_FDCWD: c_int = -100;
 
 /// The path of the mount, for `sync`, which has no file on which to send its `ioctl`. The recorder
 /// patches the path into the built library, over the placeholder `NO_PATH`.
@@ -79,18 +81,59 @@ pub extern "C" fn syncfs(file: c_int) -> c_int {
 
 #[cfg_attr(preload, unsafe(no_mangle))]
 pub extern "C" fn sync() {
-    const AT_FDCWD: isize = -100;
     const O_CLOEXEC: isize = 0o2000000;
     // SAFETY: the call accesses no memory.
     unsafe { syscall(call::SYNC, [reported(0)]) };
     let mount = (&raw const MOUNT) as isize;
     // SAFETY: the call only reads the path, which ends with a zero.
-    let root = unsafe { syscall(call::OPENAT, [AT_FDCWD, mount, O_CLOEXEC]) };
+    let root = unsafe { syscall(call::OPENAT, [AT_FDCWD as isize, mount, O_CLOEXEC]) };
     if root >= 0 {
         notify_recorder::<{ codes::SYNC_ALL }, _>(root as c_int, []);
         // SAFETY: the descriptor was opened above, and nobody else knows it.
         unsafe { syscall(call::CLOSE, [root]) };
     }
+}
+
+/// The recorder's listener holds a rename, and a signal may then interrupt it before it has begun.
+/// Programs do not expect that, so the call is repeated.
+#[cfg_attr(preload, unsafe(no_mangle))]
+pub extern "C" fn renameat2(
+    from_dir: c_int,
+    from: *const c_char,
+    to_dir: c_int,
+    to: *const c_char,
+    flags: u32,
+) -> c_int {
+    const EINTR: isize = 4;
+    let arguments = [
+        from_dir as isize,
+        from as isize,
+        to_dir as isize,
+        to as isize,
+        flags as isize,
+    ];
+    loop {
+        // SAFETY: the kernel only reads the paths, and checks their addresses.
+        let result = unsafe { syscall(call::RENAMEAT2, arguments) };
+        if result != -EINTR {
+            return libc_result(result) as c_int;
+        }
+    }
+}
+
+#[cfg_attr(preload, unsafe(no_mangle))]
+pub extern "C" fn renameat(
+    from_dir: c_int,
+    from: *const c_char,
+    to_dir: c_int,
+    to: *const c_char,
+) -> c_int {
+    renameat2(from_dir, from, to_dir, to, 0)
+}
+
+#[cfg_attr(preload, unsafe(no_mangle))]
+pub extern "C" fn rename(from: *const c_char, to: *const c_char) -> c_int {
+    renameat2(AT_FDCWD, from, AT_FDCWD, to, 0)
 }
 
 /// FUSE does not pass on requests to collapse or insert a range, so these go by `ioctl`.

@@ -1,45 +1,40 @@
-//! `--copy`: puts copies of the user's files into the recorded directory, and keeps the program
-//! away from the originals.
+//! `--copy`: puts copies of the user's files into the recorded directory.
 
 #![allow(clippy::disallowed_methods)] // This module works on real files.
 
 use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
-use std::process::Command;
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, mknodat, utimensat};
 
 use crate::RecordError;
+use crate::originals::OWN_DIR;
 
 /// How many bytes are copied at a time. A piece of zeros becomes a hole.
 const PIECE: u64 = 64 << 10;
 
 /// A file or directory that the user has named.
 struct Original {
-    /// As the user wrote it, made absolute.
-    given: PathBuf,
     /// Without symbolic links.
     real: PathBuf,
     /// The path of the copy in the recorded directory.
     copy: PathBuf,
 }
 
-pub(crate) struct Originals {
+pub(crate) struct Copies {
     all: Vec<Original>,
-    from: PathBuf,
 }
 
-impl Originals {
+impl Copies {
     /// A path below `from` stays as it is, so that the program's arguments can. Any other is copied
     /// under its last name.
     pub fn find(paths: &[PathBuf], from: &Path) -> Result<Self, RecordError> {
         let mut all: Vec<Original> = Vec::new();
         for path in paths {
-            let given: PathBuf = from.join(path).components().collect();
             let real = fs::canonicalize(from.join(path)).map_err(cannot_copy(path))?;
             let is_name = |part: &Component<'_>| matches!(part, Component::Normal(_));
             let parts = || path.components().filter(|part| *part != Component::CurDir);
@@ -50,22 +45,21 @@ impl Originals {
                 name.ok_or_else(|| cannot_copy(path)(io::Error::other("it has no name")))?
                     .into()
             };
-            all.push(Original { given, real, copy });
+            all.push(Original { real, copy });
         }
-        let from = from.to_owned();
-        Ok(Originals { all, from })
+        Ok(Copies { all })
     }
 
     pub fn copy_into(&self, dir: &Path) -> Result<(), RecordError> {
         let mut copier = Copier {
-            originals: self,
+            copies: self,
             dir,
             copied: BTreeMap::new(),
             inodes: BTreeMap::new(),
         };
         let mut outer_first: Vec<&Original> = self.all.iter().collect();
         outer_first.sort_by_key(|original| &original.copy);
-        for Original { real, copy, .. } in outer_first {
+        for Original { real, copy } in outer_first {
             if dir.starts_with(real) {
                 let why = "the test directory is in it; set TMPDIR to another place";
                 return refuse(format!("cannot copy {}: {why}", real.display()));
@@ -73,54 +67,6 @@ impl Originals {
             let parent = dir.join(copy.parent().unwrap_or(copy));
             fs::create_dir_all(parent).map_err(cannot_copy(real))?;
             copier.copy(real, copy)?;
-        }
-        Ok(())
-    }
-
-    /// Makes a command for `words` work on the copies in `dir`. It runs there even with `{}` in its
-    /// arguments, and an argument that was taken for a script stays relative if it has a copy: in
-    /// `perl -i -pe'...' notes.txt`, it is data.
-    pub fn confine(
-        &self,
-        command: &Command,
-        words: &[OsString],
-        dir: &Path,
-    ) -> Result<Command, RecordError> {
-        // A script may work on the files beside it. A binary must stay outside to give its lines.
-        let (original, copy) = (self.from.join(&words[0]), dir.join(&words[0]));
-        let is_copied = original == command.get_program() && copy.exists();
-        let mut confined = if is_copied && is_script(&original) {
-            Command::new(copy)
-        } else {
-            Command::new(command.get_program())
-        };
-        for (word, argument) in words[1..].iter().zip(command.get_args()) {
-            self.refuse_original(word)?;
-            let is_script = argument != word && self.from.join(word) == argument;
-            let is_copied = is_script && dir.join(word).exists();
-            confined.arg(if is_copied { word } else { argument });
-        }
-        confined.current_dir(dir).env("PWD", dir);
-        Ok(confined)
-    }
-
-    /// Fails if an argument or a shell command has the full path of an original in it.
-    pub fn refuse_original(&self, text: &OsStr) -> Result<(), RecordError> {
-        let text = text.to_string_lossy();
-        let is_of_name = |c: char| c.is_alphanumeric() || "._-}".contains(c);
-        for Original { given, real, copy } in &self.all {
-            for path in [given, real].map(|path| path.to_string_lossy()) {
-                let is_whole = |(at, _): (usize, &str)| {
-                    !text[..at].ends_with(is_of_name)
-                        && !text[at + path.len()..].starts_with(is_of_name)
-                };
-                if text.match_indices(&*path).any(is_whole) {
-                    return refuse(format!(
-                        "the command names {path}, and could change the original; its copy is {}",
-                        Path::new(".").join(copy).display()
-                    ));
-                }
-            }
         }
         Ok(())
     }
@@ -136,7 +82,7 @@ impl Originals {
 }
 
 struct Copier<'a> {
-    originals: &'a Originals,
+    copies: &'a Copies,
     dir: &'a Path,
     /// The source of each copy.
     copied: BTreeMap<PathBuf, PathBuf>,
@@ -169,6 +115,8 @@ impl Copier<'_> {
             entries.map(|entry| Ok(entry?.file_name())).collect()
         });
         let mut names: Vec<OsString> = names.map_err(cannot_copy(source))?;
+        // Each recording would contain all earlier ones.
+        names.retain(|name| !source.join(name).ends_with(OWN_DIR));
         names.sort();
         for name in names {
             self.copy(&source.join(&name), &copy.join(&name))?;
@@ -228,19 +176,13 @@ impl Copier<'_> {
             let dangles = || outside("which does not exist, and is outside of the copy");
             return symlink(stays_inside.then_some(&target).ok_or_else(dangles)?, to);
         };
-        match self.originals.copy_of(&real) {
+        match self.copies.copy_of(&real) {
             Some(_) if stays_inside => symlink(target, to),
             Some(path) => symlink(Path::new(&"../".repeat(depth)).join(".").join(path), to),
             None if real.is_dir() => Err(outside("a directory that is not copied; copy it too")),
             None => self.copy_leaf(&real, &fs::metadata(&real)?, copy),
         }
     }
-}
-
-fn is_script(path: &Path) -> bool {
-    let mut start = [0; 2];
-    let read = File::open(path).and_then(|mut file| file.read_exact(&mut start));
-    read.is_ok() && start == *b"#!"
 }
 
 fn set_attributes(to: &Path, like: &Metadata) -> io::Result<()> {

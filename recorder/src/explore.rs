@@ -143,7 +143,8 @@ pub fn search_from<'a>(
     budget.memory = Some(MemoryWatch::new(checking.limits));
     let checker = Checker::new(explore, checking, recording, &budget)?;
     let end = finished(recording, profile).map_err(Trouble::Play)?;
-    checker.begin(&end)?;
+    let begun = checker.begin(&end);
+    checker.verify_originals().and(begun)?;
     let mut options = Options {
         sound_max,
         ..explore.options
@@ -153,6 +154,7 @@ pub fn search_from<'a>(
     }
     let outcome = resume_search(recording, options, &checker, &earlier.checkpoint);
     let wall = budget.elapsed();
+    checker.verify_originals()?;
     trouble_in(outcome.error)?;
     let (explained, mut coverage) = (outcome.explained, outcome.coverage);
     // The checker has also counted states that were checked ahead, and then not needed.
@@ -174,6 +176,9 @@ pub fn search_from<'a>(
         (coverage.power_cut_states, coverage.acknowledgements_tested) = (0, 0);
     }
     let warnings = checker.warnings(&explained.findings)?;
+    if depth > 1 {
+        checker.verify_originals()?;
+    }
     let found = Found {
         explained,
         second,

@@ -56,7 +56,12 @@ pub fn kill_at(
     print: &mut dyn FnMut(&[u8]),
 ) -> Result<Killed, KillError> {
     let dir = &std::path::absolute(dir)?;
-    let mut program = run::command(command, dir, dir).ok_or(KillError::NoProgram)?;
+    let place = run::Workplace {
+        dir,
+        has: &|_| false,
+        has_copies: false,
+    };
+    let mut program = run::command(command, dir, &place).ok_or(KillError::NoProgram)?;
     let (mut output, terminal) = terminal()?;
     let traced = trace::Dir::of_user(
         dir,

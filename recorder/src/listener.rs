@@ -1,108 +1,158 @@
-//! Records `sync`, `syncfs` and `sync_file_range` where a program makes the system call itself, as
-//! Go, rustix and static programs do. Neither FUSE nor the preloaded library sees those.
+//! Sees some system calls of a program that has no tracer. A seccomp filter holds each of them until
+//! a thread here has looked at it.
 //!
-//! A seccomp filter holds each such call until a thread here has recorded it. The library's own
-//! calls pass: a signal can interrupt a call that is held, and these calls never fail so otherwise.
+//! A signal whose handler lacks `SA_RESTART` can interrupt a held call, which then fails with
+//! `EINTR`. So as few calls as possible are held.
 
 use std::io;
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::thread::{Builder, JoinHandle};
 
-use fuser::INodeNo;
-use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_K, BPF_LD, BPF_RET, BPF_W, seccomp_notif, sock_filter};
+use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_JSET, BPF_K, BPF_LD, BPF_RET, BPF_W};
+use libc::{c_long, seccomp_notif, sock_filter};
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::io::Errno;
 
-use super::codes::REPORTED;
-use super::handover;
-use super::shared::Shared;
-use super::turns::Turns;
-use crate::capture::log::Caller;
+use crate::mount::{NO_SECCOMP, handover, variable};
+use crate::outside::{OPEN_CHANGES, Outside, ReadLink};
 use crate::sys;
-
-#[derive(Clone, Copy)]
-enum Call {
-    Sync,
-    Syncfs,
-    SyncFileRange,
-}
+use crate::trace::{Call, Caller, OLD_CHANGES, OUTSIDE_CHANGES};
 
 /// `AUDIT_ARCH_*`: of this processor, and of the 32-bit programs that it runs.
 #[cfg(target_arch = "x86_64")]
-const ARCHS: [u32; 2] = [0xc000_003e, 0x4000_0003];
+pub const ARCHS: [u32; 2] = [0xc000_003e, 0x4000_0003];
 #[cfg(not(target_arch = "x86_64"))]
-const ARCHS: [u32; 2] = [0xc000_00b7, 0x4000_0028];
-const IS_X86: bool = cfg!(target_arch = "x86_64");
+pub const ARCHS: [u32; 2] = [0xc000_00b7, 0x4000_0028];
+pub const IS_X86: bool = cfg!(target_arch = "x86_64");
 const IS_KNOWN_PROCESSOR: bool = IS_X86 || cfg!(target_arch = "aarch64");
 
-/// The calls that are held, by architecture and number.
-const CALLS: [(u32, u32, Call); 5] = [
-    (ARCHS[0], if IS_X86 { 162 } else { 81 }, Call::Sync),
-    (ARCHS[0], if IS_X86 { 306 } else { 267 }, Call::Syncfs),
-    (ARCHS[0], if IS_X86 { 277 } else { 84 }, Call::SyncFileRange),
-    (ARCHS[1], 36, Call::Sync),
-    (ARCHS[1], if IS_X86 { 344 } else { 373 }, Call::Syncfs),
-];
+/// A call that is held: its architecture, its number, and a condition.
+pub type Hold = (u32, u32, Only);
 
-fn filter() -> Vec<sock_filter> {
-    // Offsets in `struct seccomp_data`. The last is the upper half of the first argument.
-    const NUMBER: u32 = 0;
-    const ARCH: u32 = 4;
-    const MARK: u32 = 20;
-    let step = |code: u32, k, jf| {
-        let code = code as u16;
-        sock_filter { code, jt: 0, jf, k }
-    };
-    let load = |offset| step(BPF_LD | BPF_W | BPF_ABS, offset, 0);
-    let skip_unless = |value, steps| step(BPF_JMP | BPF_JEQ | BPF_K, value, steps);
-    let result = |action| step(BPF_RET | BPF_K, action, 0);
-    let holds = CALLS.into_iter().flat_map(|(arch, number, _)| {
-        [
-            load(ARCH),
-            skip_unless(arch, 6),
-            load(NUMBER),
-            skip_unless(number, 4),
-            load(MARK),
-            skip_unless(REPORTED, 1),
-            result(libc::SECCOMP_RET_ALLOW),
-            result(libc::SECCOMP_RET_USER_NOTIF),
-        ]
-    });
-    holds.chain([result(libc::SECCOMP_RET_ALLOW)]).collect()
+#[derive(Clone, Copy)]
+pub enum Only {
+    Always,
+    /// The argument with this index has one of `OPEN_CHANGES`.
+    Changing(u32),
+    /// The upper half of the first argument is not this mark.
+    Unmarked(u32),
 }
 
-/// The thread that records the calls of one program and its descendants.
-pub struct RawSyncs {
+/// The calls that show what a program changes elsewhere. The preloaded library repeats an
+/// interrupted rename, and `EINTR` is a documented result of the others.
+const ALWAYS: &[(c_long, Only)] = &[
+    (libc::SYS_openat, Only::Changing(2)),
+    #[cfg(target_arch = "x86_64")]
+    (libc::SYS_open, Only::Changing(1)),
+    (libc::SYS_openat2, Only::Always),
+    #[cfg(target_arch = "x86_64")]
+    (libc::SYS_creat, Only::Always),
+    #[cfg(target_arch = "x86_64")]
+    (libc::SYS_rename, Only::Always),
+    (libc::SYS_renameat, Only::Always),
+    (libc::SYS_renameat2, Only::Always),
+    (libc::SYS_statfs, Only::Always),
+    (libc::SYS_fstatfs, Only::Always),
+];
+
+/// The calls after which a program may change files unseen: `io_uring_setup`, and the `mmap2` and
+/// `brk` with which a 32-bit program starts.
+const BLINDING: [(u32, u32); 3] = [
+    (ARCHS[0], libc::SYS_io_uring_setup as u32),
+    (ARCHS[1], 192),
+    (ARCHS[1], 45),
+];
+
+fn filter(holds: Vec<Hold>) -> Vec<sock_filter> {
+    // Offsets in `struct seccomp_data`.
+    const NUMBER: u32 = 0;
+    const ARCH: u32 = 4;
+    const ARGUMENTS: u32 = 16;
+    let step = |code: u32, k, jt, jf| {
+        let code = code as u16;
+        sock_filter { code, jt, jf, k }
+    };
+    let load = |offset| step(BPF_LD | BPF_W | BPF_ABS, offset, 0, 0);
+    let skip_unless = |test, value, steps| step(BPF_JMP | test | BPF_K, value, 0, steps);
+    let result = |action| step(BPF_RET | BPF_K, action, 0, 0);
+    let mut filter = Vec::new();
+    for (arch, number, only) in holds {
+        let condition = match only {
+            Only::Always => Vec::new(),
+            Only::Changing(index) => vec![
+                load(ARGUMENTS + 8 * index),
+                skip_unless(BPF_JSET, OPEN_CHANGES as u32, 1),
+            ],
+            Only::Unmarked(mark) => {
+                vec![
+                    load(ARGUMENTS + 4),
+                    step(BPF_JMP | BPF_JEQ | BPF_K, mark, 1, 0),
+                ]
+            }
+        };
+        let rest = condition.len() as u8 + 1;
+        filter.extend([load(ARCH), skip_unless(BPF_JEQ, arch, rest + 2)]);
+        filter.extend([load(NUMBER), skip_unless(BPF_JEQ, number, rest)]);
+        filter.extend(condition);
+        filter.push(result(libc::SECCOMP_RET_USER_NOTIF));
+    }
+    filter.push(result(libc::SECCOMP_RET_ALLOW));
+    filter
+}
+
+/// A filter applies to the thread that installs it, so a thread of its own tries that.
+static IS_AVAILABLE: LazyLock<bool> = LazyLock::new(|| {
+    let tried = Builder::new().spawn(|| sys::listen_to_calls(&filter(Vec::new())).is_ok());
+    IS_KNOWN_PROCESSOR && tried.is_ok_and(|thread| thread.join().unwrap_or(false))
+});
+
+/// The thread that looks at the calls of one program and its descendants.
+pub struct Listener {
     /// The program sends the filter's listener here. Shutting it down ends the thread.
     socket: UnixStream,
     /// Returns whether there was a filter.
     thread: Option<JoinHandle<io::Result<bool>>>,
 }
 
-impl RawSyncs {
+impl Listener {
+    /// Holds the calls that `outside` needs, and the `other` ones, which go to `see` before they run.
     #[allow(unsafe_code)] // The filter is installed between fork and exec.
-    pub fn start(shared: Arc<Shared>, mount: &Path, command: &mut Command) -> io::Result<Self> {
+    pub fn start(
+        command: &mut Command,
+        outside: Arc<Outside>,
+        read_link: impl Fn(&std::path::Path) -> Option<std::path::PathBuf> + Send + 'static,
+        mut other: Vec<Hold>,
+        see: impl Fn(&seccomp_notif) + Send + 'static,
+    ) -> io::Result<Self> {
         let (socket, ours) = UnixStream::pair()?;
-        let device = identify(mount)?.0;
-        if IS_KNOWN_PROCESSOR && super::variable(command, super::NO_SECCOMP).is_none() {
-            let (filter, socket) = (filter(), socket.try_clone()?);
-            let install = move || match sys::listen_to_calls(&filter) {
-                Ok(listener) => handover::send(&socket, 0, listener),
-                // The program runs without it, and the recording gets a note.
-                Err(_) => Ok(()),
-            };
+        let native = |(number, only): (c_long, Only)| (ARCHS[0], number as u32, only);
+        other.extend(ALWAYS.iter().copied().map(native));
+        if !outside.originals.is_empty() {
+            let changes = OUTSIDE_CHANGES.iter().chain(OLD_CHANGES);
+            other.extend(changes.map(|number| native((*number, Only::Always))));
+            other.extend(BLINDING.map(|(arch, number)| (arch, number, Only::Always)));
+        }
+        if variable(command, NO_SECCOMP).is_none() && *IS_AVAILABLE {
+            let (filter, socket) = (filter(other), socket.try_clone()?);
+            let install = move || handover::send(&socket, 0, sys::listen_to_calls(&filter)?);
             // SAFETY: `install` only makes system calls, with buffers on its stack.
             unsafe { std::os::unix::process::CommandExt::pre_exec(command, install) };
+        } else {
+            let why = "seccomp is off or not available";
+            outside.originals.warn("the program", why);
+            outside.set_blind();
         }
-        let thread = Builder::new().name("afterimage-syncs".into());
-        let thread = Some(thread.spawn(move || listen(&shared, device, &ours))?);
-        Ok(RawSyncs { socket, thread })
+        let answer = move |held: &seccomp_notif| {
+            see(held);
+            answer(&outside, held, &read_link)
+        };
+        let thread = Builder::new().name("afterimage-listener".into());
+        let thread = Some(thread.spawn(move || listen(&ours, &answer))?);
+        Ok(Listener { socket, thread })
     }
 
     /// Call this when the program has ended. Returns whether its calls were seen.
@@ -111,12 +161,12 @@ impl RawSyncs {
             return Ok(false);
         };
         self.socket.shutdown(Shutdown::Write)?;
-        let panicked = |_| io::Error::other("a thread of the mount panicked");
+        let panicked = |_| io::Error::other("the listener panicked");
         thread.join().map_err(panicked)?
     }
 }
 
-impl Drop for RawSyncs {
+impl Drop for Listener {
     fn drop(&mut self) {
         // Only `end` can report an error.
         let _ = self.end();
@@ -128,7 +178,16 @@ fn wait(any: &mut [PollFd<'_>]) -> io::Result<()> {
     Ok(rustix::io::retry_on_intr(|| poll(any, None)).map(drop)?)
 }
 
-fn listen(shared: &Shared, device: Device, socket: &UnixStream) -> io::Result<bool> {
+fn answer(outside: &Outside, held: &seccomp_notif, read_link: ReadLink<'_>) -> Option<i64> {
+    let (arch, number, args) = (held.data.arch, held.data.nr, held.data.args);
+    if BLINDING.contains(&(arch, number as u32)) {
+        outside.set_blind();
+    }
+    let number = (arch == ARCHS[0]).then_some(number.into())?;
+    outside.answer(&Caller::new(held.pid), Call { number, args }, read_link)
+}
+
+fn listen(socket: &UnixStream, answer: &dyn Fn(&seccomp_notif) -> Option<i64>) -> io::Result<bool> {
     wait(&mut [PollFd::new(socket, PollFlags::IN)])?;
     let Some((_, listener)): Option<(u64, OwnedFd)> = handover::receive(socket) else {
         return Ok(false);
@@ -142,55 +201,12 @@ fn listen(shared: &Shared, device: Device, socket: &UnixStream) -> io::Result<bo
         if !ready[0].revents().contains(PollFlags::IN) {
             return Ok(true);
         }
-        let served = sys::held_call(&listener).and_then(|held| {
-            record(shared, device, &held);
-            sys::continue_call(&listener, held.id)
-        });
+        let served = sys::held_call(&listener)
+            .and_then(|held| sys::answer_call(&listener, held.id, answer(&held)));
         match served.as_ref().map_err(Errno::from_io_error) {
             // The caller was killed or interrupted meanwhile.
             Ok(()) | Err(Some(Errno::NOENT | Errno::INTR)) => (),
             Err(_) => return served.map(|()| true),
         }
-    }
-}
-
-type Device = (u32, u32);
-
-/// The device and the inode number, from the kernel's cache: this makes no FUSE request.
-fn identify(path: &Path) -> io::Result<(Device, INodeNo)> {
-    let stat = statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::INO)?;
-    let device = (stat.stx_dev_major, stat.stx_dev_minor);
-    Ok((device, INodeNo(stat.stx_ino)))
-}
-
-fn record(shared: &Shared, device: Device, held: &seccomp_notif) {
-    let (thread, [file, offset, len, ..]) = (held.pid, held.data.args);
-    let is_held = |(arch, number, _): &_| (*arch, *number) == (held.data.arch, held.data.nr as u32);
-    let Some((_, _, call)) = CALLS.into_iter().find(is_held) else {
-        return;
-    };
-    let ino = match call {
-        Call::Sync => INodeNo::ROOT,
-        _ => match identify(format!("/proc/{thread}/fd/{}", file as i32).as_ref()) {
-            Ok((on, ino)) if on == device => ino,
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                let note = format!("a syncfs or sync_file_range is not seen: {error}");
-                return shared.trees().note_in_all(&note);
-            }
-            // It is about another filesystem, or will fail.
-            _ => return,
-        },
-    };
-    let stack = shared.stack_reader.get().and_then(|read| read(thread));
-    // This thread answers no requests, so none has to stand in for it.
-    let process = shared.processes.name(thread, &Turns::default());
-    let caller = Caller::new(thread, stack, process);
-    shared.flush_memory_maps();
-    let mut trees = shared.trees();
-    trees.caller = caller;
-    match call {
-        Call::Sync | Call::Syncfs => trees.sync_all(ino),
-        // It is an error only for what is not a regular file, where the call does nothing.
-        Call::SyncFileRange => drop(trees.sync_range(ino, offset, len)),
     }
 }

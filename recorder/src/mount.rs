@@ -11,7 +11,7 @@
 
 pub(crate) mod codes;
 mod error;
-mod handover;
+pub(crate) mod handover;
 mod inode;
 mod ioctls;
 mod keeper;
@@ -43,10 +43,11 @@ use fuser::{Config, MountOption, SessionACL};
 use crate::capture::log::StackReader;
 use crate::capture::tree::{Tree, TreeError};
 use crate::capture::{Changes, Show, owner};
+use crate::listener::Listener;
+use crate::outside::Outside;
 use crate::recording::{Detail, Existing};
 use inode::Inode;
 use keeper::{Job, Keeper};
-use raw_syncs::RawSyncs;
 use requests::Requests;
 use session::Session;
 use shared::Shared;
@@ -142,9 +143,22 @@ impl Mount {
         true
     }
 
-    /// Records the same three calls where the program makes them without libc.
-    pub(crate) fn watch_raw_syncs(&self, command: &mut Command) -> io::Result<RawSyncs> {
-        RawSyncs::start(self.shared.clone(), &self.path(), command)
+    /// Records the same three calls where the program makes them without libc, and tells `outside`
+    /// what the program does there.
+    pub(crate) fn listen(
+        &self,
+        command: &mut Command,
+        outside: Arc<Outside>,
+    ) -> io::Result<Listener> {
+        let (root, device) = (
+            self.path().canonicalize()?,
+            raw_syncs::identify(&self.path())?.0,
+        );
+        let (shared, trees) = (self.shared.clone(), self.shared.clone());
+        // Not through the mount: a process that is killed while it waits for itself never ends.
+        let read_link = move |path: &Path| trees.trees().read_link(path.strip_prefix(&root).ok()?);
+        let record = move |held: &_| raw_syncs::record(&shared, device, held);
+        Listener::start(command, outside, read_link, raw_syncs::holds(), record)
     }
 
     /// Creates a directory with these files, under a new name each time. `data` has the bytes that

@@ -5,7 +5,7 @@ mod backend;
 pub(crate) use backend::{Capture, Dir, traced};
 mod interpreter;
 mod program;
-pub(crate) use program::{command, print_at_once};
+pub(crate) use program::{Workplace, command, print_at_once};
 mod session;
 mod supervisor;
 pub(crate) use supervisor::{child_of, kill_all};
@@ -15,7 +15,7 @@ use std::sync::atomic::AtomicBool;
 
 use crate::capture::tree::TreeError;
 use crate::mount::MountError;
-use crate::recording::{BackedRecording, Recording};
+use crate::recording::{BackedRecording, End, Recording};
 
 pub use backend::Backend;
 pub use program::{Program, name_of};
@@ -52,7 +52,18 @@ pub fn record_backed(program: &Program, stop: &AtomicBool) -> Result<BackedRecor
         return Ok(Recording::default().into());
     };
     session.run(program, RunOptions::default(), stop)?;
+    let refusal = session.refusal();
     let recording = session.finish_backed()?;
     recorder.close()?;
+    if let Some(refusal) = refusal
+        && recording.end != End::Stopped
+        && crate::succeeded(&recording).is_err()
+    {
+        return Err(io::Error::other(format!(
+            "{refusal}. The program has to work on the files in its own directory. Give it relative \
+             paths, --copy a script along with its data, and write {{{{}}}} for a literal {{}}"
+        ))
+        .into());
+    }
     Ok(recording)
 }

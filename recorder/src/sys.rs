@@ -205,13 +205,13 @@ pub fn held_call(listener: &OwnedFd) -> io::Result<libc::seccomp_notif> {
     }
 }
 
-/// Lets the kernel carry out a call that was held.
-pub fn continue_call(listener: &OwnedFd, id: u64) -> io::Result<()> {
+/// Ends a held call with 0 or a negated error. `None` lets the kernel carry it out.
+pub fn answer_call(listener: &OwnedFd, id: u64, result: Option<i64>) -> io::Result<()> {
     let mut answer = libc::seccomp_notif_resp {
         id,
         val: 0,
-        error: 0,
-        flags: libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32,
+        error: result.unwrap_or(0) as i32,
+        flags: result.map_or(libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32, |_| 0),
     };
     let request = libc::SECCOMP_IOCTL_NOTIF_SEND;
     // SAFETY: the kernel accesses only `answer`.

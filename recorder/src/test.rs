@@ -49,7 +49,7 @@ pub struct Test {
 impl Test {
     /// The program and its arguments. It runs in an empty directory of its own. If the arguments
     /// contain `{}`, it runs in the current directory instead, and `{}` is replaced by the path of
-    /// the empty one.
+    /// the empty one. `{{}}` stands for a literal `{}`.
     pub fn new(command: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
         let program: Vec<OsString> = command.into_iter().map(Into::into).collect();
         Test {
@@ -119,6 +119,7 @@ impl Test {
     /// stays the same there. Without a check, this selects [`Test::old_or_new`].
     pub fn copy(mut self, path: impl AsRef<Path>) -> Self {
         self.program = self.program.copy(path.as_ref());
+        self.checking.originals.push(path.as_ref().to_owned());
         if !self.has_check {
             self.checking.comparison = Some(Comparison::OldOrNew);
         }

@@ -35,12 +35,16 @@ use crate::capture::log::StackReader;
 use crate::capture::tree::{ROOT, Tree};
 use crate::capture::{Changes, Show, owner};
 use crate::mount::{MountPoint, NO_SECCOMP, variable};
+use crate::outside::Outside;
 use crate::recording::Detail;
 use crate::{lock, mount};
 use mirror::{Mirror, Output, identity};
 use tracer::Tracer;
 
-pub use ptrace::is_foreign;
+pub use caller::Caller;
+pub use calls::in_modern_form;
+pub use filter::{OLD_CHANGES, OUTSIDE_CHANGES, SYS_FCHMODAT2, SYS_SETXATTRAT};
+pub use ptrace::{Call, is_foreign};
 
 /// What a tracer's thread shares with the others.
 #[derive(Default)]
@@ -164,6 +168,11 @@ impl Dir {
 
     pub fn with_tree<T>(&self, access: impl FnOnce(&mut Tree) -> T) -> T {
         self.with_mirror(|mirror| access(&mut mirror.tree))
+    }
+
+    /// From now on, `outside` sees the traced calls first.
+    pub fn watch(&self, outside: Arc<Outside>) {
+        self.with_mirror(|mirror| mirror.outside = Some(outside));
     }
 
     /// Reads the files that were put into the directory without a tracer.

@@ -26,6 +26,12 @@ pub const OUTSIDE: &str = "refused: a change outside of the recorded directory";
 pub const IO_URING: &str = "refused: io_uring, whose requests ptrace can't see";
 pub const LIBAIO: &str = "refused: libaio (io_setup), whose requests ptrace can't see";
 
+pub const ORIGINAL: &str = "refused: a change of your own files:";
+pub const ELSEWHERE: &str = "not tested: the changes of files outside of the recorded directory:";
+pub const CROSS_DEVICE: &str = "a rename failed with EXDEV, because the recorded directory is a \
+    filesystem of its own. If the program then copies the file, a finding may not apply where both \
+    directories are on one filesystem. The other directory:";
+
 /// Whether this note of a recording means that no search of it can be complete: the program may
 /// lose data in a way that the recording does not show.
 pub fn leaves_out(note: &str) -> bool {
@@ -35,6 +41,8 @@ pub fn leaves_out(note: &str) -> bool {
         LARGE_MAP,
         UNKNOWN_RANGE,
         ORDERED_BATCH,
+        ORIGINAL,
+        CROSS_DEVICE,
     ];
     all.iter().any(|start| note.starts_with(start))
 }

@@ -41,6 +41,7 @@ use observing::{Halt, PRINTS_EARLY};
 pub(crate) struct Checker<'a> {
     explore: &'a Explore,
     checking: &'a Checking,
+    recording: &'a Recording,
     /// It takes the place of `explore.check`.
     expected: Option<Expected<'a>>,
     /// Whether the observer shows the same at all acknowledgements.
@@ -140,6 +141,7 @@ impl<'a> Checker<'a> {
         Ok(Checker {
             explore,
             checking,
+            recording,
             expected,
             is_constant: AtomicBool::new(false),
             may_print_early: AtomicBool::new(false),
@@ -152,7 +154,7 @@ impl<'a> Checker<'a> {
             may_use_files: AtomicBool::new(false),
             has_timed_out: AtomicBool::new(false),
             idle: Mutex::default(),
-            jobs: Jobs::new(is_in_process, checking.isolation, recording, root.path()),
+            jobs: Jobs::new(is_in_process, checking, recording, root.path()),
             root,
             running: RwLock::default(),
             clash: OnceLock::new(),
@@ -161,6 +163,16 @@ impl<'a> Checker<'a> {
             verdicts: Mutex::default(),
             budget,
         })
+    }
+
+    /// Fails if a check that ran without namespaces has changed the user's own files.
+    pub fn verify_originals(&self) -> Result<(), Trouble> {
+        self.jobs
+            .verify_originals()
+            .map_err(|source| Trouble::Start {
+                command: "the check".to_owned(),
+                source,
+            })
     }
 
     /// After the search: reasons to doubt the check.
@@ -288,7 +300,7 @@ impl<'a> Checker<'a> {
         })?;
         let method = match &self.expected {
             Some(Expected::Observed(observer)) => Method::Observe(observer.clone()),
-            _ => Method::Check(&self.explore.check),
+            _ => Method::Check(&self.explore.check, self.recording),
         };
         let environment = &self.checking.environment;
         Ok(CheckRunner::new(method, environment, job, prepare))

@@ -4,6 +4,7 @@
 use std::ffi::OsString;
 use std::fmt;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use afterimage_disk::disk::{Profile, SimFs};
@@ -25,6 +26,8 @@ pub struct Checking {
     pub comparison: Option<Comparison>,
     /// Variables that a command gets, in addition to those of this process.
     pub environment: Vec<(OsString, OsString)>,
+    /// The files and directories that were copied for the program. A command can't change them.
+    pub originals: Vec<PathBuf>,
 }
 
 impl Checking {

@@ -10,11 +10,13 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
+use super::Checking;
 use super::place::Place;
 use super::supervisor::{Namespaces, Supervisor};
 use crate::lock;
+use crate::originals::Originals;
 use crate::recording::{Node, Op, Recording};
 
 /// If this variable is set, checks get no namespaces.
@@ -52,6 +54,9 @@ pub(super) struct Jobs {
     place: Option<io::Result<Arc<Place>>>,
     level: Mutex<Level>,
     made: AtomicU64,
+    /// Checks see them read-only. They are looked up when the first job starts.
+    original_paths: Vec<PathBuf>,
+    originals: OnceLock<Originals>,
 }
 
 pub(super) struct Job {
@@ -71,7 +76,7 @@ pub(super) struct View {
 impl Jobs {
     pub fn new(
         is_in_process: bool,
-        isolation: Isolation,
+        checking: &Checking,
         recording: &Recording,
         scratch: &Path,
     ) -> Self {
@@ -84,9 +89,17 @@ impl Jobs {
         };
         let path = recording.directory();
         let place = path.as_deref().filter(|_| matches!(level, Level::Untried));
+        let mut original_paths = checking.originals.clone();
+        if original_paths.is_empty() && recording.has_copies() {
+            // A recording does not say where its files came from, but most keep their paths.
+            let top = recording.before.iter().filter(|it| !it.path.contains('/'));
+            original_paths.extend(top.map(|it| PathBuf::from(&it.path)));
+        }
         Jobs {
+            original_paths,
+            originals: OnceLock::new(),
             scratch: scratch.to_owned(),
-            wants_network: isolation.private_network,
+            wants_network: checking.isolation.private_network,
             is_in_process,
             // In a user namespace, root would lose its rights to the files of other users.
             may_add_user: !rustix::process::geteuid().is_root() || recording.owners.is_empty(),
@@ -118,7 +131,11 @@ impl Jobs {
                 Err(error) => *level = Level::None(format!("the system refuses them: {error}")),
             }
         }
-        if let Level::None(_) = *level {
+        if let Level::None(why) = &*level {
+            if !self.is_in_process {
+                let why = format!("it has no namespaces ({why})");
+                self.originals().warn("the check", &why);
+            }
             let supervisor = (!self.is_in_process).then(|| Supervisor::start(None));
             return Ok(Job {
                 number,
@@ -134,6 +151,7 @@ impl Jobs {
         namespaces.has_pids = has_pids;
         namespaces.has_network = self.wants_network;
         namespaces.may_add_user = self.may_add_user;
+        namespaces.protect(&self.originals().roots)?;
         let mut view = None;
         if let Some(Ok(place)) = &self.place {
             let dir = self.scratch.join(format!("{number}.view"));
@@ -150,6 +168,16 @@ impl Jobs {
             supervisor: Some(Supervisor::start(Some(&namespaces))?),
             view,
         })
+    }
+
+    pub fn originals(&self) -> &Originals {
+        let find = || Originals::new(self.original_paths.clone());
+        self.originals.get_or_init(find)
+    }
+
+    pub fn verify_originals(&self) -> io::Result<()> {
+        let unprotected = self.originals.get().filter(|_| !self.has_namespaces());
+        unprotected.map_or(Ok(()), Originals::verify)
     }
 
     pub fn has_namespaces(&self) -> bool {

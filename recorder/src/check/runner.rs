@@ -20,11 +20,14 @@ use super::process::{run, run_observer};
 use super::server::{Answer, Server};
 use super::supervisor::Supervisor;
 use super::{Check, Trouble, Verdict};
+use crate::recording::Recording;
+use crate::run::Workplace;
 
 /// What is run on each state.
 #[derive(Clone)]
 pub(super) enum Method<'a> {
-    Check(&'a Check),
+    /// With the recording, whose program a restart runs.
+    Check(&'a Check, &'a Recording),
     Observe(Arc<Observer<'a>>),
 }
 
@@ -92,14 +95,14 @@ impl<'a> CheckRunner<'a> {
                     .map_err(cannot_start(observer.command))?;
                 verdict
             }
-            Method::Check(Check::Command(check)) => {
+            Method::Check(Check::Command(check), _) => {
                 let mut command = shell(check);
                 command.arg(seen).arg(acks);
                 let verdict =
                     no_input().and_then(|input| self.command(command, &input, dir, limit));
                 verdict.map_err(cannot_start(check))?
             }
-            Method::Check(Check::Server(check)) => {
+            Method::Check(Check::Server(check), _) => {
                 match self
                     .ask(check, dir, acks, limit)
                     .map_err(cannot_start(check))?
@@ -114,15 +117,15 @@ impl<'a> CheckRunner<'a> {
                     Answer::Surplus(line) => return Err(Trouble::Surplus(line)),
                 }
             }
-            Method::Check(Check::Restart(program)) => {
+            Method::Check(Check::Restart(program), recording) => {
                 let name = program
                     .first()
                     .map_or("".into(), |name| name.to_string_lossy());
-                let verdict = restart_command(program, seen)
+                let verdict = restart_command(program, recording, seen)
                     .and_then(|(command, input)| self.command(command, &input, dir, limit));
                 verdict.map_err(cannot_start(&name))?
             }
-            Method::Check(Check::Function(check)) => {
+            Method::Check(Check::Function(check), _) => {
                 let verdict = panics::caught(|| check(dir, printed)).flatten();
                 verdict.map_err(|message| Failure::new(&message))
             }
@@ -238,8 +241,22 @@ fn no_input() -> io::Result<File> {
 
 /// The program's original command line, with `dir` as its directory, and its input.
 #[allow(clippy::disallowed_methods)] // Opens the program's own input.
-fn restart_command(program: &[OsString], dir: &Path) -> io::Result<(Command, File)> {
-    let command = crate::run::command(program, &std::env::current_dir()?, dir);
+fn restart_command(
+    program: &[OsString],
+    recording: &Recording,
+    dir: &Path,
+) -> io::Result<(Command, File)> {
+    let place = Workplace {
+        dir,
+        has: &|path| {
+            recording
+                .before
+                .iter()
+                .any(|it| Path::new(&it.path) == path)
+        },
+        has_copies: recording.has_copies(),
+    };
+    let command = crate::run::command(program, &std::env::current_dir()?, &place);
     let command = command.ok_or(io::ErrorKind::InvalidInput)?;
     // If our stdin is a file, the program reads it again from the start. Input from a terminal or a
     // pipe can't be repeated.

@@ -1,6 +1,6 @@
 //! Passes an open file between threads over a Unix socket (`SCM_RIGHTS`), from `keeper.rs` to
 //! `order.rs`. This is needed because the keeper's thread has its own table of file descriptors.
-//! `raw_syncs.rs` also gets a descriptor of the program in this way.
+//! `listener.rs` also gets a descriptor of the program in this way.
 
 use std::io;
 use std::mem::MaybeUninit;

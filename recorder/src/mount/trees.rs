@@ -7,13 +7,14 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 
 use fuser::{Errno, FileAttr, FileType, INodeNo};
 
 use super::inode::{Inode, root_of};
 use crate::capture::log::Caller;
 use crate::capture::node::{Dir, Kind, Node};
-use crate::capture::tree::{Intent, New, NewAttributes, Result, Tree};
+use crate::capture::tree::{Intent, New, NewAttributes, ROOT, Result, Tree};
 use crate::capture::{Show, notes, owner};
 use crate::recording::Owner;
 
@@ -40,6 +41,14 @@ impl Trees {
 
     pub fn peek(&self, dir: u64) -> Option<&Tree> {
         self.trees.get(&dir)
+    }
+
+    /// See [`ReadLink`](crate::outside::ReadLink). `path` starts at the root of the mount.
+    pub fn read_link(&self, path: &Path) -> Option<PathBuf> {
+        let mut names = path.iter();
+        let tree = self.peek(names.next()?.to_str()?.parse().ok()?)?;
+        let node = names.try_fold(ROOT, |dir, name| tree.lookup(dir, name));
+        Some(tree.read_link(node.ok()?).unwrap_or_default().into())
     }
 
     /// The tree with this number, set up to attribute its next events to the current caller.

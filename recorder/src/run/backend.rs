@@ -12,7 +12,9 @@ use super::supervisor::Supervised;
 use crate::capture::log::StackReader;
 use crate::capture::tree::Tree;
 use crate::capture::{Changes, Show, notes, owner};
+use crate::listener::Listener;
 use crate::mount::{self, Mount};
+use crate::outside::{Outside, read_real_link};
 use crate::recording::{Detail, End, Existing, Recording};
 use crate::trace::{self, Scratch};
 
@@ -164,21 +166,32 @@ impl Dir<'_> {
         }
     }
 
+    /// Lets `outside` see the calls of a command that is not traced.
+    pub fn listen(&self, command: &mut Command, outside: Arc<Outside>) -> io::Result<Listener> {
+        match self {
+            Dir::Fuse(_, mount) => mount.listen(command, outside),
+            Dir::Ptrace(..) => {
+                Listener::start(command, outside, read_real_link, Vec::new(), |_| ())
+            }
+        }
+    }
+
     /// Runs and records a program until it ends, or `stop` returns true.
     pub fn run(
         &self,
         mut command: Command,
         name: &str,
         show: Option<Show>,
+        outside: Arc<Outside>,
         stop: &dyn Fn() -> bool,
     ) -> Result<End, RecordError> {
         match self {
             Dir::Fuse(dir, mount) => {
                 command.stdout(dir.output(show)?);
                 let has_library = mount.preload(&mut command);
-                let mut raw_syncs = mount.watch_raw_syncs(&mut command)?;
+                let mut listener = self.listen(&mut command, outside)?;
                 let end = start(command, name)?.wait(&|| stop() || dir.is_killed())?;
-                let saw_raw_syncs = raw_syncs.end()?;
+                let saw_raw_syncs = listener.end()?;
                 dir.with_tree(|tree| match (saw_raw_syncs, has_library) {
                     // The syncs of programs without the library were seen after all.
                     (true, _) => tree.log.without_library.clear(),
@@ -190,6 +203,7 @@ impl Dir<'_> {
             Dir::Ptrace(dir, scratch, without_fuse) => {
                 command.stdout(dir.output(show)?);
                 scratch.preload(&mut command);
+                dir.watch(outside);
                 let end = traced(dir, command, name, stop).map_err(|error| {
                     match (error, without_fuse) {
                         (RecordError::Io(error), Some(why)) => {

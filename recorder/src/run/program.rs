@@ -2,8 +2,10 @@
 //! directory* is the one in which its file operations are recorded.
 
 use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io::Read;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
@@ -33,7 +35,7 @@ pub struct Program {
 impl Program {
     /// The program and its arguments. It runs in the recorded directory. If the arguments contain
     /// `{}`, it runs in the current directory instead, and `{}` is replaced by the recorded
-    /// directory's path.
+    /// directory's path. `{{}}` stands for a literal `{}`.
     pub fn new(command: impl IntoIterator<Item = impl Into<OsString>>) -> Program {
         let command = command.into_iter().map(Into::into).collect();
         Program {
@@ -135,45 +137,79 @@ pub fn name_of(program: &[OsString]) -> String {
 
 /// Stands for the recorded directory in the program's arguments.
 const PLACEHOLDER: &[u8] = b"{}";
+/// Stands for `PLACEHOLDER` itself.
+const ESCAPED: &[u8] = b"{{}}";
 
-/// The command that runs a program on `dir`: in that directory, or with its path in the arguments.
+/// The recorded directory, as a command finds it.
+pub struct Workplace<'a> {
+    pub dir: &'a Path,
+    /// The files that are among the tested ones. They are not looked up where the user is.
+    pub has: &'a dyn Fn(&Path) -> bool,
+    /// A command then runs in `dir` even with `{}` in its arguments.
+    pub has_copies: bool,
+}
+
+/// The command that runs a program on a directory: in it, or with its path in the arguments.
 /// `from`: where relative paths start. `None` if `program` is empty.
-pub fn command(program: &[OsString], from: &Path, dir: &Path) -> Option<Command> {
+pub fn command(program: &[OsString], from: &Path, place: &Workplace<'_>) -> Option<Command> {
     let (name, arguments) = program.split_first()?;
-    let mut command = Command::new(find(name, from));
-    let mut runs_in = dir;
+    let is_tested = |word: &OsStr| {
+        let names = Path::new(word).components();
+        let path = PathBuf::from_iter(names.filter(|name| *name != Component::CurDir));
+        path.is_relative() && (place.has)(&path)
+    };
+    // A script may work on the files beside it. A binary must stay outside to give its lines.
+    let found = find(name, from);
+    let is_copied = place.has_copies && found == from.join(name) && is_tested(name);
+    let mut command = Command::new(if is_copied && is_script(&found) {
+        place.dir.join(name)
+    } else {
+        found
+    });
+    let has_placeholder = arguments.iter().any(|word| fill(word, place.dir).1);
+    let runs_in = if has_placeholder && !place.has_copies {
+        from
+    } else {
+        place.dir
+    };
     let code = code_paths(name, arguments, from);
     for (index, argument) in arguments.iter().enumerate() {
-        if code.script == Some(index) || code.loaded.contains(&index) {
+        // What looks like a script may be data, as in `perl -i -pe'...' notes.txt`.
+        if (code.script == Some(index) || code.loaded.contains(&index)) && !is_tested(argument) {
             command.arg(from.join(argument));
-            continue;
+        } else {
+            command.arg(fill(argument, place.dir).0);
         }
-        let filled = fill(argument, dir);
-        if filled != *argument {
-            runs_in = from;
-        }
-        command.arg(filled);
     }
     // With the inherited `$PWD`, a program that uses it would write to the user's own directory.
     command.current_dir(runs_in).env("PWD", runs_in);
     Some(command)
 }
 
-/// Replaces each `{}` by the path of the directory.
-fn fill(argument: &OsStr, dir: &Path) -> OsString {
+/// Replaces each `{}` by the path of the directory. Also returns whether there was one.
+fn fill(argument: &OsStr, dir: &Path) -> (OsString, bool) {
     let mut rest = argument.as_bytes();
-    let mut filled = Vec::new();
-    let next = |rest: &[u8]| {
-        let mut parts = rest.windows(PLACEHOLDER.len());
-        parts.position(|part| part == PLACEHOLDER)
-    };
-    while let Some(at) = next(rest) {
-        filled.extend_from_slice(&rest[..at]);
-        filled.extend_from_slice(dir.as_os_str().as_bytes());
-        rest = &rest[at + PLACEHOLDER.len()..];
+    let (mut filled, mut has_placeholder) = (Vec::new(), false);
+    while !rest.is_empty() {
+        let (len, bytes) = if rest.starts_with(ESCAPED) {
+            (ESCAPED.len(), PLACEHOLDER)
+        } else if rest.starts_with(PLACEHOLDER) {
+            has_placeholder = true;
+            (PLACEHOLDER.len(), dir.as_os_str().as_bytes())
+        } else {
+            (1, &rest[..1])
+        };
+        filled.extend_from_slice(bytes);
+        rest = &rest[len..];
     }
-    filled.extend_from_slice(rest);
-    OsString::from_vec(filled)
+    (OsString::from_vec(filled), has_placeholder)
+}
+
+#[allow(clippy::disallowed_methods)] // A real program.
+fn is_script(path: &Path) -> bool {
+    let mut start = [0; 2];
+    let read = File::open(path).and_then(|mut file| file.read_exact(&mut start));
+    read.is_ok() && start == *b"#!"
 }
 
 /// Looks a program up as a shell in `from` would, so that it can be started in another directory.

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,11 +15,13 @@ use std::time::Duration;
 use rustix::fs::{MemfdFlags, OFlags, fcntl_setfl, memfd_create};
 
 use super::backend::{Capture, Dir, start};
-use super::{Program, RecordError, print_at_once, program};
+use super::{Program, RecordError, Workplace, print_at_once, program};
 use crate::capture::FaultHook;
 use crate::capture::guard::{self, Guard};
-use crate::copy::Originals;
-use crate::recording::{BackedRecording, Detail, Disks, End, Existing, Recording};
+use crate::copy::Copies;
+use crate::originals::Originals;
+use crate::outside::Outside;
+use crate::recording::{BackedRecording, Detail, Disks, End, Existing, Node, Recording};
 use crate::source::Sampler;
 use crate::sys;
 
@@ -41,8 +43,8 @@ pub struct Recorder {
 pub struct Session<'a> {
     recorder: &'a Recorder,
     dir: Dir<'a>,
-    /// `None` without `--copy`.
-    originals: Option<Originals>,
+    has_copies: bool,
+    outside: Arc<Outside>,
     command: Vec<String>,
     before: Vec<Existing>,
     disks: Disks,
@@ -100,15 +102,16 @@ impl Recorder {
     ) -> Result<Option<Session<'_>>, RecordError> {
         let disks = Disks::new(&program.disks).map_err(io::Error::from)?;
         let dir = self.capture.put(&[], Arc::default())?;
-        let originals = Originals::find(&program.copies, &relative_to(program)?)?;
+        let from = relative_to(program)?;
+        let copies = Copies::find(&program.copies, &from)?;
+        let originals = || program.copies.iter().map(|path| from.join(path));
         let guard = program.limits.map(Guard::new);
         dir.with_tree(|tree| tree.log.bytes.guard.clone_from(&guard));
-        let copied = originals.copy_into(dir.path());
+        let copied = copies.copy_into(dir.path());
         guard::result(&guard)?;
         copied?;
         if let Some(setup) = &program.setup {
-            originals.refuse_original(setup.as_ref())?;
-            let mut command = program::shell(setup, &relative_to(program)?);
+            let mut command = program::shell(setup, &from);
             // Printed lines count as promises of durability, so keep the setup's out of the recording.
             command
                 .current_dir(dir.path())
@@ -128,7 +131,13 @@ impl Recorder {
                 }
                 stop.load(Ordering::Relaxed) || guard::result(&guard).is_err()
             };
+            let outside = Arc::new(Outside::new(Originals::new(originals()), dir.path())?);
+            let listener =
+                (!program.copies.is_empty()).then(|| dir.listen(&mut command, outside.clone()));
+            let listener = listener.transpose()?;
             let end = start(command, setup)?.wait(&must_stop)?;
+            listener.map(|mut listener| listener.end()).transpose()?;
+            outside.verify()?;
             guard::result(&guard)?;
             let failed = match end {
                 End::Exit(0) => None,
@@ -137,7 +146,8 @@ impl Recorder {
                 End::Stopped => return Ok(None),
             };
             if let Some(how) = failed {
-                return Err(RecordError::Setup(how));
+                let why = [how].into_iter().chain(outside.refusal());
+                return Err(RecordError::Setup(Vec::from_iter(why).join("; ")));
             }
         }
         let imported = dir.import();
@@ -145,11 +155,20 @@ impl Recorder {
         imported?;
         // Drops the setup's events. The files that it left are the recording's initial state.
         let before = dir.with_tree(|tree| tree.restart()).unwrap_or_default();
+        // A program that runs where the user is, or is given a path there, may take the user's file
+        // for the tested one of the same name.
+        let files = before
+            .iter()
+            .filter(|it| matches!(it.node, Node::File { .. }));
+        let namesakes = files.map(|file| from.join(&file.path));
+        let namesakes = namesakes.filter(|path| path.is_file());
+        let outside = Outside::new(Originals::new(namesakes.chain(originals())), dir.path())?;
         let text = |word: &OsString| word.to_string_lossy().into_owned();
         Ok(Some(Session {
             recorder: self,
             dir,
-            originals: program.has_copies.then_some(originals),
+            has_copies: program.has_copies,
+            outside: Arc::new(outside),
             command: program.command.iter().map(text).collect(),
             before,
             disks,
@@ -184,11 +203,13 @@ impl Session<'_> {
         stop: &AtomicBool,
     ) -> Result<Run, RecordError> {
         let dir = &self.dir;
-        let command = program::command(&program.command, &relative_to(program)?, dir.path());
+        let place = Workplace {
+            dir: dir.path(),
+            has: &|path| self.before.iter().any(|it| Path::new(&it.path) == path),
+            has_copies: self.has_copies,
+        };
+        let command = program::command(&program.command, &relative_to(program)?, &place);
         let mut command = command.ok_or(RecordError::NoProgram)?;
-        if let Some(originals) = &self.originals {
-            command = originals.confine(&command, &program.command, dir.path())?;
-        }
         command.envs(program.environment.iter().cloned());
         print_at_once(&mut command); // A buffered line would be recorded after later operations.
         self.recorder.sampler.prepare(&mut command);
@@ -207,7 +228,8 @@ impl Session<'_> {
 
         let show = program.show.clone().filter(|_| !options.quiet);
         let name = program.command[0].to_string_lossy();
-        let end = dir.run(command, &name, show, &must_stop);
+        let end = dir.run(command, &name, show, self.outside.clone(), &must_stop);
+        self.outside.verify()?;
         // A refused write also makes the tracer's copy differ, so the limit is the cause.
         guard::result(&self.guard)?;
         let end = end?;
@@ -231,6 +253,11 @@ impl Session<'_> {
         })
     }
 
+    /// A note on the changes of the user's own files that were refused, if there were any.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        self.outside.refusal()
+    }
+
     pub fn finish(self) -> Result<Recording, RecordError> {
         let guard = self.guard.clone();
         let recording = self.finish_backed()?;
@@ -243,7 +270,7 @@ impl Session<'_> {
     pub fn finish_backed(self) -> Result<BackedRecording, RecordError> {
         let file = self.dir.with_tree(|tree| tree.log.bytes.file());
         let (mut changes, mut details) = self.dir.take_with_details();
-        details.splice(..0, self.originals.map(|_| Detail::Copies { at: 0 }));
+        details.splice(..0, self.has_copies.then_some(Detail::Copies { at: 0 }));
         guard::result(&self.guard)?;
         if let Some(file) = &file {
             file.append(&std::mem::take(&mut changes.data))?;
@@ -251,7 +278,7 @@ impl Session<'_> {
         details.splice(..0, Detail::directory(self.dir.path()));
         drop(self.dir);
         let sampler = &self.recorder.sampler;
-        for note in sampler.notes() {
+        for note in sampler.notes().into_iter().chain(self.outside.notes()) {
             changes.notes.insert(note, /* count */ 1);
         }
         let stacks = (!self.recorder.defers_stacks).then(|| sampler.frames());

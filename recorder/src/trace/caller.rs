@@ -122,9 +122,10 @@ impl Caller {
         memory.read_exact_at(to, at).ok()
     }
 
-    pub fn set_word(&self, at: u64, word: u64) -> io::Result<()> {
+    pub fn set_words(&self, at: u64, words: &[u64]) -> io::Result<()> {
         let memory = File::options().write(true).open(self.proc("mem"))?;
-        memory.write_all_at(&word.to_ne_bytes(), at)
+        let bytes = Vec::from_iter(words.iter().flat_map(|word| word.to_ne_bytes()));
+        memory.write_all_at(&bytes, at)
     }
 
     pub fn words(&self, at: u64, count: usize) -> Option<Vec<u64>> {

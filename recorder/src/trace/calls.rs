@@ -22,6 +22,7 @@ use super::transfers::Write;
 use crate::capture::notes;
 use crate::capture::tree::New;
 use crate::mount::codes::IS_OUTPUT;
+use crate::outside::read_real_link;
 
 pub enum Action {
     /// The call does not run, and has this result. An error is its negated number.
@@ -112,6 +113,10 @@ const NO_FOLLOW: u64 = libc::AT_SYMLINK_NOFOLLOW as u64;
 
 impl Decoder<'_> {
     pub fn decode(&mut self, call: Call) -> Option<Action> {
+        let outside = self.mirror.outside.as_ref();
+        if let Some(result) = outside.and_then(|it| it.answer(self.caller, call, &read_real_link)) {
+            return Some(Action::Answer(result));
+        }
         let Call { number, args } = in_modern_form(call);
         let operation = match (number, args) {
             (libc::SYS_ftruncate, [file, len, ..]) => Operation::SetLen(self.file(file)?, len),
@@ -504,7 +509,7 @@ fn is_there(path: &Path, follows: bool) -> bool {
 }
 
 /// Replaces older calls by newer ones that do the same and more.
-fn in_modern_form(call: Call) -> Call {
+pub fn in_modern_form(call: Call) -> Call {
     let [a, b, c, d, ..] = call.args;
     let (number, args) = match call.number {
         libc::SYS_renameat => (libc::SYS_renameat2, [a, b, c, d, 0, 0]),

@@ -5,6 +5,7 @@ use libc::{BPF_ABS, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_JSET, BPF_K, BPF_LD, BPF_RET,
 use libc::{c_int, c_long, sock_filter};
 
 use super::ptrace::{AUDIT_ARCH, Call, X32};
+use crate::outside::OPEN_CHANGES;
 
 /// Newer than the `libc` crate, and the same on all processors.
 pub const SYS_FCHMODAT2: c_long = 452;
@@ -14,30 +15,33 @@ pub const SYS_SETXATTRAT: c_long = 463;
 const CHANGES: &[c_long] = &[
     libc::SYS_write, libc::SYS_pwrite64, libc::SYS_writev, libc::SYS_pwritev, libc::SYS_pwritev2,
     libc::SYS_copy_file_range, libc::SYS_splice, libc::SYS_sendfile, libc::SYS_ftruncate,
-    libc::SYS_truncate, libc::SYS_fallocate, libc::SYS_fsync, libc::SYS_fdatasync,
-    libc::SYS_sync_file_range, libc::SYS_syncfs, libc::SYS_sync, libc::SYS_msync, libc::SYS_openat2,
-    libc::SYS_renameat, libc::SYS_renameat2, libc::SYS_linkat, libc::SYS_symlinkat,
-    libc::SYS_mkdirat, libc::SYS_mknodat, libc::SYS_bind, libc::SYS_unlinkat, libc::SYS_fchmod,
+    libc::SYS_fallocate, libc::SYS_fsync, libc::SYS_fdatasync, libc::SYS_sync_file_range,
+    libc::SYS_syncfs, libc::SYS_sync, libc::SYS_msync, libc::SYS_bind, libc::SYS_ioctl,
+    libc::SYS_io_uring_setup, libc::SYS_io_setup, libc::SYS_statfs, libc::SYS_fstatfs,
+];
+
+/// Those that need no descriptor which is open for writing.
+#[rustfmt::skip]
+pub const OUTSIDE_CHANGES: &[c_long] = &[
+    libc::SYS_truncate, libc::SYS_openat2, libc::SYS_renameat, libc::SYS_renameat2, libc::SYS_linkat,
+    libc::SYS_symlinkat, libc::SYS_mkdirat, libc::SYS_mknodat, libc::SYS_unlinkat, libc::SYS_fchmod,
     libc::SYS_fchmodat, SYS_FCHMODAT2, libc::SYS_fchown, libc::SYS_fchownat, libc::SYS_utimensat,
-    libc::SYS_setxattr, libc::SYS_lsetxattr, libc::SYS_fsetxattr, SYS_SETXATTRAT, libc::SYS_ioctl,
-    libc::SYS_io_uring_setup, libc::SYS_io_setup,
+    libc::SYS_setxattr, libc::SYS_lsetxattr, libc::SYS_fsetxattr, SYS_SETXATTRAT,
 ];
 
 #[cfg(target_arch = "x86_64")]
 #[rustfmt::skip]
-const OLD_CHANGES: &[c_long] = &[
+pub const OLD_CHANGES: &[c_long] = &[
     libc::SYS_creat, libc::SYS_rename, libc::SYS_link, libc::SYS_symlink, libc::SYS_mkdir,
     libc::SYS_mknod, libc::SYS_unlink, libc::SYS_rmdir, libc::SYS_chmod, libc::SYS_chown,
     libc::SYS_lchown, libc::SYS_utime, libc::SYS_utimes, libc::SYS_futimesat,
 ];
 #[cfg(not(target_arch = "x86_64"))]
-const OLD_CHANGES: &[c_long] = &[];
+pub const OLD_CHANGES: &[c_long] = &[];
 
 #[rustfmt::skip]
 const READS: &[c_long] =
     &[libc::SYS_read, libc::SYS_pread64, libc::SYS_readv, libc::SYS_preadv, libc::SYS_preadv2];
-
-const OPEN_CHANGES: c_int = libc::O_CREAT | libc::O_TRUNC | libc::O_TMPFILE & !libc::O_DIRECTORY;
 
 /// Calls that matter only if the argument with this index has one of these bits.
 const WITH_FLAGS: &[(c_long, usize, c_int)] = &[
@@ -51,7 +55,10 @@ const WITH_FLAGS: &[(c_long, usize, c_int)] = &[
 
 fn always(with_reads: bool) -> impl Iterator<Item = c_long> {
     let reads = if with_reads { READS } else { &[] };
-    CHANGES.iter().chain(OLD_CHANGES).chain(reads).copied()
+    [CHANGES, OUTSIDE_CHANGES, OLD_CHANGES, reads]
+        .into_iter()
+        .flatten()
+        .copied()
 }
 
 /// What the filter decides, for a process that has none.

@@ -8,12 +8,14 @@ use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rustix::fs::{Mode, OFlags};
 
 use super::contents::with_access;
 use crate::capture::Show;
 use crate::capture::tree::{New, NewAttributes, ROOT, Tree};
+use crate::outside::Outside;
 use crate::recording::Owner;
 use crate::sys;
 
@@ -43,6 +45,7 @@ pub struct Mirror {
     pub around: Option<Identity>,
     /// What is never taken for a file of the directory: the program's standard error.
     pub foreign: Option<Identity>,
+    pub outside: Option<Arc<Outside>>,
     pub output: Output,
     /// Why the tree no longer mirrors the directory.
     pub trouble: Option<String>,
@@ -84,6 +87,7 @@ impl Mirror {
             is_users: false,
             around: None,
             foreign: None,
+            outside: None,
             output: Output::Unknown,
             trouble: None,
             pins: BTreeMap::new(),

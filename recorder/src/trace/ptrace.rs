@@ -14,7 +14,7 @@ use rustix::process::Pid;
 
 /// A system call as it was made.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Call {
+pub struct Call {
     pub number: c_long,
     pub args: [u64; 6],
 }

@@ -222,7 +222,7 @@ impl Tracer {
                 .set(thread)?;
             registers = Some(Box::new(before));
             if let Some((address, new, old)) = cut.word {
-                caller.set_word(address, new)?;
+                caller.set_words(address, &[new])?;
                 word = Some((address, old));
             }
         }
@@ -278,7 +278,7 @@ impl Tracer {
                     }
                 }
                 if let Some((address, word)) = word {
-                    caller.set_word(address, word)?;
+                    caller.set_words(address, &[word])?;
                 }
                 if registers.is_some() || seen != result {
                     let registers =

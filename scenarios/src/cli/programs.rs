@@ -33,7 +33,8 @@ pub struct TestArgs {
     #[command(flatten)]
     pub recorder: super::RecorderArgs,
     /// The program and its arguments. It runs in a new, recorded directory. If an argument
-    /// contains {}, it runs in the current directory and {} is replaced by the recorded one
+    /// contains {}, it runs in the current directory and {} is replaced by the recorded one.
+    /// {{}} is a literal {}
     #[arg(trailing_var_arg = true, required = true, value_name = "PROGRAM")]
     pub program: Vec<OsString>,
 }

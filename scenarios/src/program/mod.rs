@@ -58,6 +58,7 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
     let search = Search {
         recording: &recording,
         program: Some(&program),
+        originals: &args.copy.paths,
         checks: &args.checks,
         storage: &args.storage,
         args: &args.search,
@@ -114,6 +115,7 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     let search = Search {
         recording: &recording,
         program: stored.as_ref().map(|(program, _files)| program),
+        originals: &[],
         checks: &args.checks,
         storage: &args.storage,
         args: &args.search,
@@ -184,6 +186,9 @@ fn record_program(program: &Program) -> Result<Result<BackedRecording, Status>, 
     match succeeded(&recording) {
         Ok(()) => Ok(Ok(recording)),
         Err(nothing @ TestError::Nothing(_)) => {
+            for note in recording.notes.keys() {
+                crate::out::note(note);
+            }
             crate::error::print(&nothing.to_string());
             Ok(Err(Status::Unproven))
         }

@@ -57,6 +57,8 @@ pub(super) struct Search<'a> {
     pub recording: &'a Recording,
     /// What `--faults` runs.
     pub program: Option<&'a Program>,
+    /// The paths of `--copy`.
+    pub originals: &'a [PathBuf],
     pub checks: &'a CrashCheckArgs,
     pub storage: &'a StorageArgs,
     pub args: &'a SearchArgs,
@@ -86,7 +88,8 @@ impl Search<'_> {
         if explore.depth > 2 {
             crate::out::note("a program is crashed at most twice in a row, as with --depth 2");
         }
-        let checking = &checks.checking(storage, recording.has_copies());
+        let checking = &mut checks.checking(storage, recording.has_copies());
+        checking.originals = self.originals.to_vec();
         if explore.depth > 1 && checking.comparison == Some(Comparison::OldOrNew) {
             crate::out::note("--old-or-new runs no recovery, so there is no second crash");
         }

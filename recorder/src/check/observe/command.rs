@@ -5,6 +5,8 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
+use crate::run::Workplace;
+
 /// The shell command `text`, to run in `dir`. As for the recorded program, a program or an
 /// interpreter's script at its beginning is looked up from `from`, unless it is among the program's
 /// `own` paths.
@@ -24,7 +26,12 @@ pub fn command(text: &str, from: &Path, dir: &Path, own: &BTreeSet<PathBuf>) -> 
     }
     let mut shell = Command::new("sh");
     shell.current_dir(dir).env("PWD", dir).arg("-c");
-    let found = crate::run::command(&words, from, dir);
+    let place = Workplace {
+        dir,
+        has: &|path| own.contains(path),
+        has_copies: false,
+    };
+    let found = crate::run::command(&words, from, &place);
     let found: Vec<&OsStr> = found.as_ref().map_or(Vec::new(), |found| {
         // A name without a slash may be a word of the shell, and a path may be one in `dir`.
         let is_ours = words[0].as_encoded_bytes().contains(&b'/');
