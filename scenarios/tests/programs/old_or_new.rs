@@ -12,13 +12,22 @@ use crate::machine::recorder;
 /// Tests a script on `a`, on `twin` with the same bytes, and on `b`. The originals must stay.
 #[track_caller]
 fn test(script: &str, status: i32) -> Value {
+    test_with("", script, status)
+}
+
+#[track_caller]
+fn test_with(more: &str, script: &str, status: i32) -> Value {
     let shell = Shell::new();
     let files = [("a", "one\n"), ("twin", "one\n"), ("b", "two\n")];
     for (name, text) in files {
         shell.script(name, text);
     }
     let options = "--jobs 1 --profile ext4 --max-findings 1 --copy a --copy twin --copy b";
-    let report = shell.test(options, &format!("sh -c '{script}'"), status);
+    let report = shell.test(
+        &format!("{options} {more}"),
+        &format!("sh -c '{script}'"),
+        status,
+    );
     for (name, text) in files {
         assert_eq!(fs::read_to_string(shell.path().join(name)).unwrap(), text);
     }
@@ -51,7 +60,7 @@ fn a_file_that_can_be_lost_is_found() {
             "b is lost",
         ),
     ] {
-        let report = test(script, 1);
+        let report = test_with("--allow-backups", script, 1);
         let cause = &report["causes"][0];
         assert_eq!(cause["kind"], kind, "{script}: {report}");
         assert!(cause["says"].as_str().unwrap().contains(says), "{report}");
@@ -63,15 +72,50 @@ fn safe_replacements_pass() {
     require!(recorder());
     for script in [
         "for v in 1 2 3; do echo $v > n; sync n; mv n a; done",
-        "mv a a~; echo 1 > a",
         "mkdir d; mv a b d",
-        "mv b c; mv twin b; mv a twin",
+        "echo 1 > n; sync n; ln a a~; mv n a",
         "mv b c; echo 2 > n; sync n; mv n c",
         "for f in a b; do tr o x < $f > $f.z; sync $f.z .; rm $f; done",
-        "cp b c; sync c .; echo 2 > b; sync b; rm c",
     ] {
         assert_eq!(test(script, 0)["complete"], true, "{script}");
     }
+}
+
+#[test]
+fn a_backup_excuses_a_missing_or_incomplete_file_only_on_request() {
+    require!(recorder());
+    for (script, says) in [
+        ("mv a a~; echo 1 > a", "a is missing"),
+        ("mv b c; mv twin b; mv a twin", "b is missing"),
+        ("echo 2 > n; sync n .; rm b; mv n b", "b is missing"),
+        ("cp b c; sync c .; echo 2 > b; sync b; rm c", "b has 0 of 2"),
+    ] {
+        let report = test(script, 1);
+        let said = report["causes"][0]["says"].as_str().expect("a finding");
+        assert!(said.starts_with(says), "{script}: {said}");
+        assert_eq!(test_with("--allow-backups", script, 0)["complete"], true);
+    }
+}
+
+#[test]
+fn an_earlier_save_is_complete() {
+    require!(recorder());
+    let shell = Shell::new();
+    let script = "sh -c 'for v in 1 2; do echo $v > f; sync f; echo $v; done'";
+    let report = shell.test("--setup 'echo 0 > f' --old-or-new", script, 1);
+    let causes = report["causes"].as_array().expect("a list");
+    assert!(causes.iter().all(|it| it["kind"] == "in-place"), "{report}");
+}
+
+#[test]
+fn caches_are_ignored_unless_the_list_is_replaced() {
+    require!(recorder());
+    let setup = "--setup 'mkdir __pycache__; echo 0 > __pycache__/m'";
+    let script = "echo 1 > __pycache__/m; echo 1 > n; sync n; mv n a";
+    let report = test_with(setup, script, 0);
+    assert!(report["notes"].to_string().contains("__pycache__/m"));
+    test_with(&format!("{setup} --caches ''"), script, 1);
+    test_with(&format!("{setup} --caches x,m"), script, 0);
 }
 
 #[test]
