@@ -29,5 +29,11 @@ pub mod shard;
 #[cfg(unix)]
 pub mod std_fs;
 
+/// What the other crates of this workspace need. It is outside of the promise of compatibility.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::disk::entries::entries_at;
+}
+
 /// The filesystem that a store is written against.
 pub use afterimage_fs as fs;

@@ -52,9 +52,9 @@ impl Explore {
     }
 
     /// The settings on which shards must agree, besides the recording and the profile.
-    fn describe(&self, comparison: Option<&Comparison>) -> String {
+    fn describe(&self, checking: &Checking) -> String {
         let check = match &self.check {
-            _ if let Some(comparison) = comparison => comparison.to_string(),
+            _ if let Some(comparison) = &checking.comparison => comparison.to_string(),
             Check::Command(check) => format!("check {check}"),
             Check::Server(server) => format!("server {server}"),
             Check::Restart(_) => "restart".to_owned(),
@@ -63,6 +63,12 @@ impl Explore {
         let (level, depth) = (self.options.level, self.depth);
         let integrity = if self.integrity { ", integrity" } else { "" };
         let mut text = format!("{check}, level {level}, depth {depth}{integrity}");
+        if checking.allow_backups {
+            text += ", backups allowed";
+        }
+        if let Some(caches) = &checking.caches {
+            text += &format!(", caches {caches:?}");
+        }
         for known in &self.known {
             text += &format!(", known {known:?}");
         }
@@ -187,7 +193,7 @@ pub fn search_from<'a>(
         set_aside: outcome.suppressed_by_checker + checker.set_aside() - set_aside_at_first,
     };
     let mut report = TestReport {
-        search: explore.describe(comparison),
+        search: explore.describe(checking),
         complete: coverage.is_complete(),
         coverage: Some(coverage),
         level: Some(options.level.number()),

@@ -107,11 +107,26 @@ impl Test {
         self
     }
 
-    /// Takes the place of a check: each file that was there before the program must survive under
-    /// some name, or what replaces it must be complete.
+    /// Takes the place of a check: each file that was there before the program must be the old one
+    /// or a completely saved one. If the program moves or deletes it, it must survive under some
+    /// name until what replaces it is complete.
     pub fn old_or_new(mut self) -> Self {
         self.checking.comparison = Some(Comparison::OldOrNew);
         self.has_check = true;
+        self
+    }
+
+    /// Makes [`Test::old_or_new`] accept a missing or incomplete file while its data has another
+    /// name. This is for programs that restore their own backups.
+    pub fn allow_backups(mut self) -> Self {
+        self.checking.allow_backups = true;
+        self
+    }
+
+    /// The names of the files and directories that [`Test::old_or_new`] ignores, in place of the
+    /// usual caches such as `__pycache__`.
+    pub fn caches(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.checking.caches = Some(names.into_iter().map(Into::into).collect());
         self
     }
 

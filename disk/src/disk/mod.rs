@@ -33,7 +33,7 @@ mod commit;
 mod crash;
 mod crash_predictor;
 mod decay;
-mod entries;
+pub(crate) mod entries;
 mod error;
 mod fates;
 mod files;

@@ -279,6 +279,17 @@ impl Tree {
         self.walk_dir(ROOT, &mut String::new(), found);
     }
 
+    /// The part of `walk` that is at this path or below it.
+    pub fn walk_from(&self, path: &str, found: &mut dyn FnMut(&str, &Node)) {
+        let Ok(node) = self.find(path) else { return };
+        if !path.is_empty() {
+            found(path, node);
+        }
+        if let Node::Dir(dir) = node {
+            self.walk_dir(*dir, &mut path.to_owned(), found);
+        }
+    }
+
     /// The files, by their paths. A file with several names appears once for each.
     pub fn files(&self) -> BTreeMap<String, u64> {
         let mut files = BTreeMap::new();

@@ -222,11 +222,15 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// After the search: where the isolation of the checks fell short.
+    /// After the search: where the isolation of the checks fell short, and what they ignored.
     pub fn notes(&self) -> impl Iterator<Item = String> {
         let clash = self.clash.get().filter(|_| self.explore.options.jobs > 1);
         let clash = clash.map(|why| format!("checks ran one at a time: {why}"));
-        self.jobs.note().into_iter().chain(clash)
+        let ignored = match &self.expected {
+            Some(Expected::OldOrNew(rules)) => rules.note(),
+            _ => None,
+        };
+        [self.jobs.note(), clash, ignored].into_iter().flatten()
     }
 
     /// A warning if the check's verdicts do not seem to depend on the files.

@@ -13,6 +13,7 @@ use super::Isolation;
 use super::observe::Observer;
 use super::old_or_new::OldOrNew;
 use crate::TestReport;
+use crate::originals::{CACHES, is_in_cache};
 use crate::recording::{Player, Recording, prepare};
 
 /// How crash states are checked, beyond what [`Explore`](crate::Explore) says.
@@ -28,9 +29,20 @@ pub struct Checking {
     pub environment: Vec<(OsString, OsString)>,
     /// The files and directories that were copied for the program. A command can't change them.
     pub originals: Vec<PathBuf>,
+    /// [`Comparison::OldOrNew`] accepts a missing or incomplete file if the data has another name.
+    pub allow_backups: bool,
+    /// The names of the files and directories that it ignores. `None`: the usual caches.
+    pub caches: Option<Vec<String>>,
 }
 
 impl Checking {
+    pub(crate) fn is_in_cache(&self, path: &str) -> bool {
+        match &self.caches {
+            Some(caches) => is_in_cache(path.as_ref(), caches),
+            None => is_in_cache(path.as_ref(), &CACHES),
+        }
+    }
+
     /// A second run on the program's own result leaves files that are neither old nor new.
     pub(crate) fn may_restart(&self) -> bool {
         self.comparison != Some(Comparison::OldOrNew)
@@ -44,7 +56,7 @@ pub enum Comparison {
     /// The command runs in the directory. Its output and status must be those at the last
     /// acknowledgement or the next; with `in_between`, or those at a moment between the two.
     Observe { command: String, in_between: bool },
-    /// Each initial file survives under some name, or what replaces it is complete.
+    /// Each initial file is there, or what replaces it is complete.
     OldOrNew,
 }
 
@@ -114,7 +126,9 @@ impl<'a> Expected<'a> {
                 let observer = Observer::new(command, *in_between, recording, None)?;
                 Some(Expected::Observed(observer.into()))
             }
-            Some(Comparison::OldOrNew) => Some(Expected::OldOrNew(OldOrNew::of(recording)?.into())),
+            Some(Comparison::OldOrNew) => Some(Expected::OldOrNew(
+                OldOrNew::of(recording, checking)?.into(),
+            )),
         })
     }
 }

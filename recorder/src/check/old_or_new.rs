@@ -1,25 +1,25 @@
-//! `--old-or-new`: each file that was there survives under some name, or what replaces it is
+//! `--old-or-new`: a path that has a file before and after the program always holds the old version
+//! or a completely saved one. Any other file survives under some name, or what replaces it is
 //! complete. No command runs: the contents of files are compared on the simulated disk.
 //!
 //! That is too much to ask of a file that the program repairs when it starts again. `history` tells
 //! such files by how they are written, and the report lists them as left out.
 
 mod history;
+mod successors;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use afterimage_disk::disk::{Entry, Kind, SimFs};
 use afterimage_disk::lines::printable;
-use afterimage_disk::numbers::plural;
 
-use super::Verdict;
 use super::message::Failure;
+use super::{Checking, Verdict};
+use crate::originals::named;
 use crate::recording::Recording;
-use history::{Fate, History};
-
-/// At most this many files are named for each reason to leave them out.
-const NAMED_MAX: usize = 3;
+use history::History;
+use successors::Written;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Content {
@@ -34,45 +34,46 @@ struct Version {
     content: Content,
 }
 
+type Files<'a> = BTreeMap<&'a str, Content>;
+
 /// What must hold for one of the initial files.
 struct Rule {
     old: Version,
-    /// It may be gone if all files of one of these sets are there.
+    /// What its path may hold in place of the old content, the final one last. Empty if the path
+    /// has no file at the end.
+    saved: Vec<Content>,
+    /// Its content may be gone if all files of one of these sets are there.
     replacements: Vec<Vec<Version>>,
+    /// Or if so many of the written files are, unless this is 0.
+    earlier: usize,
 }
 
+/// Why a file has no rule.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Untestable {
+    Recovered,
+    Dropped,
+    Appended,
+}
+
+#[derive(Default)]
 pub(crate) struct OldOrNew {
     rules: Vec<Rule>,
+    written: Vec<Written>,
     old_contents: BTreeSet<Content>,
+    allows_backups: bool,
     /// How many of the rules are for files that the program changes.
     pub changed: usize,
-    /// The files that have no rule, by the reason.
-    left_out: BTreeMap<&'static str, Vec<String>>,
+    left_out: BTreeMap<Untestable, Vec<String>>,
+    /// The files in caches that the program changes.
+    ignored: Vec<String>,
 }
 
 impl OldOrNew {
-    pub fn of(recording: &Recording) -> io::Result<Self> {
-        let mut all = OldOrNew {
-            rules: Vec::new(),
-            old_contents: BTreeSet::new(),
-            changed: 0,
-            left_out: BTreeMap::new(),
-        };
-        for (old, fate) in History::of(recording)?.fates() {
-            let replacements = match fate {
-                Fate::Untouched => Vec::new(),
-                Fate::Replaced(replacements) => {
-                    all.changed += 1;
-                    replacements
-                }
-                Fate::Unknown(why) => {
-                    all.left_out.entry(why).or_default().push(old.path);
-                    continue;
-                }
-            };
-            all.old_contents.insert(old.content);
-            all.rules.push(Rule { old, replacements });
-        }
+    pub fn of(recording: &Recording, checking: &Checking) -> io::Result<Self> {
+        let mut all = History::of(recording)?.rules(&|path| checking.is_in_cache(path));
+        all.old_contents = all.rules.iter().map(|rule| rule.old.content).collect();
+        all.allows_backups = checking.allow_backups;
         Ok(all)
     }
 
@@ -84,18 +85,59 @@ impl OldOrNew {
             return vec![all.to_owned()];
         }
         let clauses = self.left_out.iter().map(|(why, paths)| {
-            let mut named = paths[..paths.len().min(NAMED_MAX)].join(", ");
-            if let more @ 1.. = paths.len().saturating_sub(NAMED_MAX) {
-                named += &format!(" and {}", plural(more as u64, "more file"));
-            }
+            let why = match why {
+                Untestable::Recovered => {
+                    "changed in place as by a program that has a recovery of its own"
+                }
+                Untestable::Dropped => {
+                    "deleted or emptied, and no new file clearly takes the place"
+                }
+                Untestable::Appended => {
+                    "only appended to, and only its reader can tell whether a part will do"
+                }
+            };
+            let named = named(paths.iter());
             format!("{named}: {why}. To test that, give --observe a command that prints the data")
         });
         clauses.collect()
     }
 
+    pub fn note(&self) -> Option<String> {
+        let note = format!(
+            "ignored as caches (--caches): {}",
+            named(self.ignored.iter())
+        );
+        (!self.ignored.is_empty()).then_some(note)
+    }
+
     pub(super) fn check(&self, disk: &SimFs) -> Verdict {
         let entries = disk.entries();
         let files = files(&entries);
+        let harm = self.lost(&files).or_else(|| self.out_of_place(&files));
+        // A report shows only the last line of a message, and a name may have several.
+        harm.map_or(Ok(()), |harm| {
+            Err(Failure::new(&printable(&harm).replace('\n', "\\n")))
+        })
+    }
+
+    /// Describes a path that holds neither its old file nor a saved one.
+    fn out_of_place(&self, files: &Files<'_>) -> Option<String> {
+        let mut rules = self.rules.iter().filter(|_| !self.allows_backups);
+        rules.find_map(|Rule { old, saved, .. }| {
+            let (found, new) = (files.get(&*old.path), saved.last()?);
+            let is_complete = found.is_some_and(|it| *it == old.content || saved.contains(it));
+            (!is_complete).then(|| {
+                format!(
+                    "{} {}. The data is under another name, which --allow-backups accepts",
+                    old.path,
+                    state(found, *new)
+                )
+            })
+        })
+    }
+
+    /// Describes a file that is under no name, and has no complete replacement.
+    fn lost(&self, files: &Files<'_>) -> Option<String> {
         let is_in_place = |file: &Version| files.get(&*file.path) == Some(&file.content);
         // A file stands in for one other at most: of two with the same bytes, both must survive.
         let mut claimed = BTreeSet::new();
@@ -116,20 +158,26 @@ impl OldOrNew {
         for (_, content) in files.iter().filter(|(path, _)| !claimed.contains(*path)) {
             *spare.entry(*content).or_default() += 1;
         }
+        let written = self.written.iter().map(|file| &file.version);
+        let complete = written.take_while(|it| is_in_place(it) || spare.contains_key(&it.content));
+        let complete = complete.count();
         for rule in displaced {
+            if (1..=complete).contains(&rule.earlier) {
+                continue;
+            }
             let is_spare = |file: &Version| spare.get(&file.content).is_some_and(|left| *left > 0);
             let is_there = |file: &Version| is_in_place(file) || is_spare(file);
             let Some(set) = rule.choices().find(|set| set.iter().all(is_there)) else {
-                // A report shows only the last line of a message, and a name may have several.
-                let loss = printable(&rule.loss(&files)).replace('\n', "\\n");
-                return Err(Failure::new(&loss));
+                let earlier = self.written[..rule.earlier].iter().map(|it| &it.version);
+                let mut new = earlier.chain(rule.replacements.last().into_iter().flatten());
+                return Some(loss(&rule.old.path, new.find(|it| !is_in_place(it)), files));
             };
             for file in set.iter().filter(|file| !is_in_place(file)) {
                 let left = spare.entry(file.content).or_default();
                 *left = left.saturating_sub(1);
             }
         }
-        Ok(())
+        None
     }
 }
 
@@ -138,31 +186,29 @@ impl Rule {
         let replacements = self.replacements.iter().map(Vec::as_slice);
         std::iter::once(std::slice::from_ref(&self.old)).chain(replacements)
     }
+}
 
-    fn loss(&self, files: &BTreeMap<&str, Content>) -> String {
-        let old = &self.old.path;
-        let mut new = self.replacements.last().into_iter().flatten();
-        let Some(new) = new.find(|new| files.get(&*new.path) != Some(&new.content)) else {
-            return format!("the old {old} is lost");
-        };
-        let state = match files.get(&*new.path) {
-            None => "is missing".to_owned(),
-            // With the same words for an empty file, one rewrite in place is one finding.
-            Some(found) if found.len < new.content.len => {
-                format!("has {} of {} bytes", found.len, new.content.len)
-            }
-            Some(_) => "has wrong bytes".to_owned(),
-        };
-        if new.path == *old {
-            format!("the old {old} is lost, and the new one {state}")
-        } else {
-            format!("the old {old} is lost, and {} {state}", new.path)
-        }
+/// `new`: a replacement of `old` that is not complete.
+fn loss(old: &str, new: Option<&Version>, files: &Files<'_>) -> String {
+    let Some(Version { path, content }) = new else {
+        return format!("the old {old} is lost");
+    };
+    let name = if path == old { "the new one" } else { path };
+    let state = state(files.get(&**path), *content);
+    format!("the old {old} is lost, and {name} {state}")
+}
+
+fn state(found: Option<&Content>, new: Content) -> String {
+    match found {
+        None => "is missing".to_owned(),
+        // With the same words for an empty file, one rewrite in place is one finding.
+        Some(found) if found.len < new.len => format!("has {} of {} bytes", found.len, new.len),
+        Some(_) => "has wrong bytes".to_owned(),
     }
 }
 
 /// The regular files, by path.
-fn files(entries: &[Entry]) -> BTreeMap<&str, Content> {
+fn files(entries: &[Entry]) -> Files<'_> {
     let files = entries.iter().filter_map(|entry| match entry.kind {
         Kind::File { len, hash } => Some((&*entry.path, Content { len, hash })),
         _ => None,

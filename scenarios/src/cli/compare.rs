@@ -24,10 +24,23 @@ pub struct CompareArgs {
     /// makes several commits per printed line
     #[arg(long, requires = "observe", conflicts_with_all = ["check", "server", "old_or_new"])]
     pub in_between: bool,
-    /// Instead of a check: each file that was there must survive under some name, or what replaces
-    /// it must be complete [default with --copy]
+    /// Instead of a check: each file that was there must be the old one, or what replaces it must be
+    /// complete [default with --copy]
     #[arg(long, conflicts_with_all = ["check", "server"])]
     pub old_or_new: bool,
+}
+
+/// The settings of `--old-or-new`.
+#[derive(Debug, Args)]
+pub struct OldOrNewArgs {
+    /// Make --old-or-new accept a missing or incomplete file while its data has another name
+    #[arg(long, conflicts_with_all = ["check", "server", "observe"])]
+    pub allow_backups: bool,
+    /// The names of the files and directories that --old-or-new ignores, separated by commas; ''
+    /// for none [default: __pycache__,.mypy_cache,.pytest_cache,.ruff_cache,.eslintcache]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    #[arg(conflicts_with_all = ["check", "server", "observe"])]
+    pub caches: Option<Vec<String>>,
 }
 
 impl CompareArgs {

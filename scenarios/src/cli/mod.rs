@@ -13,7 +13,7 @@ mod simulation;
 mod storage;
 mod tools;
 
-pub use compare::{CompareArgs, CopyArgs};
+pub use compare::{CompareArgs, CopyArgs, OldOrNewArgs};
 pub use faults::FaultArgs;
 pub use programs::*;
 pub use recorder::RecorderArgs;

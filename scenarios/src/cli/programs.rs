@@ -159,6 +159,8 @@ pub struct SearchArgs {
     #[arg(long, value_name = "K/N")]
     pub shard: Option<Shard>,
     #[command(flatten)]
+    pub rule: super::OldOrNewArgs,
+    #[command(flatten)]
     pub io: super::FaultArgs,
     /// Time limit of the search; checks that are running then may finish [default: 60s for a
     /// program]

@@ -55,6 +55,8 @@ fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
             ("--max-findings", args.search.max_findings.is_some()),
             ("--faults", args.search.io.faults.is_some()),
             ("--resume", args.search.resume.is_some()),
+            ("--allow-backups", args.search.rule.allow_backups),
+            ("--caches", args.search.rule.caches.is_some()),
             ("--html", args.search.html.is_some()),
             ("--trust-recording", args.trust_recording),
         ]);

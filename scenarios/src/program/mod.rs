@@ -42,7 +42,11 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
         &args.storage,
     );
     let program = args.recorder.apply(program);
-    let options = Definition::of_test(args);
+    let options = Definition::of_test(args).with_rule(
+        &args.checks,
+        &args.search,
+        !args.copy.paths.is_empty(),
+    );
     let earlier = ResumeFile::given(&args.search, &options)?;
     let saved = earlier.as_ref().map(|earlier| &earlier.recording_file);
     let recording = match saved {
@@ -110,7 +114,11 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     let stored = has_faults
         .then(|| faults::program_of(&recording, args.storage.limits()))
         .transpose()?;
-    let options = Definition::of_checks(&args.checks);
+    let options = Definition::of_checks(&args.checks).with_rule(
+        &args.checks,
+        &args.search,
+        recording.has_copies(),
+    );
     let earlier = ResumeFile::given(&args.search, &options)?;
     let search = Search {
         recording: &recording,

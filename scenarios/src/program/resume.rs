@@ -51,6 +51,21 @@ impl Definition {
         }
     }
 
+    /// Adds the rule of `--old-or-new`, if that is the check. The rule with backups adds nothing:
+    /// the searches of earlier versions had it, and their verdicts hold for no stricter one.
+    pub fn with_rule(
+        mut self,
+        checks: &CrashCheckArgs,
+        args: &SearchArgs,
+        has_copies: bool,
+    ) -> Self {
+        let is_used = checks.compare.old_or_new || has_copies && !checks.has_check();
+        if is_used && (!args.rule.allow_backups || args.rule.caches.is_some()) {
+            self.options += &format!("{:?}", args.rule);
+        }
+        self
+    }
+
     fn hash(&self) -> String {
         hex(xxh3_64(self.options.as_bytes()))
     }

@@ -89,6 +89,8 @@ impl Search<'_> {
             crate::out::note("a program is crashed at most twice in a row, as with --depth 2");
         }
         let checking = &mut checks.checking(storage, recording.has_copies());
+        checking.allow_backups = args.rule.allow_backups;
+        checking.caches.clone_from(&args.rule.caches);
         checking.originals = self.originals.to_vec();
         if explore.depth > 1 && checking.comparison == Some(Comparison::OldOrNew) {
             crate::out::note("--old-or-new runs no recovery, so there is no second crash");

@@ -2,25 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
 
+use afterimage_disk::__private::entries_at;
 use afterimage_disk::disk::SimFs;
 
-use super::{Content, Version, files};
+use super::successors::{Candidates, Successors, Written};
+use super::{Content, OldOrNew, Rule, Untestable, Version, files};
 use crate::check::compare::replay;
 use crate::recording::{By, FileId, FileNames, Node, Op, Recording};
-
-const RECOVERS: &str = "changed in place as by a program that has a recovery of its own";
-const APPENDED: &str = "only appended to, and only its reader can tell whether a part will do";
-const DROPPED: &str = "deleted or emptied, and no new file clearly takes the place";
-
-pub(super) enum Fate {
-    Untouched,
-    /// By all files of any one of these sets. There is none if the file is only moved.
-    Replaced(Vec<Vec<Version>>),
-    /// With the reason.
-    Unknown(&'static str),
-}
 
 /// How the bytes of a file are changed. The numbers are those of events.
 #[derive(Default)]
@@ -51,7 +40,9 @@ pub(super) struct History {
     /// What each file had when it was last seen under a name.
     last_contents: BTreeMap<FileId, Content>,
     /// By path: each file that was moved away from it, deleted or replaced, with that event.
-    departures: BTreeMap<String, Vec<(usize, FileId, Content)>>,
+    departures: BTreeMap<String, Vec<(usize, FileId)>>,
+    /// By path: what it held whenever the program was done with a version, in order.
+    saved: BTreeMap<String, Vec<Content>>,
     names: FileNames,
 }
 
@@ -95,7 +86,13 @@ impl History {
                 changes.is_mapped |= *by == By::Map;
                 changes.is_ordered |= changes.is_synced;
             }
-            Op::SetLen { file, len } => self.change(at, *file, *len).is_emptied |= *len == 0,
+            Op::SetLen { file, len } => {
+                self.change(at, *file, *len).is_emptied |= *len == 0;
+                let path = self.names.last(*file);
+                if *len == 0 && self.names.get(&path) == Some(*file) {
+                    self.note_saved(&path, disk);
+                }
+            }
             Op::Allocate { file, offset, .. } => drop(self.change(at, *file, *offset)),
             Op::Sync { file, .. } => {
                 if let Some(changes) = self.changes.get_mut(file) {
@@ -120,179 +117,185 @@ impl History {
         changes
     }
 
-    /// Notes the files at these paths and below them.
+    /// Takes the files at this path and below it as complete, and returns them.
+    fn note_saved(&mut self, path: &str, disk: &SimFs) -> Vec<(String, Content)> {
+        let entries = entries_at(disk, path);
+        let files = Vec::from_iter(
+            files(&entries)
+                .into_iter()
+                .map(|(path, it)| (path.to_owned(), it)),
+        );
+        // An empty file is a step on the way.
+        for (path, content) in files.iter().filter(|(_, content)| content.len > 0) {
+            self.saved.entry(path.clone()).or_default().push(*content);
+        }
+        files
+    }
+
     fn depart(&mut self, at: usize, paths: &[&String], disk: &SimFs) {
-        for (path, content) in files(&disk.entries()) {
-            if paths.iter().any(|top| Path::new(path).starts_with(top))
-                && let Some(file) = self.names.get(path)
-            {
-                self.last_contents.insert(file, content);
-                let departures = self.departures.entry(path.to_owned()).or_default();
-                departures.push((at, file, content));
+        for top in paths {
+            for (path, content) in self.note_saved(top, disk) {
+                if let Some(file) = self.names.get(&path) {
+                    self.last_contents.insert(file, content);
+                    self.departures.entry(path).or_default().push((at, file));
+                }
             }
         }
     }
 
     fn end(&mut self, disk: &SimFs) {
-        for (path, content) in files(&disk.entries()) {
-            let file = self.names.get(path);
+        for (path, content) in self.note_saved("", disk) {
+            let file = self.names.get(&path);
             self.last_contents.extend(file.map(|file| (file, content)));
-            self.new.insert(path.to_owned(), (content, file));
+            self.new.insert(path, (content, file));
         }
     }
 
-    pub fn fates(&self) -> Vec<(Version, Fate)> {
-        let recovered = self.recovered();
+    /// The rules for the initial files, except for those in caches.
+    pub fn rules(mut self, is_in_cache: &dyn Fn(&str) -> bool) -> OldOrNew {
+        let mut all = OldOrNew::default();
+        let cached = self
+            .old
+            .iter()
+            .filter(|(old, file)| is_in_cache(&old.path) && self.is_touched(old, *file));
+        all.ignored = cached.map(|(old, _)| old.path.clone()).collect();
+        self.old.retain(|(old, _)| !is_in_cache(&old.path));
+        (self.changes).retain(|file, _| !is_in_cache(&self.names.last(*file)));
+        let written = self.written();
+        let transient = self.departures.iter().flat_map(|(path, all)| {
+            let changed = all.iter().map(|(at, file)| (at, self.changes.get(file)));
+            changed.filter_map(|(at, changes)| Some((&**path, changes?.first..*at)))
+        });
+        let (candidates, recovered) = (Candidates::new(&written, transient), self.recovered());
+        let kept = BTreeSet::from_iter(self.new.values().filter_map(|(_, file)| *file));
         // An empty file that is deleted, such as a lock, has nothing to lose.
         let matters = |old: &Version| old.content.len > 0 || self.new.contains_key(&old.path);
-        let old = self.old.iter().filter(|(old, _)| matters(old));
-        let fates = old.map(|(old, file)| {
-            let changes = self.changes.get(file);
-            let stays = !self.departures.contains_key(&old.path);
-            let fate = if stays && changes.is_none() {
-                Fate::Untouched
-            } else if recovered.iter().any(|main| old.path.starts_with(main)) {
-                // `db-wal` goes with `db`.
-                Fate::Unknown(RECOVERS)
-            } else if changes.is_some_and(|it| it.only_appends(old))
-                && self.new.values().any(|(_, new)| *new == Some(*file))
-            {
-                Fate::Unknown(APPENDED)
+        for (old, file) in self.old.iter().filter(|(old, _)| matters(old)) {
+            let is_touched = self.is_touched(old, *file);
+            // `db-wal` goes with `db`.
+            let mut starts = (1..=old.path.len()).filter_map(|len| old.path.get(..len));
+            let is_appended = self
+                .changes
+                .get(file)
+                .is_some_and(|it| it.only_appends(old));
+            let rule = if is_touched && starts.any(|main| recovered.contains(main)) {
+                Err(Untestable::Recovered)
+            } else if is_appended && kept.contains(file) {
+                Err(Untestable::Appended)
             } else {
-                self.replacements(old, *file)
+                self.rule(old, *file, &candidates)
             };
-            (old.clone(), fate)
+            all.changed += usize::from(is_touched && rule.is_ok());
+            match rule {
+                Ok(rule) => all.rules.push(rule),
+                Err(why) => all.left_out.entry(why).or_default().push(old.path.clone()),
+            }
+        }
+        OldOrNew { written, ..all }
+    }
+
+    fn is_touched(&self, old: &Version, file: FileId) -> bool {
+        self.departures.contains_key(&old.path) || self.changes.contains_key(&file)
+    }
+
+    fn written(&self) -> Vec<Written> {
+        let written = self.new.iter().filter_map(|(path, (content, file))| {
+            let changes = self.changes.get(file.as_ref()?)?;
+            let (path, content) = (path.clone(), *content);
+            (content.len > 0).then_some(Written {
+                version: Version { path, content },
+                events: changes.first..changes.last,
+                is_synced: changes.is_synced,
+            })
         });
-        fates.collect()
+        let mut written = Vec::from_iter(written);
+        written.sort_by_key(|file| file.events.start);
+        written
     }
 
     /// The files that are updated like a database: through a memory map, in place and in a certain
     /// order, or after a journal. A mere copy of the old or the new content is no journal.
-    fn recovered(&self) -> Vec<&str> {
-        let old_paths = self.old.iter().map(|(old, file)| (*file, &*old.path));
-        let old_paths: BTreeMap<FileId, &str> = old_paths.collect();
+    fn recovered(&self) -> BTreeSet<&str> {
         let new_of = |old: &Version| self.new.get(&old.path).map(|(content, _)| *content);
-        let contents = self
-            .old
-            .iter()
-            .flat_map(|(old, _)| [Some(old.content), new_of(old)]);
+        let contents = self.old.iter();
+        let contents = contents.flat_map(|(old, _)| [Some(old.content), new_of(old)]);
         let contents: BTreeSet<Content> = contents.flatten().filter(|it| it.len > 0).collect();
         let kept = self.new.values().filter(|(content, _)| content.len > 0);
         let kept: BTreeSet<FileId> = kept.filter_map(|(_, file)| *file).collect();
+        let old_files = BTreeMap::from_iter(self.old.iter().map(|(old, file)| (&*old.path, *file)));
+        let old_ids = BTreeSet::from_iter(old_files.values());
+        // Many programs that rewrite a file in place also write a log or a cache. So only a file
+        // that is synced and then discarded counts as the journal of a rewrite.
+        let first_change = |file: &FileId, is_of_rewrite: bool| {
+            let of = self.changes.get(file)?;
+            (!is_of_rewrite || of.is_synced && !kept.contains(file)).then_some(of.first)
+        };
+        let is_copy = |file| {
+            self.last_contents
+                .get(file)
+                .is_some_and(|it| contents.contains(it))
+        };
+        let new = self
+            .changes
+            .keys()
+            .filter(|file| !old_ids.contains(file) && !is_copy(file));
+        let first_new = [false, true].map(|is_of_rewrite| {
+            new.clone()
+                .filter_map(|file| first_change(file, is_of_rewrite))
+                .min()
+        });
         let recovered = self.old.iter().filter(|(old, file)| {
             let Some(changes) = self.changes.get(file) else {
                 return false;
             };
-            let is_journal = |other: &FileId| match old_paths.get(other) {
-                Some(path) => path.starts_with(&old.path),
-                None => !self
-                    .last_contents
-                    .get(other)
-                    .is_some_and(|it| contents.contains(it)),
-            };
-            let earlier = self
-                .changes
-                .iter()
-                .filter(|(_, of)| of.first < changes.first);
-            let mut journals = earlier.filter(|(other, _)| is_journal(other));
-            if changes.is_mapped {
-                true
-            } else if changes.is_emptied {
-                // Many programs that rewrite a file in place also write a log or a cache.
-                journals.any(|(other, of)| of.is_synced && !kept.contains(other))
-            } else {
-                !changes.only_appends(old) && (changes.is_ordered || journals.next().is_some())
-            }
+            let after = old_files.range(&*old.path..);
+            let named_after = after.take_while(|(path, _)| path.starts_with(&old.path));
+            let journals = named_after.map(|(_, other)| first_change(other, changes.is_emptied));
+            let journals = journals.chain([first_new[usize::from(changes.is_emptied)]]);
+            let has_journal = journals.flatten().any(|first| first < changes.first);
+            let is_ordered = changes.is_ordered && !changes.is_emptied;
+            changes.is_mapped || !changes.only_appends(old) && (has_journal || is_ordered)
         });
         recovered.map(|(old, _)| &*old.path).collect()
     }
 
-    fn replacements(&self, old: &Version, file: FileId) -> Fate {
+    fn rule(
+        &self,
+        old: &Version,
+        file: FileId,
+        candidates: &Candidates<'_>,
+    ) -> Result<Rule, Untestable> {
+        let saved_at = |path: &str| self.saved.get(path).into_iter().flatten().copied();
+        let has_data = |path: &str| self.new.get(path).is_some_and(|(new, _)| new.len > 0);
         // The path may get several versions in turn, and so may the one to which the file moves.
         let moved_to = self.names.last(file);
-        let has_moved = self.new.contains_key(&*moved_to) && *moved_to != old.path;
-        let is_replaced = self.new.get(&old.path).is_some_and(|(new, _)| new.len > 0);
-        let path = if has_moved && !is_replaced && old.content.len > 0 {
+        let has_moved = self.new.contains_key(&*moved_to) && !has_data(&old.path);
+        let path = if has_moved && old.content.len > 0 {
             &*moved_to
         } else {
             &*old.path
         };
-        let mut versions = self.versions(path);
-        if old.content.len == 0 || self.new.get(path).is_some_and(|(new, _)| new.len > 0) {
-            return Fate::Replaced(versions);
-        }
-        let successors = self.successors(old, file);
-        if successors.is_empty() {
-            return Fate::Unknown(DROPPED);
-        }
-        versions.push(successors);
-        Fate::Replaced(versions)
-    }
-
-    /// The complete contents that a path has had, in order. An empty file replaces nothing.
-    fn versions(&self, path: &str) -> Vec<Vec<Version>> {
-        let departed = self.departures.get(path).into_iter().flatten();
-        let contents = departed.map(|(.., content)| *content);
-        let contents = contents.chain(self.new.get(path).map(|(content, _)| *content));
-        let versions = contents.filter(|content| content.len > 0).map(|content| {
+        let versions = saved_at(path).map(|content| {
             let path = path.to_owned();
             vec![Version { path, content }]
         });
-        versions.collect()
-    }
-
-    /// The files that take the place of one that is deleted or emptied: a copy of it, or else those
-    /// named like it, or else all that were written before, if they were finished and treated alike.
-    fn successors(&self, old: &Version, file: FileId) -> Vec<Version> {
-        let departure = self.departures.get(&old.path).and_then(|all| all.last());
-        let changes = self.changes.get(&file);
-        let gone = departure.map(|(at, ..)| *at).or(changes.map(|it| it.last));
-        let gone = gone.unwrap_or(0);
-        let written = self.new.iter().filter_map(|(path, (content, file))| {
-            let changes = self.changes.get(file.as_ref()?)?;
-            let (path, content) = (path.clone(), *content);
-            (content.len > 0).then_some((Version { path, content }, changes))
-        });
-        let written: Vec<(Version, &Changes)> = written.collect();
-        let select = |is_wanted: &dyn Fn(&Version, &Changes) -> bool| -> Vec<Version> {
-            let wanted = written.iter().filter(|(new, how)| is_wanted(new, how));
-            wanted.map(|(new, _)| new.clone()).collect()
+        let at_end = self.new.get(&old.path);
+        let saved = at_end.map(|(last, _)| saved_at(&old.path).chain([*last]).collect());
+        let mut rule = Rule {
+            old: old.clone(),
+            saved: saved.unwrap_or_default(),
+            replacements: versions.collect(),
+            earlier: 0,
         };
-        // `a.txt.gz` follows `a.txt`, and the other way round; so does `a.md`.
-        let stems = |path: &str| {
-            [
-                Path::new(path).to_owned(),
-                Path::new(path).with_extension(""),
-            ]
-        };
-        let ([whole, stem], old_stems) = (stems(&old.path), BTreeSet::from(stems(&old.path)));
-        let is_extended =
-            |new: &Version| stems(&new.path)[1] == whole || stem == Path::new(&new.path);
-        let is_alike = |path: &str| stems(path).iter().any(|it| old_stems.contains(it));
-        let is_same_name = |new: &Version| Path::new(&new.path).file_name() == whole.file_name();
-        let earlier = written.iter().filter(|(_, how)| how.first < gone);
-        let synced: BTreeSet<bool> = earlier.clone().map(|(_, how)| how.is_synced).collect();
-        // A store syncs its tables but not its log of messages, and only it knows which it needs.
-        let is_unclear = synced.len() > 1 || earlier.clone().any(|(_, how)| gone < how.last);
-        let mut copies = select(&|new, _| new.content == old.content);
-        copies.sort_by_key(|copy| !is_same_name(copy));
-        copies.truncate(1);
-        // A conversion in two steps has the data in a file that is gone by the end. A lock file
-        // looks the same.
-        let mut alike = self.departures.iter().filter(|(path, _)| is_alike(path));
-        let is_between = |(at, file, _): &(usize, FileId, Content)| {
-            *at > gone && self.changes.get(file).is_some_and(|how| how.first < gone)
-        };
-        if earlier.count() == 0 && alike.any(|(_, all)| all.iter().any(is_between)) {
-            return Vec::new();
+        if old.content.len > 0 && !has_data(path) {
+            let departure = self.departures.get(&old.path).and_then(|all| all.last());
+            let emptied = self.changes.get(&file).map(|changes| changes.last);
+            match candidates.of(old, departure.map(|(at, _)| *at).or(emptied).unwrap_or(0)) {
+                Successors::These(files) => rule.replacements.push(files),
+                Successors::Earlier(count) => rule.earlier = count,
+                Successors::Unclear => return Err(Untestable::Dropped),
+            }
         }
-        let choices = [
-            copies,
-            select(&|new, how| is_extended(new) || is_alike(&new.path) && how.first < gone),
-            select(&|_, how| how.first < gone && !is_unclear),
-            select(&|new, _| is_alike(&new.path)),
-        ];
-        let mut choices = choices.into_iter();
-        choices.find(|files| !files.is_empty()).unwrap_or_default()
+        Ok(rule)
     }
 }
