@@ -141,6 +141,18 @@ fn a_kill_that_a_probe_finds_is_traced_to_the_start_of_its_window() {
 }
 
 #[test]
+fn files_that_have_their_entries_but_no_data_are_among_the_first_states() {
+    let mut program = Program::default();
+    for n in 0..31 {
+        let path = format!("f{n}");
+        program.append("tmp", b'x', 10).rename("tmp", &path);
+    }
+    program.ack();
+    let passes = |disk: &SimFs, _| super::files(disk).get("f15").is_none_or(|file| file.0 > 0);
+    assert_eq!(within(3, &program.recording, &passes).findings.len(), 1);
+}
+
+#[test]
 fn a_torn_page_is_found_in_100_checks() {
     let recording = server(|program, row| {
         program.append("log", row, ROW).sync("log").ack();

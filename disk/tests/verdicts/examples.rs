@@ -452,3 +452,38 @@ fn a_file_in_both_directories_is_found_right_after_the_sync_of_the_new_one() {
     let outcome = Check::new(&passes).search(&program.recording, on(Profile::BTRFS));
     assert!(!outcome.explained.findings.is_empty());
 }
+
+#[test]
+fn one_sync_is_not_called_enough_for_three_stores_in_order() {
+    let mut program = Program::default();
+    program.existing("db", 12_288).store("db", &[0, 1, 2], b'x');
+    // Page 0 points to page 2, and that to page 1.
+    let passes = |disk: &SimFs, _| {
+        let db = read(disk, "db");
+        [0, 2, 1].map(|page| db[page * 4_096] == b'x').is_sorted()
+    };
+    let (outcome, text) = search(&program, &passes);
+    let findings = &outcome.explained.findings;
+    assert!(findings.iter().any(|it| it.kind == Kind::Logic), "{text}");
+    for found in findings {
+        is_true(&program.recording, found, &passes, &mut Reached::new()).unwrap();
+    }
+}
+
+#[test]
+fn the_posix_pass_tears_a_write_before_its_rename() {
+    let mut program = Program::default();
+    program.append("tmp", b'x', 12_288).rename("tmp", "cache");
+    // A file without its header is dropped.
+    let passes = |disk: &SimFs, _| {
+        let cache = read(disk, "cache");
+        cache.first() != Some(&b'x') || cache == [b'x'; 12_288]
+    };
+    let options = Options {
+        then_posix: true,
+        ..Options::default()
+    };
+    let outcome = Check::new(&passes).search(&program.recording, options);
+    let found = outcome.explained.findings.first().expect("a finding");
+    assert_eq!(&*found.missing[0].path, "tmp");
+}

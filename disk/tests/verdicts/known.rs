@@ -15,9 +15,6 @@ pub struct KnownFailure {
 /// an added sync of `dir` makes that state possible, so no crash ID of the recording gives it. The
 /// failure is left out along with the proof, or is reported with an ID whose files pass.
 const IN_BOTH_DIRECTORIES: &str = "no write-back persists half of a move between directories";
-/// Stores to pages 1, 2 and 0, which must persist in that order. One `msync` before page 0 is
-/// called enough, although page 2 may persist without page 1 until then.
-const BEFORE_MSYNC: &str = "the search has no crash point before a sync that it adds among pages";
 /// `append a; ack; create c; append c; ack`, and a check that rejects an empty `c` at any time. A
 /// sync of the directory is advised instead of one of `c`, unless the files are a series.
 const HIDDEN_BY_REPEAT: &str = "a lost write counts as a repeat of a failure that no sync prevents";
@@ -26,8 +23,6 @@ const HIDDEN_BY_REPEAT: &str = "a lost write counts as a repeat of a failure tha
 pub const KNOWN_FAILURES: &[KnownFailure] = &[
     known(1,   Property::Irrelevance,    "names of a series",        HIDDEN_BY_REPEAT),
     known(125, Property::Explanations,   "the proof None",           IN_BOTH_DIRECTORIES),
-    known(141, Property::Explanations,   "the syncs are not enough", BEFORE_MSYNC),
-    known(230, Property::Explanations,   "the syncs are not enough", BEFORE_MSYNC),
     known(284, Property::Explanations,   "(missing-sync) passes",    IN_BOTH_DIRECTORIES),
     known(339, Property::ArbitraryCheck, "(missing-sync) passes",    IN_BOTH_DIRECTORIES),
     known(378, Property::ArbitraryCheck, "(missing-sync) passes",    IN_BOTH_DIRECTORIES),
