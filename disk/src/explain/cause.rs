@@ -134,13 +134,17 @@ impl<'a> Search<'a> {
             self.fail(SearchError::Flaky(smallest.message));
             return Ok(Vec::new());
         }
-        if smallest.crash.is_kill() {
+        // Right before an added sync among mapped pages, the program has not come to a stop.
+        let is_among_pages = self.is_within_write_back(smallest.crash.at);
+        if smallest.crash.is_kill() && !is_among_pages {
             self.excuse(found, &smallest);
             return self.explain_kill(timeline, &syncs, smallest);
         }
         let mut cause = Cause::new(shrunk, &syncs);
         let trial = Trial { timeline, known };
-        self.look_for_sync_between_pages(&mut cause, trial)?;
+        if !is_among_pages {
+            self.look_for_sync_between_pages(&mut cause, trial)?;
+        }
         if !cause.is_missing_sync() {
             self.find_reason(&mut cause, trial)?;
         }
@@ -164,6 +168,7 @@ impl<'a> Search<'a> {
             if self.failure_of(&moment, &crash).is_some() {
                 let fatal = crash.at - 1;
                 cause.reason = match cause.blamed.first() {
+                    _ if self.is_within_write_back(crash.at) => Reason::BetweenPages,
                     Some(lost) if lost.event < fatal => Reason::BetweenPages,
                     _ if self.outline.steps[fatal].in_place => Reason::InPlace,
                     _ => Reason::Torn,

@@ -1,15 +1,16 @@
 //! Lists the few crashes that are tried before all others. A check that restarts a server takes a
 //! second, so a search may get no further than these.
 //!
-//! A *probe* is a moment with one or two ways to lose data there. The first probes lose everything
-//! after an acknowledgement. The others follow the first and the last occurrence of whatever is
-//! new: a call stack, a kind of operation, a file. The program's start-up, which is all that comes
-//! before the first acknowledgement, is left to the passes.
+//! A *probe* is a moment with one or two ways to lose data there. The first probes lose everything,
+//! or all writes, after an acknowledgement. The others follow the first and the last occurrence of
+//! whatever is new: a call stack, a kind of operation, a file. The program's start-up, which is all
+//! that comes before the first acknowledgement, is left to the passes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 
+use super::crash::Effect;
 use super::search::Search;
 use super::states::{Choices, Pending, SECTOR, SinceLast, sectors};
 use super::timeline::Predictor;
@@ -30,6 +31,9 @@ const TEARS_MAX: usize = 32;
 pub(super) enum Damage {
     /// All that is unsynced.
     Everything,
+    /// All unsynced writes, while the directory entries persist. A journal commits long before data
+    /// is written back, so this is the commonest result of a real power cut.
+    Writes,
     /// The beginning or the end of the latest write.
     Torn,
     /// All that is unsynced, except for the latest event.
@@ -115,6 +119,7 @@ impl Search<'_> {
         // A kill or a torn write that fails changes what a lost write means, so they come first.
         let others = [Damage::Nothing, Damage::Torn, Damage::Earlier];
         add(first, &[Damage::Everything], false);
+        add(first, &[Damage::Writes], false);
         add(&firsts, &[Damage::Torn], true);
         add(&files, &[Damage::Torn], true);
         add(&firsts, &others, false);
@@ -132,7 +137,7 @@ impl Search<'_> {
         let lost_before = match damage {
             Damage::Nothing => 0,
             Damage::Earlier => latest,
-            Damage::Everything => usize::MAX,
+            Damage::Everything | Damage::Writes => usize::MAX,
             Damage::Torn => {
                 let (all_kept, sectors) =
                     (pending.losing(|_| false), sectors(pending.units, &indexes));
@@ -140,9 +145,13 @@ impl Search<'_> {
                 return Choices { choices, cap: None };
             }
         };
+        let is_lost = |Effect { event, .. }: Effect| {
+            let is_write = matches!(self.recording.events[event].op, Op::Write { .. });
+            event < lost_before && (is_write || damage != Damage::Writes)
+        };
         self.disks
             .choices(&pending, SinceLast::default(), |pending, _| Choices {
-                choices: vec![pending.losing(|index| pending.effects[index].event < lost_before)],
+                choices: vec![pending.losing(|index| is_lost(pending.effects[index]))],
                 cap: None,
             })
     }

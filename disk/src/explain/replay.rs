@@ -10,8 +10,9 @@
 use std::io;
 
 use super::cause::Cause;
+use super::crash::Crash;
 use super::search::Search;
-use super::timeline::{Syncs, Timelines};
+use super::timeline::{ReplayedDisk, Syncs, Timelines};
 use crate::disk::{Part, Profile};
 
 impl<'a> Search<'a> {
@@ -27,17 +28,35 @@ impl<'a> Search<'a> {
             return Ok(true);
         }
         let timeline = timelines.of(crash.profile);
-        let plain = timeline.moment(&Syncs::new(), crash.at)?;
-        if plain.predictor().image(&crash) == image {
+        let synced = timeline.moment(&cause.found_with, crash.at)?;
+        // A crash before an added sync among mapped pages loses all pages that follow that sync.
+        let mut pages = crash.at..crash.at;
+        if synced.is_before_page_sync {
+            pages = self.recording.written_back_with(crash.at);
+        }
+        let without_sync = |moment: &ReplayedDisk, mut crash: Crash| {
+            let is_later = |event| pages.contains(&event) && synced.file_of(event).is_none();
+            let pending = moment.pending().into_iter();
+            let later = pending.filter(|it| is_later(it.event) && !it.part.is_garbage());
+            crash.lost.extend(later);
+            Crash {
+                at: pages.end,
+                ..crash
+            }
+        };
+        let plain = timeline.moment(&Syncs::new(), pages.end)?;
+        let on_plain = without_sync(&plain, crash.clone());
+        if plain.predictor().image(&on_plain) == image {
+            cause.smallest.crash = on_plain;
             return Ok(true);
         }
-        if let Some(failure) = self.failure_of(&plain, &crash) {
+        if let Some(failure) = self.failure_of(&plain, &on_plain) {
             cause.smallest = failure;
             return Ok(true);
         }
-        let unordered = timelines.unordered.moment(&Syncs::new(), crash.at)?;
-        let synced = timeline.moment(&cause.found_with, crash.at)?;
-        let mut same = unordered.with_all_lengths(&synced.resolved(&crash));
+        let unordered = timelines.unordered.moment(&Syncs::new(), pages.end)?;
+        let mut same =
+            unordered.with_all_lengths(&without_sync(&unordered, synced.resolved(&crash)));
         same.profile = Profile::POSIX_WORST;
         // The two disks number the lengths from the middle of a write differently.
         let lengths = same.lost.iter();

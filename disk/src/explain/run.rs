@@ -33,7 +33,7 @@ const GROWTH_FACTOR: usize = 8;
 /// In longer recordings, it is not checked whether one sync makes another superfluous: that takes a
 /// whole search for each.
 const PRUNE_EVENTS_MAX: usize = 20_000;
-/// The pass that tries the whole level on the unordered disk may make half as many checks as all
+/// After the likely losses, each pass on the unordered disk may make half as many checks as all
 /// passes before it, or this many. Its findings do not change the verdict, so it must not take long.
 const POSIX_CHECKS_MIN: u64 = 200;
 
@@ -98,6 +98,7 @@ impl<'s, 'a> Run<'s, 'a> {
         self.whole_pass(Strategy::Pairs)?;
         self.prove()?;
         self.posix_pass(self.level())?;
+        self.posix_pass(Strategy::Pairs)?;
         self.move_deadlines()?;
         self.prove()?;
         self.prove_alternatives(&self.strategies())?;
@@ -189,7 +190,7 @@ impl Run<'_, '_> {
         if !self.has_posix_passes() || self.is_over() {
             return Ok(());
         }
-        if strategy == self.level() {
+        if strategy != Strategy::Likely {
             let checks = self.search.progress.checks;
             self.checks_max = checks + (checks / 2).max(POSIX_CHECKS_MIN);
         }
@@ -403,7 +404,7 @@ impl Run<'_, '_> {
         }
         if self.has_posix_passes() {
             let posix = Profile::POSIX_WORST;
-            let left_out = match (
+            let mut left_out = match (
                 self.caps(posix, Strategy::Likely),
                 self.caps(posix, self.level()),
             ) {
@@ -414,6 +415,13 @@ impl Run<'_, '_> {
                 )],
                 (_, Some(caps)) => caps.iter().map(|cap| cap.describe(level)).collect(),
             };
+            if self.caps(posix, self.level()).is_some()
+                && self.caps(posix, Strategy::Pairs).is_none()
+            {
+                left_out.push(format!(
+                    "some torn writes together with a second loss; --profile {posix} tries them"
+                ));
+            }
             extras.extend(left_out.iter().map(|what| only_posix(what)));
         }
         coverage

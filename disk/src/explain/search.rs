@@ -99,7 +99,7 @@ pub(super) struct Failure {
 }
 
 /// The last crash point of a walk.
-#[derive(Default)]
+#[derive(Default, Clone, Copy)]
 struct Previous {
     at: usize,
     /// The key of its states, without an image.
@@ -188,7 +188,7 @@ impl<'a> Search<'a> {
         let (mut previous, mut inert) = (Previous::default(), InertWrites::default());
         let mut is_after_kill_window = false;
         timeline.walk(syncs, range, |moment| {
-            if self.is_within_write_back(moment.at) {
+            if self.is_within_write_back(moment.at) && !moment.is_before_page_sync {
                 return ControlFlow::Continue(());
             }
             events = moment.at;
@@ -197,7 +197,12 @@ impl<'a> Search<'a> {
                 is_after_kill_window = true;
                 return ControlFlow::Continue(());
             }
+            let before = previous;
             let mut since_last = self.since(&mut previous, moment, walk.strategy);
+            if moment.is_before_page_sync {
+                // The pages are played out of order, so all of them are still new at their end.
+                previous = before;
+            }
             since_last.has_sync |= is_after_kill_window;
             // Search the first moment after a kill window even if it belongs to another shard,
             // which may not know of the window.

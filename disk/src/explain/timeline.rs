@@ -48,6 +48,8 @@ pub(super) struct ReplayedDisk {
     /// The number of lines that had been printed.
     pub promised: usize,
     pub disk: SimFs,
+    /// An added sync comes next, among mapped pages. Only with that sync is this a crash point.
+    pub is_before_page_sync: bool,
     /// Leads from the disk's operation n (a change or a sync) back to its event: `origins[n - 1]`.
     origins: imbl::Vector<Origin>,
 }
@@ -92,12 +94,15 @@ impl<'a> Timeline<'a> {
             at: 0,
             promised: 0,
             disk,
+            is_before_page_sync: false,
             origins: imbl::Vector::new(),
         };
         let mut syncs = syncs.iter().peekable();
         let mut write_back = WriteBack::default();
         for at in 0..range.end {
             moment.at = at;
+            moment.is_before_page_sync =
+                write_back.before_syncs.is_empty() && !write_back.syncs.is_empty();
             if range.contains(&at) && visit(&moment).is_break() {
                 break;
             }
