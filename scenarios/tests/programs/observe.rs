@@ -241,3 +241,34 @@ fn what_a_run_with_a_fault_leaves_is_not_taken_as_right() {
     assert_eq!(careless["causes"], serde_json::json!([]));
     assert!(texts(&careless["io_faults"]["findings"], "/says")[0].contains("the output differs"));
 }
+
+#[test]
+fn lines_that_vary_do_not_keep_faults_from_being_tried() {
+    require!(recorder());
+    let shell = Shell::new();
+    let options = "--setup 'echo 0 > f' --observe 'cat f' --level 1 --faults full";
+    let save = "sync n && mv n f && sync . && echo saved $PWD/f as $$ || echo no";
+    let careful = observe(&shell, options, &format!("echo 1 > n && {save}"), 0);
+    assert_eq!(careful["complete"], true, "{careful}");
+    assert_ne!(careful["io_faults"]["tried"], 0);
+    observe(&shell, options, &format!("echo 1 > n; {save}"), 1);
+}
+
+#[test]
+fn a_loss_that_the_restart_keeps_is_no_sign_of_a_flaky_observer() {
+    require!(recorder());
+    let options = "--setup 'echo a > f' --observe 'cat f' --level 1 --faults full";
+    let script = "tr a b < f > n; sync n; mv n f; sync .";
+    let report = observe(&Shell::new(), options, script, 1);
+    assert_eq!(report["io_faults"]["findings"][0]["kind"], "wrong-result");
+}
+
+#[test]
+fn the_reader_of_a_cache_finds_a_damaged_entry() {
+    require!(recorder());
+    let shell = Shell::new();
+    let options = "--observe '[ -e f ] || echo 1 > f; cat f' --level 1";
+    observe(&shell, options, "echo 1 > n; mv n f", 1);
+    let safe = observe(&shell, options, "save 1", 0);
+    assert!(safe["coverage"].to_string().contains("only damaged files"));
+}
