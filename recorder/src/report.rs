@@ -163,9 +163,10 @@ impl TestReport {
     }
 
     fn tested_nothing(&self) -> bool {
-        if self.io_faults.iter().any(FaultReport::tested_nothing) {
-            return true;
-        }
+        self.io_faults.iter().any(FaultReport::tested_nothing) || self.tested_no_power_cut()
+    }
+
+    fn tested_no_power_cut(&self) -> bool {
         let is_whole = self.shard.is_none_or(|shard| shard.of == 1);
         match &self.coverage {
             // A shard may finish without a power cut to its name. A whole search may not.

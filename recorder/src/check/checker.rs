@@ -36,7 +36,7 @@ use super::{Budget, Check, CheckRunner, Trouble, Verdict};
 use crate::explore::Explore;
 use crate::lock;
 use crate::recording::{Recording, Rights};
-use observing::{Halt, PRINTS_EARLY};
+use observing::Halt;
 
 pub(crate) struct Checker<'a> {
     explore: &'a Explore,
@@ -46,8 +46,8 @@ pub(crate) struct Checker<'a> {
     expected: Option<Expected<'a>>,
     /// Whether the observer shows the same at all acknowledgements.
     is_constant: AtomicBool,
-    /// Whether it shows nothing new at the first acknowledgement, and more after the last.
-    may_print_early: AtomicBool,
+    /// What it has turned out not to test.
+    doubt: OnceLock<&'static str>,
     /// Every line that the program printed.
     printed: Vec<String>,
     printed_bytes: Vec<Vec<u8>>,
@@ -144,7 +144,7 @@ impl<'a> Checker<'a> {
             recording,
             expected,
             is_constant: AtomicBool::new(false),
-            may_print_early: AtomicBool::new(false),
+            doubt: OnceLock::new(),
             rights: recording.rights(),
             printed: recording.printed().map(str::to_owned).collect(),
             printed_bytes: recording.printed_bytes(),
@@ -195,8 +195,7 @@ impl<'a> Checker<'a> {
     pub fn left_out(&self) -> Vec<String> {
         match &self.expected {
             Some(Expected::OldOrNew(rules)) => rules.left_out(),
-            _ if self.may_print_early.load(Ordering::Relaxed) => vec![PRINTS_EARLY.to_owned()],
-            _ => Vec::new(),
+            _ => Vec::from_iter(self.doubt.get().map(ToString::to_string)),
         }
     }
 
@@ -213,6 +212,12 @@ impl<'a> Checker<'a> {
     pub fn may_end_with(&self, verdict: &Verdict, acknowledged: usize) -> bool {
         let is_like_mark = |observer: &Observer<'_>| observer.has_ended_like(verdict, acknowledged);
         verdict.is_ok() || self.observer().is_some_and(is_like_mark)
+    }
+
+    /// What a verdict depends on besides the files. For an observer, a restart begins a new
+    /// interval, as an acknowledgement does.
+    pub fn interval(&self, acknowledged: usize, events: usize) -> usize {
+        acknowledged + usize::from(self.observer().is_some_and(|it| it.is_in_restart(events)))
     }
 
     fn observer(&self) -> Option<&Observer<'a>> {
@@ -560,11 +565,7 @@ impl StateChecker for Checker<'_> {
         } else {
             Cache::Use
         };
-        // For an observer, a restart begins a new interval, as an acknowledgement does.
-        let is_in_restart = self
-            .observer()
-            .is_some_and(|it| it.is_in_restart(request.events));
-        let acknowledged = request.acknowledged + usize::from(is_in_restart);
+        let acknowledged = self.interval(request.acknowledged, request.events);
         Ok(self.verdict(request.disk, acknowledged, cache)?)
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use afterimage_disk::disk::{Profile, SimFs};
 
 use super::Isolation;
-use super::observe::Observer;
+use super::observe::{Lines, Observer};
 use super::old_or_new::OldOrNew;
 use crate::TestReport;
 use crate::originals::{CACHES, is_in_cache};
@@ -135,11 +135,17 @@ impl<'a> Expected<'a> {
 
 /// The run without a fault, with which the runs with an I/O fault are compared. What those leave
 /// can't be taken as right: it may be a truncated file.
-pub(crate) struct Reference<'a>(Expected<'a>);
+pub(crate) struct Reference<'a>(Expected<'a>, Lines);
 
 impl<'a> Reference<'a> {
-    pub fn of(checking: &'a Checking, recording: &'a Recording) -> io::Result<Option<Self>> {
-        Ok(Expected::of(checking, recording)?.map(Reference))
+    /// `again`: another run without a fault.
+    pub fn of(
+        checking: &'a Checking,
+        recording: &'a Recording,
+        again: &Recording,
+    ) -> io::Result<Option<Self>> {
+        let expected = Expected::of(checking, recording)?;
+        Ok(expected.map(|expected| Reference(expected, Lines::of(recording, again))))
     }
 
     /// `restart`: the number of events after which the program is started again, if it is.
@@ -151,9 +157,9 @@ impl<'a> Reference<'a> {
         fault: Option<usize>,
     ) -> io::Result<Expected<'a>> {
         Ok(match &self.0 {
-            Expected::Observed(reference) => {
-                Expected::Observed(Observer::with_reference(reference, run, restart, fault)?.into())
-            }
+            Expected::Observed(reference) => Expected::Observed(
+                Observer::with_reference(reference, &self.1, run, restart, fault)?.into(),
+            ),
             rules @ Expected::OldOrNew(_) => rules.clone(),
         })
     }
@@ -161,7 +167,9 @@ impl<'a> Reference<'a> {
     /// Whether another run prints the same lines, as far as they matter.
     pub fn prints_like(&self, run: &Recording) -> bool {
         match &self.0 {
-            Expected::Observed(reference) => reference.recording.printed().eq(run.printed()),
+            Expected::Observed(reference) => {
+                self.1.printed_by(reference.recording) == self.1.printed_by(run)
+            }
             Expected::OldOrNew(_) => true,
         }
     }

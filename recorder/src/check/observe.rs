@@ -7,6 +7,7 @@
 
 mod command;
 mod diff;
+mod lines;
 mod output;
 mod unfinished;
 
@@ -24,6 +25,7 @@ use crate::recording::Recording;
 
 pub(super) use command::command;
 pub(super) use diff::{closest_difference, difference};
+pub(super) use lines::Lines;
 pub(super) use output::{Output, Outputs};
 use unfinished::unfinished;
 
@@ -140,6 +142,7 @@ impl<'a> Observer<'a> {
     /// For a run with an I/O fault, which comes after `fault` events.
     pub(super) fn with_reference(
         reference: &Arc<Observer<'a>>,
+        varying: &Lines,
         run: &'a Recording,
         restart: Option<usize>,
         fault: Option<usize>,
@@ -150,20 +153,22 @@ impl<'a> Observer<'a> {
             run,
             restart,
         )?;
-        let lines: Vec<&str> = reference.recording.printed().collect();
+        let [lines, printed] = [reference.recording, run].map(|run| varying.printed_by(run));
+        let lines = Vec::from_iter(lines.iter().map(String::as_str));
+        let mut printed = printed.iter().map(String::as_str);
         let known: BTreeSet<&str> = lines.iter().copied().collect();
         let first = run.events[..restart.unwrap_or(run.events.len())].iter();
         let first_lines = first.filter(|event| event.op.is_print()).count();
         let mut lacking: BTreeMap<&str, isize> = BTreeMap::new();
         let counts = lines.iter().map(|line| (*line, 1));
-        for (line, count) in counts.chain(run.printed().take(first_lines).map(|line| (line, -1))) {
+        for (line, count) in counts.chain(printed.clone().take(first_lines).map(|line| (line, -1)))
+        {
             *lacking.entry(line).or_default() += count;
         }
         // Of equal lines, any may be the one that was skipped.
         let is_certain = |mark: usize, line: &str| {
             lacking[line] <= 0 || fault.is_none_or(|fault| observer.marks[mark].events <= fault)
         };
-        let mut printed = run.printed();
         let mut steps = vec![Step::Like(0)];
         for mark in 1..observer.marks.len() - 1 {
             let line = (mark != first_lines + 1).then(|| printed.next()).flatten();

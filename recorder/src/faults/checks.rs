@@ -16,7 +16,7 @@ pub(super) struct Checks<'a> {
     pub recording: &'a Recording,
     pub profile: Profile,
     pub budget: &'a Budget<'a>,
-    /// By the hashes of the state, and the number of acknowledgements.
+    /// By the hashes of the state, and its [`Checker::interval`].
     pub verdicts: BTreeMap<(u64, u64, usize), Verdict>,
     pub count: u64,
 }
@@ -46,7 +46,7 @@ impl Checks<'_> {
         let key = (
             state.image_hash(),
             state.attributes_hash(),
-            moment.acknowledged,
+            self.checker.interval(moment.acknowledged, moment.at),
         );
         if let Some(verdict) = self.verdicts.get(&key) {
             return Ok(verdict.clone());

@@ -112,10 +112,12 @@ impl<'a> Judge<'a> {
         let mut explore = search.explore.clone();
         // A run has only a few states, and each job would cost a supervisor and a server.
         explore.options.jobs = 1;
+        let first = clean.recording.until(clean.first.events.end);
         let mut judge = Judge {
             explore,
             checking: search.checking,
-            reference: Reference::of(search.checking, result.recording).map_err(Trouble::Play)?,
+            reference: Reference::of(search.checking, result.recording, &first)
+                .map_err(Trouble::Play)?,
             budget,
             launcher,
             clean,
@@ -124,7 +126,6 @@ impl<'a> Judge<'a> {
             initial: None,
             controls: [None, None],
         };
-        let first = clean.recording.until(clean.first.events.end);
         (judge.fails_in_namespaces, judge.initial) =
             judge.with_checker(&first, None, tally, |checks| {
                 let finished = checks.moment(first.events.len())?;

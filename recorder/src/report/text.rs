@@ -51,6 +51,9 @@ impl TestReport {
         let verdict = match (self.complete, known) {
             (true, _) if self.has_failures() => return None,
             (false, _) if self.has_failures() => "INCOMPLETE: there may be more failures on",
+            _ if self.tested_nothing() && !self.tested_no_power_cut() => {
+                "INCOMPLETE, NO I/O FAULT TESTED:"
+            }
             (true, _) if self.tested_nothing() => "NOTHING TESTED:",
             (false, _) if self.tested_nothing() => "INCOMPLETE, NOTHING TESTED:",
             (false, false) => "INCOMPLETE: nothing found on",
@@ -101,7 +104,7 @@ impl TestReport {
                 "only that the program starts again; --observe or --check can verify its data";
             add("Tested", text);
         }
-        if let Some(text) = crate::check::remark(self).filter(|_| !self.tested_nothing()) {
+        if let Some(text) = crate::check::remark(self).filter(|_| !self.tested_no_power_cut()) {
             add("Tested", text);
         }
         if self.integrity {

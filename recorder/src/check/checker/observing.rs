@@ -15,7 +15,9 @@ use crate::check::observe::{Moment, Observation, Observer, closest_difference, d
 use crate::check::{Trouble, Verdict};
 use crate::lock;
 
-pub(super) const PRINTS_EARLY: &str = "whether acknowledged data is durable: --observe shows \
+const SHOWS_NO_LOSS: &str = "whether any data survives: --observe prints the same for the program's \
+    files and for an empty directory, as the reader of a cache does. So only damaged files are found";
+const PRINTS_EARLY: &str = "whether acknowledged data is durable: --observe shows \
     nothing new at the first line and more after the last, so the program may print before it \
     saves. Print a line after each commit, or write a --check";
 
@@ -174,7 +176,9 @@ impl Checker<'_> {
                 let mut look = |mark| self.look(observer, slot, mark, Cache::Use);
                 let is_early =
                     look(start)? == look(first)? && look(&others[others.len() - 1])? != at_end;
-                self.may_print_early.store(is_early, Ordering::Relaxed);
+                if is_early {
+                    self.doubt.get_or_init(|| PRINTS_EARLY);
+                }
             }
             for mark in others {
                 if self.look(observer, slot, mark, Cache::Use)? != at_end {
@@ -184,6 +188,11 @@ impl Checker<'_> {
             let no_files = SimFs::with_profile(/* seed */ 1, self.explore.options.profile);
             if self.observe_in_time(slot, &no_files, Cache::Bypass)? != at_end {
                 return Ok(true);
+            }
+            // The reader of a cache makes again what is missing, and may still fail on what is damaged.
+            if !at_end.output.is_empty() && self.has_opened.load(Ordering::Relaxed) {
+                self.doubt.get_or_init(|| SHOWS_NO_LOSS);
+                return Ok(false);
             }
             let what = if at_end.output.is_empty() {
                 "nothing"
