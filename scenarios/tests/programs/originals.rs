@@ -148,6 +148,18 @@ fn the_directory_looks_like_ext4_and_a_refused_rename_is_explained() {
 }
 
 #[test]
+fn the_parent_can_be_synced_and_a_copy_keeps_its_time_of_access() {
+    require!(recorder());
+    let shell = Shell::new();
+    shell.run_expecting("touch -d @1500000000 save", 0);
+    let script = "sh -ec 'sync ..; [ $(stat -c %X save) = 1500000000 ]; touch f'";
+    for recorder in recorders() {
+        let options = format!("--recorder {recorder} -o a.rec --copy save");
+        shell.run_expecting(&format!("afterimage record {options} -- {script}"), 0);
+    }
+}
+
+#[test]
 fn a_signal_does_not_interrupt_a_rename() {
     require!(fuse());
     require!(program("python3"));
