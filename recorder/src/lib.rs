@@ -25,6 +25,7 @@ mod recovery;
 mod report;
 mod resume;
 mod run;
+mod scratch;
 #[doc(hidden)]
 pub mod source;
 mod sys;
@@ -67,6 +68,12 @@ pub use run::{Program, Recorder, Run, RunOptions, Session, name_of, record, reco
 #[doc(hidden)]
 pub use test::succeeded;
 pub use test::{Test, TestError};
+
+/// What the other crates of this workspace need. It is outside of the promise of compatibility.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::scratch::ScratchDir;
+}
 
 /// Takes a lock even after a panic in another thread: a mount must still answer, and be removed.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

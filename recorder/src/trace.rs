@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{Builder, JoinHandle};
 
-use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::fs::{IFlags, MemfdFlags, ioctl_getflags, ioctl_setflags, memfd_create};
 use rustix::process::Pid;
 
 use crate::capture::affinity::Affinity;
@@ -37,6 +37,7 @@ use crate::capture::{Changes, Show, owner};
 use crate::mount::{MountPoint, NO_SECCOMP, variable};
 use crate::outside::Outside;
 use crate::recording::Detail;
+use crate::scratch::remove_tree;
 use crate::{lock, mount};
 use mirror::{Mirror, Output, identity};
 use tracer::Tracer;
@@ -100,6 +101,9 @@ impl Scratch {
         let path = self.point.path().join(number.to_string());
         fs::create_dir(&path)?;
         fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+        // As with FUSE, no read changes a time of access. Not every filesystem has this flag.
+        let dir = File::open(&path)?;
+        let _ = ioctl_getflags(&dir).and_then(|old| ioctl_setflags(&dir, old | IFlags::NOATIME));
         let mut mirror = Mirror::new(tree, &path)?;
         mirror.around = Some(identity(&self.point.path().metadata()?));
         let replaced = lock(&self.shared.current).replace((number, mirror));
@@ -245,8 +249,8 @@ impl Drop for Dir {
     fn drop(&mut self) {
         lock(&self.shared.current).take();
         if self.is_temporary {
-            // What a mode protects is removed with the `Scratch`.
-            let _ = fs::remove_dir_all(&self.path);
+            // What remains is removed with the `Scratch`.
+            let _ = remove_tree(&self.path);
         }
     }
 }

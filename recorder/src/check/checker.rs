@@ -36,6 +36,7 @@ use super::{Budget, Check, CheckRunner, Trouble, Verdict};
 use crate::explore::Explore;
 use crate::lock;
 use crate::recording::{Recording, Rights};
+use crate::scratch::ScratchDir;
 use observing::Halt;
 
 pub(crate) struct Checker<'a> {
@@ -65,7 +66,7 @@ pub(crate) struct Checker<'a> {
     /// The slots come before `jobs` and `root`, so that their processes end first.
     idle: Mutex<Vec<Slot<'a>>>,
     jobs: Jobs,
-    root: TempDir,
+    root: ScratchDir,
     /// Held while a slot is in use: for writing by a check that has to run alone.
     running: RwLock<()>,
     /// Why all checks run alone, once that is known.
@@ -131,7 +132,7 @@ impl<'a> Checker<'a> {
             dir: std::env::temp_dir(),
             source,
         };
-        let root = scratch(recording).map_err(no_scratch)?;
+        let root = ScratchDir(scratch(recording).map_err(no_scratch)?);
         if !recording.owners.is_empty() {
             // Some files belong to other users or groups, who must be able to reach them.
             std::fs::set_permissions(root.path(), Permissions::from_mode(0o711))

@@ -18,6 +18,7 @@ use super::supervisor::{Namespaces, Supervisor};
 use crate::lock;
 use crate::originals::Originals;
 use crate::recording::{Node, Op, Recording};
+use crate::scratch::remove_tree;
 
 /// If this variable is set, checks get no namespaces.
 const OPT_OUT: &str = "AFTERIMAGE_NO_NAMESPACES";
@@ -233,8 +234,8 @@ impl View {
     /// Removes all that the previous check has left at the place and beside it.
     fn clear(&self) -> io::Result<()> {
         let files = self.path.parent().expect("it is in the view");
-        if fs::remove_dir_all(files).is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
-            // The check has taken away a permission. This is tried again at the end of the search.
+        if remove_tree(files).is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
+            // Something in it belongs to another user. This is tried again at the end of the search.
             let aside = tempfile::tempdir_in(files.with_file_name(""))?;
             fs::rename(files, aside.keep())?;
         }

@@ -17,6 +17,7 @@ use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use super::watch::{Uses, Watch};
 use crate::layout::lay_out_with;
 use crate::recording::Rights;
+use crate::scratch::remove_tree;
 use reuse::{OpenDir, Reuse};
 
 /// No more files of a state are watched: all processes of a user share a limited number of watches.
@@ -122,7 +123,7 @@ impl StateDir {
         self.files = reuse.map(|reuse| reuse.taken).unwrap_or_default();
         if let Some(old_dir) = old_dir {
             // If something still writes there, a part may remain. It is removed after the search.
-            let _ = fs::remove_dir_all(old_dir);
+            let _ = remove_tree(&old_dir);
         }
         let all = self.files.len() + new_files.len();
         // If some have to be left out, then those that are written the fastest.
@@ -184,7 +185,7 @@ impl Drop for StateDir {
     fn drop(&mut self) {
         if let Some(dir) = &self.dir {
             // As in `write`.
-            let _ = fs::remove_dir_all(dir);
+            let _ = remove_tree(dir);
         }
     }
 }

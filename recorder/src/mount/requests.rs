@@ -436,6 +436,10 @@ impl Filesystem for Requests {
 
     fn fsyncdir(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         self.shared.change(request, move |trees| {
+            // The entries of the recorded directories are durable from the start.
+            if Inode::of(ino) == Inode::Root {
+                return reply.ok();
+            }
             let synced = trees.at(ino).and_then(|(tree, node)| {
                 tree.ask(Intent::Sync(node))?;
                 tree.sync_dir(node);

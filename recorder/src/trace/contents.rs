@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
-use rustix::fs::{Access, SeekFrom, access, seek};
+use rustix::fs::{Access, OFlags, SeekFrom, access, fcntl_setfl, seek};
 
 use super::mirror::Mirror;
 use crate::capture::log::{Caller, WHOLE_WRITE, WriteInfo};
@@ -91,6 +91,8 @@ impl Mirror {
         metadata: &Metadata,
     ) -> io::Result<()> {
         let file = with_access(path, || File::open(path))?;
+        // The program must find the time of access that the setup left. Only the owner may ask.
+        let _ = fcntl_setfl(&file, OFlags::NOATIME);
         let mut from = 0;
         while let Ok(start) = seek(&file, SeekFrom::Data(from)) {
             from = seek(&file, SeekFrom::Hole(start))?.min(start + PIECE);

@@ -6,26 +6,26 @@ use std::path::Path;
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::lines::safe_for_logs;
+use afterimage_recorder::__private::ScratchDir;
 use afterimage_recorder::recording::{Recording, prepare};
 use afterimage_recorder::{
     Backend, FaultFinding, FaultSearch, Limits, Program, TestError, TestReport, TestResult,
     lay_out_without_set_id,
 };
-use tempfile::TempDir;
 
-use super::{plain_name, replay_command, save_under_own_name};
+use super::{if_saved, plain_name, replay_command, save_under_own_name};
 use crate::cli::shell_word;
 use crate::error::Error;
-use crate::files::{self, DEFAULT_DIR};
+use crate::files::DEFAULT_DIR;
 use crate::interrupt;
 use crate::out::Out;
 use crate::out::progress::Progress;
 
 /// The program of a recording. A recording has no setup command, so its initial files are copied
 /// from the returned directory.
-pub fn program_of(recording: &Recording, limits: Limits) -> Result<(Program, TempDir), Error> {
+pub fn program_of(recording: &Recording, limits: Limits) -> Result<(Program, ScratchDir), Error> {
     let temporary = std::env::temp_dir();
-    let files = tempfile::tempdir().map_err(Error::io("write to", &temporary))?;
+    let files = ScratchDir(tempfile::tempdir().map_err(Error::io("write to", &temporary))?);
     prepare(recording, Profile::default())
         .and_then(|disk| lay_out_without_set_id(&disk, &recording.rights(), files.path()))
         .map_err(Error::io("write to", files.path()))?;
@@ -62,10 +62,11 @@ pub fn save(report: &mut TestReport, runs: &[Recording], out: &mut Out) -> Resul
     };
     let findings = faults.findings.iter_mut().zip(runs);
     for (finding, run) in findings.filter(|(finding, _)| finding.crash.is_some()) {
-        files::prepare_dir(Path::new(DEFAULT_DIR))?;
         let command: Vec<_> = run.command.iter().map(Into::into).collect();
         let stem = Path::new(DEFAULT_DIR).join(plain_name(&command) + ".fault");
-        let file = save_under_own_name(run, &stem)?;
+        let Some(file) = if_saved(save_under_own_name(run, &stem)) else {
+            break;
+        };
         finding.recording_file = Some(file.display().to_string());
     }
     let mut numbered = (1..).zip(&faults.findings);

@@ -73,7 +73,6 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
         if let Some(file) = saved {
             return Ok(file.clone());
         }
-        files::prepare_dir(Path::new(DEFAULT_DIR))?;
         let stem = Path::new(DEFAULT_DIR).join(plain_name(&args.program));
         let file = save_under_own_name(&recording, &stem)?;
         trust::remember(&file);
@@ -135,7 +134,6 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
             return Ok(file.to_owned());
         }
         // A crash ID means a state of these disks, so it needs a recording that has them.
-        files::prepare_dir(Path::new(DEFAULT_DIR))?;
         let name = plain_name(&[file.with_extension("").into()]);
         save_under_own_name(&recording, &Path::new(DEFAULT_DIR).join(name))
     })
@@ -214,10 +212,17 @@ fn plain_name(program: &[OsString]) -> String {
     }
 }
 
+/// Reports a recording that could not be saved. The verdict stands without it.
+fn if_saved(saved: Result<PathBuf, Error>) -> Option<PathBuf> {
+    let report = |error| crate::error::print(&format!("the recording was not kept: {error}"));
+    saved.map_err(report).ok()
+}
+
 /// Saves a recording as `STEM-HASH.rec`. Many programs are called `sh` or `java`, and the `replay`
 /// command of an earlier report must keep meaning the same files.
 #[allow(clippy::disallowed_methods)] // The command line's own files are real.
 fn save_under_own_name(recording: &Recording, stem: &Path) -> Result<PathBuf, Error> {
+    files::prepare_dir(stem.parent().unwrap_or(stem))?;
     let rest = format!("{:?} {:?}", recording.command, recording.owners);
     let hash = xxh3_64_with_seed(rest.as_bytes(), recording.fingerprint());
     let mut file = stem.as_os_str().to_owned();

@@ -19,7 +19,7 @@ use afterimage_recorder::{
 use afterimage_sim::explore::Level;
 
 use super::resume::{Definition, ResumeFile};
-use super::{faults, save_under_own_name};
+use super::{faults, if_saved, save_under_own_name};
 use crate::cli::{self, CrashCheckArgs, SearchArgs, StorageArgs};
 use crate::error::Error;
 use crate::interrupt;
@@ -127,7 +127,7 @@ impl Search<'_> {
         let mut commands = Commands::default();
         let crash = first_crash(&on_profile).or_else(|| first_crash(&posix_only));
         let needs_file = crash.is_some() || result.found.second.failed.is_some();
-        let file = needs_file.then(ensure_saved).transpose()?;
+        let file = needs_file.then(ensure_saved).and_then(if_saved);
         result.report.recording_file = file.as_ref().map(|file| file.display().to_string());
         if let (Some(crash), Some(file)) = (crash, &file) {
             let replay = replay_command(file);
@@ -139,10 +139,10 @@ impl Search<'_> {
         // to that second recording, so it needs a file of its own.
         if let Some(recovery) = &result.found.second.failed
             && let Some(first) = recovery.explained.findings.first()
-            && let Some(file) = &file
-        {
+            && let Some(stem) = file.as_ref().map(|file| file.with_extension("recovery"))
             // It is not noted as the user's own: its command may be that of a stranger's recording.
-            let file = save_under_own_name(&recovery.recording, &file.with_extension("recovery"))?;
+            && let Some(file) = if_saved(save_under_own_name(&recovery.recording, &stem))
+        {
             let replay = replay_command(&file);
             let what = "To write out the files after the second power cut";
             print_replay(&mut outputs.out, what, &replay, &first.crash)?;

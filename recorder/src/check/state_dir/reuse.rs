@@ -22,6 +22,7 @@ use super::{RealFile, Status, Wanted};
 use crate::check::patch::patch;
 use crate::check::watch::{Uses, Watch};
 use crate::layout::times;
+use crate::scratch::remove_tree;
 use crate::sys::is_only_user_of;
 
 /// Fewer files are moved faster one by one than with their directory.
@@ -90,7 +91,7 @@ impl Reuse<'_> {
         let moved = self.move_directory(path, &files[..count], &rest, to);
         if moved.is_none() {
             // It may not exist. The files in it are written anew.
-            let _ = fs::remove_dir_all(rest);
+            let _ = remove_tree(&rest);
         }
         self.open_dir = OpenDir::default();
         moved.is_some()
@@ -131,7 +132,7 @@ impl Reuse<'_> {
         let from = self.old_dir.join(path);
         fs::rename(&from, to).ok()?;
         if fs::rename(rest, &from).is_err() {
-            let _ = fs::remove_dir_all(rest);
+            let _ = remove_tree(rest);
         }
         let kept = kept.into_values();
         let real = kept.map(|(file, status, watch)| (file.id, file.clone().real(status, watch)));
