@@ -7,7 +7,7 @@ use afterimage_disk::explain::{
 };
 use afterimage_disk::explore::Level;
 use afterimage_disk::fs::FsExt;
-use afterimage_disk::recording::prepare;
+use afterimage_disk::recording::{BackedRecording, DataFile, prepare};
 use afterimage_disk::shard::Shard;
 
 use super::program::Program;
@@ -486,4 +486,22 @@ fn the_posix_pass_tears_a_write_before_its_rename() {
     let outcome = Check::new(&passes).search(&program.recording, options);
     let found = outcome.explained.findings.first().expect("a finding");
     assert_eq!(&*found.missing[0].path, "tmp");
+}
+
+#[test]
+fn a_scratch_file_that_cannot_be_read_is_an_error_and_no_verdict() {
+    let mut program = Program::default();
+    program.existing("old", 1 << 20).append("new", b'x', 1);
+    let scratch = tempfile::tempfile().unwrap();
+    let file = DataFile::new(scratch.try_clone().unwrap());
+    file.append(&std::mem::take(&mut program.recording.data))
+        .unwrap();
+    let recording = BackedRecording::new(program.recording, file.into(), u64::MAX);
+    let passes = |disk: &SimFs, _| {
+        scratch.set_len(0).unwrap();
+        read(disk, "old") == vec![b'0'; 1 << 20]
+    };
+    let outcome = search_recording(&recording, Options::default(), &Check::new(&passes));
+    let error = outcome.error.expect("an error").to_string();
+    assert!(error.contains("cannot read the scratch file"), "{error}");
 }
