@@ -3,20 +3,25 @@
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// Bytes are only appended, so a position stays valid.
 #[derive(Debug)]
 pub struct DataFile {
     /// With the number of its valid bytes: a failed append may have left more.
     file: Mutex<(File, u64)>,
+    /// Why the first read failed.
+    read_error: OnceLock<String>,
 }
 
 impl DataFile {
     /// `file` must be empty, open for reading and writing, and used by nothing else.
     pub fn new(file: File) -> Self {
         let file = Mutex::new((file, 0));
-        DataFile { file }
+        DataFile {
+            file,
+            read_error: OnceLock::new(),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, (File, u64)> {
@@ -49,7 +54,17 @@ impl DataFile {
 
     pub fn read(&self, bytes: &mut [u8], position: u64) -> io::Result<()> {
         let (file, _) = &mut *self.lock();
-        file.seek(SeekFrom::Start(position))?;
-        file.read_exact(bytes)
+        let read = file.seek(SeekFrom::Start(position));
+        if let Err(error) = read.and_then(|_| file.read_exact(bytes)) {
+            self.read_error.get_or_init(|| error.to_string());
+        }
+        self.verify()
+    }
+
+    /// Fails once any read has. A simulated disk can't return that error: it would be a fault of the
+    /// simulation. So whoever draws a conclusion from the disk's bytes asks here afterwards.
+    pub(crate) fn verify(&self) -> io::Result<()> {
+        let failed = |error| io::Error::other(format!("cannot read the scratch file: {error}"));
+        self.read_error.get().map(failed).map_or(Ok(()), Err)
     }
 }

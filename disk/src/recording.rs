@@ -9,7 +9,7 @@
 //! A printed line is a *promise*: after a later crash, the user's check may expect it to hold.
 //! `Player` replays a recording on a simulated disk, where `explain` searches for missing syncs.
 
-mod backed;
+pub(crate) mod backed;
 mod bounds;
 mod details;
 mod disks;
@@ -400,8 +400,8 @@ impl Recording {
         for event in &self.events {
             hasher.update(format!("{:?}", whole.op(&event.op)).as_bytes());
         }
-        let copied = whole.copy_to(&mut hashed);
-        copied.expect("the scratch file can be read back");
+        // Only the scratch file can fail, and then so does each search or save of the recording.
+        let _ = whole.copy_to(&mut hashed);
         let hasher = &mut hashed.hasher;
         for detail in self.details().filter(|detail| !detail.is_stat()) {
             hasher.update(&serde_json::to_vec(&detail).expect("a detail is plain data"));

@@ -150,7 +150,7 @@ pub fn search_from<'a>(
     let checker = Checker::new(explore, checking, recording, &budget)?;
     let end = finished(recording, profile).map_err(Trouble::Play)?;
     let begun = checker.begin(&end);
-    checker.verify_originals().and(begun)?;
+    checker.verify().and(begun)?;
     let mut options = Options {
         sound_max,
         ..explore.options
@@ -160,7 +160,7 @@ pub fn search_from<'a>(
     }
     let outcome = resume_search(recording, options, &checker, &earlier.checkpoint);
     let wall = budget.elapsed();
-    checker.verify_originals()?;
+    checker.verify()?;
     trouble_in(outcome.error)?;
     let (explained, mut coverage) = (outcome.explained, outcome.coverage);
     // The checker has also counted states that were checked ahead, and then not needed.
@@ -182,9 +182,6 @@ pub fn search_from<'a>(
         (coverage.power_cut_states, coverage.acknowledgements_tested) = (0, 0);
     }
     let warnings = checker.warnings(&explained.findings)?;
-    if depth > 1 {
-        checker.verify_originals()?;
-    }
     let found = Found {
         explained,
         second,
@@ -206,6 +203,7 @@ pub fn search_from<'a>(
         shard: Some(options.shard).filter(|shard| *shard != Shard::ALL),
         ..TestReport::of(recording, &found, profile.name)
     };
+    checker.verify()?;
     report.notes.extend(recording.notes_on_disks());
     report.notes.extend(checker.notes());
     report.notes.extend(earlier.note());

@@ -19,6 +19,7 @@ mod text;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use afterimage_disk::__private::verify_bytes;
 use afterimage_disk::explain::Progress;
 use afterimage_disk::numbers::{grouped, plural};
 
@@ -107,6 +108,7 @@ impl<'a> FaultSearch<'a> {
         (recorder.is_setup_quiet, recorder.defers_stacks) = (true, true);
         let launcher = Launcher::new(self, &recorder, &budget, stop);
         let ended = self.try_all(result, launcher, &budget, &mut tally, on_progress);
+        verify_bytes(result.recording).map_err(Trouble::Play)?;
         recorder.close().map_err(RecordError::Io)?;
         let untried = tally.report.targets - tally.report.tried - tally.not_reached;
         let why = if self.has_enough(&tally) {

@@ -99,8 +99,9 @@ impl Stored {
     fn read(&self, bytes: &mut [u8; GROUP_BYTES]) {
         let (stored, rest) = bytes.split_at_mut(self.len);
         rest.fill(0);
-        // Like a swap file that fails: the simulated disk has no way to go on without its content.
-        let read = self.file.read(stored, self.position);
-        read.expect("the scratch file can be read back");
+        // See `DataFile::verify`.
+        if self.file.read(stored, self.position).is_err() {
+            stored.fill(0);
+        }
     }
 }

@@ -10,6 +10,7 @@ use super::search::Search;
 use super::workers::Workers;
 use super::{CrashChecker, Explained, Options};
 use crate::recording::Recording;
+use crate::recording::backed::verify_bytes;
 
 /// All that a search has to say.
 #[derive(Debug)]
@@ -64,7 +65,8 @@ pub fn resume_search(
     let (mut outcome, error) = Workers::run(checker, options.jobs, |workers| {
         outcome_of(Search::new(recording, options, checker, workers, earlier))
     });
-    outcome.error = outcome.error.or(error.map(SearchError::Check));
+    let unread = verify_bytes(recording).err().map(SearchError::Play);
+    outcome.error = unread.or(outcome.error).or(error.map(SearchError::Check));
     if outcome.error.is_some() {
         outcome.coverage.leave_out("all that came after an error");
         outcome.explained.complete = false;

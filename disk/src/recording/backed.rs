@@ -43,7 +43,8 @@ pub(super) struct Store {
 }
 
 /// A [`Recording`] whose bytes may be in a file. Read them with [`Recording::bytes`]. A copy of the
-/// `Recording` can be played and saved only as long as this exists.
+/// `Recording` can be played and saved only as long as this exists. Once a read of the file has
+/// failed, [`Recording::bytes`], saving and searching fail, and a disk shows zeros for those bytes.
 #[derive(Debug)]
 pub struct BackedRecording {
     recording: Recording,
@@ -189,6 +190,12 @@ fn move_extents(before: &mut [Existing], moved: &dyn Fn(usize) -> usize) {
 pub(super) fn stored(range: &Range<usize>) -> Option<Range<u64>> {
     let start = range.start.checked_sub(STORED)? as u64;
     Some(start..start + range.len() as u64)
+}
+
+/// Fails if bytes of the recording could not be read, so that what was computed from it is wrong.
+pub fn verify_bytes(recording: &Recording) -> io::Result<()> {
+    let store = recording.store()?;
+    store.map_or(Ok(()), |store| store.pager.file.verify())
 }
 
 impl Recording {

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
+use afterimage_disk::__private::verify_bytes;
 use afterimage_disk::disk::{Entry, SimFs};
 use afterimage_disk::explain::{
     self, CheckError, CheckRequest, Finding, Progress, SearchError, StateChecker,
@@ -166,14 +167,15 @@ impl<'a> Checker<'a> {
         })
     }
 
-    /// Fails if a check that ran without namespaces has changed the user's own files.
-    pub fn verify_originals(&self) -> Result<(), Trouble> {
-        self.jobs
-            .verify_originals()
-            .map_err(|source| Trouble::Start {
-                command: "the check".to_owned(),
-                source,
-            })
+    /// Fails if no verdict so far can be trusted: the recording's bytes could not be read, or a check
+    /// without namespaces has changed the user's own files.
+    pub fn verify(&self) -> Result<(), Trouble> {
+        verify_bytes(self.recording).map_err(Trouble::Play)?;
+        let verified = self.jobs.verify_originals();
+        verified.map_err(|source| Trouble::Start {
+            command: "the check".to_owned(),
+            source,
+        })
     }
 
     /// After the search: reasons to doubt the check.

@@ -230,7 +230,7 @@ impl<'a> Judge<'a> {
             count: 0,
         };
         let result = body(&mut checks);
-        checks.checker.verify_originals()?;
+        checks.checker.verify()?;
         if fault.is_some() && checks.checker.has_skipped_line() {
             tally.leave_out(SKIPPED_LINE);
         }

@@ -8,6 +8,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use afterimage_disk::__private::verify_bytes;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::explain::{Crash, CrashState, Effect};
 use afterimage_disk::lines::printable;
@@ -54,6 +55,7 @@ pub fn replay(
         .write_all(&printed)
         .map_err(Error::io("write", &acks))?;
     let set_id = lay_out_without_set_id(&state.disk, &recording.rights(), into);
+    verify_bytes(&recording).map_err(Error::io("play", file))?;
     for path in set_id.map_err(Error::io("write to", into))? {
         let path = printable(named(&path)).replace('\n', "\\n");
         note(&format!(
