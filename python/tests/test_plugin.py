@@ -48,6 +48,15 @@ def test_a_durable_workload_passes(power_cut):
     assert report["coverage"]["acknowledgements_tested"] == 1
 
 
+def ignores_the_files(directory, printed):
+    pass
+
+
+def test_a_warning_of_the_report_is_a_python_warning(power_cut):
+    with pytest.warns(UserWarning, match="never opened"):
+        power_cut(save, ignores_the_files)
+
+
 def returns_false(directory, printed):
     return False
 
