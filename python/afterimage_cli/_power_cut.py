@@ -10,6 +10,7 @@ import shlex
 import subprocess
 import sys
 import tempfile
+import warnings
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -34,6 +35,7 @@ class PowerCut:
 
         `options` are those of `afterimage test`. Returns the JSON report. Raises `AssertionError`
         with the text report if the check fails, or if the search did not test what it should.
+        Each warning of the report becomes a `UserWarning`.
         """
         __tracebackhide__ = True
         scratch = Path(tempfile.mkdtemp(dir=self._scratch))
@@ -59,6 +61,9 @@ class PowerCut:
         print(done.stdout, end="")
         print(done.stderr, end="", file=sys.stderr)
         result: dict[str, Any] = json.loads(report.read_bytes())
+        # pytest hides the output of a test that passes.
+        for warning in result["warnings"]:
+            warnings.warn(f"afterimage: {warning}", stacklevel=2)
         return result
 
 
