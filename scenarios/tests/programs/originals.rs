@@ -52,6 +52,16 @@ fn every_way_to_change_an_original_is_refused() {
 }
 
 #[test]
+fn a_copied_link_and_its_target_are_originals() {
+    require!(recorder());
+    let shell = with_data();
+    shell.run_expecting("ln -s data/f link", 0);
+    for path in ["link", "data/f"] {
+        shell.refuses(&format!("test --copy link -- rm $PWD/{path}"), 2, REFUSED);
+    }
+}
+
+#[test]
 fn a_check_sees_the_originals_read_only() {
     require!(recorder());
     require!(namespaces());
@@ -63,6 +73,7 @@ fn a_check_sees_the_originals_read_only() {
         "test --copy data --observe ./show -- touch new",
         "test --copy . --check 'touch data/f; test $? = 0 -a -d' -- touch new",
         "explore a.rec --observe ./show",
+        "test --setup 'mkdir data; touch data/f' --observe ./show -- touch new",
     ] {
         shell.refuses(line, 2, "read-only");
         assert_eq!(listing(&shell), before, "{line}");
