@@ -15,6 +15,8 @@ use std::sync::Once;
 use afterimage_disk::lines::printable;
 use afterimage_disk::numbers::plural;
 
+use crate::recording::{Existing, Node};
+
 /// The directories in which tools keep what they can make again. Their changes are not reported.
 pub(crate) const CACHES: [&str; 5] = [
     "__pycache__",
@@ -64,7 +66,7 @@ impl Stamp {
 
 #[derive(Debug, Default)]
 pub(crate) struct Originals {
-    /// Without symbolic links. All that is below them counts too.
+    /// Only the last name may be a symbolic link. All that is below them counts too.
     pub roots: BTreeSet<PathBuf>,
     stamps: BTreeMap<PathBuf, Stamp>,
     identities: BTreeSet<(u64, u64)>,
@@ -77,11 +79,17 @@ impl Originals {
         let mut all = Originals::default();
         let temporary = fs::canonicalize(std::env::temp_dir()).unwrap_or_default();
         let mut roots = Vec::from_iter(paths);
-        while let Some(root) = roots.pop() {
-            let root = fs::canonicalize(root).ok();
+        while let Some(given) = roots.pop() {
             // The test itself needs the temporary directory.
-            let root = root.filter(|root| !all.cover(root) && !temporary.starts_with(root));
-            let Some(root) = root else { continue };
+            let root = fs::canonicalize(&given).ok();
+            let Some(mut root) = root.filter(|root| !temporary.starts_with(root)) else {
+                continue;
+            };
+            if let Some(link) = real_link(&given).filter(|link| !all.cover(link)) {
+                roots.push(std::mem::replace(&mut root, link));
+            } else if all.cover(&root) {
+                continue;
+            }
             for (path, stamp) in stamps_below(&root) {
                 if stamp.mode & libc::S_IFMT == libc::S_IFLNK && path.is_file() {
                     roots.push(path.clone());
@@ -146,6 +154,25 @@ impl Originals {
         let what = format!("your own files were changed during the test: {changed}");
         Err(io::Error::other(what))
     }
+}
+
+/// The files below `from` that have the path of a tested file. A program that runs there, or is
+/// given a path there, may take one for the other.
+pub(crate) fn namesakes(tested: &[Existing], from: &Path) -> impl Iterator<Item = PathBuf> {
+    let files = tested
+        .iter()
+        .filter(|it| matches!(it.node, Node::File { .. }));
+    files
+        .map(move |file| from.join(&file.path))
+        .filter(|path| path.is_file())
+}
+
+/// If `path` is a symbolic link, its path without any other. A rename would replace the link itself.
+fn real_link(path: &Path) -> Option<PathBuf> {
+    let path = std::path::absolute(path)
+        .ok()
+        .filter(|it| it.is_symlink())?;
+    Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?))
 }
 
 /// A file, or a directory with all that is in it. What can't be read is left out.

@@ -36,6 +36,7 @@ use super::verdicts::Verdicts;
 use super::{Budget, Check, CheckRunner, Trouble, Verdict};
 use crate::explore::Explore;
 use crate::lock;
+use crate::originals::namesakes;
 use crate::recording::{Recording, Rights};
 use crate::scratch::ScratchDir;
 use observing::Halt;
@@ -140,6 +141,7 @@ impl<'a> Checker<'a> {
                 .map_err(no_scratch)?;
         }
         let is_in_process = expected.is_none() && matches!(explore.check, Check::Function(_));
+        let originals = original_paths(&explore.check, checking, recording);
         Ok(Checker {
             explore,
             checking,
@@ -156,7 +158,13 @@ impl<'a> Checker<'a> {
             may_use_files: AtomicBool::new(false),
             has_timed_out: AtomicBool::new(false),
             idle: Mutex::default(),
-            jobs: Jobs::new(is_in_process, checking, recording, root.path()),
+            jobs: Jobs::new(
+                is_in_process,
+                checking.isolation,
+                originals,
+                recording,
+                root.path(),
+            ),
             root,
             running: RwLock::default(),
             clash: OnceLock::new(),
@@ -578,6 +586,22 @@ impl StateChecker for Checker<'_> {
 
     fn may_reject_initial_files(&self) -> bool {
         self.expected.is_none()
+    }
+}
+
+/// The user's own files, which the check must not change.
+fn original_paths(check: &Check, checking: &Checking, recording: &Recording) -> Vec<PathBuf> {
+    if !checking.originals.is_empty() {
+        checking.originals.clone()
+    } else if recording.has_copies() {
+        // A recording does not say where its files came from, but most keep their paths.
+        let top = recording.before.iter().filter(|it| !it.path.contains('/'));
+        top.map(|it| it.path.clone().into()).collect()
+    } else if checking.comparison.is_some() || matches!(check, Check::Restart(_)) {
+        // Unlike a written check, these are not told where the files are.
+        namesakes(&recording.before, Path::new("")).collect()
+    } else {
+        Vec::new()
     }
 }
 

@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use super::Checking;
 use super::place::Place;
 use super::supervisor::{Namespaces, Supervisor};
 use crate::lock;
@@ -77,7 +76,8 @@ pub(super) struct View {
 impl Jobs {
     pub fn new(
         is_in_process: bool,
-        checking: &Checking,
+        isolation: Isolation,
+        original_paths: Vec<PathBuf>,
         recording: &Recording,
         scratch: &Path,
     ) -> Self {
@@ -90,17 +90,11 @@ impl Jobs {
         };
         let path = recording.directory();
         let place = path.as_deref().filter(|_| matches!(level, Level::Untried));
-        let mut original_paths = checking.originals.clone();
-        if original_paths.is_empty() && recording.has_copies() {
-            // A recording does not say where its files came from, but most keep their paths.
-            let top = recording.before.iter().filter(|it| !it.path.contains('/'));
-            original_paths.extend(top.map(|it| PathBuf::from(&it.path)));
-        }
         Jobs {
             original_paths,
             originals: OnceLock::new(),
             scratch: scratch.to_owned(),
-            wants_network: checking.isolation.private_network,
+            wants_network: isolation.private_network,
             is_in_process,
             // In a user namespace, root would lose its rights to the files of other users.
             may_add_user: !rustix::process::geteuid().is_root() || recording.owners.is_empty(),

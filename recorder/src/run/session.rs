@@ -19,9 +19,9 @@ use super::{Program, RecordError, Workplace, print_at_once, program};
 use crate::capture::FaultHook;
 use crate::capture::guard::{self, Guard};
 use crate::copy::Copies;
-use crate::originals::Originals;
+use crate::originals::{Originals, namesakes};
 use crate::outside::Outside;
-use crate::recording::{BackedRecording, Detail, Disks, End, Existing, Node, Recording};
+use crate::recording::{BackedRecording, Detail, Disks, End, Existing, Recording};
 use crate::source::Sampler;
 use crate::sys;
 
@@ -155,14 +155,8 @@ impl Recorder {
         imported?;
         // Drops the setup's events. The files that it left are the recording's initial state.
         let before = dir.with_tree(|tree| tree.restart()).unwrap_or_default();
-        // A program that runs where the user is, or is given a path there, may take the user's file
-        // for the tested one of the same name.
-        let files = before
-            .iter()
-            .filter(|it| matches!(it.node, Node::File { .. }));
-        let namesakes = files.map(|file| from.join(&file.path));
-        let namesakes = namesakes.filter(|path| path.is_file());
-        let outside = Outside::new(Originals::new(namesakes.chain(originals())), dir.path())?;
+        let originals = Originals::new(namesakes(&before, &from).chain(originals()));
+        let outside = Outside::new(originals, dir.path())?;
         let text = |word: &OsString| word.to_string_lossy().into_owned();
         Ok(Some(Session {
             recorder: self,

@@ -35,7 +35,7 @@ impl Checker<'_> {
         // In namespaces a check can't use `sudo`, signal a process of the host, or pass DIR to one.
         // Without them it could change the originals, which may be just what it has tried.
         if self.jobs.has_namespaces() && !self.jobs.originals().is_empty() {
-            message += "; note that it runs in namespaces, where the originals of --copy are \
+            message += "; note that it runs in namespaces, where your own copies of the files are \
                         read-only, unless AFTERIMAGE_NO_NAMESPACES=1 is set";
         } else if self.jobs.has_namespaces()
             && !self.jobs.wants_network()
