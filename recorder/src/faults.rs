@@ -3,9 +3,10 @@
 //!
 //! `target` chooses the calls that fail. `launch` runs the program with the hook of `inject`, and
 //! restarts it. `states` lists what a power cut may leave then, and `judge` has the user's check
-//! look at that (`checks`) and decides whether the fault is to blame. `describe` makes a finding
+//! look at that (`checks`) and decides whether the fault is to `blame`. `describe` makes a finding
 //! for `report`.
 
+mod blame;
 mod checks;
 mod describe;
 mod inject;

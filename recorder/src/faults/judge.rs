@@ -12,6 +12,7 @@ use afterimage_disk::explain::{Crash, Options, Verdict, search_recording};
 use afterimage_disk::explore::Level;
 use afterimage_disk::shard::Shard;
 
+use super::blame::{Blame, Facts};
 use super::checks::Checks;
 use super::launch::{FaultRun, Launcher};
 use super::states::{self, Loss};
@@ -73,13 +74,8 @@ impl Failure {
 /// A state that the check rejects.
 struct Rejected {
     failure: Failure,
-    loss: Loss,
-    is_at_end: bool,
+    facts: Facts,
     acknowledged: usize,
-    /// Whether an acknowledgement or a successful exit lies between the fault and this state.
-    is_claimed: bool,
-    /// Whether the same loss fails just before the fault.
-    fails_before: bool,
 }
 
 pub(super) struct Judge<'a> {
@@ -254,7 +250,9 @@ impl<'a> Judge<'a> {
         let mut all = self.with_checker(&run.recording, Some(run), tally, |checks| {
             self.scan(run, checks)
         })?;
-        all.sort_by_key(|one| (one.failure.is_in_restart, one.loss, !one.is_at_end));
+        all.sort_by_key(|Rejected { facts, .. }| {
+            (facts.is_in_restart, facts.loss, !facts.is_at_end)
+        });
         let mut killed = None;
         let mut is_suppressed = false;
         for rejected in all {
@@ -339,8 +337,9 @@ impl<'a> Judge<'a> {
                     continue;
                 };
                 let key = (index > 0, loss, is_at_end);
-                let is_known =
-                    |one: &Rejected| (one.failure.is_in_restart, one.loss, one.is_at_end) == key;
+                let is_known = |Rejected { facts, .. }: &_| {
+                    (facts.is_in_restart, facts.loss, facts.is_at_end) == key
+                };
                 if all.iter().any(is_known) {
                     continue;
                 }
@@ -371,13 +370,19 @@ impl<'a> Judge<'a> {
                     crash: Some(crash),
                     lost,
                 };
+                let facts = Facts {
+                    loss,
+                    fails_before,
+                    is_claimed,
+                    is_in_setup: self.initial.is_some() && moment.acknowledged == 0,
+                    has_crash_bugs: self.has_crash_bugs,
+                    is_in_restart: index > 0,
+                    is_at_end,
+                };
                 all.push(Rejected {
                     failure,
-                    loss,
-                    is_at_end,
+                    facts,
                     acknowledged: moment.acknowledged,
-                    is_claimed,
-                    fails_before,
                 });
             }
         }
@@ -400,23 +405,16 @@ impl<'a> Judge<'a> {
         killed: &mut Option<FaultRun>,
         tally: &mut Tally,
     ) -> Result<Option<&'static str>, Stop> {
-        let loss = rejected.loss;
-        let is_in_setup = self.initial.is_some() && rejected.acknowledged == 0;
-        if rejected.fails_before && !rejected.is_claimed && is_in_setup {
-            return Ok(Some(SETUP));
-        }
-        // A kill has to come at the wrong moment. An error that leaves the same is a bug of its own.
-        let needs_no_fault = loss != Loss::Nothing && rejected.fails_before;
-        if needs_no_fault && (!rejected.is_claimed || self.has_crash_bugs) {
-            return Ok(Some(WITHOUT_FAULT));
-        }
-        let is_in_restart = rejected.failure.is_in_restart;
-        // These have their own control: the same moment passes with the pages, and so do the final
-        // files of the program.
-        if loss == Loss::FailedPages
-            || loss == Loss::Nothing && rejected.is_at_end && !is_in_restart
-        {
-            return Ok(None);
+        let Facts {
+            loss,
+            is_in_restart,
+            ..
+        } = rejected.facts;
+        match rejected.facts.blame() {
+            Blame::Fault => return Ok(None),
+            Blame::Setup => return Ok(Some(SETUP)),
+            Blame::Crash => return Ok(Some(WITHOUT_FAULT)),
+            Blame::AskControl => (),
         }
         // A workload that can't be run twice may do anything to the files that it finds.
         if is_in_restart && !self.restarts_well(self.clean) {
