@@ -457,16 +457,26 @@ fn a_file_in_both_directories_is_found_right_after_the_sync_of_the_new_one() {
 fn one_sync_is_not_called_enough_for_three_stores_in_order() {
     let mut program = Program::default();
     program.existing("db", 12_288).store("db", &[0, 1, 2], b'x');
-    // Page 0 points to page 2, and that to page 1.
-    let passes = |disk: &SimFs, _| {
-        let db = read(disk, "db");
-        [0, 2, 1].map(|page| db[page * 4_096] == b'x').is_sorted()
-    };
-    let (outcome, text) = search(&program, &passes);
-    let findings = &outcome.explained.findings;
-    assert!(findings.iter().any(|it| it.kind == Kind::Logic), "{text}");
-    for found in findings {
-        is_true(&program.recording, found, &passes, &mut Reached::new()).unwrap();
+    // Each page points to the next in this order.
+    for order in [
+        [0, 1, 2],
+        [0, 2, 1],
+        [1, 0, 2],
+        [1, 2, 0],
+        [2, 0, 1],
+        [2, 1, 0],
+    ] {
+        let passes = |disk: &SimFs, _| {
+            let db = read(disk, "db");
+            order.map(|page| db[page * 4_096] == b'x').is_sorted()
+        };
+        let (outcome, text) = search(&program, &passes);
+        let findings = &outcome.explained.findings;
+        let needs_more = findings.iter().any(|it| it.kind == Kind::Logic);
+        assert!(needs_more, "{order:?}: {text}");
+        for found in findings {
+            is_true(&program.recording, found, &passes, &mut Reached::new()).unwrap();
+        }
     }
 }
 
@@ -491,7 +501,7 @@ fn the_posix_pass_tears_a_write_before_its_rename() {
 #[test]
 fn a_scratch_file_that_cannot_be_read_is_an_error_and_no_verdict() {
     let mut program = Program::default();
-    program.existing("old", 1 << 20).append("new", b'x', 1);
+    program.existing("old", 1 << 20).mkdir("new");
     let scratch = tempfile::tempfile().unwrap();
     let file = DataFile::new(scratch.try_clone().unwrap());
     file.append(&std::mem::take(&mut program.recording.data))
@@ -499,7 +509,7 @@ fn a_scratch_file_that_cannot_be_read_is_an_error_and_no_verdict() {
     let recording = BackedRecording::new(program.recording, file.into(), u64::MAX);
     let passes = |disk: &SimFs, _| {
         scratch.set_len(0).unwrap();
-        read(disk, "old") == vec![b'0'; 1 << 20]
+        read(disk, "old").len() == 1 << 20
     };
     let outcome = search_recording(&recording, Options::default(), &Check::new(&passes));
     let error = outcome.error.expect("an error").to_string();
