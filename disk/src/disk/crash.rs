@@ -5,6 +5,7 @@
 //! `power_cut` lists the effects (`pending.rs`), decides their fates (`resolve.rs`), and then
 //! rebuilds the directories and files from those that are kept.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::fates::{Chooser, Fates, Pick};
@@ -78,6 +79,7 @@ impl State {
         let mut freed = self.freed.clone();
         // `pending.files` is a subset of `inodes`, in the same order.
         let mut outcomes = pending.files.iter().zip(&survivors.files).peekable();
+        let mut earlier_names = None;
         for id in inodes {
             let of_file = outcomes.next_if(|(file, _)| file.inode == id);
             let paths = self.paths_left(id, new_paths);
@@ -107,7 +109,7 @@ impl State {
             let (len, freed) = (file.disk_len, freed.of_mut(file.volume));
             file.disk
                 .truncate(len, |sector, data| freed.push(sector, data));
-            file.restart(paths, self.name_left(&tree, id));
+            file.restart(paths, self.name_left(&tree, id, &mut earlier_names));
             self.store_after_cut(id, inode);
         }
         self.names.replace_with(tree);
@@ -134,17 +136,28 @@ impl State {
     }
 
     /// A name that the file has on the disk now: its latest one, if that persisted.
-    fn name_left(&self, tree: &Tree, inode: u64) -> Name {
-        let leads_there = |name: &Name| {
-            let node = tree.get(name.dir, &name.entry);
-            node.and_then(Node::file) == Some(inode)
-        };
+    /// `earlier` keeps what one pass over the pending operations has found, for the next file.
+    fn name_left(
+        &self,
+        tree: &Tree,
+        inode: u64,
+        earlier: &mut Option<BTreeMap<u64, Name>>,
+    ) -> Name {
+        let file_at = |name: &Name| tree.get(name.dir, &name.entry).and_then(Node::file);
         let latest = &self.file(inode).name;
-        if leads_there(latest) {
+        if file_at(latest) == Some(inode) {
             return latest.clone();
         }
-        let mut pending = self.names.pending_bindings().map(|(name, _)| name);
-        let earlier = pending.find(|name| leads_there(name)).cloned();
+        let earlier = earlier.get_or_insert_with(|| {
+            let mut names = BTreeMap::new();
+            for (name, _) in self.names.pending_bindings() {
+                if let Some(file) = file_at(name) {
+                    names.entry(file).or_insert_with(|| name.clone());
+                }
+            }
+            names
+        });
+        let earlier = earlier.get(&inode).cloned();
         // Otherwise the name is a hard link that no pending operation mentions.
         let name = earlier.or_else(|| tree.name_of(inode));
         name.expect("a file with a path has a name")
