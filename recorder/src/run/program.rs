@@ -175,7 +175,9 @@ pub fn command(program: &[OsString], from: &Path, place: &Workplace<'_>) -> Opti
     let code = code_paths(name, arguments, from);
     for (index, argument) in arguments.iter().enumerate() {
         // What looks like a script may be data, as in `perl -i -pe'...' notes.txt`.
-        if (code.script == Some(index) || code.loaded.contains(&index)) && !is_tested(argument) {
+        let is_code = code.script == Some(index) || code.loaded.contains(&index);
+        let may_stay = place.has_copies || code.script == Some(index);
+        if is_code && !(may_stay && is_tested(argument)) {
             command.arg(from.join(argument));
         } else {
             command.arg(fill(argument, place.dir).0);

@@ -193,7 +193,7 @@ fn record_program(program: &Program) -> Result<Result<BackedRecording, Status>, 
         Ok(()) => Ok(Ok(recording)),
         Err(nothing @ TestError::Nothing(_)) => {
             for note in recording.notes.keys() {
-                crate::out::note(note);
+                crate::error::print(note);
             }
             crate::error::print(&nothing.to_string());
             Ok(Err(Status::Unproven))
