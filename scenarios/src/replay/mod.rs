@@ -116,15 +116,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         }
     }
     write_events(&run, page, events, perfetto)?;
-    for (name, path) in [
-        ("events", &args.events),
-        ("perfetto", &args.perfetto),
-        ("report", &args.html),
-    ] {
-        if let Some(path) = path {
-            writeln!(out, "  {name:<10}{}", path.display())?;
-        }
-    }
+    print_paths(&mut out, args)?;
     out.flush()?;
     let json_report = JsonReport {
         scenario: &report.resolved.scenario,
@@ -198,6 +190,20 @@ fn write_events(
     }
     if let Some(sink) = page {
         sink.write(run.html(&document).as_bytes())?;
+    }
+    Ok(())
+}
+
+/// Names the files that `write_events` has written.
+fn print_paths(out: &mut Out, args: &ReplayArgs) -> Result<(), Error> {
+    for (name, path) in [
+        ("events", &args.events),
+        ("perfetto", &args.perfetto),
+        ("report", &args.html),
+    ] {
+        if let Some(path) = path {
+            writeln!(out, "  {name:<10}{}", path.display())?;
+        }
     }
     Ok(())
 }
