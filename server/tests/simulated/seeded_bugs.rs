@@ -34,19 +34,20 @@ macro_rules! bugs {
 
 bugs! {
     Rule::FailedSyncsAreFinal, 215, "", quick;
-    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 62, "", quick;
-    Rule::CleaningWaitsForTheSnapshot, 261, "", quick;
+    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 123, "", quick;
+    Rule::CleaningWaitsForTheSnapshot, 388, "", quick;
     Rule::OneVoteATerm, 132, "", quick;
     Rule::FollowersAcknowledgeWhatIsDurable, 183, "", quick;
-    Rule::ReadsAskAQuorum, 325, "", quick;
+    Rule::ReadsAskAQuorum, 374, "", quick;
     Rule::InstallsBringTheirMembers, 9, "", quick;
     LaterRule::MachinesRunOutsideTheNode, 6, "does not report its status", slow;
+    LaterRule::BusyFollowersAnswer, 5439, "is deposed", slow;
     LaterRule::StalledLeadersHandOver, 45, "the disk of leader", quick;
     LaterRule::StalledMembersPromiseNoVote, 8630, "no recovery", distant;
     LaterRule::InstallsRunOutsideTheNode, 255, "does not report its status", quick;
-    LaterRule::PiecesFollowTheLink, 658, "unavailable", thin;
+    LaterRule::PiecesFollowTheLink, 1114, "unavailable", thin;
     LaterRule::LogsAreKeptForCatchingUp, 0, "does not catch up", thin;
-    LaterRule::LearnersThatKeepUpArePromoted, 121, "is not promoted", distant;
+    LaterRule::LearnersThatKeepUpArePromoted, 131, "is not promoted", distant;
     LaterRule::ChangesKeepAWorkingMajority, 718, "accepts the voters", quick;
     LaterRule::RemovedMembersAreTold, 17, "is not told of its removal", quick;
     LaterRule::SnapshotsFollowFreeSpace, 207, "out of space", finite;
