@@ -44,6 +44,8 @@ pub enum LaterRule {
     MachinesRunOutsideTheNode,
     /// A node takes entries no faster than it applies them, once it is far behind.
     BacklogsAreBounded,
+    /// A follower whose backlog is full still answers, so that its leader stays.
+    BusyFollowersAnswer,
 
     // --- the server's network and sessions
     /// A command is refused if its session has expired, or has had it before.

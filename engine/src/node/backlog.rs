@@ -23,6 +23,8 @@ pub(super) struct Backlog {
     size: u64,
     /// The leader's messages that wait, oldest first.
     held: VecDeque<Message>,
+    /// For how long none of them has been passed on.
+    held_ticks: u64,
 }
 
 impl Backlog {
@@ -32,6 +34,10 @@ impl Backlog {
 
     pub fn remove(&mut self, entry: &Entry) {
         self.size = self.size.saturating_sub(weight(entry));
+    }
+
+    pub fn tick(&mut self) {
+        self.held_ticks += u64::from(!self.held.is_empty());
     }
 
     pub fn clear(&mut self) {
@@ -58,6 +64,7 @@ impl<S: StateMachine> Node<S> {
         if !is_append || (self.backlog.held.is_empty() && !self.is_backlog_full()) {
             return Some(message);
         }
+        self.raft.answer_held(&message, self.backlog.held_ticks);
         // Any more are repetitions, or will be repeated.
         if self.backlog.held.len() < self.settings.config.raft.inflight_max {
             self.backlog.held.push_back(message);
@@ -70,6 +77,7 @@ impl<S: StateMachine> Node<S> {
         while !self.is_backlog_full()
             && let Some(message) = self.backlog.held.pop_front()
         {
+            self.backlog.held_ticks = 0;
             // The host has checked it against an earlier state.
             if self.check_message(&message)?.is_ok() {
                 let entropy = self.host.env.random();

@@ -198,6 +198,7 @@ impl<S: StateMachine> Node<S> {
                 self.transfers
                     .tick(self.settings.config.transfer_idle_ticks());
                 self.receiving.tick();
+                self.backlog.tick();
                 self.install_lent_ticks = self.install_lent_ticks.map(|ticks| ticks + 1);
                 self.save_delay_ticks = self.save_delay_ticks.saturating_sub(1);
                 self.watch_space()?;

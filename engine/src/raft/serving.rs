@@ -13,7 +13,7 @@ use super::leader::Leader;
 use super::progress::Progress;
 use super::quorum;
 use super::window::Window;
-use super::{Body, LogView};
+use super::{Body, LogView, Message};
 use crate::ids::{Index, NodeId, Term};
 use crate::rule::rule;
 
@@ -110,6 +110,19 @@ impl Raft {
     /// repeats its last answer, so that the leader can tell it from one that gets no entries.
     pub(super) fn answers_early(&self) -> bool {
         self.serving.is_some() && self.durability.waited_ticks() >= self.timeouts(1)
+    }
+
+    /// The same for an `Append` that has to wait for the state machine, as others have for so long.
+    pub(crate) fn answer_held(&mut self, append: &Message, waited_ticks: u64) {
+        if self.serving.is_some()
+            && waited_ticks >= self.timeouts(1)
+            && (self.leader, self.term()) == (Some(append.from), append.term)
+            && !self.is_leader()
+            && !self.is_finishing_install()
+            && rule!(BusyFollowersAnswer)
+        {
+            self.acknowledge(append.from);
+        }
     }
 
     /// Called on each tick of a leader.
