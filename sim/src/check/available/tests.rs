@@ -177,7 +177,7 @@ fn a_probe_that_waits_for_a_sync_is_not_sent_again() {
                     s1 @500 transfer n1\ns2 @1000 kill n3 down=1000\n\
                     s3 @2020 slow n3 factor=200 for=2000";
         let options = RunOptions::default().traced(Detail::Story);
-        let trace = crate::engine::run(&plan.parse().unwrap(), &options)
+        let trace = crate::run::run(&plan.parse().unwrap(), &options)
             .trace
             .unwrap();
         let mut sends = std::collections::BTreeMap::new();
