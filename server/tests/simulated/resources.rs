@@ -13,7 +13,7 @@ pub const SLOW_CALL: Duration = ELECTION_TIMEOUT.saturating_mul(5);
 /// So many commands come at once in a backlog, and together take as long as one slow call.
 pub const CROWD: u32 = 50;
 const CHUNK_BYTES: usize = 512;
-/// What a thin link carries in an election timeout. The ordinary clients take an eighth of that.
+/// What a thin link carries in an election timeout.
 const THIN_BYTES: usize = 32 << 10;
 
 /// Where the state machine takes longer than any election timeout.
