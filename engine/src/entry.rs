@@ -11,7 +11,7 @@ use crate::ids::{Index, NodeId, Term};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum EntryKind {
-    /// A new leader's first entry. It has no data.
+    /// A leader's own entry, such as its first one. Its data means nothing to the state machine.
     Blank = 1,
     /// A command for the state machine.
     Command = 2,

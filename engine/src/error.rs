@@ -21,7 +21,7 @@ pub enum Error {
         path: PathBuf,
         source: Arc<io::Error>,
     },
-    #[error("{} is corrupt at offset {offset}: {what}; nothing was changed: restore it from a replica or a backup", path.display())]
+    #[error("{} is corrupt at offset {offset}: {what}; `afterimage log verify` says what can be done", path.display())]
     Corrupt {
         path: PathBuf,
         offset: u64,

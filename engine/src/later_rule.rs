@@ -47,6 +47,46 @@ pub enum LaterRule {
     /// A follower whose backlog is full still answers, so that its leader stays.
     BusyFollowersAnswer,
 
+    // --- repair
+    /// A bad last record is torn only if damage can't have left it so.
+    DamagedTailsAreNotTorn,
+    /// A record that was plainly never written casts no doubt on its member.
+    TornTailsCauseNoDoubt,
+    /// Data with a sector of zeros is masked, so that it does not look unwritten.
+    SparseRecordsAreMasked,
+    /// A member appends only into allocated space, which shows no stale data after a crash.
+    MembersAppendIntoAllocatedSpace,
+    /// The header of a damaged record still tells its index and term.
+    DamagedEntriesKeepTheirIdentity,
+    /// The intact records of a damaged file stay available.
+    DamagedFilesAreKept,
+    /// A member whose hard state is damaged doubts its votes.
+    LostVotesAreDoubted,
+    /// A member notices that its log is shorter than it was.
+    MembersRememberTheirLog,
+    /// A member votes as if it still had the entries that it may have lost.
+    LostEntriesStillCountInVotes,
+    /// A member that may have forgotten a vote does not vote.
+    ForgetfulMembersDoNotVote,
+    /// Its acknowledgements do not count either.
+    ForgetfulMembersDoNotCount,
+    /// It counts again only after a new entry was committed without it.
+    VotesReturnAfterANewCommit,
+    /// A member notices that a peer remembers an incarnation of it which it does not.
+    PeersRememberIncarnations,
+    /// A member notices that a peer remembers a term or an acknowledgement which it does not.
+    PeersRememberPromises,
+    /// A peer that missed a repair does not cause a second one.
+    RepairedMembersStayRepaired,
+    /// A leader no longer relies on what a member acknowledged before its restart.
+    LeadersProbeRestartedMembers,
+    /// Members that have all lost entries take them from each other.
+    EntriesAreGatheredWithoutALeader,
+    /// A running member that meets damage first saves the state that it has in memory.
+    AppliedStatesAreSavedFirst,
+    /// The log and the snapshot are read in the background.
+    MembersScrub,
+
     // --- the server's network and sessions
     /// A command is refused if its session has expired, or has had it before.
     ForgottenSessionsAreRefused,

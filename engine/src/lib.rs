@@ -84,6 +84,7 @@ mod options;
 mod planted;
 pub mod raft;
 mod recovery;
+pub mod repair;
 mod report;
 #[doc(hidden)]
 pub mod rule;

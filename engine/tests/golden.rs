@@ -26,7 +26,7 @@ use afterimage_engine::{
 use afterimage_testing::{StoreExt, files_in, finish, seal, segments};
 
 /// The directories, each with the version of the format that its files need.
-const DIRECTORIES: [(u32, &str); 11] = [
+const DIRECTORIES: [(u32, &str); 12] = [
     (1, "empty"),
     (1, "segments"),
     (1, "truncated"),
@@ -38,6 +38,7 @@ const DIRECTORIES: [(u32, &str); 11] = [
     (1, "snapshot-chunks"),
     (2, "unsynced"),
     (2, "unsynced-torn"),
+    (3, "member"),
 ];
 
 const HARD_STATE: &str = "hardstate";
@@ -116,6 +117,9 @@ fn listing(dir: &Path) -> String {
 
 /// Produces the golden directory `name` in `dir`, with the current code.
 fn write(name: &str, dir: &Path) {
+    if name == "member" {
+        return crate::repair::write_member(dir);
+    }
     let (store, _) = open(dir).unwrap();
     match name {
         "empty" => {}

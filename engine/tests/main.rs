@@ -13,6 +13,7 @@ mod promises;
 mod raft;
 mod reading;
 mod recovery;
+mod repair;
 mod threads;
 #[cfg(feature = "tracing")]
 mod tracing;

@@ -36,6 +36,7 @@ mod engine {
     pub mod planted;
     pub mod raft;
     pub mod recovery;
+    pub mod repair;
     pub mod report;
     pub mod rule;
     pub mod shared;

@@ -186,6 +186,12 @@ impl Dir {
         result.map_err(|e| error(Op::Rename, self.join(to), e))
     }
 
+    pub async fn link(&self, from: &str, to: &str) -> Result<()> {
+        let result = self.fs.link(&self.fs_path(from), &self.fs_path(to));
+        yield_now().await;
+        result.map_err(|e| error(Op::Create, self.join(to), e))
+    }
+
     /// Removes a name. It is not an error if the name is already gone.
     pub async fn unlink(&self, name: &str) -> Result<()> {
         let result = self.fs.unlink(&self.fs_path(name));

@@ -13,7 +13,9 @@ use crate::hard_state::HardStateFile;
 use crate::host::Env;
 use crate::ids::Index;
 use crate::job::run_now;
-use crate::log::segment::{Link, SegmentHeader};
+use crate::log::segment::{self, Link, SegmentHeader};
+use crate::repair::aside::is_aside;
+use crate::repair::file;
 
 const COPY_BYTES: usize = 1 << 20;
 
@@ -30,8 +32,13 @@ impl Inspector {
         if !run_now(copy.create())? && !run_now(copy.list())?.is_empty() {
             return Err(Error::exists(to));
         }
-        let is_store_file =
-            |name: &&String| holds_state(name) || *name == commit_hint::NAME || is_unfinished(name);
+        let is_store_file = |name: &&String| {
+            let others = [commit_hint::NAME, file::NAME, file::SUSPECT];
+            holds_state(name)
+                || others.contains(&name.as_str())
+                || is_unfinished(name)
+                || is_aside(name)
+        };
         let mut bytes = 0;
         for name in self.names.iter().filter(is_store_file) {
             match self.copy_file(name, &copy) {
@@ -69,6 +76,8 @@ impl Inspector {
     /// Carries out the proposed repair. Its changes are durable on return. After a crash or an
     /// error in the middle, proposing and repairing again leads to the same log.
     ///
+    /// A [member](Inspector::member) with peers is left in doubt, and gets the rest from them.
+    ///
     /// The inspector must come from [`Inspector::open_to_repair`], and nothing
     /// may have changed since the proposal.
     ///
@@ -78,6 +87,10 @@ impl Inspector {
     pub fn carry_out(&mut self, repair: &Repair, env: &dyn Env) -> Result<()> {
         if !repair.is_possible() {
             return Err(Error::Misuse("the store would not open after this repair"));
+        }
+        if !repair.actions.is_empty() {
+            let loses_vote = |action: &Action| matches!(action, Action::RewriteSlot { .. });
+            self.record_doubt(repair.actions.iter().any(loses_vote))?;
         }
         for action in &repair.actions {
             match action {
@@ -121,14 +134,11 @@ impl Inspector {
             floor,
             created_at_ms: env.now_ms(),
         };
-        let tmp = format!("segment-{:016x}.tmp", env.random());
-        let file = run_now(self.dir.create_new(&tmp))?;
-        run_now(file.write_all(&header.encode(), 0))?;
-        // Sync before the rename: a segment with its final name must have a header.
-        run_now(file.sync(SyncMode::All))?;
-        run_now(self.dir.rename(&tmp, &header.file_name()))?;
-        // The name must be durable before files are removed whose records only this segment
-        // hides.
-        run_now(self.dir.sync())
+        run_now(segment::create_empty(
+            &self.dir,
+            &header,
+            false,
+            env.random(),
+        ))
     }
 }

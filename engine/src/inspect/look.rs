@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::hard_state::{self, Slot};
 use crate::ids::Index;
 use crate::job::run_now;
-use crate::log::segment::{self, Link, SegmentHeader};
+use crate::log::segment::{self, SegmentHeader};
 use crate::membership::Membership;
 use crate::recovery::decide::find_live;
 use crate::snapshot::{self, Header as SnapshotHeader};
@@ -219,7 +219,7 @@ impl Inspector {
             let header = Decoded::catch(self.sector(name, 0).map(decode))?;
             headers.push(match &header {
                 Decoded::Good(header) => *header,
-                _ => header_from_name(base, generation),
+                _ => SegmentHeader::of_name(base, generation),
             });
             segments.push(SegmentFile {
                 name: name.clone(),
@@ -249,18 +249,5 @@ impl Inspector {
         let file = run_now(self.dir.open(name))?;
         file.read_now(&mut sector, number * SECTOR as u64)?;
         Ok(sector)
-    }
-}
-
-/// Stands in for a bad header. The role of a segment depends only on its base and generation.
-fn header_from_name(base: Index, generation: u64) -> SegmentHeader {
-    SegmentHeader {
-        log_id: 0,
-        base,
-        generation,
-        nonce: 0,
-        prev: Link::default(),
-        floor: base.prev(),
-        created_at_ms: 0,
     }
 }

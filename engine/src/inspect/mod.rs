@@ -18,6 +18,7 @@ mod carry_out;
 mod chain;
 mod dump;
 mod look;
+mod member;
 mod problem;
 mod repair;
 mod runs;
@@ -30,6 +31,7 @@ use std::sync::Arc;
 
 pub use dump::Item;
 pub use look::{Decoded, SegmentFile, SegmentState};
+pub use member::Member;
 pub use problem::{Effect, Problem, ProblemKind};
 pub use repair::{Action, Loss, Repair};
 pub use verify::Verified;

@@ -19,6 +19,8 @@ use crate::ids::{Index, Term};
 use crate::job::run_now;
 use crate::log::segment::{self, GENERATION_AT, SegmentHeader};
 use crate::recovery::{LOCK, survey};
+use crate::repair::aside::is_aside;
+use crate::repair::file;
 use crate::report::Report;
 use crate::shared::reserve;
 use crate::snapshot::{self, SnapshotReader};
@@ -235,12 +237,21 @@ impl Inspector {
             Some((segment.name.clone(), why))
         });
         let others = self.names.iter().filter_map(|name| {
-            let known = [LOCK, hard_state::NAME, snapshot::NAME, commit_hint::NAME];
+            let known = [
+                LOCK,
+                hard_state::NAME,
+                snapshot::NAME,
+                commit_hint::NAME,
+                file::NAME,
+                file::SUSPECT,
+            ];
             let is_needed = known.contains(&name.as_str())
                 || name == reserve::NAME
                 || segment::parse_name(name).is_some();
             let why = if is_needed {
                 return None;
+            } else if is_aside(name) {
+                "set aside by a repair, and needed until that is done"
             } else if is_unfinished(name) {
                 "unfinished"
             } else if name.ends_with(".tmp") {

@@ -6,3 +6,4 @@ pub(crate) mod places;
 pub(crate) mod record;
 pub(crate) mod scan;
 pub(crate) mod segment;
+pub(crate) mod torn;

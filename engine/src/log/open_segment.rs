@@ -31,6 +31,8 @@ const STACK_BUFFER: usize = 2 << 10;
 pub(crate) struct Segment {
     pub header: SegmentHeader,
     pub file: Handle,
+    /// This process has created it with version 3.
+    pub masks: bool,
     places: Mutex<Places>,
     bytes: AtomicU64,
 }
@@ -70,6 +72,7 @@ impl Segment {
         Segment {
             header,
             file,
+            masks: false,
             places: Mutex::new(places),
             bytes: AtomicU64::new(0),
         }
@@ -226,7 +229,7 @@ impl Segment {
             &mut large
         };
         let got = self.file.read_now(buf, bytes.start)?;
-        match self.find_record(&buf[..got], first, index) {
+        match self.find_record(&mut buf[..got], first, index) {
             Ok((header, frame)) => Ok(visit(header.entry(frame))),
             Err(offset) => Err(self.corrupt(bytes.start + offset)),
         }
@@ -236,7 +239,7 @@ impl Segment {
     /// offset of the bad record.
     fn find_record<'a>(
         &self,
-        bytes: &'a [u8],
+        bytes: &'a mut [u8],
         first: Index,
         index: Index,
     ) -> std::result::Result<(RecordHeader, &'a [u8]), u64> {
@@ -254,7 +257,9 @@ impl Segment {
             if expected == index {
                 let checks = rule!(ReadersCheckRecords) && rule!(RecordsAreChecked);
                 let is_good = !checks || record::verify(frame, &crc_seed).is_some();
-                return is_good.then_some((header, frame)).ok_or(at as u64);
+                let frame = &mut bytes[at..at + header.frame_len()];
+                record::unmask(frame, header.data_len, &crc_seed);
+                return is_good.then_some((header, &*frame)).ok_or(at as u64);
             }
             at += frame.len();
             expected = expected.next();

@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | 0 | 4 | `len`: header, data and CRC without the padding, in bytes; never 0 |
 //! | 4 | 1 | `kind` |
-//! | 5 | 1 | `flags`: 0 |
+//! | 5 | 1 | `flags`: 1 if the data is masked, see [`is_sparse`] |
 //! | 6 | 2 | `header_crc`: guards `len` before anything is allocated |
 //! | 8 | 8 | `index` |
 //! | 16 | 8 | `term` |
@@ -21,13 +21,15 @@
 //! another file can be mistaken for the next one. A record can also be checked by itself. Recovery
 //! needs that to tell a torn tail from bit rot.
 
-use crate::bytes::{CRC_BYTES, Get, Put};
+use crate::bytes::{CRC_BYTES, Get, Put, SECTOR};
 use crate::entry::{Entry, EntryKind, EntryRef};
 use crate::ids::{Index, NUMBER_MAX, Term};
 
 pub(crate) const HEADER: usize = 40;
 /// Every record begins at a multiple of this.
 pub(crate) const ALIGN: u64 = 8;
+const FLAGS_AT: usize = 5;
+const MASKED: u8 = 1;
 /// The size of the smallest frame, which has no data.
 pub(crate) const FRAME_MIN: usize = frame_len(0);
 
@@ -84,7 +86,7 @@ impl RecordHeader {
         let len = get.u32();
         let [kind, flags] = get.array();
         let _header_crc: [u8; 2] = get.array();
-        if len == 0 || flags != 0 {
+        if len == 0 || flags > MASKED {
             return None;
         }
         let index = Index(get.u64());
@@ -129,6 +131,19 @@ impl Seed {
         crc.finalize() as u16
     }
 
+    /// Masks the data, or unmasks it. The key is random, and has no zero byte.
+    fn toggle_mask(&self, data: &mut [u8]) {
+        let random = u64::from(self.0.clone().finalize()).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let key = (random | 0x0101_0101_0101_0101).to_le_bytes();
+        let (words, rest) = data.as_chunks_mut::<8>();
+        for word in words {
+            *word = (u64::from_le_bytes(*word) ^ u64::from_le_bytes(key)).to_le_bytes();
+        }
+        for (byte, key) in rest.iter_mut().zip(key) {
+            *byte ^= key;
+        }
+    }
+
     /// The CRC over a frame without its CRC field.
     fn frame_crc(&self, body: &[u8]) -> u32 {
         let mut crc = self.0.clone();
@@ -137,12 +152,31 @@ impl Seed {
     }
 }
 
+/// Whether the data may fill a sector with zeros, or nearly so. If a bit flipped in such a record,
+/// `torn.rs` would take it for one that was never written.
+fn is_sparse(data: &[u8]) -> bool {
+    // Each sector that has nothing but data and padding contains one of these chunks.
+    const CHUNK: usize = SECTOR / 2 - ALIGN as usize;
+    let is_sparse = |chunk: &[u8; CHUNK]| chunk.iter().filter(|byte| **byte != 0).nth(7).is_none();
+    data.len() >= 2 * CHUNK && data.as_chunks::<CHUNK>().0.iter().any(is_sparse)
+}
+
+/// Restores the data of a frame that was verified. It can't be verified again after that.
+#[inline]
+pub(crate) fn unmask(frame: &mut [u8], data_len: usize, seed: &Seed) {
+    if frame[FLAGS_AT] == MASKED {
+        seed.toggle_mask(&mut frame[HEADER..HEADER + data_len]);
+    }
+}
+
 /// Appends the frame of `entry` to `out`. Returns the frame's CRC, which the next record needs.
+/// `may_mask`: the segment has version 3.
 pub(crate) fn encode(
     entry: &Entry,
     prev_crc: u32,
     sync_floor: Index,
     seed: &Seed,
+    may_mask: bool,
     out: &mut Vec<u8>,
 ) -> u32 {
     assert!(
@@ -152,10 +186,11 @@ pub(crate) fn encode(
     let start = out.len();
     let len = HEADER + entry.data.len() + CRC_BYTES;
     let len_field = u32::try_from(len).expect("the store refuses entries of 4 GiB");
+    let is_masked = may_mask && is_sparse(&entry.data);
     let mut header = [0; HEADER];
     Put::new(&mut header)
         .u32(len_field)
-        .bytes(&[entry.kind as u8, 0, 0, 0]) // kind, flags, room for `header_crc`
+        .bytes(&[entry.kind as u8, is_masked.into(), 0, 0]) // kind, flags, room for `header_crc`
         .u64(entry.index.0)
         .u64(entry.term.0)
         .i64(entry.timestamp_ms)
@@ -165,6 +200,9 @@ pub(crate) fn encode(
     header[6..8].copy_from_slice(&header_crc.to_le_bytes());
     out.extend_from_slice(&header);
     out.extend_from_slice(&entry.data);
+    if is_masked {
+        seed.toggle_mask(&mut out[start + HEADER..]);
+    }
     out.resize(start + frame_len(entry.data.len()) - CRC_BYTES, 0);
     let crc = seed.frame_crc(&out[start..]);
     out.extend_from_slice(&crc.to_le_bytes());
@@ -266,7 +304,7 @@ mod tests {
             let e = entry_of(data, index, term);
             let floor = Index(index.saturating_sub(back));
             let mut buf = Vec::new();
-            let crc = encode(&e, prev, floor, &Seed::new(nonce), &mut buf);
+            let crc = encode(&e, prev, floor, &Seed::new(nonce), false, &mut buf);
             let Parsed::Record { header, crc: found } = parse(&buf, buf.len() as u64, nonce) else {
                 panic!("not a record");
             };
@@ -287,7 +325,7 @@ mod tests {
             at in any::<proptest::sample::Index>(), bit in 0u8..8,
         ) {
             let mut buf = Vec::new();
-            encode(&entry_of(data, 9, 3), 1, Index(8), &Seed::new(5), &mut buf);
+            encode(&entry_of(data, 9, 3), 1, Index(8), &Seed::new(5), false, &mut buf);
             let at = at.index(buf.len());
             buf[at] ^= 1 << bit;
             let len = buf.len() as u64;
@@ -301,7 +339,7 @@ mod tests {
             // A header with a valid CRC and any length. If the length exceeds the file, the
             // record is bad.
             let mut buf = Vec::new();
-            encode(&entry_of(Vec::new(), 1, 1), 0, Index(0), &Seed::new(nonce), &mut buf);
+            encode(&entry_of(Vec::new(), 1, 1), 0, Index(0), &Seed::new(nonce), false, &mut buf);
             buf[..4].copy_from_slice(&len.to_le_bytes());
             let header: &[u8; HEADER] = buf[..HEADER].try_into().unwrap();
             let crc = Seed::new(nonce).header_crc(header).to_le_bytes();
@@ -317,7 +355,14 @@ mod tests {
         let decode = |at: usize, field: &[u8]| {
             let mut buf = Vec::new();
             let seed = Seed::new(5);
-            encode(&entry_of(vec![1; 9], 3, 1), 0, Index(2), &seed, &mut buf);
+            encode(
+                &entry_of(vec![1; 9], 3, 1),
+                0,
+                Index(2),
+                &seed,
+                false,
+                &mut buf,
+            );
             buf[at..at + field.len()].copy_from_slice(field);
             let mut header: [u8; HEADER] = buf[..HEADER].try_into().unwrap();
             let crc = seed.header_crc(&header).to_le_bytes();
@@ -328,7 +373,7 @@ mod tests {
         assert!(decode(index, &NUMBER_MAX.to_le_bytes()).is_some());
         assert!(decode(index, &(NUMBER_MAX + 1).to_le_bytes()).is_none());
         assert!(decode(index, &u64::MAX.to_le_bytes()).is_none());
-        assert!(decode(flags, &[0]).is_some() && decode(flags, &[1]).is_none());
+        assert!(decode(flags, &[MASKED]).is_some() && decode(flags, &[2]).is_none());
         assert!(decode(len, &0u32.to_le_bytes()).is_none());
         assert!(decode(len, &44u32.to_le_bytes()).is_some());
         assert!(

@@ -122,6 +122,7 @@ impl Scan {
         let len = header.frame_len();
         let at = (self.next.offset - self.buf_offset) as usize;
         self.found = at..at + len;
+        record::unmask(&mut self.buf[at..at + len], header.data_len, &self.seed);
         self.knows_previous = true;
         self.next = Mark {
             index: header.index.next(),
@@ -180,7 +181,7 @@ mod tests {
         let entry = Entry::command(Index(index), Term(term), vec![1; 20]);
         let mut bytes = Vec::new();
         let seed = Seed::new(NONCE);
-        record::encode(&entry, prev_crc, Index(1), &seed, &mut bytes);
+        record::encode(&entry, prev_crc, Index(1), &seed, false, &mut bytes);
         bytes
     }
 

@@ -23,7 +23,9 @@
 //! one. The header also states how far the log was durable at that time: normally up to its end.
 //! If a caller had appended without a sync, `unproven` is not 0, and the version is 2.
 
-use crate::bytes::{Put, SECTOR, Sector, fields, seal};
+use crate::bytes::{Put, SECTOR, Sector, VERSION_MEMBER, fields, seal};
+use crate::dir::Dir;
+use crate::fs::SyncMode;
 use crate::ids::{Index, NUMBER_MAX, Term};
 
 const MAGIC: &[u8; 8] = b"AFTIMSEG";
@@ -69,9 +71,28 @@ pub struct SegmentHeader {
 
 impl SegmentHeader {
     pub fn encode(&self) -> Sector {
+        self.encode_for(/* is_member */ false)
+    }
+
+    /// Stands in for a bad header. The role of a segment depends only on its base and generation.
+    pub(crate) fn of_name(base: Index, generation: u64) -> Self {
+        SegmentHeader {
+            log_id: 0,
+            base,
+            generation,
+            nonce: 0,
+            prev: Link::default(),
+            floor: base.prev(),
+            created_at_ms: 0,
+        }
+    }
+
+    /// Older builds must not open a member's segment: they know neither its masks nor its doubts.
+    pub(crate) fn encode_for(&self, is_member: bool) -> Sector {
         let unproven = u32::try_from(self.base.prev() - self.floor)
             .expect("the number of unsynced records is limited");
         let version = match unproven {
+            _ if is_member => VERSION_MEMBER,
             0 => VERSION,
             _ => VERSION_UNPROVEN,
         };
@@ -142,6 +163,28 @@ impl SegmentHeader {
         put_digits(&mut name[25..41], self.generation, 16);
         str::from_utf8(&name).expect("digits are ASCII").to_owned()
     }
+}
+
+/// Whether this valid header is that of a member that repairs itself.
+pub(crate) fn is_of_member(sector: &Sector) -> bool {
+    sector[MAGIC.len()..].starts_with(&VERSION_MEMBER.to_le_bytes())
+}
+
+/// Ends the log before the header's base, by a segment that hides all older records from there on.
+/// It is durable on return, so files whose records only it hides can then be removed.
+pub(crate) async fn create_empty(
+    dir: &Dir,
+    header: &SegmentHeader,
+    is_member: bool,
+    random: u64,
+) -> crate::Result<()> {
+    let tmp = format!("segment-{random:016x}.tmp");
+    let file = dir.create_new(&tmp).await?;
+    file.write_all(&header.encode_for(is_member), 0).await?;
+    // Sync before the rename: a segment with its final name must have a header.
+    file.sync(SyncMode::All).await?;
+    dir.rename(&tmp, &header.file_name()).await?;
+    dir.sync().await
 }
 
 /// Writes `number` at the end of `field`.

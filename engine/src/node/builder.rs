@@ -5,9 +5,16 @@ use std::path::Path;
 use crate::error::Result;
 use crate::host::Host;
 use crate::job::{Job, yield_now};
+use crate::membership::Membership;
+use crate::raft::Raft;
+use crate::recovery::{Role, mark_suspect};
+use crate::repair::RepairOptions;
+use crate::repair::aside::Aside;
+use crate::repair::memory::Promised;
 use crate::rule::rule;
 use crate::store::{Report, Store};
 
+use super::repair::Repairer;
 use super::replica::{Replica, Restore};
 use super::session::Limits;
 use super::{Node, NodeConfig, StateMachine};
@@ -21,6 +28,7 @@ pub struct NodeBuilder {
     pub(super) keeps_serving: bool,
     snapshot_bytes: Option<u64>,
     session_limits: Limits,
+    repair: Option<RepairOptions>,
 }
 
 impl NodeBuilder {
@@ -32,6 +40,7 @@ impl NodeBuilder {
             keeps_serving: false,
             snapshot_bytes: None,
             session_limits: Limits::DEFAULT,
+            repair: None,
         }
     }
 
@@ -79,6 +88,17 @@ impl NodeBuilder {
         self
     }
 
+    /// The node repairs a damaged, wiped or rolled back directory from its peers, and meanwhile its
+    /// word does not count for what it may have forgotten. That holds once every member does this.
+    ///
+    /// The host must send what [`Node::drain_envelopes`] returns, pass what arrives to
+    /// [`Node::handle_envelope`], and call [`Node::prepare_repair`] after an error that
+    /// [is damage](crate::Error::is_damage).
+    pub fn repair_itself(mut self, options: RepairOptions) -> Self {
+        self.repair = Some(options);
+        self
+    }
+
     /// Like [`Node::open`].
     pub fn open<S: StateMachine>(
         self,
@@ -88,21 +108,67 @@ impl NodeBuilder {
     ) -> Job<Result<(Node<S>, Report)>> {
         let dir = dir.to_path_buf();
         Job::new(async move {
-            let options = self.config.store.clone();
-            let (store, report) = Store::open(host.clone(), &dir, options).await?;
-            if let Some(snapshot_bytes) = self.snapshot_bytes {
-                store.follow_space(snapshot_bytes).await;
-            }
             let mut replica = Replica::new(machine, self.session_limits);
-            if report.snapshot.is_some() && self.backlog_max.is_none() {
-                let mut restore = Restore::new();
-                while !restore.step(&mut replica, &store)? {
-                    yield_now().await;
+            let id = self.config.raft.id;
+            let began_alone = self.config.raft.membership == Membership::of([id]);
+            let role = self.repair.map(|_| Role { id, began_alone });
+            let mut may_retry = role.is_some();
+            let (store, report, raft) = loop {
+                let options = self.config.store.clone();
+                let (store, report) = Store::open_as(host.clone(), &dir, options, role).await?;
+                may_retry = may_retry && !(began_alone && store.saved_memory().peers.is_empty());
+                match self.load(&host, &store, &report, &mut replica).await {
+                    // The store has read only the end of its log.
+                    Err(error) if error.is_damage() && std::mem::take(&mut may_retry) => {
+                        mark_suspect(&store.directory()).await?;
+                        replica.reset();
+                    }
+                    raft => break (store, report, raft?),
                 }
-                host.env.observe(replica.restored_event());
-            }
-            let node = Node::start(host, self, store, &report, replica)?;
+            };
+            let repairer = match self.repair {
+                Some(options) => Some(Box::new(repairer(options, &store, &report).await?)),
+                None => None,
+            };
+            let node = Node::start(host, self, store, raft, repairer, replica)?;
             Ok((node, report))
         })
     }
+
+    /// Reads the snapshot, unless the host is to restore it, and the log after it.
+    async fn load<S: StateMachine>(
+        &self,
+        host: &Host,
+        store: &Store,
+        report: &Report,
+        replica: &mut Replica<S>,
+    ) -> Result<Raft> {
+        if let Some(snapshot_bytes) = self.snapshot_bytes {
+            store.follow_space(snapshot_bytes).await;
+        }
+        if report.snapshot.is_some() && self.backlog_max.is_none() {
+            let mut restore = Restore::new();
+            while !restore.step(replica, store)? {
+                yield_now().await;
+            }
+        }
+        let config = self.config.raft.clone();
+        let (snapshot, entropy) = (report.snapshot.as_ref(), host.env.random());
+        let mut raft = Raft::new(config, report.hard_state, snapshot, store, entropy)?;
+        raft.recover_commit(report.commit_hint, store);
+        if report.snapshot.is_some() && self.backlog_max.is_none() {
+            host.env.observe(replica.restored_event());
+        }
+        Ok(raft)
+    }
+}
+
+async fn repairer(options: RepairOptions, store: &Store, report: &Report) -> Result<Repairer> {
+    let memory = store.saved_memory();
+    let aside = match memory.doubt {
+        Some(_) => Aside::read(&store.directory()).await?,
+        None => Aside::default(),
+    };
+    let at_open = Promised::at_most(report.hard_state.term, report.last_index, memory.doubt);
+    Ok(Repairer::new(options, memory, at_open, aside))
 }

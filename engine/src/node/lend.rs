@@ -62,6 +62,19 @@ impl<S: StateMachine> Lender<S> {
         &mut home.expect("the state machine is not lent").replica
     }
 
+    pub fn into_replica(self) -> Option<Replica<S>> {
+        Some(self.home?.replica)
+    }
+
+    pub fn is_at_home(&self) -> bool {
+        self.home.is_some()
+    }
+
+    /// For a node that has failed: the loan's answers are dropped.
+    pub fn take_back(&mut self, loan: Loan<S>) {
+        self.home = Some(loan.assigned);
+    }
+
     pub fn applied_index(&self) -> Index {
         (self.home.as_ref()).map_or(self.lent_at.0, |home| home.replica.applied_index())
     }

@@ -13,6 +13,8 @@ pub trait StateMachine: Send + 'static {
     /// Returns a frozen view of the state, which the node reads while it applies later commands.
     fn snapshot(&self) -> Box<dyn SnapshotSource>;
     /// Discards the state, to load a snapshot: calls of `restore` follow, then one of `restored`.
+    /// If the first snapshot that it is given turns out damaged, this is called again, and `apply`
+    /// may follow.
     fn reset(&mut self);
     /// Takes the next piece of the snapshot's data.
     fn restore(&mut self, piece: &[u8]);

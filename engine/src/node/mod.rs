@@ -15,16 +15,19 @@ use crate::host::Host;
 use crate::ids::{Index, NodeId, Term};
 use crate::job::{Job, Step};
 use crate::raft::{self, Body, InvalidMessage, Message, Raft};
-use crate::store::{Options, Report, Store, Tasks};
+use crate::store::{Options, Report, Store, Tasks, Upkeep};
 
 mod backlog;
 mod builder;
 mod clients;
+mod gather;
+mod handshake;
 mod lend;
 mod machine;
 mod members;
 mod ready;
 mod receive;
+mod repair;
 mod replica;
 mod request;
 mod save;
@@ -43,6 +46,7 @@ use self::clients::Clients;
 use self::lend::Lender;
 use self::ready::InFlight;
 use self::receive::Receiving;
+use self::repair::Repairer;
 use self::replica::{Replica, Restore};
 use self::save::Saving;
 use self::session::Command;
@@ -80,6 +84,7 @@ impl NodeConfig {
 
 /// The tasks of a node that use the disk. Each runs one file operation per step. `Save` writes a
 /// local snapshot, `Install` one from the leader, and `Hint` the commit index for the next open.
+/// `Hint` also does the store's [`Upkeep`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Task {
     Writer,
@@ -107,7 +112,9 @@ pub struct Node<S> {
     host: Host,
     store: Store,
     tasks: Tasks,
+    upkeep: Upkeep,
     raft: Raft,
+    repairer: Option<Box<Repairer>>,
     replica: Lender<S>,
     backlog: Backlog,
     /// Batches that the writer has not made durable yet, oldest first.
@@ -147,17 +154,10 @@ impl<S: StateMachine> Node<S> {
         host: Host,
         settings: NodeBuilder,
         store: Store,
-        report: &Report,
+        mut raft: Raft,
+        repairer: Option<Box<Repairer>>,
         replica: Replica<S>,
     ) -> Result<Self> {
-        let mut raft = Raft::new(
-            settings.config.raft.clone(),
-            report.hard_state,
-            report.snapshot.as_ref(),
-            &store,
-            host.env.random(),
-        )?;
-        raft.recover_commit(report.commit_hint, &store);
         let saved_index = store.status().snapshot_index;
         let receiving = if replica.applied_index() < saved_index {
             Receiving::Restoring(Restore::new())
@@ -169,7 +169,9 @@ impl<S: StateMachine> Node<S> {
         }
         let mut node = Node {
             tasks: store.tasks(),
+            upkeep: store.upkeep(),
             raft,
+            repairer,
             saved_index,
             replica: Lender::new(replica),
             backlog: Backlog::default(),
@@ -187,6 +189,7 @@ impl<S: StateMachine> Node<S> {
             host,
             store,
         };
+        node.begin_repairing();
         node.drain()?;
         Ok(node)
     }
@@ -204,17 +207,23 @@ impl<S: StateMachine> Node<S> {
                 self.watch_space()?;
                 self.raft.tick(&self.store, self.host.env.random())?;
                 self.retain_log();
-            }
-            Input::Message(message) => {
-                if let Some(message) = self.admit(message) {
-                    let entropy = self.host.env.random();
-                    self.raft.step(message, &self.store, entropy)?;
+                if self.repairer.is_some() {
+                    self.drain()?;
+                    self.tick_repair()?;
                 }
             }
+            Input::Message(message) => return self.handle_envelope(message.into()),
             Input::Request(request) => self.request(request)?,
         }
         // Carries out what the core has decided: writes, messages, entries to apply.
         self.drain()
+    }
+
+    fn take_message(&mut self, message: Message) -> Result<()> {
+        match self.admit(message) {
+            Some(message) => self.raft.step(message, &self.store, self.host.env.random()),
+            None => Ok(()),
+        }
     }
 
     /// Takes several requests at once, so that the commands among them share one batch and one
@@ -230,12 +239,8 @@ impl<S: StateMachine> Node<S> {
     /// panic or fail. Call this just before, for each message from a network. The outer error is
     /// fatal for this node.
     pub fn check_message(&self, message: &Message) -> Result<Result<(), InvalidMessage>> {
-        if let Body::Append { entries, .. } = &message.body
-            && entries.iter().any(|entry| {
-                entry.kind == EntryKind::Command && Command::decode(&entry.data).is_none()
-            })
-        {
-            return Ok(Err(InvalidMessage("a command has no client and sequence")));
+        if let Err(invalid) = check_form(message) {
+            return Ok(Err(invalid));
         }
         self.raft.check_message(message, &self.store)
     }
@@ -289,7 +294,10 @@ impl<S: StateMachine> Node<S> {
             Task::Cleaner => self.tasks.cleaner.has_work(),
             Task::Save => self.has_save_work(),
             Task::Install => self.has_install_work(),
-            Task::Hint => self.tasks.hint_writer.has_work(),
+            Task::Hint => {
+                self.tasks.hint_writer.has_work()
+                    || (self.repairer.is_some() && self.upkeep.has_work())
+            }
         }
     }
 
@@ -310,6 +318,7 @@ impl<S: StateMachine> Node<S> {
                 self.release_persisted()?;
                 self.step_install()
             }
+            Task::Hint if self.upkeep.has_work() => self.upkeep.step(),
             Task::Hint => self.tasks.hint_writer.step(),
         }
     }
@@ -367,6 +376,18 @@ impl<S: StateMachine> Node<S> {
     pub fn applied_index(&self) -> Index {
         self.replica.applied_index()
     }
+}
+
+/// What is wrong with a message, whoever receives it.
+fn check_form(message: &Message) -> Result<(), InvalidMessage> {
+    if let Body::Append { entries, .. } = &message.body
+        && entries
+            .iter()
+            .any(|entry| entry.kind == EntryKind::Command && Command::decode(&entry.data).is_none())
+    {
+        return Err(InvalidMessage("a command has no client and sequence"));
+    }
+    raft::malformed(message).map_or(Ok(()), |why| Err(InvalidMessage(why)))
 }
 
 impl<S> fmt::Debug for Node<S> {

@@ -67,6 +67,7 @@ impl<S: StateMachine> Node<S> {
                 break;
             }
         }
+        self.review_repair()?;
         self.apply_committed()
     }
 
@@ -89,13 +90,14 @@ impl<S: StateMachine> Node<S> {
                 "each batch has a sequence number"
             ),
         }
-        self.outputs
-            .extend(ready.messages.drain(..).map(Output::Send));
+        for message in ready.messages.drain(..) {
+            self.send(message);
+        }
         for read in ready.snapshot_reads.drain(..) {
             let (id, bytes) = (self.settings.config.raft.id, self.raft.piece_bytes(read.to));
             let message = self.transfers.read(&self.store, id, &read, bytes)?;
             self.retain_log();
-            self.outputs.push(Output::Send(message));
+            self.send(message);
         }
         for read in ready.reads.drain(..) {
             self.clients.confirmed(read);
@@ -155,11 +157,14 @@ impl<S: StateMachine> Node<S> {
             let term = self.raft.term();
             // Drop messages of an earlier term: they are useless, and the entries that they
             // acknowledge may have been truncated since.
-            let messages = batch.after_persist.into_iter();
-            self.outputs
-                .extend(messages.filter(|m| m.term >= term).map(Output::Send));
+            for message in batch.after_persist.into_iter().filter(|m| m.term >= term) {
+                self.send(message);
+            }
             self.raft.persisted(batch.seq, &self.store)?;
             self.drain()?;
+            if self.in_flight.is_empty() && self.fetch()? {
+                self.drain()?;
+            }
         }
         Ok(())
     }
@@ -172,7 +177,7 @@ impl<S: StateMachine> Node<S> {
             self.backlog.clear();
             return Ok(());
         }
-        self.store.hint_commit(self.raft.commit_index());
+        self.store.hint_commit(self.commit_to_hint());
         if !self.lends_machine() {
             self.run_machine()?;
         }

@@ -32,6 +32,17 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Goes back to the initial state.
+    pub fn reset(&mut self) {
+        self.machine.reset();
+        self.sessions = Sessions::new(self.sessions.limits());
+        (self.applied_index, self.applied_term) = (Index(0), Term(0));
+    }
+
+    pub fn into_machine(self) -> S {
+        self.machine
+    }
+
     pub fn machine(&self) -> &S {
         &self.machine
     }

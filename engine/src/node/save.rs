@@ -25,14 +25,18 @@ impl<S: StateMachine> Node<S> {
         }
         self.save = Saving::AtHost;
         self.space.save_begins();
+        let meta = self.applied_meta();
+        Some(self.store.save_snapshot(meta, self.replica.snapshot()))
+    }
+
+    pub(super) fn applied_meta(&self) -> SnapshotMeta {
         let last_index = self.replica.applied_index();
-        let meta = SnapshotMeta {
+        SnapshotMeta {
             last_index,
             last_term: self.replica.applied_term(),
             // Not the newest membership in the log: that one may still be truncated.
             membership: self.raft.membership_at(last_index).clone(),
-        };
-        Some(self.store.save_snapshot(meta, self.replica.snapshot()))
+        }
     }
 
     /// Takes the result of the job from [`Node::begin_save`]. `Stalled`: the save failed, and is

@@ -37,7 +37,7 @@ use std::collections::BTreeMap;
 
 use super::core::{Raft, State};
 use super::quorum;
-use super::{Body, LogView, NotLeader};
+use super::{LogView, NotLeader};
 use crate::entry::EntryKind;
 use crate::error::Result;
 use crate::event::Why;
@@ -178,7 +178,7 @@ impl Raft {
             return false;
         };
         let progress = leader.progress.get(&id);
-        progress.is_some_and(|other| other.match_index() >= self.commit_index)
+        progress.is_some_and(|other| other.counted_index() >= self.commit_index)
     }
 
     /// Makes the leader replicate to the new members. Added ones start at `next_index`.
@@ -200,19 +200,10 @@ impl Raft {
     /// A leader that has removed itself steps down once that is committed. The voter with the
     /// highest matching index takes over, so that no member has to wait for a timeout.
     pub(super) fn step_down_if_removed(&mut self) {
-        let State::Leader(leader) = &self.state else {
-            return;
-        };
         let is_removed = !self.is_voter(self.config.id) && !self.change_is_pending();
-        if !is_removed || !rule!(RemovedLeadersStepDown) {
-            return;
+        if is_removed && rule!(RemovedLeadersStepDown) {
+            self.abdicate(Why::Removed);
         }
-        let voters = leader.progress.iter().filter(|(id, _)| self.is_voter(**id));
-        let successor = voters.max_by_key(|(_, progress)| progress.match_index());
-        if let Some((&to, _)) = successor {
-            self.send(to, Body::TimeoutNow);
-        }
-        self.become_follower(self.term(), None, Why::Removed);
     }
 
     /// Whether the membership in effect here is not known to be committed.

@@ -110,7 +110,7 @@ impl Raft {
 }
 
 /// What is wrong with a message, whoever receives it.
-fn malformed(message: &Message) -> Option<&'static str> {
+pub(crate) fn malformed(message: &Message) -> Option<&'static str> {
     let term = message.term;
     if term.0 > RECEIVED_MAX {
         return Some("the term is out of range");

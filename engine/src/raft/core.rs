@@ -21,6 +21,7 @@ use crate::error::Result;
 use crate::event::{Event, Role, Why};
 use crate::ids::{Index, NodeId, Term};
 use crate::membership::Membership;
+use crate::repair::Doubt;
 use crate::rule::rule;
 
 /// Only the leader can do this. `leader` is its ID, if known.
@@ -58,6 +59,9 @@ pub struct Raft {
     pub(super) serving: Option<Serving>,
     /// Ticks until this node may campaign again, after it has resigned.
     pub(super) abstain_ticks: u64,
+    /// Both only on a node that repairs itself: see `doubt.rs`.
+    pub(super) doubt: Option<Doubt>,
+    pub(super) links_terms: bool,
     /// The content of the next `Ready`.
     pub(super) pending: Box<Ready>,
     /// An empty `Ready`, to replace `pending` with.
@@ -136,6 +140,8 @@ impl Raft {
             },
             serving: None,
             abstain_ticks: 0,
+            doubt: None,
+            links_terms: false,
             pending: Box::default(),
             spare: None,
             held: Vec::new(),
@@ -304,6 +310,11 @@ impl Raft {
             self.pending.seq = Some(seq);
         }
         Ok(())
+    }
+
+    /// The messages that are ready, for a node that can't complete a `Ready` after an error.
+    pub(crate) fn take_messages(&mut self) -> Vec<Message> {
+        mem::take(&mut self.pending.messages)
     }
 
     /// Decisions since the last call, for the observer.

@@ -11,10 +11,10 @@ use super::core::{Raft, State};
 use super::leader::Leader;
 use super::quorum::{self, Tally};
 use super::{Body, LogView};
-use crate::entry::EntryKind;
 use crate::error::Result;
 use crate::event::{Role, Why};
 use crate::ids::{Index, NodeId, Term};
+use crate::repair::Position;
 use crate::rule::rule;
 use crate::sometimes::sometimes;
 
@@ -27,6 +27,7 @@ impl Raft {
             // If the disk is slower than the timeout, elections would raise the term for nothing.
             && self.durability.hard_state_waits_for().is_none()
             && !self.abstains()
+            && self.may_campaign_in_doubt()
     }
 
     /// Whether this node is a voter, or one whose removal may still be undone: its log may be the
@@ -42,7 +43,8 @@ impl Raft {
         let (last_index, last_term) = self.view(log).last()?;
         sometimes!(RemovedCampaigns, !self.is_voter(self.config.id));
         self.leader = None;
-        self.state = State::PreCandidate(BTreeMap::from([(self.config.id, true)]));
+        let own_vote = self.vouches_for(Position::new(last_term, last_index));
+        self.state = State::PreCandidate(BTreeMap::from([(self.config.id, own_vote)]));
         self.reset_timer();
         self.report_role(Why::Silence);
         let term = self.term().next();
@@ -91,8 +93,8 @@ impl Raft {
         self.reset_timer();
         self.report_role(Why::Majority);
         // Only an entry of its own term tells the leader what is committed (thesis, 3.6.2 and
-        // 6.4). No client proposed this entry, so it has no timestamp.
-        self.append_own(EntryKind::Blank, [].into(), 0, log)?;
+        // 6.4).
+        self.append_blank(log)?;
         Ok(())
     }
 
@@ -281,10 +283,12 @@ impl Raft {
 
     /// A candidate's vote for itself counts like any other: once it is durable.
     pub(super) fn count_own_vote(&mut self, log: &dyn LogView) -> Result<()> {
+        let (last_index, last_term) = self.view(log).last()?;
+        let own_vote = self.vouches_for(Position::new(last_term, last_index));
         if let State::Candidate(votes) = &mut self.state
             && self.durability.hard_state_waits_for().is_none()
         {
-            votes.insert(self.config.id, true);
+            votes.insert(self.config.id, own_vote);
             self.count_votes(log)?;
         }
         Ok(())
@@ -314,7 +318,8 @@ impl Raft {
     fn is_up_to_date(&self, last_index: Index, last_term: Term, log: &dyn LogView) -> Result<bool> {
         let (own_index, own_term) = self.view(log).last()?;
         let is_complete = (last_term, last_index) >= (own_term, own_index);
-        Ok(is_complete || !rule!(OnlyCompleteLogsAreElected))
+        Ok((is_complete || !rule!(OnlyCompleteLogsAreElected))
+            && self.vouches_for(Position::new(last_term, last_index)))
     }
 
     /// Whether to grant a second vote in one term. True only if a rule is broken on purpose.

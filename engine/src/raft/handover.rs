@@ -74,7 +74,7 @@ impl Raft {
             && let Some(handover) = &mut leader.handover
             && !handover.timeout_now_sent
             && leader.progress.get(&handover.to).is_some_and(|target| {
-                target.match_index() == View::new(log, &self.fresh).last_index()
+                target.counted_index() == View::new(log, &self.fresh).last_index()
             })
         {
             handover.timeout_now_sent = true;

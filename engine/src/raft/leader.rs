@@ -315,7 +315,7 @@ impl Raft {
             self.view(log).last_index()
         };
         let matched = |id| match leader.progress.get(&id) {
-            Some(other) => other.match_index().0,
+            Some(other) => other.counted_index().0,
             None => own_index.0,
         };
         let index = Index(quorum::reached_by_majority(self.membership(), matched));

@@ -11,6 +11,7 @@ mod change;
 mod check;
 mod config;
 mod core;
+mod doubt;
 mod durability;
 mod election;
 mod follower;
@@ -28,6 +29,7 @@ mod window;
 
 pub use self::change::{Change, Refused};
 pub use self::check::InvalidMessage;
+pub(crate) use self::check::malformed;
 pub use self::config::Config;
 pub use self::core::{NotLeader, Raft};
 pub use self::serving::MajorityAtRisk;

@@ -20,6 +20,9 @@ pub(super) struct Progress {
     pub(super) was_heard: bool,
     /// The newest heartbeat round that the member answered. A quorum of answers confirms reads.
     pub(super) round: u64,
+    /// False while it may have forgotten a vote. `fence` is the entry whose commit ends that.
+    pub(super) is_counted: bool,
+    pub(super) fence: Option<Index>,
     /// Since this was created.
     ticks: u64,
     heard_tick: u64,
@@ -85,6 +88,8 @@ impl Progress {
             },
             was_heard: false,
             round: 0,
+            is_counted: true,
+            fence: None,
             ticks: 0,
             heard_tick: 0,
             answered_tick: 0,
@@ -95,7 +100,7 @@ impl Progress {
     }
 
     pub(super) fn heard(&mut self) {
-        self.was_heard = true;
+        self.was_heard = self.is_counted;
         self.heard_tick = self.ticks;
     }
 
@@ -133,6 +138,15 @@ impl Progress {
 
     pub(super) fn match_index(&self) -> Index {
         self.match_index
+    }
+
+    /// As far as the member counts for a commit.
+    pub(super) fn counted_index(&self) -> Index {
+        if self.is_counted {
+            self.match_index
+        } else {
+            Index(0)
+        }
     }
 
     pub(super) fn is_probe(&self) -> bool {
@@ -257,7 +271,9 @@ impl Progress {
 
     /// The member is alive. Messages that were sent before and not answered may be lost.
     pub(super) fn heartbeat_answered(&mut self, round: u64, retry_ticks: u32) {
-        self.round = self.round.max(round);
+        if self.is_counted {
+            self.round = self.round.max(round);
+        }
         match &mut self.mode {
             Mode::Probe { sent, .. } => *sent = false,
             Mode::Replicate { nudge, .. } => *nudge = self.match_index.next() < self.next_index,

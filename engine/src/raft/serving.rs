@@ -189,7 +189,7 @@ impl Raft {
             return false;
         };
         let may_be_able = |progress: &Progress| {
-            progress.match_index() > self.commit_index
+            progress.counted_index() > self.commit_index
                 || progress.unanswered_ticks() >= self.timeouts(STALLED_TIMEOUTS)
         };
         leader.pace.stuck_ticks >= self.timeouts(STUCK_TIMEOUTS)
@@ -204,7 +204,7 @@ impl Raft {
     fn is_about_to_commit(&self, leader: &Leader) -> bool {
         quorum::holds_for_majority(self.membership(), |id| match leader.progress.get(&id) {
             Some(progress) => {
-                progress.match_index() > self.commit_index
+                progress.counted_index() > self.commit_index
                     || progress.ticks_without_advance() < self.timeouts(STUCK_TIMEOUTS)
             }
             None => !self.is_stalled(),
@@ -236,7 +236,7 @@ impl Raft {
         // One or two heartbeats may get lost.
         let silent_ticks_max = (3 * u64::from(self.config.heartbeat_ticks)).min(self.timeouts(1));
         progress.silent_ticks() <= silent_ticks_max
-            && progress.match_index() >= leader.recent_commit()
+            && progress.counted_index() >= leader.recent_commit()
     }
 
     /// See `Node::check_removal`.

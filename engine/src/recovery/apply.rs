@@ -4,6 +4,7 @@
 //! *Unfinished* files are the temporary ones that the last process left. The *cleaner* is the task
 //! that removes *garbage*, the unneeded files, once the store is open.
 
+use super::member::Member;
 use super::notes::Notes;
 use super::{Survey, copy};
 use crate::dir::{FREE_AT_ONCE, Pool};
@@ -13,9 +14,10 @@ use crate::hard_state;
 use crate::host::Host;
 use crate::log::segment;
 use crate::options::Options;
+use crate::repair::aside;
 use crate::report::Report;
 use crate::rule::rule;
-use crate::shared::{Hint, Recovered, Shared, State, reserve};
+use crate::shared::{Hint, MemberState, Recovered, Shared, State, reserve};
 use crate::sometimes::sometimes;
 
 /// With more unneeded segments than this, an open removes some itself and does not leave them all
@@ -30,6 +32,7 @@ pub(super) async fn apply(
     options: Options,
     found: Survey,
     mut notes: Notes,
+    member: Option<Member>,
 ) -> Result<(Shared, Report)> {
     let Survey { names, log, .. } = found;
     let snapshot = found.snapshot.as_ref().map(|s| s.meta().clone());
@@ -46,7 +49,20 @@ pub(super) async fn apply(
             file: found.hint_file,
         },
     };
-    let state = State::new(recovered, options.cache_bytes);
+    let mut state = State::new(recovered, options.cache_bytes);
+    state.member = member.map(|Member { file, memory }| {
+        Box::new(MemberState {
+            file,
+            masks: !memory.is_upgrading,
+            saved: memory,
+            due: None,
+            scrub_bytes: 0,
+            scrub_passes: 0,
+            has_aside: names.iter().any(|name| aside::is_aside(name)),
+            trim_to_bytes: None,
+            trimmed_to_bytes: None,
+        })
+    });
     let shared = Shared::new(host, files, options, state, lock);
 
     // Recovery never uses unfinished files, so they can be removed before anything is synced.
@@ -55,6 +71,10 @@ pub(super) async fn apply(
     for name in &unfinished {
         sometimes!(TemporaryRemoved);
         remove(&shared, name).await?;
+    }
+    if shared.is_member {
+        // Before any segment of version 3 exists: without this file, one would show that it is lost.
+        write_member(&shared).await?;
     }
     // The cleaner gets `garbage`. The report also lists the files that this open removes itself.
     let mut garbage = notes.report.garbage.clone();
@@ -77,6 +97,22 @@ pub(super) async fn apply(
     report.snapshot = snapshot;
     drop(state);
     Ok((shared, report))
+}
+
+/// Makes the new incarnation durable.
+async fn write_member(shared: &Shared) -> Result<()> {
+    let (mut file, memory) =
+        shared.with_member(|member| (member.file.clone(), member.saved.clone()));
+    // The file must not name a segment, or be found without a hard state, that a crash can undo.
+    shared.dir.sync().await?;
+    match file.write(&shared.dir, &memory).await {
+        Err(e) if e.is_no_space() && copy::make_room(shared) => {
+            file.write(&shared.dir, &memory).await?
+        }
+        written => written?,
+    }
+    shared.with_member(|member| member.file = file);
+    Ok(())
 }
 
 /// Removes a file that is no longer needed. Freeing the space of a large file may take as long as

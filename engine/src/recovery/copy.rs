@@ -95,7 +95,7 @@ pub(super) async fn make_durable(
 /// After a copy found the disk full: closes the files that this open has unlinked, which frees
 /// their space. Returns whether to retry: not if there were no such files, and not after a failed
 /// sync, because a sync is never retried.
-fn make_room(shared: &Shared) -> bool {
+pub(super) fn make_room(shared: &Shared) -> bool {
     let (removed, poisoned) = {
         let mut state = shared.state();
         (std::mem::take(&mut state.garbage.files), state.is_poisoned)

@@ -31,10 +31,15 @@
 mod apply;
 mod copy;
 pub(crate) mod decide;
+mod member;
 mod notes;
+mod salvage;
 pub(crate) mod scan;
 
 use std::path::Path;
+
+pub(crate) use self::member::Role;
+pub(crate) use self::salvage::mark_suspect;
 
 use self::decide::{Ending, Live, Missing};
 use self::notes::Notes;
@@ -47,6 +52,7 @@ use crate::host::Host;
 use crate::ids::Index;
 use crate::log::open_segment::SharedSegment;
 use crate::log::segment::Mark;
+use crate::log::torn::is_unwritten_in;
 use crate::options::Options;
 use crate::report::Report;
 use crate::rule::rule;
@@ -57,8 +63,13 @@ use crate::sometimes::sometimes;
 /// The process that has a directory open holds this file's lock.
 pub(crate) const LOCK: &str = "LOCK";
 
-/// See [`crate::store::Store::open`].
-pub(crate) async fn open(host: Host, path: &Path, options: Options) -> Result<(Shared, Report)> {
+/// See [`crate::store::Store::open`]. With a `role`, damage is salvaged: see `member.rs`.
+pub(crate) async fn open(
+    host: Host,
+    path: &Path,
+    options: Options,
+    role: Option<Role>,
+) -> Result<(Shared, Report)> {
     host.env.observe(Event::Begin(Phase::Recovery));
     let dir = Dir::new(host.fs.clone(), path);
     dir.create().await?;
@@ -66,20 +77,38 @@ pub(crate) async fn open(host: Host, path: &Path, options: Options) -> Result<(S
     let lock = dir.lock(LOCK).await?;
     let names = dir.list().await?;
     let files = Pool::new(dir.clone(), options.open_files);
-    let mut notes = Notes::new(host.env.clone());
-    let stored = scan::read_hard_state(&dir, &names, options.accept_bad_slot, &mut notes).await?;
+    let (found, notes, member) = if let Some(role) = role {
+        let (found, notes, member) = member::find_or_salvage(&host, &files, names, role).await?;
+        (found, notes, Some(member))
+    } else {
+        member::refuse_if_in_doubt(&dir, &names).await?;
+        let mut notes = Notes::new(host.env.clone());
+        let found = find(&host, &files, names, options.accept_bad_slot, &mut notes).await?;
+        (found, notes, None)
+    };
+    let (shared, report) = apply::apply(host, files, lock, options, found, notes, member).await?;
+    shared.observe(Event::Recovered(Box::new(report.clone())));
+    shared.observe(Event::End(Phase::Recovery));
+    Ok((shared, report))
+}
+
+/// The first half of an open. It only creates the hard state of a new store.
+async fn find(
+    host: &Host,
+    files: &Pool,
+    names: Vec<String>,
+    accepts_bad_slot: bool,
+    notes: &mut Notes,
+) -> Result<Survey> {
+    let stored = scan::read_hard_state(files.dir(), &names, accepts_bad_slot, notes).await?;
     let hard_state = if let Some(hard_state) = stored {
         hard_state
     } else {
         notes.say("no hard state, no log, no snapshot: a new store");
         let tmp = format!("{}-{:016x}.tmp", hard_state::NAME, host.env.random());
-        HardStateFile::create(&dir, host.env.random(), &tmp).await?
+        HardStateFile::create(files.dir(), host.env.random(), &tmp).await?
     };
-    let found = scan_and_decide(&files, names, hard_state, &mut notes).await?;
-    let (shared, report) = apply::apply(host, files, lock, options, found, notes).await?;
-    shared.observe(Event::Recovered(Box::new(report.clone())));
-    shared.observe(Event::End(Phase::Recovery));
-    Ok((shared, report))
+    scan_and_decide(files, names, hard_state, notes).await
 }
 
 /// What an open of these files would report, or why it would refuse. Changes nothing.
@@ -312,6 +341,14 @@ async fn find_end(linked: Linked, snapshot_end: Index, notes: &mut Notes) -> Res
     match decide::ending(end.index, known_durable, is_clean) {
         Ending::Corrupt => return Err(last.corrupt(end.offset)),
         Ending::Clean => notes.say(format!("{name}: ends cleanly at {}", end.index.prev())),
+        // A member's peers can make up for a damaged record, but only if they are told.
+        Ending::Torn
+            if notes.is_member
+                && !is_unwritten_in(&last.file, end.offset, records.len, last.header.nonce)
+                    .await? =>
+        {
+            return Err(last.corrupt(end.offset));
+        }
         Ending::Torn => {
             notes.say(format!(
                 "{name} @{}: bad record where {} would be, nothing newer: torn tail",

@@ -16,13 +16,24 @@ pub(crate) struct Notes {
     /// `None`: the directory is only inspected.
     env: Option<Arc<dyn Env>>,
     pub report: Report,
+    /// The store is opened for a node that repairs itself.
+    pub is_member: bool,
+    /// Such a node has written a segment.
+    pub has_member_segments: bool,
 }
 
 impl Notes {
     pub fn new(env: Arc<dyn Env>) -> Self {
         Notes {
             env: Some(env),
-            report: Report::default(),
+            ..Notes::default()
+        }
+    }
+
+    pub fn of_member(env: Arc<dyn Env>) -> Self {
+        Notes {
+            is_member: true,
+            ..Notes::new(env)
         }
     }
 

@@ -108,7 +108,8 @@ pub(super) async fn read_segments(
             opened.push((name, file));
         }
         for (name, file) in opened {
-            let Some(header) = read_header(&file, name, log_id, min_generation).await? else {
+            let Some(header) = read_header(&file, name, log_id, min_generation, notes).await?
+            else {
                 notes.garbage((*name).clone(), "dead, its header is bad");
                 continue;
             };
@@ -129,6 +130,7 @@ async fn read_header(
     name: &str,
     log_id: u64,
     min_generation: u64,
+    notes: &mut Notes,
 ) -> Result<Option<SegmentHeader>> {
     let mut sector = [0; SECTOR];
     file.read(&mut sector, 0).await?;
@@ -138,7 +140,10 @@ async fn read_header(
         }
         // The header is the truth, and a segment is named only once: another name means that
         // files were moved or renamed.
-        Ok(Some(header)) if header.file_name() == name => Ok(Some(header)),
+        Ok(Some(header)) if header.file_name() == name => {
+            notes.has_member_segments |= segment::is_of_member(&sector);
+            Ok(Some(header))
+        }
         Ok(None) if segment::parse_name(name).is_some_and(|(_, g)| g < min_generation) => Ok(None),
         Ok(_) => Err(file.corrupt(0, Corruption::SegmentHeader)),
         Err(found) => Err(file.too_new(found)),

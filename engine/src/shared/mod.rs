@@ -9,6 +9,7 @@ pub(crate) mod reserve;
 pub(crate) mod space;
 mod state;
 mod unsynced;
+mod upkeep;
 
 use std::sync::Weak;
 
@@ -16,6 +17,7 @@ pub(crate) use entries::Location;
 pub use state::Ticket;
 pub(crate) use state::{Active, Hint, Prepared, QueuedBatch, Recovered, State};
 pub(crate) use unsynced::Unsynced;
+pub(crate) use upkeep::MemberState;
 
 use crate::dir::{Dir, Pool};
 use crate::error::{Error, Result};
@@ -34,6 +36,8 @@ pub(crate) struct Shared {
     pub files: Pool,
     pub options: Options,
     pub log_id: u64,
+    /// It belongs to a node that repairs itself, and has a `State::member`.
+    pub is_member: bool,
     pub state: Mutex<State>,
     /// Notified when the store is poisoned, no matter which task failed.
     pub watcher: Mutex<Option<Weak<dyn Watcher>>>,
@@ -55,6 +59,7 @@ impl Shared {
             files,
             options,
             log_id: state.hard_state_file.current.log_id,
+            is_member: state.member.is_some(),
             state: Mutex::new(state),
             watcher: Mutex::new(None),
             _lock: lock,
@@ -66,6 +71,14 @@ impl Shared {
     #[inline]
     pub fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
+    }
+
+    pub fn with_member<T>(&self, act: impl FnOnce(&mut MemberState) -> T) -> T {
+        act(self
+            .state()
+            .member
+            .as_mut()
+            .expect("it is a member's store"))
     }
 
     /// The size at which a segment is closed, in bytes.

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::task::Waker;
 
+use super::MemberState;
 use super::cache::Cache;
 use super::garbage::Garbage;
 use super::pins::Pins;
@@ -108,6 +109,7 @@ pub(crate) struct State {
     pub space: Space,
     /// Obsolete files, which the cleaner will remove.
     pub garbage: Garbage,
+    pub member: Option<Box<MemberState>>,
 
     // --- what the tasks are doing
     pub publishers: Publishers,
@@ -181,6 +183,7 @@ impl State {
             reserve: Reserve::default(),
             space: Space::default(),
             garbage: Garbage::default(),
+            member: None,
             publishers: Publishers::default(),
             is_writing: false,
             stalled: None,

@@ -31,7 +31,10 @@ impl SnapshotReader {
     /// Opens the snapshot of a directory. Checks the header, the membership, and whether the file
     /// has the length that the header states.
     pub(crate) async fn open(dir: &Dir) -> Result<Self> {
-        let file = dir.open(super::NAME).await?;
+        SnapshotReader::of(dir.open(super::NAME).await?).await
+    }
+
+    pub(crate) async fn of(file: Handle) -> Result<Self> {
         let mut sector = [0; SECTOR];
         file.read(&mut sector, 0).await?;
         let header = match Header::decode(&sector) {

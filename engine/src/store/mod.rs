@@ -5,6 +5,7 @@
 //! [`Store::persisted`] reports which batches are durable. A store starts no threads: its *host*
 //! (`Threads`, or your own loop) must step the writer and the other [`Tasks`].
 
+mod member;
 mod read;
 mod reader;
 mod scan;
@@ -21,7 +22,8 @@ pub use crate::report::Report;
 pub use crate::shared::Ticket;
 pub use crate::snapshot::SnapshotReader;
 pub use crate::tasks::{
-    Cleaner, CommitHintWriter, Install, Installed, Preallocator, SnapshotSource, Tasks, Writer,
+    Cleaner, CommitHintWriter, Install, Installed, Preallocator, SnapshotSource, Tasks, Upkeep,
+    Writer,
 };
 pub use reader::LogReader;
 pub use scan::LogScan;
@@ -39,7 +41,7 @@ use crate::shared::reserve::Overdraft;
 use crate::shared::space::{self, Usage};
 use crate::shared::{QueuedBatch, Shared, State, Watcher};
 use crate::sync::lock;
-use crate::{recovery, tasks};
+use crate::tasks;
 
 /// The most data that an entry can have, in bytes. Its record on the disk is at most 1 GiB long.
 pub const ENTRY_BYTES_MAX: usize = (1 << 30) - 64;
@@ -87,11 +89,7 @@ impl Store {
     /// failed sync between two reads. Then this open fails, and the next one finds a torn tail.
     pub fn open(host: Host, dir: &Path, options: Options) -> Job<Result<(Store, Report)>> {
         let dir = dir.to_owned();
-        Job::new(async move {
-            let (shared, report) = recovery::open(host, &dir, options).await?;
-            let shared = Arc::new(shared);
-            Ok((Store { shared }, report))
-        })
+        Job::new(async move { Store::open_as(host, &dir, options, None).await })
     }
 
     /// Submits a batch. It is visible to readers at once, and durable once [`Store::persisted`]
@@ -394,7 +392,12 @@ impl Store {
         meta: SnapshotMeta,
         data: Box<dyn SnapshotSource>,
     ) -> Job<Result<bool>> {
-        tasks::save(self.shared.clone(), meta, data)
+        tasks::save(
+            self.shared.clone(),
+            meta,
+            data,
+            /* replaces_equal */ false,
+        )
     }
 
     /// Begins to receive the leader's snapshot.

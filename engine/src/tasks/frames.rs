@@ -19,6 +19,8 @@ pub(super) const WRITE_BACK: u64 = 1 << 20;
 pub(super) struct Frames<'a> {
     /// The segment's initial CRC state.
     pub seed: Seed,
+    /// The segment has version 3.
+    pub masks: bool,
     /// The log is durable up to this index. Each record stores it, for recovery.
     pub floor: Index,
     /// The position after the last encoded frame.
@@ -44,7 +46,9 @@ impl Frames<'_> {
             }
             let start = self.buf.len();
             let prev_crc = self.end.prev_crc;
-            let crc = record::encode(entry, prev_crc, self.floor, &self.seed, self.buf);
+            let crc = record::encode(
+                entry, prev_crc, self.floor, &self.seed, self.masks, self.buf,
+            );
             self.end = Mark {
                 index: entry.index.next(),
                 offset: self.end.offset + (self.buf.len() - start) as u64,

@@ -107,7 +107,7 @@ impl Group {
     }
 }
 
-fn bytes_on_disk(entries: &[Entry]) -> u64 {
+pub(super) fn bytes_on_disk(entries: &[Entry]) -> u64 {
     let frame = |e: &Entry| record::frame_len(e.data.len()) as u64;
     entries.iter().map(frame).sum()
 }

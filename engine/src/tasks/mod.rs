@@ -14,8 +14,10 @@ mod new_segment;
 mod preallocator;
 mod publish;
 mod save;
+mod scrub;
 mod snapshot_writer;
 mod sync;
+mod upkeep;
 mod writer;
 
 pub use all::Tasks;
@@ -27,6 +29,7 @@ pub(crate) use new_segment::{NewSegment, link_before, publish_segment};
 pub use preallocator::Preallocator;
 pub(crate) use save::save;
 pub use snapshot_writer::SnapshotSource;
+pub use upkeep::Upkeep;
 pub use writer::Writer;
 
 use crate::job::Job;

@@ -68,7 +68,8 @@ impl<'a> NewSegment<'a> {
             created_at_ms: shared.host.env.now_ms(),
         };
         let start = start_mark(&header);
-        buf.extend_from_slice(&header.encode());
+        let masks = shared.state().member.as_ref().is_some_and(|m| m.masks);
+        buf.extend_from_slice(&header.encode_for(masks));
         let (tmp, file, mode) = if let Some(p) = prepared {
             sometimes!(PreparedUsed);
             (p.name, p.file, SyncMode::Data)
@@ -98,6 +99,7 @@ impl<'a> NewSegment<'a> {
             mode,
             frames: Frames {
                 seed: Seed::new(header.nonce),
+                masks: masks && rule!(SparseRecordsAreMasked),
                 floor,
                 end: start,
                 marks: Vec::new(),
@@ -155,7 +157,8 @@ impl<'a> NewSegment<'a> {
         let file = file
             .renamed(shared.dir.join(&name))
             .pooled(&shared.files, name);
-        let segment = Segment::with_places(header, file, self.places);
+        let mut segment = Segment::with_places(header, file, self.places);
+        segment.masks = self.frames.masks;
         segment.grown_to(end.offset.max(self.prepared_bytes));
         Ok((Arc::new(segment), end))
     }

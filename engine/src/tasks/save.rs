@@ -16,11 +16,13 @@ use crate::shared::Shared;
 use crate::sometimes::sometimes;
 
 /// The job of [`crate::store::Store::save_snapshot`]. `Ok(true)`: the snapshot is durable.
-/// `Ok(false)`: it was discarded, because the current one covers at least as much.
+/// `Ok(false)`: it was discarded, because the current one covers at least as much. With
+/// `replaces_equal`, it replaces one that covers exactly as much, which may be damaged.
 pub(crate) fn save(
     shared: Arc<Shared>,
     meta: SnapshotMeta,
     mut source: Box<dyn SnapshotSource>,
+    replaces_equal: bool,
 ) -> Job<Result<bool>> {
     Job::new(async move {
         {
@@ -36,7 +38,7 @@ pub(crate) fn save(
         let mut writer = SnapshotWriter::create(&shared, meta).await?;
         let mut tmp = TmpGuard::new(&shared, &writer);
         let saved = match stream(&shared, &mut source, &mut writer).await {
-            Ok(()) => sync_and_rename(&shared, writer).await,
+            Ok(()) => sync_and_rename(&shared, writer, replaces_equal).await,
             Err(e) => Err(e),
         };
         if matches!(saved, Ok(true)) {
@@ -59,8 +61,12 @@ async fn stream(
     writer.finish_data().await
 }
 
-async fn sync_and_rename(shared: &Shared, writer: SnapshotWriter) -> Result<bool> {
-    let last_index = writer.meta.last_index;
+async fn sync_and_rename(
+    shared: &Shared,
+    writer: SnapshotWriter,
+    replaces_equal: bool,
+) -> Result<bool> {
+    let last_index = writer.meta.last_index + u64::from(replaces_equal);
     // A lock against other saves and installs.
     let _publishing = Publishing::begin(shared).await;
     if !is_newer(shared, last_index) && rule!(SnapshotsNeverGoBack) {

@@ -21,7 +21,7 @@
 use std::sync::Arc;
 
 use super::frames::{Frames, PIECE, WRITE_BACK};
-use super::group::Group;
+use super::group::{Group, bytes_on_disk};
 use super::new_segment::{NewSegment, link_before, publish_segment};
 use super::step_running;
 use super::sync::{sync_data, sync_unsynced};
@@ -299,9 +299,17 @@ async fn append(shared: &Shared, active: Active, group: &mut Group) -> Result<()
     let (segment, start) = (active.segment, active.end);
     let all_synced = shared.state().unsynced.is_empty();
     let entries = &group.entries;
+    if shared.is_member && rule!(MembersAppendIntoAllocatedSpace) {
+        // After a crash a file that grows may show stale data, which can't be told from damage.
+        let (allocated, end) = (segment.bytes(), start.offset + bytes_on_disk(entries));
+        if end > allocated {
+            segment.file.allocate(allocated, end - allocated).await?;
+        }
+    }
     let early_writeback = || EarlyWriteback::new(start.offset, WRITE_BACK);
     let mut frames = Frames {
         seed: Seed::new(segment.header.nonce),
+        masks: segment.masks,
         floor: group.floor,
         end: start,
         marks: Vec::with_capacity(entries.len()),

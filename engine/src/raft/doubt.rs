@@ -1,0 +1,190 @@
+//! The rules for a member that may have forgotten what it promised (`docs/repair.md`).
+//!
+//! Raft is safe because a voter refuses each candidate whose log ends before its own. So a member
+//! that may have lost entries judges candidates, itself included, by an upper bound of where its log
+//! ended. The doubt ends when its log reaches that bound.
+//!
+//! A member that may have forgotten a vote counts for nothing, until a leader has created an entry
+//! and committed it without that member. No candidate that it voted for has that entry, so none can
+//! win any more. From then on, that entry is its bound.
+
+use super::core::{Raft, State};
+use super::{Body, LogView, quorum};
+use crate::entry::{Entry, EntryKind};
+use crate::error::Result;
+use crate::event::Why;
+use crate::ids::{Index, NodeId};
+use crate::repair::memory::Promised;
+use crate::repair::{Doubt, Position};
+use crate::rule::rule;
+
+impl Raft {
+    pub(crate) fn doubt(&self) -> Option<Doubt> {
+        self.doubt
+    }
+
+    pub(crate) fn raise_doubt(&mut self, doubt: Option<Doubt>) {
+        self.doubt = self.doubt.max(doubt);
+        if self.doubt == Some(Doubt::Votes) && !matches!(self.state, State::Follower) {
+            self.become_follower(self.term(), None, None);
+        }
+    }
+
+    /// Whether a log that ends at `last` has all that this member may have forgotten.
+    pub(super) fn vouches_for(&self, last: Position) -> bool {
+        match self.doubt {
+            None => true,
+            Some(Doubt::Entries(bound)) => last >= bound || !rule!(LostEntriesStillCountInVotes),
+            Some(Doubt::Votes) => !rule!(ForgetfulMembersDoNotVote),
+        }
+    }
+
+    /// A member in doubt may have the best log, and can win if the others alone are a majority.
+    pub(super) fn may_campaign_in_doubt(&self) -> bool {
+        match self.doubt {
+            None => true,
+            Some(Doubt::Entries(_)) => {
+                quorum::holds_for_majority(self.membership(), |id| id != self.config.id)
+            }
+            Some(Doubt::Votes) => false,
+        }
+    }
+
+    /// Ends the doubt once the durable log has reached its bound.
+    pub(crate) fn review_doubt(&mut self, log: &dyn LogView) -> Result<()> {
+        if let Some(Doubt::Entries(bound)) = self.doubt
+            && !self.is_finishing_install()
+        {
+            let index = self.durable_index();
+            let term = self.view(log).term_if_kept(index)?;
+            if term.is_some_and(|term| Position::new(term, index) >= bound) {
+                self.doubt = None;
+            }
+        }
+        Ok(())
+    }
+
+    /// `None` while the term is not durable.
+    pub(crate) fn promised(&self) -> Option<Promised> {
+        let durable = self.durable_index();
+        let promised = Promised {
+            term: self.term(),
+            // No other leader of this term can replace these entries.
+            index: if self.is_leader() {
+                durable
+            } else {
+                self.matched_index().min(durable)
+            },
+            committed: self.commit_index.min(durable),
+        };
+        (self.durability.hard_state_waits_for().is_none()).then_some(promised)
+    }
+
+    /// A new incarnation of the member may have less than the last one has acknowledged.
+    pub(crate) fn member_restarted(&mut self, id: NodeId, log: &dyn LogView) {
+        let progress = self.new_progress(self.view(log).last_index().next());
+        if let State::Leader(leader) = &mut self.state
+            && let Some(known) = leader.progress.get_mut(&id)
+            && rule!(LeadersProbeRestartedMembers)
+        {
+            *known = progress;
+        }
+    }
+
+    /// Whether the member's answers count for commits, reads and the leader's quorum.
+    pub(crate) fn count_member(&mut self, id: NodeId, is_counted: bool) {
+        if let State::Leader(leader) = &mut self.state
+            && let Some(progress) = leader.progress.get_mut(&id)
+        {
+            progress.is_counted = is_counted || !rule!(ForgetfulMembersDoNotCount);
+        }
+    }
+
+    /// On a leader: the end of a log that has all that member `id` may have lost. If it has lost its
+    /// votes, that is known only once a new entry is committed.
+    pub(crate) fn clearance(
+        &mut self,
+        id: NodeId,
+        restores_vote: bool,
+        log: &dyn LogView,
+    ) -> Result<Option<Position>> {
+        let (term, last_index) = (self.term(), self.view(log).last_index());
+        let may_propose = self.proposing_leader().is_ok();
+        let State::Leader(leader) = &mut self.state else {
+            return Ok(None);
+        };
+        let Some(progress) = leader.progress.get_mut(&id) else {
+            return Ok(None);
+        };
+        if !restores_vote || !rule!(VotesReturnAfterANewCommit) {
+            return Ok(Some(Position::new(term, last_index)));
+        }
+        if progress.fence.is_none() && may_propose {
+            progress.fence = Some(last_index.next());
+            self.append_blank(log)?;
+            return Ok(None);
+        }
+        let fence = progress.fence.filter(|index| *index <= self.commit_index);
+        Ok(fence.map(|index| Position::new(term, index)))
+    }
+
+    /// Lowers the bound to what the leader has named. Returns whether it has done so.
+    pub(crate) fn take_clearance(
+        &mut self,
+        from: NodeId,
+        last: Position,
+        restores_vote: bool,
+    ) -> bool {
+        // The term must be durable. Otherwise a restart could acknowledge the entries of an earlier
+        // leader, against a forgotten vote.
+        let is_current = (self.leader, self.term()) == (Some(from), last.term)
+            && self.durability.hard_state_waits_for().is_none();
+        let is_valid = is_current && restores_vote == (self.doubt == Some(Doubt::Votes));
+        if is_valid {
+            self.doubt = self.doubt.min(Some(Doubt::Entries(last)));
+        }
+        is_valid
+    }
+
+    /// From now on, a blank entry names the term of the entry before it: see `repair/survey.rs`.
+    pub(crate) fn link_terms(&mut self) {
+        self.links_terms = true;
+    }
+
+    /// No client has proposed this entry, so it has no timestamp.
+    pub(super) fn append_blank(&mut self, log: &dyn LogView) -> Result<Index> {
+        let (_, prev_term) = self.view(log).last()?;
+        let data = prev_term.0.to_le_bytes();
+        let data = if self.links_terms { &data[..] } else { &[] };
+        self.append_own(EntryKind::Blank, data.into(), 0, log)
+    }
+
+    /// Whether entries from `first` on may be taken from a member that does not lead.
+    pub(crate) fn may_adopt(&self, first: Index, log: &dyn LogView) -> bool {
+        !self.is_in_lease()
+            && !self.is_finishing_install()
+            && self.durable_index() == self.view(log).last_index()
+            && first > self.matched_index()
+    }
+
+    /// Appends entries that continue a part of the log, and raise its last position. That is as safe
+    /// as if their leader's message had come earlier.
+    pub(crate) fn adopt(&mut self, entries: &[Entry], log: &dyn LogView) -> Result<()> {
+        let terms = entries.iter().map(|entry| entry.term);
+        self.become_follower(terms.fold(self.term(), Ord::max), None, None);
+        self.append(entries, log)
+    }
+
+    /// A leader that is about to stop asks its best follower to take over.
+    pub(crate) fn abdicate(&mut self, why: impl Into<Option<Why>>) {
+        let State::Leader(leader) = &self.state else {
+            return;
+        };
+        let voters = leader.progress.iter().filter(|(id, _)| self.is_voter(**id));
+        let successor = voters.max_by_key(|(_, progress)| progress.counted_index());
+        if let Some((&to, _)) = successor {
+            self.send(to, Body::TimeoutNow);
+        }
+        self.become_follower(self.term(), None, why);
+    }
+}

@@ -1,0 +1,123 @@
+//! What an open adds for a cluster's member that repairs itself: it does not refuse damage but
+//! salvages the rest, and it begins a new incarnation.
+
+use super::notes::Notes;
+use super::{Survey, find, salvage};
+use crate::dir::{Dir, Pool};
+use crate::error::Result;
+use crate::hard_state;
+use crate::host::Host;
+use crate::ids::{Index, NodeId, Term};
+use crate::repair::file::{self, MemberFile};
+use crate::repair::memory::{Memory, Promised};
+use crate::repair::{Doubt, Position};
+use crate::rule::rule;
+
+/// The member for which a store is opened.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Role {
+    pub id: NodeId,
+    /// It has founded its cluster alone. Until it has met a peer, it refuses damage.
+    pub began_alone: bool,
+}
+
+/// The file `member`, and what it is to say.
+#[derive(Debug)]
+pub(super) struct Member {
+    pub file: MemberFile,
+    pub memory: Memory,
+}
+
+impl Member {
+    async fn read(host: &Host, dir: &Dir, names: &[String], id: NodeId) -> Result<Self> {
+        let has = |wanted| names.iter().any(|name| name == wanted);
+        let new = |doubt| Memory::new(id, host.env.random(), doubt);
+        if !has(file::NAME) {
+            let (file, memory) = (MemberFile::missing(), new(None));
+            return Ok(Member { file, memory });
+        }
+        let (file, memory) = MemberFile::read(dir).await?;
+        // With a copy of another member's directory, this one has none of its own votes.
+        let memory = memory.filter(|memory| memory.id == id);
+        let mut memory = memory.unwrap_or_else(|| new(Some(Doubt::Votes)));
+        if !has(hard_state::NAME) {
+            memory.doubt = Some(Doubt::Votes);
+        }
+        Ok(Member { file, memory })
+    }
+
+    /// What must have been lost, if the files end at `last`, in this term and this generation.
+    pub fn shortfall(&self, term: Term, last: Position, generation: u64) -> Option<Doubt> {
+        let Memory {
+            promised, doubt, ..
+        } = self.memory;
+        if term < promised.term.max(last.term) && rule!(LostVotesAreDoubted) {
+            return Some(Doubt::Votes);
+        }
+        let is_short = promised.exceeds(Promised::at_most(term, last.index, doubt))
+            || generation < self.memory.generation;
+        (is_short && rule!(MembersRememberTheirLog))
+            .then_some(Doubt::Entries(Position::open_ended(term)))
+    }
+
+    fn is_consistent_with(&self, found: &Survey) -> bool {
+        let term = found.hard_state.current.hard_state.term;
+        let last = Position::new(found.log.end.prev_term, found.log.end.index.prev());
+        self.shortfall(term, last, found.generation).is_none()
+    }
+}
+
+/// Whatever else opens the store would take a shortened log for the member's whole one.
+pub(super) async fn refuse_if_in_doubt(dir: &Dir, names: &[String]) -> Result<()> {
+    if names.iter().any(|name| name == file::NAME)
+        && let (_, memory) = MemberFile::read(dir).await?
+        && memory.is_none_or(|memory| memory.doubt.is_some())
+    {
+        return Err(crate::Error::Misuse(
+            "it belongs to a cluster's member whose repair is not finished: open it as that member",
+        ));
+    }
+    Ok(())
+}
+
+/// The first half of a member's open. It changes the directory only if that is damaged.
+pub(super) async fn find_or_salvage(
+    host: &Host,
+    files: &Pool,
+    names: Vec<String>,
+    Role { id, began_alone }: Role,
+) -> Result<(Survey, Notes, Member)> {
+    let dir = files.dir();
+    let mut member = Member::read(host, dir, &names, id).await?;
+    let had_file = names.iter().any(|name| name == file::NAME);
+    let is_suspect = names.iter().any(|name| name == file::SUSPECT);
+    let is_alone = began_alone && member.memory.peers.is_empty() && member.memory.doubt.is_none();
+    let mut intact = None;
+    if !is_suspect {
+        let mut notes = Notes::of_member(host.env.clone());
+        match find(host, files, names, false, &mut notes).await {
+            Ok(found) if member.is_consistent_with(&found) => intact = Some((found, notes)),
+            Err(error) if is_alone || !error.is_damage() => return Err(error),
+            _ => {}
+        }
+    }
+    let (found, notes) = if let Some(intact) = intact {
+        intact
+    } else {
+        salvage::salvage(host, dir, &mut member).await?;
+        let mut notes = Notes::of_member(host.env.clone());
+        let found = find(host, files, dir.list().await?, false, &mut notes).await?;
+        (found, notes)
+    };
+    let (memory, slot) = (&mut member.memory, found.hard_state.current);
+    if had_file && member.file.log_id != slot.log_id || !had_file && notes.has_member_segments {
+        // The file is not this log's, or is missing. It may have held a doubt.
+        memory.doubt = Some(Doubt::Votes);
+    } else if !had_file {
+        memory.is_upgrading = slot.hard_state.term > Term(0) || found.log.end.index > Index(1);
+    }
+    member.file.log_id = slot.log_id;
+    memory.generation = found.log.live.last().map_or(0, |s| s.header.generation);
+    memory.begin_incarnation(host.env.random());
+    Ok((found, notes, member))
+}

@@ -1,0 +1,348 @@
+//! Turns a member's damaged directory into one that opens. It reads everything, keeps the snapshot
+//! and the segments up to the first damaged one, and sets the rest aside (`repair/aside.rs`).
+//!
+//! The order makes it safe to crash anywhere:
+//!
+//! 1. The file `suspect` is created, so that the next open comes here again.
+//! 2. The doubt is recorded, while the evidence for it still exists.
+//! 3. An empty segment ends the log, and hides all that follows.
+//! 4. Segments are moved, then the snapshot: it may be what makes some of them dead.
+//! 5. The file `suspect` is removed.
+
+use super::decide::{find_live, is_continued};
+use super::member::Member;
+use crate::bytes::LOG_ID_AT;
+use crate::commit_hint;
+use crate::dir::Dir;
+use crate::entry::HardState;
+use crate::error::{Corruption, Error, Result};
+use crate::hard_state::{self, HardStateFile, Slot};
+use crate::host::Host;
+use crate::ids::Index;
+use crate::job::yield_now;
+use crate::log::segment::{self, Link, SegmentHeader};
+use crate::repair::file::SUSPECT;
+use crate::repair::memory::Promised;
+use crate::repair::survey::{Survey, persistently, read_tolerantly, survey};
+use crate::repair::{Doubt, Position, RepairEvent, aside};
+use crate::rule::rule;
+use crate::snapshot::{self, SnapshotReader};
+
+struct Snapshot {
+    header: Option<snapshot::Header>,
+    is_intact: bool,
+}
+
+struct Segment {
+    name: String,
+    /// If the header is damaged, this has only what the name says.
+    header: SegmentHeader,
+    /// `None`: the header is damaged.
+    survey: Option<Survey>,
+    is_damaged: bool,
+}
+
+/// `None` for damage.
+fn unless_damaged<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.is_damage() => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Makes the next open read everything.
+pub(crate) async fn mark_suspect(dir: &Dir) -> Result<()> {
+    match dir.create_new(SUSPECT).await {
+        Err(Error::Io { source, .. }) if source.kind() == std::io::ErrorKind::AlreadyExists => {}
+        created => drop(created?),
+    }
+    dir.sync().await
+}
+
+pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Result<()> {
+    let names = dir.list().await?;
+    let has = |wanted| names.iter().any(|name| name == wanted);
+    let opened = unless_damaged(persistently(|| HardStateFile::open(dir)).await)?;
+    let slot = opened.as_ref().map(|(file, _)| file.current);
+    let has_votes = opened.is_some_and(|(_, bad_slot)| bad_slot.is_none());
+    let snapshot = match has(snapshot::NAME) {
+        true => Some(read_snapshot(dir).await?),
+        false => None,
+    };
+    let snapshot_header = snapshot.as_ref().and_then(|snapshot| snapshot.header);
+    let min_generation = snapshot_header.map_or(0, |header| header.min_generation);
+    let (segments, live) = read_segments(dir, &names, min_generation).await?;
+    let log_id = common_log_id(dir, slot, snapshot_header, &segments)?;
+    let log_id = log_id.unwrap_or(member.file.log_id);
+
+    let end_of = |header: snapshot::Header| Position::new(header.last_term, header.last_index);
+    let has_snapshot = snapshot.as_ref().is_some_and(|snapshot| snapshot.is_intact);
+    let covered = snapshot_header.filter(|_| has_snapshot).map(end_of);
+    let covered = covered.unwrap_or_default();
+    let kept = run_to_keep(&segments, &live, covered);
+    let kept_end = kept.last().map_or(covered, |at| segments[*at].end());
+
+    // Where the log ended before the damage, if that can be told.
+    let log_end = match live.last() {
+        Some(at) => segments[*at].survey.as_ref().and_then(|found| found.last),
+        None => Some(Position::default()),
+    };
+    let snapshot_end = match &snapshot {
+        Some(snapshot) => snapshot.header.map(end_of),
+        None => Some(Position::default()),
+    };
+    let term = slot.map(|slot| slot.hard_state.term).unwrap_or_default();
+    let claim = log_end
+        .zip(snapshot_end)
+        .map(|(log, covered)| log.max(covered));
+    let claim = claim.unwrap_or(Position::open_ended(term));
+    let generations = segments.iter().map(|segment| segment.header.generation);
+    let generation = generations.max().unwrap_or(0).max(min_generation);
+    let hint = read_hint(dir, log_id, has(commit_hint::NAME)).await?;
+    member.memory.promised.committed = member.memory.promised.committed.max(hint);
+    let doubts = [
+        member.memory.doubt,
+        (claim > kept_end).then_some(Doubt::Entries(claim)),
+        (!has_votes && rule!(LostVotesAreDoubted)).then_some(Doubt::Votes),
+        member.shortfall(term, claim.max(kept_end), generation),
+    ];
+
+    // The reserve is among these, and its space may be needed now.
+    for name in names.iter().filter(|name| name.ends_with(".tmp")) {
+        dir.unlink(name).await?;
+    }
+    mark_suspect(dir).await?;
+    let memory = &mut member.memory;
+    memory.doubt = doubts.into_iter().flatten().max();
+    (memory.promised, memory.generation) = (Promised::default(), 0);
+    member.file.log_id = log_id;
+    member.file.write(dir, memory).await?;
+    dir.unlink(commit_hint::NAME).await?;
+
+    let mover = Mover {
+        host,
+        dir,
+        incarnation: memory.number,
+    };
+    if !has_votes || term < kept_end.term {
+        if has(hard_state::NAME) {
+            mover.set_aside(hard_state::NAME, true).await?;
+        }
+        let tmp = format!("{}-{:016x}.tmp", hard_state::NAME, host.env.random());
+        let mut file = HardStateFile::create(dir, log_id, &tmp).await?;
+        let (term, vote) = (term.max(kept_end.term), None);
+        file.write(HardState { term, vote }).await?;
+    }
+    if kept.last() != live.last() {
+        let last = kept.last().map(|at| &segments[*at]);
+        end_log(host, dir, last, kept_end, log_id, generation + 1).await?;
+    }
+    for (at, segment) in segments.iter().enumerate() {
+        if !kept.contains(&at) {
+            mover.set_aside(&segment.name, segment.is_damaged).await?;
+        }
+    }
+    dir.sync().await?;
+    if snapshot.is_some() && !has_snapshot {
+        mover.set_aside(snapshot::NAME, true).await?;
+        dir.sync().await?;
+    }
+    dir.unlink(SUSPECT).await?;
+    dir.sync().await
+}
+
+struct Mover<'a> {
+    host: &'a Host,
+    dir: &'a Dir,
+    incarnation: u64,
+}
+
+impl Mover<'_> {
+    async fn set_aside(&self, name: &str, is_damaged: bool) -> Result<()> {
+        let new_name = aside::name_for(name, self.incarnation, is_damaged);
+        if rule!(DamagedFilesAreKept) {
+            self.dir.rename(name, &new_name).await?;
+        }
+        // A rename does nothing if both names are links to one file, as `prepare_repair` leaves them.
+        self.dir.unlink(name).await?;
+        if is_damaged {
+            let (path, kept_as) = (self.dir.join(name), self.dir.join(&new_name));
+            (self.host.env).observe_repair(RepairEvent::SetAside { path, kept_as });
+        }
+        Ok(())
+    }
+}
+
+async fn read_snapshot(dir: &Dir) -> Result<Snapshot> {
+    let read_all = || async {
+        let reader = SnapshotReader::open(dir).await?;
+        let mut offset = 0;
+        while offset < reader.data_len() {
+            offset += reader.read(offset)?.len() as u64;
+            yield_now().await;
+        }
+        Ok(())
+    };
+    let is_intact = unless_damaged(persistently(read_all).await)?.is_some();
+    let sector = first_sector(dir, snapshot::NAME).await?;
+    let header = sector.and_then(|sector| snapshot::Header::decode(&sector).ok()?);
+    Ok(Snapshot { header, is_intact })
+}
+
+async fn first_sector(dir: &Dir, name: &str) -> Result<Option<crate::bytes::Sector>> {
+    let read = || async {
+        let mut sector = [0; crate::bytes::SECTOR];
+        dir.open(name).await?.read(&mut sector, 0).await?;
+        Ok(sector)
+    };
+    unless_damaged(persistently(read).await)
+}
+
+async fn read_hint(dir: &Dir, log_id: u64, exists: bool) -> Result<Index> {
+    if !exists {
+        return Ok(Index(0));
+    }
+    let found = unless_damaged(commit_hint::read(dir, log_id).await)?;
+    Ok(found.and_then(|found| found.hint).unwrap_or_default())
+}
+
+/// All segments, and the positions of the live ones among them.
+async fn read_segments(
+    dir: &Dir,
+    names: &[String],
+    min_generation: u64,
+) -> Result<(Vec<Segment>, Vec<usize>)> {
+    let mut found = Vec::new();
+    for name in names {
+        let Some((base, generation)) = segment::parse_name(name) else {
+            continue;
+        };
+        let decoded = first_sector(dir, name)
+            .await?
+            .map(|s| SegmentHeader::decode(&s));
+        let header = match decoded {
+            Some(Err(version)) => return Err(dir.open(name).await?.too_new(version)),
+            Some(Ok(header)) => header.filter(|header| header.file_name() == *name),
+            None => None,
+        };
+        found.push((name, header, SegmentHeader::of_name(base, generation)));
+    }
+    let headers: Vec<_> = found
+        .iter()
+        .map(|(_, good, of_name)| good.unwrap_or(*of_name))
+        .collect();
+    let live = find_live(&headers, min_generation).live;
+    let mut segments = Vec::new();
+    for (at, (name, good, _)) in found.into_iter().enumerate() {
+        let mut segment = Segment {
+            name: name.clone(),
+            header: headers[at],
+            survey: None,
+            is_damaged: true,
+        };
+        if let Some(header) = good {
+            let next = live.iter().skip_while(|other| **other != at).nth(1);
+            let until = next.map_or(Index(u64::MAX), |next| headers[*next].base);
+            let (mut bytes, is_unreadable) = read_tolerantly(&dir.open(name).await?).await?;
+            let found = survey(&mut bytes, &header, until);
+            segment.is_damaged = found.is_damaged || is_unreadable;
+            segment.survey = Some(found);
+        }
+        segments.push(segment);
+    }
+    Ok((segments, live))
+}
+
+/// Refuses the files of different logs: it is for an operator to say which ones belong here.
+fn common_log_id(
+    dir: &Dir,
+    slot: Option<Slot>,
+    snapshot: Option<snapshot::Header>,
+    segments: &[Segment],
+) -> Result<Option<u64>> {
+    let segments = segments.iter().filter(|segment| segment.survey.is_some());
+    let mut files = (slot.map(|slot| (hard_state::NAME, slot.log_id)).into_iter())
+        .chain(snapshot.map(|header| (snapshot::NAME, header.log_id)))
+        .chain(segments.map(|segment| (segment.name.as_str(), segment.header.log_id)));
+    let log_id = files.next().map(|(_, log_id)| log_id);
+    match files.find(|(_, other)| Some(*other) != log_id) {
+        None => Ok(log_id),
+        Some((name, _)) => Err(Error::Corrupt {
+            path: dir.join(name),
+            offset: LOG_ID_AT,
+            what: Corruption::Foreign,
+        }),
+    }
+}
+
+impl Segment {
+    fn sound(&self) -> Option<&Survey> {
+        self.survey.as_ref().filter(|_| !self.is_damaged)
+    }
+
+    fn end(&self) -> Position {
+        let end = self.sound().expect("it is kept").sound_end;
+        Position::new(end.prev_term, end.index.prev())
+    }
+
+    fn is_continued_by(&self, next: &Segment) -> bool {
+        next.sound().is_some()
+            && next.header.prev.generation == self.header.generation
+            && self
+                .sound()
+                .is_some_and(|found| is_continued(found.sound_end, &next.header))
+    }
+
+    /// Whether the log passes through this position here, or begins right after it.
+    fn passes(&self, at: Position) -> bool {
+        let start = Position::new(self.header.prev.term, self.header.base.prev());
+        self.sound().is_some_and(|found| {
+            let has = found.pieces.iter().any(|piece| piece.span.has(at));
+            start == at || (has && at.index < found.sound_end.index)
+        })
+    }
+}
+
+/// The longest unbroken run of intact segments that continues the snapshot.
+fn run_to_keep(segments: &[Segment], live: &[usize], covered: Position) -> Vec<usize> {
+    let runs = live.chunk_by(|a, b| segments[*a].is_continued_by(&segments[*b]));
+    let mut runs = runs.filter(|run| run.iter().any(|at| segments[*at].passes(covered)));
+    runs.next_back().unwrap_or_default().to_vec()
+}
+
+/// Adds an empty segment after `end`, which is in `last` or else the snapshot's end.
+async fn end_log(
+    host: &Host,
+    dir: &Dir,
+    last: Option<&Segment>,
+    end: Position,
+    log_id: u64,
+    generation: u64,
+) -> Result<()> {
+    let mut prev = Link {
+        term: end.term,
+        ..Link::default()
+    };
+    if let Some((last, found)) = last.and_then(|last| Some((last, last.sound()?))) {
+        prev = if found.sound_end.index == last.header.base {
+            last.header.prev // the new segment replaces this empty one
+        } else {
+            Link {
+                generation: last.header.generation,
+                end: found.sound_end.offset,
+                crc: found.sound_end.prev_crc,
+                ..prev
+            }
+        };
+    }
+    let header = SegmentHeader {
+        log_id,
+        base: end.index.next(),
+        generation,
+        nonce: host.env.random(),
+        prev,
+        floor: end.index,
+        created_at_ms: host.env.now_ms(),
+    };
+    segment::create_empty(dir, &header, true, host.env.random()).await
+}

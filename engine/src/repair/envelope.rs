@@ -1,0 +1,198 @@
+//! What members that repair themselves send each other: the open form of Raft's [`Message`].
+
+use std::fmt;
+
+use super::memory::{Incarnation, Peer, Promised};
+use super::wire::Wire;
+use super::{Holdings, Position};
+use crate::entry::Entry;
+use crate::ids::NodeId;
+use crate::raft::Message;
+
+/// A message of Raft or of the repair, with the incarnations of its sender and its receiver.
+///
+/// A transport sends [`Envelope::message`] as it always has, and [`Envelope::attachment`] beside
+/// it. To a peer of an older version it sends the message alone.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Envelope {
+    pub(crate) from: NodeId,
+    pub(crate) to: NodeId,
+    /// `None`: the sender does not repair itself.
+    pub(crate) stamp: Option<Stamp>,
+    pub(crate) content: Content,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Content {
+    Raft(Message),
+    Repair(Box<Note>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct Stamp {
+    /// The nonce of the sender's incarnation.
+    pub from: u64,
+    /// That of the receiver, as far as the sender has admitted one. Otherwise 0.
+    pub to: u64,
+    pub promised: Promised,
+    pub recall: Recall,
+    /// The sender is in doubt, and no leader has told it yet what it needs.
+    pub needs_clearance: bool,
+}
+
+/// Whether a member knows its votes. This only rises within an incarnation, so the order in which
+/// messages arrive does not matter.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Recall {
+    #[default]
+    Kept,
+    Lost,
+    Regained,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Note {
+    Hello(Hello),
+    /// From a leader: a log up to `last` has all that the receiver may have lost.
+    Clearance {
+        last: Position,
+        restores_vote: bool,
+    },
+    Holdings(Holdings),
+    /// Asks for this entry, and those of its term after it.
+    Fetch(Position),
+    Entries(Vec<Entry>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct Hello {
+    pub incarnation: Incarnation,
+    /// What the sender remembers of the receiver.
+    pub remembered: Option<Peer>,
+    /// The receiver's memory of the sender, which the sender has compared with its disk.
+    pub checked: Option<Peer>,
+    pub wants_reply: bool,
+}
+
+/// A message from a member that does not repair itself.
+impl From<Message> for Envelope {
+    fn from(message: Message) -> Self {
+        Envelope {
+            from: message.from,
+            to: message.to,
+            stamp: None,
+            content: Content::Raft(message),
+        }
+    }
+}
+
+impl Envelope {
+    pub fn sender(&self) -> NodeId {
+        self.from
+    }
+
+    pub fn receiver(&self) -> NodeId {
+        self.to
+    }
+
+    /// `None` if it is about a repair, and the attachment says it all.
+    pub fn message(&self) -> Option<&Message> {
+        match &self.content {
+            Content::Raft(message) => Some(message),
+            Content::Repair(_) => None,
+        }
+    }
+
+    pub fn into_message(self) -> Option<Message> {
+        match self.content {
+            Content::Raft(message) => Some(message),
+            Content::Repair(_) => None,
+        }
+    }
+
+    pub(crate) fn note(&self) -> Option<&Note> {
+        match &self.content {
+            Content::Raft(_) => None,
+            Content::Repair(note) => Some(note),
+        }
+    }
+
+    /// The entries that it carries, from a leader or for a repair.
+    pub fn entries(&self) -> &[Entry] {
+        match (self.message().map(|message| &message.body), self.note()) {
+            (Some(crate::raft::Body::Append { entries, .. }), _)
+            | (_, Some(Note::Entries(entries))) => entries,
+            _ => &[],
+        }
+    }
+
+    /// The bytes of all but the message. Empty if there is nothing else.
+    pub fn attachment(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(size_of::<Stamp>() + 16);
+        if let Some(stamp) = &self.stamp {
+            stamp.put(&mut out);
+        }
+        if let Some(note) = self.note() {
+            note.put(&mut out);
+        }
+        out
+    }
+
+    /// Puts together what a transport has carried. `None` if no member can have sent that.
+    pub fn from_parts(
+        from: NodeId,
+        to: NodeId,
+        message: Option<Message>,
+        attachment: &[u8],
+    ) -> Option<Self> {
+        let (stamp, content) = match message {
+            Some(message) if (message.from, message.to) != (from, to) => return None,
+            Some(message) if attachment.is_empty() => return Some(message.into()),
+            Some(message) => (Stamp::from_all(attachment)?, Content::Raft(message)),
+            None => {
+                let (stamp, note) = Wire::from_all(attachment)?;
+                (stamp, Content::Repair(Box::new(note)))
+            }
+        };
+        Some(Envelope {
+            from,
+            to,
+            stamp: Some(stamp),
+            content,
+        })
+    }
+
+    /// The random numbers of the sender's incarnation, and of the receiver's as far as the sender
+    /// knows it.
+    pub fn incarnations(&self) -> Option<(u64, u64)> {
+        self.stamp.map(|stamp| (stamp.from, stamp.to))
+    }
+
+    /// Its name in traces.
+    pub fn name(&self) -> &'static str {
+        match &self.content {
+            Content::Raft(message) => message.body.name(),
+            Content::Repair(note) => match **note {
+                Note::Hello(_) => "hello",
+                Note::Clearance { .. } => "clearance",
+                Note::Holdings(_) => "holdings",
+                Note::Fetch(_) => "fetch",
+                Note::Entries(_) => "fetched",
+            },
+        }
+    }
+}
+
+/// Its name, and for a message of the repair what it says.
+impl fmt::Display for Envelope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())?;
+        match self.note() {
+            None => Ok(()),
+            Some(Note::Hello(hello)) => write!(f, " incarnation={}", hello.incarnation.number),
+            Some(Note::Clearance { last: at, .. } | Note::Fetch(at)) => write!(f, " {at}"),
+            Some(Note::Holdings(holdings)) => write!(f, ": {holdings}"),
+            Some(Note::Entries(entries)) => write!(f, " {} entries", entries.len()),
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! What a member reports about damage and its repair.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+use super::wire::Wire;
+use super::{Doubt, Holdings};
+use crate::ids::{Index, NodeId};
+
+/// See [`Env::observe_repair`](crate::Env::observe_repair).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RepairEvent {
+    /// A damaged file was moved to `kept_as`.
+    #[non_exhaustive]
+    SetAside { path: PathBuf, kept_as: PathBuf },
+    /// A damaged file is deleted, to stay within the limit or to make room.
+    #[non_exhaustive]
+    Dropped { path: PathBuf },
+    /// This member is in doubt. `noticed_by`: the peer that remembers more than this disk does.
+    #[non_exhaustive]
+    InDoubt {
+        doubt: Doubt,
+        noticed_by: Option<NodeId>,
+    },
+    /// A peer says that it is in doubt.
+    #[non_exhaustive]
+    PeerInDoubt { id: NodeId },
+    /// Without a leader, entries were taken from a peer, or from this member's files set aside.
+    #[non_exhaustive]
+    Fetched {
+        from: NodeId,
+        first: Index,
+        last: Index,
+    },
+    /// There is no leader, and no entry can be fetched. Reported again whenever the status changes.
+    Waiting(RepairStatus),
+    /// The doubt has ended: this is a full member again.
+    Repaired,
+    /// The scrub has found this much intact.
+    #[non_exhaustive]
+    Scrubbed { bytes: u64 },
+}
+
+impl fmt::Display for RepairEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RepairEvent::SetAside { path, kept_as } => {
+                let (path, kept_as) = (path.display(), kept_as.display());
+                write!(f, "{path} is damaged, and is kept as {kept_as}")
+            }
+            RepairEvent::Dropped { path } => {
+                write!(
+                    f,
+                    "the damaged file {} can't be kept, and is deleted",
+                    path.display()
+                )
+            }
+            RepairEvent::InDoubt { doubt, noticed_by } => {
+                if let Some(id) = noticed_by {
+                    write!(
+                        f,
+                        "the directory was wiped or rolled back, since member {id} "
+                    )?;
+                    f.write_str("remembers more of it: ")?;
+                }
+                write!(f, "this member {doubt}, and repairs itself from its peers")
+            }
+            RepairEvent::PeerInDoubt { id } => {
+                write!(f, "member {id} may have lost data, and is being repaired")
+            }
+            RepairEvent::Fetched { from, first, last } => {
+                write!(f, "took the entries {first} to {last} from member {from}")
+            }
+            RepairEvent::Waiting(status) => write!(f, "the cluster waits for a repair: {status}"),
+            RepairEvent::Repaired => f.write_str("this member is repaired, and counts again"),
+            RepairEvent::Scrubbed { bytes } => write!(f, "scrubbed {bytes} bytes"),
+        }
+    }
+}
+
+/// One member's view of the repairs in its cluster. The default says that there are none.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RepairStatus {
+    /// What this member may have forgotten.
+    pub doubt: Option<Doubt>,
+    /// The peers that were in doubt when they were last heard. A leader hears all of them.
+    pub peers_in_doubt: Vec<NodeId>,
+    /// While a member is in doubt and there is no leader: what this member and the peers that it
+    /// hears have.
+    pub holdings: BTreeMap<NodeId, Holdings>,
+    /// The first and last index of each range that one of them has lost, and none has intact.
+    pub missing: Vec<(Index, Index)>,
+}
+
+impl RepairStatus {
+    /// For a transport.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.put(&mut out);
+        out
+    }
+
+    /// The inverse of [`RepairStatus::to_bytes`]. Bytes that a later version has added are ignored.
+    pub fn from_bytes(mut bytes: &[u8]) -> Option<Self> {
+        Wire::take(&mut bytes)
+    }
+}
+
+impl fmt::Display for RepairStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut parts = Vec::new();
+        for (first, last) in &self.missing {
+            parts.push(if first == last {
+                format!("entry {first} has no intact copy")
+            } else {
+                format!("the entries {first} to {last} have no intact copy")
+            });
+        }
+        for (id, holdings) in &self.holdings {
+            parts.push(format!("member {id} {holdings}"));
+        }
+        if self.holdings.is_empty() {
+            parts.extend(self.doubt.map(|doubt| format!("this member {doubt}")));
+            let peers = self.peers_in_doubt.iter();
+            parts.extend(peers.map(|id| format!("member {id} is being repaired")));
+        }
+        if parts.is_empty() {
+            parts.push("no repair is under way".to_owned());
+        }
+        f.write_str(&parts.join("; "))
+    }
+}

@@ -1,0 +1,147 @@
+//! The file `member`, which stores a [`Memory`] in four sectors. Each has the magic, the version,
+//! the log's ID, a sequence number and a CRC.
+//!
+//! Sectors 0 and 1 are two copies of all but the peers, so that one flipped bit costs no vote.
+//! Sectors 2 and 3 have the peers. The file is overwritten in place, which needs no free space, and
+//! after a crash each sector may be old or new.
+
+use std::collections::BTreeMap;
+
+use super::memory::{Memory, Peer};
+use super::survey::read_tolerantly;
+use super::wire::Wire;
+use crate::bytes::{SECTOR, Sector, VERSION_MEMBER, fields, seal};
+use crate::dir::{Dir, Handle};
+use crate::error::Result;
+use crate::fs::SyncMode;
+use crate::ids::NodeId;
+
+pub(crate) const NAME: &str = "member";
+/// An empty file. While it exists, the next open reads everything.
+pub(crate) const SUSPECT: &str = "suspect";
+const MAGIC: &[u8; 8] = b"AFTIM-ME";
+const BODY_AT: usize = 32;
+const PEERS_PER_SECTOR: usize = 8;
+/// Further peers are remembered only until the member restarts.
+pub(crate) const PEERS_MAX: usize = 2 * PEERS_PER_SECTOR;
+
+#[derive(Debug, Clone)]
+pub(crate) struct MemberFile {
+    /// `None`: it is missing or has a bad sector, and must be created.
+    file: Option<Handle>,
+    pub log_id: u64,
+    sequence: u64,
+}
+
+impl MemberFile {
+    pub fn missing() -> Self {
+        MemberFile {
+            file: None,
+            log_id: 0,
+            sequence: 0,
+        }
+    }
+
+    /// The memory is `None` if both copies are damaged.
+    pub async fn read(dir: &Dir) -> Result<(Self, Option<Memory>)> {
+        let file = dir.open(NAME).await?;
+        let (mut bytes, _) = read_tolerantly(&file).await?;
+        bytes.resize(4 * SECTOR, 0);
+        let mut sectors = Vec::new();
+        for sector in bytes.as_chunks::<SECTOR>().0 {
+            let found = fields(sector, MAGIC).map_err(|version| file.too_new(version))?;
+            sectors.push(found.map(|mut get| {
+                let (_zero, log_id, sequence) = (get.u32(), get.u64(), get.u64());
+                (sequence, log_id, &sector[BODY_AT..])
+            }));
+        }
+        let Some((sequence, log_id, own)) = sectors[0].max(sectors[1]) else {
+            return Ok((MemberFile::missing(), None));
+        };
+        let mut memory = decode_own(own);
+        if let Some(memory) = &mut memory {
+            let peers = sectors[2..].iter().flatten();
+            let peers = peers.filter_map(|&(.., mut body)| Vec::<(NodeId, Peer)>::take(&mut body));
+            memory.peers = BTreeMap::from_iter(peers.flatten());
+        }
+        let file = sectors.iter().all(Option::is_some).then_some(file);
+        let found = MemberFile {
+            file,
+            log_id,
+            sequence,
+        };
+        Ok((found, memory))
+    }
+
+    /// Durable on return. Every sector is written again, so this may be retried after a failed sync.
+    pub async fn write(&mut self, dir: &Dir, memory: &Memory) -> Result<()> {
+        self.sequence += 1;
+        let own = self.sector(&encode_own(memory));
+        let mut peers = memory.peers.iter().map(|(id, peer)| (*id, *peer));
+        let mut some_peers = || {
+            let mut body = Vec::new();
+            Vec::from_iter(peers.by_ref().take(PEERS_PER_SECTOR)).put(&mut body);
+            self.sector(&body)
+        };
+        let sectors = [own, own, some_peers(), some_peers()];
+        if let Some(file) = &self.file {
+            // One by one: a write of several may stop in the middle of a sector.
+            for (sector, offset) in sectors.iter().zip((0..).step_by(SECTOR)) {
+                file.write_all(sector, offset).await?;
+            }
+            return file.sync(SyncMode::Data).await;
+        }
+        let tmp = format!("{NAME}.tmp");
+        dir.unlink(&tmp).await?;
+        let file = dir.create_new(&tmp).await?;
+        file.write_all(sectors.as_flattened(), 0).await?;
+        file.sync(SyncMode::All).await?;
+        dir.rename(&tmp, NAME).await?;
+        dir.sync().await?;
+        self.file = Some(file.renamed(dir.join(NAME)));
+        Ok(())
+    }
+
+    fn sector(&self, body: &[u8]) -> Sector {
+        let mut sector = [0; SECTOR];
+        crate::bytes::Put::new(&mut sector)
+            .bytes(MAGIC)
+            .u32(VERSION_MEMBER)
+            .u32(0)
+            .u64(self.log_id)
+            .u64(self.sequence)
+            .bytes(body);
+        seal(&mut sector);
+        sector
+    }
+}
+
+fn encode_own(memory: &Memory) -> Vec<u8> {
+    let mut out = Vec::new();
+    memory.id.put(&mut out);
+    memory.lineage.put(&mut out);
+    memory.number.put(&mut out);
+    memory.nonces.put(&mut out);
+    memory.promised.put(&mut out);
+    memory.generation.put(&mut out);
+    memory.is_upgrading.put(&mut out);
+    memory.doubt.put(&mut out);
+    memory.forgiven.put(&mut out);
+    out
+}
+
+fn decode_own(mut body: &[u8]) -> Option<Memory> {
+    let bytes = &mut body;
+    Some(Memory {
+        id: Wire::take(bytes)?,
+        lineage: Wire::take(bytes)?,
+        number: u64::take(bytes).filter(|number| *number <= crate::ids::NUMBER_MAX)?,
+        nonces: Wire::take(bytes)?,
+        promised: Wire::take(bytes)?,
+        generation: Wire::take(bytes)?,
+        is_upgrading: Wire::take(bytes)?,
+        doubt: Wire::take(bytes)?,
+        forgiven: Wire::take(bytes)?,
+        peers: BTreeMap::new(),
+    })
+}

@@ -1,0 +1,68 @@
+//! A member whose disk is damaged, wiped or rolled back repairs itself from its peers. See
+//! [`NodeBuilder::repair_itself`](crate::node::NodeBuilder::repair_itself); `docs/repair.md` has the
+//! protocol and why it is safe.
+//!
+//! | step | where |
+//! |---|---|
+//! | find damage | any read; `tasks/upkeep.rs` scrubs; `recovery/member.rs` at an open |
+//! | notice a wipe or a rollback | `memory.rs`, with the handshake in `node/handshake.rs` |
+//! | set the damage aside, and record a [`Doubt`] | `recovery/salvage.rs`, `survey.rs`, `aside.rs` |
+//! | vote as if nothing were lost, and end the doubt | `raft/doubt.rs` |
+//! | gather entries without a leader | `node/gather.rs`, `holdings.rs` |
+
+pub(crate) mod aside;
+mod doubt;
+pub(crate) mod envelope;
+mod event;
+pub(crate) mod file;
+pub(crate) mod holdings;
+pub(crate) mod memory;
+pub(crate) mod survey;
+mod wire;
+
+pub use self::doubt::{Doubt, Position};
+pub use self::envelope::Envelope;
+pub use self::event::{RepairEvent, RepairStatus};
+pub use self::holdings::{Holdings, Span};
+
+use crate::error::{Corruption, Error, Op};
+
+/// The settings of a member that repairs itself. Begin with the default, and assign fields.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RepairOptions {
+    /// The scrub reads the log and the snapshot at this rate, and pauses for ten election timeouts
+    /// after each pass. 0 switches it off. Default: 256 KiB.
+    pub scrub_bytes_per_tick: u64,
+    /// How much of the damaged files is kept once the member is repaired. Default: 256 MiB.
+    pub aside_bytes_max: u64,
+}
+
+impl Default for RepairOptions {
+    fn default() -> Self {
+        RepairOptions {
+            scrub_bytes_per_tick: 256 << 10,
+            aside_bytes_max: 256 << 20,
+        }
+    }
+}
+
+impl Error {
+    /// Whether a file is corrupt, unreadable or missing, so that a member can
+    /// [repair](crate::node::Node::prepare_repair) it. A file of another log or of another state
+    /// machine is an operator's mistake, and no damage.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Error::Corrupt { what, .. } => {
+                !matches!(what, Corruption::Foreign | Corruption::State(_))
+            }
+            Error::Io { op: Op::Read, .. } => !self.is_shortage(),
+            Error::Io {
+                op: Op::Open,
+                source,
+                ..
+            } => source.kind() == std::io::ErrorKind::NotFound,
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! What a node that repairs itself needs of its store. `tasks/upkeep.rs` does the file operations.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::{Options, Report, SnapshotSource, Store, Upkeep};
+use crate::dir::Dir;
+use crate::entry::SnapshotMeta;
+use crate::error::{Error, Result};
+use crate::host::Host;
+use crate::ids::Index;
+use crate::job::Job;
+use crate::repair::memory::Memory;
+use crate::repair::{Doubt, RepairEvent, aside};
+use crate::{recovery, snapshot, tasks};
+
+impl Store {
+    /// With a `role`, as that member of a cluster: see `recovery/member.rs`.
+    pub(crate) async fn open_as(
+        host: Host,
+        dir: &Path,
+        options: Options,
+        role: Option<recovery::Role>,
+    ) -> Result<(Store, Report)> {
+        let (shared, report) = recovery::open(host, dir, options, role).await?;
+        let shared = Arc::new(shared);
+        Ok((Store { shared }, report))
+    }
+
+    /// The background work of a node that repairs itself, for a host that steps the store's tasks on
+    /// its own threads. One per store.
+    pub fn upkeep(&self) -> Upkeep {
+        Upkeep::new(self.shared.clone())
+    }
+
+    pub(crate) fn directory(&self) -> Dir {
+        self.shared.dir.clone()
+    }
+
+    pub(crate) fn saved_memory(&self) -> Memory {
+        self.shared.with_member(|member| member.saved.clone())
+    }
+
+    pub(crate) fn saved_doubt(&self) -> Option<Doubt> {
+        self.shared.state().member.as_ref()?.saved.doubt
+    }
+
+    pub(crate) fn saved_commit(&self) -> Index {
+        self.shared
+            .with_member(|member| member.saved.promised.committed)
+    }
+
+    pub(crate) fn save_memory(&self, memory: &Memory) {
+        self.shared.with_member(|member| {
+            if member.due.is_some() || member.saved != *memory {
+                member.due = Some(memory.clone());
+            }
+        });
+    }
+
+    pub(crate) fn last_generation(&self) -> u64 {
+        let state = self.shared.state();
+        state
+            .live
+            .last()
+            .map_or(0, |segment| segment.header.generation)
+    }
+
+    pub(crate) fn mask_records(&self) {
+        self.shared.with_member(|member| member.masks = true);
+    }
+
+    pub(crate) fn scrub_passes(&self) -> u64 {
+        self.shared.with_member(|member| member.scrub_passes)
+    }
+
+    /// What the scrub has left unused is not saved up.
+    pub(crate) fn allow_scrub(&self, bytes: u64) {
+        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
+        self.shared
+            .with_member(|member| member.scrub_bytes = member.scrub_bytes.min(0) + bytes);
+    }
+
+    pub(crate) fn is_short_of_space(&self) -> bool {
+        let state = self.shared.state();
+        state.stalled.is_some() || state.space.is_tight
+    }
+
+    pub(crate) fn trim_aside(&self, bytes_max: u64) {
+        self.shared.with_member(|member| {
+            // What fits under one limit needs no second look.
+            if member.has_aside && member.trimmed_to_bytes != Some(bytes_max) {
+                member.trim_to_bytes = Some(bytes_max);
+            }
+        });
+    }
+
+    /// See `Node::prepare_repair`.
+    pub(crate) fn prepare_repair(
+        &self,
+        cause: Error,
+        state: Option<(SnapshotMeta, Box<dyn SnapshotSource>)>,
+    ) -> Job<Result<()>> {
+        let shared = self.shared.clone();
+        Job::new(async move {
+            shared.state().check_not_poisoned()?;
+            recovery::mark_suspect(&shared.dir).await?;
+            let Some((meta, data)) = state else {
+                return Ok(());
+            };
+            let path = shared.dir.join(snapshot::NAME);
+            if matches!(&cause, Error::Corrupt { path: at, .. } | Error::Io { path: at, .. } if *at == path)
+            {
+                let incarnation = shared.with_member(|member| member.saved.number);
+                let name = aside::name_for(snapshot::NAME, incarnation, true);
+                // A link, because the file may be needed after all if the save fails.
+                let linked = shared.dir.link(snapshot::NAME, &name).await;
+                let kept_as = shared.dir.join(&name);
+                shared.host.env.observe_repair(match linked {
+                    Ok(()) => RepairEvent::SetAside { path, kept_as },
+                    Err(_) => RepairEvent::Dropped { path },
+                });
+            }
+            tasks::save(shared, meta, data, true).await.map(drop)
+        })
+    }
+}

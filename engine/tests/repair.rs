@@ -1,0 +1,349 @@
+//! The parts of a member's repair that the simulation does not judge: files, limits and formats.
+
+#![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
+
+use std::fs;
+use std::io::Cursor;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use afterimage_engine::fs::OsFs;
+use afterimage_engine::host::CountingEnv;
+use afterimage_engine::inspect::Inspector;
+use afterimage_engine::node::{
+    Input, Node, NodeBuilder, NodeConfig, Request, RequestKind, StateMachine, Task,
+};
+use afterimage_engine::repair::{Doubt, Envelope, RepairEvent, RepairOptions};
+use afterimage_engine::store::{Options, SnapshotSource, Store};
+use afterimage_engine::{Env, Error, Event, Host, Index, Membership, NodeId, raft};
+use afterimage_testing::{files_in, segments};
+
+struct Stateless;
+
+impl StateMachine for Stateless {
+    fn apply(&mut self, _: Index, _: &[u8]) -> Vec<u8> {
+        Vec::new()
+    }
+    fn query(&self, _: &[u8]) -> Vec<u8> {
+        Vec::new()
+    }
+    fn snapshot(&self) -> Box<dyn SnapshotSource> {
+        Box::new(Cursor::new(Vec::new()))
+    }
+    fn reset(&mut self) {}
+    fn restore(&mut self, _: &[u8]) {}
+    fn restored(&mut self) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+#[derive(Default)]
+struct Watching(CountingEnv, Mutex<Vec<RepairEvent>>);
+
+impl Env for Watching {
+    fn now_ms(&self) -> i64 {
+        1_700_000_000_000
+    }
+    fn random(&self) -> u64 {
+        self.0.random().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 8
+    }
+    fn observe(&self, _: Event) {}
+    fn observe_repair(&self, event: RepairEvent) {
+        self.1.lock().unwrap().push(event);
+    }
+}
+
+/// Members in the directories `1`, `2` and so on. Messages arrive at once, by way of their bytes.
+struct Cluster {
+    dir: tempfile::TempDir,
+    env: Arc<Watching>,
+    /// `None`: the nodes do not repair themselves.
+    options: Option<RepairOptions>,
+    nodes: Vec<Option<Node<Stateless>>>,
+}
+
+impl Cluster {
+    fn new(size: u64, options: Option<RepairOptions>) -> Self {
+        let mut cluster = Cluster {
+            dir: tempfile::tempdir().unwrap(),
+            env: Arc::default(),
+            options,
+            nodes: (0..size).map(|_| None).collect(),
+        };
+        (1..=size).for_each(|id| cluster.open(id).unwrap());
+        cluster.ticks(50);
+        cluster.propose(&[0; 1200]);
+        cluster.propose(b"the last command");
+        cluster
+    }
+
+    fn host(&self) -> Host {
+        let (fs, env) = (Arc::new(OsFs), self.env.clone());
+        Host { fs, env }
+    }
+
+    fn path(&self, id: u64) -> PathBuf {
+        self.dir.path().join(id.to_string())
+    }
+
+    fn close(&mut self, id: u64) -> PathBuf {
+        self.nodes[id as usize - 1] = None;
+        self.path(id)
+    }
+
+    fn node(&self, id: u64) -> &Node<Stateless> {
+        self.nodes[id as usize - 1].as_ref().unwrap()
+    }
+
+    fn open(&mut self, id: u64) -> Result<(), Error> {
+        let mut builder = NodeBuilder::new(NodeConfig {
+            raft: raft::Config {
+                id: NodeId(id),
+                membership: Membership::of((1..=self.nodes.len() as u64).map(NodeId)),
+                election_ticks: 10,
+                ..raft::Config::default()
+            },
+            store: Options {
+                segment_bytes: 2048,
+                reserve_bytes: 0,
+                ..Options::default()
+            },
+            snapshot_every: 1000,
+        });
+        if let Some(options) = self.options {
+            builder = builder.repair_itself(options);
+        }
+        let dir = self.close(id);
+        self.nodes[id as usize - 1] = Some(builder.open(self.host(), &dir, Stateless).run()?.0);
+        Ok(())
+    }
+
+    fn settle(&mut self) {
+        loop {
+            let mut mail = Vec::new();
+            for node in self.nodes.iter_mut().flatten() {
+                while let Some(task) = Task::ALL.into_iter().find(|task| node.has_work(*task)) {
+                    node.step(task).unwrap();
+                }
+                mail.extend(node.drain_envelopes());
+                mail.extend(
+                    node.outputs()
+                        .into_iter()
+                        .filter_map(|output| match output {
+                            afterimage_engine::node::Output::Send(message) => Some(message.into()),
+                            afterimage_engine::node::Output::Reply { .. } => None,
+                        }),
+                );
+            }
+            if mail.is_empty() {
+                return;
+            }
+            for sent in mail {
+                let (from, to, bytes) = (sent.sender(), sent.receiver(), sent.attachment());
+                let parts = |bytes| Envelope::from_parts(from, to, sent.message().cloned(), bytes);
+                assert_eq!(parts(&bytes).as_ref(), Some(&sent));
+                assert!((1..bytes.len()).all(|len| parts(&bytes[..len]).is_none()));
+                if let Some(node) = &mut self.nodes[to.0 as usize - 1] {
+                    node.check_envelope(&sent).unwrap().unwrap();
+                    node.handle_envelope(sent).unwrap();
+                }
+            }
+        }
+    }
+
+    fn ticks(&mut self, count: u32) {
+        for _ in 0..count {
+            for node in self.nodes.iter_mut().flatten() {
+                node.handle(Input::Tick).unwrap();
+            }
+            self.settle();
+        }
+    }
+
+    fn propose(&mut self, body: &[u8]) {
+        let leader = self
+            .nodes
+            .iter_mut()
+            .flatten()
+            .find(|it| it.is_leader())
+            .unwrap();
+        let request = Request {
+            client: 1,
+            sequence: leader.store().status().last_index.0,
+            kind: RequestKind::Command,
+            body: body.to_vec(),
+        };
+        leader.handle(Input::Request(request)).unwrap();
+        self.ticks(10);
+    }
+
+    /// Closes the member, and flips a bit in its last entry.
+    fn damage(&mut self, id: u64) -> PathBuf {
+        let dir = self.close(id);
+        let found = segments(&dir).into_iter().rev().find_map(|path| {
+            let bytes = fs::read(&path).unwrap();
+            let at = bytes.windows(8).position(|it| it == b"the last")?;
+            Some((path, bytes, at))
+        });
+        let (path, mut bytes, at) = found.unwrap();
+        bytes[at] ^= 1;
+        fs::write(path, bytes).unwrap();
+        dir
+    }
+
+    fn take_events(&self) -> Vec<RepairEvent> {
+        std::mem::take(&mut self.env.1.lock().unwrap())
+    }
+}
+
+fn copy_files(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for file in files_in(from).iter().filter(|file| !file.ends_with("LOCK")) {
+        fs::copy(file, to.join(file.file_name().unwrap())).unwrap();
+    }
+}
+
+/// For `golden.rs`: a member with two peers, and a command of zeros.
+pub fn write_member(dir: &Path) {
+    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    copy_files(&cluster.close(2), dir);
+}
+
+fn count_named(dir: &Path, prefix: &str) -> usize {
+    let names = files_in(dir)
+        .into_iter()
+        .map(|path| path.file_name().unwrap().to_owned());
+    names
+        .filter(|name| name.to_string_lossy().starts_with(prefix))
+        .count()
+}
+
+#[test]
+fn the_golden_member_repairs_itself() {
+    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let dir = cluster.close(2);
+    fs::remove_dir_all(&dir).unwrap();
+    copy_files(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v3/member"),
+        &dir,
+    );
+    cluster.damage(2);
+    cluster.open(2).unwrap();
+    let Some(Doubt::Entries(bound)) = cluster.node(2).doubt() else {
+        panic!("{:?}", cluster.node(2).doubt());
+    };
+    assert_eq!(bound.index, Index(3));
+    cluster.ticks(60);
+    assert_eq!(cluster.node(2).doubt(), None);
+}
+
+#[test]
+fn damaged_files_are_kept_within_the_limit_and_never_dropped_silently() {
+    let mut options = RepairOptions::default();
+    options.aside_bytes_max = 3000;
+    let mut cluster = Cluster::new(3, Some(options));
+    for round in 0..3 {
+        let dir = cluster.damage(2);
+        cluster.open(2).unwrap();
+        cluster.ticks(60);
+        let events = cluster.take_events();
+        let count = |is_it: fn(&RepairEvent) -> bool| events.iter().filter(|it| is_it(it)).count();
+        assert_eq!(count(|it| matches!(it, RepairEvent::SetAside { .. })), 1);
+        assert_eq!(count(|it| *it == RepairEvent::Repaired), 1);
+        assert_eq!(
+            count(|it| matches!(it, RepairEvent::Dropped { .. })),
+            round.min(1)
+        );
+        assert_eq!(
+            (
+                count_named(&dir, "damaged-"),
+                count_named(&dir, "displaced-")
+            ),
+            (1, 0)
+        );
+    }
+}
+
+#[test]
+fn the_scrub_keeps_to_its_rate() {
+    let mut options = RepairOptions::default();
+    options.scrub_bytes_per_tick = 100;
+    let mut cluster = Cluster::new(1, Some(options));
+    for _ in 0..20 {
+        cluster.propose(&[1; 1500]);
+    }
+    cluster.take_events();
+    cluster.ticks(400);
+    let bytes = cluster.take_events().into_iter().map(|event| match event {
+        RepairEvent::Scrubbed { bytes, .. } => bytes,
+        other => panic!("{other}"),
+    });
+    // It may pause once, and may be ahead by one segment.
+    let bytes: u64 = bytes.sum();
+    assert!((25_000..=44_000).contains(&bytes), "{bytes}");
+}
+
+#[test]
+fn without_peers_damage_is_refused_and_nothing_is_moved() {
+    let mut cluster = Cluster::new(1, Some(RepairOptions::default()));
+    let dir = cluster.damage(1);
+    let before = files_in(&dir);
+    assert!(matches!(cluster.open(1), Err(Error::Corrupt { .. })));
+    assert_eq!(files_in(&dir), before);
+
+    let mut inspector = Inspector::open_to_repair(Arc::new(OsFs), &dir).unwrap();
+    inspector
+        .carry_out(&inspector.propose().unwrap(), &*cluster.env)
+        .unwrap();
+    drop(inspector);
+    cluster.open(1).unwrap();
+    cluster.ticks(30);
+    assert!(cluster.node(1).is_leader());
+}
+
+#[test]
+fn a_repair_by_hand_leaves_the_member_in_doubt() {
+    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let dir = cluster.damage(2);
+    let mut inspector = Inspector::open_to_repair(Arc::new(OsFs), &dir).unwrap();
+    inspector
+        .carry_out(&inspector.propose().unwrap(), &*cluster.env)
+        .unwrap();
+    assert!(inspector.member().unwrap().unwrap().doubt.is_some());
+    drop(inspector);
+    let as_lone_store = Store::open(cluster.host(), &dir, Options::default()).run();
+    assert!(matches!(as_lone_store, Err(Error::Misuse(_))));
+
+    cluster.open(2).unwrap();
+    assert!(cluster.node(2).doubt().is_some());
+    cluster.ticks(60);
+    assert_eq!(cluster.node(2).doubt(), None);
+}
+
+#[test]
+fn an_upgraded_member_writes_version_3_only_once_all_have_it() {
+    let newest_version = |dir: &Path| {
+        segments(dir)
+            .iter()
+            .map(|it| fs::read(it).unwrap()[8])
+            .max()
+    };
+    let mut cluster = Cluster::new(3, None);
+    cluster.options = Some(RepairOptions::default());
+    for id in 1..=3 {
+        cluster.open(id).unwrap();
+        cluster.ticks(50);
+        for _ in 0..3 {
+            cluster.propose(&[0; 1500]);
+        }
+        assert_eq!(
+            newest_version(&cluster.path(1)),
+            Some(if id < 3 { 1 } else { 3 })
+        );
+        assert!((1..=3).all(|id| cluster.node(id).doubt().is_none()));
+    }
+    fs::remove_dir_all(cluster.close(1)).unwrap();
+    cluster.open(1).unwrap();
+    cluster.settle();
+    assert_eq!(cluster.node(1).doubt(), Some(Doubt::Votes));
+}
