@@ -116,7 +116,7 @@ fn a_campaign_is_the_same_with_any_number_of_jobs_and_in_another_process() {
         "seeds passed failures vacuous nondeterministic simulated_s wall_s fs_ops messages \
          crashes kills elections client_ops faults sometimes missed kinds watermarks digest",
     );
-    assert_eq!(one["seeds"], 12, "two seeds of each of six scenarios");
+    assert_eq!(one["seeds"], 14, "two seeds of each of seven scenarios");
     same_fields(
         &one,
         &four,

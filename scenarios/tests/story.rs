@@ -15,6 +15,7 @@ use afterimage_sim::runner::Runner;
 use afterimage_sim::walkthrough::{Note, Story, Tone};
 
 const SERVING: &str = "serving";
+const REPAIR: &str = "repair";
 
 /// Plans that fail with a planted bug: name, plan and bug. They come from `seeds/`. For a bug
 /// without a file there, the plan comes from the first seed that finds it: `seeds`, 0 if unknown.
@@ -51,7 +52,7 @@ fn planted_failures() -> Vec<(String, FullPlan, &'static MutantInfo)> {
 fn nearly_every_story_contains_the_cause() {
     let (mut missed, mut unmarked) = (Vec::new(), Vec::new());
     let mut failures = planted_failures();
-    failures.retain(|(.., bug)| bug.scenario != SERVING);
+    failures.retain(|(.., bug)| ![SERVING, REPAIR].contains(&bug.scenario));
     let all = failures.len();
     assert!(all > 90, "only {all} failures");
     for (name, plan, mutant) in failures {
@@ -88,6 +89,23 @@ fn a_story_of_unavailability_says_why_more_was_expected() {
         let reasons = [", although ", "leaves no running majority"];
         let has_reason = reasons.iter().any(|part| story.finding.contains(part));
         assert!(has_reason, "{name}: {}", story.finding);
+    }
+}
+
+/// The other stories assume that a disk keeps what it has synced, and would blame the wrong event.
+#[test]
+fn a_story_of_a_repair_shows_the_fault_and_blames_nothing_else() {
+    let mut failures = planted_failures();
+    failures.retain(|(.., bug)| bug.scenario == REPAIR);
+    assert!(failures.len() >= 19);
+    for (name, plan, mutant) in failures {
+        let story = story_in(&run_traced(&plan, mutant.name));
+        assert!(story.notes.len() <= 16, "{name}: {}", story.notes.len());
+        assert!(
+            story.notes.iter().any(|note| note.tone == Tone::Fault),
+            "{name}"
+        );
+        assert_eq!((&*story.reason, story.fix), ("", ""), "{name}");
     }
 }
 

@@ -17,6 +17,15 @@ impl Contents {
     /// If a file operation fails. Wrong bytes are not an error here: they are reported in
     /// `unreadable`.
     pub fn read(store: &Store) -> Result<Contents, Error> {
+        Contents::read_noting(store, |_| true)
+    }
+
+    /// Like [`Contents::read`], but damage is an error.
+    pub(crate) fn read_unless_damaged(store: &Store) -> Result<Contents, Error> {
+        Contents::read_noting(store, |error| !error.is_damage())
+    }
+
+    fn read_noting(store: &Store, is_noted: fn(&Error) -> bool) -> Result<Contents, Error> {
         let mut contents = Contents {
             hard_state: store.hard_state(),
             first_index: store.first_index(),
@@ -26,8 +35,12 @@ impl Contents {
         // The snapshot is read even if the log can't be, because the checkers judge both.
         let log = read_log(store, &mut contents);
         let snapshot = read_snapshot(store, &mut contents);
-        log.or_else(|e| contents.note_unreadable(e))?;
-        snapshot.or_else(|e| contents.note_unreadable(e))?;
+        for error in [log.err(), snapshot.err()].into_iter().flatten() {
+            if !is_noted(&error) {
+                return Err(error);
+            }
+            contents.note_unreadable(error)?;
+        }
         contents.check_last_term(store)?;
         Ok(contents)
     }

@@ -12,7 +12,7 @@ use crate::plan::{Plan, STORE, Step};
 use crate::report::{Activity, RunReport};
 use crate::run_options::{Detail, RunOptions};
 use crate::trace::text::line;
-use crate::trace::{Digest, History, Record, Sometimes, Style, TraceEvent, Watermarks};
+use crate::trace::{Contents, Digest, History, Record, Sometimes, Style, TraceEvent, Watermarks};
 use crate::verdict::{Invariant, Verdict, Violation};
 use crate::walkthrough::events::{About, Walkthrough};
 
@@ -30,6 +30,8 @@ pub(crate) struct Recorder {
     checkers: Checkers,
     /// A violation that was seen outside the checkers, such as a panic or an endless run.
     own_violation: Option<Violation>,
+    /// No protocol could have prevented a violation: see [`Recorder::excuse`].
+    is_excused: bool,
     text: Option<String>,
     /// The events as data, to explain a failure.
     walkthrough: Option<Walkthrough>,
@@ -48,6 +50,7 @@ impl Recorder {
             watermarks: Watermarks::default(),
             checkers,
             own_violation: None,
+            is_excused: false,
             text: options.trace.is_some().then(String::new),
             walkthrough: options.trace.map(|_| Walkthrough::new(usual_style.time)),
             last_message_number: 0,
@@ -81,6 +84,19 @@ impl Recorder {
 
     pub fn check_availability(&mut self, resources: Resources) {
         self.checkers.check_availability(resources);
+    }
+
+    pub fn begin_store_anew(&mut self, id: NodeId, contents: &Contents) {
+        self.checkers.begin_store_anew(id, contents);
+    }
+
+    pub fn need_not_converge(&mut self) {
+        self.checkers.need_not_converge();
+    }
+
+    /// A violation does not fail this run, but is counted as the fault `unnoticed-loss`.
+    pub fn excuse(&mut self) {
+        self.is_excused = true;
     }
 
     /// Passes a condition to the checkers. Returns whether it shows the run's first violation.
@@ -215,8 +231,11 @@ impl Recorder {
 
     /// Ends the run. `resolved` is the plan with the run's choices filled in, for a replay. Without
     /// a violation, the verdict is `Vacuous` if no fault had an effect.
-    pub fn into_report(self, resolved: Plan, fs_ops: u64, simulated_us: u64) -> RunReport {
-        let violation = self.own_violation.or(self.checkers.finish());
+    pub fn into_report(mut self, resolved: Plan, fs_ops: u64, simulated_us: u64) -> RunReport {
+        let mut violation = self.own_violation.or(self.checkers.finish());
+        if violation.take_if(|_| self.is_excused).is_some() {
+            self.faults.push(("unnoticed-loss", 1));
+        }
         let verdict = match &violation {
             Some(violation) => Verdict::Fail(violation.invariant),
             None if self.faults.is_empty() => Verdict::Vacuous,

@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use afterimage_engine::sometimes::Spot;
 
 use crate::member::interned;
-use crate::plan::generate::{SERVING, STORM, SWARM};
+use crate::plan::generate::{REPAIR, SERVING, STORM, SWARM};
 use crate::plan::{STORE, STORIES, WORKLOADS};
 use crate::protocol;
 use crate::trace::sometimes::LABELS;
@@ -123,6 +123,11 @@ pub static SCENARIOS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
         scenario(
             SERVING,
             "a majority that must keep serving: faults that never end, long and thin links, mistaken operators",
+            by_default,
+        ),
+        scenario(
+            REPAIR,
+            "members that repair themselves: any part of any disk is damaged, wiped or rolled back",
             by_default,
         ),
         scenario(

@@ -8,6 +8,7 @@ mod members;
 mod missing_sync;
 mod model;
 mod readers;
+mod repair;
 mod resolved;
 mod store_faults;
 mod stories;

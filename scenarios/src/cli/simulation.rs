@@ -19,7 +19,7 @@ use crate::seed::{Seed, SeedOrFile};
 #[derive(Debug, Args)]
 pub struct RunArgs {
     /// Scenarios to run, separated by commas (see `list scenarios`) [default: raft-3, raft-5,
-    /// membership-5, swarm, serving and store]
+    /// membership-5, swarm, serving, repair and store]
     #[arg(long, value_name = "NAME", value_parser = runnable_names(), hide_possible_values = true,
           value_delimiter = ',')]
     pub scenario: Vec<String>,

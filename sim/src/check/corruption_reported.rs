@@ -81,6 +81,12 @@ struct Reported {
     bad_slot: bool,
 }
 
+impl CorruptionReported {
+    pub fn forget(&mut self, id: NodeId) {
+        self.nodes.entry(id).or_default().proof = Proof::default();
+    }
+}
+
 impl Checker for CorruptionReported {
     #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {

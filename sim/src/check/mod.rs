@@ -25,6 +25,7 @@ mod no_resurrection;
 mod persist_before_send;
 mod recovery_available;
 mod recovery_idempotent;
+pub(crate) mod repair;
 mod snapshot_covers_log;
 mod span;
 mod state_machine_safety;
@@ -35,6 +36,7 @@ pub(crate) mod testing;
 use std::hash::Hash;
 
 pub use model::{ClusterModel, Committed, DISK_LOST, DiskDamage, NodeModel, NodeState};
+pub(crate) use model::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
 pub use span::Span;
 pub use store_model::{Snapshot, StoreModel};
 
@@ -44,7 +46,7 @@ use xxhash_rust::xxh3::Xxh3;
 use self::available::{Availability, Condition, Resources};
 use self::detail::{CheckResult, ViolationDetail, broken};
 use crate::trace::names::short;
-use crate::trace::{Record, TraceEvent};
+use crate::trace::{Contents, Record, TraceEvent};
 use crate::verdict::{Invariant, Particulars, Violation};
 
 /// Watches a run and reports when its rule is broken. Each checker implements the methods that it
@@ -216,6 +218,21 @@ impl Checkers {
         let entry = violation.about.entry.or(about.entry);
         *violation.about = Particulars { entry, ..about };
         Some(self.violation.insert(violation))
+    }
+
+    /// The node has lost data, as `repair` permits. Its store is judged from these contents on.
+    pub(crate) fn begin_store_anew(&mut self, id: NodeId, contents: &Contents) {
+        let store = &mut self.model.nodes.entry(id).or_default().store;
+        *store = StoreModel::default();
+        store.recovered(contents);
+        self.of_stores.corruption_reported.forget(id);
+    }
+
+    /// Too little has survived: see `repair`.
+    pub(crate) fn need_not_converge(&mut self) {
+        if let Some(of_cluster) = &mut self.of_cluster {
+            of_cluster.converges = converges::Converges::default();
+        }
     }
 
     /// From now on, a healthy majority must keep serving.

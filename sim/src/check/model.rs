@@ -58,7 +58,7 @@ pub enum DiskDamage {
     None,
     /// Checksums reveal the damage.
     Detectable,
-    /// A sync reported success and lost data. No checksum shows it.
+    /// A sync reported success and lost data, or files were taken away. No checksum shows it.
     Silent,
     /// The disk is gone, and its member with it.
     Lost,
@@ -66,6 +66,9 @@ pub enum DiskDamage {
 
 /// The kind of fault that reports a lost disk.
 pub const DISK_LOST: &str = "disk-lost";
+pub(crate) const DISK_WIPED: &str = "disk-wiped";
+pub(crate) const DISK_ROLLED_BACK: &str = "disk-rolled-back";
+pub(crate) const FILE_DELETED: &str = "file-deleted";
 
 impl DiskDamage {
     /// The damage that the record reports for the disk of its node.
@@ -73,6 +76,9 @@ impl DiskDamage {
     pub fn of(what: &TraceEvent) -> Self {
         match what {
             TraceEvent::Fault { kind: DISK_LOST } => DiskDamage::Lost,
+            TraceEvent::Fault {
+                kind: DISK_WIPED | DISK_ROLLED_BACK | FILE_DELETED,
+            } => DiskDamage::Silent,
             TraceEvent::Fault { kind } if DamageKind::ALL.iter().any(|k| k.observed() == *kind) => {
                 DiskDamage::Detectable
             }

@@ -5,6 +5,7 @@ use std::fmt::{self, Write};
 use std::hash::{Hash, Hasher};
 
 use afterimage_engine::raft::{Body, Message};
+use afterimage_engine::repair::Envelope;
 use afterimage_engine::{Entry, NodeId};
 
 use crate::member::{Claim, Wire};
@@ -110,6 +111,40 @@ impl Wire for Message {
                 write!(f, " last={last_index} @{offset}")
             }
             Body::TimeoutNow => Ok(()),
+        }
+    }
+}
+
+/// Without an attachment, it is the same as its message to the trace and the digest.
+impl Wire for Envelope {
+    fn kind(&self) -> &'static str {
+        self.name()
+    }
+
+    fn bytes(&self) -> u64 {
+        let of_note = || HEADER_BYTES + self.attachment().len() as u64;
+        self.message().map_or_else(of_note, Wire::bytes)
+    }
+
+    fn claim(&self, from: NodeId, to: NodeId) -> Claim {
+        (self.message()).map_or(Claim::Nothing, |message| message.claim(from, to))
+    }
+
+    fn watermark(&self) -> Option<(&'static str, u64)> {
+        self.message()?.watermark()
+    }
+
+    fn digest(&self, mut digest: &mut dyn Hasher) {
+        match (self.message(), self.incarnations()) {
+            (Some(message), None) => message.digest(digest),
+            _ => self.hash(&mut digest),
+        }
+    }
+
+    fn show(&self, f: &mut dyn Write) -> fmt::Result {
+        match self.message() {
+            Some(message) => message.show(f),
+            None => write!(f, "{self}"),
         }
     }
 }

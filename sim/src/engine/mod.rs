@@ -1,28 +1,32 @@
 //! Adapts the engine's Raft `Node`, with a key-value state machine, to the trait `Member`, through
 //! which the simulated cluster drives any protocol.
 
+pub(crate) mod copies;
 mod machine;
 mod message;
 
 use std::cell::Cell;
 use std::path::Path;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 
 use afterimage_engine::job::yield_now;
 use afterimage_engine::node::{self, Loan, Node, NodeBuilder, NodeConfig, Task};
-use afterimage_engine::raft::{self, Change, Message};
+use afterimage_engine::raft::{self, Change};
+use afterimage_engine::repair::{Doubt, Envelope, RepairOptions};
 use afterimage_engine::store::{Options, Store};
-use afterimage_engine::{Host, Membership, Step};
+use afterimage_engine::{Host, Job, Membership, Step};
 
 pub(crate) use self::machine::take_machine_us;
 
 use self::machine::TimedKv;
 use crate::check::available::DEADLINE_TIMEOUTS;
 use crate::member::{Answer, Error, Input, Member, Operate, Out, Start, Status};
-use crate::mutants::MutantInfo;
+use crate::mutants::{MutantInfo, Nodes};
 use crate::plan::{Cluster, Heal, NamedPlan, NodeSetup, Plan};
 use crate::report::RunReport;
 use crate::run_options::RunOptions;
-use crate::trace::Contents;
+use crate::trace::{Complaint, Contents};
 use crate::world;
 
 /// Where a node keeps its files.
@@ -40,9 +44,10 @@ thread_local! {
 
 /// Carries out a plan with the engine's nodes.
 pub(crate) fn run(plan: &Plan, mut setup: NodeSetup, options: &RunOptions) -> RunReport {
-    if options.mutant.is_some_and(MutantInfo::has_plain_nodes) {
+    if options.mutant.map(MutantInfo::nodes) == Some(Nodes::Plain) {
         setup = NodeSetup {
             plain: true,
+            losses: setup.losses,
             ..NodeSetup::default()
         };
     }
@@ -52,7 +57,13 @@ pub(crate) fn run(plan: &Plan, mut setup: NodeSetup, options: &RunOptions) -> Ru
     let deadline_us = DEADLINE_TIMEOUTS * world::timeout_us(plan);
     // `--unbounded` heals nobody, and checks safety alone.
     let must_serve = !setup.plain && plan.cluster.heal != Heal::Nobody;
-    world::run_with_deadline::<Engine>(plan, options, must_serve.then_some(deadline_us))
+    let deadline_us = must_serve.then_some(deadline_us);
+    world::run_nodes::<Engine>(plan, options, deadline_us, setup, repairs(options.mutant))
+}
+
+/// Whether the nodes of the run on this thread repair themselves.
+fn repairs(mutant: Option<&MutantInfo>) -> bool {
+    !SETUP.get().plain && mutant.is_none_or(|mutant| mutant.nodes() == Nodes::Repairing)
 }
 
 pub struct Engine {
@@ -60,9 +71,61 @@ pub struct Engine {
     machine: TimedKv,
     /// With the number of steps that it may still take.
     loan: Option<(Loan<TimedKv>, u32)>,
+    /// What the open has read back, on a node that repairs itself.
+    contents: Option<Contents>,
+    /// The node has met this damage, and ends with it once the job is done.
+    closing: Option<(Job<afterimage_engine::Result<()>>, afterimage_engine::Error)>,
 }
 
 impl Engine {
+    pub(crate) fn doubt(&self) -> Option<Doubt> {
+        self.node.doubt()
+    }
+
+    pub(crate) fn knows_sender(&self, envelope: &Envelope) -> bool {
+        self.closing.is_none() && self.node.knows_sender(envelope)
+    }
+
+    /// The checkers need all that the store has. Damage found this way is met as any other.
+    async fn read_back(&mut self) -> Result<(), Error> {
+        match Contents::read_unless_damaged(self.node.store()) {
+            Ok(contents) => self.contents = Some(contents),
+            Err(error) => {
+                if error.is_damage() {
+                    self.node.prepare_repair(&error, None).await?;
+                }
+                return Err(error.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends a call. `None`: the node has met damage, and is closing.
+    fn finish<T>(
+        &mut self,
+        result: afterimage_engine::Result<T>,
+        out: &mut Out<Envelope>,
+    ) -> Result<Option<T>, Error> {
+        let value = match result {
+            Err(error) if error.is_damage() && self.contents.is_some() => {
+                let loan = self.loan.take().map(|(loan, _)| loan);
+                self.closing = Some((self.node.prepare_repair(&error, loan), error));
+                None
+            }
+            result => Some(result?),
+        };
+        self.pass_on_outputs(out);
+        Ok(value)
+    }
+
+    fn step_closing(&mut self) -> Result<Step, Error> {
+        let Some(prepared) = self.closing.as_mut().and_then(|(job, _)| job.step()) else {
+            return Ok(Step::Ran);
+        };
+        let (_, damage) = self.closing.take().expect("its job has ended");
+        Err(prepared.err().unwrap_or(damage).into())
+    }
+
     /// The step's time passes after it, so a finished loan is given back only in the next one.
     fn step_machine(&mut self) -> afterimage_engine::Result<Step> {
         if let Some((loan, _)) = self.loan.take_if(|(_, steps)| *steps == 0) {
@@ -79,10 +142,13 @@ impl Engine {
         Ok(Step::Ran)
     }
 
-    fn pass_on_outputs(&mut self, out: &mut Out<Message>) {
+    fn pass_on_outputs(&mut self, out: &mut Out<Envelope>) {
+        for envelope in self.node.drain_envelopes() {
+            out.send(envelope.receiver(), envelope);
+        }
         for output in self.node.drain_outputs() {
             match output {
-                node::Output::Send(message) => out.send(message.to, message),
+                node::Output::Send(message) => out.send(message.to, message.into()),
                 node::Output::Reply {
                     client,
                     sequence,
@@ -95,7 +161,7 @@ impl Engine {
 
 impl Member for Engine {
     const NAME: &'static str = "raft";
-    type Message = Message;
+    type Message = Envelope;
     const TASKS: usize = MACHINE_TASK + 1;
 
     async fn open(start: Start) -> Result<Self, Error> {
@@ -107,29 +173,44 @@ impl Member for Engine {
         if setup.backlog_max > 0 {
             builder = builder.lend_machine(setup.backlog_max);
         }
+        if repairs(start.mutant) {
+            builder = builder.repair_itself(RepairOptions::default());
+        }
         let machine = TimedKv::new(setup.apply_us);
         let (node, _report) = builder
             .open(start.host, Path::new(DIR), machine.clone())
             .await?;
-        Ok(Engine {
+        let mut engine = Engine {
             node,
             machine,
             loan: None,
-        })
+            contents: None,
+            closing: None,
+        };
+        if repairs(start.mutant) {
+            engine.read_back().await?;
+        }
+        Ok(engine)
     }
 
     async fn recover(start: Start) -> Result<Contents, Error> {
-        recover(start.host, store_options(&start.cluster)).await
+        if !repairs(start.mutant) {
+            return recover(start.host, store_options(&start.cluster)).await;
+        }
+        let contents = Self::open(start).await?.contents;
+        // No time passes on a copy of the disk.
+        take_machine_us();
+        Ok(contents.expect("the open has read them"))
     }
 
-    fn handle(&mut self, input: Input<Message>, out: &mut Out<Message>) -> Result<(), Error> {
-        self.node.handle(match input {
-            Input::Tick => node::Input::Tick,
-            Input::Message { message, .. } => node::Input::Message(message),
-            Input::Request(request) => node::Input::Request(request),
-        })?;
-        self.pass_on_outputs(out);
-        Ok(())
+    fn handle(&mut self, input: Input<Envelope>, out: &mut Out<Envelope>) -> Result<(), Error> {
+        let handled = match input {
+            _ if self.closing.is_some() => Ok(()),
+            Input::Tick => self.node.handle(node::Input::Tick),
+            Input::Message { message, .. } => self.node.handle_envelope(message),
+            Input::Request(request) => self.node.handle(node::Input::Request(request)),
+        };
+        self.finish(handled, out).map(drop)
     }
 
     fn status(&self) -> Status {
@@ -148,25 +229,30 @@ impl Member for Engine {
     #[inline]
     fn has_work(&self, task: usize) -> bool {
         match Task::ALL.get(task) {
+            _ if self.closing.is_some() => task == 0,
             Some(task) => self.node.has_work(*task),
             None => self.loan.is_some() || self.node.has_machine_work(),
         }
     }
 
-    fn step(&mut self, task: usize, out: &mut Out<Message>) -> Result<Step, Error> {
+    fn step(&mut self, task: usize, out: &mut Out<Envelope>) -> Result<Step, Error> {
         let step = match Task::ALL.get(task) {
-            Some(task) => self.node.step(*task)?,
-            None => self.step_machine()?,
+            _ if self.closing.is_some() && task == 0 => return self.step_closing(),
+            _ if self.closing.is_some() => Ok(Step::Idle),
+            Some(task) => self.node.step(*task),
+            None => self.step_machine(),
         };
-        self.pass_on_outputs(out);
-        Ok(step)
+        Ok(self.finish(step, out)?.unwrap_or(Step::Ran))
     }
 
     fn contents(&self) -> Result<Option<Contents>, Error> {
-        Ok(Some(Contents::read(self.node.store())?))
+        match &self.contents {
+            Some(contents) => Ok(Some(contents.clone())),
+            None => Ok(Some(Contents::read(self.node.store())?)),
+        }
     }
 
-    fn operate(&mut self, ask: Operate, out: &mut Out<Message>) -> Result<Option<Answer>, Error> {
+    fn operate(&mut self, ask: Operate, out: &mut Out<Envelope>) -> Result<Option<Answer>, Error> {
         // `Refused` has no variant for this. Without an answer, the operator asks again.
         if let Operate::Change(Change::Remove(id)) = ask
             && !SETUP.get().plain
@@ -175,12 +261,32 @@ impl Member for Engine {
             return Ok(None);
         }
         let answer = match ask {
-            Operate::Change(change) => self.node.change_membership(change)?.map(Some),
-            Operate::Transfer(to) => self.node.transfer_leadership(to)?.map(|()| None),
+            _ if self.closing.is_some() => return Ok(None),
+            Operate::Change(change) => self.node.change_membership(change).map(|it| it.map(Some)),
+            Operate::Transfer(to) => self
+                .node
+                .transfer_leadership(to)
+                .map(|it| it.map(|()| None)),
         };
-        self.pass_on_outputs(out);
-        Ok(Some(answer))
+        self.finish(answer, out)
     }
+}
+
+/// Why the log or the snapshot can't be read completely, if that is so.
+pub(crate) fn unreadable_file(host: Host, options: Options) -> Option<Complaint> {
+    let mut reading = pin!(recover(host, options));
+    let complaint = loop {
+        match reading
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+        {
+            Poll::Ready(Ok(contents)) => break contents.unreadable?,
+            Poll::Ready(Err(error)) => break Complaint::of(&*error),
+            Poll::Pending => {}
+        }
+    };
+    let text = complaint.to_string();
+    (text.contains("/log-") || text.contains("/snapshot")).then_some(complaint)
 }
 
 /// Opens only the store, without a node, and reads back everything in it.

@@ -4,7 +4,7 @@
 use afterimage_engine::__private::LaterRule;
 
 use super::MutantInfo;
-use crate::plan::generate::SERVING;
+use crate::plan::generate::{REPAIR, SERVING};
 
 pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
     (
@@ -111,6 +111,154 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
             6,
         ),
     ),
+    (
+        LaterRule::DamagedTailsAreNotTorn,
+        in_repair(
+            "damaged-tail-taken-for-torn",
+            "a flipped bit in the last batch is taken for a torn write, and the member votes without it",
+            0,
+        ),
+    ),
+    (
+        LaterRule::TornTailsCauseNoDoubt,
+        in_repair(
+            "torn-tail-doubted",
+            "an ordinary torn write puts its member in doubt",
+            0,
+        ),
+    ),
+    (
+        LaterRule::SparseRecordsAreMasked,
+        in_repair(
+            "zeros-not-masked",
+            "a damaged command of zeros looks as if it had never been written",
+            0,
+        ),
+    ),
+    (
+        LaterRule::MembersAppendIntoAllocatedSpace,
+        in_repair(
+            "append-grows-the-file",
+            "after a power cut the end of the log has stale data, which looks like damage",
+            0,
+        ),
+    ),
+    (
+        LaterRule::DamagedEntriesKeepTheirIdentity,
+        in_repair(
+            "damaged-entry-forgotten",
+            "a damaged entry loses its index and term, so intact copies can't make up for it",
+            0,
+        ),
+    ),
+    (
+        LaterRule::DamagedFilesAreKept,
+        in_repair(
+            "damaged-file-deleted",
+            "a damaged segment is deleted, with the only copies of its other entries",
+            0,
+        ),
+    ),
+    (
+        LaterRule::LostVotesAreDoubted,
+        in_repair(
+            "damaged-vote-ignored",
+            "a member with a damaged hard state goes on with an older one",
+            0,
+        ),
+    ),
+    (
+        LaterRule::MembersRememberTheirLog,
+        in_repair(
+            "missing-segment-unnoticed",
+            "a member does not notice that its last segment is gone",
+            0,
+        ),
+    ),
+    (
+        LaterRule::LostEntriesStillCountInVotes,
+        in_repair(
+            "votes-by-shortened-log",
+            "a member votes for a candidate that lacks the entries which it has lost",
+            0,
+        ),
+    ),
+    (
+        LaterRule::ForgetfulMembersDoNotVote,
+        in_repair(
+            "wiped-member-votes",
+            "a member votes although it may have forgotten a vote",
+            0,
+        ),
+    ),
+    (
+        LaterRule::ForgetfulMembersDoNotCount,
+        in_repair(
+            "wiped-member-counted",
+            "a leader commits with the word of a member that may have forgotten a vote",
+            0,
+        ),
+    ),
+    (
+        LaterRule::VotesReturnAfterANewCommit,
+        in_repair(
+            "catching-up-restores-vote",
+            "a wiped member counts again as soon as it has the leader's log",
+            0,
+        ),
+    ),
+    (
+        LaterRule::PeersRememberIncarnations,
+        in_repair(
+            "wipe-unnoticed",
+            "a member with an empty directory is taken for one that starts late",
+            0,
+        ),
+    ),
+    (
+        LaterRule::PeersRememberPromises,
+        in_repair(
+            "rollback-unnoticed",
+            "a member that went back in time since its last start is not noticed",
+            0,
+        ),
+    ),
+    (
+        LaterRule::RepairedMembersStayRepaired,
+        in_repair(
+            "repaired-again",
+            "a peer that has missed a repair takes the member's vote away again",
+            0,
+        ),
+    ),
+    (
+        LaterRule::LeadersProbeRestartedMembers,
+        in_repair(
+            "leader-trusts-old-progress",
+            "a leader never sends the entries that a member has acknowledged and lost",
+            0,
+        ),
+    ),
+    (
+        LaterRule::EntriesAreGatheredWithoutALeader,
+        in_repair(
+            "only-leaders-repair",
+            "the cluster waits forever, although its members together have all entries",
+            0,
+        ),
+    ),
+    (
+        LaterRule::AppliedStatesAreSavedFirst,
+        in_repair(
+            "state-dropped-at-damage",
+            "members whose snapshots are damaged restart, and lose the state in their memory",
+            0,
+        ),
+    ),
+    (
+        LaterRule::MembersScrub,
+        in_repair("no-scrub", "damage stays on the disk until it is needed", 0),
+    ),
 ];
 
 const fn in_serving(name: &'static str, what: &'static str, seeds: u64) -> MutantInfo {
@@ -119,5 +267,12 @@ const fn in_serving(name: &'static str, what: &'static str, seeds: u64) -> Mutan
         scenario: SERVING,
         seeds,
         ..MutantInfo::of_member(name, what)
+    }
+}
+
+const fn in_repair(name: &'static str, what: &'static str, seeds: u64) -> MutantInfo {
+    MutantInfo {
+        scenario: REPAIR,
+        ..in_serving(name, what, seeds)
     }
 }

@@ -1,9 +1,9 @@
 //! The open form of a plan. [`Plan`] is released and exhaustive, so what plans have gained since
 //! then is in [`FullPlan`], of which a `Plan` is a view.
 
-use super::Plan;
 use super::fields::{Line, Visit};
 use super::words::HOUR_MS;
+use super::{Losses, Plan};
 
 /// All that a plan's text can say. Give it to [`Runner::for_plan`](crate::runner::Runner::for_plan).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,7 +25,8 @@ impl From<Plan> for FullPlan {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeSetup {
-    /// The nodes lack `keep_serving` and `follow_space`, and need not serve during the faults.
+    /// The nodes lack `keep_serving`, `follow_space` and `repair_itself`, and need not serve during
+    /// the faults.
     pub plain: bool,
     /// For `follow_space`.
     pub snapshot_bytes: u64,
@@ -33,6 +34,10 @@ pub struct NodeSetup {
     pub backlog_max: u64,
     /// The time that the state machine takes for a command.
     pub apply_us: u64,
+    /// The commands are padded with zeros, which look like unwritten space.
+    pub zeros: bool,
+    /// What `kill` steps take from the nodes' disks.
+    pub(crate) losses: Losses,
 }
 
 impl Default for NodeSetup {
@@ -42,6 +47,8 @@ impl Default for NodeSetup {
             snapshot_bytes: 256 << 20,
             backlog_max: 0,
             apply_us: 0,
+            zeros: false,
+            losses: Losses::default(),
         }
     }
 }
@@ -52,5 +59,6 @@ impl Line for NodeSetup {
         v.number("snapshot_bytes", &mut self.snapshot_bytes, 1..=1 << 40);
         v.number("backlog_max", &mut self.backlog_max, 0..=1 << 30);
         v.number("apply_us", &mut self.apply_us, 0..=1000 * HOUR_MS);
+        v.flag("zeros", &mut self.zeros);
     }
 }

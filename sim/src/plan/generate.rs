@@ -17,6 +17,7 @@ mod lasting;
 mod members;
 mod partitions;
 mod protocol;
+mod repair;
 mod rivals;
 mod serving;
 mod settings;
@@ -28,6 +29,7 @@ mod workload;
 
 pub use self::protocol::Fault;
 pub(crate) use self::protocol::{add_lasting_faults, generate_with};
+pub(crate) use self::repair::REPAIR;
 pub(crate) use self::serving::SERVING;
 pub use self::storm::STORM;
 
@@ -61,7 +63,7 @@ fn known_names() -> String {
         return format!("{}-3, and other numbers of members", protocol.name);
     }
     let mut names = CLUSTERS.map(|(name, ..)| name).to_vec();
-    names.extend([SWARM, SERVING, STORM, STORE]);
+    names.extend([SWARM, SERVING, REPAIR, STORM, STORE]);
     let by_hand = STORIES.iter().chain(WORKLOADS);
     names.extend(by_hand.map(|plan| plan.name));
     names.join(", ")
@@ -110,6 +112,7 @@ pub fn generate_full(
             node: swarm::node_setup(seed),
         },
         SERVING => serving::draw(seed, unbounded),
+        REPAIR => repair::draw(seed, unbounded),
         STORM => storm::draw(seed, unbounded).into(),
         _ => {
             let found = CLUSTERS.into_iter().find(|(name, ..)| *name == scenario);

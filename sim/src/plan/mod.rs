@@ -19,6 +19,7 @@ mod edit;
 mod fields;
 mod full;
 mod kinds;
+mod loss;
 mod milestone;
 mod named;
 mod problem;
@@ -34,6 +35,7 @@ pub use action::{Action, Ask, CountFrom, Side, Target};
 pub use full::{FullPlan, NodeSetup};
 #[doc(hidden)]
 pub use generate::{UnknownScenario, generate};
+pub(crate) use loss::{Loss, Losses};
 pub use milestone::{MessageKind, Milestone};
 #[doc(hidden)]
 pub use named::{NamedPlan, STORIES, WORKLOADS};

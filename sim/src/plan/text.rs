@@ -24,8 +24,8 @@
 //! in milliseconds unless the key ends in `_us`. A target is a member (`n2`), the `leader`, or
 //! `follower.0` and so on, at the moment when the step is carried out.
 //!
-//! `plan 2` adds the section `node`, such as `node backlog_max=16 apply_us=2000`. Only a
-//! [`FullPlan`] can have it.
+//! `plan 2` adds the section `node`, such as `node backlog_max=16 apply_us=2000`, and the steps
+//! `wipe`, `roll_back`, `delete` and `rot_entries`. Only a [`FullPlan`] can have them.
 //!
 //! A plan of the scenario `store` drives one store, step by step:
 //!
@@ -46,6 +46,7 @@ use std::str::FromStr;
 
 use super::action_text::cluster_actions;
 use super::fields;
+use super::loss::{LOSSES_MAX, Loss};
 use super::problem::{PlanError, Problem, quote};
 use super::store_op_text::store_actions;
 use super::words::HOUR_MS;
@@ -66,7 +67,8 @@ impl fmt::Display for Plan {
 impl fmt::Display for FullPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let FullPlan { base, node } = self;
-        let version = if *node == NodeSetup::default() { 1 } else { 2 };
+        let has_losses = base.steps.iter().any(|step| node.losses.of(step).is_some());
+        let version = 1 + u8::from(has_losses || !fields::changed(node).is_empty());
         writeln!(f, "plan {version}")?;
         writeln!(f, "scenario {}", base.scenario)?;
         writeln!(f, "seed {:#x}", base.seed)?;
@@ -76,7 +78,8 @@ impl fmt::Display for FullPlan {
         write_section(f, "disk", &base.disk)?;
         write_section(f, "workload", &base.workload)?;
         for step in &base.steps {
-            writeln!(f, "{step}")?;
+            write_step(f, step, node.losses.of(step))?;
+            writeln!(f)?;
         }
         Ok(())
     }
@@ -95,16 +98,21 @@ where
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "s{}", self.id)?;
-        if self.at_ms > 0 {
-            write!(f, " @{}", self.at_ms)?;
-        }
-        write!(f, " {}", self.action.name())?;
-        for field in fields::print(&self.action) {
-            write!(f, " {field}")?;
-        }
-        Ok(())
+        write_step(f, self, None)
     }
+}
+
+fn write_step(f: &mut fmt::Formatter<'_>, step: &Step, loss: Option<Loss>) -> fmt::Result {
+    write!(f, "s{}", step.id)?;
+    if step.at_ms > 0 {
+        write!(f, " @{}", step.at_ms)?;
+    }
+    let (name, fields) = match loss {
+        Some(loss) => (loss.name(), fields::print(&(step.action.clone(), loss))),
+        None => (step.action.name(), fields::print(&step.action)),
+    };
+    write!(f, " {name}")?;
+    fields.iter().try_for_each(|field| write!(f, " {field}"))
 }
 
 impl FromStr for Plan {
@@ -202,14 +210,15 @@ impl Parser {
             let what = format!("section `{name}`");
             return Err(Problem::Duplicate { what });
         }
-        self.check_node()
+        if self.sections_read.contains("node") {
+            self.check_is_full("a section", "node")?;
+        }
+        Ok(())
     }
 
-    /// Refuses a section `node` that would have no effect, or that an older version would refuse.
-    fn check_node(&self) -> Result<(), Problem> {
-        let allowed = if !self.sections_read.contains("node") {
-            return Ok(());
-        } else if self.plan.scenario == STORE || protocol::custom().is_some() {
+    /// Refuses a line of version 2 that would have no effect, or that an older version would refuse.
+    fn check_is_full(&self, what: &str, name: &str) -> Result<(), Problem> {
+        let allowed = if self.plan.scenario == STORE || protocol::custom().is_some() {
             "only for a cluster of the engine"
         } else if self.is_base_only {
             "only in a `FullPlan`, for a cluster of the engine"
@@ -218,7 +227,7 @@ impl Parser {
         } else {
             return Ok(());
         };
-        Err(Problem::invalid("a section", "node", allowed))
+        Err(Problem::invalid(what, name, allowed))
     }
 
     fn step(&mut self, first: &str, rest: &[&str]) -> Result<(), Problem> {
@@ -242,8 +251,13 @@ impl Parser {
         let Some((&name, fields)) = rest.split_first() else {
             return Err(Problem::Missing { what: "the action" });
         };
-        let mut action = default_action(name, on_store)?;
-        fields::read(&mut action, fields)?;
+        let action = if let Some(loss) = Loss::ALL.into_iter().find(|loss| loss.name() == name) {
+            self.loss(id, loss, fields)?
+        } else {
+            let mut action = default_action(name, on_store)?;
+            fields::read(&mut action, fields)?;
+            action
+        };
         action.check(&self.plan.cluster)?;
         if !self.step_ids.insert(id) {
             return Err(Problem::Duplicate {
@@ -252,6 +266,18 @@ impl Parser {
         }
         self.plan.steps.push(Step { id, at_ms, action });
         Ok(())
+    }
+
+    /// Returns the `kill` that stands for it in the base.
+    fn loss(&mut self, id: u32, loss: Loss, fields: &[&str]) -> Result<Action, Problem> {
+        self.check_is_full("an action", loss.name())?;
+        let mut line = (default_action("kill", /* on_store */ false)?, loss);
+        fields::read(&mut line, fields)?;
+        if !self.node.losses.add(id, line.1) {
+            let allowed = format!("only {LOSSES_MAX} times in a plan, together with its like");
+            return Err(Problem::invalid("an action", loss.name(), allowed));
+        }
+        Ok(line.0)
     }
 
     fn finish(self) -> Result<FullPlan, Problem> {
@@ -276,7 +302,10 @@ fn default_action(name: &str, on_store: bool) -> Result<Action, Problem> {
     } else {
         cluster_actions()
     };
-    let names: Vec<&str> = known.iter().map(Action::name).collect();
+    let mut names: Vec<&str> = known.iter().map(Action::name).collect();
+    if !on_store && protocol::custom().is_none() {
+        names.extend(Loss::ALL.map(Loss::name));
+    }
     let action = known.into_iter().find(|action| action.name() == name);
     action.ok_or_else(|| Problem::Unknown {
         what: "action",

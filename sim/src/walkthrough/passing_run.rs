@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::events::{TraceLine, Walkthrough};
-use crate::mutants::{MutantInfo, PLAIN_NODES};
+use crate::mutants::MutantInfo;
 use crate::plan::Plan;
 use crate::report::RunReport;
 use crate::run::{Detail, RunOptions, run_fresh};
@@ -48,8 +48,7 @@ impl PassingRun {
         if let Some(mutant) = mutant {
             let without = format!("the bug `{}`", mutant.name);
             // Only the bug may differ between the two runs.
-            let is_plain = !failing.is_foreign && mutant.has_plain_nodes();
-            let nodes = is_plain.then_some(&PLAIN_NODES);
+            let nodes = mutant.nodes().without_bug().filter(|_| !failing.is_foreign);
             let run = |plan: &Plan, options| {
                 run(
                     plan,

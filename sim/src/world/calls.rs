@@ -112,6 +112,7 @@ impl<M: Member> World<M> {
             return; // still opening
         };
         self.update_status(node, status);
+        self.judge_doubt(node);
         self.check_invariant(node);
         for task in 0..M::TASKS {
             let machine = self.machine(node);

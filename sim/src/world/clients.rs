@@ -150,7 +150,11 @@ impl<M: Member> World<M> {
     }
 
     pub(super) fn invoke(&mut self, index: usize, operation: Operation, padding: usize) {
-        let (kind, body) = kv::encode(&operation, padding);
+        let (kind, mut body) = kv::encode(&operation, padding);
+        if self.setup.zeros && matches!(operation, Operation::Put { .. }) {
+            let padding_at = body.len() - padding;
+            body[padding_at..].fill(0);
+        }
         let client = &mut self.clients[index];
         client.sequence += 1;
         client.outstanding = Some(Request {

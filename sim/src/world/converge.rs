@@ -22,7 +22,7 @@ use crate::member::{Member, Status};
 use crate::plan::Heal;
 use crate::rng::hash;
 use crate::trace::TraceEvent;
-use crate::verdict::Violation;
+use crate::verdict::{Invariant, Violation};
 
 const CHECK_EVERY_US: u64 = 20_000;
 
@@ -59,6 +59,11 @@ impl<M: Member> World<M> {
             let factor = machine.slow_factor();
             machine.end_faults();
             self.speed_up_disk(id, factor);
+            if self.must_repair(id) {
+                // The scrub of a real member drops the cached pages itself.
+                let machine = self.machine(id);
+                machine.cache_misled_open |= machine.disk.evict();
+            }
             if self.machine(id).disk.is_read_only() {
                 // Only a reboot makes the filesystem writable again. The trace shows it as a kill.
                 self.end_process(id, TraceEvent::Killed);
@@ -92,13 +97,22 @@ impl<M: Member> World<M> {
         }
         // `None` tells the checkers that it has not converged in time.
         let within_us = has_converged.then_some(since_us);
+        let can_recover = self.can_recover();
+        if !has_converged && can_recover == Some(false) {
+            self.recorder.fault("waits-for-repair");
+            self.is_finished = true;
+            return self.recorder.need_not_converge();
+        }
         self.record(None, TraceEvent::Converged { within_us });
         // The checker decides whether the cluster had to converge, but does not know what is missing.
-        if let (Some(unmet), Some(violation)) = (unmet, self.recorder.violation()) {
+        let demanded = can_recover.map(|_| Violation::new(Invariant::Converges, ""));
+        if let (Some(unmet), Some(violation)) =
+            (unmet, self.recorder.violation().cloned().or(demanded))
+        {
             let ms = self.plan.cluster.converge_ms;
             self.recorder.violate(Violation {
                 detail: format!("the cluster did not converge within {ms} ms: {unmet}"),
-                ..violation.clone()
+                ..violation
             });
         }
         for id in self.ids() {
@@ -168,8 +182,9 @@ impl<M: Member> World<M> {
     /// The error is the first condition that is not met.
     fn converged(&self) -> Result<(), String> {
         let model = self.recorder.model();
-        // A member with a bad disk need not come up again, nor stay up.
-        let must_agree = |id| model.is_member(id) && model.is_healthy(id) && self.is_in_core(id);
+        // A member with a bad disk need not come up again, unless it repairs itself.
+        let is_fit = |id| model.is_healthy(id) || self.must_repair(id);
+        let must_agree = |id| model.is_member(id) && is_fit(id) && self.is_in_core(id);
         let members = || self.machines.iter().filter(|m| must_agree(m.id));
         if let Some(down) = members().find(|m| !m.is_up()) {
             return Err(format!("n{} is not up", down.id));
@@ -193,6 +208,7 @@ impl<M: Member> World<M> {
             let leader = &self.machines[leader.0 as usize - 1];
             members().try_for_each(|member| follows(member, leader))?;
         }
+        members().try_for_each(|member| self.is_repaired(member))?;
         ask(members(), M::converged)
     }
 }

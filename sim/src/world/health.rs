@@ -105,6 +105,12 @@ impl<M: Member> World<M> {
             Some("has a full disk")
         } else if machine.slow_factor() > 1 {
             Some("has a slow disk")
+        } else if self
+            .repair
+            .as_ref()
+            .is_some_and(|it| it.doubt(machine.id).is_some())
+        {
+            Some("is being repaired")
         } else {
             machine
                 .disk

@@ -154,6 +154,7 @@ impl<M: Member> World<M> {
         let contents = *inspected.contents.unwrap_or_default();
         // `Some` if reading back found corrupt files. No restart is queued then.
         let died = TraceEvent::died_of(&contents);
+        self.judge_open(node, &contents);
         self.record(Some(node), TraceEvent::Up(contents));
         if let Some(died) = died {
             self.end_process(node, died);
@@ -166,7 +167,7 @@ impl<M: Member> World<M> {
         self.after_call(node, outcome, None);
     }
 
-    /// Ends the process. It is started again later, unless its files are damaged.
+    /// Ends the process. It is started again later, unless it can't repair its damaged files.
     fn open_failed(&mut self, node: NodeId, error: &Error) {
         self.take_records(node);
         let blame = match Blame::of(&**error) {
@@ -175,7 +176,7 @@ impl<M: Member> World<M> {
             blame => blame,
         };
         self.end_process(node, blame::open_failed(&**error, blame));
-        if blame == Blame::Corruption {
+        if blame == Blame::Corruption && self.repair.is_none() {
             return; // The next open would fail in the same way: the disk must be replaced.
         }
         let machine = self.machine(node);

@@ -113,6 +113,7 @@ impl<M: Member> World<M> {
             .known_incarnations
             .insert(from, mail.from_incarnation);
         let claim = self.claim(from, to, &message);
+        let claim = self.judge_delivery((from, to), mail.from_incarnation, &message, claim);
         self.recorder.annotate(About::Message(mail.number));
         self.record(Some(to), TraceEvent::Delivered { from, kind, claim });
         let message = Arc::unwrap_or_clone(message);

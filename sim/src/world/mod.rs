@@ -15,6 +15,7 @@ mod converge;
 mod effects;
 mod health;
 mod lifecycle;
+mod losses;
 mod machine;
 mod mail;
 mod nemesis;
@@ -26,9 +27,11 @@ mod partitions;
 mod power_cuts;
 mod process;
 mod queue;
+mod repair;
 mod schedule;
 
 use std::any::TypeId;
+use std::collections::BTreeMap;
 use std::mem;
 
 use afterimage_engine::{Event, Membership, NodeId};
@@ -36,6 +39,7 @@ use afterimage_engine::{Event, Membership, NodeId};
 use self::calls::ProcessEvent;
 use self::clients::{Client, ClientEvent};
 pub(crate) use self::health::timeout_us;
+use self::losses::Backup;
 use self::machine::Machine;
 use self::mail::Mail;
 use self::nemesis::Followup;
@@ -45,10 +49,11 @@ use self::operator::PendingAsk;
 use self::queue::Queue;
 use self::schedule::Schedule;
 use crate::check::Checkers;
-use crate::disk::OpRecord;
+use crate::check::repair::RepairCheck;
+use crate::disk::{OpRecord, Profile};
 use crate::engine::Engine;
 use crate::member::{InvariantCheck, Member, Out};
-use crate::plan::Plan;
+use crate::plan::{NodeSetup, Plan};
 use crate::recorder::Recorder;
 use crate::report::RunReport;
 use crate::run_options::RunOptions;
@@ -109,9 +114,25 @@ pub(crate) fn run_with_deadline<M: Member>(
     options: &RunOptions,
     deadline_us: Option<u64>,
 ) -> RunReport {
+    run_nodes::<M>(plan, options, deadline_us, NodeSetup::default(), false)
+}
+
+/// For the engine's nodes. `repairs`: they repair themselves.
+pub(crate) fn run_nodes<M: Member>(
+    plan: &Plan,
+    options: &RunOptions,
+    deadline_us: Option<u64>,
+    setup: NodeSetup,
+    repairs: bool,
+) -> RunReport {
     // If a bug is planted in the engine, it is active as long as this guard lives.
     let _mutant_guard = options.mutant.and_then(|mutant| mutant.broken());
-    let mut world = World::<M>::new(plan, options);
+    let mut world = World::<M>::new(plan, options, setup);
+    if repairs {
+        let disk = &plan.disk;
+        let has_ambiguous_tails = !disk.short.is_never() || disk.profile != Profile::default();
+        world.repair = Some(Box::new(RepairCheck::new(has_ambiguous_tails)));
+    }
     if let Some(deadline_us) = deadline_us {
         world.check_availability(deadline_us);
     }
@@ -123,6 +144,7 @@ pub(super) struct World<M: Member> {
     /// The plan. Choices made during the run, such as a fault's target, are written back into it.
     plan: Plan,
     options: RunOptions,
+    setup: NodeSetup,
     now_us: u64,
     queue: Queue<SimEvent<M::Message>>,
     net: SimNet,
@@ -131,6 +153,10 @@ pub(super) struct World<M: Member> {
     clients: Vec<Client>,
     recorder: Recorder,
     invariant: Option<InvariantCheck<M>>,
+    /// Only for members that repair themselves.
+    repair: Option<Box<RepairCheck>>,
+    /// By the ID of their step.
+    backups: BTreeMap<u32, Backup>,
     fs_ops: u64,
     op_stats: OpStats,
     schedule: Schedule,
@@ -147,7 +173,7 @@ pub(super) struct World<M: Member> {
 }
 
 impl<M: Member> World<M> {
-    fn new(plan: &Plan, options: &RunOptions) -> Self {
+    fn new(plan: &Plan, options: &RunOptions, setup: NodeSetup) -> Self {
         let ids = (1..=u64::from(plan.cluster.nodes + plan.cluster.spares)).map(NodeId);
         let writers = u64::from(plan.workload.clients);
         let clients = (1..=writers + u64::from(plan.workload.readers))
@@ -161,6 +187,7 @@ impl<M: Member> World<M> {
         let mut world = World {
             plan: plan.clone(),
             options: *options,
+            setup,
             now_us: 0,
             queue: Queue::new(),
             net: SimNet::new(plan.seed, plan.net.clone()),
@@ -168,6 +195,8 @@ impl<M: Member> World<M> {
             clients,
             recorder: Recorder::new(options, Style::CLUSTER, checkers),
             invariant: M::invariant(),
+            repair: None,
+            backups: BTreeMap::new(),
             fs_ops: 0,
             op_stats: OpStats::default(),
             schedule: Schedule::default(),
@@ -322,6 +351,9 @@ impl<M: Member> World<M> {
             event,
         };
         self.watch_milestone(node, &record.event); // an `await` step may be waiting for it
+        self.judge_repair(node, |check, world| {
+            check.record(&record, world.recorder.model())
+        });
         self.recorder.record(&record);
         if self.recorder.has_walkthrough() {
             self.track_effects(&record);
@@ -329,6 +361,14 @@ impl<M: Member> World<M> {
     }
 
     fn report(mut self) -> RunReport {
+        if let Some(check) = &self.repair {
+            if check.has_unnoticed_loss {
+                self.recorder.excuse();
+            }
+            for _ in 0..check.doubts_without_damage {
+                self.recorder.fault("doubt-without-damage");
+            }
+        }
         self.recorder.raise("queue", self.queue_len_max); // one of the maxima in the report
         self.recorder
             .into_report(self.plan, self.fs_ops, self.now_us)

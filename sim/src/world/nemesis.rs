@@ -18,7 +18,7 @@ use crate::member::Member;
 use crate::plan::{Action, CountFrom, Heal, Target};
 use crate::trace::TraceEvent;
 
-/// What is to be done some time after a step began.
+/// What is to be done for a step at another time than its own.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Followup {
     /// Ends the step's partition, loss of messages, or full or slow disk.
@@ -27,6 +27,8 @@ pub(super) enum Followup {
     ToggleLinks { step_id: u32, every_ms: u64 },
     /// Ends the wait of an `await` step.
     GiveUpWaiting { step_id: u32 },
+    /// Copies the disks, some time before a `roll_back` step.
+    BackUp { step_id: u32 },
 }
 
 const US_PER_MS: u64 = 1000;
@@ -92,7 +94,15 @@ impl<M: Member> World<M> {
         let step_id = self.plan.steps[step_index].id;
         match action {
             Action::Crash { nth, during, .. } => self.crash(step_index, node, nth, during),
-            Action::Kill { down_ms, .. } => self.kill(node, down_ms),
+            Action::Kill { down_ms, .. } => {
+                match self.setup.losses.of(&self.plan.steps[step_index]) {
+                    Some(loss) => {
+                        self.boot_in(node, down_ms * US_PER_MS);
+                        self.lose_data(step_index, node, loss)
+                    }
+                    None => self.kill(node, down_ms),
+                }
+            }
             Action::Fail { trigger, .. } => {
                 self.machine(node).disk.arm_fail(trigger);
                 format!("n{node}: a file operation will fail")
@@ -191,6 +201,7 @@ impl<M: Member> World<M> {
                 }
             }
             Followup::GiveUpWaiting { step_id } => self.give_up_waiting(step_id),
+            Followup::BackUp { step_id } => self.back_up(step_id),
         }
     }
 
@@ -241,17 +252,23 @@ impl<M: Member> World<M> {
         active.map(|m| m.id)
     }
 
-    fn damage(&mut self, step_index: usize, node: NodeId, damage: &Damage) -> String {
-        let draw = self.plan.draw_for(step_index);
+    /// The note of a step that must not damage this member's disk.
+    pub(super) fn refuse_damage(&self, node: NodeId) -> Option<String> {
         // A cluster that must converge needs a quorum of good disks. The plan leaves one if the
         // members are fixed. With spares they change, so it is checked here.
         let must_converge = self.plan.cluster.heal != Heal::Nobody;
         let members_change = self.plan.cluster.spares > 0;
         let is_healthy = self.recorder.model().is_healthy(node);
-        if must_converge && members_change && is_healthy && !self.may_lose(node) {
-            return format!("skip: {TOO_FEW} without n{node}");
+        (must_converge && members_change && is_healthy && !self.may_lose(node))
+            .then(|| format!("skip: {TOO_FEW} without n{node}"))
+    }
+
+    fn damage(&mut self, step_index: usize, node: NodeId, damage: &Damage) -> String {
+        let draw = self.plan.draw_for(step_index);
+        if let Some(note) = self.refuse_damage(node) {
+            return note;
         }
-        let Some(damage) = self.machine(node).disk.damage(damage, draw) else {
+        let Some(damage) = self.damage_disk(node, damage, draw) else {
             return "skip: nothing to damage".to_owned();
         };
         let kind = damage.kind.observed();
@@ -283,7 +300,11 @@ mod tests {
 
     /// Member 1's disk after `ms` milliseconds: (whether its space is limited, slowdown factor).
     fn disk_after(plan: &Plan, ms: u64) -> (bool, u64) {
-        let mut world: World<Engine> = World::new(plan, &RunOptions::default());
+        let mut world: World<Engine> = World::new(
+            plan,
+            &RunOptions::default(),
+            crate::plan::NodeSetup::default(),
+        );
         while let Some((time_us, event)) = world.queue.pop()
             && time_us <= ms * US_PER_MS
         {

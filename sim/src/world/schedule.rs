@@ -7,7 +7,7 @@ use afterimage_engine::NodeId;
 use super::nemesis::Followup;
 use super::{SimEvent, World};
 use crate::member::Member;
-use crate::plan::{Action, Milestone};
+use crate::plan::{Action, Loss, Milestone};
 use crate::trace::TraceEvent;
 
 #[derive(Debug, Default)]
@@ -33,6 +33,11 @@ impl<M: Member> World<M> {
     pub(super) fn queue_steps(&mut self, from: usize) {
         for (step_index, step) in self.plan.steps.iter().enumerate().skip(from) {
             let time_us = step.at_ms * 1000 + self.schedule.waited_us;
+            if let Some(Loss::RollBack { by_ms }) = self.setup.losses.of(step) {
+                let copy = SimEvent::Followup(Followup::BackUp { step_id: step.id });
+                let copy_us = time_us.saturating_sub(by_ms * 1000);
+                self.queue.push(copy_us.max(self.now_us), copy);
+            }
             self.queue
                 .push(time_us.max(self.now_us), SimEvent::Step(step_index));
             if matches!(step.action, Action::Await { .. }) {

@@ -176,7 +176,9 @@ fn a_probe_that_waits_for_a_sync_is_not_sent_again() {
                     net latency_us=5000..5000\nworkload clients=1 think_ms_max=100\n\
                     s1 @500 transfer n1\ns2 @1000 kill n3 down=1000\n\
                     s3 @2020 slow n3 factor=200 for=2000";
-        let options = RunOptions::default().traced(Detail::Story);
+        // The times of the steps fit nodes that need no handshake after their start.
+        let nodes = crate::mutants::Nodes::Serving.without_bug();
+        let options = RunOptions::with_mutant(nodes).traced(Detail::Story);
         let trace = crate::run::run(&plan.parse().unwrap(), &options)
             .trace
             .unwrap();

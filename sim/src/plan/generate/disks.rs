@@ -14,11 +14,8 @@ use crate::disk::{DamageKind, FaultKind};
 use crate::plan::disk_fault_text::damage_in;
 use crate::plan::{Action, CountFrom, Target};
 
-/// Damage that a store must notice: it can't read these files completely, refuses to open, and its
-/// member stays down.
-///
-/// Wrong bytes in the log are not included. At its end, they look like a torn write. The member
-/// would start without entries that it has acknowledged, and no store can prevent that.
+/// Damage that even a lone store must notice. These plans also run with nodes that do not repair
+/// themselves; `repair.rs` has all other damage.
 const DECAYS: [(DamageKind, &str); 4] = [
     (DamageKind::Rot, "hardstate"),
     (DamageKind::Rot, "snapshot"),

@@ -69,6 +69,10 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
         } => {
             let earlier = run.events_of(*node, 0..at);
             let killed_at = earlier.last_that(|event| matches!(event, TraceEvent::Killed));
+            // A step that also takes data away has that fault after the kill.
+            if at > 0 && matches!(run.event(at - 1), TraceEvent::Fault { .. }) {
+                return Some(Note::new(at, Tone::Fault, format!("{}.", step.text)));
+            }
             let text =
                 format!("n{node}'s process is killed. What it wrote stays in its system's cache.");
             return Some(Note::new(killed_at.unwrap_or(at), Tone::Fault, text).related_to([at]));

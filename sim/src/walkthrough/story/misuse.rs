@@ -175,9 +175,10 @@ impl Files {
         let name = short(&op.path);
         let unknown = File::default();
         let file = self.file_of(op).unwrap_or(&unknown);
+        let is_overwritten = name == "hardstate" || name == "member";
         match op.kind {
-            // The two slots of this file are written in turn.
-            OpKind::Write if name == "hardstate" => None,
+            // The sectors of these files are overwritten by design.
+            OpKind::Write if is_overwritten => None,
             OpKind::Write if file.torn.is_some_and(|torn| op.offset > torn) => Some((
                 Rule::NothingAfterTear,
                 format!("appends to `{name}` behind the torn record"),
@@ -203,8 +204,8 @@ impl Files {
                 Rule::AppendOnly,
                 format!("cuts `{name}` to {} bytes", op.len),
             )),
-            // The hard state is rewritten after a failed sync, so a second sync is safe.
-            OpKind::Sync if name == "hardstate" => None,
+            // They are rewritten after a failed sync, so a second sync is safe.
+            OpKind::Sync if is_overwritten => None,
             OpKind::Sync if file.has_failed_sync => Some((
                 Rule::NoSecondSync,
                 format!("syncs `{name}` again after an error, and believes it"),

@@ -25,6 +25,7 @@ mod note;
 mod outside;
 mod reads;
 mod recovery;
+mod repair;
 mod rules;
 mod selection;
 mod store;
@@ -149,6 +150,11 @@ pub(super) fn suspects(walkthrough: &Walkthrough, story: &Story, plan: &Plan) ->
 }
 
 fn explain(run: &History, violation: &Violation) -> Option<Explanation> {
+    if !is_unavailability(violation)
+        && let Some(found) = repair::explain(run, violation)
+    {
+        return Some(found);
+    }
     let node = run.node(run.failed_at);
     let explain_refusal = |error| corrupt_file::explain_refusal(run, node?, error);
     let explain_contents = |found| recovery::explain_contents(run, node?, found, violation);

@@ -1,0 +1,281 @@
+//! Checks members that repair themselves, under the rule `corruption-reported`. `docs/repair.md`
+//! states the guarantees. `world/repair.rs` supplies what only the simulator knows: what it has
+//! destroyed, and each member's [`Doubt`].
+//!
+//! - Here: each loss is covered by a doubt, and there is no doubt without a fault.
+//! - `word`: what a member in doubt may vote for, and when it counts again.
+//! - `witness`: which peer remembers more of a member than its disk does.
+//! - `survivors`: whether enough is left for the cluster to recover.
+
+mod survivors;
+mod witness;
+mod word;
+
+use std::collections::{BTreeMap, HashSet};
+
+use afterimage_engine::repair::{Doubt, Position};
+use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
+
+pub(crate) use self::survivors::{Held, Survivors};
+use self::witness::{Gap, Witnesses};
+use super::{ClusterModel, DiskDamage, StoreModel, acked_durable};
+use crate::disk::{OpKind, OpOutcome, OpRecord};
+use crate::member::Claim;
+use crate::trace::{Contents, Record, TraceEvent};
+
+/// The error says what a member has done wrong.
+type Judged<T = ()> = Result<T, String>;
+
+/// For each term, the last index that any member has appended.
+type Ends = BTreeMap<Term, Index>;
+
+#[derive(Default)]
+pub(crate) struct RepairCheck {
+    members: BTreeMap<NodeId, MemberModel>,
+    witnesses: Witnesses,
+    ends: Ends,
+    /// Only looked up, so its order does not matter.
+    appended: HashSet<EntryId>,
+    pub survivors: Survivors,
+    /// A crash alone may leave what looks like damage, for example after a short write.
+    has_ambiguous_tails: bool,
+    pub doubts_without_damage: u64,
+    /// A member has acted on a disk that lost data, and no peer that it heard remembered more.
+    pub has_unnoticed_loss: bool,
+}
+
+#[derive(Default)]
+struct MemberModel {
+    /// What it says of itself.
+    doubt: Option<Doubt>,
+    /// What it has really lost, and not yet made good.
+    lost: Option<Doubt>,
+    /// Each fault can explain one repair.
+    faults: u32,
+    repairs: u32,
+    incarnation: u64,
+    /// Its next open may find a loss that the disk can't show. The disk knows this incarnation.
+    silently_back_to: Option<u64>,
+    /// A loss that it does not know of.
+    gap: Option<Gap>,
+    /// One that it has learned of in this incarnation, perhaps not durably.
+    noticed: Option<Gap>,
+    /// It has forgotten its votes, and no entry after these is committed yet.
+    barred: Option<Ends>,
+    /// The end of the log of the candidate that asked last.
+    candidate: Position,
+    /// How often its file `member` was synced since another file got its name.
+    saves: u32,
+}
+
+impl MemberModel {
+    fn boot(&mut self, incarnation: u64) {
+        let noticed = self.noticed.take();
+        if self.barred.take().is_some() {
+            self.gap = self.gap.or(noticed);
+        } else if self.doubt == Some(Doubt::Votes) {
+            // The end of its doubt may have just become durable.
+            self.lost = None;
+        }
+        (self.incarnation, self.doubt) = (incarnation, None);
+    }
+}
+
+fn durable_position(store: &StoreModel) -> Position {
+    let index = store.durable_index();
+    Position::new(store.term(index).unwrap_or_default(), index)
+}
+
+impl RepairCheck {
+    pub fn new(has_ambiguous_tails: bool) -> Self {
+        RepairCheck {
+            has_ambiguous_tails,
+            ..RepairCheck::default()
+        }
+    }
+
+    fn member(&mut self, id: NodeId) -> &mut MemberModel {
+        self.members.entry(id).or_default()
+    }
+
+    pub fn doubt(&self, id: NodeId) -> Option<Doubt> {
+        self.members.get(&id)?.doubt
+    }
+
+    /// The member's disk was replaced by the one of this incarnation; 0: by an empty one.
+    pub fn goes_back(&mut self, id: NodeId, incarnation: u64) {
+        let member = self.member(id);
+        (member.silently_back_to, member.gap, member.noticed) = (Some(incarnation), None, None);
+        // The copy may have all earlier damage again.
+        if incarnation > 0 {
+            member.faults += member.faults.saturating_sub(1);
+        }
+    }
+
+    /// A file is missing. The member can tell, unless it is a new one.
+    pub fn loses_file(&mut self, id: NodeId) {
+        let member = self.member(id);
+        if member.saves < witness::SAVES_UNTIL_DURABLE {
+            member.silently_back_to.get_or_insert(member.incarnation);
+        }
+    }
+
+    /// Judges what an open has found. Returns whether the member has lost something, so that the
+    /// other checkers must begin anew with its store.
+    pub fn opened(
+        &mut self,
+        id: NodeId,
+        doubt: Option<Doubt>,
+        contents: &Contents,
+        model: &ClusterModel,
+    ) -> Judged<bool> {
+        let (store, damage) = (&model.node(id).store, model.node(id).disk_damage);
+        let member = self.members.entry(id).or_default();
+        let last = contents
+            .entries
+            .last()
+            .map(|e| Position::new(e.term, e.index));
+        let covered = (contents.snapshot).map(|(index, term, _)| Position::new(term, index));
+        let (found, had) = (last.max(covered), durable_position(store));
+        let lost = if acked_durable::check_hard_state(store, contents).is_err() {
+            Some(Doubt::Votes)
+        } else {
+            (found.unwrap_or_default() < had && !store.discarded_by(contents))
+                .then_some(Doubt::Entries(had))
+        };
+        let back_to = member.silently_back_to.take();
+        let has_less =
+            lost.is_some() || contents.snapshot_index() < store.snapshot_index() || doubt.is_some();
+        // Without damage, the other checkers demand that nothing is lost.
+        if damage == DiskDamage::None && doubt.is_none() {
+            return self.says(id, doubt).map(|()| false);
+        }
+        member.lost = member.lost.max(lost);
+        if member.lost > doubt && member.gap.is_none() {
+            if back_to.is_none() && !self.witnesses.loses_writes(id) {
+                let lost = member.lost.expect("it is the greater one");
+                let says = doubt.map_or("nothing".to_owned(), |it| format!("only that it {it}"));
+                return Err(format!("it {lost}, and says {says}"));
+            }
+        }
+        if member.lost > doubt || back_to.is_some() {
+            let known = back_to.unwrap_or(member.incarnation - 1);
+            let promised = Position::new(contents.hard_state.term, contents.last_index);
+            member.gap = Gap::widened(member.gap, known, member.incarnation, promised, doubt);
+        }
+        if let Some(entry) = contents.entries.iter().find(|e| !self.appended.contains(e)) {
+            let (term, index) = (entry.term, entry.index);
+            return Err(format!(
+                "it has an entry {term}/{index} that was never appended"
+            ));
+        }
+        self.says(id, doubt)?;
+        Ok(damage != DiskDamage::None && (has_less || back_to.is_some()))
+    }
+
+    /// Takes the doubt of a member that is up, after each of its calls.
+    pub fn says(&mut self, id: NodeId, doubt: Option<Doubt>) -> Judged {
+        let member = self.members.entry(id).or_default();
+        let before = std::mem::replace(&mut member.doubt, doubt);
+        match doubt {
+            _ if doubt == before => return Ok(()),
+            None => member.repairs += 1,
+            Some(_) if member.repairs < member.faults || before.is_some() => {}
+            Some(_) if self.has_ambiguous_tails => {
+                self.doubts_without_damage += 1;
+                self.survivors.lose_unknown_entries();
+            }
+            Some(doubt) => {
+                return Err(format!(
+                    "it says that it {doubt}, and no fault explains that"
+                ));
+            }
+        }
+        if doubt == Some(Doubt::Votes) {
+            (member.noticed, member.barred) = (member.gap.take(), Some(self.ends.clone()));
+        } else if member.barred.is_some() {
+            return Err("it counts again before a new entry was committed without it".to_owned());
+        } else if before == Some(Doubt::Votes) {
+            member.lost = member.lost.min(doubt);
+        }
+        Ok(())
+    }
+
+    /// `model` is the state before the record.
+    #[inline]
+    pub fn record(&mut self, record: &Record, model: &ClusterModel) -> Judged {
+        let Some(id) = record.node else { return Ok(()) };
+        if DiskDamage::of(&record.event) != DiskDamage::None {
+            self.member(id).faults += 1;
+            let loses_writes = matches!(record.event, TraceEvent::Disk(_));
+            self.witnesses.damaged(id, loses_writes);
+            if loses_writes {
+                self.survivors.lose_unknown_entries();
+            }
+        }
+        match &record.event {
+            TraceEvent::Boot { incarnation } => {
+                self.review(id, model);
+                self.member(id).boot(*incarnation);
+                self.witnesses.boots(id);
+            }
+            TraceEvent::Killed
+            | TraceEvent::PowerCut(_)
+            | TraceEvent::Died { corrupt: false, .. } => {
+                self.survivors.lose_memory();
+            }
+            TraceEvent::Disk(op) => self.file_operation(id, op),
+            TraceEvent::Engine(Event::Appended { entries }) => {
+                for entry in entries {
+                    let end = self.ends.entry(entry.term).or_default();
+                    *end = entry.index.max(*end);
+                }
+                self.appended.extend(entries);
+            }
+            TraceEvent::Engine(Event::Voted { candidate, .. }) => {
+                return self.votes(id, *candidate, model);
+            }
+            TraceEvent::Engine(Event::Committed { index, .. }) => {
+                return self.commits(id, *index, model);
+            }
+            TraceEvent::Sent(sent) if matches!(sent.claim, Claim::Accepts(..)) => {
+                let member = self.member(id);
+                self.has_unnoticed_loss |=
+                    member.gap.is_some() && member.lost == Some(Doubt::Votes);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn file_operation(&mut self, id: NodeId, op: &OpRecord) {
+        match (op.kind, op.outcome) {
+            (OpKind::Rename, _) => self.member(id).saves = 0,
+            (OpKind::Sync, OpOutcome::Ok) if op.path.ends_with("/member") => {
+                self.member(id).saves += 1;
+                self.witnesses.saves(id);
+            }
+            (_, OpOutcome::Injected(_)) => self.survivors.lose_memory(),
+            _ => {}
+        }
+    }
+
+    /// `to` takes a message of Raft. `sent` is `None` if its sender has stopped since. `last`: if it
+    /// asks for a vote, the end of the candidate's log.
+    pub fn hears(
+        &mut self,
+        to: NodeId,
+        sent: Option<(NodeId, Claim)>,
+        last: Option<Position>,
+    ) -> Judged {
+        if let Some(last) = last {
+            self.member(to).candidate = last;
+        }
+        let Some((from, claim)) = sent else {
+            return Ok(());
+        };
+        let sender = self.members.entry(from).or_default();
+        self.witnesses
+            .hears(to, from, sender.incarnation, sender.gap, claim)
+    }
+}

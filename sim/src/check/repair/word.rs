@@ -1,0 +1,70 @@
+//! A member's word does not count for what it may have forgotten. This checks each vote and each
+//! commit, because few wrong ones go on to lose an entry.
+
+use afterimage_engine::repair::Doubt;
+use afterimage_engine::{Index, NodeId};
+
+use super::{Judged, RepairCheck, durable_position};
+use crate::check::ClusterModel;
+use crate::check::model::is_majority;
+
+impl RepairCheck {
+    /// Forgets a loss of entries that is made good. Call this before the loss is used.
+    pub(super) fn review(&mut self, id: NodeId, model: &ClusterModel) {
+        let member = self.member(id);
+        let has = Doubt::Entries(durable_position(&model.node(id).store));
+        // A leader may also tell it that the lost entries were never committed.
+        let is_settled = member.doubt.is_none() && member.gap.is_none();
+        member.lost.take_if(|lost| *lost <= has || is_settled);
+    }
+
+    pub(super) fn votes(&mut self, id: NodeId, candidate: NodeId, model: &ClusterModel) -> Judged {
+        self.review(id, model);
+        let member = self.member(id);
+        let last = member.candidate;
+        if member.barred.is_some() {
+            return Err(format!(
+                "it votes for n{candidate}, and may have forgotten a vote"
+            ));
+        }
+        if member.gap.is_some() {
+            self.has_unnoticed_loss |= member.lost.is_some();
+        } else if let Some(Doubt::Entries(lost)) = member.lost
+            && model.committed.get(lost.index).map(|it| it.entry.term) == Some(lost.term)
+            && candidate != id
+            && last < lost
+        {
+            return Err(format!(
+                "it has lost the committed {lost}, and votes for n{candidate}, whose log ends with {last}"
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn commits(&mut self, id: NodeId, index: Index, model: &ClusterModel) -> Judged {
+        self.review(id, model);
+        let node = model.node(id);
+        let (Some(term), Some((_, membership))) = (node.leader_term, &node.membership) else {
+            return Ok(());
+        };
+        let mut unbarred = Vec::new();
+        for (other, member) in &mut self.members {
+            let is_new = |ends: &mut super::Ends| ends.get(&term) < Some(&index);
+            unbarred.extend(member.barred.take_if(is_new).map(|_| *other));
+        }
+        let counts = |other: NodeId| {
+            let store = &model.node(other).store;
+            let has_it = store.snapshot_index() >= index
+                || (store.durable_index() >= index && store.term(index) == Some(term));
+            // It may have acknowledged the entry, and lost it since.
+            let has_lost = self.members.get(&other).is_some_and(|it| it.lost.is_some());
+            (has_it || has_lost) && !unbarred.contains(&other)
+        };
+        match unbarred.first() {
+            Some(other) if !is_majority(membership, counts) => Err(format!(
+                "it commits {index} with the word of n{other}, which may have forgotten a vote"
+            )),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Finds the intact records on a member's disk, by `docs/format.md`. It shares no code with the
+//! engine's repair, which the checkers judge by it.
+
+use std::ops::Range;
+use std::path::Path;
+
+use afterimage_engine::fs::File;
+use afterimage_engine::repair::Position;
+use afterimage_engine::{Index, Term};
+
+use super::DIR;
+use crate::disk::SimFs;
+
+pub(crate) const SECTOR: usize = 512;
+pub(crate) const HEADER: usize = 40;
+const NONCE_AT: usize = 40;
+const ALIGN: usize = 8;
+const FRAME_MIN: usize = 48;
+
+/// One intact copy of an entry.
+#[derive(Debug, Clone)]
+pub(crate) struct EntryCopy {
+    pub position: Position,
+    pub file: String,
+    pub bytes: Range<usize>,
+}
+
+/// The names in the member's directory, sorted.
+pub(crate) fn names(disk: &SimFs) -> Vec<String> {
+    let listed = disk.fork().boot().list(Path::new(DIR)).unwrap_or_default();
+    let mut names = Vec::from_iter(
+        listed
+            .iter()
+            .map(|name| name.to_string_lossy().into_owned()),
+    );
+    names.sort();
+    names
+}
+
+/// Those in all segments, also the ones that were set aside, once the cache is evicted.
+pub(crate) fn copies(disk: &SimFs) -> Vec<EntryCopy> {
+    let disk = disk.fork();
+    disk.evict();
+    let (fs, mut found) = (disk.boot(), Vec::new());
+    for name in names(&disk).iter().filter(|name| name.contains("log-")) {
+        let file = fs.open(&Path::new(DIR).join(name)).expect("it is listed");
+        records(name, &readable(&*file), &mut found);
+    }
+    found
+}
+
+fn readable(file: &dyn File) -> Vec<u8> {
+    let mut bytes = vec![0; file.len().expect("a fork has no faults") as usize];
+    for (sector, at) in bytes.chunks_mut(SECTOR).zip((0..).step_by(SECTOR)) {
+        if file.read_at(sector, at).is_err() {
+            sector.fill(0xff);
+        }
+    }
+    bytes
+}
+
+fn ends_with_crc(seed: &[u8], bytes: &[u8]) -> bool {
+    let (body, stored) = bytes.split_at(bytes.len() - 4);
+    let mut crc = crc32fast::Hasher::new();
+    crc.update(seed);
+    crc.update(body);
+    crc.finalize().to_le_bytes() == stored
+}
+
+fn records(file: &str, bytes: &[u8], found: &mut Vec<EntryCopy>) {
+    if !(bytes.get(..SECTOR)).is_some_and(|header| ends_with_crc(&[], header)) {
+        return;
+    }
+    let number = |at: usize| u64::from_le_bytes(*bytes[at..].first_chunk().expect("in a frame"));
+    let mut at = SECTOR;
+    while at + FRAME_MIN <= bytes.len() {
+        let len = (number(at) as u32 as usize).next_multiple_of(ALIGN);
+        let frame = bytes.get(at..at + len).filter(|_| len >= FRAME_MIN);
+        if frame.is_some_and(|frame| ends_with_crc(&bytes[NONCE_AT..][..8], frame)) {
+            found.push(EntryCopy {
+                position: Position::new(Term(number(at + 16)), Index(number(at + 8))),
+                file: file.to_owned(),
+                bytes: at..at + len,
+            });
+            at += len;
+        } else {
+            at += ALIGN;
+        }
+    }
+}

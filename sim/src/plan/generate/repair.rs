@@ -1,0 +1,256 @@
+//! Generates the plans of the scenario `repair`: any part of any member's disk goes bad, beside
+//! some of the usual faults. Each seed has one *ordeal*. None is held back for being too hard:
+//! `check/repair` works out whether the cluster can recover.
+
+use afterimage_engine::NodeId;
+
+use super::aims::{OPENING, aim};
+use super::generator::{FaultGenerator, Focus};
+use super::kind::{Kind, kinds};
+use super::settings::{draw_cluster, draw_disk, draw_net, draw_workload, with_store_options};
+use super::{faults, ratio};
+use crate::disk::{DamageKind, FaultKind, OpKind};
+use crate::plan::disk_fault_text::damage_in;
+use crate::plan::{Action, Cluster, CountFrom, FullPlan, Heal, Loss, NodeSetup, Plan};
+use crate::plan::{Side, Step, Target};
+use crate::rng::SimRng;
+
+pub(crate) const REPAIR: &str = "repair";
+
+const DURATION_MS: u64 = 9000;
+const FILES: [&str; 8] = [
+    "log-*",
+    "log-*",
+    "log-*",
+    "snapshot",
+    "snapshot",
+    "hardstate",
+    "member",
+    "*",
+];
+
+const ORDEALS: &[fn(&mut Ordeal)] = &[
+    Ordeal::one_after_another,
+    Ordeal::one_after_another,
+    Ordeal::during_the_repair,
+    Ordeal::only_the_leader_has_it,
+    Ordeal::only_the_leader_has_it,
+    Ordeal::absent_witness,
+    Ordeal::scattered,
+    Ordeal::scattered,
+    Ordeal::all_snapshots,
+    Ordeal::power_cuts,
+];
+
+/// `unbounded`: the cluster need not converge at the end.
+pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
+    let stream = |concern: &str| SimRng::new(seed, &format!("repair/{concern}"));
+    let mut rng = stream("ordeal");
+    let nodes = *rng.pick(&[2, 3, 3, 3, 3, 3, 3, 4, 5, 5]);
+    let changes_members = rng.chance(ratio(1, 8));
+    let cluster = Cluster {
+        spares: if changes_members { 2 } else { 0 },
+        duration_ms: DURATION_MS,
+        heal: if unbounded { Heal::Nobody } else { Heal::All },
+        ..with_store_options(seed, draw_cluster(&mut stream("cluster"), nodes))
+    };
+    let mut usual = kinds(seed, nodes, &Kind::MEMBERSHIP[..2]);
+    usual.retain(|kind| match kind {
+        Kind::Membership => changes_members,
+        _ => rng.chance(ratio(1, 4)),
+    });
+    let mut node = NodeSetup {
+        backlog_max: *rng.pick(&[0, 16]),
+        zeros: rng.chance(ratio(1, 2)),
+        ..NodeSetup::default()
+    };
+    let mut ordeal = Ordeal {
+        generator: FaultGenerator::new(rng, &cluster, Focus::None),
+        losses: Vec::new(),
+    };
+    (*ordeal.generator.rng.pick(ORDEALS))(&mut ordeal);
+
+    let mut steps = faults::draw(seed, &cluster, &usual, ratio(1, 1), Focus::None);
+    let planned = ordeal.generator.planned.into_iter().enumerate();
+    for (id, (at, (at_ms, action))) in (steps.len() as u32 + 1..).zip(planned) {
+        let loss = ordeal.losses.iter().find(|(of, _)| *of == at);
+        if at_ms < DURATION_MS && loss.is_none_or(|(_, loss)| node.losses.add(id, *loss)) {
+            steps.push(Step { id, at_ms, action });
+        }
+    }
+    steps.sort_by_key(|step| step.at_ms);
+    let base = Plan {
+        scenario: REPAIR.to_owned(),
+        seed,
+        cluster,
+        net: draw_net(&mut stream("net")),
+        disk: draw_disk(seed, &mut stream("disk")),
+        workload: draw_workload(&mut stream("workload")),
+        steps,
+    };
+    FullPlan { base, node }
+}
+
+struct Ordeal {
+    generator: FaultGenerator,
+    /// Each with the place of its `kill` among the planned steps.
+    losses: Vec<(usize, Loss)>,
+}
+
+impl Ordeal {
+    fn rng(&mut self) -> &mut SimRng {
+        &mut self.generator.rng
+    }
+
+    fn members(&self) -> Vec<Target> {
+        let ids = 1..=self.generator.nodes;
+        ids.map(|id| Target::Node(NodeId(id))).collect()
+    }
+
+    fn one_after_another(&mut self) {
+        let mut at_ms = self.rng().between(500, 2000);
+        while at_ms < DURATION_MS {
+            let target = self.generator.any_machine();
+            self.harm(at_ms, target);
+            at_ms += self.rng().between(300, 3000);
+        }
+    }
+
+    /// One member is hit again and again, by damage and by power cuts in its opens.
+    fn during_the_repair(&mut self) {
+        let (target, mut at_ms) = (self.generator.any_machine(), 2000);
+        for _ in 0..self.rng().between(2, 8) {
+            if self.rng().chance(ratio(1, 2)) {
+                let during = Some(CountFrom::Recovery);
+                self.generator.crash(at_ms, target, OPENING, during, 20);
+            }
+            at_ms += self.harm(at_ms, target) + self.rng().between(1, 150);
+        }
+    }
+
+    /// A member loses entries that only it and the leader have. Then the leader goes away, and the
+    /// members that lack the entries come back.
+    fn only_the_leader_has_it(&mut self) {
+        let mut members = self.members();
+        self.rng().shuffle(&mut members);
+        let (majority, others) = members.split_at(members.len() / 2 + 1);
+        let id = |target: &Target| match target {
+            Target::Node(id) => Some(*id),
+            _ => None,
+        };
+        let (from_ms, for_ms) = (
+            self.rng().between(1500, 3000),
+            self.rng().between(300, 2000),
+        );
+        let at_ms = from_ms + for_ms;
+        for (side, at_ms, for_ms) in [(others, from_ms, for_ms), (&majority[1..], at_ms, 3000)] {
+            if !side.is_empty() {
+                let side = Side::Nodes(side.iter().filter_map(id).collect());
+                self.generator.cut_off(at_ms, side, false, for_ms);
+            }
+        }
+        self.harm(at_ms, majority[0]);
+    }
+
+    /// A member is away while another loses its disk and is repaired.
+    fn absent_witness(&mut self) {
+        let (target, down_ms) = (Target::Follower(0), self.rng().between(1000, 4000));
+        self.generator.push(2000, Action::Kill { target, down_ms });
+        let by_ms = self.rng().between(100, 2500);
+        let loss = *self.rng().pick(&[Loss::Wipe, Loss::RollBack { by_ms }]);
+        let at_ms = self.rng().between(2000, 2500);
+        self.lose(at_ms, Target::Follower(1), loss);
+    }
+
+    /// All members lose entries at once, but mostly different ones.
+    fn scattered(&mut self) {
+        let members = self.members();
+        for at_ms in [self.rng().between(1000, 4000), 8000] {
+            let mut masks = vec![0; members.len()];
+            for entry in 0..*self.rng().pick(&[2, 4, 12, 64]) {
+                let spared = self.rng().below(members.len() as u64) as usize;
+                for (at, mask) in masks.iter_mut().enumerate() {
+                    *mask |= u64::from(at != spared && self.rng().chance(ratio(1, 2))) << entry;
+                }
+            }
+            for (&target, mask) in members.iter().zip(masks) {
+                self.lose(
+                    at_ms,
+                    target,
+                    Loss::RotEntries {
+                        mask,
+                        headers: true,
+                    },
+                );
+            }
+        }
+    }
+
+    /// Only the running members' memory has the state.
+    fn all_snapshots(&mut self) {
+        let at_ms = self.rng().between(6000, DURATION_MS - 1);
+        for target in self.members() {
+            let damage = damage_in("snapshot", DamageKind::Rot);
+            self.generator
+                .push(at_ms, Action::Damage { target, damage });
+            self.generator.push(at_ms, Action::Evict { target });
+        }
+    }
+
+    /// Without damage, no member may be in doubt.
+    fn power_cuts(&mut self) {
+        for at_ms in (1000..DURATION_MS).step_by(1200) {
+            self.generator.power_loss(at_ms);
+        }
+    }
+
+    /// Any damage or loss. Returns about how long it takes until the member meets it.
+    fn harm(&mut self, at_ms: u64, target: Target) -> u64 {
+        let file = *self.rng().pick(&FILES);
+        let loss = match self.rng().below(12) {
+            0 | 1 => Loss::Wipe,
+            2 | 3 => Loss::RollBack {
+                by_ms: *self.rng().pick(&[30, 200, 1000, 3000]),
+            },
+            4 | 5 => Loss::Delete { file },
+            6 | 7 => Loss::RotEntries {
+                mask: 1 << *self.rng().pick(&[0, 0, 0, 1, 2, 9]),
+                headers: true,
+            },
+            8 => {
+                let file = *self.rng().pick(&["log-*", "log-*", "hardstate"]);
+                let trigger = aim(OpKind::Sync, file, 1).failure(1, FaultKind::Lost);
+                let fails_ms = at_ms - self.rng().between(1, 100);
+                self.generator
+                    .push(fails_ms, Action::Fail { target, trigger });
+                return self.show_damage(at_ms, target);
+            }
+            _ => {
+                let kinds = [DamageKind::Rot, DamageKind::Rot, DamageKind::Unreadable];
+                let damage = damage_in(file, *self.rng().pick(&kinds));
+                self.generator
+                    .push(at_ms, Action::Damage { target, damage });
+                return self.show_damage(at_ms, target);
+            }
+        };
+        self.lose(at_ms, target, loss)
+    }
+
+    /// The cache hides damage until it is evicted, at the latest when the faults end.
+    fn show_damage(&mut self, at_ms: u64, target: Target) -> u64 {
+        let down_ms = self.rng().between(10, 300);
+        match self.rng().below(5) {
+            0 => {}
+            1 | 2 => self.generator.push(at_ms, Action::Evict { target }),
+            _ => self.generator.cut_power(at_ms, target, down_ms),
+        }
+        down_ms
+    }
+
+    fn lose(&mut self, at_ms: u64, target: Target, loss: Loss) -> u64 {
+        let down_ms = self.rng().between(10, 300);
+        self.losses.push((self.generator.planned.len(), loss));
+        self.generator.push(at_ms, Action::Kill { target, down_ms });
+        down_ms
+    }
+}

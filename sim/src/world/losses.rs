@@ -1,0 +1,189 @@
+//! Carries out the steps that take data from a member's disk (`plan/loss.rs`), and tells
+//! `check/repair` what these and other damage leave.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use afterimage_engine::{Index, NodeId};
+
+use super::World;
+use crate::check::repair::Held;
+use crate::check::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
+use crate::disk::{Damage, DamageKind, Fates, OpKind, Pattern, SimFs};
+use crate::engine::DIR;
+use crate::engine::copies::{HEADER, SECTOR, copies, names};
+use crate::member::Member;
+use crate::plan::Loss;
+use crate::rng::hash;
+use crate::trace::TraceEvent;
+
+/// The disks for a `roll_back` step, each with its machine's incarnation.
+pub(super) type Backup = Vec<(SimFs, u64)>;
+
+impl<M: Member> World<M> {
+    /// All disks are copied, because the step may not know its target yet.
+    pub(super) fn back_up(&mut self, step_id: u32) {
+        let copies = self.machines.iter().map(|m| (m.disk.fork(), m.incarnation));
+        self.backups.insert(step_id, copies.collect());
+    }
+
+    /// Shuts the member down with all its writes on the disk, and takes data away.
+    pub(super) fn lose_data(&mut self, step_index: usize, node: NodeId, loss: Loss) -> String {
+        if let Some(note) = self.refuse_damage(node) {
+            return note;
+        }
+        self.end_process(node, TraceEvent::Killed);
+        let (draw, machine) = (self.plan.draw_for(step_index), self.machine(node));
+        machine.disk.power_cut(&Fates::KeepAll);
+        match loss {
+            Loss::Wipe => {
+                self.replace_disk(node, (self.plan.new_disk(node), 0), DISK_WIPED);
+                format!("n{node}: its disk is wiped")
+            }
+            Loss::RollBack { by_ms } => {
+                let step_id = self.plan.steps[step_index].id;
+                let mut backup = self.backups.remove(&step_id).expect("it is queued first");
+                self.replace_disk(
+                    node,
+                    backup.swap_remove(node.0 as usize - 1),
+                    DISK_ROLLED_BACK,
+                );
+                format!("n{node}: its disk goes back {by_ms} ms")
+            }
+            Loss::Delete { file } => self.delete_file(node, file, draw),
+            Loss::RotEntries { mask, headers } => self.rot_entries(node, mask, headers, draw),
+        }
+    }
+
+    fn replace_disk(&mut self, node: NodeId, (disk, known): (SimFs, u64), kind: &'static str) {
+        let (before, short) = (self.held(), self.plan.disk.short);
+        disk.power_cut(&Fates::KeepAll);
+        disk.record_ops(true);
+        disk.short_io(short);
+        let machine = self.machine(node);
+        (machine.disk, machine.armed_crash) = (disk, None);
+        self.record(Some(node), TraceEvent::Fault { kind });
+        if let Some(check) = &mut self.repair {
+            check.goes_back(node, known);
+        }
+        self.count_survivors(node, &before, "snapshot", /* is_identified */ false);
+    }
+
+    fn delete_file(&mut self, node: NodeId, files: &str, draw: u64) -> String {
+        let (before, name) = (self.held(), files.to_owned());
+        let (pattern, disk) = (
+            Pattern { kind: None, name },
+            self.machine(node).disk.clone(),
+        );
+        let mut names = names(&disk);
+        names.retain(|name| pattern.matches(OpKind::Unlink, name));
+        let Some(name) = names.get(draw as usize % names.len().max(1)) else {
+            return "skip: nothing to delete".to_owned();
+        };
+        // On a copy, which has none of the faults that are armed for the member.
+        let disk = disk.fork();
+        let unlinked = disk.boot().unlink(&Path::new(DIR).join(name));
+        unlinked.expect("it is listed");
+        disk.power_cut(&Fates::KeepAll);
+        disk.record_ops(true);
+        disk.short_io(self.plan.disk.short);
+        let machine = self.machine(node);
+        (machine.disk, machine.armed_crash) = (disk, None);
+        self.record(Some(node), TraceEvent::Fault { kind: FILE_DELETED });
+        if let Some(check) = &mut self.repair {
+            check.loses_file(node);
+        }
+        self.count_survivors(node, &before, name, /* is_identified */ false);
+        format!("n{node}: {name} is deleted")
+    }
+
+    fn rot_entries(&mut self, node: NodeId, mask: u64, headers: bool, draw: u64) -> String {
+        let before = self.held();
+        let mut found = copies(&self.machine(node).disk);
+        found.retain(|copy| copy.file.starts_with("log-"));
+        let last = found.iter().map(|copy| copy.position).max();
+        let mut indexes = BTreeSet::new();
+        for copy in found {
+            let back = last.and_then(|last| last.index.0.checked_sub(copy.position.index.0));
+            if back.is_some_and(|back| back < 64 && mask >> back & 1 == 1) {
+                let from = copy.bytes.start + if headers { 0 } else { HEADER };
+                let drawn = hash(&[draw, copy.position.index.0]) as usize;
+                let bit = 8 * from + drawn % (8 * (copy.bytes.end - from));
+                let damage = Damage {
+                    kind: DamageKind::Rot,
+                    file: copy.file,
+                    sector: Some((bit / (8 * SECTOR)) as u32),
+                    bit: Some((bit % (8 * SECTOR)) as u32),
+                };
+                let flipped = self.machine(node).disk.damage(&damage, draw);
+                let kind = flipped.expect("the record is there").kind.observed();
+                self.record(Some(node), TraceEvent::Fault { kind });
+                indexes.insert(copy.position.index.0);
+            }
+        }
+        self.count_survivors(node, &before, "", /* is_identified */ true);
+        format!("n{node}: a bit flips in the entries {indexes:?}")
+    }
+
+    /// [`SimFs::damage`], of which the checkers learn the consequences.
+    pub(super) fn damage_disk(
+        &mut self,
+        node: NodeId,
+        damage: &Damage,
+        draw: u64,
+    ) -> Option<Damage> {
+        let disk = self.machine(node).disk.clone();
+        if self.repair.is_none() {
+            return disk.damage(damage, draw);
+        }
+        let (before, intact) = (self.held(), copies(&disk).len());
+        let damage = disk.damage(damage, draw)?;
+        let name = damage.file.rsplit('/').next().unwrap_or_default();
+        // The first flipped bit of a record, or one behind the header of a snapshot.
+        let is_identified = (damage.kind == DamageKind::Rot && damage.sector > Some(0))
+            && (name == "snapshot" || copies(&disk).len() + 1 == intact);
+        self.count_survivors(node, &before, name, is_identified);
+        Some(damage)
+    }
+
+    fn held(&self) -> Held {
+        let mut held = Held::default();
+        let Some(check) = &self.repair else {
+            return held;
+        };
+        for machine in &self.machines {
+            let covered = self
+                .recorder
+                .model()
+                .node(machine.id)
+                .store
+                .snapshot_index();
+            if !check
+                .survivors
+                .bad_snapshots
+                .contains(&(machine.id, covered))
+            {
+                held.covered = held.covered.max(covered);
+            }
+            held.entries
+                .extend(copies(&machine.disk).iter().map(|copy| copy.position));
+        }
+        held
+    }
+
+    /// `is_identified`: the member can still tell where its log ended.
+    fn count_survivors(&mut self, node: NodeId, before: &Held, file: &str, is_identified: bool) {
+        let covered = self.recorder.model().node(node).store.snapshot_index();
+        let in_memory: Index = self.machine(node).status.applied;
+        if let Some(check) = self.repair.as_mut().filter(|_| file == "snapshot") {
+            check.survivors.bad_snapshots.insert((node, covered));
+        }
+        let after = self.held();
+        if let Some(check) = &mut self.repair {
+            check.survivors.compare(before, &after, in_memory);
+            if !is_identified {
+                check.survivors.lose_identities(node);
+            }
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Members that repair themselves, in written plans. The generated ones are the scenario `repair`.
+
+use std::collections::BTreeSet;
+
+use afterimage_sim::plan::{FullPlan, Plan};
+use afterimage_sim::report::RunReport;
+use afterimage_sim::run::{Detail, RunOptions};
+use afterimage_sim::runner::Runner;
+use afterimage_sim::verdict::Verdict;
+
+fn run(text: &str, is_traced: bool) -> RunReport {
+    let plan: FullPlan = text.parse().unwrap();
+    let mut options = RunOptions::default();
+    options.trace = is_traced.then_some(Detail::Story);
+    let report = Runner::new(None)
+        .for_plan(&plan)
+        .run_with(&plan.base, options);
+    assert_eq!(
+        report.verdict,
+        Verdict::Pass,
+        "{text}{:?}",
+        report.violation
+    );
+    report
+}
+
+fn waits(report: &RunReport) -> bool {
+    report.faults.contains_key("waits-for-repair")
+}
+
+/// Three members have the committed commands 2 to 5. Four bits of `case` for each member say which
+/// of its copies are damaged.
+fn four_entries(case: u32, keys: &str) -> String {
+    let mut text = "plan 2\nscenario repair\nseed 1\n\
+        cluster nodes=3 tick_ms=20 election_ticks=5 heartbeat_ticks=2 converge_ms=1200\n\
+        workload clients=1 readers=0 reads=0/1 think_ms_max=200\n\
+        s1 await n1 until=durable nth=5\n"
+        .to_owned();
+    for node in 1..=3 {
+        let (id, mask) = (node + 1, case >> (4 * (node - 1)) & 15);
+        text += &format!("s{id} @15 rot_entries n{node} down=1 mask={mask} {keys}\n");
+    }
+    text + "s5 @20 heal\n"
+}
+
+fn lost_everywhere(case: u32) -> BTreeSet<u64> {
+    let lost = case & case >> 4 & case >> 8;
+    (0..4)
+        .filter(|bit| lost >> bit & 1 == 1)
+        .map(|bit| 5 - bit)
+        .collect()
+}
+
+/// The entries that a member's last report names as without a copy.
+fn named_as_lost(trace: &str, node: &str) -> BTreeSet<u64> {
+    let is_report = |line: &&str| line.contains(node) && line.contains("waits for a repair: ");
+    let report = trace.lines().rfind(is_report).expect("it reports");
+    let parts = report.split_once("repair: ").unwrap().1.split("; ");
+    let ranges = parts
+        .filter(|part| part.ends_with("no intact copy"))
+        .flat_map(|part| {
+            let numbers =
+                Vec::from_iter(part.split(' ').filter_map(|word| word.parse::<u64>().ok()));
+            numbers[0]..=numbers[numbers.len() - 1]
+        });
+    ranges.collect()
+}
+
+/// The experiment of "Protocol-Aware Recovery for Consensus-Based Storage" (FAST '18).
+#[test]
+fn one_intact_copy_of_each_entry_is_enough() {
+    let trace = run(&four_entries(0xfff, ""), true).trace.unwrap();
+    assert_eq!(
+        trace.matches("flips in the entries {2, 3, 4, 5}").count(),
+        3,
+        "{trace}"
+    );
+    assert!(trace.contains("commit     5"), "{trace}");
+
+    let mut counts = [0, 0];
+    for case in 0..4096 {
+        let lost = lost_everywhere(case);
+        let report = run(&four_entries(case, ""), !lost.is_empty());
+        assert_eq!(waits(&report), !lost.is_empty(), "case {case:03x}");
+        counts[usize::from(waits(&report))] += 1;
+        let Some(trace) = &report.trace else { continue };
+        let (_, after) = trace.split_once("a bit flips").unwrap();
+        assert!(!after.contains("leader term="), "case {case:03x}: {after}");
+        for node in [" n1 ", " n2 ", " n3 "] {
+            assert_eq!(named_as_lost(after, node), lost, "case {case:03x},{node}");
+        }
+    }
+    assert_eq!(counts, [2401, 1695]);
+}
+
+#[test]
+fn an_entry_keeps_its_index_and_term_if_the_bit_flips_in_its_header() {
+    for case in (0..4096)
+        .step_by(17)
+        .filter(|case| lost_everywhere(*case).is_empty())
+    {
+        assert!(
+            !waits(&run(&four_entries(case, "headers"), false)),
+            "case {case:03x}"
+        );
+    }
+}
+
+#[test]
+fn a_leader_that_meets_damage_hands_over() {
+    let plan = "plan 1\nscenario repair\ncluster duration_ms=6000 snapshot_every=10000\n\
+        s1 await n1 until=up\ns2 @500 transfer n1\ns3 @1500 rot n1 file=log-* sector=1\n\
+        s4 @1500 evict n1\n";
+    let trace = run(plan, true).trace.unwrap();
+    let mut rest = trace.split_once("cache evicted").unwrap().1;
+    for next in [
+        "timeout-now",
+        "is damaged, and is kept as",
+        "n1       role       follower",
+    ] {
+        rest = rest
+            .split_once(next)
+            .unwrap_or_else(|| panic!("no {next:?} in {rest}"))
+            .1;
+    }
+}
+
+#[test]
+fn two_wiped_members_of_three_do_not_found_the_cluster_again() {
+    let plan = "plan 2\nscenario repair\ncluster duration_ms=2000 converge_ms=4000\n\
+        s1 @1000 wipe n1\ns2 @1000 wipe n2\n";
+    let report = run(plan, true);
+    assert!(waits(&report) && !report.faults.contains_key("unnoticed-loss"));
+    let trace = report.trace.unwrap();
+    assert!(
+        trace.contains("member 1 may have forgotten its votes"),
+        "{trace}"
+    );
+}
+
+/// The limit that `docs/repair.md` states.
+#[test]
+fn a_rollback_that_no_peer_in_reach_remembers_is_excused() {
+    let plan = "plan 2\nscenario repair\ncluster duration_ms=5000\n\
+        s1 await n1 until=up\ns2 @500 transfer n1\ns3 @1000 partition n3 for=1000\n\
+        s4 @2000 partition n1 for=2000\ns5 @2000 roll_back n2 by=500\n";
+    assert!(run(plan, false).faults.contains_key("unnoticed-loss"));
+    let wiped = plan.replace("roll_back n2 by=500", "wipe n2");
+    assert!(!run(&wiped, false).faults.contains_key("unnoticed-loss"));
+}
+
+#[test]
+fn losses_have_a_text_form_that_needs_version_2() {
+    let text = "plan 2\nscenario repair\nseed 0x0\ns1 @5 wipe n1 down=1\n\
+        s2 @6 roll_back leader down=2 by=30\ns3 @7 delete n2 down=3 file=log-*\n\
+        s4 @8 rot_entries n3 down=4 mask=5 headers\ns5 @9 kill n1 down=5\n";
+    assert_eq!(text.parse::<FullPlan>().unwrap().to_string(), text);
+    let refusal = |text: &str| text.parse::<FullPlan>().unwrap_err().to_string();
+    assert!(refusal(&text.replace("plan 2", "plan 1")).contains("after the line `plan 2`"));
+    assert!(
+        text.parse::<Plan>()
+            .unwrap_err()
+            .to_string()
+            .contains("FullPlan")
+    );
+    let many = String::from_iter((6..30).map(|id| format!("s{id} wipe n1\n")));
+    assert!(refusal(&(text.to_owned() + &many)).contains("only 16 times"));
+}
