@@ -93,6 +93,10 @@ pub struct LogRepairArgs {
     /// Back up the directory to DIR.before-repair, then repair it
     #[arg(long)]
     pub yes: bool,
+    /// For a cluster's member: give up what it has lost, so that it votes again without its peers'
+    /// help. Acknowledged writes may be lost
+    #[arg(long)]
+    pub accept_loss: bool,
 }
 
 #[derive(Debug, Args)]

@@ -13,7 +13,7 @@ use afterimage_engine::inspect::{Action, Inspector, Loss, Repair};
 use afterimage_engine::threads::SystemEnv;
 use serde::Serialize;
 
-use super::verify::{self, ProblemItem, VerifyReport};
+use super::verify::{self, Findings, ProblemItem, VerifyReport};
 use crate::cli::LogRepairArgs;
 use crate::error::Error;
 use crate::json::{self, Number};
@@ -27,12 +27,17 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
         super::open_to_read(&args.log.dir)?
     };
     let (json, mut out) = args.log.json.open()?;
-    let verified = inspector.verify()?;
+    let verified = Findings::of(&inspector)?;
     let repair = inspector.propose()?;
-    let needed = !repair.actions.is_empty();
+    let ends_doubt = args.accept_loss
+        && (verified.doubt().is_some() || (verified.has_peers() && !repair.actions.is_empty()));
+    let needed = !repair.actions.is_empty() || ends_doubt;
     let is_carried_out = args.yes && needed && repair.is_possible();
     verify::print(&mut out, inspector.dir(), &verified)?;
-    print(&mut out, &repair, is_carried_out)?;
+    if !repair.actions.is_empty() || verified.doubt().is_none() {
+        print(&mut out, &repair, is_carried_out)?;
+    }
+    print_for_member(&mut out, &verified, ends_doubt)?;
     out.flush()?;
 
     let backup = is_carried_out.then(|| backup_of(inspector.dir()));
@@ -42,7 +47,10 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
         writeln!(out, "  copied    {bytes} bytes to {}", backup.display())?;
         let env = SystemEnv::unobserved().map_err(Error::io("draw entropy for", "the log"))?;
         inspector.carry_out(&repair, &env)?;
-        let verified = inspector.verify()?;
+        if ends_doubt {
+            inspector.accept_loss(&env)?;
+        }
+        let verified = Findings::of(&inspector)?;
         writeln!(out, "  done")?;
         verify::print(&mut out, inspector.dir(), &verified)?;
         after = Some(verified);
@@ -61,14 +69,22 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
         possible: repair.is_possible(),
         actions: repair.actions.iter().map(ActionItem::new).collect(),
         loss: repair.loss.map(Into::into),
-        unmended: repair.unmended.iter().map(ProblemItem::new).collect(),
+        unmended: repair
+            .unmended
+            .iter()
+            .map(|it| ProblemItem::new(it, &verified))
+            .collect(),
         backup: backup.map(|path| path.to_string_lossy().into_owned()),
         after: after
             .as_ref()
             .map(|after| VerifyReport::new(inspector.dir(), after)),
     };
     json::write(json, &report)?;
-    Ok(verify::status(after.as_ref().unwrap_or(&verified)))
+    // A repair that leaves the rest to the member's peers has done its part.
+    let is_clean = after
+        .as_ref()
+        .map_or(verified.is_clean(), Findings::has_clean_files);
+    Ok(Status::broken_if(!is_clean))
 }
 
 /// The backup is next to the directory, so that it is on the same disk.
@@ -78,6 +94,27 @@ fn backup_of(dir: &Path) -> PathBuf {
         .map_or(OsString::from("log"), OsString::from);
     name.push(".before-repair");
     dir.with_file_name(name)
+}
+
+fn print_for_member(out: &mut Out, findings: &Findings, ends_doubt: bool) -> Result<(), Error> {
+    let lines: &[&str] = if ends_doubt {
+        &[
+            "gives up  all entries after the end of this log, although they may have been",
+            "          acknowledged: the member votes again by what it has",
+        ]
+    } else if findings.has_peers() && !findings.is_clean() {
+        &[
+            "safer     start the member instead: it keeps every intact entry for its peers.",
+            "          If the cluster then waits for entries of which no copy is left,",
+            "          --accept-loss gives them up",
+        ]
+    } else {
+        &[]
+    };
+    for line in lines {
+        writeln!(out, "  {line}")?;
+    }
+    Ok(())
 }
 
 fn print(out: &mut Out, repair: &Repair, is_carried_out: bool) -> Result<(), Error> {

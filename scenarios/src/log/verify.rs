@@ -4,7 +4,9 @@ use std::io::Write;
 use std::path::Path;
 
 use afterimage_disk::numbers::plural;
-use afterimage_engine::inspect::{Effect, Problem, Verified};
+use afterimage_engine::Corruption;
+use afterimage_engine::inspect::{Effect, Inspector, Member, Problem, ProblemKind, Verified};
+use afterimage_engine::repair::Doubt;
 use serde::Serialize;
 
 use crate::cli::LogArgs;
@@ -17,22 +19,64 @@ use crate::status::Status;
 pub fn verify(args: &LogArgs) -> Result<Status, Error> {
     let inspector = super::open_to_read(&args.dir)?;
     let (json, mut out) = args.json.open()?;
-    let verified = inspector.verify()?;
-    print(&mut out, inspector.dir(), &verified)?;
+    let findings = Findings::of(&inspector)?;
+    print(&mut out, inspector.dir(), &findings)?;
     out.flush()?;
-    json::write(json, &VerifyReport::new(inspector.dir(), &verified))?;
-    Ok(status(&verified))
+    json::write(json, &VerifyReport::new(inspector.dir(), &findings))?;
+    Ok(Status::broken_if(!findings.is_clean()))
 }
 
-pub fn status(verified: &Verified) -> Status {
-    Status::broken_if(!verified.is_clean())
+const MEMBER_REMEDY: &str = "start the member: it sets the damage aside, and gets the rest from its \
+                             peers. Restore no backup, and remove no file";
+
+pub struct Findings {
+    verified: Verified,
+    pub member: Option<Member>,
+}
+
+impl Findings {
+    pub fn of(inspector: &Inspector) -> Result<Self, Error> {
+        Ok(Findings {
+            verified: inspector.verify()?,
+            member: inspector.member()?,
+        })
+    }
+
+    pub fn doubt(&self) -> Option<Doubt> {
+        self.member.as_ref()?.doubt
+    }
+
+    pub fn has_peers(&self) -> bool {
+        self.member.as_ref().is_some_and(|member| member.has_peers)
+    }
+
+    pub fn has_clean_files(&self) -> bool {
+        self.verified.is_clean()
+    }
+
+    pub fn is_clean(&self) -> bool {
+        self.verified.is_clean() && self.doubt().is_none()
+    }
+
+    pub fn remedy(&self, problem: &Problem) -> &'static str {
+        match problem.what {
+            ProblemKind::Version { .. } | ProblemKind::Corrupt(Corruption::Foreign) => {
+                problem.what.remedy()
+            }
+            _ if self.has_peers() => MEMBER_REMEDY,
+            _ => problem.what.remedy(),
+        }
+    }
 }
 
 /// Prints whether the store opens, how much was read, its problems and its leftover files.
-pub fn print(out: &mut Out, dir: &Path, verified: &Verified) -> Result<(), Error> {
+pub fn print(out: &mut Out, dir: &Path, findings: &Findings) -> Result<(), Error> {
+    let verified = &findings.verified;
     let count = plural(verified.problems.len() as u64, "problem");
-    let verdict = if verified.is_clean() {
+    let verdict = if findings.is_clean() {
         styled(GREEN, "clean")
+    } else if verified.is_clean() {
+        styled(RED, "its repair is not finished")
     } else {
         styled(RED, &count)
     };
@@ -63,8 +107,15 @@ pub fn print(out: &mut Out, dir: &Path, verified: &Verified) -> Result<(), Error
         plural(verified.segments as u64, "segment"),
         verified.bytes,
     )?;
+    if let Some(member) = &findings.member {
+        let id = member.id.map_or("unknown".to_owned(), |id| id.to_string());
+        let doubt = member
+            .doubt
+            .map_or(String::new(), |it| format!(", which {it}"));
+        writeln!(out, "  member    {id} of a cluster{doubt}")?;
+    }
     for problem in &verified.problems {
-        print_problem(out, problem)?;
+        print_problem(out, problem, findings.remedy(problem))?;
     }
     for (name, why) in &verified.garbage {
         writeln!(out, "  garbage   {name}: {why}")?;
@@ -72,7 +123,7 @@ pub fn print(out: &mut Out, dir: &Path, verified: &Verified) -> Result<(), Error
     Ok(())
 }
 
-fn print_problem(out: &mut Out, problem: &Problem) -> Result<(), Error> {
+fn print_problem(out: &mut Out, problem: &Problem, remedy: &str) -> Result<(), Error> {
     let Problem {
         path,
         offset,
@@ -82,7 +133,7 @@ fn print_problem(out: &mut Out, problem: &Problem) -> Result<(), Error> {
     let word = styled(RED, "problem");
     writeln!(out, "  {word}   {} @{offset}: {what}", path.display())?;
     writeln!(out, "            the store {}", effect.as_str())?;
-    writeln!(out, "            {}", what.remedy())?;
+    writeln!(out, "            {remedy}")?;
     Ok(())
 }
 
@@ -106,6 +157,16 @@ pub struct VerifyReport {
     bytes: u64,
     problems: Vec<ProblemItem>,
     garbage: Vec<GarbageItem>,
+    /// Only for a cluster's member that repairs itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    member: Option<MemberItem>,
+}
+
+#[derive(Serialize)]
+struct MemberItem {
+    id: Option<Number>,
+    /// What it may have forgotten.
+    doubt: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -125,11 +186,16 @@ struct GarbageItem {
 }
 
 impl VerifyReport {
-    pub fn new(dir: &Path, verified: &Verified) -> Self {
+    pub fn new(dir: &Path, findings: &Findings) -> Self {
+        let verified = &findings.verified;
         let report = verified.opens.as_ref().ok();
         VerifyReport {
             dir: dir.to_string_lossy().into_owned(),
-            clean: verified.is_clean(),
+            member: findings.member.as_ref().map(|member| MemberItem {
+                id: member.id.map(|id| Number(id.0)),
+                doubt: member.doubt.map(|doubt| doubt.to_string()),
+            }),
+            clean: findings.is_clean(),
             opens: report.is_some(),
             refusal: verified.opens.as_ref().err().map(ToString::to_string),
             first_index: report.map(|report| Number(report.first_index.0)),
@@ -145,7 +211,11 @@ impl VerifyReport {
             segments: verified.segments,
             records: verified.records,
             bytes: verified.bytes,
-            problems: verified.problems.iter().map(ProblemItem::new).collect(),
+            problems: verified
+                .problems
+                .iter()
+                .map(|it| ProblemItem::new(it, findings))
+                .collect(),
             garbage: verified
                 .garbage
                 .iter()
@@ -159,7 +229,7 @@ impl VerifyReport {
 }
 
 impl ProblemItem {
-    pub fn new(problem: &Problem) -> Self {
+    pub fn new(problem: &Problem, findings: &Findings) -> Self {
         ProblemItem {
             file: problem.path.to_string_lossy().into_owned(),
             offset: problem.offset,
@@ -169,7 +239,7 @@ impl ProblemItem {
                 Effect::FailsOnRead => "lurks",
                 Effect::Heals => "heals",
             },
-            remedy: problem.what.remedy(),
+            remedy: findings.remedy(problem),
         }
     }
 }
