@@ -9,14 +9,14 @@ mod real;
 mod sim;
 
 #[cfg(madsim)]
-pub use afterimage_disk::disk::{CrashPoint, CrashReport, FaultKind, Profile};
+pub use afterimage_disk::disk::{CrashPoint, CrashReport, Damage, DamageKind, FaultKind, Profile};
 pub use afterimage_fs::Fs;
 #[cfg(not(madsim))]
 pub use real::*;
 #[cfg(madsim)]
 pub use sim::{
-    Crash, DiskConfig, Error, Failure, NodeDisk, Report, Stats, Test, blocking, compute, disk,
-    spend, stop_faults, test,
+    Crash, DiskConfig, DiskCopy, Error, Failure, NodeDisk, Report, Stats, Test, blocking, compute,
+    disk, spend, stop_faults, test,
 };
 
 #[cfg(all(doctest, madsim))]

@@ -123,6 +123,11 @@ impl Machine {
         arm(&mut state.faults, &state.fs, &mut lock(&self.log));
     }
 
+    /// Adds a line to the events that a failure shows.
+    pub fn note(&self, text: &str) {
+        lock(&self.log).event(self.time.elapsed(), self.node, text);
+    }
+
     pub fn stop_faults(&self) {
         let state = &mut *self.state();
         state.config.rates = Rates::default();

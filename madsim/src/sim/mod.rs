@@ -4,6 +4,7 @@
 
 pub(crate) mod call;
 mod config;
+mod damage;
 mod faults;
 mod log;
 mod machine;
@@ -23,6 +24,7 @@ use madsim::time::TimeHandle;
 
 pub use call::{blocking, compute, disk, spend};
 pub use config::{Crash, DiskConfig};
+pub use damage::DiskCopy;
 pub use node_disk::{NodeDisk, stop_faults};
 pub use report::{Error, Failure, Report, Stats};
 pub use runner::{Test, test};

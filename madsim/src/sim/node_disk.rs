@@ -152,7 +152,7 @@ impl NodeDisk {
         self.machine().state().stats
     }
 
-    fn machine(&self) -> &Machine {
+    pub(super) fn machine(&self) -> &Machine {
         self.0.notice_restart();
         &self.0
     }
