@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use afterimage_engine::node::NodeConfig;
 use afterimage_engine::node::session::Limits;
+use afterimage_engine::repair::RepairOptions;
 use afterimage_engine::store::Options;
 use afterimage_engine::{Event, Membership, NodeId, raft};
 
@@ -40,7 +41,7 @@ pub struct Config {
     /// The cluster's name: up to 63 of `a-z`, `0-9` and `-`. Connections and directories of another
     /// cluster are refused.
     pub cluster: String,
-    /// This server. An ID whose directory was lost must never be used again.
+    /// This server. One whose directory was lost may start again with its ID, and is repaired.
     pub id: NodeId,
     /// Where the log and the snapshot are. It is created if its parent exists.
     pub dir: PathBuf,
@@ -77,6 +78,11 @@ pub struct Config {
     pub clients_max: usize,
     /// Default: the engine's, but 5,000 entries are kept before a snapshot for slow followers.
     pub store: Options,
+    /// The log and the snapshot are read in the background at this rate, to find damage early. 0
+    /// switches that off. Default: 8 MiB.
+    pub scrub_bytes_per_second: u64,
+    /// How much of the damaged files is kept after a repair. Default: 256 MiB.
+    pub damaged_bytes_max: u64,
     /// Sees the decisions of Raft and of the store. Default: none.
     pub observer: Option<Observer>,
     /// How many sessions a cluster keeps if this server switches them on.
@@ -112,6 +118,8 @@ impl Config {
                 trailing_entries: 5000,
                 ..Options::default()
             },
+            scrub_bytes_per_second: 8 << 20,
+            damaged_bytes_max: RepairOptions::default().aside_bytes_max,
             observer: None,
             sessions_max: 1 << 16,
             answers: Limits::DEFAULT,
@@ -137,6 +145,14 @@ impl Config {
 
     pub(crate) fn tick(&self) -> Duration {
         self.election_timeout / ELECTION_TICKS
+    }
+
+    pub(crate) fn repair_options(&self) -> RepairOptions {
+        let per_tick = self.scrub_bytes_per_second as f64 * self.tick().as_secs_f64();
+        let mut options = RepairOptions::default();
+        options.scrub_bytes_per_tick = per_tick.ceil() as u64;
+        options.aside_bytes_max = self.damaged_bytes_max;
+        options
     }
 
     pub(crate) fn for_node(&self, founders: &[NodeId]) -> NodeConfig {

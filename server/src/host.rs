@@ -1,9 +1,11 @@
 //! The engine's clock and entropy. Its events become log lines and counters.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use afterimage_engine::repair::RepairEvent;
 use afterimage_engine::{Env, Event, Role};
 use tracing::{debug, info, warn};
 
@@ -16,6 +18,18 @@ pub struct ServerEnv {
     pub observer: Option<Observer>,
     /// No write has succeeded since the last warning of that.
     pub is_out_of_space: AtomicBool,
+}
+
+impl ServerEnv {
+    /// For a file of the server's own, which was restored from its copy.
+    pub fn damaged(&self, kept_as: &Path) {
+        self.counters.damaged_files.add(1);
+        warn!(
+            node = self.id.0,
+            "a damaged file is replaced, and kept as {}",
+            kept_as.display()
+        );
+    }
 }
 
 impl Env for ServerEnv {
@@ -62,6 +76,28 @@ impl Env for ServerEnv {
             Event::Durable { .. } => self.is_out_of_space.store(false, Relaxed),
             Event::PutOff { why } => warn!(node, "background work is deferred: {why}"),
             _ => {}
+        }
+    }
+
+    fn observe_repair(&self, event: RepairEvent) {
+        let (node, counters) = (self.id.0, &self.counters);
+        match event {
+            RepairEvent::Scrubbed { bytes, .. } => return counters.scrubbed_bytes.add(bytes),
+            RepairEvent::SetAside { .. } => counters.damaged_files.add(1),
+            RepairEvent::InDoubt { .. } => counters.repairs_begun.add(1),
+            RepairEvent::Repaired => counters.repairs_done.add(1),
+            RepairEvent::Fetched { first, last, .. } => {
+                counters.entries_fetched.add(last - first + 1)
+            }
+            _ => {}
+        }
+        match event {
+            RepairEvent::Repaired | RepairEvent::Fetched { .. } => info!(node, "{event}"),
+            _ => warn!(node, "{event}"),
+        }
+        if let Some(observer) = &self.observer {
+            let what = event.to_string();
+            (observer.0)(&Event::Decided { what });
         }
     }
 

@@ -3,6 +3,8 @@
 //! It also keeps the first voters. The log has no entry for them, so a later change of
 //! `Config::members` would otherwise change who votes. Version 2 adds the cluster's ID, which a
 //! server needs before it can apply its log. A directory keeps version 1 until that ID is drawn.
+//!
+//! No peer can say whose directory this is, so the file has a copy beside it.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -13,6 +15,7 @@ use crate::cluster::Origin;
 use crate::{Config, Error, NodeId};
 
 const NAME: &str = "identity";
+const COPY_NAME: &str = "identity.copy";
 /// An open of the store removes what ends in `.tmp`.
 const TMP_NAME: &str = "identity.tmp";
 const PROGRAM: &str = "afterimage-server ";
@@ -46,7 +49,19 @@ impl Identity {
 
     /// The directory's identity, if it has one. Fails if it is another server's.
     pub fn read(fs: &dyn Fs, config: &Config) -> Result<Option<Self>, Error> {
-        let path = config.dir.join(NAME);
+        let first = Identity::read_file(fs, config, NAME);
+        let is_valid = |name| {
+            fs.read(&config.dir.join(name))
+                .is_ok_and(|bytes| Identity::parse(&String::from_utf8_lossy(&bytes)).is_some())
+        };
+        if !matches!(first, Ok(Some(_))) && !is_valid(NAME) && is_valid(COPY_NAME) {
+            return Identity::read_file(fs, config, COPY_NAME);
+        }
+        first
+    }
+
+    fn read_file(fs: &dyn Fs, config: &Config, name: &str) -> Result<Option<Self>, Error> {
+        let path = config.dir.join(name);
         let bytes = match fs.read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -71,8 +86,38 @@ impl Identity {
         Err(Error::Identity { dir, why })
     }
 
-    /// Writes or replaces the file. Its directory entry is not durable yet.
+    /// Writes or replaces the file and its copy. Their directory entries are not durable yet.
     pub fn create(&self, fs: &dyn Fs, dir: &Path) -> io::Result<()> {
+        self.write(fs, dir, COPY_NAME)?;
+        self.write(fs, dir, NAME)
+    }
+
+    /// Writes each of the two files anew unless it says this. `damaged` gets the new path of one
+    /// that had to be set aside.
+    pub fn mend(&self, fs: &dyn Fs, dir: &Path, damaged: impl Fn(&Path)) -> io::Result<()> {
+        for name in [NAME, COPY_NAME] {
+            let found = fs.read(&dir.join(name));
+            let is_missing = matches!(&found, Err(error) if error.kind() == ErrorKind::NotFound);
+            let found = found
+                .ok()
+                .and_then(|it| Identity::parse(&String::from_utf8_lossy(&it)));
+            if found.is_none() && !is_missing {
+                let kept_as = dir.join(format!("damaged-{name}"));
+                fs.rename(&dir.join(name), &kept_as)?;
+                damaged(&kept_as);
+            }
+            if found.as_ref() != Some(self) {
+                match self.write(fs, dir, name) {
+                    // The next start tries again. A full disk must not keep this one from serving.
+                    Err(error) if error.kind() == ErrorKind::StorageFull => {}
+                    written => written?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&self, fs: &dyn Fs, dir: &Path, name: &str) -> io::Result<()> {
         let tmp = dir.join(TMP_NAME);
         match fs.unlink(&tmp) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
@@ -82,11 +127,16 @@ impl Identity {
         file.write_all_at(self.text().as_bytes(), 0)?;
         // Sync before rename: the rename may become durable first and leave an empty file.
         file.sync(SyncMode::All)?;
-        fs.rename(&tmp, &dir.join(NAME))
+        fs.rename(&tmp, &dir.join(name))
     }
 
     pub fn remove(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
-        fs.unlink(&dir.join(NAME))?;
+        for name in [COPY_NAME, NAME] {
+            match fs.unlink(&dir.join(name)) {
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
         fs.sync_dir(dir)
     }
 

@@ -63,6 +63,10 @@ mod platform {
             Lock(Mutex::new(value))
         }
 
+        pub fn into_inner(self) -> Option<T> {
+            self.0.into_inner().ok()
+        }
+
         pub async fn compute<R>(&self, work: impl FnOnce(&mut T) -> R) -> Option<R> {
             Some(work(&mut *self.0.lock().ok()?))
         }
@@ -101,6 +105,10 @@ mod platform {
     impl<T: Send + 'static> Lock<T> {
         pub fn new(value: T) -> Self {
             Lock(Arc::new(Mutex::new(value)))
+        }
+
+        pub fn into_inner(self) -> Option<T> {
+            Some(Arc::into_inner(self.0)?.into_inner())
         }
 
         pub async fn compute<R>(&self, work: impl FnOnce(&mut T) -> R) -> Option<R> {

@@ -12,8 +12,8 @@ use crate::call::{Call, Session};
 use crate::cluster::Cluster;
 use crate::net::{self, Links, Shared};
 use crate::rt::{self, TcpListener};
-use crate::workers::{self, Inbox, Thread};
-use crate::{Config, Error, NodeId, Security, StateMachine, Status, engine, lock};
+use crate::workers::{self, Inbox, Parts, Running};
+use crate::{Config, Error, NodeId, Security, StateMachine, Status, lock};
 
 /// A running member of a cluster. Clones share it, and it stops when the last one is dropped.
 ///
@@ -90,8 +90,15 @@ impl Server {
         // From here on, so that the threads also end if this call is cancelled.
         let stop_on_drop = shared.stop.clone().drop_guard();
         let (restored, is_restored) = oneshot::channel();
-        let threads =
-            workers::open(shared.clone(), Box::new(machine), links, queues, restored).await?;
+        let parts = Parts {
+            shared: shared.clone(),
+            machine: Box::new(machine),
+            needs_snapshot: None,
+            links,
+            queues,
+            restored: Some(restored),
+        };
+        let threads = workers::open(parts).await?;
         let end = Arc::new(End::default());
         let net = net::run(shared.clone(), listener, new_links, new_probes);
         rt::spawn(supervise(shared.clone(), net, threads, end.clone()));
@@ -203,24 +210,25 @@ fn check_listens_safely(config: &Config, address: SocketAddr) -> Result<(), Erro
     Ok(())
 }
 
-/// Runs the network until the server stops, then collects the threads' results.
+/// Runs the network and the threads until the server stops, and publishes why it has.
 fn supervise(
     shared: Arc<Shared>,
     net: impl Future<Output = ()>,
-    threads: Vec<Thread<()>>,
+    threads: Running,
     end: Arc<End>,
 ) -> impl Future<Output = ()> {
     // Outside the future, so that they also act if a runtime drops it before its first poll.
     let guards = [&shared.stop, &end.has_come].map(|token| token.clone().drop_guard());
     async move {
         let _guards = guards;
-        net.await;
-        let mut errors = Vec::new();
-        for thread in threads {
-            errors.extend(thread.join().await.err());
-        }
+        let work = async {
+            let _stop = shared.stop.clone().drop_guard();
+            threads.join().await.err()
+        };
+        let ((), mut cause) = tokio::join!(net, work);
         if let Some(mismatch) = shared.cluster.mismatch() {
-            errors.push(Error::OtherCluster(mismatch));
+            cause.take_if(|cause| matches!(cause, Error::Stopped));
+            cause.get_or_insert(Error::OtherCluster(mismatch));
             if let Err(error) = workers::forget_if_new(shared.clone()).await {
                 tracing::warn!(
                     node = shared.config.id.0,
@@ -228,12 +236,6 @@ fn supervise(
                 );
             }
         }
-        // One thread has met the cause, and the others perhaps its consequences.
-        let cause = errors.into_iter().min_by_key(|error| match error {
-            Error::Stopped => 2,
-            Error::Store(engine::Error::Poisoned) => 1,
-            _ => 0,
-        });
         if let Some(error) = &cause {
             tracing::error!(node = shared.config.id.0, "the server has stopped: {error}");
         }

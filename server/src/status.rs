@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use afterimage_engine::repair::RepairStatus;
 use afterimage_engine::{Index, Membership, NodeId, Role, Term};
 
 /// One server's view at one moment. It may be behind the cluster's.
@@ -38,6 +39,8 @@ pub struct Status {
     /// The cluster has switched on registered sessions, so that a forgotten command's retry gets
     /// an error. That happens once every member has them.
     pub has_sessions: bool,
+    /// What it and its peers may have lost, and what the cluster waits for.
+    pub repair: RepairStatus,
     /// Its counters.
     pub metrics: Metrics,
 }
@@ -101,6 +104,16 @@ metrics! {
     messages_refused,
     /// Incoming connections that it has closed for a logged reason.
     connections_refused,
+    /// Damaged files that it has set aside.
+    damaged_files,
+    /// How often it has found that it may have lost votes or entries.
+    repairs_begun,
+    /// How often it has become a full member again.
+    repairs_done,
+    /// Entries that it has gathered for a repair while there was no leader.
+    entries_fetched,
+    /// Bytes of its log and snapshot that it has read in the background, and found intact.
+    scrubbed_bytes,
 }
 
 #[derive(Debug, Default)]

@@ -2,7 +2,11 @@
 #![allow(clippy::disallowed_methods, reason = "these tests change real files")]
 
 use std::fs;
+use std::sync::Arc;
 
+use afterimage_server::engine::fs::OsFs;
+use afterimage_server::engine::host::CountingEnv;
+use afterimage_server::engine::inspect::Inspector;
 use afterimage_server::{Client, Config, Error, NodeId, Server};
 use tokio::time::timeout;
 
@@ -170,6 +174,24 @@ async fn emptied_servers_that_meet_a_survivor_do_not_found_again() {
     cluster.start(config).await;
     for id in [IDS[1], IDS[2]] {
         fs::remove_dir_all(cluster.config(id).dir).unwrap();
+        cluster.start(cluster.config(id)).await;
+        cluster
+            .until(id, |status| {
+                status.cluster_id.is_some() && status.repair.doubt.is_some()
+            })
+            .await;
+    }
+    // The two may have been the only ones with a write, so only an operator can let them vote.
+    cluster
+        .until(IDS[0], |status| status.repair.holdings.len() == 3)
+        .await;
+    for id in [IDS[1], IDS[2]] {
+        cluster.stop(id).await;
+        let inspector = Inspector::open_to_repair(Arc::new(OsFs), &cluster.config(id).dir);
+        inspector
+            .unwrap()
+            .accept_loss(&CountingEnv::default())
+            .unwrap();
         cluster.start(cluster.config(id)).await;
         cluster
             .until(id, |status| status.cluster_id.is_some())

@@ -73,6 +73,8 @@ async fn a_directory_serves_only_its_own_server() {
             "{error}"
         );
     }
+    // Otherwise it would take the file's place.
+    fs::remove_file(own.dir.join("identity.copy")).unwrap();
     fs::write(&path, text.replace("founders 1", "founders 2")).unwrap();
     assert!(refusal(own.clone()).await.to_string().contains("damaged"));
     fs::write(&path, text.replace("server 2", "server 3")).unwrap();

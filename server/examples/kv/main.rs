@@ -10,6 +10,7 @@ mod processes;
 
 use std::process::ExitCode;
 
+use afterimage_server::engine::repair::RepairStatus;
 use afterimage_server::{Client, ClientConfig, NodeId};
 
 use crate::command::Command;
@@ -66,10 +67,15 @@ async fn run() -> Result {
 async fn status(mut client: Client, options: &Options) {
     for &(id, _) in &options.members {
         match client.status(id).await {
-            Ok(status) => println!(
-                "node {}: {:?} in term {}, applied up to {}",
-                id.0, status.role, status.term.0, status.applied_index.0
-            ),
+            Ok(status) => {
+                println!(
+                    "node {}: {:?} in term {}, applied up to {}",
+                    id.0, status.role, status.term.0, status.applied_index.0
+                );
+                if status.repair != RepairStatus::default() {
+                    println!("  {}", status.repair);
+                }
+            }
             Err(error) => println!("node {}: {error}", id.0),
         }
     }

@@ -7,9 +7,9 @@ mod upgrade;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use afterimage_engine::node::{Input, Node, Output, Reply, Request, RequestKind};
-use afterimage_engine::raft::Message;
-use afterimage_engine::{Result, Term};
+use afterimage_engine::node::{Input, Loan, Node, Output, Reply, Request, RequestKind};
+use afterimage_engine::repair::Envelope;
+use afterimage_engine::{Error, Job, Result, Term};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
@@ -21,7 +21,7 @@ use crate::config::ELECTION_TICKS;
 use crate::machine::{self, Command, Machine};
 use crate::net::{Links, Shared};
 use crate::workers::Work;
-use crate::{NodeId, Status};
+use crate::{Membership, NodeId, Status};
 
 pub struct Core {
     pub node: Node<Machine>,
@@ -117,12 +117,12 @@ impl Core {
         }
     }
 
-    fn message(&mut self, message: Message, refuse: &mpsc::Sender<String>) -> Result<()> {
-        let Err(why) = self.node.check_message(&message)? else {
-            return self.node.handle(Input::Message(message));
+    fn message(&mut self, envelope: Envelope, refuse: &mpsc::Sender<String>) -> Result<()> {
+        let Err(why) = self.node.check_envelope(&envelope)? else {
+            return self.node.handle_envelope(envelope);
         };
         self.shared.counters.messages_refused.add(1);
-        let (from, name) = (message.from, message.body.name());
+        let (from, name) = (envelope.sender(), envelope.name());
         // If this fails, the connection is ending anyway.
         let _ = refuse.try_send(format!("node {from} sent an invalid {name}: {why}"));
         Ok(())
@@ -183,13 +183,10 @@ impl Core {
         if !self.batch.is_empty() {
             self.node.handle_requests(self.batch.drain(..))?;
         }
+        self.send_envelopes();
         for output in self.node.outputs() {
             match output {
-                Output::Send(message) => {
-                    if !self.links.send(message) {
-                        self.shared.counters.messages_dropped.add(1);
-                    }
-                }
+                Output::Send(_) => unreachable!("a node that repairs itself sends envelopes"),
                 Output::Reply {
                     client,
                     sequence,
@@ -206,6 +203,39 @@ impl Core {
             }
         }
         Ok(())
+    }
+
+    fn send_envelopes(&mut self) {
+        for envelope in self.node.drain_envelopes() {
+            if !self.links.send(envelope) {
+                self.shared.counters.messages_dropped.add(1);
+            }
+        }
+    }
+
+    /// Whether the cluster has no other member.
+    pub fn is_alone(&self) -> bool {
+        *self.node.membership() == Membership::of([self.shared.config.id])
+    }
+
+    /// See [`Node::prepare_repair`].
+    pub fn prepare_repair(
+        &mut self,
+        cause: &Error,
+        loan: Option<Loan<Machine>>,
+    ) -> Job<Result<()>> {
+        let job = self.node.prepare_repair(cause, loan);
+        self.send_envelopes();
+        let pending = self.pending.drain(..).map(|(_, caller)| caller);
+        for caller in pending.chain(std::mem::take(&mut self.waiting).into_values()) {
+            let _ = caller.send(Answer::Unknown("the server repairs its disk".to_owned()));
+        }
+        job
+    }
+
+    /// Closes the node. `None` if the state machine is lent.
+    pub fn into_parts(self) -> Option<(Machine, Links)> {
+        Some((self.node.into_machine()?, self.links))
     }
 
     fn reply(&mut self, session: Session, reply: Reply) {
@@ -252,6 +282,7 @@ impl Core {
             is_removed: self.node.is_removed(),
             cluster_id: self.shared.cluster.id(),
             has_sessions: self.shared.cluster.has_sessions(),
+            repair: self.node.repair_status(),
             metrics: self.shared.counters.read(),
         }
     }

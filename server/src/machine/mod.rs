@@ -36,6 +36,8 @@ pub fn user_query(body: &[u8], ticket: Option<&Ticket>) -> Vec<u8> {
 
 pub struct Machine {
     user: Box<dyn StateMachine>,
+    /// The user's state machine has applied a command, or has restored a whole snapshot.
+    pub has_state: bool,
     added: BTreeMap<u64, String>,
     /// The cluster's ID and its sessions, once they are switched on.
     upgraded: Option<(u64, Sessions)>,
@@ -55,6 +57,7 @@ impl Machine {
     ) -> Self {
         Machine {
             user,
+            has_state: false,
             added: BTreeMap::new(),
             upgraded: None,
             addresses,
@@ -62,6 +65,12 @@ impl Machine {
             buffers,
             head: None,
         }
+    }
+
+    /// For a node that is opened again. The pieces of an unfinished restore are discarded.
+    pub fn into_user(mut self) -> Box<dyn StateMachine> {
+        self.user.reset();
+        self.user
     }
 
     fn add(&mut self, id: NodeId, address: String) {
@@ -78,6 +87,7 @@ impl Machine {
 
 impl StateMachine for Machine {
     fn apply(&mut self, index: Index, command: &[u8]) -> Vec<u8> {
+        self.has_state = true;
         let sessions = self.upgraded.as_mut().map(|(_, sessions)| sessions);
         match (Command::decode(command), sessions) {
             (Some(Command::User(body)), _) => return self.user.apply(index, body),
@@ -172,6 +182,7 @@ impl StateMachine for Machine {
             return Err("the snapshot does not begin with the members' addresses".to_owned());
         }
         self.cluster.set_restoring(false);
+        self.has_state = true;
         self.user.restored()
     }
 }

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use afterimage_engine::raft::Body;
+use afterimage_engine::Entry;
 use tracing::{debug, warn};
 
 use super::slots::{Slot, Slots};
@@ -12,7 +12,7 @@ use super::{Shared, Stream, clients, handshake};
 use crate::cluster::Origin;
 use crate::machine::Command;
 use crate::rt::{self, TcpStream};
-use crate::wire::{self, Framed, PeerMessage, WireError};
+use crate::wire::{self, Framed, WireError};
 use crate::workers::Work;
 use crate::{NodeId, lock};
 
@@ -66,13 +66,17 @@ async fn serve_peer(
     let (refuse, mut refused) = tokio::sync::mpsc::channel(1);
     let receive = async {
         loop {
-            let (message, fields) = reader.receive::<PeerMessage>().await?;
+            let frame = reader.read().await?;
+            let (message, fields) =
+                reader
+                    .version
+                    .decode_envelope(&frame, peer, shared.config.id)?;
+            drop(frame);
             shared.check_version(peer, reader.version)?;
             if let Some(origin) = Origin::from_fields(&fields)? {
                 shared.meet(peer, Some(&origin))?;
             }
-            let message = message.between(peer, shared.config.id);
-            notice_upgrade(shared, &message.body);
+            notice_upgrade(shared, message.entries());
             let sent = shared.inbox.send(Work::Message(message, refuse.clone()));
             sent.await.map_err(|_| WireError::Closed)?;
         }
@@ -93,12 +97,9 @@ async fn serve_peer(
 }
 
 /// This server may lead, and send the entry on, before it has applied it.
-fn notice_upgrade(shared: &Shared, body: &Body) {
+fn notice_upgrade(shared: &Shared, entries: &[Entry]) {
     let is_upgrade = |entry| matches!(Command::of_entry(entry), Some(Command::Upgrade { .. }));
-    if let Body::Append { entries, .. } = body
-        && !shared.cluster.has_sessions()
-        && entries.iter().any(is_upgrade)
-    {
+    if !shared.cluster.has_sessions() && entries.iter().any(is_upgrade) {
         shared.cluster.set_needs_new_peers();
     }
 }

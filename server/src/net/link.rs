@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use afterimage_engine::raft::{Body, Message};
+use afterimage_engine::raft::Body;
+use afterimage_engine::repair::Envelope;
 use tokio::sync::mpsc::{self, error::TryRecvError};
 use tracing::{debug, info, warn};
 
 use super::{Shared, Stream, handshake};
 use crate::addresses::PEERS_MAX;
 use crate::cluster::Origin;
-use crate::wire::{Framed, PeerMessage, WireError};
+use crate::wire::{Framed, Version, WireError};
 use crate::{Membership, NodeId, rt};
 
 const QUEUE_MAX: usize = 256;
@@ -22,12 +23,12 @@ const BACKOFF_MIN: Duration = Duration::from_millis(5);
 
 pub struct NewLink {
     to: NodeId,
-    queue: mpsc::Receiver<Message>,
+    queue: mpsc::Receiver<Envelope>,
 }
 
 /// The sending ends of the queues. It never waits, and works outside the runtime.
 pub struct Links {
-    queues: BTreeMap<NodeId, mpsc::Sender<Message>>,
+    queues: BTreeMap<NodeId, mpsc::Sender<Envelope>>,
     new: mpsc::Sender<NewLink>,
 }
 
@@ -39,8 +40,8 @@ impl Links {
     }
 
     /// Returns `false` if the message was dropped.
-    pub fn send(&mut self, message: Message) -> bool {
-        let to = message.to;
+    pub fn send(&mut self, message: Envelope) -> bool {
+        let to = message.receiver();
         self.open(to) && self.queues[&to].try_send(message).is_ok()
     }
 
@@ -131,8 +132,8 @@ async fn send(
     shared: &Shared,
     to: NodeId,
     (framed, mut announced): (Framed<Stream>, Origin),
-    first: Option<Message>,
-    queue: &mut mpsc::Receiver<Message>,
+    first: Option<Envelope>,
+    queue: &mut mpsc::Receiver<Envelope>,
 ) -> Result<(), WireError> {
     let (mut reader, mut writer) = framed.split();
     let mut next = first;
@@ -150,10 +151,14 @@ async fn send(
     let write = async {
         while let Some(message) = next {
             shared.check_version(to, writer.version)?;
-            let is_campaign = matches!(message.body, Body::PreVote { .. } | Body::Vote { .. });
-            if !is_campaign || shared.cluster.may_campaign() {
-                let news = shared.cluster.announce(&mut announced);
-                writer.push_with(&PeerMessage::from(message), &news);
+            let body = message.message().map(|message| &message.body);
+            let is_wanted = match body {
+                Some(Body::PreVote { .. } | Body::Vote { .. }) => shared.cluster.may_campaign(),
+                Some(_) => true,
+                None => writer.version >= Version::V3,
+            };
+            if is_wanted {
+                writer.push_envelope(message, shared.cluster.announce(&mut announced));
                 shared.counters.messages_sent.add(1);
             }
             if writer.unflushed_bytes() >= WRITE_BYTES || queue.is_empty() {

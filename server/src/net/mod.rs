@@ -157,8 +157,10 @@ async fn tick(shared: Arc<Shared>) {
     loop {
         rt::sleep(shared.config.tick()).await;
         let (taken, wait) = oneshot::channel();
-        if shared.inbox.send(Work::Tick(taken)).await.is_err() || wait.await.is_err() {
+        if shared.inbox.send(Work::Tick(taken)).await.is_err() {
             return;
         }
+        // A node that has met damage drops the tick, and is opened again.
+        let _ = wait.await;
     }
 }

@@ -28,6 +28,10 @@ pub enum Field {
     HasSessions = 6,
     /// In a client's hello.
     IsOperator = 7,
+    /// In a message: the attachment of its `Envelope`.
+    Attachment = 8,
+    /// In a status.
+    Repair = 9,
 }
 
 /// A frame can't make its reader remember more fields than this.
@@ -44,6 +48,18 @@ impl Fields {
             self.0.insert(field as u32, bytes);
         }
         self
+    }
+
+    /// Sets a field whose value the engine has encoded. An empty one is left out.
+    pub fn with_bytes(mut self, field: Field, bytes: Vec<u8>) -> Self {
+        if !bytes.is_empty() {
+            self.0.insert(field as u32, bytes);
+        }
+        self
+    }
+
+    pub fn bytes(&self, field: Field) -> &[u8] {
+        self.0.get(&(field as u32)).map_or(&[], Vec::as_slice)
     }
 
     /// A field that is absent has its default value.

@@ -2,8 +2,11 @@
 //! peer can't speak for another. The order of the variants and fields is part of the format.
 
 use afterimage_engine::raft::{Body, Message};
+use afterimage_engine::repair::Envelope;
 use afterimage_engine::{Entry, EntryKind, Index, Membership, NodeId, SnapshotMeta, Term};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::{Field, Fields, Framed, Version, WireError};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerMessage {
@@ -28,6 +31,40 @@ impl PeerMessage {
 impl From<Message> for PeerMessage {
     fn from(Message { term, body, .. }: Message) -> Self {
         PeerMessage { term, body }
+    }
+}
+
+impl<S> Framed<S> {
+    /// An older peer gets only the messages of Raft.
+    pub fn push_envelope(&mut self, envelope: Envelope, fields: Fields) {
+        let fields = match self.version {
+            Version::V1 | Version::V2 => fields,
+            _ => fields.with_bytes(Field::Attachment, envelope.attachment()),
+        };
+        match envelope.into_message().map(PeerMessage::from) {
+            message if self.version >= Version::V3 => self.push_with(&message, &fields),
+            Some(message) => self.push_with(&message, &fields),
+            None => {}
+        }
+    }
+}
+
+impl Version {
+    pub fn decode_envelope(
+        self,
+        frame: &[u8],
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<(Envelope, Fields), WireError> {
+        if self < Version::V3 {
+            let (message, fields) = self.decode::<PeerMessage>(frame)?;
+            return Ok((message.between(from, to).into(), fields));
+        }
+        let (message, fields) = self.decode::<Option<PeerMessage>>(frame)?;
+        let message = message.map(|message| message.between(from, to));
+        let envelope = Envelope::from_parts(from, to, message, fields.bytes(Field::Attachment));
+        let garbage = || WireError::Garbage("its attachment is invalid".to_owned());
+        Ok((envelope.ok_or_else(garbage)?, fields))
     }
 }
 

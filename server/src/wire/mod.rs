@@ -24,7 +24,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 pub use self::fields::{Field, Fields};
 pub use self::hello::{Hello, Welcome};
-pub use self::message::PeerMessage;
 
 /// The limits of frames, in bytes: before the handshake is done, from a client, and all others.
 pub const HELLO_BYTES_MAX: usize = 1024;
@@ -68,7 +67,9 @@ impl Version {
     pub const V1: Version = Version(1);
     /// Adds the fields, and the calls of registered sessions.
     pub const V2: Version = Version(2);
-    pub const NEWEST: Version = Version::V2;
+    /// A peer's frame has a message or none, and an attachment for the repair of members.
+    pub const V3: Version = Version(3);
+    pub const NEWEST: Version = Version::V3;
 
     /// Reads a frame of this version.
     pub fn decode<'a, T: Deserialize<'a>>(self, frame: &'a [u8]) -> Result<(T, Fields), WireError> {

@@ -1,6 +1,7 @@
 //! A [`Status`] on the wire. The public type does not derive serde's traits, so that it can grow:
 //! what version 1 did not have is in the [`Fields`] of the answer.
 
+use afterimage_engine::repair::RepairStatus;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::message::MembershipDef;
@@ -67,12 +68,22 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Box<Status>, D:
         is_removed: false,
         cluster_id: None,
         has_sessions: false,
+        repair: RepairStatus::default(),
         metrics: Metrics::from_values(fixed.metrics),
     }))
 }
 
 pub fn to_fields(status: &Status) -> Fields {
+    let is_repairing = status.repair != RepairStatus::default();
     Fields::default()
+        .with_bytes(
+            Field::Repair,
+            if is_repairing {
+                status.repair.to_bytes()
+            } else {
+                Vec::new()
+            },
+        )
         .with(Field::IsDiskStalled, &status.is_disk_stalled)
         .with(Field::IsRemoved, &status.is_removed)
         .with(Field::ClusterId, &status.cluster_id)
@@ -84,5 +95,9 @@ pub fn complete(status: &mut Status, fields: &Fields) -> Result<(), WireError> {
     status.is_removed = fields.get(Field::IsRemoved)?;
     status.cluster_id = fields.get(Field::ClusterId)?;
     status.has_sessions = fields.get(Field::HasSessions)?;
+    if let bytes @ [_, ..] = fields.bytes(Field::Repair) {
+        let garbage = || WireError::Garbage("the state of its repair is invalid".to_owned());
+        status.repair = RepairStatus::from_bytes(bytes).ok_or_else(garbage)?;
+    }
     Ok(())
 }

@@ -3,9 +3,11 @@
 use std::fmt::Debug;
 
 use afterimage_engine::raft::{Body, Message};
+use afterimage_engine::repair::{Doubt, RepairStatus};
 use afterimage_engine::{Entry, EntryKind, SnapshotMeta};
 use serde::de::DeserializeOwned;
 
+use super::message::PeerMessage;
 use super::*;
 use crate::call::{Answer, Call, Session};
 use crate::cluster::Origin;
@@ -149,6 +151,7 @@ fn answers() {
         is_removed: false,
         cluster_id: None,
         has_sessions: false,
+        repair: RepairStatus::default(),
         metrics: Metrics {
             commands: 1,
             reads: 2,
@@ -161,11 +164,15 @@ fn answers() {
             messages_dropped: 9,
             messages_refused: 10,
             connections_refused: 11,
+            ..Metrics::default()
         },
     };
     let fields = [6, 1, 3, 4, 1, 1, 2, 1, 2, 1, 3, 9, 8, 7, 6, 1];
     let metrics = [11, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11];
-    let golden = [&fields[..], &metrics].concat();
+    let released: Answer = decode(&[&fields[..], &metrics].concat()).unwrap();
+    assert_eq!(released, Answer::Status(Box::new(status.clone())));
+    // The list of counters has grown by five.
+    let golden = [&fields[..], &[16], &metrics[1..], &[0; 5]].concat();
     check(Answer::Status(Box::new(status.clone())), &golden);
 
     let answer = Answer::Status(Box::new(Status {
@@ -220,4 +227,48 @@ fn malformed_fields_are_refused() {
     for fields in cases {
         assert!(is_removed(fields).is_err(), "{fields:?}");
     }
+}
+
+/// Each number of an attachment is a little-endian `u64`.
+fn numbers(numbers: &[u64]) -> Vec<u8> {
+    numbers.iter().flat_map(|it| it.to_le_bytes()).collect()
+}
+
+#[test]
+fn envelopes_of_version_3() {
+    // The two incarnations; the promised term, index and commit; the recall; no need of clearance.
+    let stamp = [7, 8, 3, 9, 5, 0, 0];
+    let timeout_now = [&[1, 3, 11, 8, 56][..], &numbers(&stamp)].concat();
+    let fetch = [&[0, 8, 80][..], &numbers(&stamp), &numbers(&[3, 2, 6])].concat();
+    for (golden, text, to_older) in [
+        (timeout_now, "timeout-now", &[0, 0, 0, 2, 3, 11][..]),
+        (fetch, "fetch entry 6 of term 2", &[]),
+    ] {
+        let decode = |frame| Version::V3.decode_envelope(frame, NodeId(1), NodeId(2));
+        let (envelope, _) = decode(&golden).unwrap();
+        assert_eq!(
+            (&*envelope.to_string(), envelope.incarnations()),
+            (text, Some((7, 8)))
+        );
+        assert!(decode(&golden[..golden.len() - 1]).is_err());
+        let sent = |version| {
+            let mut framed = Framed::new(());
+            framed.version = version;
+            framed.push_envelope(envelope.clone(), Fields::default());
+            framed.output
+        };
+        assert_eq!(sent(Version::V3)[4..], golden);
+        assert_eq!(sent(Version::V2), to_older);
+    }
+}
+
+#[test]
+fn the_state_of_a_repair() {
+    let mut repair = RepairStatus::default();
+    repair.doubt = Some(Doubt::Votes);
+    repair.peers_in_doubt = vec![NodeId(3)];
+    repair.missing = vec![(Index(4), Index(5))];
+    let golden = numbers(&[1, 0, 1, 3, 0, 1, 4, 5]);
+    assert_eq!(repair.to_bytes(), golden);
+    assert_eq!(RepairStatus::from_bytes(&golden), Some(repair));
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use afterimage_engine::node::Task;
-use afterimage_engine::store::{Cleaner, CommitHintWriter, Preallocator};
+use afterimage_engine::store::{Cleaner, CommitHintWriter, Preallocator, Upkeep};
 use afterimage_engine::{Result as StoreResult, Step};
 
 use super::{Workers, run_step};
@@ -13,10 +13,11 @@ use crate::core::Core;
 use crate::{Error, lock, rt};
 
 pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
-    let (store, stop) = (&workers.store, &workers.shared.stop);
+    let (store, stop) = (&workers.store, &workers.stop);
     let mut preallocator = Chore::new(store.preallocator());
     let mut cleaner = Chore::new(store.cleaner());
     let mut hint_writer = Chore::new(store.hint_writer());
+    let mut upkeep = Chore::new(store.upkeep());
     let mut save = None;
     // Unfinished work is left to the next start.
     while !stop.is_cancelled() {
@@ -28,6 +29,7 @@ pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
         ran |= hint_writer
             .step(CommitHintWriter::has_work, CommitHintWriter::step)
             .await?;
+        ran |= upkeep.step(Upkeep::has_work, Upkeep::step).await?;
         if let Some(mut job) = save.take().or_else(|| lock(&workers.due.save).take()) {
             ran = true;
             match rt::blocking(move || job.step().ok_or(job)).await {
@@ -51,6 +53,7 @@ pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
                 &mut preallocator.pause,
                 &mut cleaner.pause,
                 &mut hint_writer.pause,
+                &mut upkeep.pause,
             ] {
                 *pause = pause.saturating_sub(1);
             }

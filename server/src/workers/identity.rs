@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use afterimage_engine::store::Store;
+use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::Thread;
@@ -15,14 +16,14 @@ use crate::{Error, rt};
 /// the directory locked meanwhile.
 pub async fn store_id(
     shared: Arc<Shared>,
+    stop: CancellationToken,
     store: Store,
     mut identity: Identity,
 ) -> Result<(), Error> {
     let (cluster, fs) = (&shared.cluster, rt::disk().await);
     let node = shared.config.id.0;
     let mut has_warned = false;
-    while (shared
-        .stop
+    while (stop
         .run_until_cancelled(cluster.store_is_due.notified())
         .await)
         .is_some()

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use afterimage_engine::raft::{Body, Message};
+use afterimage_engine::raft::Body;
+use afterimage_engine::repair::Envelope;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::lanes::{Kind, Lanes};
@@ -18,18 +19,22 @@ const QUEUE_BYTES_MAX: usize = 32 << 20;
 pub enum Work {
     Call(Call, Caller),
     /// With the way to close its connection, and say why.
-    Message(Message, mpsc::Sender<String>),
+    Message(Envelope, mpsc::Sender<String>),
     /// With the way to say that it was taken.
     Tick(oneshot::Sender<()>),
     /// Another thread has left work in the node or the store.
     Wake,
 }
 
+fn body(envelope: &Envelope) -> Option<&Body> {
+    Some(&envelope.message()?.body)
+}
+
 impl Work {
     fn needs_sync(&self) -> bool {
         match self {
             Work::Call(call, _) => call.is_command(),
-            Work::Message(message, _) => matches!(message.body, Body::Append { .. }),
+            Work::Message(envelope, _) => matches!(body(envelope), Some(Body::Append { .. })),
             Work::Tick(_) | Work::Wake => false,
         }
     }
@@ -37,10 +42,9 @@ impl Work {
     fn bytes(&self) -> usize {
         match self {
             Work::Call(call, _) => call.body().len(),
-            Work::Message(message, _) => match &message.body {
-                Body::Append { entries, .. } => afterimage_engine::Entry::bytes_of(entries),
-                Body::Snapshot { data, .. } => data.len(),
-                _ => 0,
+            Work::Message(envelope, _) => match body(envelope) {
+                Some(Body::Snapshot { data, .. }) => data.len(),
+                _ => afterimage_engine::Entry::bytes_of(envelope.entries()),
             },
             _ => 0,
         }

@@ -75,6 +75,16 @@ impl Lanes {
         }
     }
 
+    /// For new threads, after the others have ended with a lane in their hands.
+    pub fn park_all(&self) {
+        let mut unserved = lock(&self.unserved);
+        unserved.parked.clear();
+        unserved.due.clear();
+        drop(unserved);
+        self.park(Kind::Log);
+        self.park(Kind::Control);
+    }
+
     /// Waits for a lane that has work.
     pub async fn take(&self) -> Kind {
         loop {

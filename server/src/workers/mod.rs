@@ -1,6 +1,6 @@
 //! The four threads of a server, which alone touch the disk and the state machine. One runs
-//! `background`, which saves and installs snapshots, preallocates segments and deletes old ones.
-//! The other three share three duties, each of which has at most one thread at a time (see `lanes`):
+//! `background`, which saves and installs snapshots, preallocates segments, deletes old ones and
+//! scrubs. The other three share three duties, each with at most one thread at a time (see `lanes`):
 //!
 //! - `log` takes what needs a sync: commands, and a leader's entries. It proposes all that has
 //!   queued up as one batch, which goes to the followers at once, and then writes and syncs it.
@@ -14,24 +14,28 @@ mod identity;
 mod inbox;
 mod lanes;
 mod open;
+mod repair;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use afterimage_engine::node::Task;
+use afterimage_engine::node::{Loan, Task};
 use afterimage_engine::store::{Store, Writer};
 use afterimage_engine::{Job, Step};
 use tokio::sync::{Notify, oneshot};
+use tokio_util::sync::CancellationToken;
 
 pub use self::identity::forget_if_new;
 pub use self::inbox::{Inbox, Queues, Work};
-pub use self::open::open;
+pub use self::open::{Parts, open};
+pub use self::repair::Running;
 
 use self::inbox::Queued;
 use self::lanes::Kind;
 use self::open::Starting;
 use crate::core::Core;
+use crate::machine::Machine;
 use crate::net::Shared;
 use crate::{Error, lock, rt};
 
@@ -64,12 +68,16 @@ impl<T: Send + 'static> Thread<T> {
 /// What the threads share.
 pub struct Workers {
     shared: Arc<Shared>,
+    /// Ends the threads, also without ending the server: see `repair`.
+    stop: CancellationToken,
     core: rt::Lock<Core>,
     store: Store,
     queues: Queues,
     /// `None` while a thread writes, and after an error.
     writer: Mutex<Option<Writer>>,
     starting: Mutex<Option<Starting>>,
+    /// The state machine, if the node failed while it was lent.
+    loan: Mutex<Option<Loan<Machine>>>,
     due: Arc<Due>,
 }
 
@@ -113,31 +121,34 @@ impl Due {
 }
 
 impl Workers {
-    /// Starts the threads. When one ends, for whatever reason, it stops the server.
+    /// Starts the threads. When one ends, all do.
     fn start(
         core: Core,
         shared: Arc<Shared>,
         queues: Queues,
         starting: Option<Starting>,
-    ) -> Result<Vec<Thread<()>>, Error> {
+    ) -> Result<Running, Error> {
         let store = core.node.store().clone();
         let workers = Arc::new(Workers {
+            stop: shared.stop.child_token(),
             shared,
             core: rt::Lock::new(core),
             writer: Mutex::new(Some(store.writer())),
             store,
             queues,
             starting: Mutex::new(starting),
+            loan: Mutex::default(),
             due: Arc::default(),
         });
         // A snapshot may wait to be restored.
         workers.shared.inbox.wake_control();
-        Ok(vec![
+        let threads = vec![
             workers.spawn("raft-1", workers.clone().work())?,
             workers.spawn("raft-2", workers.clone().work())?,
             workers.spawn("raft-3", workers.clone().work())?,
             workers.spawn("raft-background", background::run(workers.clone()))?,
-        ])
+        ];
+        Ok(Running { workers, threads })
     }
 
     fn spawn(
@@ -145,10 +156,17 @@ impl Workers {
         name: &str,
         work: impl Future<Output = Result<(), Error>> + Send + 'static,
     ) -> Result<Thread<()>, Error> {
-        let stop = self.shared.stop.clone().drop_guard();
+        let (stop, stop_server) = (self.stop.clone(), self.shared.stop.clone().drop_guard());
         Thread::spawn(name, async move {
-            let _stop = stop;
-            work.await
+            let result = work.await;
+            stop.cancel();
+            // Otherwise the server stops at once, although another thread may hang on the disk.
+            if matches!(&result, Ok(()) | Err(Error::Stopped))
+                || matches!(&result, Err(Error::Store(error)) if error.is_damage())
+            {
+                stop_server.disarm();
+            }
+            result
         })
     }
 
@@ -161,7 +179,7 @@ impl Workers {
     }
 
     async fn work(self: Arc<Self>) -> Result<(), Error> {
-        let (lanes, stop) = (&self.queues.0, &self.shared.stop);
+        let (lanes, stop) = (&self.queues.0, &self.stop);
         let mut batch = Vec::new();
         while let Some(lane) = stop.run_until_cancelled(lanes.take()).await {
             while !stop.is_cancelled() {
@@ -244,21 +262,23 @@ impl Workers {
     async fn run_machine(&self) -> Result<(), Error> {
         let mut loan = None;
         while loan.is_some() || self.due.machine.load(Relaxed) {
-            let is_running = !self.shared.stop.is_cancelled();
-            let returned = loan.take();
-            loan = self
-                .with_core(|core| {
-                    if let Some(loan) = returned {
-                        core.node.take_machine_back(loan)?;
-                        Starting::end_if_restored(&self.starting, &self.shared, &core.node);
-                    }
-                    if is_running {
-                        core.node.lend_machine()
-                    } else {
-                        Ok(None)
-                    }
-                })
-                .await?;
+            let is_running = !self.stop.is_cancelled();
+            let exchanged = self.with_core(|core| {
+                if let Some(loan) = loan.take() {
+                    core.node.take_machine_back(loan)?;
+                    Starting::end_if_restored(&self.starting, &self.shared, &core.node);
+                }
+                if is_running {
+                    loan = core.node.lend_machine()?;
+                }
+                Ok(())
+            });
+            if let Err(error) = exchanged.await {
+                if loan.is_some() {
+                    *lock(&self.loan) = loan;
+                }
+                return Err(error);
+            }
             if let Some(loan) = &mut loan {
                 let began = rt::now();
                 while rt::compute(|| loan.step()).await && began.elapsed() < LOAN_TIME {}

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tracing::{info, warn};
 
 use super::identity::store_id;
-use super::{Queues, Thread, Workers};
+use super::{Queues, Running, Thread, Workers};
 use crate::core::Core;
 use crate::host::ServerEnv;
 use crate::identity::Identity;
@@ -24,7 +24,7 @@ const SCAN_BYTES: usize = 1 << 20;
 /// A server that takes part in its cluster, but still restores its snapshot.
 pub struct Starting {
     addresses: Vec<(NodeId, String)>,
-    restored: oneshot::Sender<()>,
+    pub(super) restored: Option<oneshot::Sender<()>>,
 }
 
 impl Starting {
@@ -32,7 +32,13 @@ impl Starting {
         if let Some(starting) = lock(starting).take_if(|_| node.applied_index() > Index(0)) {
             // Again: they are newer than those of the snapshot.
             starting.set_addresses(shared);
-            let _ = starting.restored.send(());
+            starting.end();
+        }
+    }
+
+    fn end(self) {
+        if let Some(restored) = self.restored {
+            let _ = restored.send(());
         }
     }
 
@@ -43,18 +49,32 @@ impl Starting {
     }
 }
 
-/// `restored` is told once the state machine has the state of the snapshot, if there is one.
-pub async fn open(
-    shared: Arc<Shared>,
-    machine: Box<dyn StateMachine>,
-    mut links: Links,
-    queues: Queues,
-    restored: oneshot::Sender<()>,
-) -> Result<Vec<Thread<()>>, Error> {
+/// What a server keeps when its node is opened again.
+pub struct Parts {
+    pub shared: Arc<Shared>,
+    pub machine: Box<dyn StateMachine>,
+    /// The machine has had a state, which only a restore is sure to replace. Without a snapshot,
+    /// the server stops with this damage, and its next start goes on with the repair.
+    pub needs_snapshot: Option<afterimage_engine::Error>,
+    pub links: Links,
+    pub queues: Queues,
+    /// It is told once the state machine has the state of the snapshot, if there is one.
+    pub restored: Option<oneshot::Sender<()>>,
+}
+
+pub async fn open(parts: Parts) -> Result<Running, Error> {
+    let Parts {
+        shared,
+        machine,
+        needs_snapshot,
+        mut links,
+        queues,
+        restored,
+    } = parts;
     let open = async move {
         let (fs, for_node) = (rt::disk().await, shared.clone());
         let (addresses, node, identity) = rt::blocking(move || {
-            let (node, identity) = open_node(&for_node, fs, machine)?;
+            let (node, identity) = open_node(&for_node, fs, machine, needs_snapshot)?;
             Ok::<_, Error>((scan_log(&for_node, &node)?, node, identity))
         })
         .await?;
@@ -66,7 +86,7 @@ pub async fn open(
         let starting = if node.applied_index() < node.store().status().snapshot_index {
             Some(starting)
         } else {
-            let _ = starting.restored.send(());
+            starting.end();
             None
         };
         shared.cluster.set_restoring(starting.is_some());
@@ -79,23 +99,29 @@ pub async fn open(
         }
         let store = node.store().clone();
         let core = Core::new(node, shared.clone(), links);
-        let mut threads = Workers::start(core, shared.clone(), queues, starting)?;
+        let mut running = Workers::start(core, shared.clone(), queues, starting)?;
         if identity.origin.cluster_id.is_none() {
-            let store_id = store_id(shared, store, identity);
-            threads.push(Thread::spawn("raft-identity", store_id)?);
+            let store_id = store_id(shared, running.workers.stop.clone(), store, identity);
+            running
+                .threads
+                .push(Thread::spawn("raft-identity", store_id)?);
         }
-        Ok(threads)
+        Ok(running)
     };
     Thread::spawn("raft-open", open)?.join().await
 }
 
-pub fn host(shared: &Shared, fs: Arc<dyn Fs>) -> Host {
-    let env = Arc::new(ServerEnv {
+fn server_env(shared: &Shared) -> ServerEnv {
+    ServerEnv {
         id: shared.config.id,
         counters: shared.counters.clone(),
         observer: shared.config.observer.clone(),
         is_out_of_space: false.into(),
-    });
+    }
+}
+
+pub fn host(shared: &Shared, fs: Arc<dyn Fs>) -> Host {
+    let env = Arc::new(server_env(shared));
     Host { fs, env }
 }
 
@@ -107,6 +133,7 @@ fn open_node(
     shared: &Shared,
     fs: Arc<dyn Fs>,
     machine: Box<dyn StateMachine>,
+    needs_snapshot: Option<afterimage_engine::Error>,
 ) -> Result<(Node<Machine>, Identity), Error> {
     let (config, dir) = (&shared.config, &shared.config.dir);
     let refuse = |why: &str| Error::Identity {
@@ -121,18 +148,24 @@ fn open_node(
     };
     shared.cluster.set_stored(identity.origin.clone());
     let (addresses, cluster) = (shared.addresses.clone(), shared.cluster.clone());
-    let machine = Machine::new(machine, addresses, cluster, shared.buffers.clone());
+    let mut machine = Machine::new(machine, addresses, cluster, shared.buffers.clone());
+    machine.has_state = needs_snapshot.is_some();
     let (node, report) = NodeBuilder::new(config.for_node(&identity.founders()))
         .keep_serving()
         .lend_machine(config.backlog_max)
         .follow_space(config.snapshot_bytes)
+        .repair_itself(config.repair_options())
         .session_limits(config.answers)
         .open(host(shared, fs.clone()), dir, machine)
         .run()?;
+    if let (Some(damage), None) = (needs_snapshot, &report.snapshot) {
+        return Err(damage.into());
+    }
 
     // Again, now that the directory is locked.
+    let env = server_env(shared);
     let created = match Identity::read(&*fs, config)? {
-        Some(found) if found == identity => Ok(()),
+        Some(found) if found == identity => identity.mend(&*fs, dir, |path| env.damaged(path)),
         Some(_) => return Err(refuse("another process has just set it up")),
         None if is_new(&report) => identity.create(&*fs, dir),
         None => return Err(refuse("it has a log, but no file `identity`")),

@@ -17,6 +17,7 @@ pub enum Ailment {
     Paused,
     DiskHangs,
     DiskFull,
+    Damaged,
 }
 
 #[derive(Default)]

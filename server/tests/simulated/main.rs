@@ -3,7 +3,8 @@
 //! A run (`run`) starts 3 or 5 servers and a spare one (`world`), with finite `resources`. Clients
 //! (`workload`, `load`, `probes`) and an `operator` use them while faults strike (`nemesis`). It
 //! fails if Raft's invariants break (`monitor`), if healthy servers do not serve (`availability`),
-//! if the history is not linearizable, or if the cluster does not recover afterwards.
+//! if the history is not linearizable, or if the cluster does not recover afterwards. Every
+//! eighth seed damages disks instead (`repair`).
 #![cfg(madsim)]
 
 mod availability;
@@ -20,6 +21,7 @@ mod nemesis;
 mod operator;
 mod probes;
 mod relay;
+mod repair;
 mod resources;
 mod run;
 mod seeded_bugs;

@@ -71,6 +71,15 @@ seen! {
     SlowQuery,
     SlowSnapshot,
     SlowRestore,
+    // From here on, only with `Resources::has_damage`.
+    Rot,
+    Unreadable,
+    FileDeleted,
+    Wiped,
+    RolledBack,
+    WriteLost,
+    OnlyOtherCopyLost,
+    DamageScattered,
 }
 
 pub type Coverage = BTreeMap<Seen, u64>;

@@ -40,6 +40,8 @@ pub struct Resources {
     pub writers: u64,
     /// The sizes of their commands.
     pub command_bytes: &'static [usize],
+    /// The faults are those of `repair`.
+    pub has_damage: bool,
 }
 
 impl Resources {
@@ -48,6 +50,13 @@ impl Resources {
         use Slow::*;
         let one_in = |n| draw(0..n) == 0;
         let spare = founders + 1;
+        if madsim::runtime::Handle::current().seed() % 8 == 5 {
+            return Resources {
+                has_damage: true,
+                ballast_bytes: CHUNK_BYTES * pick(&[0, 4]),
+                ..Resources::default()
+            };
+        }
         if one_in(12) {
             return Resources::with_thin_link(NodeId(draw(1..spare + 1)));
         }
@@ -69,6 +78,7 @@ impl Resources {
                 Some(_) => &[2000],
                 None => pick(&[&[0][..], &[0], &[0, 0, 0, 0, 0, 0, 0, 0, 3000, 40_000]]),
             },
+            has_damage: false,
         }
     }
 
@@ -102,7 +112,7 @@ impl Resources {
             Seen::SlowQuery => self.slow == Some(Slow::Query),
             Seen::SlowSnapshot => self.slow == Some(Slow::Snapshot),
             Seen::SlowRestore => self.slow == Some(Slow::Restore),
-            _ => true,
+            _ => self.has_damage == (seen >= Seen::Rot),
         }
     }
 

@@ -18,7 +18,7 @@ use crate::nemesis::Nemesis;
 use crate::resources::Resources;
 use crate::workload::{self, KEYS};
 use crate::world::{ELECTION_TIMEOUT, World, now, pick};
-use crate::{dice, load, logs, operator, probes};
+use crate::{dice, load, logs, operator, probes, repair};
 
 pub type Wanted<'a> = &'a (dyn Fn(&Resources) -> bool + Sync);
 
@@ -57,9 +57,15 @@ pub async fn run(is_wanted: Wanted<'_>) -> Coverage {
 
     let nemesis = Nemesis::new(&world);
     let tasks = start_clients(&world);
-    let watch = spawn(availability::watch(world.clone()));
-    nemesis.run(FAULTS_LAST).await;
-    watch.abort();
+    if world.resources.has_damage {
+        let in_world = world.clone();
+        let episodes = async move { repair::run(&in_world).await };
+        world.add_client_machine().spawn(episodes).await.unwrap();
+    } else {
+        let watch = spawn(availability::watch(world.clone()));
+        nemesis.run(FAULTS_LAST).await;
+        watch.abort();
+    }
     world.calm_down();
     nemesis.stop();
     narrate(format_args!("the passing faults have stopped"));
@@ -92,7 +98,7 @@ fn start_clients(world: &Arc<World>) -> Vec<JoinHandle<()>> {
         tasks.push(world.add_client_machine().spawn(client));
     }
     let machine = world.add_probe_machine();
-    if pick(&[true, true, false]) {
+    if pick(&[true, true, false]) && !world.resources.has_damage {
         tasks.push(machine.spawn(operator::run(world.clone(), FAULTS_LAST)));
     }
     for duty in [Duty::Write, Duty::Read] {

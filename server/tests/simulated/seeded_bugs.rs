@@ -52,10 +52,24 @@ bugs! {
     LaterRule::RemovedMembersAreTold, 17, "is not told of its removal", quick;
     LaterRule::SnapshotsFollowFreeSpace, 207, "out of space", finite;
     LaterRule::TrailsFollowFreeSpace, 266, "out of space", finite;
+    LaterRule::DamagedTailsAreNotTorn, 5, "", damaged;
+    LaterRule::DamagedFilesAreKept, 5, "no repair", damaged;
+    LaterRule::LostEntriesStillCountInVotes, 5, "", damaged;
+    LaterRule::ForgetfulMembersDoNotVote, 5, "", damaged;
+    LaterRule::PeersRememberIncarnations, 5, "", damaged;
+    LaterRule::LeadersProbeRestartedMembers, 5, "no repair", damaged;
+    LaterRule::EntriesAreGatheredWithoutALeader, 5, "no repair", damaged;
+}
+
+fn damaged(resources: &Resources) -> bool {
+    resources.has_damage
 }
 
 fn quick(resources: &Resources) -> bool {
-    resources.writers == 0 && resources.slow.is_none() && !resources.is_thin()
+    resources.writers == 0
+        && resources.slow.is_none()
+        && !resources.is_thin()
+        && !resources.has_damage
 }
 
 fn slow(resources: &Resources) -> bool {

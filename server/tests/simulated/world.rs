@@ -211,6 +211,8 @@ async fn serve(world: Arc<World>, mut config: Config) {
             // The injected error itself, and not only its consequence, `Poisoned`.
             None | Some(Error::Store(engine::Error::Io { .. })) => {}
             Some(Error::Io { what, .. }) if what.contains("identity") => {}
+            // It could not save its state before the repair.
+            Some(Error::Store(error)) if error.is_damage() && world.resources.has_damage => {}
             Some(error) => panic!("node {id} has failed for good: {error}"),
         }
         sleep_ms(1..100).await;

@@ -1,0 +1,100 @@
+//! Waits for the end of a server's threads. If they have met damage, it closes the node and opens it
+//! again, which sets the damage aside (`docs/repair.md`). Connections and queued calls stay.
+
+use std::sync::Arc;
+
+use afterimage_engine::{Error as StoreError, Job};
+use tracing::warn;
+
+use super::open::{Parts, open};
+use super::{Thread, Workers};
+use crate::core::Core;
+use crate::{Error, lock, rt};
+
+/// The threads of one open of the node.
+pub struct Running {
+    pub(super) workers: Arc<Workers>,
+    pub(super) threads: Vec<Thread<()>>,
+}
+
+impl Running {
+    /// Returns once the server has stopped, and its directory is free.
+    pub async fn join(mut self) -> Result<(), Error> {
+        loop {
+            let mut errors = Vec::new();
+            for thread in self.threads {
+                errors.extend(thread.join().await.err());
+            }
+            // One thread has met the cause, and the others perhaps its consequences.
+            let cause = errors.into_iter().min_by_key(|error| match error {
+                Error::Stopped => 3,
+                Error::Store(error) if error.is_damage() => 2,
+                Error::Store(StoreError::Poisoned) => 1,
+                _ => 0,
+            });
+            let workers = Arc::into_inner(self.workers).expect("the threads have ended");
+            // On a thread, because closing files and dropping the state machine may take long.
+            let closed = Thread::spawn("raft-close", close(workers, cause))?;
+            let Some(parts) = closed.join().await? else {
+                return Ok(());
+            };
+            self = open(parts).await?;
+        }
+    }
+}
+
+/// `None`: the server was shut down.
+async fn close(workers: Workers, cause: Option<Error>) -> Result<Option<Parts>, Error> {
+    let damage = match cause {
+        Some(Error::Store(error)) if error.is_damage() => error,
+        cause => return cause.map_or(Ok(None), Err),
+    };
+    let Workers {
+        shared,
+        core,
+        queues,
+        starting,
+        loan,
+        due,
+        ..
+    } = workers;
+    let mut core: Core = core.into_inner().ok_or(Error::Panicked)?;
+    if shared.stop.is_cancelled() || core.is_alone() {
+        return Err(damage.into());
+    }
+    let node = shared.config.id.0;
+    warn!(
+        node,
+        "the directory is damaged, and is opened again to repair it: {damage}"
+    );
+    drop(lock(&due.save).take());
+    let job = rt::compute(|| core.prepare_repair(&damage, lock(&loan).take())).await;
+    if let Err(error) = run(job).await {
+        warn!(
+            node,
+            "the applied state is not saved before the repair: {error}"
+        );
+    }
+    let (machine, links) = core.into_parts().ok_or(damage.clone())?;
+    queues.0.park_all();
+    let restored = lock(&starting)
+        .take()
+        .and_then(|starting| starting.restored);
+    Ok(Some(Parts {
+        shared,
+        needs_snapshot: machine.has_state.then_some(damage),
+        machine: machine.into_user(),
+        links,
+        queues,
+        restored,
+    }))
+}
+
+async fn run<T: Send + 'static>(mut job: Job<T>) -> T {
+    loop {
+        match rt::blocking(move || job.step().ok_or(job)).await {
+            Ok(result) => return result,
+            Err(unfinished) => job = unfinished,
+        }
+    }
+}
