@@ -87,7 +87,7 @@ impl Env for ServerEnv {
             RepairEvent::InDoubt { .. } => counters.repairs_begun.add(1),
             RepairEvent::Repaired => counters.repairs_done.add(1),
             RepairEvent::Fetched { first, last, .. } => {
-                counters.entries_fetched.add(last - first + 1)
+                counters.entries_fetched.add(last - first + 1);
             }
             _ => {}
         }

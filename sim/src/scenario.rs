@@ -41,9 +41,8 @@ const LABELS_OF_CHANGES: [&str; 6] = [
 ];
 
 /// Spots that every generated cluster scenario reaches in [`ENOUGH_SEEDS`].
-const SPOTS_OF_CLUSTERS: [Spot; 18] = [
+const SPOTS_OF_CLUSTERS: [Spot; 17] = [
     Spot::TornTailCut,
-    Spot::CutTailFoundAgain,
     Spot::TailCopied,
     Spot::HiddenSegment,
     Spot::TemporaryRemoved,
@@ -64,8 +63,10 @@ const SPOTS_OF_CLUSTERS: [Spot; 18] = [
 /// Spots that only clusters with changing members reach.
 const SPOTS_OF_CHANGES: [Spot; 2] = [Spot::RemovedCampaigns, Spot::HandoverGivenUp];
 
-/// Spots that a single store reaches if not all of its appends are synced.
-const SPOTS_OF_STORES: [Spot; 6] = [
+/// Spots that a single store reaches. Only it can't tell a torn tail from a damaged one, and has
+/// appends that are not synced.
+const SPOTS_OF_STORES: [Spot; 7] = [
+    Spot::CutTailFoundAgain,
     Spot::UnprovenSegments,
     Spot::TornSegmentsCut,
     Spot::TailCopySealed,
@@ -86,6 +87,7 @@ fn required(name: &str) -> Vec<&'static str> {
             .chain(cluster_spots)
             .chain(SPOTS_OF_CHANGES.map(Spot::name))
             .collect(),
+        REPAIR => vec![Spot::TornTailCut.name()],
         STORE => SPOTS_OF_STORES.map(Spot::name).into(),
         _ => Vec::new(),
     }

@@ -10,8 +10,10 @@ use afterimage_sim::verdict::Verdict;
 
 fn run(text: &str, is_traced: bool) -> RunReport {
     let plan: FullPlan = text.parse().unwrap();
-    let mut options = RunOptions::default();
-    options.trace = is_traced.then_some(Detail::Story);
+    let options = RunOptions {
+        trace: is_traced.then_some(Detail::Story),
+        ..RunOptions::default()
+    };
     let report = Runner::new(None)
         .for_plan(&plan)
         .run_with(&plan.base, options);

@@ -107,7 +107,7 @@ async fn write_member(shared: &Shared) -> Result<()> {
     shared.dir.sync().await?;
     match file.write(&shared.dir, &memory).await {
         Err(e) if e.is_no_space() && copy::make_room(shared) => {
-            file.write(&shared.dir, &memory).await?
+            file.write(&shared.dir, &memory).await?;
         }
         written => written?,
     }

@@ -65,9 +65,10 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
     let opened = unless_damaged(persistently(|| HardStateFile::open(dir)).await)?;
     let slot = opened.as_ref().map(|(file, _)| file.current);
     let has_votes = opened.is_some_and(|(_, bad_slot)| bad_slot.is_none());
-    let snapshot = match has(snapshot::NAME) {
-        true => Some(read_snapshot(dir).await?),
-        false => None,
+    let snapshot = if has(snapshot::NAME) {
+        Some(read_snapshot(dir).await?)
+    } else {
+        None
     };
     let snapshot_header = snapshot.as_ref().and_then(|snapshot| snapshot.header);
     let min_generation = snapshot_header.map_or(0, |header| header.min_generation);

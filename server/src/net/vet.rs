@@ -35,7 +35,8 @@ pub async fn objection(shared: &Shared, call: &Call) -> Result<Option<String>, E
     };
     let (id, status) = (NodeId(*id), shared.status().await?);
     let members = &status.membership;
-    if status.role != Role::Leader || members.voters.contains(&id) {
+    // A leader whose own removal is not committed yet would connect to itself.
+    if status.role != Role::Leader || id == status.id || members.voters.contains(&id) {
         return Ok(None);
     }
     Ok(match call {

@@ -28,8 +28,8 @@ impl Running {
             // One thread has met the cause, and the others perhaps its consequences.
             let cause = errors.into_iter().min_by_key(|error| match error {
                 Error::Stopped => 3,
-                Error::Store(error) if error.is_damage() => 2,
-                Error::Store(StoreError::Poisoned) => 1,
+                Error::Store(error) if error.is_damage() => 1,
+                Error::Store(StoreError::Poisoned) => 2,
                 _ => 0,
             });
             let workers = Arc::into_inner(self.workers).expect("the threads have ended");

@@ -43,7 +43,6 @@ bugs! {
     LaterRule::MachinesRunOutsideTheNode, 6, "does not report its status", slow;
     LaterRule::BusyFollowersAnswer, 5439, "is deposed", slow;
     LaterRule::StalledLeadersHandOver, 45, "the disk of leader", quick;
-    LaterRule::StalledMembersPromiseNoVote, 8630, "no recovery", distant;
     LaterRule::InstallsRunOutsideTheNode, 255, "does not report its status", quick;
     LaterRule::PiecesFollowTheLink, 1114, "unavailable", thin;
     LaterRule::LogsAreKeptForCatchingUp, 0, "does not catch up", thin;
@@ -57,7 +56,6 @@ bugs! {
     LaterRule::LostEntriesStillCountInVotes, 5, "", damaged;
     LaterRule::ForgetfulMembersDoNotVote, 5, "", damaged;
     LaterRule::PeersRememberIncarnations, 5, "", damaged;
-    LaterRule::LeadersProbeRestartedMembers, 5, "no repair", damaged;
     LaterRule::EntriesAreGatheredWithoutALeader, 5, "no repair", damaged;
 }
 

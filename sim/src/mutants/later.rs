@@ -116,7 +116,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "damaged-tail-taken-for-torn",
             "a flipped bit in the last batch is taken for a torn write, and the member votes without it",
-            0,
+            2,
         ),
     ),
     (
@@ -124,7 +124,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "torn-tail-doubted",
             "an ordinary torn write puts its member in doubt",
-            0,
+            12,
         ),
     ),
     (
@@ -132,7 +132,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "zeros-not-masked",
             "a damaged command of zeros looks as if it had never been written",
-            0,
+            50,
         ),
     ),
     (
@@ -140,7 +140,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "append-grows-the-file",
             "after a power cut the end of the log has stale data, which looks like damage",
-            0,
+            84,
         ),
     ),
     (
@@ -148,7 +148,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "damaged-entry-forgotten",
             "a damaged entry loses its index and term, so intact copies can't make up for it",
-            0,
+            13,
         ),
     ),
     (
@@ -156,7 +156,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "damaged-file-deleted",
             "a damaged segment is deleted, with the only copies of its other entries",
-            0,
+            2,
         ),
     ),
     (
@@ -164,7 +164,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "damaged-vote-ignored",
             "a member with a damaged hard state goes on with an older one",
-            0,
+            24,
         ),
     ),
     (
@@ -172,7 +172,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "missing-segment-unnoticed",
             "a member does not notice that its last segment is gone",
-            0,
+            23,
         ),
     ),
     (
@@ -180,7 +180,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "votes-by-shortened-log",
             "a member votes for a candidate that lacks the entries which it has lost",
-            0,
+            3,
         ),
     ),
     (
@@ -188,7 +188,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "wiped-member-votes",
             "a member votes although it may have forgotten a vote",
-            0,
+            9,
         ),
     ),
     (
@@ -196,7 +196,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "wiped-member-counted",
             "a leader commits with the word of a member that may have forgotten a vote",
-            0,
+            38,
         ),
     ),
     (
@@ -204,7 +204,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "catching-up-restores-vote",
             "a wiped member counts again as soon as it has the leader's log",
-            0,
+            4,
         ),
     ),
     (
@@ -212,7 +212,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "wipe-unnoticed",
             "a member with an empty directory is taken for one that starts late",
-            0,
+            4,
         ),
     ),
     (
@@ -220,7 +220,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "rollback-unnoticed",
             "a member that went back in time since its last start is not noticed",
-            0,
+            4,
         ),
     ),
     (
@@ -228,7 +228,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "repaired-again",
             "a peer that has missed a repair takes the member's vote away again",
-            0,
+            193,
         ),
     ),
     (
@@ -236,7 +236,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "leader-trusts-old-progress",
             "a leader never sends the entries that a member has acknowledged and lost",
-            0,
+            4,
         ),
     ),
     (
@@ -244,7 +244,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "only-leaders-repair",
             "the cluster waits forever, although its members together have all entries",
-            0,
+            2,
         ),
     ),
     (
@@ -252,12 +252,16 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "state-dropped-at-damage",
             "members whose snapshots are damaged restart, and lose the state in their memory",
-            0,
+            27,
         ),
     ),
     (
         LaterRule::MembersScrub,
-        in_repair("no-scrub", "damage stays on the disk until it is needed", 0),
+        in_repair(
+            "no-scrub",
+            "damage stays on the disk until it is needed",
+            21,
+        ),
     ),
 ];
 

@@ -191,6 +191,8 @@ impl<M: Member> World<M> {
         }
         let leader = self.leader().filter(|_| M::HAS_LEADER);
         if M::HAS_LEADER && leader.is_none() {
+            let explained = members().try_for_each(|member| self.is_repaired(member));
+            explained.map_err(|why| format!("no member leads, and {why}"))?;
             return Err("no member leads (a protocol without a leader must set \
                         `Member::HAS_LEADER` to false)"
                 .to_owned());

@@ -50,7 +50,7 @@ use self::queue::Queue;
 use self::schedule::Schedule;
 use crate::check::Checkers;
 use crate::check::repair::RepairCheck;
-use crate::disk::{OpRecord, Profile};
+use crate::disk::OpRecord;
 use crate::engine::Engine;
 use crate::member::{InvariantCheck, Member, Out};
 use crate::plan::{NodeSetup, Plan};
@@ -129,8 +129,7 @@ pub(crate) fn run_nodes<M: Member>(
     let _mutant_guard = options.mutant.and_then(|mutant| mutant.broken());
     let mut world = World::<M>::new(plan, options, setup);
     if repairs {
-        let disk = &plan.disk;
-        let has_ambiguous_tails = !disk.short.is_never() || disk.profile != Profile::default();
+        let has_ambiguous_tails = !plan.disk.short.is_never();
         world.repair = Some(Box::new(RepairCheck::new(has_ambiguous_tails)));
     }
     if let Some(deadline_us) = deadline_us {

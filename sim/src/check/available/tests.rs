@@ -197,6 +197,34 @@ fn a_probe_that_waits_for_a_sync_is_not_sent_again() {
     assert!(most_sends() > 2);
 }
 
+/// The elections that fail for lack of its vote keep postponing that of a member that could win. Few
+/// seeds get as far as that.
+#[cfg(feature = "mutants")]
+#[test]
+fn a_member_that_can_store_no_vote_promises_none() {
+    use afterimage_engine::__private::LaterRule;
+
+    let promises = || {
+        let plan = "plan 1\nscenario raft-3\ncluster duration_ms=4000\ns1 @500 transfer n1\n\
+                    s2 @1000 slow n3 factor=1000000 for=3000\ns3 @2000 kill n1 down=2000";
+        let options = RunOptions::default().traced(Detail::Story);
+        let trace = crate::run::run(&plan.parse().unwrap(), &options)
+            .trace
+            .unwrap();
+        let (_, after_kill) = trace.split_once("n1: killed").unwrap();
+        let (stalled, _) = after_kill.split_once("healed").unwrap();
+        assert!(
+            stalled.contains("n3       receive    n2 pre-vote"),
+            "{stalled}"
+        );
+        let is_promise = |line: &str| line.contains("n3       send") && line.ends_with("granted");
+        stalled.lines().any(is_promise)
+    };
+    assert!(!promises());
+    let _bug = LaterRule::StalledMembersPromiseNoVote.broken();
+    assert!(promises());
+}
+
 #[test]
 fn a_distant_follower_catches_up_with_one_entry_in_each_message() {
     passes(

@@ -11,7 +11,7 @@ mod survivors;
 mod witness;
 mod word;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_engine::repair::{Doubt, Position};
 use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
@@ -22,6 +22,9 @@ use super::{ClusterModel, DiskDamage, StoreModel, acked_durable};
 use crate::disk::{OpKind, OpOutcome, OpRecord};
 use crate::member::Claim;
 use crate::trace::{Contents, Record, TraceEvent};
+
+/// A leader that answers each rejection with the same append would flood the run with messages.
+const REJECTIONS_MAX: u32 = 2000;
 
 /// The error says what a member has done wrong.
 type Judged<T = ()> = Result<T, String>;
@@ -34,10 +37,9 @@ pub(crate) struct RepairCheck {
     members: BTreeMap<NodeId, MemberModel>,
     witnesses: Witnesses,
     ends: Ends,
-    /// Only looked up, so its order does not matter.
-    appended: HashSet<EntryId>,
+    appended: BTreeSet<EntryId>,
     pub survivors: Survivors,
-    /// A crash alone may leave what looks like damage, for example after a short write.
+    /// A crash after a short write may leave a part of a CRC, which looks like damage.
     has_ambiguous_tails: bool,
     pub doubts_without_damage: u64,
     /// A member has acted on a disk that lost data, and no peer that it heard remembered more.
@@ -64,6 +66,8 @@ struct MemberModel {
     barred: Option<Ends>,
     /// The end of the log of the candidate that asked last.
     candidate: Position,
+    /// Its rejections of appends since it last accepted one, while it lacked what it has lost.
+    rejections: u32,
     /// How often its file `member` was synced since another file got its name.
     saves: u32,
 }
@@ -151,12 +155,14 @@ impl RepairCheck {
             return self.says(id, doubt).map(|()| false);
         }
         member.lost = member.lost.max(lost);
-        if member.lost > doubt && member.gap.is_none() {
-            if back_to.is_none() && !self.witnesses.loses_writes(id) {
-                let lost = member.lost.expect("it is the greater one");
-                let says = doubt.map_or("nothing".to_owned(), |it| format!("only that it {it}"));
-                return Err(format!("it {lost}, and says {says}"));
-            }
+        if member.lost > doubt
+            && member.gap.is_none()
+            && back_to.is_none()
+            && !self.witnesses.loses_writes(id)
+        {
+            let lost = member.lost.expect("it is the greater one");
+            let says = doubt.map_or("nothing".to_owned(), |it| format!("only that it {it}"));
+            return Err(format!("it {lost}, and says {says}"));
         }
         if member.lost > doubt || back_to.is_some() {
             let known = back_to.unwrap_or(member.incarnation - 1);
@@ -240,8 +246,19 @@ impl RepairCheck {
             }
             TraceEvent::Sent(sent) if matches!(sent.claim, Claim::Accepts(..)) => {
                 let member = self.member(id);
+                member.rejections = 0;
                 self.has_unnoticed_loss |=
                     member.gap.is_some() && member.lost == Some(Doubt::Votes);
+            }
+            TraceEvent::Sent(sent) if sent.message.kind() == "append-rejected" => {
+                let member = self.member(id);
+                member.rejections += u32::from(member.lost.is_some());
+                if member.rejections > REJECTIONS_MAX {
+                    return Err(format!(
+                        "n{} never sends it the entries that it has lost",
+                        sent.to
+                    ));
+                }
             }
             _ => {}
         }

@@ -199,8 +199,16 @@ impl Ordeal {
 
     /// Without damage, no member may be in doubt.
     fn power_cuts(&mut self) {
-        for at_ms in (1000..DURATION_MS).step_by(1200) {
-            self.generator.power_loss(at_ms);
+        for at_ms in (1000..DURATION_MS).step_by(1000) {
+            if self.rng().chance(ratio(1, 4)) {
+                self.generator.power_loss(at_ms);
+                continue;
+            }
+            // Between a write to the log and its sync, which tears it.
+            for target in self.members() {
+                let syncs = [aim(OpKind::Sync, "log-*", 1)];
+                self.generator.crash(at_ms, target, &syncs, None, 100);
+            }
         }
     }
 
