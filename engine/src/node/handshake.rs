@@ -6,10 +6,10 @@
 //! each other, so nothing of an earlier incarnation is taken for the present one's.
 
 use crate::error::Result;
-use crate::ids::NodeId;
+use crate::ids::{Index, NodeId};
 use crate::raft::{Body, Message};
 use crate::repair::envelope::{Content, Hello, Note, Recall, Stamp};
-use crate::repair::memory::Peer;
+use crate::repair::memory::{Peer, Promised};
 use crate::repair::{Doubt, Envelope, RepairEvent};
 
 use super::repair::Repairer;
@@ -26,6 +26,19 @@ pub(super) struct Session {
     pub recall: Recall,
     pub needs_clearance: bool,
     hellos: u32,
+}
+
+fn promised_by(message: &Message) -> Promised {
+    let (term, index) = match message.body {
+        Body::AppendAccepted { match_index } => (message.term, match_index),
+        Body::Vote { .. } | Body::VoteReply { granted: true } => (message.term, Index(0)),
+        _ => return Promised::default(),
+    };
+    Promised {
+        term,
+        index,
+        ..Promised::default()
+    }
 }
 
 impl Repairer {
@@ -205,10 +218,15 @@ impl<S: StateMachine> Node<S> {
         if let Some(promised) = self.raft.promised() {
             repairer.memory.promised = promised;
         }
+        // A message that has waited for a sync leaves before the core has heard of that sync.
+        let mut promised = repairer.memory.promised;
+        if let Content::Raft(message) = &content {
+            promised.raise_to(promised_by(message));
+        }
         let stamp = Stamp {
             from: repairer.memory.incarnation().nonce,
             to: repairer.admitted(to),
-            promised: repairer.memory.promised,
+            promised,
             recall: repairer.recall,
             needs_clearance: self.raft.doubt().is_some() && !repairer.has_clearance,
         };

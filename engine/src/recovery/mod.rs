@@ -39,7 +39,7 @@ pub(crate) mod scan;
 use std::path::Path;
 
 pub(crate) use self::member::Role;
-pub(crate) use self::salvage::mark_suspect;
+pub(crate) use self::salvage::{is_snapshot_intact, mark_suspect};
 
 use self::decide::{Ending, Live, Missing};
 use self::notes::Notes;

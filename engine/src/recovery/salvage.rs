@@ -174,7 +174,7 @@ impl Mover<'_> {
     }
 }
 
-async fn read_snapshot(dir: &Dir) -> Result<Snapshot> {
+pub(crate) async fn is_snapshot_intact(dir: &Dir) -> Result<bool> {
     let read_all = || async {
         let reader = SnapshotReader::open(dir).await?;
         let mut offset = 0;
@@ -184,7 +184,11 @@ async fn read_snapshot(dir: &Dir) -> Result<Snapshot> {
         }
         Ok(())
     };
-    let is_intact = unless_damaged(persistently(read_all).await)?.is_some();
+    Ok(unless_damaged(persistently(read_all).await)?.is_some())
+}
+
+async fn read_snapshot(dir: &Dir) -> Result<Snapshot> {
+    let is_intact = is_snapshot_intact(dir).await?;
     let sector = first_sector(dir, snapshot::NAME).await?;
     let header = sector.and_then(|sector| snapshot::Header::decode(&sector).ok()?);
     Ok(Snapshot { header, is_intact })

@@ -109,8 +109,12 @@ impl Store {
                 return Ok(());
             };
             let path = shared.dir.join(snapshot::NAME);
-            if matches!(&cause, Error::Corrupt { path: at, .. } | Error::Io { path: at, .. } if *at == path)
-            {
+            // One failed read does not show that the file is damaged.
+            let is_suspected = match &cause {
+                Error::Corrupt { path: at, .. } | Error::Io { path: at, .. } => *at == path,
+                _ => false,
+            };
+            if is_suspected && !recovery::is_snapshot_intact(&shared.dir).await? {
                 let incarnation = shared.with_member(|member| member.saved.number);
                 let name = aside::name_for(snapshot::NAME, incarnation, true);
                 // A link, because the file may be needed after all if the save fails.

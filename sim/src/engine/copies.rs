@@ -9,7 +9,7 @@ use afterimage_engine::repair::Position;
 use afterimage_engine::{Index, Term};
 
 use super::DIR;
-use crate::disk::SimFs;
+use crate::disk::{Fates, SimFs};
 
 pub(crate) const SECTOR: usize = 512;
 pub(crate) const HEADER: usize = 40;
@@ -37,10 +37,10 @@ pub(crate) fn names(disk: &SimFs) -> Vec<String> {
     names
 }
 
-/// Those in all segments, also the ones that were set aside, once the cache is evicted.
+/// The durable ones in all segments, also in those that were set aside.
 pub(crate) fn copies(disk: &SimFs) -> Vec<EntryCopy> {
     let disk = disk.fork();
-    disk.evict();
+    disk.power_cut_unreported(&Fates::Lose);
     let (fs, mut found) = (disk.boot(), Vec::new());
     for name in names(&disk).iter().filter(|name| name.contains("log-")) {
         let file = fs.open(&Path::new(DIR).join(name)).expect("it is listed");

@@ -148,7 +148,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "damaged-entry-forgotten",
             "a damaged entry loses its index and term, so intact copies can't make up for it",
-            13,
+            26,
         ),
     ),
     (

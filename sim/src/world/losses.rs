@@ -91,7 +91,7 @@ impl<M: Member> World<M> {
         (machine.disk, machine.armed_crash) = (disk, None);
         self.record(Some(node), TraceEvent::Fault { kind: FILE_DELETED });
         if let Some(check) = &mut self.repair {
-            check.loses_file(node);
+            check.loses_file(node, name);
         }
         self.count_survivors(node, &before, name, /* is_identified */ false);
         format!("n{node}: {name} is deleted")

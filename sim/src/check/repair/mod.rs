@@ -116,10 +116,12 @@ impl RepairCheck {
         }
     }
 
-    /// A file is missing. The member can tell, unless it is a new one.
-    pub fn loses_file(&mut self, id: NodeId) {
+    /// A file is missing. The member can tell by its file `member`, unless that is behind or gone.
+    pub fn loses_file(&mut self, id: NodeId, name: &str) {
         let member = self.member(id);
-        if member.saves < witness::SAVES_UNTIL_DURABLE {
+        if name == "member" {
+            member.silently_back_to = Some(0);
+        } else if member.saves < witness::SAVES_UNTIL_DURABLE {
             member.silently_back_to.get_or_insert(member.incarnation);
         }
     }
