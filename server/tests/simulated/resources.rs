@@ -50,7 +50,7 @@ impl Resources {
         use Slow::*;
         let one_in = |n| draw(0..n) == 0;
         let spare = founders + 1;
-        if madsim::runtime::Handle::current().seed() % 8 == 5 {
+        if Resources::has_damage() {
             return Resources {
                 has_damage: true,
                 ballast_bytes: CHUNK_BYTES * pick(&[0, 4]),
@@ -80,6 +80,11 @@ impl Resources {
             },
             has_damage: false,
         }
+    }
+
+    /// Whether this run's seed is one that damages disks.
+    pub fn has_damage() -> bool {
+        madsim::runtime::Handle::current().seed() % 8 == 5
     }
 
     /// One chunk of a snapshot takes this link two election timeouts.

@@ -32,6 +32,7 @@ const REPEATS_MAX: u32 = 50;
 pub async fn run(is_wanted: Wanted<'_>) -> Coverage {
     dice::seed();
     let repeats = RefCell::new(BTreeMap::new());
+    let has_damage = Resources::has_damage();
     logs::capture(move |line| {
         narrate(format_args!("{line}"));
         let mut repeats = repeats.borrow_mut();
@@ -43,6 +44,10 @@ pub async fn run(is_wanted: Wanted<'_>) -> Coverage {
         // All parties are correct, so only a slow one may be turned away.
         let is_refusal = line.starts_with("closed a connection") && !line.contains("timed out");
         assert!(!is_refusal, "{line}");
+        // Otherwise a repair would hide a bug that loses or corrupts data.
+        let signs = ["is corrupt", "is kept as", "repairs itself from its peers"];
+        let is_repair = signs.iter().any(|sign| line.contains(sign));
+        assert!(has_damage || !is_repair, "a repair without damage: {line}");
     });
     let (founders, size) = pick(&[(3, Seen::ThreeServers), (5, Seen::FiveServers)]);
     let resources = Resources::draw(founders);

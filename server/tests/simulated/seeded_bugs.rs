@@ -1,14 +1,19 @@
 //! The seeded bugs that this campaign must detect, each with a regression seed.
 
 use std::env;
+use std::time::Duration;
 
-use afterimage_madsim::Error;
+use afterimage_madsim::{Crash, Error, NodeDisk, Test};
+use afterimage_server::NodeId;
 use afterimage_server::engine::__private::LaterRule;
 use afterimage_server::engine::rule::{Broken, Rule};
+use madsim::runtime::Handle;
+use madsim::time::{sleep, timeout};
 
 use crate::monitor::Coverage;
 use crate::resources::Resources;
 use crate::simulate;
+use crate::world::{ELECTION_TIMEOUT, World};
 
 pub struct Bug {
     name: &'static str,
@@ -33,30 +38,29 @@ macro_rules! bugs {
 }
 
 bugs! {
-    Rule::FailedSyncsAreFinal, 215, "", quick;
-    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 123, "", quick;
-    Rule::CleaningWaitsForTheSnapshot, 388, "", quick;
-    Rule::OneVoteATerm, 132, "", quick;
-    Rule::FollowersAcknowledgeWhatIsDurable, 183, "", quick;
-    Rule::ReadsAskAQuorum, 374, "", quick;
-    Rule::InstallsBringTheirMembers, 9, "", quick;
+    Rule::FailedSyncsAreFinal, 569, "", quick;
+    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 190, "", quick;
+    Rule::CleaningWaitsForTheSnapshot, 590, "", quick;
+    Rule::OneVoteATerm, 168, "", quick;
+    Rule::FollowersAcknowledgeWhatIsDurable, 392, "", quick;
+    Rule::ReadsAskAQuorum, 737, "", quick;
+    Rule::InstallsBringTheirMembers, 20, "", quick;
     LaterRule::MachinesRunOutsideTheNode, 6, "does not report its status", slow;
     LaterRule::BusyFollowersAnswer, 5439, "is deposed", slow;
-    LaterRule::StalledLeadersHandOver, 45, "the disk of leader", quick;
-    LaterRule::InstallsRunOutsideTheNode, 255, "does not report its status", quick;
-    LaterRule::PiecesFollowTheLink, 1114, "unavailable", thin;
-    LaterRule::LogsAreKeptForCatchingUp, 0, "does not catch up", thin;
+    LaterRule::StalledLeadersHandOver, 119, "the disk of leader", quick;
+    LaterRule::PiecesFollowTheLink, 1708, "unavailable", thin;
+    LaterRule::LogsAreKeptForCatchingUp, 58, "does not catch up", thin;
     LaterRule::LearnersThatKeepUpArePromoted, 131, "is not promoted", distant;
-    LaterRule::ChangesKeepAWorkingMajority, 718, "accepts the voters", quick;
-    LaterRule::RemovedMembersAreTold, 17, "is not told of its removal", quick;
+    LaterRule::ChangesKeepAWorkingMajority, 876, "accepts the voters", quick;
+    LaterRule::RemovedMembersAreTold, 20, "is not told of its removal", quick;
     LaterRule::SnapshotsFollowFreeSpace, 207, "out of space", finite;
     LaterRule::TrailsFollowFreeSpace, 266, "out of space", finite;
-    LaterRule::DamagedTailsAreNotTorn, 5, "", damaged;
-    LaterRule::DamagedFilesAreKept, 5, "no repair", damaged;
-    LaterRule::LostEntriesStillCountInVotes, 5, "", damaged;
-    LaterRule::ForgetfulMembersDoNotVote, 5, "", damaged;
-    LaterRule::PeersRememberIncarnations, 5, "", damaged;
-    LaterRule::EntriesAreGatheredWithoutALeader, 5, "no repair", damaged;
+    LaterRule::DamagedTailsAreNotTorn, 13, "", damaged;
+    LaterRule::DamagedFilesAreKept, 21, "no repair", damaged;
+    LaterRule::LostEntriesStillCountInVotes, 13, "", damaged;
+    LaterRule::ForgetfulMembersDoNotVote, 37, "", damaged;
+    LaterRule::PeersRememberIncarnations, 37, "", damaged;
+    LaterRule::EntriesAreGatheredWithoutALeader, 21, "no repair", damaged;
 }
 
 fn damaged(resources: &Resources) -> bool {
@@ -119,4 +123,38 @@ fn seeded_bugs_are_detected() {
             panic!("the seed fails without a broken {name} too: {error}");
         }
     }
+}
+
+/// The campaign seldom lets a disk hang at this moment.
+#[test]
+fn a_server_whose_disk_hangs_in_an_install_reports_its_status() {
+    async fn hang_in_an_install() {
+        let world = World::start(3);
+        let machine = world.add_client_machine();
+        let calls = async move {
+            let (mut client, behind) = (world.patient_client(), NodeId(3));
+            let disk = NodeDisk::of(world.machine(behind));
+            disk.kill(Crash::PowerCut);
+            for number in 0..150 {
+                let command = format!("put a {number} {}", "#".repeat(500));
+                client.propose(command).await.unwrap();
+            }
+            Handle::current().restart(world.machine(behind));
+            while world.monitor.state().health.member(behind).process.installs == 0 {
+                sleep(Duration::from_micros(100)).await;
+            }
+            disk.hang();
+            sleep(ELECTION_TIMEOUT).await;
+            let status = timeout(4 * ELECTION_TIMEOUT, client.status(behind)).await;
+            assert!(matches!(status, Ok(Ok(_))), "no status: {status:?}");
+        };
+        machine.spawn(calls).await.unwrap();
+    }
+    let test = || Test::new().seeds(4).allow_unfired_faults();
+    test().run(hang_in_an_install);
+    let with_bug = test().try_run(|| async {
+        let _bug = LaterRule::InstallsRunOutsideTheNode.broken();
+        hang_in_an_install().await;
+    });
+    assert!(matches!(with_bug, Err(Error::Failed(it)) if it.message.contains("no status")));
 }
