@@ -39,7 +39,7 @@ jobs:
       - uses: actions/checkout@v4
       - run: cargo test --locked --release --package afterimage-openraft-sim
 
-  # What shares no build with .ci/run: the oracle, the fuzzers, the benchmarks, and the tutorials
+  # What shares no build with .ci/run: the oracle, the fuzzers, other features, and the tutorials
   # as a reader builds them.
   tools:
     runs-on: ubuntu-latest
