@@ -222,3 +222,39 @@ fn a_locked_empty_or_missing_directory_is_status_2() {
 fn is_empty(dir: &Path) -> bool {
     fs::read_dir(dir).expect("a directory").next().is_none()
 }
+
+#[test]
+fn a_member_is_left_in_doubt_unless_its_loss_is_accepted() {
+    let shell = Shell::new();
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../engine/tests/golden/v3/member");
+    fs::create_dir(shell.path("log")).expect("a directory");
+    for file in fs::read_dir(golden).expect("a directory") {
+        let file = file.expect("a file");
+        let mut bytes = fs::read(file.path()).expect("a file");
+        if let Some(at) = bytes.windows(8).position(|it| it == b"the last") {
+            bytes[at] ^= 1;
+        }
+        fs::write(shell.path("log").join(file.file_name()), bytes).expect("a file");
+    }
+    assert!(
+        shell
+            .text("log verify log", 1)
+            .contains("Restore no backup")
+    );
+    assert!(
+        shell
+            .text("log repair log --yes", 0)
+            .contains("start the member instead")
+    );
+    let doubt = "member    2 of a cluster, which may have lost entries";
+    assert!(shell.text("log verify log", 1).contains(doubt));
+
+    fs::remove_dir_all(shell.path("log.before-repair")).expect("a backup");
+    assert!(
+        shell
+            .text("log repair log --accept-loss", 1)
+            .contains("nothing was changed")
+    );
+    shell.text("log repair log --accept-loss --yes", 0);
+    assert!(!shell.text("log verify log", 0).contains(doubt));
+}

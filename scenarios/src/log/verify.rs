@@ -31,7 +31,7 @@ const MEMBER_REMEDY: &str = "start the member: it sets the damage aside, and get
 
 pub struct Findings {
     verified: Verified,
-    pub member: Option<Member>,
+    member: Option<Member>,
 }
 
 impl Findings {
@@ -115,7 +115,7 @@ pub fn print(out: &mut Out, dir: &Path, findings: &Findings) -> Result<(), Error
         writeln!(out, "  member    {id} of a cluster{doubt}")?;
     }
     for problem in &verified.problems {
-        print_problem(out, problem, findings.remedy(problem))?;
+        print_problem(out, problem, findings)?;
     }
     for (name, why) in &verified.garbage {
         writeln!(out, "  garbage   {name}: {why}")?;
@@ -123,7 +123,7 @@ pub fn print(out: &mut Out, dir: &Path, findings: &Findings) -> Result<(), Error
     Ok(())
 }
 
-fn print_problem(out: &mut Out, problem: &Problem, remedy: &str) -> Result<(), Error> {
+fn print_problem(out: &mut Out, problem: &Problem, findings: &Findings) -> Result<(), Error> {
     let Problem {
         path,
         offset,
@@ -132,7 +132,11 @@ fn print_problem(out: &mut Out, problem: &Problem, remedy: &str) -> Result<(), E
     } = problem;
     let word = styled(RED, "problem");
     writeln!(out, "  {word}   {} @{offset}: {what}", path.display())?;
-    writeln!(out, "            the store {}", effect.as_str())?;
+    // A member's open goes on where a plain store's fails, and doubts a tail that this one cuts.
+    let remedy = findings.remedy(problem);
+    if remedy != MEMBER_REMEDY {
+        writeln!(out, "            the store {}", effect.as_str())?;
+    }
     writeln!(out, "            {remedy}")?;
     Ok(())
 }
