@@ -96,8 +96,12 @@ impl Identity {
     /// that had to be set aside.
     pub fn mend(&self, fs: &dyn Fs, dir: &Path, damaged: impl Fn(&Path)) -> io::Result<()> {
         for name in [NAME, COPY_NAME] {
-            let found = fs.read(&dir.join(name));
+            let mut found = fs.read(&dir.join(name));
             let is_missing = matches!(&found, Err(error) if error.kind() == ErrorKind::NotFound);
+            if found.is_err() && !is_missing {
+                // One failed read does not show that the file is damaged.
+                found = fs.read(&dir.join(name));
+            }
             let found = found
                 .ok()
                 .and_then(|it| Identity::parse(&String::from_utf8_lossy(&it)));
