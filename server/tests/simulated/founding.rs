@@ -145,7 +145,9 @@ impl Site {
             Handle::current().restart(self.machines[id].id());
         }
         sleep(3 * ELECTION_TIMEOUT).await;
-        assert!(self.write(emptied, 30 * ELECTION_TIMEOUT).await);
+        // If they talked, the others' memory would put the emptied servers in doubt.
+        let serves = self.write(emptied, 30 * ELECTION_TIMEOUT).await;
+        assert!(serves, "different clusters disturb each other");
         assert_eq!(self.cluster_id(kept[0]).await, first, "different clusters");
         assert_ne!(self.cluster_id(emptied[0]).await, first);
         self.met.push("a second founding");
