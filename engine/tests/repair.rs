@@ -15,7 +15,7 @@ use afterimage_engine::node::{
 };
 use afterimage_engine::repair::{Doubt, Envelope, RepairEvent, RepairOptions};
 use afterimage_engine::store::{Options, SnapshotSource, Store};
-use afterimage_engine::{Env, Error, Event, Host, Index, Membership, NodeId, raft};
+use afterimage_engine::{Env, Error, Event, Host, Index, Membership, NodeId, Term, raft};
 use afterimage_testing::{files_in, segments};
 
 struct Stateless;
@@ -346,4 +346,46 @@ fn an_upgraded_member_writes_version_3_only_once_all_have_it() {
     cluster.open(1).unwrap();
     cluster.settle();
     assert_eq!(cluster.node(1).doubt(), Some(Doubt::Votes));
+}
+
+/// No peer would notice a rollback that takes a vote and leaves its term.
+#[test]
+fn a_member_gives_no_new_vote_in_the_term_in_which_it_starts() {
+    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let mut is_granted_after_a_restart = |term, last_index| {
+        cluster.open(1).unwrap();
+        let node = cluster.nodes[0].as_mut().unwrap();
+        let request = raft::Message {
+            from: NodeId(2),
+            to: NodeId(1),
+            term: Term(term),
+            body: raft::Body::Vote {
+                last_index: Index(last_index),
+                last_term: Term(last_index.min(8)),
+                handover: false,
+            },
+        };
+        node.handle_envelope(request.into()).unwrap();
+        while let Some(task) = Task::ALL.into_iter().find(|task| node.has_work(*task)) {
+            node.step(task).unwrap();
+        }
+        let answer = node.drain_envelopes().find_map(|it| it.message().cloned());
+        answer.unwrap().body == raft::Body::VoteReply { granted: true }
+    };
+    // A candidate with an empty log gets no vote, but takes the member into term 9.
+    assert!(!is_granted_after_a_restart(9, 0));
+    assert!(!is_granted_after_a_restart(9, 50));
+    assert!(is_granted_after_a_restart(10, 50));
+    assert!(is_granted_after_a_restart(10, 50), "the same vote again");
+}
+
+#[test]
+fn a_destroyed_file_member_is_kept() {
+    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let dir = cluster.close(2);
+    fs::write(dir.join("member"), "noise").unwrap();
+    cluster.open(2).unwrap();
+    assert_eq!(cluster.node(2).doubt(), Some(Doubt::Votes));
+    let kept = fs::read(dir.join("damaged-00000000-member")).unwrap();
+    assert_eq!(kept, b"noise");
 }

@@ -151,6 +151,17 @@ fn a_rollback_that_no_peer_in_reach_remembers_is_excused() {
     assert!(!run(&wiped, false).faults.contains_key("unnoticed-loss"));
 }
 
+/// n3 has only followed, and lacks the last entries.
+#[test]
+fn a_follower_notices_the_rollback_of_another() {
+    let plan = "plan 2\nscenario repair\ncluster duration_ms=8000\n\
+        s1 await n1 until=up\ns2 @500 transfer n1\ns3 @4000 partition n3 for=1000\n\
+        s4 @5000 partition n1 for=2000\ns5 @5000 roll_back n2 by=3500\n";
+    let report = run(plan, true);
+    assert!(!report.faults.contains_key("unnoticed-loss"));
+    assert!(report.trace.unwrap().contains("member 3 remembers more"));
+}
+
 #[test]
 fn losses_have_a_text_form_that_needs_version_2() {
     let text = "plan 2\nscenario repair\nseed 0x0\ns1 @5 wipe n1 down=1\n\

@@ -212,3 +212,60 @@ async fn running_members_find_their_damage_and_go_on() {
         fs::read(dir.join("identity.copy")).unwrap()
     );
 }
+
+#[tokio::test]
+async fn a_flipped_bit_in_each_segments_header_loses_nothing() {
+    let (mut cluster, last) = start(Settings::default()).await;
+    cluster.kill(&FOUNDERS).await;
+    for id in FOUNDERS {
+        for path in files(&cluster.of(id).dir, "log-") {
+            flip(&path, 42);
+        }
+    }
+    cluster.start(&FOUNDERS).await;
+    assert_eq!(read(&mut cluster.client()).await, 4);
+    await_sound(&mut cluster, last).await;
+}
+
+/// A majority that met this damage only at its next start would wait for ever.
+#[tokio::test]
+async fn running_members_restore_their_votes_from_memory() {
+    let (mut cluster, last) = start(Settings::default()).await;
+    for (count, name) in [(1, "hardstate"), (2, "member")] {
+        for id in [ONE, TWO] {
+            // A new file, so that no write of the server undoes the damage.
+            let path = cluster.of(id).dir.join(name);
+            fs::write(path.with_extension("new"), [7; 2048]).unwrap();
+            fs::rename(path.with_extension("new"), path).unwrap();
+        }
+        for id in [ONE, TWO] {
+            let has_found = |it: &Status| it.metrics.damaged_files == count;
+            let status = cluster.until(id, "the scrub", has_found).await;
+            assert_eq!(status.metrics.repairs_begun, 0);
+        }
+    }
+    cluster.kill(&FOUNDERS).await;
+    cluster.start(&FOUNDERS).await;
+    await_sound(&mut cluster, last).await;
+}
+
+#[tokio::test]
+async fn a_running_server_without_peers_saves_its_state_and_goes_on() {
+    let mut cluster = Cluster::new(Settings {
+        election_ms: Some(150),
+        reserve_bytes: Some(0),
+        ..Settings::default()
+    })
+    .await;
+    cluster.of(ONE).members.truncate(1);
+    cluster.start(&[ONE]).await;
+    for command in COMMANDS {
+        propose(&mut cluster.client(), command).await;
+    }
+    flip_command(&cluster.of(ONE).dir, COMMANDS[1]);
+    let has_found = |it: &Status| it.metrics.damaged_files == 1;
+    cluster.until(ONE, "the scrub", has_found).await;
+    cluster.kill(&[ONE]).await;
+    cluster.start(&[ONE]).await;
+    assert_eq!(read(&mut cluster.client()).await, 4);
+}

@@ -76,6 +76,7 @@ seen! {
     Unreadable,
     FileDeleted,
     Wiped,
+    EmptiedWhileRunning,
     RolledBack,
     WriteLost,
     OnlyOtherCopyLost,

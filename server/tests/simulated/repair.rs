@@ -31,10 +31,11 @@ pub async fn run(world: &World) {
             .state()
             .health
             .afflict(victim, Ailment::Damaged);
-        match draw(0..6) {
+        match draw(0..7) {
             0 | 1 => harm(world, victim).await,
             2 => harm_during_the_repair(world, victim).await,
             3 | 4 => harm_the_only_other_copy(world).await,
+            5 => empty_while_running(world, victim).await,
             _ => scatter(world),
         }
         await_repair(world).await;
@@ -139,7 +140,7 @@ async fn harm(world: &World, id: NodeId) {
                 sector: None,
                 bit: None,
             });
-            if ["log-*", "snapshot"].contains(&file) && draw(0..2) == 0 {
+            if file != "identity" && draw(0..2) == 0 {
                 disk.evict();
                 return sleep(SCRUB_TIMEOUTS * ELECTION_TIMEOUT).await;
             }
@@ -147,6 +148,29 @@ async fn harm(world: &World, id: NodeId) {
     }
     disk.kill(Crash::PowerCut);
     sleep_ms(1..300).await;
+}
+
+/// As `rm` in the wrong directory does. The server goes on with its open files until it notices.
+async fn empty_while_running(world: &World, id: NodeId) {
+    let machine = world.machine(id);
+    let mut paths = Vec::from_iter(NodeDisk::of(machine).files().into_keys());
+    paths.retain(|path| path.starts_with("raft/"));
+    // A server whose identity outlasts its log could start again.
+    paths.sort_by_key(|path| !path.contains("identity"));
+    narrate(format_args!("nemesis: the files of node {id} are deleted"));
+    world.monitor.count(Seen::EmptiedWhileRunning);
+    let Some(node) = Handle::current().get_node(machine) else {
+        panic!("node {id} has no machine");
+    };
+    node.spawn(async move {
+        for path in paths {
+            match afterimage_madsim::fs::remove_file(path).await {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                removed => removed.unwrap(),
+            }
+        }
+    });
+    sleep(SCRUB_TIMEOUTS * ELECTION_TIMEOUT).await;
 }
 
 async fn harm_during_the_repair(world: &World, id: NodeId) {

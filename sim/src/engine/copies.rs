@@ -49,6 +49,19 @@ pub(crate) fn copies(disk: &SimFs) -> Vec<EntryCopy> {
     found
 }
 
+/// Whether the file is a durable segment or snapshot whose header is intact.
+pub(crate) fn has_intact_header(disk: &SimFs, name: &str) -> bool {
+    let disk = disk.fork();
+    disk.power_cut_unreported(&Fates::Lose);
+    let file = disk.boot().open(&Path::new(DIR).join(name));
+    (name == "snapshot" || name.starts_with("log-"))
+        && file.is_ok_and(|file| begins_with_header(&readable(&*file)))
+}
+
+fn begins_with_header(bytes: &[u8]) -> bool {
+    (bytes.get(..SECTOR)).is_some_and(|header| ends_with_crc(&[], header))
+}
+
 fn readable(file: &dyn File) -> Vec<u8> {
     let mut bytes = vec![0; file.len().expect("a fork has no faults") as usize];
     for (sector, at) in bytes.chunks_mut(SECTOR).zip((0..).step_by(SECTOR)) {
@@ -68,7 +81,7 @@ fn ends_with_crc(seed: &[u8], bytes: &[u8]) -> bool {
 }
 
 fn records(file: &str, bytes: &[u8], found: &mut Vec<EntryCopy>) {
-    if !(bytes.get(..SECTOR)).is_some_and(|header| ends_with_crc(&[], header)) {
+    if !begins_with_header(bytes) {
         return;
     }
     let number = |at: usize| u64::from_le_bytes(*bytes[at..].first_chunk().expect("in a frame"));

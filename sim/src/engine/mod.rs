@@ -272,7 +272,7 @@ impl Member for Engine {
     }
 }
 
-/// Why the log or the snapshot can't be read completely, if that is so.
+/// Why the log, the snapshot or the hard state can't be read completely, if that is so.
 pub(crate) fn unreadable_file(host: Host, options: Options) -> Option<Complaint> {
     let mut reading = pin!(recover(host, options));
     let complaint = loop {
@@ -286,7 +286,11 @@ pub(crate) fn unreadable_file(host: Host, options: Options) -> Option<Complaint>
         }
     };
     let text = complaint.to_string();
-    (text.contains("/log-") || text.contains("/snapshot")).then_some(complaint)
+    let files = ["/log-", "/snapshot", "/hardstate"];
+    files
+        .iter()
+        .any(|file| text.contains(file))
+        .then_some(complaint)
 }
 
 /// Opens only the store, without a node, and reads back everything in it.

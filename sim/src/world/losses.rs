@@ -11,7 +11,7 @@ use crate::check::repair::Held;
 use crate::check::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
 use crate::disk::{Damage, DamageKind, Fates, OpKind, Pattern, SimFs};
 use crate::engine::DIR;
-use crate::engine::copies::{HEADER, SECTOR, copies, names};
+use crate::engine::copies::{HEADER, SECTOR, copies, has_intact_header, names};
 use crate::member::Member;
 use crate::plan::Loss;
 use crate::rng::hash;
@@ -136,12 +136,16 @@ impl<M: Member> World<M> {
         if self.repair.is_none() {
             return disk.damage(damage, draw);
         }
-        let (before, intact) = (self.held(), copies(&disk).len());
+        let (before, undamaged) = (self.held(), disk.fork());
         let damage = disk.damage(damage, draw)?;
         let name = damage.file.rsplit('/').next().unwrap_or_default();
-        // The first flipped bit of a record, or one behind the header of a snapshot.
-        let is_identified = (damage.kind == DamageKind::Rot && damage.sector > Some(0))
-            && (name == "snapshot" || copies(&disk).len() + 1 == intact);
+        // The first flipped bit of a file's header or of a record, or any in a snapshot's data.
+        let is_identified = damage.kind == DamageKind::Rot
+            && if damage.sector == Some(0) {
+                has_intact_header(&undamaged, name)
+            } else {
+                name == "snapshot" || copies(&disk).len() + 1 == copies(&undamaged).len()
+            };
         self.count_survivors(node, &before, name, is_identified);
         Some(damage)
     }

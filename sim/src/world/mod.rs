@@ -130,7 +130,8 @@ pub(crate) fn run_nodes<M: Member>(
     let mut world = World::<M>::new(plan, options, setup);
     if repairs {
         let has_ambiguous_tails = !plan.disk.short.is_never();
-        world.repair = Some(Box::new(RepairCheck::new(has_ambiguous_tails)));
+        let check = RepairCheck::new(has_ambiguous_tails, plan.cluster.election_ticks.into());
+        world.repair = Some(Box::new(check));
     }
     if let Some(deadline_us) = deadline_us {
         world.check_availability(deadline_us);

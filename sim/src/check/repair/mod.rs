@@ -5,9 +5,11 @@
 //! - Here: each loss is covered by a doubt, and there is no doubt without a fault.
 //! - `word`: what a member in doubt may vote for, and when it counts again.
 //! - `witness`: which peer remembers more of a member than its disk does.
+//! - `telling`: each voter gets the chance to be such a witness.
 //! - `survivors`: whether enough is left for the cluster to recover.
 
 mod survivors;
+mod telling;
 mod witness;
 mod word;
 
@@ -17,6 +19,7 @@ use afterimage_engine::repair::{Doubt, Position};
 use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
 
 pub(crate) use self::survivors::{Held, Survivors};
+use self::telling::Telling;
 use self::witness::{Gap, Witnesses};
 use super::{ClusterModel, DiskDamage, StoreModel, acked_durable};
 use crate::disk::{OpKind, OpOutcome, OpRecord};
@@ -41,6 +44,7 @@ pub(crate) struct RepairCheck {
     pub survivors: Survivors,
     /// A crash after a short write may leave a part of a CRC, which looks like damage.
     has_ambiguous_tails: bool,
+    timeout_ticks: u64,
     pub doubts_without_damage: u64,
     /// A member has acted on a disk that lost data, and no peer that it heard remembered more.
     pub has_unnoticed_loss: bool,
@@ -70,6 +74,7 @@ struct MemberModel {
     rejections: u32,
     /// How often its file `member` was synced since another file got its name.
     saves: u32,
+    telling: Telling,
 }
 
 impl MemberModel {
@@ -82,6 +87,7 @@ impl MemberModel {
             self.lost = None;
         }
         (self.incarnation, self.doubt) = (incarnation, None);
+        self.telling = Telling::default();
     }
 }
 
@@ -91,9 +97,10 @@ fn durable_position(store: &StoreModel) -> Position {
 }
 
 impl RepairCheck {
-    pub fn new(has_ambiguous_tails: bool) -> Self {
+    pub fn new(has_ambiguous_tails: bool, timeout_ticks: u64) -> Self {
         RepairCheck {
             has_ambiguous_tails,
+            timeout_ticks,
             ..RepairCheck::default()
         }
     }
@@ -104,6 +111,10 @@ impl RepairCheck {
 
     pub fn doubt(&self, id: NodeId) -> Option<Doubt> {
         self.members.get(&id)?.doubt
+    }
+
+    pub fn ticks(&mut self, id: NodeId) {
+        self.member(id).telling.ticks += 1;
     }
 
     /// The member's disk was replaced by the one of this incarnation; 0: by an empty one.
@@ -221,6 +232,9 @@ impl RepairCheck {
                 self.survivors.lose_unknown_entries();
             }
         }
+        if let TraceEvent::Sent(sent) = &record.event {
+            self.member(id).telling.sends_to(sent.to);
+        }
         match &record.event {
             TraceEvent::Boot { incarnation } => {
                 self.review(id, model);
@@ -246,11 +260,17 @@ impl RepairCheck {
             TraceEvent::Engine(Event::Committed { index, .. }) => {
                 return self.commits(id, *index, model);
             }
-            TraceEvent::Sent(sent) if matches!(sent.claim, Claim::Accepts(..)) => {
-                let member = self.member(id);
+            TraceEvent::Sent(sent) if let Claim::Accepts(term, index) = sent.claim => {
+                let member = self.members.entry(id).or_default();
                 member.rejections = 0;
                 self.has_unnoticed_loss |=
                     member.gap.is_some() && member.lost == Some(Doubt::Votes);
+                if let Some((_, members)) = &model.node(id).membership {
+                    let (accepted, pair) = (Position::new(term, index), [id, sent.to]);
+                    return member
+                        .telling
+                        .accepts(accepted, pair, members, self.timeout_ticks);
+                }
             }
             TraceEvent::Sent(sent) if sent.message.kind() == "append-rejected" => {
                 let member = self.member(id);

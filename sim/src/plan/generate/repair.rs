@@ -40,6 +40,8 @@ const ORDEALS: &[fn(&mut Ordeal)] = &[
     Ordeal::scattered,
     Ordeal::all_snapshots,
     Ordeal::power_cuts,
+    Ordeal::headers,
+    Ordeal::backup_after_a_wipe,
 ];
 
 /// `unbounded`: the cluster need not converge at the end.
@@ -184,6 +186,30 @@ impl Ordeal {
                 );
             }
         }
+    }
+
+    /// All members but one have a flipped bit in a header, which says where a file's entries belong.
+    fn headers(&mut self) {
+        let (mut members, at_ms) = (self.members(), self.rng().between(500, 8000));
+        self.rng().shuffle(&mut members);
+        for &target in &members[1..] {
+            let file = *self.rng().pick(&["log-*", "snapshot"]);
+            let mut damage = damage_in(file, DamageKind::Rot);
+            damage.sector = Some(0);
+            self.generator.cut_power(at_ms, target, 100);
+            self.generator
+                .push(at_ms + 1, Action::Damage { target, damage });
+        }
+    }
+
+    /// A member that was repaired once starts without its volume, and then with an old copy of it.
+    fn backup_after_a_wipe(&mut self) {
+        let members = self.members();
+        let target = *self.rng().pick(&members);
+        self.lose(1500, target, Loss::Wipe);
+        let wiped_ms = self.lose(5000, target, Loss::Wipe) + self.rng().between(20, 300);
+        let by_ms = wiped_ms + self.rng().between(1, 2000);
+        self.lose(5000 + wiped_ms, target, Loss::RollBack { by_ms });
     }
 
     /// Only the running members' memory has the state.

@@ -1,0 +1,53 @@
+//! A peer can notice a rollback only if it has heard from the member since. Raft's followers do not
+//! talk to each other, so without this check the leader would be the only witness, and the loss of
+//! any number of entries would be excused while it is away.
+
+use std::collections::BTreeMap;
+
+use afterimage_engine::repair::Position;
+use afterimage_engine::{Membership, NodeId};
+
+use super::Judged;
+
+/// How long a member may keep its acknowledgements from a voter.
+const UNTOLD_TIMEOUTS_MAX: u64 = 3;
+
+/// Of one incarnation. Its ticks measure the time, because its clock may be slow.
+#[derive(Default)]
+pub(super) struct Telling {
+    pub ticks: u64,
+    accepted: Position,
+    /// For each voter, the tick of the first acknowledgement after the last message to it.
+    untold_since: BTreeMap<NodeId, u64>,
+}
+
+impl Telling {
+    pub fn sends_to(&mut self, id: NodeId) {
+        self.untold_since.remove(&id);
+    }
+
+    pub fn accepts(
+        &mut self,
+        accepted: Position,
+        own_and_leader: [NodeId; 2],
+        members: &Membership,
+        timeout_ticks: u64,
+    ) -> Judged {
+        if accepted <= self.accepted {
+            return Ok(());
+        }
+        self.accepted = accepted;
+        let voters = &members.voters;
+        self.untold_since.retain(|id, _| voters.contains(id));
+        for id in voters.iter().filter(|id| !own_and_leader.contains(id)) {
+            let since = *self.untold_since.entry(*id).or_insert(self.ticks);
+            if self.ticks - since > UNTOLD_TIMEOUTS_MAX * timeout_ticks {
+                return Err(format!(
+                    "it has not told n{id} of its acknowledgements for {UNTOLD_TIMEOUTS_MAX} \
+                     election timeouts, so n{id} would not notice a rollback"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
