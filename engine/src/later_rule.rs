@@ -86,6 +86,8 @@ pub enum LaterRule {
     AppliedStatesAreSavedFirst,
     /// The log and the snapshot are read in the background.
     MembersScrub,
+    /// A peer remembers that a member was in doubt, and up to where it was repaired.
+    PeersRememberRepairs,
 
     // --- the server's network and sessions
     /// A command is refused if its session has expired, or has had it before.

@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::ids::{Index, NodeId};
 use crate::raft::{Body, Message};
 use crate::repair::envelope::{Content, Hello, Note, Recall, Stamp};
-use crate::repair::memory::{Peer, Promised};
+use crate::repair::memory::{Incarnation, Peer, Promised};
 use crate::repair::{Doubt, Envelope, RepairEvent};
 
 use super::repair::Repairer;
@@ -126,9 +126,13 @@ impl<S: StateMachine> Node<S> {
             promised: stamp.promised,
         };
         match known {
-            // Its lineage has changed with a repair.
+            // Its lineage changes with a repair, and a hello from before that may come late.
             Some(known) if known.incarnation.nonce == peer.incarnation.nonce => {
                 peer.promised.raise_to(known.promised);
+                let session = repairer.sessions.get(&from);
+                if session.is_some_and(|session| stamp.recall < session.recall) {
+                    peer.incarnation = known.incarnation;
+                }
             }
             // A late hello of an earlier incarnation has not seen what is remembered now.
             _ if known.is_some() && hello.checked != known => return,
@@ -171,7 +175,11 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         let hello = Hello {
-            incarnation: repairer.memory.incarnation(),
+            incarnation: Incarnation {
+                // The memory follows only at the end of this call.
+                doubts_votes: repairer.recall == Recall::Lost,
+                ..repairer.memory.incarnation()
+            },
             remembered: repairer.memory.peers.get(&to).copied(),
             // The peer then forgets what it remembers, so this member must not.
             checked: compared.filter(|_| is_doubt_durable),
@@ -219,7 +227,7 @@ impl<S: StateMachine> Node<S> {
             repairer.memory.promised = promised;
         }
         // A message that has waited for a sync leaves before the core has heard of that sync.
-        let mut promised = repairer.memory.promised;
+        let mut promised = repairer.memory.announced();
         if let Content::Raft(message) = &content {
             promised.raise_to(promised_by(message));
         }

@@ -19,6 +19,8 @@ pub(crate) struct Incarnation {
     pub number: u64,
     /// Random, and never 0. Two copies of a directory reach the same number, but not this.
     pub nonce: u64,
+    /// Its promises then say nothing of what the member had promised before.
+    pub doubts_votes: bool,
 }
 
 /// What a member's disk had at one moment, and can never lose.
@@ -110,6 +112,7 @@ impl Memory {
             lineage: self.lineage,
             number: self.number,
             nonce: self.nonces[self.number as usize % HISTORY],
+            doubts_votes: self.doubt == Some(Doubt::Votes),
         }
     }
 
@@ -117,6 +120,22 @@ impl Memory {
     /// again. The new lineage tells those incarnations from later ones.
     pub fn forgive(&mut self, upto: Position, lineage: u64) {
         (self.forgiven, self.lineage) = (Some(upto), lineage);
+    }
+
+    /// What peers are to remember. It reaches the last repair, so that the disk of an earlier repair
+    /// does not take this incarnation for one that it has made good.
+    pub fn announced(&self) -> Promised {
+        let mut promised = self.promised;
+        if let Some(Position { term, index }) = self.forgiven
+            && rule!(PeersRememberRepairs)
+        {
+            promised.raise_to(Promised {
+                term,
+                index,
+                ..promised
+            });
+        }
+        promised
     }
 
     /// Whether a peer remembers more of this member than its disk had at the open.
@@ -132,7 +151,13 @@ impl Memory {
             self.forgiven >= Some(promised.position()) && rule!(RepairedMembersStayRepaired);
         let is_own_lineage = then.lineage == self.lineage;
         let is_long_ago = self.number.saturating_sub(then.number) >= HISTORY as u64;
-        if self.nonces.contains(&then.nonce) || (is_own_lineage && is_long_ago) {
+        let is_known = self.nonces.contains(&then.nonce);
+        // The peer has given up its earlier memory for this one. Only the disk on which that
+        // incarnation was repaired, and so got a new lineage, makes up for it.
+        if then.doubts_votes && (is_own_lineage || !is_known) && rule!(PeersRememberRepairs) {
+            return true;
+        }
+        if is_known || (is_own_lineage && is_long_ago) {
             promised.exceeds(at_open) && !is_forgiven && rule!(PeersRememberPromises)
         } else {
             (is_own_lineage || !is_forgiven) && rule!(PeersRememberIncarnations)
@@ -199,5 +224,25 @@ mod tests {
         assert!(!later.has_forgotten(&met(&lost, promised(3, 9, 9)), disk));
         assert!(later.has_forgotten(&met(&lost, promised(4, 0, 0)), disk));
         assert!(restored.has_forgotten(&met(&later, promised(3, 0, 0)), disk));
+    }
+
+    #[test]
+    fn a_repair_does_not_cover_a_later_wipe() {
+        let mut backup = opened(Memory::new(NodeId(1), 7, None), 101);
+        backup.forgive(Position::new(Term(3), Index(10)), 8);
+        let (restored, disk) = (opened(backup, 104), promised(3, 10, 10));
+        let unaware = opened(Memory::new(NodeId(1), 9, None), 102);
+        let mut wiped = unaware.clone();
+        wiped.doubt = Some(Doubt::Votes);
+        let in_doubt = met(&wiped, wiped.announced());
+        assert!(restored.has_forgotten(&in_doubt, disk));
+        assert!(opened(unaware, 105).has_forgotten(&in_doubt, disk));
+
+        wiped.doubt = None;
+        wiped.forgive(Position::new(Term(3), Index(20)), 10);
+        let repaired = met(&wiped, wiped.announced());
+        assert!(restored.has_forgotten(&repaired, disk));
+        let next = opened(wiped, 103);
+        assert!(!next.has_forgotten(&in_doubt, disk) && !next.has_forgotten(&repaired, disk));
     }
 }

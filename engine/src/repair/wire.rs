@@ -8,7 +8,7 @@ use super::envelope::{Hello, Note, Recall, Stamp};
 use super::memory::{HISTORY, Incarnation, Peer, Promised};
 use super::{Doubt, Holdings, Position, RepairStatus, Span};
 use crate::entry::{Entry, EntryKind};
-use crate::ids::{Index, NodeId, Term};
+use crate::ids::{Index, NUMBER_MAX, NodeId, Term};
 
 pub(crate) trait Wire: Sized {
     fn put(&self, out: &mut Vec<u8>);
@@ -79,7 +79,6 @@ macro_rules! wire_fields {
 
 wire_fields! {
     Position { term, index }
-    Incarnation { lineage, number, nonce }
     Promised { term, index, committed }
     Peer { incarnation, promised }
     Stamp { from, to, promised, recall, needs_clearance }
@@ -88,6 +87,23 @@ wire_fields! {
     Holdings { doubt, snapshot_index, last_index, spans }
     RepairStatus { doubt, peers_in_doubt, holdings, missing }
     Entry { index, term, kind, timestamp_ms, data }
+}
+
+/// The flag is the number's highest bit, so that eight peers fit into a sector.
+impl Wire for Incarnation {
+    fn put(&self, out: &mut Vec<u8>) {
+        let number = self.number | u64::from(self.doubts_votes) << 63;
+        (self.lineage, (number, self.nonce)).put(out);
+    }
+    fn take(bytes: &mut &[u8]) -> Option<Self> {
+        let (lineage, (number, nonce)): (u64, (u64, u64)) = Wire::take(bytes)?;
+        Some(Incarnation {
+            lineage,
+            number: number & NUMBER_MAX,
+            nonce,
+            doubts_votes: number > NUMBER_MAX,
+        })
+    }
 }
 
 impl<A: Wire, B: Wire> Wire for (A, B) {

@@ -263,6 +263,14 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
             21,
         ),
     ),
+    (
+        LaterRule::PeersRememberRepairs,
+        in_repair(
+            "backup-after-wipe-unnoticed",
+            "an old copy that replaces a wiped disk takes the wipe for one that it has made good",
+            1,
+        ),
+    ),
 ];
 
 const fn in_serving(name: &'static str, what: &'static str, seeds: u64) -> MutantInfo {
