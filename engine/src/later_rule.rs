@@ -88,6 +88,8 @@ pub enum LaterRule {
     MembersScrub,
     /// A peer remembers that a member was in doubt, and up to where it was repaired.
     PeersRememberRepairs,
+    /// A follower tells the other followers what it has acknowledged.
+    FollowersTellEachOther,
 
     // --- the server's network and sessions
     /// A command is refused if its session has expired, or has had it before.

@@ -11,6 +11,7 @@ use crate::raft::{Body, Message};
 use crate::repair::envelope::{Content, Hello, Note, Recall, Stamp};
 use crate::repair::memory::{Incarnation, Peer, Promised};
 use crate::repair::{Doubt, Envelope, RepairEvent};
+use crate::rule::rule;
 
 use super::repair::Repairer;
 use super::{Node, Output, StateMachine};
@@ -26,6 +27,8 @@ pub(super) struct Session {
     pub recall: Recall,
     pub needs_clearance: bool,
     hellos: u32,
+    /// In the last message to the peer.
+    told: Promised,
 }
 
 fn promised_by(message: &Message) -> Promised {
@@ -207,6 +210,24 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Raft's followers do not talk to each other, so only the leader would notice a rollback.
+    pub(super) fn tell_promises(&mut self) {
+        let Some((repairer, promised)) = self.repairer.as_ref().zip(self.raft.promised()) else {
+            return;
+        };
+        let mut peers = self.peers();
+        peers.retain(|id| {
+            let session = repairer.sessions.get(id);
+            self.raft.leader() != Some(*id)
+                && session.is_some_and(|session| promised.exceeds(session.told))
+        });
+        if !self.is_leader() && rule!(FollowersTellEachOther) {
+            for id in peers {
+                self.greet(id, None, false);
+            }
+        }
+    }
+
     pub(super) fn send(&mut self, message: Message) {
         if self.repairer.is_some() {
             self.post(message.to, Content::Raft(message));
@@ -230,6 +251,9 @@ impl<S: StateMachine> Node<S> {
         let mut promised = repairer.memory.announced();
         if let Content::Raft(message) = &content {
             promised.raise_to(promised_by(message));
+        }
+        if let Some(session) = repairer.sessions.get_mut(&to) {
+            session.told = repairer.memory.promised;
         }
         let stamp = Stamp {
             from: repairer.memory.incarnation().nonce,

@@ -245,6 +245,7 @@ impl<S: StateMachine> Node<S> {
                 });
             }
             self.finish_upgrade();
+            self.tell_promises();
         }
         self.tick_sessions(ticks.is_multiple_of(timeout.div_ceil(2)));
         self.tick_gather()

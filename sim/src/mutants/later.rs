@@ -271,6 +271,14 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
             1,
         ),
     ),
+    (
+        LaterRule::FollowersTellEachOther,
+        in_repair(
+            "only-leaders-witness",
+            "no follower can notice that another has been restored from a copy",
+            1,
+        ),
+    ),
 ];
 
 const fn in_serving(name: &'static str, what: &'static str, seeds: u64) -> MutantInfo {
