@@ -187,6 +187,7 @@ impl<S: StateMachine> Node<S> {
             return;
         };
         self.raft.raise_doubt(repairer.memory.doubt);
+        self.raft.withhold_vote();
         if let Some(doubt) = repairer.memory.doubt {
             let noticed_by = None;
             (self.host.env).observe_repair(RepairEvent::InDoubt { doubt, noticed_by });

@@ -62,6 +62,8 @@ pub struct Raft {
     /// Both only on a node that repairs itself: see `doubt.rs`.
     pub(super) doubt: Option<Doubt>,
     pub(super) links_terms: bool,
+    /// See [`Raft::withhold_vote`].
+    pub(super) withheld_term: Option<Term>,
     /// The content of the next `Ready`.
     pub(super) pending: Box<Ready>,
     /// An empty `Ready`, to replace `pending` with.
@@ -142,6 +144,7 @@ impl Raft {
             abstain_ticks: 0,
             doubt: None,
             links_terms: false,
+            withheld_term: None,
             pending: Box::default(),
             spare: None,
             held: Vec::new(),

@@ -30,6 +30,12 @@ impl Raft {
         }
     }
 
+    /// Gives no new vote in the present term. Peers remember a member's term and not its vote, so
+    /// none would notice that a disk has gone back to between the two.
+    pub(crate) fn withhold_vote(&mut self) {
+        self.withheld_term = rule!(ForgetfulMembersDoNotVote).then_some(self.term());
+    }
+
     /// Whether a log that ends at `last` has all that this member may have forgotten.
     pub(super) fn vouches_for(&self, last: Position) -> bool {
         match self.doubt {

@@ -247,8 +247,9 @@ impl Raft {
         log: &dyn LogView,
     ) -> Result<()> {
         // Once this term's leader is known, no new vote is given.
-        let vote_is_free =
-            self.leader.is_none() && (self.hard_state.vote.is_none() || self.votes_twice());
+        let vote_is_free = self.leader.is_none()
+            && self.withheld_term != Some(self.term())
+            && (self.hard_state.vote.is_none() || self.votes_twice());
         // The same candidate may ask again: the first answer may be lost.
         let may_vote = vote_is_free || self.hard_state.vote == Some(from);
         let granted = may_vote && self.is_up_to_date(last_index, last_term, log)?;
