@@ -87,7 +87,7 @@ pub(crate) fn seal(sector: &mut Sector) {
     sector[SECTOR - CRC_BYTES..].copy_from_slice(&crc.to_le_bytes());
 }
 
-fn is_sealed(sector: &Sector) -> bool {
+pub(crate) fn is_sealed(sector: &Sector) -> bool {
     crc32fast::hash(&sector[..SECTOR - CRC_BYTES]).to_le_bytes() == sector[SECTOR - CRC_BYTES..]
 }
 

@@ -90,6 +90,8 @@ pub enum LaterRule {
     PeersRememberRepairs,
     /// A follower tells the other followers what it has acknowledged.
     FollowersTellEachOther,
+    /// One flipped bit in the header of a segment or a snapshot is corrected.
+    HeadersAreCorrected,
 
     // --- the server's network and sessions
     /// A command is refused if its session has expired, or has had it before.

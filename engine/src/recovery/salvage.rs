@@ -11,7 +11,7 @@
 
 use super::decide::{find_live, is_continued};
 use super::member::Member;
-use crate::bytes::LOG_ID_AT;
+use crate::bytes::{LOG_ID_AT, is_sealed};
 use crate::commit_hint;
 use crate::dir::Dir;
 use crate::entry::HardState;
@@ -23,7 +23,7 @@ use crate::job::yield_now;
 use crate::log::segment::{self, Link, SegmentHeader};
 use crate::repair::file::SUSPECT;
 use crate::repair::memory::Promised;
-use crate::repair::survey::{Survey, persistently, read_tolerantly, survey};
+use crate::repair::survey::{Survey, corrected, persistently, read_tolerantly, survey};
 use crate::repair::{Doubt, Position, RepairEvent, aside};
 use crate::rule::rule;
 use crate::snapshot::{self, SnapshotReader};
@@ -35,9 +35,9 @@ struct Snapshot {
 
 struct Segment {
     name: String,
-    /// If the header is damaged, this has only what the name says.
+    /// If the header is lost, this has only what the name says.
     header: SegmentHeader,
-    /// `None`: the header is damaged.
+    /// `None`: the header is lost.
     survey: Option<Survey>,
     is_damaged: bool,
 }
@@ -200,7 +200,9 @@ async fn first_sector(dir: &Dir, name: &str) -> Result<Option<crate::bytes::Sect
         dir.open(name).await?.read(&mut sector, 0).await?;
         Ok(sector)
     };
-    unless_damaged(persistently(read).await)
+    Ok(unless_damaged(persistently(read).await)?
+        .as_ref()
+        .map(corrected))
 }
 
 async fn read_hint(dir: &Dir, log_id: u64, exists: bool) -> Result<Index> {
@@ -250,7 +252,8 @@ async fn read_segments(
             let until = next.map_or(Index(u64::MAX), |next| headers[*next].base);
             let (mut bytes, is_unreadable) = read_tolerantly(&dir.open(name).await?).await?;
             let found = survey(&mut bytes, &header, until);
-            segment.is_damaged = found.is_damaged || is_unreadable;
+            segment.is_damaged =
+                found.is_damaged || is_unreadable || !bytes.first_chunk().is_some_and(is_sealed);
             segment.survey = Some(found);
         }
         segments.push(segment);

@@ -4,7 +4,7 @@
 //! A *damaged* file is kept for people to look at, within a limit. A *displaced* one is intact, but
 //! came after the damage in the log. It is deleted after the repair.
 
-use super::survey::{Piece, entries_of, read_tolerantly, survey};
+use super::survey::{Piece, corrected, entries_of, read_tolerantly, survey};
 use super::{Position, RepairEvent, Span};
 use crate::dir::Dir;
 use crate::entry::Entry;
@@ -42,7 +42,8 @@ impl Aside {
                 continue;
             }
             let (mut bytes, _) = read_tolerantly(&dir.open(&name).await?).await?;
-            if let Some(Ok(Some(header))) = bytes.first_chunk().map(SegmentHeader::decode) {
+            let header = bytes.first_chunk().map(corrected);
+            if let Some(Ok(Some(header))) = header.as_ref().map(SegmentHeader::decode) {
                 let pieces = survey(&mut bytes, &header, Index(u64::MAX)).pieces;
                 segments.push((name, header.nonce, pieces));
             }

@@ -2,7 +2,7 @@
 //! and term, and where the log ended. Unlike `log/scan.rs`, it goes on after a bad record.
 
 use super::{Position, Span};
-use crate::bytes::{SECTOR, first_nonzero};
+use crate::bytes::{SECTOR, Sector, first_nonzero, is_sealed};
 use crate::dir::Handle;
 use crate::entry::{Entry, EntryKind};
 use crate::error::Result;
@@ -61,6 +61,23 @@ pub(crate) async fn read_tolerantly(file: &Handle) -> Result<(Vec<u8>, bool)> {
         }
     }
     Ok((bytes, is_unreadable))
+}
+
+/// A file's header with one flipped bit undone, or else as it is. Without the header, nothing tells
+/// which entries the file had. At this length, a CRC-32 never takes two flipped bits for one.
+pub(crate) fn corrected(header: &Sector) -> Sector {
+    if is_sealed(header) || !rule!(HeadersAreCorrected) {
+        return *header;
+    }
+    let flipped = |bit: usize| {
+        let mut header = *header;
+        header[bit / 8] ^= 1 << (bit % 8);
+        header
+    };
+    (0..8 * SECTOR)
+        .map(flipped)
+        .find(is_sealed)
+        .unwrap_or(*header)
 }
 
 /// A span, and the bytes of its file that have its records.

@@ -279,6 +279,14 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
             1,
         ),
     ),
+    (
+        LaterRule::HeadersAreCorrected,
+        in_repair(
+            "damaged-header-forgotten",
+            "a flipped bit in a file's header hides where the log ended, and the cluster waits forever",
+            1,
+        ),
+    ),
 ];
 
 const fn in_serving(name: &'static str, what: &'static str, seeds: u64) -> MutantInfo {
