@@ -128,15 +128,37 @@ impl HardStateFile {
     /// Creates the file. Its content and its name are durable on return. The caller must make the
     /// name of the directory itself durable.
     pub async fn create(dir: &Dir, log_id: u64, tmp: &str) -> Result<Self> {
+        Self::publish(dir, log_id, FIRST_SEQUENCE, HardState::default(), tmp).await
+    }
+
+    /// Replaces a damaged file, in one step, by one with the current state.
+    pub async fn recreate(&self, dir: &Dir, tmp: &str) -> Result<Self> {
+        let Slot {
+            log_id,
+            sequence,
+            hard_state,
+            ..
+        } = self.current;
+        Self::publish(dir, log_id, sequence | 1, hard_state, tmp).await
+    }
+
+    /// `sequence` is that of the second slot, and so is odd.
+    async fn publish(
+        dir: &Dir,
+        log_id: u64,
+        sequence: u64,
+        hard_state: HardState,
+        tmp: &str,
+    ) -> Result<Self> {
         let slot = |sequence, other_crc| Slot {
             log_id,
             sequence,
-            hard_state: HardState::default(),
+            hard_state,
             doubtful: false,
             other_crc,
         };
-        let older = slot(FIRST_SEQUENCE - 1, 0);
-        let current = slot(FIRST_SEQUENCE, older.crc());
+        let older = slot(sequence - 1, 0);
+        let current = slot(sequence, older.crc());
         let file = dir.create_new(tmp).await?;
         let mut both = older.encode().to_vec();
         both.extend(current.encode());

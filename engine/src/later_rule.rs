@@ -92,6 +92,8 @@ pub enum LaterRule {
     FollowersTellEachOther,
     /// One flipped bit in the header of a segment or a snapshot is corrected.
     HeadersAreCorrected,
+    /// The hard state and the file `member` are read in the background.
+    VotesAreScrubbed,
 
     // --- the server's network and sessions
     /// A command is refused if its session has expired, or has had it before.

@@ -154,9 +154,15 @@ impl<S: StateMachine> Node<S> {
     /// node or its tasks. `loan`: the state machine, if it was lent.
     ///
     /// A leader hands over: send the [envelopes](Node::drain_envelopes). Then run the job, drop the
-    /// node and open it again, even if the job has failed. The job saves a snapshot of the applied
-    /// state, which is intact in memory, and has the next open read everything.
+    /// node and open it again, even if the job has failed. The job saves the vote and the applied
+    /// state, which are intact in memory, and has the next open read everything.
     pub fn prepare_repair(&mut self, cause: &Error, loan: Option<Loan<S>>) -> Job<Result<()>> {
+        let memory = self.repairer.as_ref().map(|repairer| Memory {
+            doubt: self.doubt(),
+            promised: self.raft.promised().unwrap_or(repairer.memory.promised),
+            generation: self.store.last_generation(),
+            ..repairer.memory.clone()
+        });
         self.raft.abdicate(None);
         for event in self.raft.take_events() {
             self.host.env.observe(event);
@@ -174,7 +180,7 @@ impl<S: StateMachine> Node<S> {
         self.save = super::Saving::AtHost;
         let state = (may_save && rule!(AppliedStatesAreSavedFirst))
             .then(|| (self.applied_meta(), self.replica.get().snapshot()));
-        self.store.prepare_repair(cause.clone(), state)
+        self.store.prepare_repair(cause.clone(), memory, state)
     }
 
     /// Closes the node. `None` if the state machine is lent.

@@ -10,7 +10,7 @@ use crate::host::Host;
 use crate::ids::{Index, NodeId, Term};
 use crate::repair::file::{self, MemberFile};
 use crate::repair::memory::{Memory, Promised};
-use crate::repair::{Doubt, Position};
+use crate::repair::{Doubt, Position, aside};
 use crate::rule::rule;
 
 /// The member for which a store is opened.
@@ -37,6 +37,9 @@ impl Member {
             return Ok(Member { file, memory });
         }
         let (file, memory) = MemberFile::read(dir).await?;
+        if memory.is_none() {
+            aside::link(dir, &*host.env, file::NAME, 0).await;
+        }
         // With a copy of another member's directory, this one has none of its own votes.
         let memory = memory.filter(|memory| memory.id == id);
         let mut memory = memory.unwrap_or_else(|| new(Some(Doubt::Votes)));

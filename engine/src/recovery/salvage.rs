@@ -23,7 +23,9 @@ use crate::job::yield_now;
 use crate::log::segment::{self, Link, SegmentHeader};
 use crate::repair::file::SUSPECT;
 use crate::repair::memory::Promised;
-use crate::repair::survey::{Survey, corrected, persistently, read_tolerantly, survey};
+use crate::repair::survey::{
+    Survey, corrected, persistently, read_tolerantly, survey, unless_damaged,
+};
 use crate::repair::{Doubt, Position, RepairEvent, aside};
 use crate::rule::rule;
 use crate::snapshot::{self, SnapshotReader};
@@ -40,14 +42,6 @@ struct Segment {
     /// `None`: the header is lost.
     survey: Option<Survey>,
     is_damaged: bool,
-}
-
-/// `None` for damage.
-fn unless_damaged<T>(result: Result<T>) -> Result<Option<T>> {
-    match result {
-        Err(error) if error.is_damage() => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 /// Makes the next open read everything.

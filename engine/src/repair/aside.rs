@@ -8,7 +8,7 @@ use super::survey::{Piece, corrected, entries_of, read_tolerantly, survey};
 use super::{Position, RepairEvent, Span};
 use crate::dir::Dir;
 use crate::entry::Entry;
-use crate::error::{Corruption, Result};
+use crate::error::{Corruption, Error, Result};
 use crate::host::Env;
 use crate::ids::Index;
 use crate::job::run_now;
@@ -25,6 +25,18 @@ pub(crate) fn name_for(name: &str, incarnation: u64, is_damaged: bool) -> String
 
 pub(crate) fn is_aside(name: &str) -> bool {
     name.starts_with(DAMAGED) || name.starts_with(DISPLACED)
+}
+
+/// Keeps a damaged file that is about to be replaced. It also keeps its name, because it may be
+/// needed after all if the replacement fails.
+pub(crate) async fn link(dir: &Dir, env: &dyn Env, name: &str, incarnation: u64) {
+    let new_name = name_for(name, incarnation, true);
+    let (path, kept_as) = (dir.join(name), dir.join(&new_name));
+    env.observe_repair(match dir.link(name, &new_name).await {
+        Ok(()) => RepairEvent::SetAside { path, kept_as },
+        Err(Error::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => return,
+        Err(_) => RepairEvent::Dropped { path },
+    });
 }
 
 /// An index of the records in the segments that were set aside.

@@ -42,6 +42,10 @@ impl MemberFile {
         }
     }
 
+    pub fn is_intact(&self) -> bool {
+        self.file.is_some()
+    }
+
     /// The memory is `None` if both copies are damaged.
     pub async fn read(dir: &Dir) -> Result<(Self, Option<Memory>)> {
         let file = dir.open(NAME).await?;

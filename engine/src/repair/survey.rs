@@ -32,6 +32,14 @@ where
     attempt().await
 }
 
+/// `None` for damage.
+pub(crate) fn unless_damaged<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.is_damage() => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// The whole file, and whether a part is unreadable. Such sectors are filled with ones, because
 /// zeros would look as if nothing had been written there.
 pub(crate) async fn read_tolerantly(file: &Handle) -> Result<(Vec<u8>, bool)> {

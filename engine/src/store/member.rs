@@ -11,7 +11,7 @@ use crate::host::Host;
 use crate::ids::Index;
 use crate::job::Job;
 use crate::repair::memory::Memory;
-use crate::repair::{Doubt, RepairEvent, aside};
+use crate::repair::{Doubt, aside};
 use crate::{recovery, snapshot, tasks};
 
 impl Store {
@@ -99,14 +99,18 @@ impl Store {
     pub(crate) fn prepare_repair(
         &self,
         cause: Error,
+        memory: Option<Memory>,
         state: Option<(SnapshotMeta, Box<dyn SnapshotSource>)>,
     ) -> Job<Result<()>> {
         let shared = self.shared.clone();
         Job::new(async move {
+            let memory = memory.ok_or(Error::Misuse("the node does not repair itself"))?;
             shared.state().check_not_poisoned()?;
             recovery::mark_suspect(&shared.dir).await?;
+            // The state is worth saving even if this fails.
+            let restored = tasks::votes::restore(&shared, &memory).await;
             let Some((meta, data)) = state else {
-                return Ok(());
+                return restored;
             };
             let path = shared.dir.join(snapshot::NAME);
             // One failed read does not show that the file is damaged.
@@ -115,17 +119,15 @@ impl Store {
                 _ => false,
             };
             if is_suspected && !recovery::is_snapshot_intact(&shared.dir).await? {
-                let incarnation = shared.with_member(|member| member.saved.number);
-                let name = aside::name_for(snapshot::NAME, incarnation, true);
-                // A link, because the file may be needed after all if the save fails.
-                let linked = shared.dir.link(snapshot::NAME, &name).await;
-                let kept_as = shared.dir.join(&name);
-                shared.host.env.observe_repair(match linked {
-                    Ok(()) => RepairEvent::SetAside { path, kept_as },
-                    Err(_) => RepairEvent::Dropped { path },
-                });
+                aside::link(
+                    &shared.dir,
+                    &*shared.host.env,
+                    snapshot::NAME,
+                    memory.number,
+                )
+                .await;
             }
-            tasks::save(shared, meta, data, true).await.map(drop)
+            tasks::save(shared, meta, data, true).await.and(restored)
         })
     }
 }

@@ -18,6 +18,7 @@ mod scrub;
 mod snapshot_writer;
 mod sync;
 mod upkeep;
+pub(crate) mod votes;
 mod writer;
 
 pub use all::Tasks;

@@ -1,4 +1,4 @@
-//! Reads the snapshot and then each segment, to find damage while other copies still exist.
+//! Reads the snapshot, each segment and the vote, to find damage while other copies still exist.
 //!
 //! It opens each file by its name, so that it notices a deleted one, and asks the kernel to drop
 //! the cached pages, which would hide the disk's.
@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use crate::bytes::SECTOR;
+use crate::dir::Handle;
 use crate::error::{Corruption, Error, Result};
 use crate::fs::Advice;
 use crate::ids::Index;
@@ -13,11 +14,16 @@ use crate::job::{Step, run_now};
 use crate::log::open_segment::{Cursor, READ_BYTES, Segment};
 use crate::log::segment::SegmentHeader;
 use crate::repair::RepairEvent;
+use crate::rule::rule;
 use crate::shared::{Shared, State};
 use crate::snapshot::SnapshotReader;
 
-/// On Linux this drops clean pages.
-const DROP_CACHED: Advice = Advice::WillSync;
+pub(super) async fn open_uncached(shared: &Shared, name: &str) -> Result<Handle> {
+    let file = shared.dir.open(name).await?;
+    // On Linux this drops clean pages.
+    file.advise(Advice::WillSync, 0, file.len_now()?);
+    Ok(file)
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Target {
@@ -61,12 +67,10 @@ enum Reader {
 impl Reader {
     fn open(shared: &Shared, target: Target) -> Result<Self> {
         let Target::Segment(header, last) = target else {
-            let file = run_now(shared.dir.open(crate::snapshot::NAME))?;
-            file.advise(DROP_CACHED, 0, file.len_now()?);
+            let file = run_now(open_uncached(shared, crate::snapshot::NAME))?;
             return Ok(Reader::Snapshot(run_now(SnapshotReader::of(file))?, 0));
         };
-        let file = run_now(shared.dir.open(&header.file_name()))?;
-        file.advise(DROP_CACHED, 0, file.len_now()?);
+        let file = run_now(open_uncached(shared, &header.file_name()))?;
         let mut sector = [0; SECTOR];
         file.read_now(&mut sector, 0)?;
         if SegmentHeader::decode(&sector) != Ok(Some(header)) {
@@ -115,9 +119,7 @@ impl Scrub {
         } else {
             let next = Target::after(self.done, &shared.state());
             let Some(target) = next else {
-                self.done = None;
-                shared.with_member(|m| (m.scrub_bytes, m.scrub_passes) = (0, m.scrub_passes + 1));
-                return Ok(Step::Ran);
+                return self.end_pass(shared);
             };
             (target, Reader::open(shared, target))
         };
@@ -133,16 +135,27 @@ impl Scrub {
                 }
                 Ok(Step::Ran)
             }
-            Err(error) => self.failed(shared, target, error),
+            Err(error) if target.is_current(&shared.state()) => self.failed(shared, error),
+            Err(_) => {
+                (self.done, self.has_failed) = (Some(target), false);
+                Ok(Step::Ran)
+            }
         }
     }
 
-    fn failed(&mut self, shared: &Shared, target: Target, error: Error) -> Result<Step> {
-        let is_current = target.is_current(&shared.state());
-        if !is_current {
-            (self.done, self.has_failed) = (Some(target), false);
-            Ok(Step::Ran)
-        } else if !error.is_damage() {
+    fn end_pass(&mut self, shared: &Shared) -> Result<Step> {
+        if rule!(VotesAreScrubbed)
+            && let Err(error) = run_now(super::votes::check(shared))
+        {
+            return self.failed(shared, error);
+        }
+        (self.done, self.has_failed) = (None, false);
+        shared.with_member(|m| (m.scrub_bytes, m.scrub_passes) = (0, m.scrub_passes + 1));
+        Ok(Step::Ran)
+    }
+
+    fn failed(&mut self, shared: &Shared, error: Error) -> Result<Step> {
+        if !error.is_damage() {
             shared.or_stall(Err(error))
         } else if std::mem::replace(&mut self.has_failed, true) {
             Err(error)

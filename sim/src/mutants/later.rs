@@ -287,6 +287,14 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
             1,
         ),
     ),
+    (
+        LaterRule::VotesAreScrubbed,
+        in_repair(
+            "vote-not-scrubbed",
+            "a damaged hard state is found only at the next start, when memory no longer has the vote",
+            1,
+        ),
+    ),
 ];
 
 const fn in_serving(name: &'static str, what: &'static str, seeds: u64) -> MutantInfo {
