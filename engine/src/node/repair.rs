@@ -219,6 +219,7 @@ impl<S: StateMachine> Node<S> {
 
     pub(super) fn tick_repair(&mut self) -> Result<()> {
         let timeout = u64::from(self.settings.config.raft.election_ticks);
+        let applied = self.applied_index();
         let Some(repairer) = &mut self.repairer else {
             return Ok(());
         };
@@ -228,7 +229,9 @@ impl<S: StateMachine> Node<S> {
         if std::mem::replace(&mut repairer.scrub_passes, passes) != passes {
             repairer.scrub_from_tick = ticks + SCRUB_PAUSE_TIMEOUTS * timeout;
         }
-        if ticks >= repairer.scrub_from_tick && rule!(MembersScrub) {
+        // Without peers, only the applied state can replace what the scrub finds damaged.
+        let has_other_copy = !repairer.memory.peers.is_empty() || applied >= repairer.at_open.index;
+        if ticks >= repairer.scrub_from_tick && has_other_copy && rule!(MembersScrub) {
             self.store.allow_scrub(options.scrub_bytes_per_tick);
         }
         let generation = self.store.last_generation();

@@ -21,11 +21,13 @@ use crate::config::ELECTION_TICKS;
 use crate::machine::{self, Command, Machine};
 use crate::net::{Links, Shared};
 use crate::workers::Work;
-use crate::{Membership, NodeId, Status};
+use crate::{Index, Membership, NodeId, Status};
 
 pub struct Core {
     pub node: Node<Machine>,
     pub has_failed: bool,
+    /// The end of the log at the open.
+    opened_index: Index,
     shared: Arc<Shared>,
     links: Links,
     /// The callers of the requests that the node has taken, which limits their number.
@@ -47,6 +49,7 @@ pub struct Core {
 impl Core {
     pub fn new(node: Node<Machine>, shared: Arc<Shared>, links: Links) -> Self {
         Core {
+            opened_index: node.store().status().last_index,
             node,
             has_failed: false,
             shared,
@@ -213,9 +216,10 @@ impl Core {
         }
     }
 
-    /// Whether the cluster has no other member.
-    pub fn is_alone(&self) -> bool {
-        *self.node.membership() == Membership::of([self.shared.config.id])
+    /// Whether a peer, or else the state machine, has what the disk may have lost.
+    pub fn has_other_copy(&self) -> bool {
+        *self.node.membership() != Membership::of([self.shared.config.id])
+            || self.node.applied_index() >= self.opened_index
     }
 
     /// See [`Node::prepare_repair`].

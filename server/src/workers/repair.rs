@@ -59,7 +59,7 @@ async fn close(workers: Workers, cause: Option<Error>) -> Result<Option<Parts>, 
         ..
     } = workers;
     let mut core: Core = core.into_inner().ok_or(Error::Panicked)?;
-    if shared.stop.is_cancelled() || core.is_alone() {
+    if shared.stop.is_cancelled() || !core.has_other_copy() {
         return Err(damage.into());
     }
     let node = shared.config.id.0;
