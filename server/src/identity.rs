@@ -92,6 +92,19 @@ impl Identity {
         self.write(fs, dir, NAME)
     }
 
+    /// Writes both files if both are gone, and the directory is not.
+    pub fn recreate(&self, fs: &dyn Fs, dir: &Path) -> io::Result<()> {
+        if fs
+            .list(dir)?
+            .iter()
+            .any(|name| name == NAME || name == COPY_NAME)
+        {
+            return Ok(());
+        }
+        self.create(fs, dir)?;
+        fs.sync_dir(dir)
+    }
+
     /// Writes each of the two files anew unless it says this. `damaged` gets the new path of one
     /// that had to be set aside.
     pub fn mend(&self, fs: &dyn Fs, dir: &Path, damaged: impl Fn(&Path)) -> io::Result<()> {

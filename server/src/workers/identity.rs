@@ -49,6 +49,25 @@ pub async fn store_id(
     Ok(())
 }
 
+/// For a server that has failed, and still holds the lock. If its files were deleted while it ran, it
+/// may have written new ones since, and no start accepts those without an identity.
+pub async fn restore_if_deleted(shared: &Shared) {
+    let (fs, dir) = (rt::disk().await, shared.config.dir.clone());
+    let mut identity = Identity::new(&shared.config);
+    identity.origin = shared.cluster.origin();
+    // An ID that was learned and not yet stored needs a newer version of the file.
+    if identity.origin.format < FORMAT {
+        identity.origin.cluster_id = None;
+    }
+    if let Err(error) = rt::blocking(move || identity.recreate(&*fs, &dir)).await {
+        let node = shared.config.id.0;
+        warn!(
+            node,
+            "can't make sure that the file `identity` exists: {error}"
+        );
+    }
+}
+
 /// After a mismatch has stopped the server, lets its next start take the corrected settings as a
 /// first start would. A directory that has taken part in an election stays as it is.
 pub async fn forget_if_new(shared: Arc<Shared>) -> Result<(), Error> {

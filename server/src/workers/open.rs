@@ -168,7 +168,12 @@ fn open_node(
         Some(found) if found == identity => identity.mend(&*fs, dir, |path| env.damaged(path)),
         Some(_) => return Err(refuse("another process has just set it up")),
         None if is_new(&report) => identity.create(&*fs, dir),
-        None => return Err(refuse("it has a log, but no file `identity`")),
+        None => {
+            return Err(refuse(
+                "it has a log, but no file `identity`. If it was this server's, move it away: the \
+                 server then fetches the log from its peers",
+            ));
+        }
     };
     // Also if the file was there: the process that renamed it may have died before this sync.
     let what = format!("write the identity of {}", dir.display());

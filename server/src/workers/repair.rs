@@ -6,6 +6,7 @@ use std::sync::Arc;
 use afterimage_engine::{Error as StoreError, Job};
 use tracing::warn;
 
+use super::identity::restore_if_deleted;
 use super::open::{Parts, open};
 use super::{Thread, Workers};
 use crate::core::Core;
@@ -45,6 +46,9 @@ impl Running {
 
 /// `None`: the server was shut down.
 async fn close(workers: Workers, cause: Option<Error>) -> Result<Option<Parts>, Error> {
+    if matches!(cause, Some(Error::Store(_))) {
+        restore_if_deleted(&workers.shared).await;
+    }
     let damage = match cause {
         Some(Error::Store(error)) if error.is_damage() => error,
         cause => return cause.map_or(Ok(None), Err),
