@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{IdleStep, idle_steps, require_effects};
+use afterimage_sim::__private::{IdleStep, idle_steps, require_effects, without_bug};
 use afterimage_sim::mutants::{self, MutantInfo};
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::runner::{Runner, pool};
@@ -131,13 +131,25 @@ struct Missed {
 
 impl Case<'_> {
     fn run(&self) -> (Verdict, Vec<IdleStep>) {
-        let mut options = RunOptions::with_mutant(self.mutant);
+        let ran = self.run_with(self.mutant);
+        // The plan was shrunk on the nodes of its seeded bug. The default nodes have more rules and
+        // another timing, so its faults may miss them.
+        let mut expected = self.file.file.expect.iter();
+        let bug = expected.find_map(|it| mutants::find(it.mutant.as_deref()?));
+        match (self.mutant, self.expected, ran.0, bug.and_then(without_bug)) {
+            (None, Verdict::Pass, Verdict::Vacuous, Some(nodes)) => self.run_with(Some(nodes)),
+            _ => ran,
+        }
+    }
+
+    fn run_with(&self, mutant: Option<&'static MutantInfo>) -> (Verdict, Vec<IdleStep>) {
+        let mut options = RunOptions::with_mutant(mutant);
         // Only a traced run knows its idle steps, and a run that fails has none.
         if !matches!(self.expected, Verdict::Fail(_)) {
             options = options.traced(Detail::Story);
         }
         let plan = &self.file.file.plan;
-        let runner = Runner::new(self.mutant).for_plan(plan);
+        let runner = Runner::new(mutant).for_plan(plan);
         let mut report = runner.run_with(&plan.base, options);
         if self.file.is_hand_written {
             require_effects(&mut report);
