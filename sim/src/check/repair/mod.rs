@@ -251,25 +251,29 @@ impl RepairCheck {
                 for entry in entries {
                     let end = self.ends.entry(entry.term).or_default();
                     *end = entry.index.max(*end);
+                    self.member(id).telling.appends(entry.index);
                 }
                 self.appended.extend(entries);
             }
+            TraceEvent::Engine(Event::RoleChanged { .. }) => self.member(id).telling.changes_role(),
             TraceEvent::Engine(Event::Voted { candidate, .. }) => {
                 return self.votes(id, *candidate, model);
             }
             TraceEvent::Engine(Event::Committed { index, .. }) => {
                 return self.commits(id, *index, model);
             }
-            TraceEvent::Sent(sent) if let Claim::Accepts(term, index) = sent.claim => {
+            TraceEvent::Sent(sent) if let Claim::Accepts(_, index) = sent.claim => {
                 let member = self.members.entry(id).or_default();
                 member.rejections = 0;
                 self.has_unnoticed_loss |=
                     member.gap.is_some() && member.lost == Some(Doubt::Votes);
                 if let Some((_, members)) = &model.node(id).membership {
-                    let (accepted, pair) = (Position::new(term, index), [id, sent.to]);
-                    return member
-                        .telling
-                        .accepts(accepted, pair, members, self.timeout_ticks);
+                    return member.telling.accepts(
+                        index,
+                        [id, sent.to],
+                        members,
+                        self.timeout_ticks,
+                    );
                 }
             }
             TraceEvent::Sent(sent) if sent.message.kind() == "append-rejected" => {

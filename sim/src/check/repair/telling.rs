@@ -4,8 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::repair::Position;
-use afterimage_engine::{Membership, NodeId};
+use afterimage_engine::{Index, Membership, NodeId};
 
 use super::Judged;
 
@@ -16,27 +15,36 @@ const UNTOLD_TIMEOUTS_MAX: u64 = 3;
 #[derive(Default)]
 pub(super) struct Telling {
     pub ticks: u64,
-    accepted: Position,
+    /// The first entry that it has appended since it last acknowledged a new one. Entries that it
+    /// had at its start, it may have announced before any leader asked.
+    appended: Option<Index>,
     /// For each voter, the tick of the first acknowledgement after the last message to it.
     untold_since: BTreeMap<NodeId, u64>,
 }
 
 impl Telling {
+    pub fn appends(&mut self, index: Index) {
+        self.appended.get_or_insert(index);
+    }
+
+    pub fn changes_role(&mut self) {
+        self.appended = None;
+    }
+
     pub fn sends_to(&mut self, id: NodeId) {
         self.untold_since.remove(&id);
     }
 
     pub fn accepts(
         &mut self,
-        accepted: Position,
+        accepted: Index,
         own_and_leader: [NodeId; 2],
         members: &Membership,
         timeout_ticks: u64,
     ) -> Judged {
-        if accepted <= self.accepted {
+        if self.appended.take_if(|first| *first <= accepted).is_none() {
             return Ok(());
         }
-        self.accepted = accepted;
         let voters = &members.voters;
         self.untold_since.retain(|id, _| voters.contains(id));
         for id in voters.iter().filter(|id| !own_and_leader.contains(id)) {

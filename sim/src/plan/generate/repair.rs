@@ -193,12 +193,13 @@ impl Ordeal {
         let (mut members, at_ms) = (self.members(), self.rng().between(500, 8000));
         self.rng().shuffle(&mut members);
         for &target in &members[1..] {
-            let file = *self.rng().pick(&["log-*", "snapshot"]);
-            let mut damage = damage_in(file, DamageKind::Rot);
-            damage.sector = Some(0);
             self.generator.cut_power(at_ms, target, 100);
-            self.generator
-                .push(at_ms + 1, Action::Damage { target, damage });
+            for file in &["log-*", "snapshot"][..self.rng().between(1, 2) as usize] {
+                let mut damage = damage_in(file, DamageKind::Rot);
+                damage.sector = Some(0);
+                self.generator
+                    .push(at_ms + 1, Action::Damage { target, damage });
+            }
         }
     }
 
