@@ -1,5 +1,6 @@
 //! `Explore::io_faults` finds stores that mishandle an error, and passes those that report it.
 
+use afterimage_disk::disk::Profile;
 use afterimage_disk::explore::{Explore, Failure, Level};
 
 use super::log::Variant;
@@ -22,6 +23,17 @@ fn found(depth: u32, variant: Variant) -> Failure {
 fn a_store_that_returns_the_error_passes_and_the_pass_says_what_was_tried() {
     let explored = explore(with_faults(2).level(Level::Prefixes), Variant::Correct);
     insta::assert_snapshot!(explored.to_string());
+}
+
+#[test]
+fn a_store_is_not_restarted_on_a_read_only_filesystem() {
+    let journaled = || with_faults(1).profile(Profile::EXT4_JOURNAL);
+    explore(journaled(), Variant::Correct).assert();
+    explore(journaled().seeds(200), Variant::Correct).assert();
+    // The second sync fails too, so nothing is acknowledged.
+    explore(journaled(), Variant::RetriesSync).assert();
+    let found = failure(explore(journaled(), Variant::IgnoresSyncError));
+    assert!(!found.crashes.contains("kill"), "{found}");
 }
 
 #[test]

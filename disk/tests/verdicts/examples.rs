@@ -7,7 +7,7 @@ use afterimage_disk::explain::{
 };
 use afterimage_disk::explore::Level;
 use afterimage_disk::fs::FsExt;
-use afterimage_disk::recording::{BackedRecording, DataFile, prepare};
+use afterimage_disk::recording::{BackedRecording, DataFile, finished, prepare};
 use afterimage_disk::shard::Shard;
 
 use super::program::Program;
@@ -514,4 +514,29 @@ fn a_scratch_file_that_cannot_be_read_is_an_error_and_no_verdict() {
     let outcome = search_recording(&recording, Options::default(), &Check::new(&passes));
     let error = outcome.error.expect("an error").to_string();
     assert!(error.contains("cannot read the scratch file"), "{error}");
+}
+
+#[test]
+fn a_recorded_failed_sync_follows_the_rule_of_the_profile() {
+    let mut program = Program::default();
+    program.existing("log", 0).append("log", b'a', 5_000);
+    program
+        .failed_sync("log")
+        .append("log", b'b', 100)
+        .sync("log");
+    for (profile, lost) in [
+        (Profile::POSIX_WORST, 4_608),
+        (Profile::EXT4_ORDERED, 4_096),
+        (Profile::EXT4_JOURNAL, 4_096),
+        (Profile::BTRFS, 5_000),
+    ] {
+        let log = &finished(&program.recording, profile)
+            .unwrap()
+            .durable_files()["log"];
+        assert_eq!(
+            log.iter().position(|byte| *byte != 0),
+            Some(lost),
+            "{profile}"
+        );
+    }
 }
