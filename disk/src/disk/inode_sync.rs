@@ -1,5 +1,5 @@
 //! Moves the pending changes of one simulated file from the cache to the disk: all of them in a
-//! sync, or some if the sync is torn or the filesystem only commits its journal. Syncs may fail.
+//! sync, or some if the sync is torn or the filesystem only commits its journal.
 //!
 //! A *version* is the content that one operation gave one sector. A page is *clean* if the cache
 //! considers it written. `ops.rs` and `commit.rs` decide what is synced when.
@@ -132,18 +132,6 @@ impl Inode {
         for (sector, (_, data)) in removals {
             self.disk.set(sector, data);
         }
-    }
-
-    /// Models a failed sync: the pages become clean although they are not on the disk. A later sync
-    /// persists the pending length, but not their data.
-    pub fn fail_sync(&mut self) {
-        let mut pending = self.pending.take();
-        for version in &mut pending {
-            version.sync_failed = true;
-        }
-        self.pending.extend(pending);
-        self.has_failed_versions = !self.pending.is_empty();
-        self.failed_syncs += 1;
     }
 
     /// Drops cached pages whose sync failed or whose sectors were damaged on the disk, so that

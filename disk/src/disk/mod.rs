@@ -35,6 +35,7 @@ mod crash_predictor;
 mod decay;
 pub(crate) mod entries;
 mod error;
+mod failed_sync;
 mod fates;
 mod files;
 mod freed;
@@ -91,7 +92,7 @@ pub use op::{CrashPoint, FaultKind, OpKind, OpOutcome, OpRecord};
 pub use open_file::OpenFile;
 pub(crate) use paging::{Extents, PagedIn, Pager};
 pub use process::Process;
-pub use profile::{FreshBlock, Growth, MetadataLog, NameOrder, Profile, Tear};
+pub use profile::{FailedSync, FreshBlock, Growth, MetadataLog, NameOrder, Profile, Tear};
 pub use report::CrashReport;
 #[doc(hidden)]
 pub use text::VERB;
@@ -163,7 +164,7 @@ impl SimFs {
     /// Cuts the power now, or at the moment when an armed crash fired. Every pending effect becomes
     /// durable or is lost, and the handles are fenced.
     ///
-    /// If an error made the filesystem read-only, all pending effects are lost, whatever the fates.
+    /// After [`FaultKind::Erofs`], all pending effects are lost, whatever the fates.
     pub fn power_cut(&self, fates: &Fates) -> CrashReport {
         self.disk.state().power_cut(fates, /* with_report */ true)
     }
@@ -279,7 +280,7 @@ impl SimFs {
 
     /// Whether an error made the filesystem read-only.
     pub fn is_read_only(&self) -> bool {
-        self.disk.state().read_only
+        self.disk.state().refuses_changes()
     }
 }
 

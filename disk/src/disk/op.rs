@@ -128,7 +128,7 @@ named_enum! {
     FaultKind, "a disk fault":
 
     /// An I/O error. A write may leave some of its sectors, or zeros; a sync
-    /// marks its pages clean although they are not on the disk.
+    /// loses its pages, as [`FailedSync`](super::FailedSync) says.
     Eio "eio"
     /// No space left. A sync loses its pages as with `Eio`.
     Enospc "enospc"

@@ -59,7 +59,7 @@ impl OpenFile {
         })
     }
 
-    fn operate<T>(
+    pub(super) fn operate<T>(
         &self,
         kind: OpKind,
         offset: u64,

@@ -116,7 +116,8 @@ impl State {
             }
             _ => true,
         };
-        let is_read_only = self.read_only && call.kind.mutates() && !self.exists_already(call);
+        let is_read_only =
+            self.refuses_changes() && call.kind.mutates() && !self.exists_already(call);
         // Looked up first, because an unlink removes the name by which the file is found. For a
         // file that does not exist yet, `record` looks again.
         let file = if self.recording {
@@ -141,6 +142,11 @@ impl State {
             self.power_lost = true;
             self.record(call, file, attempt.len, OpOutcome::Crash(point));
             return Err(DiskError::PowerLost.into());
+        }
+        if is_read_only {
+            self.count_refusal();
+        } else if let Some(fault) = attempt.fault {
+            self.is_journal_aborted |= self.aborts_journal(call.kind, fault);
         }
         let outcome = match (&result, attempt.injected) {
             (_, Some(fault)) => OpOutcome::Injected(fault),

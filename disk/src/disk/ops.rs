@@ -62,8 +62,10 @@ impl State {
         let is_torn = attempt.torn && self.profile.log == MetadataLog::None;
         let mut coins = is_torn.then(|| SimRng::new(self.draw(Draw::Torn, attempt, 0), "write"));
         let lands = |_| coins.as_mut().is_none_or(|coins| coins.below(2) == 1);
-        self.touch(inode)
-            .write(attempt.op, offset, &bytes[..fits], lands);
+        let rule = self.profile.failed_sync();
+        let file = self.touch(inode);
+        file.before_write(rule, offset..offset + fits as u64);
+        file.write(attempt.op, offset, &bytes[..fits], lands);
         attempt.len = fits as u64;
         Ok(fits)
     }
@@ -167,16 +169,15 @@ impl State {
         }
         // How much of the log this sync commits depends on what is pending, so ask before syncing.
         let commit = self.commit_of_sync(inode, mode, /* part */ None);
-        let mut file = self.touch(inode);
         if let Some(fault @ (FaultKind::Eio | FaultKind::Enospc)) = attempt.fault {
-            file.fail_sync();
-            *seen = file.failed_syncs;
+            self.fail_sync(inode);
+            *seen = self.file(inode).failed_syncs;
             return Err(attempt.inject(fault));
         }
         if attempt.fault.is_some_and(FaultKind::is_latent) {
             self.lose_sector(attempt, inode); // a lost or misdirected write: it causes no error
-            file = self.touch(inode);
         }
+        let file = self.touch(inode);
         file.sync();
         let seen_before = std::mem::replace(seen, file.failed_syncs);
         self.after_sync(inode);

@@ -125,6 +125,16 @@ impl Profile {
         self.growth == Growth::InBlock && self.name != Profile::EXT4_NOAUTODA.name
     }
 
+    /// What a failed sync leaves behind. It follows from how the filesystem writes data.
+    pub fn failed_sync(&self) -> FailedSync {
+        match self.tear {
+            Tear::Sector => FailedSync::KeepsSectors,
+            Tear::Block => FailedSync::KeepsPages,
+            Tear::Write => FailedSync::RevertsPages,
+            Tear::Journal => FailedSync::AbortsJournal,
+        }
+    }
+
     /// The names of all profiles, as an error message lists them.
     pub fn names() -> String {
         Profile::ALL.map(|profile| profile.name).join(", ")
@@ -150,6 +160,21 @@ impl FromStr for Profile {
         let unknown = || format!("no profile {text:?}; there are {}", Profile::names());
         Profile::by_name(text).ok_or_else(unknown)
     }
+}
+
+/// What becomes of a file's unsynced writes when its sync fails. A second sync never writes them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FailedSync {
+    /// Reads show them until they are evicted. A later write makes its whole page dirty again.
+    KeepsPages,
+    /// The same, but a later write saves only its own sectors: POSIX has no page size.
+    KeepsSectors,
+    /// They are undone in the page cache too. The file keeps its length.
+    RevertsPages,
+    /// After an I/O error of any sync, the filesystem is read-only until the power is cut. A lack
+    /// of space is like `KeepsPages`.
+    AbortsJournal,
 }
 
 /// In which order name operations persist.

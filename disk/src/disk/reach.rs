@@ -53,7 +53,8 @@ impl SimFs {
 
     /// A read-only disk has only one outcome, because nothing that is pending can persist.
     fn cut_if_read_only(&self) -> Option<SimFs> {
-        let copy = self.is_read_only().then(|| self.fork())?;
+        let loses_all = self.disk.state().read_only;
+        let copy = loses_all.then(|| self.fork())?;
         copy.power_cut_unreported(&Fates::Lose);
         Some(copy)
     }

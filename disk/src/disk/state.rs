@@ -58,6 +58,10 @@ pub(super) struct State {
     pub power_lost: bool,
     /// An error made the filesystem read-only, until the power is off.
     pub read_only: bool,
+    /// The same after a failed commit, except that pending changes may have reached the disk.
+    pub is_journal_aborted: bool,
+    /// See [`super::SimFs::limit_refusals`].
+    pub refusals_left: Option<u32>,
     /// See `write_back.rs`.
     pub has_written_back: bool,
     /// The faults and the power cut that are scheduled for future operations.
@@ -119,8 +123,13 @@ impl State {
         self.stop();
         self.power_lost = false;
         self.read_only = false;
+        self.is_journal_aborted = false;
         self.boot = 0;
         self.mutations = 0;
+    }
+
+    pub fn refuses_changes(&self) -> bool {
+        self.read_only || self.is_journal_aborted
     }
 
     pub fn is_live(&self, epoch: u64) -> bool {
@@ -132,6 +141,7 @@ impl State {
         let mut fork = State {
             armed: Armed::default(),
             sector_limit: None,
+            refusals_left: None,
             short_io: Ratio::default(),
             recording: false,
             records: Vec::new(),

@@ -37,7 +37,7 @@ impl State {
 
     /// `syncfs`.
     pub fn sync_volume(&mut self, volume: Volume) {
-        if self.read_only {
+        if self.refuses_changes() {
             return;
         }
         for inode in self.pending_inodes_on(volume) {

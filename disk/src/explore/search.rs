@@ -310,8 +310,9 @@ impl<S: SystemUnderTest> Search<'_, S> {
             add(hash(&[image, point.key]), Some(image), &crash_kind);
         }
         let units = predictor.units();
-        // If nothing is pending, a kill of the process leaves the same as a power cut.
-        if !units.is_empty() {
+        // If nothing is pending, a kill of the process leaves the same as a power cut. A
+        // read-only filesystem has to be mounted again before anything can recover on it.
+        if !units.is_empty() && !point.disk.is_read_only() {
             result.counts.states += 1;
             let image = point.disk.image_hash();
             // What is pending can still be lost later, so the IDs of its operations are in the key.

@@ -11,9 +11,7 @@ use afterimage_fs::{File, FileExt, Fs, SyncMode};
 use super::backed::stored;
 use super::bounds::Bounds;
 use super::{Detail, Disks, FileId, Node, Op, Recording};
-use crate::disk::{
-    Extents, FailTrigger, FaultKind, OpKind, OpenFile, Pattern, Process, Profile, SimFs,
-};
+use crate::disk::{Extents, OpenFile, Process, Profile, SimFs};
 
 /// The disk as the program found it: everything on it is durable.
 pub fn prepare(recording: &Recording, profile: Profile) -> io::Result<SimFs> {
@@ -236,18 +234,7 @@ impl<'a> Player<'a> {
                 data_only: true,
             } => self.file(*file)?.sync(SyncMode::Data)?,
             Op::Sync { file, .. } => self.file(*file)?.sync(SyncMode::All)?,
-            Op::SyncFailed { file } => {
-                self.disk.arm_fail(FailTrigger {
-                    pattern: Pattern {
-                        kind: Some(OpKind::Sync),
-                        name: "*".to_owned(),
-                    },
-                    nth: 1,
-                    fault: FaultKind::Eio,
-                });
-                // The sync is meant to fail.
-                let _ = self.file(*file)?.sync(SyncMode::All);
-            }
+            Op::SyncFailed { file } => self.file(*file)?.replay_failed_sync()?,
             Op::SyncDir { path } => process.sync_dir(Path::new(path))?,
             Op::SyncAll => process.sync_all()?,
             // These change no content, and make nothing durable.

@@ -30,8 +30,8 @@ fn a_store_is_not_restarted_on_a_read_only_filesystem() {
     let journaled = || with_faults(1).profile(Profile::EXT4_JOURNAL);
     explore(journaled(), Variant::Correct).assert();
     explore(journaled().seeds(200), Variant::Correct).assert();
-    // The second sync fails too, so nothing is acknowledged.
-    explore(journaled(), Variant::RetriesSync).assert();
+    // An endless retry must end in a finding.
+    failure(explore(journaled(), Variant::RetriesSync));
     let found = failure(explore(journaled(), Variant::IgnoresSyncError));
     assert!(!found.crashes.contains("kill"), "{found}");
 }

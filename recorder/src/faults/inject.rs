@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use afterimage_disk::disk::{Profile, Tear};
+use afterimage_disk::disk::{FailedSync, Profile};
 
 use super::target::{Effect, Target, can_fail, is_sync, site_of};
 use crate::capture::{Call, CallKind, Decision};
@@ -96,8 +96,7 @@ impl Injector {
                 self.on_disk(call)
             }
             Effect::Eio => {
-                // With the data in the journal, a failed sync is a failed commit, which aborts it.
-                if is_sync(call.kind) && self.profile.tear == Tear::Journal {
+                if is_sync(call.kind) && self.profile.failed_sync() == FailedSync::AbortsJournal {
                     self.disk = Disk::ReadOnly;
                 }
                 Decision::Fail(libc::EIO)

@@ -7,14 +7,14 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use afterimage_disk::disk::Tear;
+use afterimage_disk::disk::FailedSync;
 use afterimage_disk::numbers::plural;
 
 use super::inject::Injector;
 use super::target::{Planned, Target, is_sync};
-use super::{FaultSearch, Stop, describe, states};
+use super::{FaultSearch, Stop, describe};
 use crate::capture::{Call, CallKind, Decision, FaultHook};
-use crate::check::{Budget, Trouble};
+use crate::check::Budget;
 use crate::explore::Explore;
 use crate::lock;
 use crate::recording::{Frame, Op, Recording};
@@ -195,7 +195,6 @@ impl<'a> Launcher<'a> {
                 run = self.run(target, Injector::new(target, profile), long)?;
             }
             if run.fault.is_some() {
-                states::rewrite_whole_pages(&mut run.recording, profile).map_err(Trouble::Play)?;
                 return Ok(Some(run));
             }
         }
@@ -238,8 +237,8 @@ impl<'a> Launcher<'a> {
         let keeps_cache = first.killed
             || !is_sync(target.kind)
             || matches!(
-                self.explore.options.profile.tear,
-                Tear::Sector | Tear::Block
+                self.explore.options.profile.failed_sync(),
+                FailedSync::KeepsSectors | FailedSync::KeepsPages
             );
         let restart = (may_restart && keeps_cache).then(|| self.restart(&mut session, limit));
         let mut restart = restart.transpose()?;

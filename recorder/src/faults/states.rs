@@ -3,16 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::ops::{ControlFlow, Range};
 
-use afterimage_disk::disk::{Entry, Fates, Kind, Part, Profile, SimFs, Tear};
+use afterimage_disk::disk::{Fates, Part, Profile, SimFs};
 use afterimage_disk::explain::{Crash, Effect};
-use afterimage_disk::recording::{FileNames, Player, prepare};
+use afterimage_disk::recording::{Player, prepare};
 
 use crate::recording::{FileId, Op, Recording};
 
 const SECTOR: u64 = 512;
-pub(super) const PAGE: u64 = 4096;
+const PAGE: u64 = 4096;
 /// All subsets of this many pages of a failed sync are lost.
 const ALL_SUBSETS_MAX: usize = 4;
 /// Of more pages, this many are each lost alone and kept alone.
@@ -177,89 +176,6 @@ pub(super) fn maybe_stored_again(recording: &Recording, at: usize) -> BTreeSet<u
     let is_store = |event: &usize| op(*event).page().is_some_and(|(of, _)| of == file);
     let end = if (sync..at).any(is_sync) { sync } else { 0 };
     (0..end).filter(is_store).collect()
-}
-
-/// A write to a page makes all of it dirty again, so the next sync also saves what a failed one had
-/// left out. The simulated disk tracks sectors, and would lose the rest of the page. So such writes
-/// are widened to the page here. btrfs has reverted the page, and has nothing to save.
-pub(super) fn rewrite_whole_pages(recording: &mut Recording, profile: Profile) -> io::Result<()> {
-    let Some((sync, file)) = failed_sync(recording).filter(|_| profile.tear != Tear::Write) else {
-        return Ok(());
-    };
-    let mut failed = BTreeSet::new();
-    let mut writes = Vec::new();
-    for (index, event) in recording.events.iter().enumerate() {
-        let (start, end) = match &event.op {
-            Op::Write { offset, data, .. } if event.op.file() == Some(file) => {
-                (*offset, offset + data.len() as u64)
-            }
-            _ => continue,
-        };
-        let pages = start / PAGE..end.div_ceil(PAGE);
-        if index < sync {
-            // Widening to a page that an earlier sync has written changes nothing on the disk.
-            failed.extend(pages);
-        } else if pages.clone().filter(|page| failed.remove(page)).count() > 0 {
-            writes.push((index, pages.start * PAGE..pages.end * PAGE));
-        }
-    }
-    let mut widened = Vec::new();
-    let after_each = moments(
-        recording,
-        profile,
-        writes.iter().map(|(event, _)| event + 1),
-    )?;
-    for (moment, (event, range)) in after_each.zip(&writes) {
-        let names = FileNames::at(recording, event + 1);
-        let path = names.last(file);
-        if names.get(&path) == Some(file) {
-            let bytes = read(&moment?.disk, &path, range.clone());
-            widened.extend(bytes.map(|bytes| (*event, range.start, bytes)));
-        }
-    }
-    let details = recording.take_details();
-    for (event, start, bytes) in widened {
-        if let Op::Write { offset, data, .. } = &mut recording.events[event].op {
-            (*offset, *data) = (
-                start,
-                recording.data.len()..recording.data.len() + bytes.len(),
-            );
-            recording.data.extend(bytes);
-        }
-    }
-    recording.set_details(&details);
-    Ok(())
-}
-
-/// As much of the range as the file has.
-fn read(disk: &SimFs, path: &str, range: Range<u64>) -> Option<Vec<u8>> {
-    let entry = disk.entries().into_iter().find(|entry| entry.path == path);
-    let Some(Entry {
-        id,
-        kind: Kind::File { len, .. },
-        ..
-    }) = entry
-    else {
-        return None;
-    };
-    let end = range.end.min(len);
-    let mut bytes = vec![0; end.checked_sub(range.start)? as usize];
-    let _: ControlFlow<()> = disk.extents(id, PAGE as usize, |offset, piece| {
-        let (from, to) = (
-            offset.max(range.start),
-            end.min(offset + piece.len() as u64),
-        );
-        if from < to {
-            let shared = &piece[(from - offset) as usize..(to - offset) as usize];
-            bytes[(from - range.start) as usize..][..shared.len()].copy_from_slice(shared);
-        }
-        if offset < end {
-            ControlFlow::Continue(())
-        } else {
-            ControlFlow::Break(())
-        }
-    });
-    Some(bytes)
 }
 
 #[cfg(test)]

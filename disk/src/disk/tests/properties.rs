@@ -182,6 +182,10 @@ proptest! {
         seed in any::<u64>(),
     ) {
         let mut rig = run_steps(profile, &before);
+        if rig.disk.is_read_only() {
+            rig.disk.power_cut(&Fates::Random(seed));
+            rig = Rig::on(rig.disk);
+        }
         rig.run("create safe; write safe S1500; sync safe; sync_dir");
         for line in &after_it {
             let _ = rig.step(line);

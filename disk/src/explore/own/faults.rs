@@ -9,6 +9,8 @@ use crate::disk::{FailTrigger, FaultKind, OpKind, OpRecord, Pattern, SimFs, can_
 /// A disk that stays full refuses this many writes. It has a limit so that a store that waits for
 /// space comes to an end.
 const FULL_WRITES: u64 = 16;
+/// The same for a filesystem that a failed sync has made read-only, and a store that retries.
+const READ_ONLY_CALLS: u32 = 64;
 
 /// Makes the operations `first..=last` of one kind fail. Each process counts from 1. As in
 /// [`FailTrigger`], `Short` counts only the operations that can be short.
@@ -31,6 +33,7 @@ impl Fault {
     }
 
     pub fn arm(&self, disk: &SimFs) {
+        disk.limit_refusals(READ_ONLY_CALLS);
         for nth in self.first..=self.last {
             disk.arm_fail(FailTrigger {
                 pattern: Pattern {

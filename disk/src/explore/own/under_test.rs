@@ -233,7 +233,7 @@ impl<'a> StoreUnderTest<'a> {
             (disk, role) = (point.disk.fork(), Role::Recovery(point.promised));
             // A store that stops after a fault is usually restarted without a reboot.
             let one_kill_in = if after_fault.is_some() { 2 } else { 8 };
-            let kind = if rng.below(one_kill_in) == 0 {
+            let kind = if rng.below(one_kill_in) == 0 && !disk.is_read_only() {
                 disk.kill();
                 CrashKind::Kill
             } else {
