@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use afterimage_disk::disk::{CrashReport, Fates, OpKind, OpOutcome, Profile, SimFs};
+use afterimage_disk::disk::{CrashReport, FailedSync, Fates, OpKind, OpOutcome, Profile, SimFs};
 use afterimage_disk::rng::SimRng;
 use madsim::runtime::Handle;
 use madsim::task::{JoinHandle, NodeId};
@@ -175,7 +175,12 @@ impl Machine {
         }
         let was_running = state.process.take().is_some();
         let (now, mut log) = (self.time.elapsed(), lock(&self.log));
-        match state.next_kill.take().unwrap_or(state.config.on_kill) {
+        let mut crash = state.next_kill.take().unwrap_or(state.config.on_kill);
+        // Only a reboot ends an aborted journal. Without one, a random sync error would be for ever.
+        if state.profile.failed_sync() == FailedSync::AbortsJournal && state.fs.is_read_only() {
+            crash = Crash::PowerCut;
+        }
+        match crash {
             Crash::PowerCut if state.is_powered => {
                 let report = state.fs.power_cut(&Fates::Random(state.rng.next_u64()));
                 state.is_powered = false;

@@ -83,6 +83,25 @@ fn a_process_crash_keeps_the_page_cache_until_the_power_is_cut() {
 }
 
 #[test]
+fn a_node_whose_journal_has_aborted_is_rebooted_by_any_kill() {
+    use afterimage_madsim::{FaultKind, Profile};
+
+    test(|| async {
+        let node = Node::new();
+        node.disk
+            .configure(DiskConfig::new().profile(Profile::EXT4_JOURNAL));
+        node.disk.fail(FaultKind::Eio, "sync");
+        let sync = async { fs::File::create("file").await?.sync_all().await };
+        node.run(sync).await.unwrap_err();
+        let refusal = node.run(fs::write("file", "data")).await.unwrap_err();
+        assert_eq!(refusal.kind(), std::io::ErrorKind::ReadOnlyFilesystem);
+        node.disk.kill(Crash::Process);
+        node.restart();
+        node.run(fs::write("file", "data")).await.unwrap();
+    });
+}
+
+#[test]
 fn one_restart_is_one_power_cut_however_many_tasks_notice_it() {
     let report = test(|| async {
         let (node, without_files) = (Node::new(), Node::new());
