@@ -212,9 +212,10 @@ impl<S: StateMachine> Node<S> {
 
     /// Raft's followers do not talk to each other, so only the leader would notice a rollback.
     pub(super) fn tell_promises(&mut self) {
-        let Some((repairer, promised)) = self.repairer.as_ref().zip(self.raft.promised()) else {
+        let Some(repairer) = &self.repairer else {
             return;
         };
+        let promised = self.raft.promised().unwrap_or(repairer.memory.promised);
         let mut peers = self.peers();
         peers.retain(|id| {
             let session = repairer.sessions.get(id);
@@ -248,9 +249,8 @@ impl<S: StateMachine> Node<S> {
             repairer.memory.promised = promised;
         }
         // A message that has waited for a sync leaves before the core has heard of that sync.
-        let mut promised = repairer.memory.announced();
         if let Content::Raft(message) = &content {
-            promised.raise_to(promised_by(message));
+            repairer.memory.promised.raise_to(promised_by(message));
         }
         if let Some(session) = repairer.sessions.get_mut(&to) {
             session.told = repairer.memory.promised;
@@ -258,7 +258,7 @@ impl<S: StateMachine> Node<S> {
         let stamp = Stamp {
             from: repairer.memory.incarnation().nonce,
             to: repairer.admitted(to),
-            promised,
+            promised: repairer.memory.announced(),
             recall: repairer.recall,
             needs_clearance: self.raft.doubt().is_some() && !repairer.has_clearance,
         };
