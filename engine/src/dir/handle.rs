@@ -85,7 +85,7 @@ impl Handle {
         result.map_err(|e| self.error(op, e))
     }
 
-    pub fn error(&self, op: Op, source: io::Error) -> Error {
+    fn error(&self, op: Op, source: io::Error) -> Error {
         error(op, &*self.path, source)
     }
 

@@ -1,10 +1,8 @@
 //! Checks and restores the two files without which a member would doubt its votes: `hardstate` and
 //! `member`. No peer has their content, but a running member has it in memory.
 
-use std::io;
-
 use super::scrub::open_uncached;
-use crate::error::{Corruption, Op, Result};
+use crate::error::{Corruption, Result};
 use crate::hard_state::{self, HardStateFile};
 use crate::repair::aside;
 use crate::repair::file::{self, MemberFile};
@@ -38,8 +36,7 @@ async fn check_member(shared: &Shared) -> Result<()> {
         return Ok(());
     }
     // `Corruption` is released, and has no variant for this file.
-    let why = io::Error::new(io::ErrorKind::InvalidData, "a sector is damaged");
-    Err(handle.error(Op::Read, why))
+    Err(handle.corrupt(0, Corruption::DurableRecord))
 }
 
 /// Writes the damaged ones anew. No other task may run.
