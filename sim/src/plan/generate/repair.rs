@@ -216,6 +216,13 @@ impl Ordeal {
     /// Only the running members' memory has the state.
     fn all_snapshots(&mut self) {
         let at_ms = self.rng().between(6000, DURATION_MS - 1);
+        // A quiet cluster may have no snapshot yet.
+        let (target, damage) = (
+            self.generator.any_machine(),
+            damage_in("log-*", DamageKind::Rot),
+        );
+        self.generator
+            .push(at_ms, Action::Damage { target, damage });
         for target in self.members() {
             let damage = damage_in("snapshot", DamageKind::Rot);
             self.generator
