@@ -268,12 +268,9 @@ impl RepairCheck {
                 self.has_unnoticed_loss |=
                     member.gap.is_some() && member.lost == Some(Doubt::Votes);
                 if let Some((_, members)) = &model.node(id).membership {
-                    return member.telling.accepts(
-                        index,
-                        [id, sent.to],
-                        members,
-                        self.timeout_ticks,
-                    );
+                    return member
+                        .telling
+                        .accepts(index, id, members, self.timeout_ticks);
                 }
             }
             TraceEvent::Sent(sent) if sent.message.kind() == "append-rejected" => {

@@ -2,7 +2,7 @@
 //! talk to each other, so without this check the leader would be the only witness, and the loss of
 //! any number of entries would be excused while it is away.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_engine::{Index, Membership, NodeId};
 
@@ -18,13 +18,18 @@ pub(super) struct Telling {
     /// The first entry that it has appended since it last acknowledged a new one. Entries that it
     /// had at its start, it may have announced before any leader asked.
     appended: Option<Index>,
+    /// Who has got a message since that append, which may have carried the news already.
+    told: BTreeSet<NodeId>,
     /// For each voter, the tick of the first acknowledgement after the last message to it.
     untold_since: BTreeMap<NodeId, u64>,
 }
 
 impl Telling {
     pub fn appends(&mut self, index: Index) {
-        self.appended.get_or_insert(index);
+        if self.appended.is_none() {
+            self.appended = Some(index);
+            self.told.clear();
+        }
     }
 
     pub fn changes_role(&mut self) {
@@ -32,13 +37,14 @@ impl Telling {
     }
 
     pub fn sends_to(&mut self, id: NodeId) {
+        self.told.insert(id);
         self.untold_since.remove(&id);
     }
 
     pub fn accepts(
         &mut self,
         accepted: Index,
-        own_and_leader: [NodeId; 2],
+        own: NodeId,
         members: &Membership,
         timeout_ticks: u64,
     ) -> Judged {
@@ -47,7 +53,10 @@ impl Telling {
         }
         let voters = &members.voters;
         self.untold_since.retain(|id, _| voters.contains(id));
-        for id in voters.iter().filter(|id| !own_and_leader.contains(id)) {
+        for id in voters
+            .iter()
+            .filter(|id| **id != own && !self.told.contains(id))
+        {
             let since = *self.untold_since.entry(*id).or_insert(self.ticks);
             if self.ticks - since > UNTOLD_TIMEOUTS_MAX * timeout_ticks {
                 return Err(format!(
