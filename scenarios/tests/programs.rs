@@ -15,6 +15,7 @@ mod recorders;
 mod resume;
 mod servers;
 mod shell;
+mod tmpdir;
 mod verdicts;
 
 use std::fs;

@@ -6,5 +6,6 @@ mod hook;
 mod operations;
 mod programs;
 mod real_directory;
+mod signals;
 pub mod support;
 mod traced;

@@ -4,15 +4,10 @@ use std::fs;
 
 use afterimage_prerequisites::{program, require};
 
-use super::Shell;
-use crate::machine::{fuse, namespaces, ptrace, recorder};
+use super::{Shell, recorders};
+use crate::machine::{fuse, namespaces, recorder};
 
 const REFUSED: &str = "a change of your own files";
-
-fn recorders() -> impl Iterator<Item = &'static str> {
-    let fuse = fuse().is_ok().then_some("fuse");
-    fuse.into_iter().chain(ptrace().is_ok().then_some("ptrace"))
-}
 
 /// A shell with the directory `data`, which has the file `f`.
 fn with_data() -> Shell {

@@ -3,6 +3,8 @@
 use std::fs;
 
 use afterimage_prerequisites::require;
+use serde_json::Value;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::Shell;
 use crate::machine::recorder;
@@ -78,4 +80,36 @@ fn a_search_ends_after_max_findings() {
     assert_eq!(first["causes"].as_array().unwrap().len(), 1);
     assert_eq!(first["causes"][0]["kind"], "missing-sync");
     assert_eq!(first["complete"], false);
+}
+
+#[test]
+fn an_old_or_new_search_of_a_release_resumes_under_its_own_rule() {
+    /// What 0.1.0 hashes for `explore --old-or-new`. Its rule allowed backups, without an option.
+    const RELEASED: &str = "CrashCheckArgs { check: None, server: None, compare: CompareArgs { \
+        observe: None, in_between: false, old_or_new: true }, integrity: false, check_limit: 20s, \
+        private_network: false, known: [] }";
+    require!(recorder());
+    let shell = Shell::new();
+    let program = "sh -c 'mv save backup; sync; echo new > save; sync; rm backup'";
+    let record = format!("afterimage record -o a.rec --copy save -- {program}");
+    shell.run_expecting(&record, 0);
+    let explore = |more: &str| format!("afterimage explore a.rec --old-or-new --json - {more}");
+    let stop = |more: &str| {
+        let report = shell.json(&explore(&format!("--max-memory 64K {more}")), 3);
+        report["resume_file"].as_str().unwrap().to_owned()
+    };
+    shell.json(&explore(""), 1);
+
+    let ours = stop("--allow-backups");
+    shell.run_expecting(&explore(&format!("--resume {ours}")), 2);
+    let text = fs::read(shell.path().join(ours)).unwrap();
+    let mut file: Value = serde_json::from_slice(&text).unwrap();
+    file["options"] = format!("{:#018x}", xxh3_64(RELEASED.as_bytes())).into();
+    shell.script("released", &file.to_string());
+    let stopped_again = stop("--resume released");
+    for resume in ["released", "released --allow-backups", &stopped_again] {
+        let report = shell.json(&explore(&format!("--resume {resume}")), 0);
+        assert_eq!(report["complete"], true);
+        assert!(report["notes"].to_string().contains("--allow-backups"));
+    }
 }

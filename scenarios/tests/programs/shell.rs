@@ -7,6 +7,8 @@ use afterimage_prerequisites::write_script;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::machine::{fuse, ptrace};
+
 /// Saves three versions of a file, each renamed into place. `./save sync sync` syncs the file and
 /// the directory. `:`, the shell's no-op, leaves a sync out, so `./save : :` has two bugs.
 pub const SAVE: &str = "#!/bin/sh
@@ -27,6 +29,12 @@ found=$(cut -d ' ' -f 2 \"$1/settings\") || exit 1
 [ -n \"$found\" ] || { echo 'settings is empty'; exit 1; }
 [ \"$found\" -ge \"$saved\" ] || { echo \"version $saved is gone\"; exit 1; }
 ";
+
+/// The recorders that work on this machine.
+pub fn recorders() -> impl Iterator<Item = &'static str> {
+    let fuse = fuse().is_ok().then_some("fuse");
+    fuse.into_iter().chain(ptrace().is_ok().then_some("ptrace"))
+}
 
 pub struct Shell(TempDir);
 

@@ -1,0 +1,110 @@
+//! Programs that rename files between `$TMPDIR` and their directory.
+
+use std::os::unix::fs::MetadataExt;
+
+use afterimage_prerequisites::{program, require};
+use serde_json::Value;
+
+use super::{Shell, recorders};
+use crate::machine::recorder;
+
+const SAFE: &str = "sh -ec 't=$(mktemp); echo new > $t; sync $t; mv $t f; sync .'";
+
+fn shell() -> Shell {
+    let shell = Shell::new();
+    shell.run_expecting("mkdir tmp; echo old > f", 0);
+    shell
+}
+
+/// `before`: what precedes the command in its line.
+#[track_caller]
+fn test(shell: &Shell, before: &str, arguments: &str, status: i32) -> Value {
+    let test = "afterimage test --profile ext4 --json -";
+    let line = format!("export TMPDIR=$PWD/tmp; {before} {test} {arguments}");
+    shell.json(&line, status)
+}
+
+fn notes(report: &Value, text: &str) -> bool {
+    report["notes"].to_string().contains(text)
+}
+
+#[test]
+fn a_rename_from_tmpdir_is_atomic_and_needs_its_sync() {
+    require!(recorder());
+    let shell = shell();
+    for recorder in recorders() {
+        let safe = format!("--recorder {recorder} --copy f -- {SAFE}");
+        let report = test(&shell, "", &format!("--require-complete {safe}"), 0);
+        assert!(notes(&report, "$TMPDIR"), "{report}");
+        let report = test(&shell, "", &safe.replace("sync $t;", ""), 1);
+        assert_eq!(report["causes"][0]["kind"], "missing-sync", "{report}");
+    }
+}
+
+#[test]
+fn faults_are_injected_in_tmpdir() {
+    require!(recorder());
+    let shell = shell();
+    for recorder in recorders() {
+        let safe = format!("--recorder {recorder} --copy f --faults full -- {SAFE}");
+        test(&shell, "", &safe, 0);
+        let report = test(&shell, "", &safe.replace("> $t;", "> $t || :;"), 1);
+        assert_eq!(report["io_faults"]["findings"][0]["call"], "write");
+    }
+}
+
+#[test]
+fn neither_the_program_nor_a_check_finds_tmpdir_among_the_files() {
+    require!(recorder());
+    let shell = shell();
+    let program = SAFE.replace("sync .", "[ \"$(ls -A)\" = f ]");
+    for recorder in recorders() {
+        let options = format!("--recorder {recorder} --copy f --depth 2 --require-complete");
+        let arguments = format!("{options} --observe 'find; cat f' -- {program}");
+        test(&shell, "", &arguments, 0);
+    }
+}
+
+#[test]
+fn a_file_does_not_survive_in_tmpdir() {
+    require!(recorder());
+    let program = "sh -ec 't=$(mktemp); mv f $t; echo new > n; sync n; mv n f; sync .; rm $t'";
+    let arguments = format!("--copy f --allow-backups -- {program}");
+    assert!(notes(&test(&shell(), "", &arguments, 1), "$TMPDIR"));
+}
+
+#[test]
+fn a_program_that_fails_on_exdev_is_recorded_and_restarted() {
+    require!(recorder());
+    require!(program("perl"));
+    let program = "perl -e '$t = qq($ENV{TMPDIR}/$$); mkdir $t; rename $t, q(d) or die $!'";
+    for recorder in recorders() {
+        let arguments = format!("--recorder {recorder} --require-complete -- {program}");
+        for before in ["", "AFTERIMAGE_NO_NAMESPACES=1"] {
+            test(&shell(), before, &arguments, 0);
+        }
+    }
+}
+
+#[test]
+fn a_program_runs_again_only_with_the_same_input() {
+    require!(recorder());
+    let shell = shell();
+    test(&shell, "echo unread |", &format!("--copy f -- {SAFE}"), 0);
+    let needs_input = format!("--copy f -- {}", SAFE.replace("echo new", "grep sh"));
+    test(&shell, "< save", &needs_input, 0);
+    let takes_any = format!("--copy f -- {}", SAFE.replace("echo new", "cat"));
+    assert!(notes(&test(&shell, "echo new |", &takes_any, 1), "EXDEV"));
+}
+
+#[test]
+fn a_rename_that_fails_on_this_machine_fails_in_the_test() {
+    require!(recorder());
+    let shell = shell();
+    let other = require!(tempfile::tempdir_in("/dev/shm"));
+    let [ours, theirs] = [shell.path(), other.path()].map(|dir| dir.metadata().unwrap().dev());
+    require!((ours != theirs).then_some(()).ok_or("a second filesystem"));
+    let before = format!("TMPDIR={}", other.path().display());
+    let report = test(&shell, &before, &format!("--copy f -- {SAFE}"), 1);
+    assert!(notes(&report, "EXDEV"), "{report}");
+}
