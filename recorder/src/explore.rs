@@ -7,8 +7,10 @@ use afterimage_disk::explain::{Explained, Options, Progress, resume_search};
 use afterimage_disk::recording::finished;
 use afterimage_disk::shard::Shard;
 
+use crate::capture::notes::Note;
 use crate::check::{Budget, Check, Checker, Checking, Comparison, Trouble, trouble_in};
 use crate::limits::{self, MemoryWatch};
+use crate::omission::Omission;
 use crate::recording::Recording;
 use crate::recovery::{SecondCrashes, crash_recoveries};
 use crate::report::{TestReport, TestResult};
@@ -169,14 +171,12 @@ pub fn search_from<'a>(
     budget.raise_limit(explore.time);
     let (mut second, left_out) = crash_recoveries(recording, explore, &checker, &explained)?;
     second.is_complete &= explained.sound.len() < SOUND_MAX;
-    for what in left_out.into_iter().chain(checker.left_out()) {
+    let left_out = left_out.into_iter().chain(checker.left_out());
+    for what in left_out.chain(limits::left_out(recording, &end, budget.memory.as_ref())) {
         coverage.leave_out(what);
     }
-    for what in limits::left_out(recording, &end, budget.memory.as_ref()) {
-        coverage.leave_out(what);
-    }
-    if recording.notes.keys().any(|note| crate::leaves_out(note)) {
-        coverage.leave_out("crash states that the recording does not show: see its notes");
+    if Note::all_of(recording).any(Note::hides_states) {
+        coverage.leave_out(Omission::HiddenStates);
     }
     if checker.is_vacuous() {
         (coverage.power_cut_states, coverage.acknowledgements_tested) = (0, 0);

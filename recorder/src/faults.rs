@@ -22,10 +22,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use afterimage_disk::__private::verify_bytes;
 use afterimage_disk::explain::Progress;
-use afterimage_disk::numbers::{grouped, plural};
 
 use crate::check::{Budget, Checking, Trouble};
 use crate::explore::Explore;
+use crate::omission::{EarlyEnd, Omission};
 use crate::recording::Recording;
 use crate::report::TestResult;
 use crate::run::{Program, RecordError, Recorder};
@@ -111,36 +111,24 @@ impl<'a> FaultSearch<'a> {
         let ended = self.try_all(result, launcher, &budget, &mut tally, on_progress);
         verify_bytes(result.recording).map_err(Trouble::Play)?;
         recorder.close().map_err(RecordError::Io)?;
-        let untried = tally.report.targets - tally.report.tried - tally.not_reached;
+        let (all, missed) = (tally.report.targets, tally.not_reached);
+        let untried = all - tally.report.tried - missed;
         let why = if self.has_enough(&tally) {
-            let findings = plural(tally.findings as u64, "finding");
-            format!("the search ended after {findings}")
+            EarlyEnd::Findings(tally.findings as u64)
         } else {
-            "the search was stopped".to_owned()
+            EarlyEnd::Stopped
         };
-        let all = plural(tally.report.targets, "I/O fault");
-        match ended {
-            Ok(()) => (),
-            Err(Stop::Error(error)) => return Err(error),
-            Err(Stop::NotRepeatable(how)) => tally.leave_out(format!(
-                "all I/O faults: when the program is run again without one, {how}"
-            )),
-            Err(Stop::Stopped) if tally.report.plan.is_empty() => {
-                tally.leave_out(format!("all I/O faults: {why}"));
-            }
-            Err(Stop::Stopped) if untried > 0 => {
-                tally.leave_out(format!("{} of {all}: {why}", grouped(untried)));
-            }
-            Err(Stop::Stopped) => tally.leave_out(format!(
-                "some power cuts while the program handles an I/O error: {why}"
-            )),
+        if let Err(stop) = ended {
+            tally.left_out.insert(match stop {
+                Stop::Error(error) => return Err(error),
+                Stop::NotRepeatable(how) => Omission::NotRepeatable(how),
+                Stop::Stopped if tally.report.plan.is_empty() => Omission::AllFaults(why),
+                Stop::Stopped if untried > 0 => Omission::FaultsStopped { untried, all, why },
+                Stop::Stopped => Omission::HandlingStopped(why),
+            });
         }
-        if tally.not_reached > 0 {
-            tally.leave_out(format!(
-                "{} of {all}: the program did not make that call when it was run again",
-                grouped(tally.not_reached)
-            ));
-        }
+        let not_reached = Omission::FaultsNotReached { missed, all };
+        tally.left_out.extend((missed > 0).then_some(not_reached));
         let report = &mut result.report;
         for what in tally.left_out {
             report.leave_out(what);
@@ -218,17 +206,13 @@ impl<'a> FaultSearch<'a> {
             return Ok(());
         }
         for planned in targets {
-            match launcher.with_fault(planned, /* is_patient */ true)? {
-                Some(run) => {
-                    if let Some(failure) = judge.during_error_handling(&run, tally)? {
-                        judge.require_same_result(None, tally)?;
-                        self.add(launcher.with_stacks(run), &failure, tally)?;
-                    }
-                }
-                None => tally.leave_out(
-                    "some power cuts while the program handles an I/O error: it did not make \
-                     that call again",
-                ),
+            let Some(run) = launcher.with_fault(planned, /* is_patient */ true)? else {
+                tally.left_out.insert(Omission::HandlingNotReached);
+                continue;
+            };
+            if let Some(failure) = judge.during_error_handling(&run, tally)? {
+                judge.require_same_result(None, tally)?;
+                self.add(launcher.with_stacks(run), &failure, tally)?;
             }
         }
         Ok(())
@@ -258,17 +242,11 @@ struct Tally {
     findings: usize,
     /// One for each finding of `report`.
     recordings: Vec<Recording>,
-    left_out: BTreeSet<String>,
+    left_out: BTreeSet<Omission>,
     not_reached: u64,
     /// Failures that match a `--known` text.
     known: u64,
     slow_checks: u64,
     /// See `states::maybe_stored_again`.
     has_unseen_stores: bool,
-}
-
-impl Tally {
-    fn leave_out(&mut self, what: impl Into<String>) {
-        self.left_out.insert(what.into());
-    }
 }

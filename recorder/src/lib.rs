@@ -19,6 +19,7 @@ mod layout;
 mod limits;
 mod listener;
 mod mount;
+mod omission;
 mod originals;
 mod outside;
 mod recovery;

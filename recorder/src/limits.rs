@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::numbers::bytes_in_words;
 
+use crate::omission::Omission;
 use crate::recording::{BackedRecording, ReadError, Recording};
 use crate::{lock, sys};
 
@@ -119,16 +120,11 @@ pub(crate) fn left_out(
     recording: &Recording,
     end: &SimFs,
     memory: Option<&MemoryWatch>,
-) -> Vec<String> {
+) -> Vec<Omission> {
     let unsynced = recording.unsynced_max().filter(|_| end.has_written_back());
-    let unsynced = unsynced.map(bytes_in_words).map(|max| {
-        format!(
-            "some losses where more than {max} were unsynced (--max-unsynced): the oldest writes \
-             to a file were kept or lost together, and count as the last of them"
-        )
-    });
+    let unsynced = unsynced.map(Omission::Unsynced);
     let memory = memory.and_then(MemoryWatch::excess);
-    let memory = memory.map(|excess| format!("the rest of the search: {excess}"));
+    let memory = memory.map(|excess| Omission::Memory(excess.to_owned()));
     unsynced.into_iter().chain(memory).collect()
 }
 

@@ -14,7 +14,7 @@ use std::sync::Mutex;
 
 use libc::{c_int, c_long};
 
-use crate::capture::notes;
+use crate::capture::notes::Note;
 use crate::lock;
 use crate::originals::{CACHES, Originals, Stamp, is_in_cache, named};
 use crate::trace::{Call, Caller, SYS_FCHMODAT2, SYS_SETXATTRAT, in_modern_form};
@@ -188,7 +188,7 @@ impl Outside {
 
     /// A note on the refused changes, if there were any.
     pub fn refusal(&self) -> Option<String> {
-        list(notes::ORIGINAL, lock(&self.seen).refused.iter())
+        list(Note::Original, lock(&self.seen).refused.iter())
     }
 
     pub fn notes(&self) -> Vec<String> {
@@ -200,13 +200,13 @@ impl Outside {
                 && !path.starts_with("/proc")
                 && !path.starts_with("/sys")
         });
-        let changed = list(notes::ELSEWHERE, changed.map(|(path, _)| path));
-        let crossed = list(notes::CROSS_DEVICE, seen.crossed.iter());
+        let changed = list(Note::Elsewhere, changed.map(|(path, _)| path));
+        let crossed = list(Note::CrossDevice, seen.crossed.iter());
         [refusal, changed, crossed].into_iter().flatten().collect()
     }
 }
 
-fn list<'a>(note: &str, paths: impl Iterator<Item = &'a PathBuf>) -> Option<String> {
+fn list<'a>(note: Note, paths: impl Iterator<Item = &'a PathBuf>) -> Option<String> {
     let mut paths = paths.filter(|path| !is_in_cache(path, &CACHES)).peekable();
     paths.peek()?;
     Some(format!("{note} {}", named(paths.map(|it| it.display()))))

@@ -25,6 +25,7 @@ use crate::capture::Changes;
 use crate::check::{CheckRunner, Checker, Trouble, trouble_in};
 use crate::explore::Explore;
 use crate::layout::lay_out;
+use crate::omission::Omission;
 use crate::recording::{Detail, Existing, FileId, Node, Op, Recording};
 use crate::run::{Backend, Capture, Dir, RecordError};
 
@@ -71,7 +72,7 @@ pub(crate) fn crash_recoveries(
     explore: &Explore,
     checker: &Checker<'_>,
     first: &Explained,
-) -> Result<(SecondCrashes, BTreeSet<String>), Trouble> {
+) -> Result<(SecondCrashes, BTreeSet<Omission>), Trouble> {
     let mut second = SecondCrashes {
         recoveries: 0,
         failed: None,
@@ -88,7 +89,7 @@ pub(crate) fn crash_recoveries(
         .memory()
         .map(|it| it.allow_whole(recording.byte_count()))
     {
-        return Ok(all_left_out(format!("second power cuts: {why}")));
+        return Ok(all_left_out(Omission::RecoveriesTooLarge(why.to_string())));
     }
     // A crash that loses nothing is treated as a kill: the program's unsynced data is still cached
     // during the recovery, and the second crash may lose it. This is off if the first search had
@@ -104,7 +105,7 @@ pub(crate) fn crash_recoveries(
     let mut tracing = None;
     if let Capture::Ptrace(scratch, _) = &capture {
         let Some(parent) = runner.parent().map_err(Trouble::Play)? else {
-            return Ok(all_left_out(IN_PROCESS.to_owned()));
+            return Ok(all_left_out(Omission::RecoveriesInProcess));
         };
         tracing = Some(scratch.attach(parent).map_err(Trouble::Play)?);
     }
@@ -117,7 +118,7 @@ pub(crate) fn crash_recoveries(
         left_out: BTreeSet::new(),
     };
     if !with_kills {
-        recorder.leave_out("a power cut in the recovery from a kill, until the failures are fixed");
+        recorder.left_out.insert(Omission::RecoveriesFromKills);
     }
     let mut progress = Progress {
         explaining: false,
@@ -126,7 +127,7 @@ pub(crate) fn crash_recoveries(
     // `crash.at` counts the events before the crash, and `promised` the lines printed by then.
     for (crash, promised) in crashes {
         if !checker.go_on(&progress) {
-            recorder.leave_out(STOPPED);
+            recorder.left_out.insert(Omission::RecoveriesStopped);
             break;
         }
         progress.events = crash.at;
@@ -165,15 +166,15 @@ pub(crate) fn crash_recoveries(
         }
         progress.checks += explained.progress.checks;
         if !explained.complete && !checker.go_on(&progress) {
-            recorder.leave_out(STOPPED);
+            recorder.left_out.insert(Omission::RecoveriesStopped);
         } else {
-            for what in &outcome.coverage.left_out {
-                recorder.leave_out(&format!("in a second power cut, {what}"));
+            for what in outcome.coverage.left_out {
+                recorder.left_out.insert(Omission::InRecovery(what));
             }
         }
     }
     if lacks_library.load(Ordering::Relaxed) {
-        recorder.leave_out("the sync_file_range, syncfs and sync calls of recoveries: not seen");
+        recorder.left_out.insert(Omission::RecoverySyncs);
     }
     second.is_complete = recorder.left_out.is_empty();
     // The tracer ends with the processes of the check.
@@ -183,7 +184,7 @@ pub(crate) fn crash_recoveries(
     Ok((second, recorder.left_out))
 }
 
-fn all_left_out(why: String) -> (SecondCrashes, BTreeSet<String>) {
+fn all_left_out(why: Omission) -> (SecondCrashes, BTreeSet<Omission>) {
     let second = SecondCrashes {
         recoveries: 0,
         failed: None,
@@ -206,11 +207,6 @@ fn trouble(error: RecordError) -> Trouble {
     }
 }
 
-const IN_PROCESS: &str =
-    "second power cuts: ptrace can't record a check that is a closure; use FUSE or a command";
-
-const STOPPED: &str = "second power cuts in some recoveries: the search was stopped";
-
 /// Records what the user's check does to the files that a crash of the program left.
 struct RecoveryRecorder<'a, 'c> {
     program: &'a Recording,
@@ -218,14 +214,10 @@ struct RecoveryRecorder<'a, 'c> {
     capture: &'a Capture,
     runner: CheckRunner<'a>,
     check_limit: Duration,
-    left_out: BTreeSet<String>,
+    left_out: BTreeSet<Omission>,
 }
 
 impl RecoveryRecorder<'_, '_> {
-    fn leave_out(&mut self, what: &str) {
-        self.left_out.insert(what.to_owned());
-    }
-
     /// After a kill, the result continues the program's own recording. `None`: the check changed
     /// nothing, so a second crash would leave the same as the first.
     fn record(
@@ -259,13 +251,13 @@ impl RecoveryRecorder<'_, '_> {
         let verdict = self.runner.run(dir.path(), acks.path(), printed, limit)?;
         if !self.checker.may_end_with(&verdict, promised) {
             // It may have needed an operation that the recorder refuses, or more time.
-            self.leave_out("the rest of some recoveries: the check failed while it was recorded");
+            self.left_out.insert(Omission::RecoveryFailed);
         }
         if let Dir::Ptrace(traced, ..) = &dir
             && let Err(error) = traced.verify()
         {
             tracing::warn!(%error, "a recovery is left out");
-            self.leave_out("some recoveries: ptrace did not see all that the check did");
+            self.left_out.insert(Omission::RecoveryUnseen);
             return Ok(None);
         }
         let (changes, mut details) = dir.take_with_details();

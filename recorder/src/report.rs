@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::explore::Found;
 use crate::faults::FaultReport;
+use crate::omission::Omission;
 use crate::recording::Recording;
 use cause::Cause;
 
@@ -205,15 +206,13 @@ impl TestReport {
             (None, None) => (),
             (ours, theirs) => {
                 *ours = ours.take().or(theirs);
-                self.leave_out(
-                    "unknown: a shard of an earlier version did not record its coverage",
-                );
+                self.leave_out(Omission::UnknownCoverage);
             }
         }
         if let (Some(ours), Some(theirs)) = (&mut self.io_faults, other.io_faults)
             && !ours.merge(theirs)
         {
-            self.leave_out("some I/O faults: the program made other calls in each shard");
+            self.leave_out(Omission::ShardsDiffer);
         }
         self.level = self.level.or(other.level);
         self.depth = self.depth.or(other.depth);

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::content::Bytes;
-use super::notes;
+use super::notes::Note;
 use crate::recording::{By, Detail, Event, FileId, Op, Owner};
 
 /// The longest write that the kernel passes on in one piece.
@@ -125,8 +125,8 @@ impl Log {
     }
 
     /// Counts something that was refused, or that can't be recorded.
-    pub fn note(&mut self, what: impl Into<String>) {
-        let what = what.into();
+    pub fn note(&mut self, what: impl ToString) {
+        let what = what.to_string();
         tracing::debug!(what, "note");
         *self.notes.entry(what).or_default() += 1;
     }
@@ -205,7 +205,7 @@ impl Log {
             last_operation.is_some_and(|last| first_print.is_none_or(|first| last < first));
         let all_at_the_end = printed_only_after_work && self.printed.several_at_once;
         if all_at_the_end || self.printed.cut_mid_line {
-            self.note(notes::LATE_OUTPUT);
+            self.note(Note::LateOutput);
         }
         for program in std::mem::take(&mut self.without_library) {
             self.note(format!(

@@ -1,48 +1,75 @@
 //! The notes of a recording that other code looks for, or that both back ends make.
 
-pub const LATE_OUTPUT: &str =
-    "the program collects what it prints, so its promises count too late: have it flush each line";
-pub const LATE_MAP: &str = "a memory map is seen only when the kernel writes it back";
-pub const UNKNOWN_RANGE: &str = "an msync may have been taken for a sync of the whole file";
-pub const ORDERED_BATCH: &str =
-    "writes with O_DSYNC that were submitted together count as durable in the order of their batch";
+use std::fmt;
 
-pub const LARGE_MAP: &str = "ptrace sees the stores to a memory map of over 16 MiB too late: after the writes that follow them";
+use crate::recording::Recording;
 
-/// The beginning of the note that each recording by ptrace has.
-pub const PTRACE: &str = "recorded with ptrace";
+macro_rules! notes {
+    ($($name:ident = $stored:literal,)*) => {
+        #[derive(Debug, Clone, Copy, PartialEq)]
+        pub enum Note { $($name),* }
 
-pub const ONLY_LIBC_SYNCS: &str =
-    "without seccomp, sync_file_range, syncfs and sync are not seen unless libc makes them";
-pub const UNSEEN_SYNCS: &str = "sync_file_range, syncfs and sync are not seen on this machine";
+        const STORED: &[(Note, &str)] = &[$((Note::$name, $stored)),*];
+    };
+}
 
-pub const NAME_NOT_UTF8: &str = "refused: a name that is not UTF-8";
-pub const TARGET_NOT_UTF8: &str = "refused: a symbolic link whose target is not UTF-8";
-pub const DEVICE: &str = "refused: a device file";
-pub const LINK_TO_SPECIAL: &str = "refused: a hard link to what is not a regular file";
-pub const WHITEOUT: &str = "refused: a rename that leaves a whiteout";
-pub const EXTENDED_ATTRIBUTE: &str = "refused: the extended attribute";
-pub const OUTSIDE: &str = "refused: a change outside of the recorded directory";
-pub const IO_URING: &str = "refused: io_uring, whose requests ptrace can't see";
-pub const LIBAIO: &str = "refused: libaio (io_setup), whose requests ptrace can't see";
+// A recording stores a note as a text that begins like this. So the table is part of the file
+// format: add rows, and change none.
+notes! {
+    LateOutput = "the program collects what it prints, so its promises count too late: have it flush each line",
+    LateMap = "a memory map is seen only when the kernel writes it back",
+    UnknownRange = "an msync may have been taken for a sync of the whole file",
+    OrderedBatch = "writes with O_DSYNC that were submitted together count as durable in the order of their batch",
+    LargeMap = "ptrace sees the stores to a memory map of over 16 MiB too late: after the writes that follow them",
+    Ptrace = "recorded with ptrace",
+    OnlyLibcSyncs = "without seccomp, sync_file_range, syncfs and sync are not seen unless libc makes them",
+    UnseenSyncs = "sync_file_range, syncfs and sync are not seen on this machine",
+    NameNotUtf8 = "refused: a name that is not UTF-8",
+    TargetNotUtf8 = "refused: a symbolic link whose target is not UTF-8",
+    Device = "refused: a device file",
+    LinkToSpecial = "refused: a hard link to what is not a regular file",
+    Whiteout = "refused: a rename that leaves a whiteout",
+    ExtendedAttribute = "refused: the extended attribute",
+    Outside = "refused: a change outside of the recorded directory",
+    IoUring = "refused: io_uring, whose requests ptrace can't see",
+    Libaio = "refused: libaio (io_setup), whose requests ptrace can't see",
+    Original = "refused: a change of your own files:",
+    Elsewhere = "not tested: the changes of files outside of the recorded directory:",
+    CrossDevice = "a rename failed with EXDEV, because the recorded directory is a \
+        filesystem of its own. If the program then copies the file, a finding may not apply where both \
+        directories are on one filesystem. The other directory:",
+}
 
-pub const ORIGINAL: &str = "refused: a change of your own files:";
-pub const ELSEWHERE: &str = "not tested: the changes of files outside of the recorded directory:";
-pub const CROSS_DEVICE: &str = "a rename failed with EXDEV, because the recorded directory is a \
-    filesystem of its own. If the program then copies the file, a finding may not apply where both \
-    directories are on one filesystem. The other directory:";
+impl Note {
+    fn decode(stored: &str) -> Option<Note> {
+        let row = STORED.iter().find(|(_, start)| stored.starts_with(start));
+        row.map(|(note, _)| *note)
+    }
 
-/// Whether this note of a recording means that no search of it can be complete: the program may
-/// lose data in a way that the recording does not show.
+    pub fn all_of(recording: &Recording) -> impl Iterator<Item = Note> {
+        recording.notes.keys().filter_map(|it| Note::decode(it))
+    }
+
+    /// Whether the program may lose data in a way that the recording does not show.
+    pub fn hides_states(self) -> bool {
+        use Note::*;
+        match self {
+            LateOutput | LateMap | LargeMap | UnknownRange | OrderedBatch | Original
+            | CrossDevice => true,
+            Ptrace | OnlyLibcSyncs | UnseenSyncs | NameNotUtf8 | TargetNotUtf8 | Device
+            | LinkToSpecial | Whiteout | ExtendedAttribute | Outside | IoUring | Libaio
+            | Elsewhere => false,
+        }
+    }
+}
+
+impl fmt::Display for Note {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(STORED[*self as usize].1)
+    }
+}
+
+/// Whether this note of a recording means that no search of it can be complete.
 pub fn leaves_out(note: &str) -> bool {
-    let all = [
-        LATE_OUTPUT,
-        LATE_MAP,
-        LARGE_MAP,
-        UNKNOWN_RANGE,
-        ORDERED_BATCH,
-        ORIGINAL,
-        CROSS_DEVICE,
-    ];
-    all.iter().any(|start| note.starts_with(start))
+    Note::decode(note).is_some_and(Note::hides_states)
 }

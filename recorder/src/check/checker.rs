@@ -36,6 +36,7 @@ use super::verdicts::Verdicts;
 use super::{Budget, Check, CheckRunner, Trouble, Verdict};
 use crate::explore::Explore;
 use crate::lock;
+use crate::omission::Omission;
 use crate::originals::namesakes;
 use crate::recording::{Recording, Rights};
 use crate::scratch::ScratchDir;
@@ -50,7 +51,7 @@ pub(crate) struct Checker<'a> {
     /// Whether the observer shows the same at all acknowledgements.
     is_constant: AtomicBool,
     /// What it has turned out not to test.
-    doubt: OnceLock<&'static str>,
+    doubt: OnceLock<Omission>,
     /// Every line that the program printed.
     printed: Vec<String>,
     printed_bytes: Vec<Vec<u8>>,
@@ -203,10 +204,10 @@ impl<'a> Checker<'a> {
     }
 
     /// What the check can't test, as clauses for the report.
-    pub fn left_out(&self) -> Vec<String> {
+    pub fn left_out(&self) -> Vec<Omission> {
         match &self.expected {
             Some(Expected::OldOrNew(rules)) => rules.left_out(),
-            _ => Vec::from_iter(self.doubt.get().map(ToString::to_string)),
+            _ => Vec::from_iter(self.doubt.get().cloned()),
         }
     }
 

@@ -16,6 +16,7 @@ use afterimage_disk::lines::printable;
 
 use super::message::Failure;
 use super::{Checking, Verdict};
+use crate::omission::{Omission, Untestable};
 use crate::originals::named;
 use crate::recording::Recording;
 use history::History;
@@ -48,14 +49,6 @@ struct Rule {
     earlier: usize,
 }
 
-/// Why a file has no rule.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Untestable {
-    Recovered,
-    Dropped,
-    Appended,
-}
-
 #[derive(Default)]
 pub(crate) struct OldOrNew {
     rules: Vec<Rule>,
@@ -77,29 +70,12 @@ impl OldOrNew {
         Ok(all)
     }
 
-    /// What is not tested, as clauses for the report.
-    pub fn left_out(&self) -> Vec<String> {
+    pub fn left_out(&self) -> Vec<Omission> {
         if self.changed == 0 && self.left_out.is_empty() {
-            let all = "all crash states: the program changes no file that was there before it. \
-                       Put its files there with --copy, or test new ones with --observe";
-            return vec![all.to_owned()];
+            return vec![Omission::NoOldFileChanged];
         }
-        let clauses = self.left_out.iter().map(|(why, paths)| {
-            let why = match why {
-                Untestable::Recovered => {
-                    "changed in place as by a program that has a recovery of its own"
-                }
-                Untestable::Dropped => {
-                    "deleted or emptied, and no new file clearly takes the place"
-                }
-                Untestable::Appended => {
-                    "only appended to, and only its reader can tell whether a part will do"
-                }
-            };
-            let named = named(paths.iter());
-            format!("{named}: {why}. To test that, give --observe a command that prints the data")
-        });
-        clauses.collect()
+        let groups = self.left_out.iter();
+        Vec::from_iter(groups.map(|(why, paths)| Omission::Files(paths.clone(), *why)))
     }
 
     pub fn note(&self) -> Option<String> {

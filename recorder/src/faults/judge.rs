@@ -19,6 +19,7 @@ use super::states::{self, Loss};
 use super::{FaultSearch, Stop, Tally, describe};
 use crate::check::{Budget, Checker, Checking, Reference, Trouble, trouble_in};
 use crate::explore::Explore;
+use crate::omission::Omission;
 use crate::recording::Recording;
 use crate::report::TestResult;
 use crate::run::Run;
@@ -26,17 +27,6 @@ use crate::run::Run;
 /// Each process is checked after this many acknowledgements that follow the fault, after its last
 /// one, and at its end. A later checkpoint may repair the damage, so the end is not enough.
 const ACKS_MAX: usize = 3;
-
-const SETUP: &str = "I/O faults while the files are first written: the check fails after them, \
-    but also on the files from before the start; make it accept those";
-const WITHOUT_FAULT: &str = "some crashes after an I/O fault: the check fails after such a crash \
-    without a fault too";
-const RESTART: &str = "some restarts after an I/O fault: the check also fails when the program is \
-    restarted without a fault; make the workload continue where it stopped";
-const SKIPPED_LINE: &str = "wrong data after an I/O fault where the program skips a line and goes \
-    on: --observe has nothing to compare it with; write a --check";
-const NO_RESTART: &str = "some restarts after an I/O fault: the program also fails when it is \
-    restarted without a fault; make the workload continue where it stopped";
 
 pub(super) struct Failure {
     pub harm: Harm,
@@ -141,13 +131,10 @@ impl<'a> Judge<'a> {
             })?;
         judge.require_same_result(Some(&first), tally)?;
         if judge.has_crash_bugs {
-            tally.leave_out(
-                "the loss of unsynced data after an I/O fault, until the failures without a fault \
-                 are fixed",
-            );
+            tally.left_out.insert(Omission::UnsyncedAfterFault);
         }
         if !launcher.restarts() && search.checking.may_restart() {
-            tally.leave_out("the restarts after I/O faults: a restart hangs without a fault too");
+            tally.left_out.insert(Omission::RestartHangs);
         }
         Ok(judge)
     }
@@ -228,7 +215,7 @@ impl<'a> Judge<'a> {
         let result = body(&mut checks);
         checks.checker.verify()?;
         if fault.is_some() && checks.checker.has_skipped_line() {
-            tally.leave_out(SKIPPED_LINE);
+            tally.left_out.insert(Omission::SkippedLine);
         }
         tally.report.checks += checks.count;
         tally.known += checks.checker.set_aside();
@@ -262,7 +249,7 @@ impl<'a> Judge<'a> {
             is_suppressed = true;
             // Nothing is in doubt if the check says no more than that the files are not there yet.
             if rejected.acknowledged > 0 || self.initial.as_ref() != Some(&rejected.failure.says) {
-                tally.leave_out(why);
+                tally.left_out.insert(why);
             }
         }
         if let Some(restart) = &run.restart
@@ -278,7 +265,7 @@ impl<'a> Judge<'a> {
                 return Ok(self.ended_badly(run, restart, tally));
             }
             is_suppressed = true;
-            tally.leave_out(NO_RESTART);
+            tally.left_out.insert(Omission::RestartFails);
         }
         tally.report.suppressed += u64::from(is_suppressed);
         Ok(None)
@@ -404,7 +391,7 @@ impl<'a> Judge<'a> {
         rejected: &Rejected,
         killed: &mut Option<FaultRun>,
         tally: &mut Tally,
-    ) -> Result<Option<&'static str>, Stop> {
+    ) -> Result<Option<Omission>, Stop> {
         let Facts {
             loss,
             is_in_restart,
@@ -412,13 +399,13 @@ impl<'a> Judge<'a> {
         } = rejected.facts;
         match rejected.facts.blame() {
             Blame::Fault => return Ok(None),
-            Blame::Setup => return Ok(Some(SETUP)),
-            Blame::Crash => return Ok(Some(WITHOUT_FAULT)),
+            Blame::Setup => return Ok(Some(Omission::FaultsInSetup)),
+            Blame::Crash => return Ok(Some(Omission::FailsWithoutFault)),
             Blame::AskControl => (),
         }
         // A workload that can't be run twice may do anything to the files that it finds.
         if is_in_restart && !self.restarts_well(self.clean) {
-            return Ok(Some(RESTART));
+            return Ok(Some(Omission::RestartRejected));
         }
         let hides = |failing: &BTreeSet<Loss>| failing.iter().any(|other| *other <= loss);
         let control = usize::from(is_in_restart);
@@ -427,11 +414,11 @@ impl<'a> Judge<'a> {
         }
         let is_hidden = self.controls[control].as_ref().is_some_and(hides);
         if !is_in_restart {
-            return Ok(is_hidden.then_some(WITHOUT_FAULT));
+            return Ok(is_hidden.then_some(Omission::FailsWithoutFault));
         }
         let is_hidden =
             is_hidden || hides(&self.failing(self.killed(run, killed)?, true, tally)?);
-        Ok(is_hidden.then_some(RESTART))
+        Ok(is_hidden.then_some(Omission::RestartRejected))
     }
 
     fn killed<'k>(
@@ -499,7 +486,7 @@ impl<'a> Judge<'a> {
             .until_acknowledged(run.struck().call.event.saturating_sub(1));
         if self.search(self.clean, same_step, tally)?.is_some() {
             tally.report.suppressed += 1;
-            tally.leave_out(WITHOUT_FAULT);
+            tally.left_out.insert(Omission::FailsWithoutFault);
             return Ok(None);
         }
         Ok(Some(failure))
@@ -535,7 +522,7 @@ impl<'a> Judge<'a> {
                 return Err(Stop::Stopped);
             }
             for what in outcome.coverage.left_out {
-                tally.leave_out(format!("after an I/O fault, {what}"));
+                tally.left_out.insert(Omission::AfterFault(what));
             }
             return Ok(None);
         };

@@ -148,7 +148,7 @@ fn run(shared: &Shared, mount: &Mounted, jobs: &Receiver<Job>) {
         match jobs.recv_timeout(IDLE_TIMEOUT) {
             Ok(Job::Map { ino, then }) => {
                 if let Err(error) = open_mapped(shared, mount, ino) {
-                    let note = crate::capture::notes::LATE_MAP;
+                    let note = crate::capture::notes::Note::LateMap;
                     shared
                         .trees()
                         .note(INodeNo(ino), format!("{note}: {error}"));

@@ -24,7 +24,7 @@ use super::inode::Inode;
 use super::shared::{Shared, TTL, UNCACHED};
 use super::transfers::Write;
 use crate::capture::node::now;
-use crate::capture::notes;
+use crate::capture::notes::Note;
 use crate::capture::tree::{Intent, New, NewAttributes, Result};
 use crate::recording::Owner;
 
@@ -208,7 +208,7 @@ impl Filesystem for Requests {
             rustix::fs::FileType::Socket => New::Socket,
             _ => {
                 let answer = || reply.error(Errno::EPERM);
-                return self.refuse(request, parent, notes::DEVICE.into(), answer);
+                return self.refuse(request, parent, Note::Device.to_string(), answer);
             }
         };
         self.create_node(request, (parent, name), (new, mode), owner, reply);
@@ -237,7 +237,7 @@ impl Filesystem for Requests {
         reply: ReplyEntry,
     ) {
         let Some(target) = target.to_str() else {
-            let note = notes::TARGET_NOT_UTF8.into();
+            let note = Note::TargetNotUtf8.to_string();
             return self.refuse(request, parent, note, || reply.error(Errno::EILSEQ));
         };
         let new = New::Symlink(target.to_owned());
@@ -547,7 +547,7 @@ impl Filesystem for Requests {
         _: u32,
         reply: ReplyEmpty,
     ) {
-        let note = format!("{} {}", notes::EXTENDED_ATTRIBUTE, name.to_string_lossy());
+        let note = format!("{} {}", Note::ExtendedAttribute, name.to_string_lossy());
         self.refuse(request, ino, note, || reply.error(Errno::EOPNOTSUPP));
     }
 

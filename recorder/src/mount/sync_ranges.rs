@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Mutex;
 
 use super::syscall::blocked_in;
-use crate::capture::notes;
+use crate::capture::notes::Note;
 use crate::lock;
 
 #[derive(Default)]
@@ -46,7 +46,7 @@ impl SyncRanges {
             });
             return Coverage {
                 ranges: Some(Vec::from([range])),
-                note: is_batch.then(|| notes::ORDERED_BATCH.into()),
+                note: is_batch.then(|| Note::OrderedBatch.to_string()),
             };
         }
         if !data_only {
@@ -56,7 +56,7 @@ impl SyncRanges {
             Ok(ranges) => Coverage { ranges, note: None },
             Err(error) => Coverage {
                 ranges: None,
-                note: is_mapped.then(|| format!("{}: {error}", notes::UNKNOWN_RANGE)),
+                note: is_mapped.then(|| format!("{}: {error}", Note::UnknownRange)),
             },
         }
     }

@@ -15,7 +15,7 @@ use super::inode::{Inode, root_of};
 use crate::capture::log::Caller;
 use crate::capture::node::{Dir, Kind, Node};
 use crate::capture::tree::{Intent, New, NewAttributes, ROOT, Result, Tree};
-use crate::capture::{Show, notes, owner};
+use crate::capture::{Show, notes::Note, owner};
 use crate::recording::Owner;
 
 #[derive(Default)]
@@ -66,7 +66,7 @@ impl Trees {
             Inode::Root => {
                 // With several trees, it is unknown which recording should get the note.
                 if let (1, Some(tree)) = (self.trees.len(), self.trees.values_mut().next()) {
-                    tree.log.note(notes::OUTSIDE);
+                    tree.log.note(Note::Outside);
                 }
                 Err(Errno::EACCES)
             }

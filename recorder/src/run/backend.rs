@@ -11,7 +11,7 @@ use super::RecordError;
 use super::supervisor::Supervised;
 use crate::capture::log::StackReader;
 use crate::capture::tree::Tree;
-use crate::capture::{Changes, Show, notes, owner};
+use crate::capture::{Changes, Show, notes::Note, owner};
 use crate::listener::Listener;
 use crate::mount::{self, Mount};
 use crate::outside::{Outside, read_real_link};
@@ -37,8 +37,7 @@ pub enum Backend {
 impl Backend {
     /// The one that made a recording of a program.
     pub fn of(recording: &Recording) -> Backend {
-        let mut all = recording.notes.keys();
-        if all.any(|note| note.starts_with(notes::PTRACE)) {
+        if Note::all_of(recording).any(|note| note == Note::Ptrace) {
             Backend::Ptrace
         } else {
             Backend::Fuse
@@ -195,8 +194,8 @@ impl Dir<'_> {
                 dir.with_tree(|tree| match (saw_raw_syncs, has_library) {
                     // The syncs of programs without the library were seen after all.
                     (true, _) => tree.log.without_library.clear(),
-                    (false, true) => tree.log.note(notes::ONLY_LIBC_SYNCS),
-                    (false, false) => tree.log.note(notes::UNSEEN_SYNCS),
+                    (false, true) => tree.log.note(Note::OnlyLibcSyncs),
+                    (false, false) => tree.log.note(Note::UnseenSyncs),
                 });
                 Ok(end)
             }
@@ -214,7 +213,7 @@ impl Dir<'_> {
                 })?;
                 dir.verify()?;
                 let because = without_fuse.map_or("", |_| ", because FUSE can't be mounted here");
-                let note = format!("{}{because}", notes::PTRACE);
+                let note = format!("{}{because}", Note::Ptrace);
                 dir.with_tree(|tree| tree.log.notes.insert(note, /* count */ 1));
                 Ok(end)
             }

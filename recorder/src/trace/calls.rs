@@ -19,7 +19,7 @@ use super::filter::{SYS_FCHMODAT2, SYS_SETXATTRAT};
 use super::mirror::{Mirror, Output, identity};
 use super::ptrace::Call;
 use super::transfers::Write;
-use crate::capture::notes;
+use crate::capture::notes::Note;
 use crate::capture::tree::New;
 use crate::mount::codes::IS_OUTPUT;
 use crate::outside::read_real_link;
@@ -155,8 +155,8 @@ impl Decoder<'_> {
             }
             (libc::SYS_ioctl, [file, request, ..]) => return self.ioctl(file, request as u32),
             // Their requests would bypass the tracer. Programs fall back to ordinary calls.
-            (libc::SYS_io_uring_setup, _) => return self.noted(notes::IO_URING, libc::ENOSYS),
-            (libc::SYS_io_setup, _) => return self.noted(notes::LIBAIO, libc::ENOSYS),
+            (libc::SYS_io_uring_setup, _) => return self.noted(Note::IoUring, libc::ENOSYS),
+            (libc::SYS_io_setup, _) => return self.noted(Note::Libaio, libc::ENOSYS),
             _ => {
                 let action = self.transfer(number, args);
                 let action = action.or_else(|| self.names(number, args));
@@ -166,7 +166,7 @@ impl Decoder<'_> {
         Some(Action::Run(operation))
     }
 
-    fn noted(&mut self, note: &str, errno: c_int) -> Option<Action> {
+    fn noted(&mut self, note: impl ToString, errno: c_int) -> Option<Action> {
         self.mirror.tree.log.note(note);
         refuse(errno)
     }
@@ -248,10 +248,10 @@ impl Decoder<'_> {
             Place::Inside(name) if name.name.to_str().is_none() => {
                 let operation = operation(name);
                 let removes = matches!(operation, Operation::Unlink(_) | Operation::RemoveDir(_));
-                (!removes).then(|| self.noted(notes::NAME_NOT_UTF8, libc::EILSEQ))?
+                (!removes).then(|| self.noted(Note::NameNotUtf8, libc::EILSEQ))?
             }
             Place::Inside(name) => Some(Action::Run(operation(name))),
-            Place::Around => self.noted(notes::OUTSIDE, libc::EACCES),
+            Place::Around => self.noted(Note::Outside, libc::EACCES),
         }
     }
 
@@ -313,7 +313,7 @@ impl Decoder<'_> {
                         self.change(place, |name| Operation::Create(name, New::Symlink(to)))
                     }
                     (Err(_), Place::Outside) => None,
-                    (Err(_), _) => self.noted(notes::TARGET_NOT_UTF8, libc::EILSEQ),
+                    (Err(_), _) => self.noted(Note::TargetNotUtf8, libc::EILSEQ),
                 }
             }
             (libc::SYS_mknodat, [dir, name, mode, ..]) => {
@@ -322,7 +322,7 @@ impl Decoder<'_> {
                     libc::S_IFIFO => New::Fifo,
                     libc::S_IFSOCK => New::Socket,
                     _ if matches!(self.place_at(dir, name)?, Place::Outside) => return None,
-                    _ => return self.noted(notes::DEVICE, libc::EPERM),
+                    _ => return self.noted(Note::Device, libc::EPERM),
                 };
                 self.create(caller.path(dir, name)?, new)
             }
@@ -344,7 +344,7 @@ impl Decoder<'_> {
                 match (self.place_at(from_dir, from)?, self.place_at(to_dir, to)?) {
                     (Place::Outside, Place::Outside) => None,
                     _ if flags.contains(RenameFlags::RENAME_WHITEOUT) => {
-                        self.noted(notes::WHITEOUT, libc::EINVAL)
+                        self.noted(Note::Whiteout, libc::EINVAL)
                     }
                     (Place::Inside(from), to @ Place::Inside(_)) => {
                         self.change(to, |to| Operation::Rename(from, to, flags))
@@ -368,7 +368,7 @@ impl Decoder<'_> {
                     (Some(from), to @ Place::Inside(_)) => {
                         match self.mirror.tree.file_id(from.node) {
                             Ok(_) => self.change(to, |to| Operation::Link(from.node, to)),
-                            Err(_) => self.noted(notes::LINK_TO_SPECIAL, libc::EPERM),
+                            Err(_) => self.noted(Note::LinkToSpecial, libc::EPERM),
                         }
                     }
                     _ => refuse(libc::EXDEV),
@@ -433,10 +433,10 @@ impl Decoder<'_> {
         self.at(dir, name, flags)?;
         let note = format!(
             "{} {}",
-            notes::EXTENDED_ATTRIBUTE,
+            Note::ExtendedAttribute,
             self.caller.string(key)?.display()
         );
-        self.noted(&note, libc::EOPNOTSUPP)
+        self.noted(note, libc::EOPNOTSUPP)
     }
 
     fn memory(&mut self, number: i64, args: [u64; 6]) -> Option<Operation> {

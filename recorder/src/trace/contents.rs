@@ -12,7 +12,7 @@ use rustix::fs::{Access, OFlags, SeekFrom, access, fcntl_setfl, seek};
 use super::mirror::Mirror;
 use crate::capture::log::{Caller, WHOLE_WRITE, WriteInfo};
 use crate::capture::node::Kind;
-use crate::capture::notes;
+use crate::capture::notes::Note;
 use crate::capture::tree::{ROOT, Tree};
 
 const PAGE: u64 = 4096;
@@ -133,7 +133,7 @@ impl Mirror {
         }
         if from > 0 {
             if is_behind {
-                tree.log.note(notes::LARGE_MAP);
+                tree.log.note(Note::LargeMap);
             }
             let metadata = pin.file.metadata()?;
             self.refresh(node, &metadata);

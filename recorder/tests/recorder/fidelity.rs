@@ -182,3 +182,22 @@ fn printed_bytes_reach_the_check_unchanged() {
     let check = Check::Command("[ ! -s \"$2\" ] || cmp \"$1/f\" \"$2\" #".into());
     assert_eq!(findings(&recording, check), 0);
 }
+
+#[test]
+fn the_stored_notes_of_releases_keep_their_meaning() {
+    for stored in [
+        "the program collects what it prints, so its promises count too late: have it flush each line",
+        "a memory map is seen only when the kernel writes it back",
+        "an msync may have been taken for a sync of the whole file",
+        "writes with O_DSYNC that were submitted together count as durable in the order of their batch",
+        "ptrace sees the stores to a memory map of over 16 MiB too late: after the writes that follow them",
+    ] {
+        assert!(leaves_out(stored), "{stored}");
+        assert!(leaves_out(&format!("{stored}: a detail")), "{stored}");
+    }
+    let traced = "recorded with ptrace, because FUSE can't be mounted here";
+    let mut recording = afterimage_recorder::recording::Recording::default();
+    recording.notes.insert(traced.to_owned(), 1);
+    assert_eq!(Backend::of(&recording), Backend::Ptrace);
+    assert!(!leaves_out(traced));
+}

@@ -8,7 +8,7 @@ use fuser::{Errno, FileType, RenameFlags};
 
 use super::{NAME_LEN_MAX, New, Result, Tree};
 use crate::capture::node::{Dir, File, Kind, Node, now};
-use crate::capture::notes;
+use crate::capture::notes::Note;
 use crate::recording::{Op, Owner};
 
 impl Tree {
@@ -26,7 +26,7 @@ impl Tree {
         }
         let text = name.to_str().map(str::to_owned);
         text.ok_or_else(|| {
-            self.log.note(notes::NAME_NOT_UTF8);
+            self.log.note(Note::NameNotUtf8);
             Errno::EILSEQ
         })
     }
@@ -121,7 +121,7 @@ impl Tree {
             id, recorded_mode, ..
         }) = self.node(ino)?.kind
         else {
-            self.log.note(notes::LINK_TO_SPECIAL);
+            self.log.note(Note::LinkToSpecial);
             return Err(Errno::EPERM);
         };
         self.link_node(ino, parent, &name)?;
@@ -224,7 +224,7 @@ impl Tree {
             return Ok(());
         }
         if flags.contains(RenameFlags::RENAME_WHITEOUT) {
-            self.log.note(notes::WHITEOUT);
+            self.log.note(Note::Whiteout);
             return Err(Errno::EINVAL);
         }
         if let Some(replaced) = replaced {

@@ -14,12 +14,7 @@ use crate::check::message::Failure;
 use crate::check::observe::{Moment, Observation, Observer, closest_difference, difference};
 use crate::check::{Trouble, Verdict};
 use crate::lock;
-
-const SHOWS_NO_LOSS: &str = "whether any data survives: --observe prints the same for the program's \
-    files and for an empty directory, as the reader of a cache does. So only damaged files are found";
-const PRINTS_EARLY: &str = "whether acknowledged data is durable: --observe shows \
-    nothing new at the first line and more after the last, so the program may print before it \
-    saves. Print a line after each commit, or write a --check";
+use crate::omission::Omission;
 
 /// Why a comparison has no result.
 pub(super) enum Halt {
@@ -177,7 +172,7 @@ impl Checker<'_> {
                 let is_early =
                     look(start)? == look(first)? && look(&others[others.len() - 1])? != at_end;
                 if is_early {
-                    self.doubt.get_or_init(|| PRINTS_EARLY);
+                    self.doubt.get_or_init(|| Omission::PrintsEarly);
                 }
             }
             for mark in others {
@@ -191,7 +186,7 @@ impl Checker<'_> {
             }
             // The reader of a cache makes again what is missing, and may still fail on what is damaged.
             if !at_end.output.is_empty() && self.has_opened.load(Ordering::Relaxed) {
-                self.doubt.get_or_init(|| SHOWS_NO_LOSS);
+                self.doubt.get_or_init(|| Omission::ShowsNoLoss);
                 return Ok(false);
             }
             let what = if at_end.output.is_empty() {

@@ -1,0 +1,154 @@
+//! Each reason for which a test of a program can be incomplete, beyond those of the search itself.
+//! A reason becomes a clause only when it enters the report.
+
+use afterimage_disk::numbers::{bytes_in_words, grouped, plural};
+
+use crate::originals::named;
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub(crate) enum Omission {
+    // The recording, and the limits.
+    #[error("crash states that the recording does not show: see its notes")]
+    HiddenStates,
+    #[error(
+        "some losses where more than {} were unsynced (--max-unsynced): the oldest writes to a \
+         file were kept or lost together, and count as the last of them",
+        bytes_in_words(*.0)
+    )]
+    Unsynced(u64),
+    #[error("the rest of the search: {0}")]
+    Memory(String),
+
+    // `--observe` and `--old-or-new`.
+    #[error(
+        "whether any data survives: --observe prints the same for the program's files and for an \
+         empty directory, as the reader of a cache does. So only damaged files are found"
+    )]
+    ShowsNoLoss,
+    #[error(
+        "whether acknowledged data is durable: --observe shows nothing new at the first line and \
+         more after the last, so the program may print before it saves. Print a line after each \
+         commit, or write a --check"
+    )]
+    PrintsEarly,
+    #[error(
+        "all crash states: the program changes no file that was there before it. Put its files \
+         there with --copy, or test new ones with --observe"
+    )]
+    NoOldFileChanged,
+    #[error(
+        "{files}: {1}. To test that, give --observe a command that prints the data",
+        files = named(.0.iter())
+    )]
+    Files(Vec<String>, Untestable),
+
+    // Second crashes.
+    #[error("second power cuts: {0}")]
+    RecoveriesTooLarge(String),
+    #[error(
+        "second power cuts: ptrace can't record a check that is a closure; use FUSE or a command"
+    )]
+    RecoveriesInProcess,
+    #[error("a power cut in the recovery from a kill, until the failures are fixed")]
+    RecoveriesFromKills,
+    #[error("in a second power cut, {0}")]
+    InRecovery(String),
+    #[error("second power cuts in some recoveries: the search was stopped")]
+    RecoveriesStopped,
+    #[error("some recoveries: ptrace did not see all that the check did")]
+    RecoveryUnseen,
+    #[error("the rest of some recoveries: the check failed while it was recorded")]
+    RecoveryFailed,
+    #[error("the sync_file_range, syncfs and sync calls of recoveries: not seen")]
+    RecoverySyncs,
+
+    // I/O faults.
+    #[error(
+        "{} of {}: {why}",
+        grouped(*.untried), plural(*.all, "I/O fault")
+    )]
+    FaultsStopped {
+        untried: u64,
+        all: u64,
+        why: EarlyEnd,
+    },
+    #[error(
+        "{} of {}: the program did not make that call when it was run again",
+        grouped(*.missed), plural(*.all, "I/O fault")
+    )]
+    FaultsNotReached { missed: u64, all: u64 },
+    #[error(
+        "I/O faults while the files are first written: the check fails after them, but also on \
+         the files from before the start; make it accept those"
+    )]
+    FaultsInSetup,
+    #[error("after an I/O fault, {0}")]
+    AfterFault(String),
+    #[error("all I/O faults: {0}")]
+    AllFaults(EarlyEnd),
+    #[error("all I/O faults: when the program is run again without one, {0}")]
+    NotRepeatable(String),
+    #[error(
+        "some crashes after an I/O fault: the check fails after such a crash without a fault too"
+    )]
+    FailsWithoutFault,
+    #[error(
+        "some power cuts while the program handles an I/O error: it did not make that call again"
+    )]
+    HandlingNotReached,
+    #[error("some power cuts while the program handles an I/O error: {0}")]
+    HandlingStopped(EarlyEnd),
+    #[error(
+        "some restarts after an I/O fault: the check also fails when the program is restarted \
+         without a fault; make the workload continue where it stopped"
+    )]
+    RestartRejected,
+    #[error(
+        "some restarts after an I/O fault: the program also fails when it is restarted without a \
+         fault; make the workload continue where it stopped"
+    )]
+    RestartFails,
+    #[error(
+        "the loss of unsynced data after an I/O fault, until the failures without a fault are \
+         fixed"
+    )]
+    UnsyncedAfterFault,
+    #[error("the restarts after I/O faults: a restart hangs without a fault too")]
+    RestartHangs,
+    #[error(
+        "wrong data after an I/O fault where the program skips a line and goes on: --observe has \
+         nothing to compare it with; write a --check"
+    )]
+    SkippedLine,
+
+    // Merged shards.
+    #[error("unknown: a shard of an earlier version did not record its coverage")]
+    UnknownCoverage,
+    #[error("some I/O faults: the program made other calls in each shard")]
+    ShardsDiffer,
+}
+
+impl From<Omission> for String {
+    fn from(omission: Omission) -> String {
+        omission.to_string()
+    }
+}
+
+/// Why `--old-or-new` has no rule for a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub(crate) enum Untestable {
+    #[error("changed in place as by a program that has a recovery of its own")]
+    Recovered,
+    #[error("deleted or emptied, and no new file clearly takes the place")]
+    Dropped,
+    #[error("only appended to, and only its reader can tell whether a part will do")]
+    Appended,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub(crate) enum EarlyEnd {
+    #[error("the search ended after {}", plural(*.0, "finding"))]
+    Findings(u64),
+    #[error("the search was stopped")]
+    Stopped,
+}
