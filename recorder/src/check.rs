@@ -1,26 +1,31 @@
 //! The user's check: what it may be, and how it is run on the files that a crash left.
 //!
-//! [`Checker`] writes each state of the simulated disk to real files. [`CheckRunner`] runs the
-//! check on them, under a `supervisor` and in the `isolation` that the system allows. The modules
-//! `verdicts` and `state_dir` avoid redundant work. `compare` has the checks that nobody has to write.
+//! [`Checker`] takes the verdict on each state from an `oracle`. `compare` has the two that nobody
+//! has to write. An oracle with a command has an [`Executor`], which writes `states` to real files.
+//! [`CheckRunner`] runs the command on them, in the `isolation` that the system allows. The modules
+//! `verdicts` and `state_dir` avoid redundant work.
 
 mod budget;
 mod checker;
 mod compare;
+mod executor;
 mod isolation;
 mod listeners;
 mod message;
 mod observe;
 mod old_or_new;
+mod oracle;
 mod patch;
 mod place;
 mod process;
 mod runner;
 mod server;
 mod state_dir;
+mod states;
 mod supervisor;
 mod verdicts;
 mod watch;
+mod written;
 
 use std::ffi::OsString;
 use std::fmt;
@@ -30,9 +35,10 @@ use std::sync::Arc;
 pub(crate) use budget::Budget;
 pub(crate) use checker::{Checker, trouble_in};
 pub use compare::{Checking, Comparison};
-pub(crate) use compare::{Reference, remark};
+pub(crate) use compare::{Expected, Reference, remark};
+pub(crate) use executor::Executor;
 pub use isolation::Isolation;
-pub(crate) use message::Failure;
+pub(crate) use message::Rejection;
 pub(crate) use runner::CheckRunner;
 pub use supervisor::kill_checks_and_exit;
 
@@ -52,7 +58,7 @@ pub enum Check {
 }
 
 /// The result of a check. The error says what is wrong with the files.
-type Verdict = Result<(), message::Failure>;
+type Verdict = Result<(), message::Rejection>;
 
 /// A check in the same process.
 pub type Function = dyn Fn(&Path, &[String]) -> Result<(), String> + Send + Sync;

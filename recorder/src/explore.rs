@@ -8,7 +8,7 @@ use afterimage_disk::recording::finished;
 use afterimage_disk::shard::Shard;
 
 use crate::capture::notes::Note;
-use crate::check::{Budget, Check, Checker, Checking, Comparison, Trouble, trouble_in};
+use crate::check::{Budget, Check, Checker, Checking, Comparison, Expected, Trouble, trouble_in};
 use crate::limits::{self, MemoryWatch};
 use crate::omission::Omission;
 use crate::recording::Recording;
@@ -149,7 +149,8 @@ pub fn search_from<'a>(
     let mut budget = Budget::new(explore.time - kept_for_second, watch);
     budget.earlier = Some(earlier);
     budget.memory = Some(MemoryWatch::new(checking.limits));
-    let checker = Checker::new(explore, checking, recording, &budget)?;
+    let expected = Expected::of(checking, recording).map_err(Trouble::Play)?;
+    let checker = Checker::new(explore, checking, expected, recording, &budget)?;
     let end = finished(recording, profile).map_err(Trouble::Play)?;
     let begun = checker.begin(&end);
     checker.verify().and(begun)?;
@@ -157,7 +158,7 @@ pub fn search_from<'a>(
         sound_max,
         ..explore.options
     };
-    if checker.is_vacuous() {
+    if checker.oracle.is_vacuous() {
         (options.safe_events, options.then_posix) = (recording.events.len(), false);
     }
     let outcome = resume_search(recording, options, &checker, &earlier.checkpoint);
@@ -171,17 +172,17 @@ pub fn search_from<'a>(
     budget.raise_limit(explore.time);
     let (mut second, left_out) = crash_recoveries(recording, explore, &checker, &explained)?;
     second.is_complete &= explained.sound.len() < SOUND_MAX;
-    let left_out = left_out.into_iter().chain(checker.left_out());
+    let caveats = checker.oracle.caveats(&explained.findings)?;
+    let left_out = left_out.into_iter().chain(caveats.left_out);
     for what in left_out.chain(limits::left_out(recording, &end, budget.memory.as_ref())) {
         coverage.leave_out(what);
     }
     if Note::all_of(recording).any(Note::hides_states) {
         coverage.leave_out(Omission::HiddenStates);
     }
-    if checker.is_vacuous() {
+    if checker.oracle.is_vacuous() {
         (coverage.power_cut_states, coverage.acknowledgements_tested) = (0, 0);
     }
-    let warnings = checker.warnings(&explained.findings)?;
     let found = Found {
         explained,
         second,
@@ -199,13 +200,13 @@ pub fn search_from<'a>(
         restarts: comparison.is_none() && matches!(explore.check, Check::Restart(_)),
         comparison: comparison.map(|comparison| comparison.name().to_owned()),
         integrity: explore.integrity,
-        warnings,
+        warnings: caveats.warnings,
         shard: Some(options.shard).filter(|shard| *shard != Shard::ALL),
         ..TestReport::of(recording, &found, profile.name)
     };
     checker.verify()?;
     report.notes.extend(recording.notes_on_disks());
-    report.notes.extend(checker.notes());
+    report.notes.extend(caveats.notes);
     report.notes.extend(earlier.note());
     Ok(TestResult {
         resume: outcome

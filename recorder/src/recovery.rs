@@ -5,7 +5,6 @@
 //! check is run in a recorded directory, and the power is cut at each point of that recording.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::ops::ControlFlow;
 use std::process::Command;
 use std::sync::Arc;
@@ -22,7 +21,7 @@ use afterimage_disk::recording::{FileNames, Outline};
 use afterimage_disk::shard::Shard;
 
 use crate::capture::Changes;
-use crate::check::{CheckRunner, Checker, Trouble, trouble_in};
+use crate::check::{CheckRunner, Checker, Executor, Trouble, trouble_in};
 use crate::explore::Explore;
 use crate::layout::lay_out;
 use crate::omission::Omission;
@@ -81,14 +80,12 @@ pub(crate) fn crash_recoveries(
     // Skip crashes from the extra pass with the worst-case POSIX profile.
     let is_on_profile = |(crash, _): &&(Crash, usize)| crash.profile == explore.options.profile;
     let mut crashes = first.sound.iter().filter(is_on_profile).peekable();
-    if crashes.peek().is_none() {
+    let (Some(_), Some(executor)) = (crashes.peek(), checker.oracle.executor()) else {
         return Ok((second, BTreeSet::new()));
-    }
+    };
     // The files that a recovery starts from are kept in memory.
-    if let Some(Err(why)) = checker
-        .memory()
-        .map(|it| it.allow_whole(recording.byte_count()))
-    {
+    let memory = checker.budget.memory.as_ref();
+    if let Some(Err(why)) = memory.map(|it| it.allow_whole(recording.byte_count())) {
         return Ok(all_left_out(Omission::RecoveriesTooLarge(why.to_string())));
     }
     // A crash that loses nothing is treated as a kill: the program's unsynced data is still cached
@@ -101,7 +98,7 @@ pub(crate) fn crash_recoveries(
     let preload = |command: &mut Command| {
         lacks_library.fetch_or(!capture.preload(command), Ordering::Relaxed);
     };
-    let runner = checker.runner(&preload)?;
+    let runner = executor.runner(&preload)?;
     let mut tracing = None;
     if let Capture::Ptrace(scratch, _) = &capture {
         let Some(parent) = runner.parent().map_err(Trouble::Play)? else {
@@ -112,6 +109,7 @@ pub(crate) fn crash_recoveries(
     let mut recorder = RecoveryRecorder {
         program: recording,
         checker,
+        executor,
         capture: &capture,
         runner,
         check_limit: explore.check_limit,
@@ -211,6 +209,7 @@ fn trouble(error: RecordError) -> Trouble {
 struct RecoveryRecorder<'a, 'c> {
     program: &'a Recording,
     checker: &'a Checker<'c>,
+    executor: &'a Executor<'c>,
     capture: &'a Capture,
     runner: CheckRunner<'a>,
     check_limit: Duration,
@@ -243,13 +242,10 @@ impl RecoveryRecorder<'_, '_> {
                 tree.log.number_files_from(self.program.next_file());
             }
         });
-        let (printed, text) = self.checker.acks(promised);
-        let mut acks = tempfile::NamedTempFile::new().map_err(Trouble::Play)?;
-        acks.write_all(&text).map_err(Trouble::Play)?;
         // This state has already passed. The check is run only to record its file operations.
-        let limit = self.check_limit;
-        let verdict = self.runner.run(dir.path(), acks.path(), printed, limit)?;
-        if !self.checker.may_end_with(&verdict, promised) {
+        let (states, limit) = (&self.executor.files, self.check_limit);
+        let seen = states.run_in(dir.path(), &mut self.runner, promised, limit)?;
+        if !self.checker.oracle.may_end_with(&seen.verdict, promised) {
             // It may have needed an operation that the recorder refuses, or more time.
             self.left_out.insert(Omission::RecoveryFailed);
         }

@@ -116,6 +116,10 @@ pub(crate) enum Expected<'a> {
 }
 
 impl<'a> Expected<'a> {
+    pub fn has_skipped_line(&self) -> bool {
+        matches!(self, Expected::Observed(observer) if observer.has_skipped_line())
+    }
+
     pub fn of(checking: &'a Checking, recording: &'a Recording) -> io::Result<Option<Self>> {
         Ok(match &checking.comparison {
             None => None,

@@ -10,7 +10,7 @@ const MESSAGE_LINES_MAX: usize = 4;
 
 /// What a failed check said.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Failure {
+pub(crate) struct Rejection {
     /// The line that has the error.
     pub message: String,
     /// The last line of the output, which `--known` may name instead.
@@ -19,10 +19,10 @@ pub(crate) struct Failure {
     pub is_timeout: bool,
 }
 
-impl Failure {
+impl Rejection {
     pub fn new(message: &str) -> Self {
         let message = without_colours(message);
-        Failure {
+        Rejection {
             last_line: message.clone(),
             message,
             is_timeout: false,
@@ -30,9 +30,9 @@ impl Failure {
     }
 
     pub fn timeout(message: &str) -> Self {
-        Failure {
+        Rejection {
             is_timeout: true,
-            ..Failure::new(message)
+            ..Rejection::new(message)
         }
     }
 
@@ -42,7 +42,7 @@ impl Failure {
         let lines = output.split(['\n', '\r']).map(str::trim_end);
         let lines: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
         let last_line = lines.last()?.trim();
-        Some(Failure {
+        Some(Rejection {
             message: error_in(&lines).unwrap_or_else(|| last_line.to_owned()),
             last_line: last_line.to_owned(),
             is_timeout: false,
@@ -50,7 +50,7 @@ impl Failure {
     }
 
     pub fn map(self, change: impl Fn(&str) -> String) -> Self {
-        Failure {
+        Rejection {
             message: change(&self.message),
             last_line: change(&self.last_line),
             ..self
@@ -246,7 +246,7 @@ mod tests {
         let cases: Vec<_> = cases.filter_map(|case| case.split_once('\n')).collect();
         assert!(cases.len() > 20);
         for (expected, output) in cases {
-            let failure = Failure::from_output(output).expect("there is output");
+            let failure = Rejection::from_output(output).expect("there is output");
             assert_eq!(failure.message, expected, "{output}");
         }
     }
@@ -255,15 +255,15 @@ mod tests {
     fn escape_sequences_are_removed() {
         let output =
             "\x1b[1;31mrow\x1b(B\x1b[m \x1b]8;;file:///a\x1b\\5\x1b]8;;\x07 is gone\n\x1b[0m\n";
-        let failure = Failure::from_output(output).expect("there is output");
+        let failure = Rejection::from_output(output).expect("there is output");
         assert_eq!(failure.message, "row 5 is gone");
-        assert_eq!(Failure::from_output("\x1b[0m\n \n\x1b"), None);
+        assert_eq!(Rejection::from_output("\x1b[0m\n \n\x1b"), None);
     }
 
     #[test]
     fn a_known_failure_may_be_named_by_its_last_line() {
         let output = "java.io.EOFException\n\tat Log.read(Log.java:9)\n";
-        let failure = Failure::from_output(output).expect("there is output");
+        let failure = Rejection::from_output(output).expect("there is output");
         assert!(failure.mentions("EOFException") && failure.mentions("Log.read"));
     }
 }

@@ -3,11 +3,12 @@
 //! The *observer* is the user's command, and an *observation* is what it prints and how it ends.
 //! A *mark* is the state at the start, at an acknowledgement, or at the end. After `n`
 //! acknowledgements, a crash state must be observed like mark `n` or mark `n + 1`.
-//! `checker/observing.rs` runs the observer.
+//! `oracle` runs the observer.
 
 mod command;
 mod diff;
 mod lines;
+mod oracle;
 mod output;
 mod unfinished;
 
@@ -18,25 +19,31 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use afterimage_disk::disk::SimFs;
 
-use super::Verdict;
 use super::compare::replay;
+use super::{Rejection, Verdict};
 use crate::lock;
 use crate::recording::Recording;
 
 pub(super) use command::command;
-pub(super) use diff::{closest_difference, difference};
 pub(super) use lines::Lines;
+pub(super) use oracle::Observing;
 pub(super) use output::{Output, Outputs};
 use unfinished::unfinished;
 
 /// What one run of a command has shown. It does not depend on the acknowledgements, if the command
 /// is an observer. A check has no `output`.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Observation {
+pub(crate) struct Observation {
     /// The error has the status and the message. So "no such file" before the program has started
     /// does not excuse "unexpected end of file" after a crash.
     pub verdict: Verdict,
     pub output: Output,
+}
+
+impl Observation {
+    pub fn timeout(&self) -> Option<&Rejection> {
+        self.verdict.as_ref().err().filter(|it| it.is_timeout)
+    }
 }
 
 impl From<Verdict> for Observation {

@@ -12,10 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use afterimage_disk::disk::{Entry, Kind, SimFs};
+use afterimage_disk::explain::Finding;
 use afterimage_disk::lines::printable;
 
-use super::message::Failure;
-use super::{Checking, Verdict};
+use super::executor::{Cache, Executor};
+use super::message::Rejection;
+use super::oracle::{Attempt, Caveats, Halt, Oracle};
+use super::{Checking, Trouble, Verdict};
 use crate::omission::{Omission, Untestable};
 use crate::originals::named;
 use crate::recording::Recording;
@@ -56,10 +59,52 @@ pub(crate) struct OldOrNew {
     old_contents: BTreeSet<Content>,
     allows_backups: bool,
     /// How many of the rules are for files that the program changes.
-    pub changed: usize,
+    changed: usize,
     left_out: BTreeMap<Untestable, Vec<String>>,
     /// The files in caches that the program changes.
     ignored: Vec<String>,
+}
+
+impl<'a> Oracle<'a> for OldOrNew {
+    fn check(&self, disk: &SimFs, _interval: usize, _cache: Cache) -> Result<Verdict, Halt> {
+        let entries = disk.entries();
+        let files = files(&entries);
+        let harm = self.lost(&files).or_else(|| self.out_of_place(&files));
+        // A report shows only the last line of a message, and a name may have several.
+        let harm = harm.map(|harm| Rejection::new(&printable(&harm).replace('\n', "\\n")));
+        Ok(harm.map_or(Ok(()), Err))
+    }
+
+    fn interval(&self, _acknowledged: usize, _events: usize) -> usize {
+        0
+    }
+
+    fn executor(&self) -> Option<&Executor<'a>> {
+        None
+    }
+
+    fn begin(&self, _files: &SimFs, _verdict: Attempt<'_>) -> Result<(), Trouble> {
+        Ok(())
+    }
+
+    fn caveats(&self, _findings: &[Finding]) -> Result<Caveats, Trouble> {
+        let mut caveats = Caveats::default();
+        for (why, paths) in &self.left_out {
+            caveats.left_out.push(Omission::Files(paths.clone(), *why));
+        }
+        if self.is_vacuous() && self.left_out.is_empty() {
+            caveats.left_out.push(Omission::NoOldFileChanged);
+        }
+        if !self.ignored.is_empty() {
+            let ignored = named(self.ignored.iter());
+            caveats.notes = vec![format!("ignored as caches (--caches): {ignored}")];
+        }
+        Ok(caveats)
+    }
+
+    fn is_vacuous(&self) -> bool {
+        self.changed == 0
+    }
 }
 
 impl OldOrNew {
@@ -68,32 +113,6 @@ impl OldOrNew {
         all.old_contents = all.rules.iter().map(|rule| rule.old.content).collect();
         all.allows_backups = checking.allow_backups;
         Ok(all)
-    }
-
-    pub fn left_out(&self) -> Vec<Omission> {
-        if self.changed == 0 && self.left_out.is_empty() {
-            return vec![Omission::NoOldFileChanged];
-        }
-        let groups = self.left_out.iter();
-        Vec::from_iter(groups.map(|(why, paths)| Omission::Files(paths.clone(), *why)))
-    }
-
-    pub fn note(&self) -> Option<String> {
-        let note = format!(
-            "ignored as caches (--caches): {}",
-            named(self.ignored.iter())
-        );
-        (!self.ignored.is_empty()).then_some(note)
-    }
-
-    pub(super) fn check(&self, disk: &SimFs) -> Verdict {
-        let entries = disk.entries();
-        let files = files(&entries);
-        let harm = self.lost(&files).or_else(|| self.out_of_place(&files));
-        // A report shows only the last line of a message, and a name may have several.
-        harm.map_or(Ok(()), |harm| {
-            Err(Failure::new(&printable(&harm).replace('\n', "\\n")))
-        })
     }
 
     /// Describes a path that holds neither its old file nor a saved one.

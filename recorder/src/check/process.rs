@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::Verdict;
-use super::message::Failure;
+use super::message::Rejection;
 use super::supervisor::Running;
 use crate::sys::now;
 
@@ -20,47 +20,37 @@ const OUTPUT_MAX: u64 = 1 << 20;
 /// A longer time limit is none at all, and might not fit into an `Instant`.
 const LIMIT_MAX: Duration = Duration::from_hours(24 * 365 * 100);
 
-/// `start` gets the file for the check's output. The outer error means that the command could not
+/// Reads why a process has failed from its status and its output.
+pub(super) type ReadFailure = fn(ExitStatus, &mut File) -> io::Result<Rejection>;
+
+/// `start` gets the file for the check's messages. The outer error means that the command could not
 /// be run; the `Verdict` is the check's result.
 pub(super) fn run(
     start: impl FnOnce(BorrowedFd<'_>) -> io::Result<Running>,
     limit: Duration,
+    read_failure: ReadFailure,
 ) -> io::Result<Verdict> {
     // A file, not a pipe: a check that prints much must not block on a full pipe.
     let mut output = tempfile::tempfile()?;
     let processes = start(output.as_fd())?;
     Ok(match processes.finish(deadline_after(limit))? {
-        None => Err(timeout(limit)),
+        None => Err(Rejection::timeout(&format!(
+            "it does not end within {limit:?}"
+        ))),
         Some(status) if status.success() => Ok(()),
-        Some(status) => {
-            Err(failure_in(&mut output)?.unwrap_or_else(|| Failure::new(&ending(status))))
-        }
+        Some(status) => Err(read_failure(status, &mut output)?),
     })
 }
 
-/// Like `run`, for an observer: `start` gets the file for its errors. The message always has the
-/// status, so that equal failures have ended alike.
-pub(super) fn run_observer(
-    start: impl FnOnce(BorrowedFd<'_>) -> io::Result<Running>,
-    limit: Duration,
-) -> io::Result<Verdict> {
-    let mut errors = tempfile::tempfile()?;
-    let status = start(errors.as_fd())?.finish(deadline_after(limit))?;
-    Ok(match status {
-        None => Err(timeout(limit)),
-        Some(status) if status.success() => Ok(()),
-        Some(status) => Err(failure_with(status, &mut errors)?),
-    })
-}
-
-fn timeout(limit: Duration) -> Failure {
-    Failure::timeout(&format!("it does not end within {limit:?}"))
+/// What a check has printed about its failure, or else how it ended.
+pub(super) fn failure_or(status: ExitStatus, output: &mut File) -> io::Result<Rejection> {
+    Ok(failure_in(output)?.unwrap_or_else(|| Rejection::new(&ending(status))))
 }
 
 /// How a process ended, and what it has printed about that.
-pub(super) fn failure_with(status: ExitStatus, errors: &mut File) -> io::Result<Failure> {
+pub(super) fn failure_with(status: ExitStatus, errors: &mut File) -> io::Result<Rejection> {
     Ok(match failure_in(errors)? {
-        None => Failure::new(&ending(status)),
+        None => Rejection::new(&ending(status)),
         Some(why) => why.map(|why| format!("{}: {why}", ending(status))),
     })
 }
@@ -80,12 +70,12 @@ pub(super) fn is_readable_before(file: impl AsFd, deadline: Instant) -> io::Resu
 }
 
 /// What a failed check has printed about it, if anything.
-fn failure_in(output: &mut File) -> io::Result<Option<Failure>> {
+fn failure_in(output: &mut File) -> io::Result<Option<Rejection>> {
     let len = output.seek(SeekFrom::End(0))?;
     output.seek(SeekFrom::Start(len.saturating_sub(OUTPUT_MAX)))?;
     let mut text = Vec::new();
     output.read_to_end(&mut text)?;
-    Ok(Failure::from_output(&String::from_utf8_lossy(&text)))
+    Ok(Rejection::from_output(&String::from_utf8_lossy(&text)))
 }
 
 /// How a process ended, in words.

@@ -13,10 +13,9 @@ use std::time::Duration;
 use afterimage_disk::panics;
 
 use super::isolation::Job;
-use super::message::Failure;
+use super::message::Rejection;
 use super::observe::{self, Observation, Observer, Output};
-use super::process::{run, run_observer};
-
+use super::process::{failure_or, failure_with, run};
 use super::server::{Answer, Server};
 use super::supervisor::Supervisor;
 use super::{Check, Trouble, Verdict};
@@ -59,19 +58,8 @@ impl<'a> CheckRunner<'a> {
 
     /// `printed`: the program's output up to the crash. `acks`: a file with the same lines.
     /// A command that takes longer than `limit` is killed; a function can't be.
-    /// `Ok(Err(..))` means that the check failed; `Err`, that it could not be run properly.
-    pub fn run(
-        &mut self,
-        dir: &Path,
-        acks: &Path,
-        printed: &[String],
-        limit: Duration,
-    ) -> Result<Verdict, Trouble> {
-        Ok(self.observe(dir, acks, printed, limit)?.verdict)
-    }
-
-    /// Like `run`, with the output of an observer.
-    pub(super) fn observe(
+    /// An error means that the check could not be run properly.
+    pub(super) fn run(
         &mut self,
         dir: &Path,
         acks: &Path,
@@ -127,7 +115,7 @@ impl<'a> CheckRunner<'a> {
             }
             Method::Check(Check::Function(check), _) => {
                 let verdict = panics::caught(|| check(dir, printed)).flatten();
-                verdict.map_err(|message| Failure::new(&message))
+                verdict.map_err(|message| Rejection::new(&message))
             }
         };
         if let Some(place) = &place {
@@ -178,6 +166,7 @@ impl<'a> CheckRunner<'a> {
             run(
                 |output| supervisor.spawn(&command, [input.as_fd(), output, output], mount),
                 limit,
+                failure_or,
             )
         };
         self.in_view(dir, check)
@@ -196,9 +185,11 @@ impl<'a> CheckRunner<'a> {
         let supervisor = self.prepare(&mut command);
         let (input, output) = (no_input()?, tempfile::tempfile()?);
         let verdict = self.in_view(dir, |mount| {
-            run_observer(
+            // With the status in the message, equal failures have ended alike.
+            run(
                 |errors| supervisor.spawn(&command, [input.as_fd(), output.as_fd(), errors], mount),
                 limit,
+                failure_with,
             )
         })?;
         let output = match &verdict {

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{OFlags, fcntl_setfl};
 
 use super::Verdict;
-use super::message::Failure;
+use super::message::Rejection;
 use super::process::{deadline_after, failure_with, is_readable_before};
 use super::supervisor::{Running, Supervisor};
 use crate::sys::now;
@@ -32,7 +32,7 @@ pub(super) enum Answer {
     /// With the server, which can be asked again.
     Verdict(Verdict, Server),
     /// The server died or timed out, which counts as a failed check. It can't be asked again.
-    Broken(Failure),
+    Broken(Rejection),
     /// The server printed an extra line, which would be mistaken for the next answer.
     Surplus(String),
 }
@@ -64,7 +64,7 @@ impl Server {
         let Some(answer) = self.next_line(deadline)? else {
             let status = self.processes.finish(deadline)?;
             let failure = match status {
-                None => Failure::timeout(&format!("it does not answer within {limit:?}")),
+                None => Rejection::timeout(&format!("it does not answer within {limit:?}")),
                 Some(status) => failure_with(status, &mut self.errors)?,
             };
             return Ok(Answer::Broken(failure));
@@ -77,8 +77,8 @@ impl Server {
         }
         let verdict = match &*answer {
             "ok" => Ok(()),
-            "" => Err(Failure::new("it answers with an empty line")),
-            answer => Err(Failure::new(answer)),
+            "" => Err(Rejection::new("it answers with an empty line")),
+            answer => Err(Rejection::new(answer)),
         };
         Ok(Answer::Verdict(verdict, self))
     }

@@ -77,7 +77,7 @@ fn hash_of_contents(entries: &[Entry], files: &[u64]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::message::Failure;
+    use crate::check::message::Rejection;
 
     fn file(id: u64, len: u64, hash: u64) -> Entry {
         Entry {
@@ -91,7 +91,7 @@ mod tests {
     fn files_that_were_not_opened_do_not_change_the_verdict() {
         let mut verdicts = Verdicts::default();
         let state = |opened_hash, other_hash| [file(1, 10, opened_hash), file(2, 10, other_hash)];
-        let wrong = Observation::from(Err(Failure::new("wrong")));
+        let wrong = Observation::from(Err(Rejection::new("wrong")));
         verdicts.add(&state(7, 7), 1, vec![1], wrong.clone());
         assert_eq!(verdicts.get(&state(7, 8), 1), Some(wrong));
         assert_eq!(verdicts.get(&state(8, 7), 1), None, "it was opened");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use afterimage_disk::disk::{Profile, SimFs};
-use afterimage_disk::explain::{CheckError, CheckRequest, Crash, StateChecker, Verdict};
+use afterimage_disk::explain::{CheckRequest, Crash, Verdict};
 
 use super::Stop;
 use super::states::{self, Loss, Moment};
@@ -16,7 +16,7 @@ pub(super) struct Checks<'a> {
     pub recording: &'a Recording,
     pub profile: Profile,
     pub budget: &'a Budget<'a>,
-    /// By the hashes of the state, and its [`Checker::interval`].
+    /// By the hashes of the state, and its interval.
     pub verdicts: BTreeMap<(u64, u64, usize), Verdict>,
     pub count: u64,
 }
@@ -46,7 +46,7 @@ impl Checks<'_> {
         let key = (
             state.image_hash(),
             state.attributes_hash(),
-            self.checker.interval(moment.acknowledged, moment.at),
+            self.checker.oracle.interval(moment.acknowledged, moment.at),
         );
         if let Some(verdict) = self.verdicts.get(&key) {
             return Ok(verdict.clone());
@@ -71,9 +71,7 @@ impl Checks<'_> {
             return Err(Stop::Stopped);
         }
         self.count += 1;
-        let trouble =
-            |error: CheckError| -> Trouble { *error.downcast().expect("`check` returns no other") };
-        match self.checker.check(request).map_err(trouble)? {
+        match self.checker.verdict(request)? {
             Verdict::Stopped => Err(Stop::Stopped),
             verdict => Ok(verdict),
         }

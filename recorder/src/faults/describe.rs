@@ -143,7 +143,7 @@ pub(super) fn ending(process: &Run, time_limit: Duration) -> String {
             time_limit.as_secs().max(1)
         ),
     };
-    match crate::check::Failure::from_output(&process.stderr) {
+    match crate::check::Rejection::from_output(&process.stderr) {
         Some(error) => format!("{how}: {}", quoted(&error.message)),
         None => how,
     }

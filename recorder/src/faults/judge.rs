@@ -17,7 +17,7 @@ use super::checks::Checks;
 use super::launch::{FaultRun, Launcher};
 use super::states::{self, Loss};
 use super::{FaultSearch, Stop, Tally, describe};
-use crate::check::{Budget, Checker, Checking, Reference, Trouble, trouble_in};
+use crate::check::{Budget, Checker, Checking, Executor, Expected, Reference, Trouble, trouble_in};
 use crate::explore::Explore;
 use crate::omission::Omission;
 use crate::recording::Recording;
@@ -127,7 +127,14 @@ impl<'a> Judge<'a> {
                     Verdict::Fail(says) => Some(says),
                     _ => None,
                 };
-                Ok((checks.checker.fails_in_namespaces(), says))
+                Ok((
+                    checks
+                        .checker
+                        .oracle
+                        .executor()
+                        .is_some_and(Executor::fails_in_namespaces),
+                    says,
+                ))
             })?;
         judge.require_same_result(Some(&first), tally)?;
         if judge.has_crash_bugs {
@@ -194,15 +201,20 @@ impl<'a> Judge<'a> {
             .as_ref()
             .map(|it| it.expect_of(recording, restart, fault));
         let expected = expected.transpose().map_err(Trouble::Play)?;
-        let checker = Checker::expecting(
+        if fault.is_some() && expected.as_ref().is_some_and(Expected::has_skipped_line) {
+            tally.left_out.insert(Omission::SkippedLine);
+        }
+        let checker = Checker::new(
             &self.explore,
             self.checking,
             expected,
             recording,
             self.budget,
         )?;
-        if self.fails_in_namespaces {
-            checker.give_up_namespaces();
+        if self.fails_in_namespaces
+            && let Some(executor) = checker.oracle.executor()
+        {
+            executor.give_up_namespaces();
         }
         let mut checks = Checks {
             checker,
@@ -214,9 +226,6 @@ impl<'a> Judge<'a> {
         };
         let result = body(&mut checks);
         checks.checker.verify()?;
-        if fault.is_some() && checks.checker.has_skipped_line() {
-            tally.left_out.insert(Omission::SkippedLine);
-        }
         tally.report.checks += checks.count;
         tally.known += checks.checker.set_aside();
         tally.slow_checks += checks.checker.slow_checks();

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use afterimage_disk::lines::printable;
 
 use super::Observation;
-use crate::check::message::Failure;
+use crate::check::message::Rejection;
 
 /// At most this many bytes of a line are shown, and this many of them precede the difference.
 const SHOWN_MAX: usize = 46;
 const CONTEXT: usize = 16;
 
 /// The failure of a state that is not accepted. Each of the marks comes with its name.
-pub fn closest_difference(marks: &[(&str, Observation)], seen: &Observation) -> Failure {
+pub fn closest_difference(marks: &[(&str, Observation)], seen: &Observation) -> Rejection {
     let has_other_output = |mark: &Observation| mark.verdict == seen.verdict && mark != seen;
     if let Err(failure) = &seen.verdict
         && !marks.iter().any(|(_, mark)| has_other_output(mark))
@@ -27,7 +27,7 @@ pub fn closest_difference(marks: &[(&str, Observation)], seen: &Observation) -> 
     let closest = others.min_by_key(|(_, mark)| distance(mark));
     let (name, mark) = closest.expect("a state that is like all marks is accepted");
     let difference = difference(mark, seen);
-    Failure::new(&format!(
+    Rejection::new(&format!(
         "the output differs from that {name}: {difference}"
     ))
 }

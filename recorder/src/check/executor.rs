@@ -1,0 +1,303 @@
+//! Runs a command or a closure on crash states: side by side where that works, once for states that
+//! it can't tell apart, and again after a timeout.
+
+mod trial;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
+
+use afterimage_disk::disk::SimFs;
+
+use super::isolation::Jobs;
+use super::observe::Observation;
+use super::oracle::{Caveats, Halt};
+use super::runner::Method;
+use super::state_dir::StateDir;
+use super::states::{Slot, StateFiles};
+use super::verdicts::Verdicts;
+use super::{Budget, Check, CheckRunner, Checking, Trouble};
+use crate::explore::Explore;
+use crate::lock;
+use crate::originals::namesakes;
+use crate::recording::Recording;
+
+pub(crate) struct Executor<'a> {
+    method: Method<'a>,
+    explore: &'a Explore,
+    checking: &'a Checking,
+    budget: &'a Budget<'a>,
+    /// A check takes the last one. They come before `jobs` and `files`, so that their processes end
+    /// first.
+    idle: Mutex<Vec<Slot<'a>>>,
+    jobs: Jobs,
+    pub files: StateFiles<'a>,
+    verdicts: Mutex<Verdicts>,
+    /// Held while a slot is in use: for writing by a check that has to run alone.
+    running: RwLock<()>,
+    /// Why all checks run alone, once that is known.
+    clash: OnceLock<String>,
+    /// Set if the check failed in namespaces, and passed without them.
+    failure_in_namespaces: OnceLock<String>,
+    /// How many checks timed out, and passed when they were repeated.
+    slow_checks: AtomicU64,
+    has_timed_out: AtomicBool,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Cache {
+    Use,
+    Bypass,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Company {
+    Alone,
+    Beside,
+}
+
+impl<'a> Executor<'a> {
+    pub(super) fn new(
+        method: Method<'a>,
+        explore: &'a Explore,
+        checking: &'a Checking,
+        recording: &'a Recording,
+        budget: &'a Budget<'a>,
+    ) -> Result<Self, Trouble> {
+        let files = StateFiles::new(recording)?;
+        let is_closure = matches!(method, Method::Check(Check::Function(_), _));
+        let originals = original_paths(&explore.check, checking, recording);
+        let root = files.root.path();
+        Ok(Executor {
+            method,
+            explore,
+            checking,
+            budget,
+            idle: Mutex::default(),
+            jobs: Jobs::new(is_closure, checking.isolation, originals, recording, root),
+            files,
+            verdicts: Mutex::default(),
+            running: RwLock::default(),
+            clash: OnceLock::new(),
+            failure_in_namespaces: OnceLock::new(),
+            slow_checks: AtomicU64::new(0),
+            has_timed_out: AtomicBool::new(false),
+        })
+    }
+
+    pub fn verify_originals(&self) -> Result<(), Trouble> {
+        let verified = self.jobs.verify_originals();
+        verified.map_err(|source| Trouble::Start {
+            command: "the check".to_owned(),
+            source,
+        })
+    }
+
+    pub fn slow_checks(&self) -> u64 {
+        self.slow_checks.load(Ordering::Relaxed)
+    }
+
+    /// Where the isolation of the checks fell short.
+    pub fn caveats(&self) -> Caveats {
+        let not_isolated = self.failure_in_namespaces.get().map(|message| {
+            format!(
+                "the check rejects the program's final files when it runs in namespaces \
+                 ({message}), and accepts them otherwise. So it ran without namespaces"
+            )
+        });
+        let clash = self.clash.get().filter(|_| self.explore.options.jobs > 1);
+        let clash = clash.map(|why| format!("checks ran one at a time: {why}"));
+        Caveats {
+            left_out: Vec::new(),
+            warnings: Vec::from_iter(not_isolated),
+            notes: self.jobs.note().into_iter().chain(clash).collect(),
+        }
+    }
+
+    /// After the search: whether the verdicts do not seem to depend on the files.
+    pub fn ignores_files(&self) -> Result<bool, Trouble> {
+        let is_unused = !self.files.may_use_files.load(Ordering::Relaxed);
+        if !is_unused || !self.budget.has_time() {
+            return Ok(is_unused);
+        }
+        // inotify does not see `stat`, which is all that `test -s FILE` does.
+        let (all, limit) = (self.files.printed.len(), self.explore.check_limit);
+        let no_files = &SimFs::new(/* seed */ 1);
+        let (seen, _) = self.with_slot(|slot| self.files.run(slot, no_files, &[], all, limit))?;
+        Ok(seen.verdict.is_ok() || seen.timeout().is_some())
+    }
+
+    /// A runner with a job of its own. `prepare` changes each command before it is started.
+    pub fn runner<'p>(
+        &self,
+        prepare: &'p (dyn Fn(&mut Command) + Sync),
+    ) -> Result<CheckRunner<'p>, Trouble>
+    where
+        'a: 'p,
+    {
+        let job = self.jobs.start().map_err(|source| Trouble::Start {
+            command: "the check's supervisor".to_owned(),
+            source,
+        })?;
+        let (method, environment) = (self.method.clone(), &self.checking.environment);
+        Ok(CheckRunner::new(method, environment, job, prepare))
+    }
+
+    fn new_slot(&self) -> Result<Slot<'a>, Trouble> {
+        let lives_on = matches!(
+            self.method,
+            Method::Check(Check::Server(_) | Check::Function(_), _)
+        );
+        Ok(Slot {
+            runner: self.runner(&|_command| ())?,
+            files: StateDir::new(lives_on),
+        })
+    }
+
+    fn with_slot<T>(
+        &self,
+        work: impl FnOnce(&mut Slot<'_>) -> Result<T, Trouble>,
+    ) -> Result<T, Trouble> {
+        let idle = lock(&self.idle).pop();
+        let mut slot = idle.map_or_else(|| self.new_slot(), Ok)?;
+        let result = work(&mut slot);
+        lock(&self.idle).push(slot);
+        result
+    }
+
+    /// Runs a check beside the others, or alone if they may disturb it. A repeat always runs alone,
+    /// so that no finding comes from a clash between checks.
+    pub fn observe(
+        &self,
+        disk: &SimFs,
+        acknowledged: usize,
+        cache: Cache,
+    ) -> Result<Observation, Halt> {
+        let run = |company| self.run(disk, acknowledged, cache, company);
+        if self.explore.options.jobs <= 1 {
+            return Ok(run(Company::Alone)?);
+        }
+        let mut in_use = None;
+        if cache == Cache::Use {
+            let _beside = self.running.read().unwrap_or_else(PoisonError::into_inner);
+            if self.clash.get().is_none() {
+                let seen = run(Company::Beside)?;
+                match seen.verdict {
+                    Err(failure) if failure.is_address_in_use() => in_use = Some(failure.message),
+                    _ => return Ok(seen),
+                }
+            }
+        }
+        let _alone = self.running.write().unwrap_or_else(PoisonError::into_inner);
+        // The wait may have been long.
+        if cache == Cache::Use && !self.budget.has_time() {
+            return Err(Halt::Stopped);
+        }
+        if in_use.is_some() {
+            self.end_servers();
+        }
+        let seen = run(Company::Alone)?;
+        if let Some(message) = in_use.filter(|_| seen.verdict.is_ok()) {
+            let why = format!("one failed only beside another ({message})");
+            self.run_alone(&why, /* is_of_network */ true);
+        }
+        Ok(seen)
+    }
+
+    /// Observes a state that the search has not asked for, and has therefore not allowed time for.
+    pub fn observe_in_time(&self, disk: &SimFs, cache: Cache) -> Result<Observation, Halt> {
+        if !self.budget.has_time() {
+            let context = (0_usize, disk.attributes_hash());
+            let known = lock(&self.verdicts).get(&disk.entries(), context);
+            return known.filter(|_| cache == Cache::Use).ok_or(Halt::Stopped);
+        }
+        let seen = self.observe(disk, 0, cache)?;
+        // The signal that cancels the search may have killed the observer.
+        if seen.verdict.is_err() && self.budget.is_cancelled() {
+            return Err(Halt::Stopped);
+        }
+        Ok(seen)
+    }
+
+    /// Runs the check on a state, or returns a cached result. A timeout counts only if it recurs:
+    /// the machine may have been busy.
+    fn run(
+        &self,
+        disk: &SimFs,
+        acknowledged: usize,
+        cache: Cache,
+        company: Company,
+    ) -> Result<Observation, Trouble> {
+        let entries = disk.entries();
+        let context = (acknowledged, disk.attributes_hash());
+        // A cached timeout has been repeated already, and once more would take long.
+        if let Some(seen) = lock(&self.verdicts).get(&entries, context)
+            && (cache == Cache::Use || seen.timeout().is_some())
+        {
+            return Ok(seen);
+        }
+        let limit = self.explore.check_limit;
+        let run = |limit| {
+            self.with_slot(|slot| self.files.run(slot, disk, &entries, acknowledged, limit))
+        };
+        let (mut seen, mut opened) = run(limit)?;
+        if let Some(timeout) = seen.timeout() {
+            self.has_timed_out.store(true, Ordering::Relaxed);
+            let unconfirmed = format!("{} (no time was left to confirm it)", timeout.message);
+            let left = self.budget.limit_of_repeat(limit);
+            if let Some(left) = left {
+                (seen, opened) = run(left)?;
+            }
+            match &mut seen.verdict {
+                Ok(()) => drop(self.slow_checks.fetch_add(1, Ordering::Relaxed)),
+                Err(again) if again.is_timeout && left != Some(limit) => {
+                    again.message = unconfirmed;
+                }
+                Err(_) => (),
+            }
+        }
+        if seen.verdict.is_err() {
+            self.files.may_use_files.store(true, Ordering::Relaxed);
+        }
+        let is_in_use = matches!(&seen.verdict, Err(failure) if failure.is_address_in_use());
+        if let Some(opened) = opened.filter(|_| company == Company::Alone || !is_in_use) {
+            // The verdict also holds for states that differ only in the bytes of unopened files.
+            lock(&self.verdicts).add(&entries, context, opened, seen.clone());
+        }
+        Ok(seen)
+    }
+
+    /// From now on, checks run one at a time.
+    fn run_alone(&self, why: &str, is_of_network: bool) {
+        let advice = if !is_of_network || self.jobs.wants_network() || !self.jobs.has_namespaces() {
+            "To run them in parallel, make the address depend on $AFTERIMAGE_JOB"
+        } else {
+            "With --private-network they can run in parallel"
+        };
+        self.clash.get_or_init(|| format!("{why}. {advice}"));
+    }
+
+    /// An idle `--server` check may hold an address. No slot may be in use.
+    fn end_servers(&self) {
+        for slot in lock(&self.idle).iter_mut() {
+            slot.runner.end_server();
+        }
+    }
+}
+
+/// The user's own files, which the check must not change.
+fn original_paths(check: &Check, checking: &Checking, recording: &Recording) -> Vec<PathBuf> {
+    if !checking.originals.is_empty() {
+        checking.originals.clone()
+    } else if recording.has_copies() {
+        // A recording does not say where its files came from, but most keep their paths.
+        let top = recording.before.iter().filter(|it| !it.path.contains('/'));
+        top.map(|it| it.path.clone().into()).collect()
+    } else if checking.comparison.is_some() || matches!(check, Check::Restart(_)) {
+        // Unlike a written check, these are not told where the files are.
+        namesakes(&recording.before, Path::new("")).collect()
+    } else {
+        Vec::new()
+    }
+}

@@ -1,0 +1,60 @@
+//! A check that gives its own verdict: the user's command, server or closure, or a restart.
+
+use afterimage_disk::disk::SimFs;
+use afterimage_disk::explain::Finding;
+
+use super::executor::{Cache, Executor};
+use super::oracle::{Attempt, Caveats, Halt, Oracle};
+use super::{Check, Trouble, Verdict};
+
+pub(super) struct WrittenCheck<'a> {
+    pub check: &'a Check,
+    pub executor: Executor<'a>,
+}
+
+impl<'a> Oracle<'a> for WrittenCheck<'a> {
+    fn check(&self, disk: &SimFs, acknowledged: usize, cache: Cache) -> Result<Verdict, Halt> {
+        Ok(self.executor.observe(disk, acknowledged, cache)?.verdict)
+    }
+
+    fn interval(&self, acknowledged: usize, _events: usize) -> usize {
+        acknowledged
+    }
+
+    fn executor(&self) -> Option<&Executor<'a>> {
+        Some(&self.executor)
+    }
+
+    fn begin(&self, _files: &SimFs, verdict: Attempt<'_>) -> Result<(), Trouble> {
+        match (self.executor.trial(verdict)?, self.check) {
+            (None, _) => Ok(()),
+            (Some(message), Check::Restart(_)) => Err(Trouble::NoRestart(message)),
+            (Some(message), _) => Err(Trouble::Refused(message)),
+        }
+    }
+
+    fn caveats(&self, _findings: &[Finding]) -> Result<Caveats, Trouble> {
+        let mut caveats = self.executor.caveats();
+        let advice = match self.check {
+            Check::Restart(_) => return Ok(caveats),
+            Check::Command(_) => {
+                "DIR and ACKS are appended to the command, so in `A && B` only B gets them; \
+                 write `A \"$1\" \"$2\" && B`"
+            }
+            Check::Server(_) | Check::Function(_) => {
+                "It has to read the directory that it is given"
+            }
+        };
+        if self.executor.ignores_files()? {
+            caveats.warnings.push(format!(
+                "the check never opened anything in DIR and never failed, so this pass may mean \
+                 nothing. {advice}"
+            ));
+        }
+        Ok(caveats)
+    }
+
+    fn may_reject_initial_files(&self) -> bool {
+        true
+    }
+}
