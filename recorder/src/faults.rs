@@ -2,17 +2,20 @@
 //! again for each target, with one fault.
 //!
 //! `target` chooses the calls that fail. `launch` runs the program with the hook of `inject`, and
-//! restarts it. `states` lists what a power cut may leave then, and `judge` has the user's check
-//! look at that (`checks`) and decides whether the fault is to `blame`. `describe` makes a finding
-//! for `report`.
+//! restarts it. `states` lists what a power cut may leave then, and `scan` has the user's check
+//! look at that (`checks`). `judge` decides against the `baseline` whether the fault is to `blame`.
+//! `handling` cuts the power in the error path. `describe` makes a finding for `report`.
 
+mod baseline;
 mod blame;
 mod checks;
 mod describe;
+mod handling;
 mod inject;
 mod judge;
 mod launch;
 mod report;
+mod scan;
 mod states;
 mod target;
 mod text;
@@ -30,9 +33,11 @@ use crate::recording::Recording;
 use crate::report::TestResult;
 use crate::run::{Program, RecordError, Recorder};
 use crate::test::TestError;
-use judge::{Failure, Judge};
+use baseline::Baseline;
+use describe::{Damage, Harm};
+use judge::Judge;
 use launch::{FaultRun, Launcher};
-use target::{Planned, Site};
+use target::Site;
 
 pub use report::{FaultFinding, FaultReport};
 pub use target::Faults;
@@ -164,7 +169,8 @@ impl<'a> FaultSearch<'a> {
         let mut targets = self.faults.targets(&calls);
         let plan = target::fingerprint(&targets);
         targets.retain(|planned| planned.target.is_in(self.explore.options.shard));
-        let mut judge = Judge::new(self, result, &clean, &launcher, budget, tally)?;
+        let baseline = Baseline::new(self, result, &clean, &launcher, budget, tally)?;
+        let mut judge = Judge::new(&baseline);
         tally.report.plan = plan;
         tally.report.targets = targets.len() as u64;
         let (mut handlers, mut searched) = (Vec::new(), BTreeSet::new());
@@ -181,8 +187,8 @@ impl<'a> FaultSearch<'a> {
             tally.report.tried += 1;
             tally.report.waited_for_space += u64::from(run.has_waited_for_space);
             if let Some(failure) = failure {
-                judge.require_same_result(None, tally)?;
-                if failure.is_hang() {
+                baseline.require_same_result(None, tally)?;
+                if failure.harm == Harm::Hang {
                     hanging.insert(planned.site.clone());
                 }
                 self.add(launcher.with_stacks(run), &failure, tally)?;
@@ -190,35 +196,22 @@ impl<'a> FaultSearch<'a> {
                 handlers.push(planned);
             }
         }
-        self.cut_error_handling(&handlers, &launcher, &mut judge, tally)
-    }
-
-    /// Cuts the power at each step by which the program handles these faults. That takes many more
-    /// checks than the rest, so it comes last.
-    fn cut_error_handling(
-        &self,
-        targets: &[&Planned],
-        launcher: &Launcher<'_>,
-        judge: &mut Judge<'_>,
-        tally: &mut Tally,
-    ) -> Result<(), Stop> {
-        if !judge.may_cut_power() {
-            return Ok(());
-        }
-        for planned in targets {
+        // This takes many more checks than the rest, so it comes last. It would find a crash bug
+        // again after each fault.
+        for planned in handlers.into_iter().filter(|_| !baseline.has_crash_bugs) {
             let Some(run) = launcher.with_fault(planned, /* is_patient */ true)? else {
                 tally.left_out.insert(Omission::HandlingNotReached);
                 continue;
             };
-            if let Some(failure) = judge.during_error_handling(&run, tally)? {
-                judge.require_same_result(None, tally)?;
+            if let Some(failure) = handling::first_damage(&baseline, &run, tally)? {
+                baseline.require_same_result(None, tally)?;
                 self.add(launcher.with_stacks(run), &failure, tally)?;
             }
         }
         Ok(())
     }
 
-    fn add(&self, run: FaultRun, failure: &Failure, tally: &mut Tally) -> Result<(), Stop> {
+    fn add(&self, run: FaultRun, failure: &Damage, tally: &mut Tally) -> Result<(), Stop> {
         if tally.report.add(describe::finding(&run, failure)) {
             tally.recordings.push(run.recording);
             tally.findings += 1;

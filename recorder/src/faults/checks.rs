@@ -1,27 +1,45 @@
 //! Runs the user's check on the states of a run with a fault, each state once.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use afterimage_disk::disk::{Profile, SimFs};
 use afterimage_disk::explain::{CheckRequest, Crash, Verdict};
 
 use super::Stop;
 use super::states::{self, Loss, Moment};
-use crate::check::{Budget, Checker, Trouble};
+use crate::check::{Checker, Trouble};
 use crate::recording::Recording;
 
 /// The user's check, for the states of one recording.
 pub(super) struct Checks<'a> {
     pub checker: Checker<'a>,
-    pub recording: &'a Recording,
-    pub profile: Profile,
-    pub budget: &'a Budget<'a>,
+    recording: &'a Recording,
+    profile: Profile,
     /// By the hashes of the state, and its interval.
-    pub verdicts: BTreeMap<(u64, u64, usize), Verdict>,
+    verdicts: BTreeMap<(u64, u64, usize), Verdict>,
     pub count: u64,
 }
 
-impl Checks<'_> {
+impl<'a> Checks<'a> {
+    pub fn new(checker: Checker<'a>, recording: &'a Recording, profile: Profile) -> Self {
+        Checks {
+            checker,
+            recording,
+            profile,
+            verdicts: BTreeMap::new(),
+            count: 0,
+        }
+    }
+
+    pub fn moments(
+        &self,
+        wanted: Vec<usize>,
+    ) -> Result<impl Iterator<Item = Result<Moment, Trouble>> + use<'a>, Trouble> {
+        let all = states::moments(self.recording, self.profile, wanted).map_err(Trouble::Play)?;
+        Ok(all.map(|moment| moment.map_err(Trouble::Play)))
+    }
+
     pub fn moment(&self, at: usize) -> Result<Moment, Trouble> {
         states::moment(self.recording, self.profile, at).map_err(Trouble::Play)
     }
@@ -67,7 +85,7 @@ impl Checks<'_> {
     }
 
     fn ask(&mut self, request: &CheckRequest<'_>) -> Result<Verdict, Stop> {
-        if !self.budget.has_time() {
+        if !self.checker.budget.has_time() {
             return Err(Stop::Stopped);
         }
         self.count += 1;
@@ -76,4 +94,10 @@ impl Checks<'_> {
             verdict => Ok(verdict),
         }
     }
+}
+
+/// The moments right after the acknowledgements among these events.
+pub(super) fn after_acks(recording: &Recording, events: Range<usize>) -> Vec<usize> {
+    let acks = events.filter(|event| recording.events[*event].op.is_print());
+    acks.map(|event| event + 1).collect()
 }

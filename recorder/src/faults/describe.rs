@@ -5,11 +5,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use afterimage_disk::disk::{Kind, SimFs};
-use afterimage_disk::explain::user_frame;
+use afterimage_disk::explain::{Crash, user_frame};
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::recording::{Outline, named, quoted};
 
-use super::judge::{Failure, Harm};
 use super::launch::{FaultRun, Struck};
 use super::report::FaultFinding;
 use super::states::Loss;
@@ -22,7 +21,35 @@ use crate::run::Run;
 const STEPS_MAX: usize = 8;
 const FILES_MAX: usize = 6;
 
-pub(super) fn finding(run: &FaultRun, failure: &Failure) -> FaultFinding {
+/// What has gone wrong after a fault.
+pub(super) struct Damage {
+    pub harm: Harm,
+    /// The number of events before it.
+    pub at: usize,
+    pub is_in_restart: bool,
+    /// The check's message, or how the program ended.
+    pub says: String,
+    /// The state that the check rejects.
+    pub crash: Option<Crash>,
+    /// Each damaged file with its state.
+    pub lost: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Harm {
+    /// The check rejects what the program has acknowledged, or has left with its usual status.
+    WrongResult,
+    /// The check rejects what the program has left when it stopped with an error.
+    Damaged,
+    /// It rejects what a power cut leaves of that.
+    PowerCut(Loss),
+    /// It rejects what a crash leaves while the program handles the error.
+    ErrorHandling,
+    NoRestart,
+    Hang,
+}
+
+pub(super) fn finding(run: &FaultRun, failure: &Damage) -> FaultFinding {
     let (struck, recording) = (run.struck(), &run.recording);
     let call = &struck.call;
     let frames = call
@@ -85,7 +112,7 @@ fn what(struck: &Struck) -> String {
 }
 
 /// What happened between the fault and the failure.
-fn sequel(run: &FaultRun, failure: &Failure) -> Vec<String> {
+fn sequel(run: &FaultRun, failure: &Damage) -> Vec<String> {
     let recording = &run.recording;
     let outline = Outline::of(recording);
     let mut lines = Vec::new();
@@ -149,7 +176,7 @@ pub(super) fn ending(process: &Run, time_limit: Duration) -> String {
     }
 }
 
-fn advice(struck: &Struck, failure: &Failure) -> &'static str {
+fn advice(struck: &Struck, failure: &Damage) -> &'static str {
     let is_short = matches!(struck.decision, Decision::Short(_)) || struck.call.continues;
     match (failure.harm, struck.call.kind) {
         (Harm::Hang, _) => {
