@@ -1,6 +1,6 @@
 #![doc = include_str!("../README.md")]
 
-// Begin with `Test`, in `test`: it does everything from a program to a report. `run` records the
+// Begin with `Test`, whose `runner` does everything from a program to a report. `run` records the
 // program, in a `mount` or by a `trace`. Both report to `capture`, and `source` finds the line of
 // each operation. `explore` cuts the power in
 // the recording, `layout` writes what is left to real files, and `check` runs the user's check on
@@ -26,6 +26,7 @@ mod recovery;
 mod report;
 mod resume;
 mod run;
+mod runner;
 mod scratch;
 #[doc(hidden)]
 pub mod source;
@@ -73,6 +74,7 @@ pub use test::{Test, TestError};
 /// What the other crates of this workspace need. It is outside of the promise of compatibility.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::runner::{Runner, Stage};
     pub use crate::scratch::ScratchDir;
 }
 

@@ -10,12 +10,13 @@ use afterimage_disk::disk::Profile;
 use afterimage_disk::explore::Level;
 
 use crate::check::{Check, Checking, Comparison, Trouble};
-use crate::explore::{Explore, search_with};
-use crate::faults::{FaultSearch, Faults};
+use crate::explore::Explore;
+use crate::faults::Faults;
 use crate::limits::Limits;
 use crate::recording::{End, Recording};
 use crate::report::{Outcome, TestReport};
-use crate::run::{Program, RecordError, record_backed};
+use crate::run::{Program, RecordError};
+use crate::runner::Runner;
 
 /// Records a program, simulates a power cut at each file operation, and explains what fails.
 ///
@@ -35,15 +36,16 @@ use crate::run::{Program, RecordError, record_backed};
 ///     })
 ///     .assert();
 /// ```
+#[derive(Clone)]
 pub struct Test {
-    program: Program,
-    explore: Explore,
-    checking: Checking,
+    pub(crate) program: Program,
+    pub(crate) explore: Explore,
+    pub(crate) checking: Checking,
     /// Whether the user has chosen how the files are checked.
     has_check: bool,
     in_between: bool,
     require_complete: bool,
-    faults: Option<Faults>,
+    pub(crate) faults: Option<Faults>,
 }
 
 impl Test {
@@ -79,7 +81,7 @@ impl Test {
         self.with_check(Check::Command(command.into()))
     }
 
-    fn with_check(mut self, check: Check) -> Self {
+    pub(crate) fn with_check(mut self, check: Check) -> Self {
         (self.explore.check, self.checking.comparison) = (check, None);
         self.has_check = true;
         self
@@ -265,16 +267,11 @@ impl Test {
 
     /// Runs the test. Returns the report as data, and as text with each finding explained.
     pub fn report(&self) -> Result<(TestReport, String), TestError> {
-        let recording = record_backed(&self.program, /* stop */ &AtomicBool::new(false))?;
+        let stop = AtomicBool::new(false);
+        let runner = Runner::new(self.clone(), &stop);
+        let recording = runner.record()?;
         succeeded(&recording)?;
-        let faults = self.faults.as_ref();
-        let faults = faults
-            .map(|faults| FaultSearch::new(faults, &self.program, &self.explore, &self.checking));
-        let first = faults.map_or_else(|| self.explore.clone(), |faults| faults.first_search());
-        let mut result = search_with(&recording, &first, &self.checking, &|_| true)?;
-        if let Some(faults) = faults {
-            faults.run(&mut result, &AtomicBool::new(false), &mut |_, _| ())?;
-        }
+        let (result, _) = runner.search(&recording, &|_| ())?;
         let text = result.to_string();
         Ok((result.report, text))
     }

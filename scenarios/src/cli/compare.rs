@@ -3,7 +3,6 @@
 
 use std::path::PathBuf;
 
-use afterimage_recorder::Comparison;
 use clap::Args;
 
 #[derive(Debug, Args)]
@@ -41,14 +40,4 @@ pub struct OldOrNewArgs {
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     #[arg(conflicts_with_all = ["check", "server", "observe"])]
     pub caches: Option<Vec<String>>,
-}
-
-impl CompareArgs {
-    pub fn comparison(&self) -> Option<Comparison> {
-        let observe = self.observe.clone().map(|command| Comparison::Observe {
-            command,
-            in_between: self.in_between,
-        });
-        observe.or(self.old_or_new.then_some(Comparison::OldOrNew))
-    }
 }

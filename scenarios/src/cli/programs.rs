@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::shard::Shard;
-use afterimage_recorder::{Checking, Comparison};
 use afterimage_sim::explore::Level;
 use clap::Args;
 
@@ -123,17 +122,12 @@ pub struct CrashCheckArgs {
 impl CrashCheckArgs {
     /// Whether the user has chosen how the files are checked.
     pub fn has_check(&self) -> bool {
-        self.check.is_some() || self.server.is_some() || self.compare.comparison().is_some()
+        let commands = [&self.check, &self.server, &self.compare.observe];
+        commands.iter().any(|it| it.is_some()) || self.compare.old_or_new
     }
 
-    /// `has_copies`: whether `--copy` is given.
-    pub fn checking(&self, storage: &StorageArgs, has_copies: bool) -> Checking {
-        let default = (has_copies && !self.has_check()).then_some(Comparison::OldOrNew);
-        let mut checking = Checking::default();
-        checking.comparison = self.compare.comparison().or(default);
-        checking.isolation.private_network = self.private_network;
-        checking.limits = storage.limits();
-        checking
+    pub fn is_old_or_new(&self, has_copies: bool) -> bool {
+        self.compare.old_or_new || has_copies && !self.has_check()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The argument that chooses the recorder's back end.
 
-use afterimage_recorder::{Backend, Program};
+use afterimage_recorder::Backend;
 use clap::Args;
 
 #[derive(Debug, Args)]
@@ -9,10 +9,4 @@ pub struct RecorderArgs {
     /// [default: $AFTERIMAGE_RECORDER, or auto]
     #[arg(long = "recorder", value_name = "R")]
     pub backend: Option<Backend>,
-}
-
-impl RecorderArgs {
-    pub fn apply(&self, program: Program) -> Program {
-        self.backend.into_iter().fold(program, Program::recorder)
-    }
 }

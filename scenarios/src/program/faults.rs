@@ -1,5 +1,5 @@
-//! `--faults` of `test` and `explore`: shows the progress of the runs with faults, and saves the
-//! recordings of their findings.
+//! `--faults` of `test` and `explore`: makes a program of a recording, and saves the recordings
+//! of the findings.
 
 use std::io::Write;
 use std::path::Path;
@@ -9,17 +9,14 @@ use afterimage_disk::lines::safe_for_logs;
 use afterimage_recorder::__private::ScratchDir;
 use afterimage_recorder::recording::{Recording, prepare};
 use afterimage_recorder::{
-    Backend, FaultFinding, FaultSearch, Limits, Program, TestError, TestReport, TestResult,
-    lay_out_without_set_id,
+    Backend, FaultFinding, Limits, Program, TestReport, lay_out_without_set_id,
 };
 
 use super::{if_saved, plain_name, replay_command, save_under_own_name};
 use crate::cli::shell_word;
 use crate::error::Error;
 use crate::files::DEFAULT_DIR;
-use crate::interrupt;
 use crate::out::Out;
-use crate::out::progress::Progress;
 
 /// The program of a recording. A recording has no setup command, so its initial files are copied
 /// from the returned directory.
@@ -41,18 +38,6 @@ pub fn program_of(recording: &Recording, limits: Limits) -> Result<(Program, Scr
     }
     let disks = recording.disks();
     Ok((disks.paths().iter().fold(program, Program::disk), files))
-}
-
-/// Adds the faults to `result`. Returns the recording of each finding.
-pub fn inject(
-    search: &FaultSearch<'_>,
-    result: &mut TestResult<'_>,
-) -> Result<Vec<Recording>, TestError> {
-    let mut progress = None;
-    search.run(result, interrupt::flag(), &mut |tried, all| {
-        let progress = progress.get_or_insert_with(|| Progress::new("faults", Some(all)));
-        progress.set_done(tried, String::new);
-    })
 }
 
 /// Saves the recordings of the findings that have a state, and says how to write out the first.

@@ -6,52 +6,50 @@ mod faults;
 mod kill;
 mod named_files;
 mod replay;
+mod reporter;
 mod resume;
-mod search;
+mod settings;
 mod trust;
 
 pub use faults::files_command;
 pub use kill::kill;
 pub use replay::replay;
-pub use search::status;
+pub use reporter::status;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use afterimage_recorder::__private::Runner;
 use afterimage_recorder::recording::{BackedRecording, Disks, End, ReadError, Recording};
-use afterimage_recorder::{Limits, Program, TestError, name_of, size, succeeded};
+use afterimage_recorder::{Limits, Test, TestError, name_of, size, succeeded};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::cli::{CopyArgs, ExploreArgs, RecordArgs, StorageArgs, TestArgs};
+use crate::cli::{ExploreArgs, RecordArgs, TestArgs};
 use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
 use crate::interrupt;
 use crate::status::Status;
+use reporter::{Outputs, Reporter, replay_command};
 use resume::{Definition, ResumeFile};
-use search::{Outputs, Search, replay_command};
+use settings::Setters;
 
 /// A saved recording has this many characters of its program's name.
 const NAME_MAX: usize = 60;
 
 pub fn test(args: &TestArgs) -> Result<Status, Error> {
     let outputs = Outputs::open(&args.search)?;
-    let program = program(
-        &args.program,
-        args.setup.as_deref(),
-        &args.copy,
-        &args.storage,
-    );
-    let program = args.recorder.apply(program);
-    let options = Definition::of_test(args).with_rule(
-        &args.checks,
-        &args.search,
-        !args.copy.paths.is_empty(),
-    );
+    let test = settings::program(&args.program, &args.copy, &args.storage)
+        .with(&args.setup, Test::setup)
+        .with(args.recorder.backend, Test::recorder);
+    let is_old_or_new = args.checks.is_old_or_new(!args.copy.paths.is_empty());
+    let rule = is_old_or_new.then_some(&args.search.rule);
+    let options = Definition::of_test(args).with_rule(rule);
     let earlier = ResumeFile::given(&args.search, &options)?;
+    let runner = settings::runner(test, &args.checks, rule, &args.search);
     let saved = earlier.as_ref().map(|earlier| &earlier.recording_file);
     let recording = match saved {
         Some(file) => load(file, args.storage.limits())?,
-        None => match record_program(&program)? {
+        None => match record_program(&runner)? {
             Ok(recording) => recording,
             Err(status) => return Ok(status),
         },
@@ -59,17 +57,13 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
     if let Some(file) = saved.filter(|_| !args.checks.has_check() && !recording.has_copies()) {
         trust::require_own(file, &recording)?;
     }
-    let search = Search {
+    let reporter = Reporter {
         recording: &recording,
-        program: Some(&program),
-        originals: &args.copy.paths,
-        checks: &args.checks,
-        storage: &args.storage,
         args: &args.search,
         options: &options,
         earlier: earlier.as_ref(),
     };
-    search.run(outputs, &|| {
+    reporter.run(runner, outputs, &|| {
         if let Some(file) = saved {
             return Ok(file.clone());
         }
@@ -81,14 +75,10 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
 }
 
 pub fn record(args: &RecordArgs) -> Result<Status, Error> {
-    let program = program(
-        &args.program,
-        args.setup.as_deref(),
-        &args.copy,
-        &args.storage,
-    );
-    let program = args.recorder.apply(program);
-    let recording = match record_program(&program)? {
+    let test = settings::program(&args.program, &args.copy, &args.storage)
+        .with(&args.setup, Test::setup)
+        .with(args.recorder.backend, Test::recorder);
+    let recording = match record_program(&Runner::new(test, interrupt::flag()))? {
         Ok(recording) => recording,
         Err(status) => return Ok(status),
     };
@@ -113,23 +103,20 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     let stored = has_faults
         .then(|| faults::program_of(&recording, args.storage.limits()))
         .transpose()?;
-    let options = Definition::of_checks(&args.checks).with_rule(
-        &args.checks,
-        &args.search,
-        recording.has_copies(),
-    );
+    let (program, _files) = stored.unzip();
+    let test = Test::new(&recording.command).limits(args.storage.limits());
+    let is_old_or_new = args.checks.is_old_or_new(recording.has_copies());
+    let rule = is_old_or_new.then_some(&args.search.rule);
+    let options = Definition::of_checks(&args.checks).with_rule(rule);
     let earlier = ResumeFile::given(&args.search, &options)?;
-    let search = Search {
+    let runner = settings::runner(test, &args.checks, rule, &args.search);
+    let reporter = Reporter {
         recording: &recording,
-        program: stored.as_ref().map(|(program, _files)| program),
-        originals: &[],
-        checks: &args.checks,
-        storage: &args.storage,
         args: &args.search,
         options: &options,
         earlier: earlier.as_ref(),
     };
-    search.run(outputs, &|| {
+    reporter.run(runner.with(program, Runner::program), outputs, &|| {
         if !has_new_disks {
             return Ok(file.to_owned());
         }
@@ -166,26 +153,9 @@ fn load(file: &Path, limits: Limits) -> Result<BackedRecording, Error> {
     })
 }
 
-fn program(
-    program: &[OsString],
-    setup: Option<&str>,
-    copy: &CopyArgs,
-    storage: &StorageArgs,
-) -> Program {
-    let mut recorded = storage.disks.iter().fold(
-        Program::new(program).limits(storage.limits()),
-        Program::disk,
-    );
-    recorded = copy.paths.iter().fold(recorded, Program::copy);
-    if let Some(setup) = setup {
-        recorded = recorded.setup(setup);
-    }
-    recorded
-}
-
 /// Records one run. `Ok(Err(status))`: it was interrupted or changed no file, so exit with that.
-fn record_program(program: &Program) -> Result<Result<BackedRecording, Status>, Error> {
-    let recording = afterimage_recorder::record_backed(program, interrupt::flag())?;
+fn record_program(runner: &Runner<'_>) -> Result<Result<BackedRecording, Status>, Error> {
+    let recording = runner.record()?;
     if recording.end == End::Stopped {
         return Ok(Err(Status::Interrupted));
     }

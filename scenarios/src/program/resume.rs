@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::named_files::named_files;
-use crate::cli::{CrashCheckArgs, SearchArgs, TestArgs};
+use crate::cli::{CrashCheckArgs, OldOrNewArgs, SearchArgs, TestArgs};
 use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
 use crate::json::hex;
@@ -53,15 +53,9 @@ impl Definition {
 
     /// Adds the rule of `--old-or-new`, if that is the check. The rule with backups adds nothing:
     /// the searches of earlier versions had it, and their verdicts hold for no stricter one.
-    pub fn with_rule(
-        mut self,
-        checks: &CrashCheckArgs,
-        args: &SearchArgs,
-        has_copies: bool,
-    ) -> Self {
-        let is_used = checks.compare.old_or_new || has_copies && !checks.has_check();
-        if is_used && (!args.rule.allow_backups || args.rule.caches.is_some()) {
-            self.options += &format!("{:?}", args.rule);
+    pub fn with_rule(mut self, rule: Option<&OldOrNewArgs>) -> Self {
+        if let Some(rule) = rule.filter(|it| !it.allow_backups || it.caches.is_some()) {
+            self.options += &format!("{rule:?}");
         }
         self
     }

@@ -1,37 +1,26 @@
-//! What `test` and `explore` do once they have a recording: search it, and write the reports.
+//! Shows the progress of `test` and `explore`, writes their reports, and saves the files to which
+//! those refer.
 
-use std::ffi::OsString;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use std::time::Duration;
+use std::sync::{Mutex, PoisonError};
 
-use afterimage_disk::disk::Profile;
-use afterimage_disk::explain::{Crash, Finding, Kind, Options};
+use afterimage_disk::explain::{Crash, Finding, Kind};
 use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::numbers::grouped;
-use afterimage_disk::shard::Shard;
+use afterimage_recorder::__private::{Runner, Stage};
 use afterimage_recorder::recording::Recording;
-use afterimage_recorder::{
-    Check, Checking, Comparison, Explore, FaultSearch, Outcome, Program, Resume, TestError,
-    TestReport, TestResult, Trouble,
-};
-use afterimage_sim::explore::Level;
+use afterimage_recorder::{Outcome, TestError, TestReport, TestResult, Trouble};
 
 use super::resume::{Definition, ResumeFile};
 use super::{faults, if_saved, save_under_own_name};
-use crate::cli::{self, CrashCheckArgs, SearchArgs, StorageArgs};
+use crate::cli::{self, SearchArgs};
 use crate::error::Error;
 use crate::interrupt;
 use crate::out::progress::Progress;
 use crate::out::{Out, Sink, sinks};
 use crate::page::{self, Commands};
 use crate::status::Status;
-
-/// How long a search takes if no time is given.
-const DEFAULT_TIME: Duration = Duration::from_secs(60);
-/// A report has at most this many causes.
-const FINDINGS_MAX: u16 = 40;
 
 /// Where the results go.
 pub(super) struct Outputs {
@@ -53,58 +42,26 @@ impl Outputs {
 /// Saves the recording if it has no file yet, and returns its path.
 type EnsureSaved<'a> = &'a dyn Fn() -> Result<PathBuf, Error>;
 
-pub(super) struct Search<'a> {
+pub(super) struct Reporter<'a> {
     pub recording: &'a Recording,
-    /// What `--faults` runs.
-    pub program: Option<&'a Program>,
-    /// The paths of `--copy`.
-    pub originals: &'a [PathBuf],
-    pub checks: &'a CrashCheckArgs,
-    pub storage: &'a StorageArgs,
     pub args: &'a SearchArgs,
     /// What must be the same for `--resume`.
     pub options: &'a Definition,
     pub earlier: Option<&'a ResumeFile>,
 }
 
-impl Search<'_> {
+impl Reporter<'_> {
     /// Searches the crashes of the recording, and reports what was found.
     pub fn run(
         &self,
+        runner: Runner<'_>,
         mut outputs: Outputs,
         ensure_saved: EnsureSaved<'_>,
     ) -> Result<Status, Error> {
-        let Search {
-            recording,
-            program,
-            checks,
-            storage,
-            args,
-            ..
-        } = *self;
+        let (recording, args) = (self.recording, self.args);
         let earlier = self.earlier.map(|file| file.search_of(recording));
-        let earlier = earlier.transpose()?.unwrap_or_default();
-        let explore = search_settings(recording, checks, args);
-        if explore.depth > 2 {
-            crate::out::note("a program is crashed at most twice in a row, as with --depth 2");
-        }
-        let checking = &mut checks.checking(storage, recording.has_copies());
-        checking.allow_backups = args.rule.allow_backups;
-        checking.caches.clone_from(&args.rule.caches);
-        checking.originals = self.originals.to_vec();
-        if explore.depth > 1 && checking.comparison == Some(Comparison::OldOrNew) {
-            crate::out::note("--old-or-new runs no recovery, so there is no second crash");
-        }
-        let faults = args.io.faults.as_ref().zip(program);
-        let faults =
-            faults.map(|(faults, program)| FaultSearch::new(faults, program, &explore, checking));
-        let first = faults.map_or_else(|| explore.clone(), |faults| faults.first_search());
-        let searched =
-            search_with_progress(recording, &first, checking, &earlier).map_err(TestError::from);
-        let searched = searched.and_then(|mut result| {
-            let runs = faults.map(|faults| faults::inject(&faults, &mut result));
-            Ok((result, runs.transpose()?.unwrap_or_default()))
-        });
+        let runner = runner.resume(earlier.transpose()?.unwrap_or_default());
+        let searched = runner.search(recording, &progress_line(recording));
         let (mut result, fault_runs) = match searched {
             Ok(searched) => searched,
             Err(TestError::Trouble(trouble @ Trouble::Flaky(_))) => {
@@ -198,26 +155,30 @@ pub fn status(report: &TestReport, require_complete: bool) -> Status {
     }
 }
 
-fn search_with_progress<'a>(
-    recording: &'a Recording,
-    explore: &Explore,
-    checking: &Checking,
-    earlier: &Resume,
-) -> Result<TestResult<'a>, Trouble> {
-    let progress = Mutex::new(Progress::new("checks", None));
+fn progress_line(recording: &Recording) -> impl Fn(Stage<'_>) + Sync {
+    let lines = Mutex::new((None, None));
     let total = grouped(recording.events.len() as u64);
-    afterimage_recorder::search_from(recording, explore, checking, earlier, &|done| {
-        let mut progress = progress.lock().unwrap_or_else(|e| e.into_inner());
-        progress.set_done(done.checks, || {
-            let (pass, current) = (done.pass, grouped(done.events as u64));
-            let found = match done.findings {
-                0 => String::new(),
-                found => format!(", {found} found"),
-            };
-            format!(", pass {pass}, operation {current} of {total}{found}")
-        });
-        !interrupt::requested() && done.findings < explore.options.findings_max
-    })
+    move |stage| {
+        let (checks, faults) = &mut *lines.lock().unwrap_or_else(PoisonError::into_inner);
+        match stage {
+            Stage::Crashes(done) => {
+                let line = checks.get_or_insert_with(|| Progress::new("checks", None));
+                line.set_done(done.checks, || {
+                    let (pass, current) = (done.pass, grouped(done.events as u64));
+                    let found = match done.findings {
+                        0 => String::new(),
+                        found => format!(", {found} found"),
+                    };
+                    format!(", pass {pass}, operation {current} of {total}{found}")
+                });
+            }
+            Stage::Faults { tried, all } => {
+                *checks = None;
+                let line = faults.get_or_insert_with(|| Progress::new("faults", Some(all)));
+                line.set_done(tried, String::new);
+            }
+        }
+    }
 }
 
 /// The start of the `replay` command for a recording. `print_replay` adds `--crash` and `--into`.
@@ -230,31 +191,4 @@ fn print_replay(out: &mut Out, what: &str, replay: &str, crash: &Crash) -> Resul
     let command = safe_for_logs(&format!("{replay} --crash {crash} --into DIR"));
     writeln!(out, "{what}:\n  {command}")?;
     Ok(())
-}
-
-fn search_settings(recording: &Recording, checks: &CrashCheckArgs, args: &SearchArgs) -> Explore {
-    let check = match (&checks.check, &checks.server) {
-        (Some(check), _) => Check::Command(check.clone()),
-        (None, Some(server)) => Check::Server(server.clone()),
-        // Without a check, the program itself must succeed on the files of each crash.
-        (None, None) => Check::Restart(recording.command.iter().map(OsString::from).collect()),
-    };
-    let profile = args.profile;
-    Explore {
-        check,
-        options: Options {
-            profile: profile.unwrap_or(Profile::EXT4_ORDERED),
-            then_posix: profile.is_none(), // a second search, for what only POSIX permits
-            level: args.level.unwrap_or(Level::TwoFlips),
-            jobs: cli::jobs(args.jobs),
-            findings_max: args.max_findings.unwrap_or(FINDINGS_MAX).into(),
-            shard: args.shard.unwrap_or(Shard::ALL),
-            ..Options::default()
-        },
-        depth: args.depth.unwrap_or(1),
-        integrity: checks.integrity,
-        check_limit: checks.check_limit,
-        known: checks.known.clone(),
-        time: args.time.unwrap_or(DEFAULT_TIME),
-    }
 }

@@ -1,0 +1,89 @@
+//! Runs a test from its recording to its report, for [`Test`] and for the command line alike.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use afterimage_disk::explain::Progress;
+use afterimage_disk::shard::Shard;
+
+use crate::check::Check;
+use crate::explore::search_from;
+use crate::faults::FaultSearch;
+use crate::recording::{BackedRecording, Recording};
+use crate::run::{Program, RecordError, record_backed};
+use crate::{Resume, Test, TestError, TestResult};
+
+/// How far a test has got.
+pub enum Stage<'a> {
+    Crashes(&'a Progress),
+    Faults { tried: u64, all: u64 },
+}
+
+/// A [`Test`], with the settings that only the command line offers.
+pub struct Runner<'a> {
+    test: Test,
+    earlier: Resume,
+    stop: &'a AtomicBool,
+}
+
+impl<'a> Runner<'a> {
+    /// The work ends early when `stop` becomes true.
+    pub fn new(test: Test, stop: &'a AtomicBool) -> Self {
+        let earlier = Resume::default();
+        Runner {
+            test,
+            earlier,
+            stop,
+        }
+    }
+
+    pub fn server(mut self, command: &str) -> Self {
+        self.test = self.test.with_check(Check::Server(command.to_owned()));
+        self
+    }
+
+    pub fn shard(mut self, shard: Shard) -> Self {
+        self.test.explore.options.shard = shard;
+        self
+    }
+
+    pub fn findings_max(mut self, findings_max: usize) -> Self {
+        self.test.explore.options.findings_max = findings_max;
+        self
+    }
+
+    /// Runs this program with the faults, in place of the test's own.
+    pub fn program(mut self, program: Program) -> Self {
+        self.test.program = program;
+        self
+    }
+
+    pub fn resume(mut self, earlier: Resume) -> Self {
+        self.earlier = earlier;
+        self
+    }
+
+    pub fn record(&self) -> Result<BackedRecording, RecordError> {
+        record_backed(&self.test.program, self.stop)
+    }
+
+    /// Searches the crashes, and then the I/O faults. Also returns the recording of each finding
+    /// that needs a fault.
+    pub fn search<'r>(
+        &self,
+        recording: &'r Recording,
+        on_progress: &(dyn Fn(Stage<'_>) + Sync),
+    ) -> Result<(TestResult<'r>, Vec<Recording>), TestError> {
+        let (test, explore) = (&self.test, &self.test.explore);
+        let faults = test.faults.as_ref();
+        let faults = faults.map(|it| FaultSearch::new(it, &test.program, explore, &test.checking));
+        let first = faults.map_or_else(|| explore.clone(), |faults| faults.first_search());
+        let go_on = |done: &Progress| {
+            on_progress(Stage::Crashes(done));
+            !self.stop.load(Ordering::Relaxed) && done.findings < explore.options.findings_max
+        };
+        let mut result = search_from(recording, &first, &test.checking, &self.earlier, &go_on)?;
+        let on_fault = &mut |tried, all| on_progress(Stage::Faults { tried, all });
+        let runs = faults.map(|faults| faults.run(&mut result, self.stop, on_fault));
+        Ok((result, runs.transpose()?.unwrap_or_default()))
+    }
+}
