@@ -30,7 +30,7 @@ pub struct CompareArgs {
 }
 
 /// The settings of `--old-or-new`.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct OldOrNewArgs {
     /// Make --old-or-new accept a missing or incomplete file while its data has another name
     #[arg(long, conflicts_with_all = ["check", "server", "observe"])]

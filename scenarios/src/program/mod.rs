@@ -43,9 +43,9 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
         .with(args.recorder.backend, Test::recorder);
     let is_old_or_new = args.checks.is_old_or_new(!args.copy.paths.is_empty());
     let rule = is_old_or_new.then_some(&args.search.rule);
-    let options = Definition::of_test(args).with_rule(rule);
-    let earlier = ResumeFile::given(&args.search, &options)?;
-    let runner = settings::runner(test, &args.checks, rule, &args.search);
+    let mut options = Definition::of_test(args).with_rule(rule);
+    let earlier = ResumeFile::given(&args.search, &mut options)?;
+    let runner = settings::runner(test, &args.checks, options.rule.as_ref(), &args.search);
     let saved = earlier.as_ref().map(|earlier| &earlier.recording_file);
     let recording = match saved {
         Some(file) => load(file, args.storage.limits())?,
@@ -107,9 +107,9 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     let test = Test::new(&recording.command).limits(args.storage.limits());
     let is_old_or_new = args.checks.is_old_or_new(recording.has_copies());
     let rule = is_old_or_new.then_some(&args.search.rule);
-    let options = Definition::of_checks(&args.checks).with_rule(rule);
-    let earlier = ResumeFile::given(&args.search, &options)?;
-    let runner = settings::runner(test, &args.checks, rule, &args.search);
+    let mut options = Definition::of_checks(&args.checks).with_rule(rule);
+    let earlier = ResumeFile::given(&args.search, &mut options)?;
+    let runner = settings::runner(test, &args.checks, options.rule.as_ref(), &args.search);
     let reporter = Reporter {
         recording: &recording,
         args: &args.search,

@@ -71,6 +71,7 @@ impl Reporter<'_> {
             Err(trouble) => return Err(Error::Other(trouble.to_string())),
         };
         result.report.shard = args.shard; // `merge` takes even `--shard 0/1`
+        result.report.notes.extend(self.options.note());
         result.report.interrupted = interrupt::requested();
         write!(outputs.out, "{result}")?;
         // Failures on the chosen filesystem, and those that only POSIX permits. The latter are

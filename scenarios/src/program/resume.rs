@@ -23,10 +23,13 @@ use crate::json::hex;
 const FORMAT: u32 = 1;
 
 /// The options that define the check and the program.
+#[derive(Default)]
 pub struct Definition {
     options: String,
     /// Those that may name files.
     commands: Vec<OsString>,
+    pub rule: Option<OldOrNewArgs>,
+    has_released_rule: bool,
 }
 
 impl Definition {
@@ -35,6 +38,7 @@ impl Definition {
         Definition {
             options: format!("{checks:?}"),
             commands: commands.into_iter().flatten().map(OsString::from).collect(),
+            ..Definition::default()
         }
     }
 
@@ -48,25 +52,47 @@ impl Definition {
         Definition {
             options: format!("{options:?}"),
             commands,
+            ..Definition::default()
         }
     }
 
-    /// Adds the rule of `--old-or-new`, if that is the check. The rule with backups adds nothing:
-    /// the searches of earlier versions had it, and their verdicts hold for no stricter one.
+    /// Adds the rule of `--old-or-new`, if that is the check.
     pub fn with_rule(mut self, rule: Option<&OldOrNewArgs>) -> Self {
-        if let Some(rule) = rule.filter(|it| !it.allow_backups || it.caches.is_some()) {
-            self.options += &format!("{rule:?}");
-        }
+        self.rule = rule.cloned();
         self
     }
 
+    /// Takes the rule of 0.1.0 if that version has stopped the search. It allowed backups and
+    /// ignored no cache, and its verdicts hold for no stricter rule.
+    fn adopt_released_rule(&mut self, earlier: &ResumeFile) {
+        if let Some(rule @ OldOrNewArgs { caches: None, .. }) = &mut self.rule
+            && earlier.options == hash(&self.options)
+        {
+            (rule.allow_backups, rule.caches) = (true, Some(Vec::new()));
+            self.has_released_rule = true;
+        }
+    }
+
+    pub fn note(&self) -> Option<String> {
+        let note = "an earlier version began this search, so it keeps that version's rule, which \
+                    is now --allow-backups. Start again without --resume for the stricter one";
+        self.has_released_rule.then(|| note.to_owned())
+    }
+
     fn hash(&self) -> String {
-        hex(xxh3_64(self.options.as_bytes()))
+        match &self.rule {
+            Some(rule) if !self.has_released_rule => hash(&format!("{}{rule:?}", self.options)),
+            _ => hash(&self.options),
+        }
     }
 
     fn files(&self) -> Result<BTreeMap<String, String>, Error> {
         named_files(&self.commands, |name| std::env::var(name).ok())
     }
+}
+
+fn hash(options: &str) -> String {
+    hex(xxh3_64(options.as_bytes()))
 }
 
 #[derive(Serialize, Deserialize)]
@@ -80,7 +106,7 @@ pub struct ResumeFile {
 }
 
 impl ResumeFile {
-    pub fn given(args: &SearchArgs, options: &Definition) -> Result<Option<Self>, Error> {
+    pub fn given(args: &SearchArgs, options: &mut Definition) -> Result<Option<Self>, Error> {
         let Some(path) = &args.resume else {
             return Ok(None);
         };
@@ -90,6 +116,7 @@ impl ResumeFile {
             let advice = "so its verdicts may not hold; start again without --resume";
             Err(Error::in_file(path, format!("{what}, {advice}")))
         };
+        options.adopt_released_rule(&file);
         if file.options != options.hash() {
             return refuse("that search had another program or other options for the check");
         }
