@@ -22,7 +22,6 @@ mod runner;
 mod server;
 mod state_dir;
 mod states;
-mod supervisor;
 mod verdicts;
 mod watch;
 mod written;
@@ -40,7 +39,6 @@ pub(crate) use executor::Executor;
 pub use isolation::Isolation;
 pub(crate) use message::Rejection;
 pub(crate) use runner::CheckRunner;
-pub use supervisor::kill_checks_and_exit;
 
 /// How to check the files that a crash left in `DIR`. `ACKS` is a file with the lines that the
 /// program printed before the crash. The check should verify that they are still true.

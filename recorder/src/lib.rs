@@ -30,6 +30,7 @@ mod runner;
 mod scratch;
 #[doc(hidden)]
 pub mod source;
+mod supervisor;
 mod sys;
 mod test;
 mod trace;
@@ -45,7 +46,7 @@ pub use capture::{Call, CallKind, Decision, FaultHook};
 pub use capture::{Changes, notes::leaves_out};
 pub use check::Trouble;
 #[doc(hidden)]
-pub use check::{Check, Checking, Comparison, Function, Isolation, kill_checks_and_exit};
+pub use check::{Check, Checking, Comparison, Function, Isolation};
 #[doc(hidden)]
 pub use explore::{Explore, Found, explore, search, search_from, search_with};
 #[doc(hidden)]
@@ -67,6 +68,8 @@ pub use resume::Resume;
 pub use run::{Backend, RecordError};
 #[doc(hidden)]
 pub use run::{Program, Recorder, Run, RunOptions, Session, name_of, record, record_backed};
+#[doc(hidden)]
+pub use supervisor::kill_checks_and_exit;
 #[doc(hidden)]
 pub use test::succeeded;
 pub use test::{Test, TestError};

@@ -7,8 +7,6 @@ mod interpreter;
 mod program;
 pub(crate) use program::{Workplace, command, print_at_once};
 mod session;
-mod supervisor;
-pub(crate) use supervisor::{child_of, kill_all};
 
 use std::io;
 use std::sync::atomic::AtomicBool;

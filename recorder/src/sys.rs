@@ -4,17 +4,33 @@
 
 use std::io;
 use std::mem::MaybeUninit;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
-use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::time::Instant;
 
-use rustix::process::Pid;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::thread::UnshareFlags;
 
 #[allow(clippy::disallowed_methods)] // Real processes take real time.
 pub fn now() -> Instant {
     Instant::now()
+}
+
+/// The result of a libc call that sets `errno`.
+pub fn checked<T: From<i8> + PartialEq>(result: T) -> io::Result<T> {
+    if result == T::from(-1) {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(result)
+}
+
+pub fn is_readable_before(file: impl AsFd, deadline: Instant) -> io::Result<bool> {
+    loop {
+        let left = Timespec::try_from(deadline.saturating_duration_since(now())).ok();
+        match poll(&mut [PollFd::new(&file, PollFlags::IN)], left.as_ref()) {
+            Err(rustix::io::Errno::INTR) => (),
+            ready => return Ok(ready? > 0),
+        }
+    }
 }
 
 /// Starts to write the file's dirty pages back, without waiting for it.
@@ -83,32 +99,6 @@ pub fn use_huge_pages(memory: &mut [MaybeUninit<u8>]) {
     }
 }
 
-/// Makes `command` fork once more when it is spawned. The child runs the program, and the parent
-/// runs `supervise` with the program's PID and then exits.
-///
-/// # Safety
-///
-/// `supervise` must be async-signal-safe. It must not allocate, lock or panic, because other
-/// threads may have held locks at the time of the fork.
-pub unsafe fn run_supervised(
-    command: &mut Command,
-    supervise: impl Fn(Pid) + Send + Sync + 'static,
-) {
-    // SAFETY: `fork`, `_exit` and, by the contract above, `supervise` are safe after a fork.
-    unsafe {
-        command.pre_exec(move || match libc::fork() {
-            -1 => Err(io::Error::last_os_error()),
-            0 => Ok(()),
-            child => {
-                if let Some(child) = Pid::from_raw(child) {
-                    supervise(child);
-                }
-                libc::_exit(0)
-            }
-        });
-    }
-}
-
 /// Closes all descriptors numbered `from` or higher, except `keep`. Does not allocate.
 ///
 /// # Safety
@@ -128,21 +118,6 @@ pub unsafe fn close_others(from: libc::c_uint, keep: &impl AsRawFd) {
     for other in (from..1 << 16).filter(|other| *other != keep) {
         // SAFETY: as above.
         unsafe { libc::close(other as libc::c_int) };
-    }
-}
-
-/// Blocks `SIGCHLD`, and returns a `signalfd` that is readable when it arrives. Does not allocate.
-pub fn child_signals() -> io::Result<OwnedFd> {
-    // SAFETY: the set is initialized by `sigemptyset`, and the new descriptor has no other owner.
-    unsafe {
-        let mut signals = std::mem::zeroed();
-        libc::sigemptyset(&mut signals);
-        libc::sigaddset(&mut signals, libc::SIGCHLD);
-        libc::sigprocmask(libc::SIG_BLOCK, &signals, std::ptr::null_mut());
-        match libc::signalfd(-1, &signals, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK) {
-            -1 => Err(io::Error::last_os_error()),
-            signals => Ok(OwnedFd::from_raw_fd(signals)),
-        }
     }
 }
 

@@ -13,11 +13,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::place::Place;
-use super::supervisor::{Namespaces, Supervisor};
 use crate::lock;
 use crate::originals::Originals;
 use crate::recording::{Node, Op, Recording};
 use crate::scratch::remove_tree;
+use crate::supervisor::{Namespaces, Supervisor};
 
 /// If this variable is set, checks get no namespaces.
 const OPT_OUT: &str = "AFTERIMAGE_NO_NAMESPACES";

@@ -8,11 +8,9 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-
 use super::Verdict;
 use super::message::Rejection;
-use super::supervisor::Running;
+use crate::supervisor::Running;
 use crate::sys::now;
 
 /// Only this many bytes are read of a check's output, those at its end.
@@ -57,16 +55,6 @@ pub(super) fn failure_with(status: ExitStatus, errors: &mut File) -> io::Result<
 
 pub(super) fn deadline_after(limit: Duration) -> Instant {
     now() + limit.min(LIMIT_MAX)
-}
-
-pub(super) fn is_readable_before(file: impl AsFd, deadline: Instant) -> io::Result<bool> {
-    loop {
-        let left = Timespec::try_from(deadline.saturating_duration_since(now())).ok();
-        match poll(&mut [PollFd::new(&file, PollFlags::IN)], left.as_ref()) {
-            Err(rustix::io::Errno::INTR) => (),
-            ready => return Ok(ready? > 0),
-        }
-    }
 }
 
 /// What a failed check has printed about it, if anything.

@@ -17,10 +17,10 @@ use super::message::Rejection;
 use super::observe::{self, Observation, Observer, Output};
 use super::process::{failure_or, failure_with, run};
 use super::server::{Answer, Server};
-use super::supervisor::Supervisor;
 use super::{Check, Trouble, Verdict};
 use crate::recording::Recording;
 use crate::run::Workplace;
+use crate::supervisor::Supervisor;
 
 /// What is run on each state.
 #[derive(Clone)]
@@ -137,7 +137,7 @@ impl<'a> CheckRunner<'a> {
     /// The process that starts the check. `None` for a function.
     pub fn parent(&self) -> io::Result<Option<rustix::process::Pid>> {
         let supervisor = self.job.supervisor.as_ref();
-        supervisor.map_or(Ok(None), |outer| crate::run::child_of(outer.process()))
+        supervisor.map_or(Ok(None), |it| it.inner_process())
     }
 
     /// The next state starts a new server, if the check is one.

@@ -14,9 +14,9 @@ use rustix::fs::{OFlags, fcntl_setfl};
 
 use super::Verdict;
 use super::message::Rejection;
-use super::process::{deadline_after, failure_with, is_readable_before};
-use super::supervisor::{Running, Supervisor};
-use crate::sys::now;
+use super::process::{deadline_after, failure_with};
+use crate::supervisor::{Running, Supervisor};
+use crate::sys::{is_readable_before, now};
 
 pub(super) struct Server {
     processes: Running,

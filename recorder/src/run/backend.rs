@@ -8,7 +8,6 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use super::RecordError;
-use super::supervisor::Supervised;
 use crate::capture::log::StackReader;
 use crate::capture::tree::Tree;
 use crate::capture::{Changes, Show, notes::Note, owner};
@@ -16,6 +15,7 @@ use crate::listener::Listener;
 use crate::mount::{self, Mount};
 use crate::outside::{Outside, read_real_link};
 use crate::recording::{Detail, End, Existing, Recording};
+use crate::supervisor::{Running, Supervisor};
 use crate::trace::{self, Scratch};
 
 /// Chooses the back end where nothing else does.
@@ -234,8 +234,8 @@ fn cannot_start(program: &str) -> impl FnOnce(io::Error) -> RecordError {
     |source| RecordError::Start { program, source }
 }
 
-pub fn start(command: Command, name: &str) -> Result<Supervised, RecordError> {
-    Supervised::start(command, |_| Ok(())).map_err(cannot_start(name))
+pub fn start(command: Command, name: &str) -> Result<Running, RecordError> {
+    Supervisor::run(command, |_| Ok(())).map_err(cannot_start(name))
 }
 
 /// Runs a program under the tracer of `dir`.
@@ -246,7 +246,7 @@ pub fn traced(
     stop: &dyn Fn() -> bool,
 ) -> Result<End, RecordError> {
     let mut tracing = None;
-    let running = Supervised::start(command, |command| {
+    let running = Supervisor::run(command, |command| {
         tracing = Some(dir.trace(command)?);
         Ok(())
     });

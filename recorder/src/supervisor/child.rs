@@ -1,5 +1,5 @@
-//! The supervisor's process. It is forked from a process with threads and never calls `exec`, so
-//! nothing after the fork may allocate, lock or panic.
+//! The supervisor of a job's checks. It is forked from a process with threads and never calls
+//! `exec`, so nothing after the fork may allocate, lock or panic.
 //!
 //! There are two processes, because only a child enters a new PID namespace. The inner one is that
 //! namespace's first process, and serves the requests. Without one it is a subreaper: in both cases
@@ -9,20 +9,20 @@
 #![deny(clippy::undocumented_unsafe_blocks)]
 
 use std::ffi::{CStr, c_char, c_int};
-use std::io::{self, IoSliceMut, PipeWriter, Read, Write};
+use std::io::{self, IoSliceMut, Read};
 use std::mem::{MaybeUninit, zeroed};
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::ptr::null_mut;
 
-use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{Mode, OFlags, RawDir, open};
 use rustix::io::Errno;
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendFlags, recvmsg, send};
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use rustix::process::{Pid, Signal, WaitOptions, chdir, getpid, kill_process, wait};
 
-use super::{Header, Namespaces, Reply, STOP};
-use crate::run::kill_all;
+use super::reaper::{Reaper, reply};
+use super::{Header, Namespaces, STOP};
+use crate::sys::checked;
 
 /// The size of a request's strings. By default, Linux passes no more to a program.
 pub const STRINGS_LEN_MAX: usize = 2 << 20;
@@ -60,14 +60,6 @@ pub fn fork(socket: UnixStream, namespaces: Option<&Namespaces>) -> io::Result<P
     }
 }
 
-/// The result of a libc call that sets `errno`.
-pub fn checked(result: c_int) -> io::Result<c_int> {
-    match result {
-        -1 => Err(io::Error::last_os_error()),
-        result => Ok(result),
-    }
-}
-
 /// # Safety
 ///
 /// It closes descriptors that others own, so the process must exit when it returns.
@@ -93,12 +85,10 @@ unsafe fn outer(
     // SAFETY: this process has one thread, and the child is bound by the same rules.
     if checked(unsafe { libc::fork() })? == 0 {
         namespaces.map_or(Ok(()), Namespaces::set_up)?;
-        rustix::process::set_child_subreaper(Some(getpid()))?;
         let inner = Inner {
             socket,
             namespaces,
-            signals: signals()?,
-            interrupt,
+            reaper: Reaper::new(socket, Some(interrupt))?,
             null,
         };
         reply(socket, Ok(0));
@@ -124,8 +114,7 @@ unsafe fn outer(
 struct Inner<'a> {
     socket: &'a UnixStream,
     namespaces: Option<&'a Namespaces>,
-    signals: OwnedFd,
-    interrupt: PipeWriter,
+    reaper: Reaper<'a>,
     null: OwnedFd,
 }
 
@@ -140,7 +129,7 @@ impl Inner<'_> {
         if recvmsg(self.socket, data, &mut control, flags).ok()?.bytes < size_of::<Header>() {
             return None;
         }
-        // `wait_for` has seen this request already, or the check had ended by itself.
+        // The reaper has seen this request already, or the check had ended by itself.
         if header == STOP {
             return Some(());
         }
@@ -179,63 +168,15 @@ impl Inner<'_> {
             chdir(dir)?;
         }
         // No check has sent these.
-        while self.next_signal().is_some() {}
+        while self.reaper.next_signal().is_some() {}
         set_streams(streams.each_ref())?;
         // SAFETY: `list` has made both lists.
         let check = unsafe { spawn(arguments, environment) };
         // The search must see the end of a pipe when the check closes it.
         drop(streams);
         let closed = set_streams([&self.null; 3]);
-        let status = check.map(|check| self.wait_for(check));
-        kill_all();
-        closed.and(status)
+        closed.and(check.map(|check| self.reaper.supervise(check)))
     }
-
-    fn next_signal(&self) -> Option<c_int> {
-        let mut signal = [0; size_of::<libc::signalfd_siginfo>()];
-        rustix::io::read(&self.signals, &mut signal).ok()?;
-        Some(c_int::from_ne_bytes(*signal.first_chunk()?))
-    }
-
-    /// The check's wait status; that of a kill if the search has ended, or asks to stop it.
-    fn wait_for(&self, check: c_int) -> i32 {
-        loop {
-            let mut ready = [
-                PollFd::new(&self.signals, PollFlags::IN),
-                PollFd::new(self.socket, PollFlags::IN),
-            ];
-            // If the wait is interrupted, the loop starts again.
-            let _ = poll(&mut ready, None);
-            while let Some(signal) = self.next_signal() {
-                if signal != libc::SIGCHLD {
-                    let _ = (&self.interrupt).write(&signal.to_ne_bytes());
-                }
-            }
-            // Reap other children at once, too: a check that waits until a daemon's pid is gone
-            // must not find a zombie.
-            while let Ok(Some((child, status))) = wait(WaitOptions::NOHANG) {
-                if child.as_raw_pid() == check {
-                    return status.as_raw();
-                }
-            }
-            if !ready[1].revents().is_empty() {
-                // All at once, so that no process of a pipeline reacts to the end of another.
-                // SAFETY: no pointer is passed. The group's leader is not reaped, so it is ours.
-                unsafe { libc::killpg(check, libc::SIGKILL) };
-                return libc::SIGKILL;
-            }
-        }
-    }
-}
-
-fn reply(socket: &UnixStream, status: io::Result<i32>) {
-    let reply: Reply = match status {
-        Ok(status) => [0, status],
-        Err(error) => [error.raw_os_error().unwrap_or(libc::EIO), 0],
-    }
-    .map(i32::to_ne_bytes);
-    // If the search has ended, the next read says so.
-    let _ = send(socket, reply.as_flattened(), SendFlags::NOSIGNAL);
 }
 
 /// Fills [`Buffers::pointers`].
@@ -292,20 +233,6 @@ fn set_streams(files: [&OwnedFd; 3]) -> io::Result<()> {
         checked(unsafe { libc::dup2(file.as_raw_fd(), stream) })?;
     }
     Ok(())
-}
-
-/// A descriptor from which `SIGCHLD`, `SIGINT` and `SIGTERM` can be read. All signals are blocked.
-fn signals() -> io::Result<OwnedFd> {
-    // SAFETY: the set is initialized by `sigemptyset`, and the new descriptor has no other owner.
-    unsafe {
-        let mut signals = zeroed();
-        libc::sigemptyset(&mut signals);
-        for signal in [libc::SIGCHLD, libc::SIGINT, libc::SIGTERM] {
-            libc::sigaddset(&mut signals, signal);
-        }
-        let flags = libc::SFD_CLOEXEC | libc::SFD_NONBLOCK;
-        checked(libc::signalfd(-1, &signals, flags)).map(|file| OwnedFd::from_raw_fd(file))
-    }
 }
 
 /// Closes what an `exec` would close, except `keep`. The others came from the user's shell, as in

@@ -16,7 +16,7 @@ use rustix::fs::{Mode, OFlags, open, statvfs};
 use rustix::net::{AddressFamily, SocketType, socket};
 use rustix::process::{chdir, getegid, geteuid};
 
-use super::child::checked;
+use crate::sys::checked;
 
 /// There is always a mount namespace.
 pub struct Namespaces {

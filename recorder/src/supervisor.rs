@@ -1,11 +1,13 @@
-//! The supervisor of a job: a process that starts the job's checks, one at a time, and kills all
-//! that each leaves behind. This is the side that talks to it, and `child` is the process itself.
+//! The supervisor: a process between this one and a program or a check, whose `reaper` kills all
+//! that the command leaves behind. This is the side that talks to it.
 //!
-//! It is forked once, and holds the job's namespaces. Forking the search for each check would cost
-//! time in proportion to its memory.
+//! A program gets one for its single run. That of a job (`child`) holds the job's namespaces and
+//! starts its checks one at a time: forking the search for each would cost time in proportion to
+//! its memory.
 
 mod child;
 mod namespaces;
+mod reaper;
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -16,20 +18,25 @@ use std::net::Shutdown;
 use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::ExitStatusExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Command, ExitStatus};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use rustix::process::{Pid, WaitOptions, waitpid};
 
-use super::process::is_readable_before;
 use crate::lock;
+use crate::recording::End;
+use crate::sys::{checked, close_others, is_readable_before, now};
 pub(super) use namespaces::Namespaces;
+use reaper::Reaper;
+
+/// How often the wait for a program asks whether to stop it.
+const STOP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A request begins with the length of its strings, and the number of arguments among them. The
 /// strings end with a zero each: the working directory, the directory to mount (either may be
@@ -62,7 +69,7 @@ pub fn kill_checks_and_exit(status: i32) -> ! {
     std::process::exit(status)
 }
 
-/// It ends, with its check, when this is dropped or this process dies.
+/// It ends, with its command, when this is dropped or this process dies.
 pub(super) struct Supervisor {
     process: Pid,
     socket: Arc<UnixStream>,
@@ -70,24 +77,59 @@ pub(super) struct Supervisor {
     mounts: Option<File>,
 }
 
-/// A started check, with all processes that it starts. They are killed when this is dropped.
+/// A started command, with all processes that it starts. They are killed when this is dropped.
 pub(super) struct Running {
     supervisor: Arc<Supervisor>,
     has_ended: bool,
 }
 
 impl Supervisor {
-    #[allow(clippy::disallowed_methods)] // About a process, not a file of our own.
-    pub fn start(namespaces: Option<&Namespaces>) -> io::Result<Arc<Self>> {
-        let (ours, theirs) = UnixStream::pair()?;
-        let socket = Arc::new(ours);
-        let process = child::fork(theirs, namespaces)?;
+    fn connected(process: Pid, socket: UnixStream) -> Self {
+        let socket = Arc::new(socket);
         lock(&RUNNING).push(socket.clone());
-        let mut supervisor = Supervisor {
+        Supervisor {
             process,
             socket,
             mounts: None,
+        }
+    }
+
+    /// Starts a program under a supervisor of its own. It stays in the terminal's process group.
+    /// `prepare` can add what only the program's process does before its `exec`.
+    #[allow(unsafe_code)] // The supervisor is forked without an exec.
+    pub fn run(
+        mut command: Command,
+        prepare: impl FnOnce(&mut Command) -> io::Result<()>,
+    ) -> io::Result<Running> {
+        let (ours, theirs) = UnixStream::pair()?;
+        // SAFETY: the closure only makes system calls, with buffers on its stack. The supervisor
+        // uses no other inherited descriptor, and exits without dropping anything.
+        unsafe {
+            command.pre_exec(move || {
+                let program @ 1.. = checked(libc::fork())? else {
+                    return Ok(());
+                };
+                // Signals from the terminal are for the program only.
+                libc::setpgid(0, 0);
+                close_others(0, &theirs);
+                let reaper = Reaper::new(&theirs, None);
+                reaper::reply(&theirs, reaper.map(|it| it.supervise(program)));
+                libc::_exit(0)
+            })
         };
+        prepare(&mut command)?;
+        Ok(Running {
+            supervisor: Self::connected(Pid::from_child(&command.spawn()?), ours).into(),
+            has_ended: false,
+        })
+    }
+
+    /// Starts the supervisor of a job.
+    #[allow(clippy::disallowed_methods)] // About a process, not a file of our own.
+    pub fn start(namespaces: Option<&Namespaces>) -> io::Result<Arc<Self>> {
+        let (ours, theirs) = UnixStream::pair()?;
+        let process = child::fork(theirs, namespaces)?;
+        let mut supervisor = Self::connected(process, ours);
         supervisor.reply()?;
         supervisor.mounts = File::open(format!("/proc/{}/mountinfo", process.as_raw_pid())).ok();
         Ok(Arc::new(supervisor))
@@ -104,6 +146,13 @@ impl Supervisor {
     /// The ancestor of all processes of the checks.
     pub fn process(&self) -> Pid {
         self.process
+    }
+
+    /// The process that starts the checks.
+    pub fn inner_process(&self) -> io::Result<Option<Pid>> {
+        let mut inner = None;
+        reaper::each_child(self.process, |child| inner = Some(child))?;
+        Ok(inner)
     }
 
     /// Starts a check in a process group of its own, which Ctrl-C does not reach: an interrupted
@@ -140,7 +189,7 @@ impl Supervisor {
 
     fn reply(&self) -> io::Result<ExitStatus> {
         let mut reply = Reply::default();
-        let killed = |_| io::Error::other("the check's supervisor was killed");
+        let killed = |_| io::Error::other("the supervisor was killed");
         let read = (&*self.socket).read_exact(reply.as_flattened_mut());
         read.map_err(killed)?;
         match reply.map(i32::from_ne_bytes) {
@@ -166,8 +215,27 @@ impl Running {
         if !is_readable_before(&self.supervisor.socket, deadline)? {
             return self.kill().map(|_| None);
         }
+        self.status().map(Some)
+    }
+
+    /// Like `finish`, but waits until `stop` returns true.
+    pub fn wait(self, stop: &dyn Fn() -> bool) -> io::Result<End> {
+        loop {
+            let has_ended = is_readable_before(&self.supervisor.socket, now() + STOP_INTERVAL)?;
+            if stop() {
+                return Ok(End::Stopped);
+            }
+            if has_ended {
+                let status = self.status()?;
+                let exit = End::Exit(libc::WEXITSTATUS(status.into_raw()));
+                return Ok(status.signal().map_or(exit, End::Signal));
+            }
+        }
+    }
+
+    fn status(mut self) -> io::Result<ExitStatus> {
         self.has_ended = true;
-        self.supervisor.reply().map(Some)
+        self.supervisor.reply()
     }
 
     fn kill(&mut self) -> io::Result<ExitStatus> {
