@@ -28,6 +28,7 @@ mod resume;
 mod run;
 mod runner;
 mod scratch;
+mod seccomp;
 #[doc(hidden)]
 pub mod source;
 mod supervisor;

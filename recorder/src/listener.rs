@@ -12,42 +12,20 @@ use std::process::Command;
 use std::sync::{Arc, LazyLock};
 use std::thread::{Builder, JoinHandle};
 
-use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_JSET, BPF_K, BPF_LD, BPF_RET, BPF_W};
-use libc::{c_long, seccomp_notif, sock_filter};
+use libc::{SECCOMP_RET_USER_NOTIF, c_long, seccomp_notif};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 
 use crate::mount::{NO_SECCOMP, handover, variable};
-use crate::outside::{OPEN_CHANGES, Outside, ReadLink};
-use crate::sys;
-use crate::trace::{Call, Caller, OLD_CHANGES, OUTSIDE_CHANGES};
+use crate::outside::{Outside, ReadLink};
+use crate::seccomp::{self, ARCHS, Hold, IS_X86, Only, filter, native};
+use crate::trace::{Call, Caller, OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
 
-/// `AUDIT_ARCH_*`: of this processor, and of the 32-bit programs that it runs.
-#[cfg(target_arch = "x86_64")]
-pub const ARCHS: [u32; 2] = [0xc000_003e, 0x4000_0003];
-#[cfg(not(target_arch = "x86_64"))]
-pub const ARCHS: [u32; 2] = [0xc000_00b7, 0x4000_0028];
-pub const IS_X86: bool = cfg!(target_arch = "x86_64");
 const IS_KNOWN_PROCESSOR: bool = IS_X86 || cfg!(target_arch = "aarch64");
-
-/// A call that is held: its architecture, its number, and a condition.
-pub type Hold = (u32, u32, Only);
-
-#[derive(Clone, Copy)]
-pub enum Only {
-    Always,
-    /// The argument with this index has one of `OPEN_CHANGES`.
-    Changing(u32),
-    /// The upper half of the first argument is not this mark.
-    Unmarked(u32),
-}
 
 /// The calls that show what a program changes elsewhere. The preloaded library repeats an
 /// interrupted rename, and `EINTR` is a documented result of the others.
 const ALWAYS: &[(c_long, Only)] = &[
-    (libc::SYS_openat, Only::Changing(2)),
-    #[cfg(target_arch = "x86_64")]
-    (libc::SYS_open, Only::Changing(1)),
     (libc::SYS_openat2, Only::Always),
     #[cfg(target_arch = "x86_64")]
     (libc::SYS_creat, Only::Always),
@@ -67,46 +45,10 @@ const BLINDING: [(u32, u32); 3] = [
     (ARCHS[1], 45),
 ];
 
-fn filter(holds: Vec<Hold>) -> Vec<sock_filter> {
-    // Offsets in `struct seccomp_data`.
-    const NUMBER: u32 = 0;
-    const ARCH: u32 = 4;
-    const ARGUMENTS: u32 = 16;
-    let step = |code: u32, k, jt, jf| {
-        let code = code as u16;
-        sock_filter { code, jt, jf, k }
-    };
-    let load = |offset| step(BPF_LD | BPF_W | BPF_ABS, offset, 0, 0);
-    let skip_unless = |test, value, steps| step(BPF_JMP | test | BPF_K, value, 0, steps);
-    let result = |action| step(BPF_RET | BPF_K, action, 0, 0);
-    let mut filter = Vec::new();
-    for (arch, number, only) in holds {
-        let condition = match only {
-            Only::Always => Vec::new(),
-            Only::Changing(index) => vec![
-                load(ARGUMENTS + 8 * index),
-                skip_unless(BPF_JSET, OPEN_CHANGES as u32, 1),
-            ],
-            Only::Unmarked(mark) => {
-                vec![
-                    load(ARGUMENTS + 4),
-                    step(BPF_JMP | BPF_JEQ | BPF_K, mark, 1, 0),
-                ]
-            }
-        };
-        let rest = condition.len() as u8 + 1;
-        filter.extend([load(ARCH), skip_unless(BPF_JEQ, arch, rest + 2)]);
-        filter.extend([load(NUMBER), skip_unless(BPF_JEQ, number, rest)]);
-        filter.extend(condition);
-        filter.push(result(libc::SECCOMP_RET_USER_NOTIF));
-    }
-    filter.push(result(libc::SECCOMP_RET_ALLOW));
-    filter
-}
-
 /// A filter applies to the thread that installs it, so a thread of its own tries that.
 static IS_AVAILABLE: LazyLock<bool> = LazyLock::new(|| {
-    let tried = Builder::new().spawn(|| sys::listen_to_calls(&filter(Vec::new())).is_ok());
+    let filter = filter([], SECCOMP_RET_USER_NOTIF);
+    let tried = Builder::new().spawn(move || seccomp::listen_to_calls(&filter).is_ok());
     IS_KNOWN_PROCESSOR && tried.is_ok_and(|thread| thread.join().unwrap_or(false))
 });
 
@@ -129,16 +71,15 @@ impl Listener {
         see: impl Fn(&seccomp_notif) + Send + 'static,
     ) -> io::Result<Self> {
         let (socket, ours) = UnixStream::pair()?;
-        let native = |(number, only): (c_long, Only)| (ARCHS[0], number as u32, only);
-        other.extend(ALWAYS.iter().copied().map(native));
+        other.extend(ALWAYS.iter().chain(OPENS).copied().map(native));
         if !outside.originals.is_empty() {
             let changes = OUTSIDE_CHANGES.iter().chain(OLD_CHANGES);
             other.extend(changes.map(|number| native((*number, Only::Always))));
             other.extend(BLINDING.map(|(arch, number)| (arch, number, Only::Always)));
         }
         if variable(command, NO_SECCOMP).is_none() && *IS_AVAILABLE {
-            let (filter, socket) = (filter(other), socket.try_clone()?);
-            let install = move || handover::send(&socket, 0, sys::listen_to_calls(&filter)?);
+            let (filter, socket) = (filter(other, SECCOMP_RET_USER_NOTIF), socket.try_clone()?);
+            let install = move || handover::send(&socket, 0, seccomp::listen_to_calls(&filter)?);
             // SAFETY: `install` only makes system calls, with buffers on its stack.
             unsafe { std::os::unix::process::CommandExt::pre_exec(command, install) };
         } else {
@@ -201,8 +142,8 @@ fn listen(socket: &UnixStream, answer: &dyn Fn(&seccomp_notif) -> Option<i64>) -
         if !ready[0].revents().contains(PollFlags::IN) {
             return Ok(true);
         }
-        let served = sys::held_call(&listener)
-            .and_then(|held| sys::answer_call(&listener, held.id, answer(&held)));
+        let served = seccomp::held_call(&listener)
+            .and_then(|held| seccomp::answer_call(&listener, held.id, answer(&held)));
         match served.as_ref().map_err(Errno::from_io_error) {
             // The caller was killed or interrupted meanwhile.
             Ok(()) | Err(Some(Errno::NOENT | Errno::INTR)) => (),

@@ -44,7 +44,7 @@ use tracer::Tracer;
 
 pub use caller::Caller;
 pub use calls::in_modern_form;
-pub use filter::{OLD_CHANGES, OUTSIDE_CHANGES, SYS_FCHMODAT2, SYS_SETXATTRAT};
+pub use filter::{OLD_CHANGES, OPENS, OUTSIDE_CHANGES, SYS_FCHMODAT2, SYS_SETXATTRAT};
 pub use ptrace::{Call, is_foreign};
 
 /// What a tracer's thread shares with the others.

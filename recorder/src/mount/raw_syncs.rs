@@ -13,7 +13,7 @@ use super::codes::REPORTED;
 use super::shared::Shared;
 use super::turns::Turns;
 use crate::capture::log::Caller;
-use crate::listener::{ARCHS, Hold, IS_X86, Only};
+use crate::seccomp::{ARCHS, Hold, IS_X86, Only};
 
 #[derive(Clone, Copy)]
 enum Call {

@@ -1,11 +1,11 @@
 //! The system calls that the tracer looks at, and the seccomp filter that stops a program only at
 //! those.
 
-use libc::{BPF_ABS, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_JSET, BPF_K, BPF_LD, BPF_RET, BPF_W};
-use libc::{c_int, c_long, sock_filter};
+use libc::{c_long, sock_filter};
 
-use super::ptrace::{AUDIT_ARCH, Call, X32};
+use super::ptrace::Call;
 use crate::outside::OPEN_CHANGES;
+use crate::seccomp::{self, Only};
 
 /// Newer than the `libc` crate, and the same on all processors.
 pub const SYS_FCHMODAT2: c_long = 452;
@@ -43,61 +43,31 @@ pub const OLD_CHANGES: &[c_long] = &[];
 const READS: &[c_long] =
     &[libc::SYS_read, libc::SYS_pread64, libc::SYS_readv, libc::SYS_preadv, libc::SYS_preadv2];
 
-/// Calls that matter only if the argument with this index has one of these bits.
-const WITH_FLAGS: &[(c_long, usize, c_int)] = &[
-    (libc::SYS_openat, 2, OPEN_CHANGES),
+pub const OPENS: &[(c_long, Only)] = &[
+    (libc::SYS_openat, Only::AnyOf(2, OPEN_CHANGES)),
     #[cfg(target_arch = "x86_64")]
-    (libc::SYS_open, 1, OPEN_CHANGES),
-    (libc::SYS_mmap, 3, libc::MAP_SHARED),
-    (libc::SYS_mprotect, 2, libc::PROT_WRITE),
-    (libc::SYS_pkey_mprotect, 2, libc::PROT_WRITE),
+    (libc::SYS_open, Only::AnyOf(1, OPEN_CHANGES)),
 ];
 
-fn always(with_reads: bool) -> impl Iterator<Item = c_long> {
+const MAPS: &[(c_long, Only)] = &[
+    (libc::SYS_mmap, Only::AnyOf(3, libc::MAP_SHARED)),
+    (libc::SYS_mprotect, Only::AnyOf(2, libc::PROT_WRITE)),
+    (libc::SYS_pkey_mprotect, Only::AnyOf(2, libc::PROT_WRITE)),
+];
+
+fn calls(with_reads: bool) -> impl Iterator<Item = (c_long, Only)> {
     let reads = if with_reads { READS } else { &[] };
-    [CHANGES, OUTSIDE_CHANGES, OLD_CHANGES, reads]
-        .into_iter()
-        .flatten()
-        .copied()
+    let always = [CHANGES, OUTSIDE_CHANGES, OLD_CHANGES, reads].into_iter();
+    let always = always.flatten().map(|number| (*number, Only::Always));
+    always.chain(OPENS.iter().chain(MAPS).copied())
 }
 
 /// What the filter decides, for a process that has none.
 pub fn matters(call: Call, with_reads: bool) -> bool {
-    let has_flags = |&(number, index, bits): &(c_long, usize, c_int)| {
-        number == call.number && call.args[index] as c_int & bits != 0
-    };
-    always(with_reads).any(|number| number == call.number) || WITH_FLAGS.iter().any(has_flags)
+    calls(with_reads).any(|(number, only)| number == call.number && only.matches(call.args))
 }
 
 pub fn program(with_reads: bool) -> Vec<sock_filter> {
-    // Offsets in `struct seccomp_data`.
-    const NUMBER: u32 = 0;
-    const ARCH: u32 = 4;
-    const ARGUMENTS: u32 = 16;
-    let step = |code: u32, k, jt, jf| {
-        let code = code as u16;
-        sock_filter { code, jt, jf, k }
-    };
-    let load = |offset| step(BPF_LD | BPF_W | BPF_ABS, offset, 0, 0);
-    let skip_unless = |test, value, steps| step(BPF_JMP | test | BPF_K, value, 0, steps);
-    let stop = step(BPF_RET | BPF_K, libc::SECCOMP_RET_TRACE, 0, 0);
-    let allow = step(BPF_RET | BPF_K, libc::SECCOMP_RET_ALLOW, 0, 0);
-    // The tracer must learn of a program whose calls have other numbers.
-    let skip_if_native = step(BPF_JMP | BPF_JEQ | BPF_K, AUDIT_ARCH, 1, 0);
-    let mut program = vec![load(ARCH), skip_if_native, stop];
-    program.extend([load(NUMBER), skip_unless(BPF_JGE, X32, 1), stop]);
-    for number in always(with_reads) {
-        program.extend([skip_unless(BPF_JEQ, number as u32, 1), stop]);
-    }
-    for &(number, index, bits) in WITH_FLAGS {
-        program.extend([
-            skip_unless(BPF_JEQ, number as u32, 4),
-            load(ARGUMENTS + 8 * index as u32),
-            skip_unless(BPF_JSET, bits as u32, 1),
-            stop,
-            allow,
-        ]);
-    }
-    program.push(allow);
-    program
+    let holds = calls(with_reads).map(seccomp::native);
+    seccomp::filter(holds, libc::SECCOMP_RET_TRACE)
 }

@@ -12,6 +12,9 @@ use libc::{c_int, c_long, c_void};
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 use rustix::process::Pid;
 
+use crate::seccomp::{ARCHS, X32, install_filter};
+use crate::sys::checked;
+
 /// A system call as it was made.
 #[derive(Debug, Clone, Copy)]
 pub struct Call {
@@ -26,14 +29,6 @@ pub(super) enum Stop {
     Exit(i64),
     Other,
 }
-
-/// The kernel's `AUDIT_ARCH_*` value for the target architecture.
-#[cfg(target_arch = "x86_64")]
-pub(super) const AUDIT_ARCH: u32 = 0xc000_003e;
-#[cfg(target_arch = "aarch64")]
-pub(super) const AUDIT_ARCH: u32 = 0xc000_00b7;
-/// The calls of x86-64 with 32-bit pointers have this bit in their numbers.
-pub(super) const X32: u32 = 0x4000_0000;
 
 /// `PTRACE_EVENT_STOP`: a new thread, or one that job control has stopped.
 pub(super) const EVENT_STOP: c_int = 128;
@@ -58,7 +53,7 @@ pub(super) fn wait_for_tracer(
     let wait = move || {
         let has_filter = filter
             .as_ref()
-            .is_some_and(|filter| crate::sys::filter_calls(filter).is_ok());
+            .is_some_and(|filter| install_filter(filter, 0).is_ok());
         let hello: Hello =
             [rustix::process::getpid().as_raw_pid(), has_filter.into()].map(i32::to_ne_bytes);
         // Not `write`: without a tracer, the filter would fail it.
@@ -145,7 +140,7 @@ pub(super) fn stop_reason(thread: Pid) -> io::Result<Stop> {
     let [kind_and_arch, _pc, _sp, number_or_result, args @ .., _] = info;
     let is_x32 = number_or_result >> 30 == u64::from(X32 >> 30);
     Ok(match kind_and_arch as u8 {
-        ENTRY | SECCOMP if (kind_and_arch >> 32) as u32 != AUDIT_ARCH || is_x32 => {
+        ENTRY | SECCOMP if (kind_and_arch >> 32) as u32 != ARCHS[0] || is_x32 => {
             return Err(io::Error::other(Foreign));
         }
         ENTRY | SECCOMP => Stop::Entry(Call {
@@ -229,8 +224,5 @@ fn registers_request(
 unsafe fn request(which: c_int, thread: i32, address: usize, data: usize) -> io::Result<()> {
     // The system call itself is used, because its wrappers have different types in different libcs.
     // SAFETY: guaranteed by the caller.
-    match unsafe { libc::syscall(libc::SYS_ptrace, which, thread, address, data) } {
-        -1 => Err(io::Error::last_os_error()),
-        _ => Ok(()),
-    }
+    checked(unsafe { libc::syscall(libc::SYS_ptrace, which, thread, address, data) }).map(drop)
 }
