@@ -95,7 +95,7 @@ pub extern "C" fn sync() {
 }
 
 /// The recorder's listener holds a rename, and a signal may then interrupt it before it has begun.
-/// Programs do not expect that, so the call is repeated.
+/// Programs do not expect that, so the call is repeated here where no tracer can do so.
 #[cfg_attr(preload, unsafe(no_mangle))]
 pub extern "C" fn renameat2(
     from_dir: c_int,

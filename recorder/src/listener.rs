@@ -1,12 +1,10 @@
 //! Sees some system calls of a program that has no tracer. A seccomp filter holds each of them until
 //! a thread here has looked at it.
-//!
-//! A signal whose handler lacks `SA_RESTART` can interrupt a held call, which then fails with
-//! `EINTR`. So as few calls as possible are held.
+
+mod restarter;
 
 use std::io;
 use std::net::Shutdown;
-use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 use std::sync::{Arc, LazyLock};
@@ -15,16 +13,18 @@ use std::thread::{Builder, JoinHandle};
 use libc::{SECCOMP_RET_USER_NOTIF, c_long, seccomp_notif};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
+use rustix::process::Pid;
 
 use crate::mount::{NO_SECCOMP, handover, variable};
 use crate::outside::{Outside, ReadLink};
 use crate::seccomp::{self, ARCHS, Hold, IS_X86, Only, filter, native};
 use crate::trace::{Call, Caller, OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
+use restarter::Restarter;
 
 const IS_KNOWN_PROCESSOR: bool = IS_X86 || cfg!(target_arch = "aarch64");
 
-/// The calls that show what a program changes elsewhere. The preloaded library repeats an
-/// interrupted rename, and `EINTR` is a documented result of the others.
+/// The calls that show what a program changes elsewhere. The last three would fail under a
+/// `Restarter`: a process has only one tracer.
 const ALWAYS: &[(c_long, Only)] = &[
     (libc::SYS_openat2, Only::Always),
     #[cfg(target_arch = "x86_64")]
@@ -35,6 +35,9 @@ const ALWAYS: &[(c_long, Only)] = &[
     (libc::SYS_renameat2, Only::Always),
     (libc::SYS_statfs, Only::Always),
     (libc::SYS_fstatfs, Only::Always),
+    (libc::SYS_ptrace, Only::Request(libc::PTRACE_TRACEME as _)),
+    (libc::SYS_ptrace, Only::Request(libc::PTRACE_ATTACH as _)),
+    (libc::SYS_ptrace, Only::Request(libc::PTRACE_SEIZE as _)),
 ];
 
 /// The calls after which a program may change files unseen: `io_uring_setup`, and the `mmap2` and
@@ -78,8 +81,16 @@ impl Listener {
             other.extend(BLINDING.map(|(arch, number)| (arch, number, Only::Always)));
         }
         if variable(command, NO_SECCOMP).is_none() && *IS_AVAILABLE {
-            let (filter, socket) = (filter(other, SECCOMP_RET_USER_NOTIF), socket.try_clone()?);
-            let install = move || handover::send(&socket, 0, seccomp::listen_to_calls(&filter)?);
+            let filter = filter(other.clone(), SECCOMP_RET_USER_NOTIF);
+            let socket = socket.try_clone()?;
+            let install = move || {
+                let process = rustix::process::getpid().as_raw_pid() as u64;
+                handover::send(&socket, process, seccomp::listen_to_calls(&filter)?)?;
+                // This call is held, so the program starts only when it is followed.
+                Ok(rustix::io::retry_on_intr(|| {
+                    rustix::fs::fstatfs(&socket).map(drop)
+                })?)
+            };
             // SAFETY: `install` only makes system calls, with buffers on its stack.
             unsafe { std::os::unix::process::CommandExt::pre_exec(command, install) };
         } else {
@@ -92,7 +103,7 @@ impl Listener {
             answer(&outside, held, &read_link)
         };
         let thread = Builder::new().name("afterimage-listener".into());
-        let thread = Some(thread.spawn(move || listen(&ours, &answer))?);
+        let thread = Some(thread.spawn(move || listen(&ours, other, &answer))?);
         Ok(Listener { socket, thread })
     }
 
@@ -102,8 +113,7 @@ impl Listener {
             return Ok(false);
         };
         self.socket.shutdown(Shutdown::Write)?;
-        let panicked = |_| io::Error::other("the listener panicked");
-        thread.join().map_err(panicked)?
+        join(thread)
     }
 }
 
@@ -112,6 +122,11 @@ impl Drop for Listener {
         // Only `end` can report an error.
         let _ = self.end();
     }
+}
+
+fn join<T>(thread: JoinHandle<io::Result<T>>) -> io::Result<T> {
+    let panicked = |_| io::Error::other("the listener panicked");
+    thread.join().map_err(panicked)?
 }
 
 /// Waits until one of the descriptors is readable or closed.
@@ -128,11 +143,20 @@ fn answer(outside: &Outside, held: &seccomp_notif, read_link: ReadLink<'_>) -> O
     outside.answer(&Caller::new(held.pid), Call { number, args }, read_link)
 }
 
-fn listen(socket: &UnixStream, answer: &dyn Fn(&seccomp_notif) -> Option<i64>) -> io::Result<bool> {
+fn listen(
+    socket: &UnixStream,
+    holds: Vec<Hold>,
+    answer: &dyn Fn(&seccomp_notif) -> Option<i64>,
+) -> io::Result<bool> {
     wait(&mut [PollFd::new(socket, PollFlags::IN)])?;
-    let Some((_, listener)): Option<(u64, OwnedFd)> = handover::receive(socket) else {
+    let Some((process, listener)) = handover::receive(socket) else {
         return Ok(false);
     };
+    let program = Pid::from_raw(process as i32).filter(|_| IS_X86);
+    // FUSE has to work where ptrace is refused.
+    let warn = |error| tracing::warn!(%error, "signals may interrupt file operations");
+    let mut restarter = program.and_then(|it| Restarter::start(it, holds).map_err(warn).ok());
+    let mut detach = || restarter.take().map_or(Ok(()), Restarter::end);
     loop {
         let mut ready = [
             PollFd::new(&listener, PollFlags::IN),
@@ -140,10 +164,14 @@ fn listen(socket: &UnixStream, answer: &dyn Fn(&seccomp_notif) -> Option<i64>) -
         ];
         wait(&mut ready)?;
         if !ready[0].revents().contains(PollFlags::IN) {
-            return Ok(true);
+            return detach().map(|()| true);
         }
-        let served = seccomp::held_call(&listener)
-            .and_then(|held| seccomp::answer_call(&listener, held.id, answer(&held)));
+        let served = seccomp::held_call(&listener).and_then(|held| {
+            if c_long::from(held.data.nr) == libc::SYS_ptrace {
+                detach()?;
+            }
+            seccomp::answer_call(&listener, held.id, answer(&held))
+        });
         match served.as_ref().map_err(Errno::from_io_error) {
             // The caller was killed or interrupted meanwhile.
             Ok(()) | Err(Some(Errno::NOENT | Errno::INTR)) => (),

@@ -32,6 +32,8 @@ pub enum Only {
     Always,
     /// The argument with this index has one of these bits.
     AnyOf(usize, c_int),
+    /// The first argument is this.
+    Request(u32),
     /// The upper half of the first argument is not this mark.
     Unmarked(u32),
 }
@@ -41,6 +43,7 @@ impl Only {
         match self {
             Only::Always => true,
             Only::AnyOf(index, bits) => args[index] as c_int & bits != 0,
+            Only::Request(request) => args[0] as u32 == request,
             Only::Unmarked(mark) => args[0] >> 32 != u64::from(mark),
         }
     }
@@ -53,6 +56,7 @@ impl Only {
                 load(ARGUMENTS + 8 * index as u32),
                 skip_unless(BPF_JSET, bits as u32, 1),
             ],
+            Only::Request(request) => vec![load(ARGUMENTS), skip_unless(BPF_JEQ, request, 1)],
             Only::Unmarked(mark) => vec![load(ARGUMENTS + 4), skip_if_equal(mark)],
         }
     }

@@ -13,7 +13,7 @@ mod contents;
 mod effects;
 mod filter;
 mod mirror;
-mod ptrace;
+pub mod ptrace;
 mod tracer;
 mod transfers;
 
@@ -282,7 +282,7 @@ fn spawn(
 }
 
 fn seize(process: Pid) -> io::Result<()> {
-    ptrace::seize(process).map_err(|error| {
+    ptrace::seize(process, ptrace::RECORDING).map_err(|error| {
         io::Error::other(format!(
             "ptrace is refused: {error}. It needs Linux 5.3, kernel.yama.ptrace_scope of 0 or 1, and \
              no debugger or other tracer around this command"

@@ -15,7 +15,7 @@ use crate::listener::Listener;
 use crate::mount::{self, Mount};
 use crate::outside::{Outside, read_real_link};
 use crate::recording::{Detail, End, Existing, Recording};
-use crate::supervisor::{Running, Supervisor};
+use crate::supervisor::Supervisor;
 use crate::trace::{self, Scratch};
 
 /// Chooses the back end where nothing else does.
@@ -165,14 +165,26 @@ impl Dir<'_> {
         }
     }
 
-    /// Lets `outside` see the calls of a command that is not traced.
-    pub fn listen(&self, command: &mut Command, outside: Arc<Outside>) -> io::Result<Listener> {
-        match self {
-            Dir::Fuse(_, mount) => mount.listen(command, outside),
-            Dir::Ptrace(..) => {
-                Listener::start(command, outside, read_real_link, Vec::new(), |_| ())
-            }
-        }
+    /// Runs a command without the tracer. Also returns whether `outside` has seen its calls.
+    pub fn run_untraced(
+        &self,
+        command: Command,
+        name: &str,
+        outside: Option<Arc<Outside>>,
+        stop: &dyn Fn() -> bool,
+    ) -> Result<(End, bool), RecordError> {
+        let mut listener = None;
+        let running = Supervisor::run(command, |command| {
+            let started = outside.map(|outside| match self {
+                Dir::Fuse(_, mount) => mount.listen(command, outside),
+                Dir::Ptrace(..) => {
+                    Listener::start(command, outside, read_real_link, Vec::new(), |_| ())
+                }
+            });
+            started.transpose().map(|started| listener = started)
+        });
+        let end = running.map_err(cannot_start(name))?.wait(stop)?;
+        Ok((end, listener.map_or(Ok(false), |mut it| it.end())?))
     }
 
     /// Runs and records a program until it ends, or `stop` returns true.
@@ -188,9 +200,9 @@ impl Dir<'_> {
             Dir::Fuse(dir, mount) => {
                 command.stdout(dir.output(show)?);
                 let has_library = mount.preload(&mut command);
-                let mut listener = self.listen(&mut command, outside)?;
-                let end = start(command, name)?.wait(&|| stop() || dir.is_killed())?;
-                let saw_raw_syncs = listener.end()?;
+                let stop = || stop() || dir.is_killed();
+                let (end, saw_raw_syncs) =
+                    self.run_untraced(command, name, Some(outside), &stop)?;
                 dir.with_tree(|tree| match (saw_raw_syncs, has_library) {
                     // The syncs of programs without the library were seen after all.
                     (true, _) => tree.log.without_library.clear(),
@@ -232,10 +244,6 @@ impl Dir<'_> {
 fn cannot_start(program: &str) -> impl FnOnce(io::Error) -> RecordError {
     let program = program.to_owned();
     |source| RecordError::Start { program, source }
-}
-
-pub fn start(command: Command, name: &str) -> Result<Running, RecordError> {
-    Supervisor::run(command, |_| Ok(())).map_err(cannot_start(name))
 }
 
 /// Runs a program under the tracer of `dir`.

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use rustix::fs::{MemfdFlags, OFlags, fcntl_setfl, memfd_create};
 
-use super::backend::{Capture, Dir, start};
+use super::backend::{Capture, Dir};
 use super::{Program, RecordError, Workplace, print_at_once, program};
 use crate::capture::FaultHook;
 use crate::capture::guard::{self, Guard};
@@ -132,11 +132,8 @@ impl Recorder {
                 stop.load(Ordering::Relaxed) || guard::result(&guard).is_err()
             };
             let outside = Arc::new(Outside::new(Originals::new(originals()), dir.path())?);
-            let listener =
-                (!program.copies.is_empty()).then(|| dir.listen(&mut command, outside.clone()));
-            let listener = listener.transpose()?;
-            let end = start(command, setup)?.wait(&must_stop)?;
-            listener.map(|mut listener| listener.end()).transpose()?;
+            let watched = (!program.copies.is_empty()).then(|| outside.clone());
+            let (end, _) = dir.run_untraced(command, setup, watched, &must_stop)?;
             outside.verify()?;
             guard::result(&guard)?;
             let failed = match end {

@@ -9,8 +9,9 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use libc::{c_int, c_long, c_void};
+use rustix::io::{Errno, retry_on_intr};
 use rustix::net::{RecvFlags, SendFlags, recv, send};
-use rustix::process::Pid;
+use rustix::process::{Pid, WaitOptions, WaitStatus, wait};
 
 use crate::seccomp::{ARCHS, X32, install_filter};
 use crate::sys::checked;
@@ -31,7 +32,7 @@ pub(super) enum Stop {
 }
 
 /// `PTRACE_EVENT_STOP`: a new thread, or one that job control has stopped.
-pub(super) const EVENT_STOP: c_int = 128;
+pub const EVENT_STOP: c_int = 128;
 const SEIZE: c_int = 0x4206;
 const LISTEN: c_int = 0x4208;
 
@@ -59,7 +60,7 @@ pub(super) fn wait_for_tracer(
         // Not `write`: without a tracer, the filter would fail it.
         send(&socket, hello.as_flattened(), SendFlags::NOSIGNAL)?;
         let mut is_traced = [0];
-        rustix::io::retry_on_intr(|| recv(&socket, &mut is_traced, RecvFlags::empty()).map(drop))?;
+        retry_on_intr(|| recv(&socket, &mut is_traced, RecvFlags::empty()).map(drop))?;
         if is_traced == [0] {
             // SAFETY: it takes no pointer. The tracer reports the error.
             unsafe { libc::_exit(126) };
@@ -71,23 +72,41 @@ pub(super) fn wait_for_tracer(
     unsafe { command.pre_exec(wait) };
 }
 
-/// Follows the process and everything that it starts. All of it is killed if this thread ends.
-pub(super) fn seize(process: Pid) -> io::Result<()> {
-    let options = libc::PTRACE_O_TRACESYSGOOD
-        | libc::PTRACE_O_TRACESECCOMP
-        | libc::PTRACE_O_TRACECLONE
-        | libc::PTRACE_O_TRACEFORK
-        | libc::PTRACE_O_TRACEVFORK
-        | libc::PTRACE_O_TRACEEXEC
-        | libc::PTRACE_O_TRACEEXIT
-        | libc::PTRACE_O_EXITKILL;
+/// The options of a tracer that records. All that it follows is killed if its thread ends.
+pub const RECORDING: c_int = libc::PTRACE_O_TRACESYSGOOD
+    | libc::PTRACE_O_TRACESECCOMP
+    | libc::PTRACE_O_TRACEEXEC
+    | libc::PTRACE_O_TRACEEXIT
+    | libc::PTRACE_O_EXITKILL;
+
+/// Follows the process and everything that it starts.
+pub fn seize(process: Pid, more_options: c_int) -> io::Result<()> {
+    let forks = libc::PTRACE_O_TRACECLONE | libc::PTRACE_O_TRACEFORK | libc::PTRACE_O_TRACEVFORK;
+    let options = forks | more_options;
     // SAFETY: this request takes no pointers.
     unsafe { request(SEIZE, process.as_raw_pid(), 0, options as usize) }
 }
 
+/// Waits for the children and tracees of this thread, but not of others. `None`: all have ended.
+pub fn next_event() -> io::Result<Option<(Pid, WaitStatus)>> {
+    let own = WaitOptions::from_bits_retain((libc::__WALL | libc::__WNOTHREAD).cast_unsigned());
+    match retry_on_intr(|| wait(own)) {
+        Err(Errno::CHILD) => Ok(None),
+        event => Ok(event?),
+    }
+}
+
+/// It is no error if ptrace failed because the thread was killed meanwhile. `wait` will report that.
+pub fn unless_gone(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::SRCH) => Ok(()),
+        result => result,
+    }
+}
+
 /// Lets a stopped thread run. It gets the signal, unless that is 0. `stops_at_call`: it stops when
 /// its current system call ends, or the next one begins.
-pub(super) fn resume(thread: Pid, signal: c_int, stops_at_call: bool) -> io::Result<()> {
+pub fn resume(thread: Pid, signal: c_int, stops_at_call: bool) -> io::Result<()> {
     let how = if stops_at_call {
         libc::PTRACE_SYSCALL
     } else {
@@ -98,7 +117,7 @@ pub(super) fn resume(thread: Pid, signal: c_int, stops_at_call: bool) -> io::Res
 }
 
 /// Leaves a thread that job control has stopped as it is, until it gets `SIGCONT`.
-pub(super) fn stay_stopped(thread: Pid) -> io::Result<()> {
+pub fn stay_stopped(thread: Pid) -> io::Result<()> {
     // SAFETY: this request takes no pointers.
     unsafe { request(LISTEN, thread.as_raw_pid(), 0, 0) }
 }
@@ -154,7 +173,7 @@ pub(super) fn stop_reason(thread: Pid) -> io::Result<Stop> {
 
 /// The registers of a thread that is stopped at a system call.
 #[derive(Clone, Copy)]
-pub(super) struct Registers(libc::user_regs_struct);
+pub struct Registers(libc::user_regs_struct);
 
 impl Registers {
     pub fn of(thread: Pid) -> io::Result<Registers> {
@@ -183,6 +202,17 @@ impl Registers {
         let args = all.regs.each_mut();
         *args[index] = value;
         self
+    }
+
+    /// At a signal: the call from which the thread returns. Other processors have settled its result
+    /// by then, and the shorter registers of a 32-bit program leave `cs` at zero.
+    pub fn interrupted_call(self) -> Option<Call> {
+        #[cfg(target_arch = "x86_64")]
+        if let (all, number @ 0.., 1..) = (self.0, self.0.orig_rax as c_long, self.0.cs) {
+            let args = [all.rdi, all.rsi, all.rdx, all.r10, all.r8, all.r9];
+            return Some(Call { number, args });
+        }
+        None
     }
 
     fn result_mut(&mut self) -> &mut u64 {

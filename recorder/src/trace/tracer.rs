@@ -4,22 +4,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait};
+use rustix::process::{Pid, Signal, WaitStatus, kill_process};
 
 use super::caller::Caller;
 use super::calls::{Action, Decoder, Operation};
 use super::effects::Start;
-use super::ptrace::{self, Call, Registers, Stop};
+use super::ptrace::{self, Call, Registers, Stop, unless_gone};
 use super::{Shared, filter};
 use crate::capture::affinity::Affinity;
 use crate::capture::log;
 use crate::lock;
-
-/// Options to wait for all children and tracees of this thread, but not for those of other threads.
-fn own_threads() -> WaitOptions {
-    WaitOptions::from_bits_retain((libc::__WALL | libc::__WNOTHREAD).cast_unsigned())
-}
 
 pub struct Tracer {
     shared: Arc<Shared>,
@@ -75,13 +69,7 @@ impl Tracer {
     /// Returns when all threads have ended. After an error they are killed.
     pub fn follow(mut self) -> io::Result<()> {
         let mut failed = None;
-        loop {
-            let (thread, status) = match wait(own_threads()) {
-                Ok(Some(event)) => event,
-                Ok(None) | Err(Errno::INTR) => continue,
-                Err(Errno::CHILD) => return failed.map_or(Ok(()), Err),
-                Err(error) => return Err(error.into()),
-            };
+        while let Some((thread, status)) = ptrace::next_event()? {
             let mut handled = unless_gone(self.event(thread, status));
             while handled.is_ok()
                 && self.in_operation.is_none()
@@ -95,6 +83,7 @@ impl Tracer {
                 self.kill_all();
             }
         }
+        failed.map_or(Ok(()), Err)
     }
 
     fn event(&mut self, thread: Pid, status: WaitStatus) -> io::Result<()> {
@@ -305,12 +294,4 @@ impl Tracer {
 fn kill(thread: Pid) {
     // The thread may have ended.
     let _ = kill_process(thread, Signal::KILL);
-}
-
-/// It is no error if ptrace failed because the thread was killed meanwhile. `wait` will report that.
-fn unless_gone(result: io::Result<()>) -> io::Result<()> {
-    match result {
-        Err(error) if Errno::from_io_error(&error) == Some(Errno::SRCH) => Ok(()),
-        result => result,
-    }
 }
