@@ -33,6 +33,7 @@ use crate::recording::Recording;
 use crate::report::TestResult;
 use crate::run::{Program, RecordError, Recorder};
 use crate::test::TestError;
+use crate::tmpdir;
 use baseline::Baseline;
 use describe::{Damage, Harm};
 use judge::Judge;
@@ -112,6 +113,7 @@ impl<'a> FaultSearch<'a> {
         };
         let mut recorder = Recorder::new(self.program)?;
         (recorder.is_setup_quiet, recorder.defers_stacks) = (true, true);
+        recorder.has_tmpdir = tmpdir::is_recorded(result.recording);
         let launcher = Launcher::new(self, &recorder, &budget, stop);
         let ended = self.try_all(result, launcher, &budget, &mut tally, on_progress);
         verify_bytes(result.recording).map_err(Trouble::Play)?;

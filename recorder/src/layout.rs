@@ -19,6 +19,7 @@ use rustix::fs::{
 };
 
 use crate::recording::Rights;
+use crate::tmpdir;
 
 /// How many bytes are written at a time.
 const PIECE: usize = 1 << 20;
@@ -29,7 +30,13 @@ const SET_ID: u32 = 0o6000;
 /// and times that they have on the disk. Where it has none, `rights` counts. Owners are restored
 /// only when running as root.
 pub fn lay_out(disk: &SimFs, rights: &Rights<'_>, dir: &Path) -> io::Result<()> {
-    lay_out_with(disk, disk.entries(), rights, dir, &mut |_, _, _| false)
+    lay_out_with(
+        disk,
+        tmpdir::visible_entries(disk),
+        rights,
+        dir,
+        &mut |_, _, _| false,
+    )
 }
 
 /// Like [`lay_out`], for a recording that anybody may have made: nothing gets a set-user-id or
@@ -40,7 +47,7 @@ pub fn lay_out_without_set_id(
     dir: &Path,
 ) -> io::Result<Vec<String>> {
     let mut layout = Layout::new(disk, rights, SET_ID);
-    layout.write(disk.entries(), dir, &mut |_, _, _| false)?;
+    layout.write(tmpdir::visible_entries(disk), dir, &mut |_, _, _| false)?;
     Ok(layout.masked)
 }
 

@@ -34,6 +34,7 @@ pub mod source;
 mod supervisor;
 mod sys;
 mod test;
+mod tmpdir;
 mod trace;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

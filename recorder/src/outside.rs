@@ -186,6 +186,12 @@ impl Outside {
         Ok(())
     }
 
+    /// Whether a file was to be renamed from or to this directory, or one below it.
+    pub fn has_crossed_to(&self, dir: &Path) -> bool {
+        let crossed = &lock(&self.seen).crossed;
+        crossed.iter().any(|it| it.starts_with(dir))
+    }
+
     /// A note on the refused changes, if there were any.
     pub fn refusal(&self) -> Option<String> {
         list(Note::Original, lock(&self.seen).refused.iter())

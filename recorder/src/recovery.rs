@@ -27,6 +27,7 @@ use crate::layout::lay_out;
 use crate::omission::Omission;
 use crate::recording::{Detail, Existing, FileId, Node, Op, Recording};
 use crate::run::{Backend, Capture, Dir, RecordError};
+use crate::tmpdir;
 
 /// The result of cutting the power during recoveries.
 #[derive(Debug)]
@@ -329,7 +330,8 @@ impl StateChecker for SecondCheck<'_, '_> {
 fn files(disk: &SimFs, names: Option<&FileNames>) -> (Vec<Existing>, Arc<Vec<u8>>) {
     let mut data = Vec::new();
     let mut seen = BTreeSet::new();
-    let entries = disk.entries().into_iter().map(|Entry { path, id, kind }| {
+    let entries = tmpdir::visible_entries(disk).into_iter();
+    let entries = entries.map(|Entry { path, id, kind }| {
         let (default_mode, node) = match kind {
             Kind::Dir => (0o755, Node::Dir),
             Kind::File { len, .. } => {

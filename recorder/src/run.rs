@@ -3,6 +3,8 @@
 
 mod backend;
 pub(crate) use backend::{Capture, Dir, traced};
+mod input;
+pub(crate) use input::repeated_input;
 mod interpreter;
 mod program;
 pub(crate) use program::{Workplace, command, print_at_once};
@@ -14,6 +16,8 @@ use std::sync::atomic::AtomicBool;
 use crate::capture::tree::TreeError;
 use crate::mount::MountError;
 use crate::recording::{BackedRecording, End, Recording};
+use crate::tmpdir;
+use input::InputMark;
 
 pub use backend::Backend;
 pub use program::{Program, name_of};
@@ -39,18 +43,43 @@ pub enum RecordError {
 /// Runs a program in an empty directory, or in one that its setup has prepared, and returns what it
 /// did. Processes that still run when the program ends are killed. When `stop` becomes true, all
 /// processes are killed, and the recording ends there.
+///
+/// A program that renames a file from or to `$TMPDIR` is run again, with one on the recorded disk.
 pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordError> {
     Ok(record_backed(program, stop)?.into_whole()?)
 }
 
 /// Like [`record`]. If the program has limits and writes much, the bytes stay in a scratch file.
 pub fn record_backed(program: &Program, stop: &AtomicBool) -> Result<BackedRecording, RecordError> {
-    let recorder = Recorder::new(program)?;
+    let input = InputMark::new();
+    let (first, needs_tmpdir) = record_once(Recorder::new(program)?, program, stop)?;
+    // Only such a program gets another `$TMPDIR`. Others may share files there, and their scratch
+    // files would only add crash states.
+    if !needs_tmpdir || first.end == End::Stopped || !input.is_ok_and(InputMark::rewind) {
+        return Ok(first);
+    }
+    let mut recorder = Recorder::new(program)?;
+    recorder.has_tmpdir = true;
+    let (second, _) = record_once(recorder, program, stop)?;
+    // The program may ignore `$TMPDIR`, or need a file that it has there.
+    let has_helped = tmpdir::is_crossed(&second) && crate::succeeded(&second).is_ok();
+    if has_helped || second.end == End::Stopped {
+        return Ok(second);
+    }
+    Ok(first)
+}
+
+/// Also returns [`Session::needs_tmpdir`].
+fn record_once(
+    recorder: Recorder,
+    program: &Program,
+    stop: &AtomicBool,
+) -> Result<(BackedRecording, bool), RecordError> {
     let Some(mut session) = recorder.prepare(program, stop)? else {
-        return Ok(Recording::default().into());
+        return Ok((Recording::default().into(), false));
     };
     session.run(program, RunOptions::default(), stop)?;
-    let refusal = session.refusal();
+    let (refusal, needs_tmpdir) = (session.refusal(), session.needs_tmpdir(program)?);
     let recording = session.finish_backed()?;
     recorder.close()?;
     if let Some(refusal) = refusal
@@ -63,5 +92,5 @@ pub fn record_backed(program: &Program, stop: &AtomicBool) -> Result<BackedRecor
         ))
         .into());
     }
-    Ok(recording)
+    Ok((recording, needs_tmpdir))
 }

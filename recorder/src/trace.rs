@@ -20,6 +20,7 @@ mod transfers;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -38,6 +39,7 @@ use crate::mount::{MountPoint, NO_SECCOMP, variable};
 use crate::outside::Outside;
 use crate::recording::Detail;
 use crate::scratch::remove_tree;
+use crate::tmpdir;
 use crate::{lock, mount};
 use mirror::{Mirror, Output, identity};
 use tracer::Tracer;
@@ -100,7 +102,7 @@ impl Scratch {
         let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
         let path = self.point.path().join(number.to_string());
         fs::create_dir(&path)?;
-        fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+        fs::set_permissions(&path, PermissionsExt::from_mode(0o755))?;
         // As with FUSE, no read changes a time of access. Not every filesystem has this flag.
         let dir = File::open(&path)?;
         let _ = ioctl_getflags(&dir).and_then(|old| ioctl_setflags(&dir, old | IFlags::NOATIME));
@@ -184,6 +186,13 @@ impl Dir {
         self.with_mirror(|mirror| mirror.import(ROOT, &self.path))
     }
 
+    pub fn add_tmpdir(&self) -> io::Result<()> {
+        let path = self.path.with_extension(tmpdir::EXTENSION);
+        fs::create_dir(&path)?;
+        fs::set_permissions(&path, PermissionsExt::from_mode(tmpdir::MODE))?;
+        self.with_mirror(|mirror| mirror.adopt(ROOT, tmpdir::NAME.as_ref(), &path).map(drop))
+    }
+
     /// Makes the file that stands for a program's output: each line that is written to it becomes
     /// an event. `show` gets the output, too.
     pub fn output(&self, show: Option<Show>) -> io::Result<File> {
@@ -251,6 +260,7 @@ impl Drop for Dir {
         if self.is_temporary {
             // What remains is removed with the `Scratch`.
             let _ = remove_tree(&self.path);
+            let _ = remove_tree(&self.path.with_extension(tmpdir::EXTENSION));
         }
     }
 }

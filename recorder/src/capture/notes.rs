@@ -38,6 +38,8 @@ notes! {
     CrossDevice = "a rename failed with EXDEV, because the recorded directory is a \
         filesystem of its own. If the program then copies the file, a finding may not apply where both \
         directories are on one filesystem. The other directory:",
+    Tmpdir = "the program renames files from or to $TMPDIR, so it was run again with one on the \
+        tested disk. To test it with two filesystems, set TMPDIR to another, such as /dev/shm",
 }
 
 impl Note {
@@ -58,7 +60,7 @@ impl Note {
             | CrossDevice => true,
             Ptrace | OnlyLibcSyncs | UnseenSyncs | NameNotUtf8 | TargetNotUtf8 | Device
             | LinkToSpecial | Whiteout | ExtendedAttribute | Outside | IoUring | Libaio
-            | Elsewhere => false,
+            | Elsewhere | Tmpdir => false,
         }
     }
 }

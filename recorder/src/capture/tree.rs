@@ -19,6 +19,7 @@ use super::log::Log;
 use super::node::{Dir, File, Kind, Node};
 use super::space::Space;
 use crate::recording::{Detail, Op, Owner};
+use crate::tmpdir;
 
 pub use ask::Intent;
 pub use existing::TreeError;
@@ -189,7 +190,7 @@ impl Tree {
                 return Ok(());
             }
         }
-        for (position, name, node) in entries {
+        for (position, name, node) in entries.filter(|it| (ino, it.1) != (ROOT, tmpdir::NAME)) {
             let kind = self
                 .node(node)
                 .map_or(FileType::RegularFile, Node::file_type);

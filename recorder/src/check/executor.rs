@@ -22,6 +22,7 @@ use crate::explore::Explore;
 use crate::lock;
 use crate::originals::namesakes;
 use crate::recording::Recording;
+use crate::tmpdir;
 
 pub(crate) struct Executor<'a> {
     method: Method<'a>,
@@ -209,7 +210,7 @@ impl<'a> Executor<'a> {
     pub fn observe_in_time(&self, disk: &SimFs, cache: Cache) -> Result<Observation, Halt> {
         if !self.budget.has_time() {
             let context = (0_usize, disk.attributes_hash());
-            let known = lock(&self.verdicts).get(&disk.entries(), context);
+            let known = lock(&self.verdicts).get(&tmpdir::visible_entries(disk), context);
             return known.filter(|_| cache == Cache::Use).ok_or(Halt::Stopped);
         }
         let seen = self.observe(disk, 0, cache)?;
@@ -229,7 +230,7 @@ impl<'a> Executor<'a> {
         cache: Cache,
         company: Company,
     ) -> Result<Observation, Trouble> {
-        let entries = disk.entries();
+        let entries = tmpdir::visible_entries(disk);
         let context = (acknowledged, disk.attributes_hash());
         // A cached timeout has been repeated already, and once more would take long.
         if let Some(seen) = lock(&self.verdicts).get(&entries, context)

@@ -18,6 +18,7 @@ use crate::originals::Originals;
 use crate::recording::{Node, Op, Recording};
 use crate::scratch::remove_tree;
 use crate::supervisor::{Namespaces, Supervisor};
+use crate::tmpdir;
 
 /// If this variable is set, checks get no namespaces.
 const OPT_OUT: &str = "AFTERIMAGE_NO_NAMESPACES";
@@ -48,6 +49,7 @@ pub(super) struct Jobs {
     wants_network: bool,
     is_in_process: bool,
     may_add_user: bool,
+    has_tmpdir: bool,
     /// Whether a symbolic link of the recording leads into its directory by an absolute path.
     has_absolute_links: bool,
     /// `None` if the recording has no path, or jobs get no namespaces.
@@ -65,6 +67,8 @@ pub(super) struct Job {
     /// `None` for a check in this process.
     pub supervisor: Option<Arc<Supervisor>>,
     pub view: Option<View>,
+    /// A `$TMPDIR` on the mount of the states, if the program has needed one.
+    pub tmpdir: Option<PathBuf>,
 }
 
 pub(super) struct View {
@@ -96,6 +100,7 @@ impl Jobs {
             scratch: scratch.to_owned(),
             wants_network: isolation.private_network,
             is_in_process,
+            has_tmpdir: tmpdir::is_recorded(recording),
             // In a user namespace, root would lose its rights to the files of other users.
             may_add_user: !rustix::process::geteuid().is_root() || recording.owners.is_empty(),
             has_absolute_links: path.as_ref().is_some_and(|dir| links_into(recording, dir)),
@@ -136,6 +141,7 @@ impl Jobs {
                 number,
                 supervisor: supervisor.transpose()?,
                 view: None,
+                tmpdir: self.tmpdir(&self.scratch, &self.scratch)?,
             });
         }
         self.in_namespaces(number, matches!(*level, Level::All))
@@ -147,11 +153,12 @@ impl Jobs {
         namespaces.has_network = self.wants_network;
         namespaces.may_add_user = self.may_add_user;
         namespaces.protect(&self.originals().roots)?;
-        let mut view = None;
+        let (mut view, mut tmpdir) = (None, self.tmpdir(&self.scratch, &self.scratch)?);
         if let Some(Ok(place)) = &self.place {
             let dir = self.scratch.join(format!("{number}.view"));
             create_dir(&dir)?;
             namespaces.show(&dir, &place.base, &place.path)?;
+            tmpdir = self.tmpdir(&dir, &place.base)?;
             let below = place.path.strip_prefix(&place.base);
             view = Some(View {
                 place: place.clone(),
@@ -162,7 +169,14 @@ impl Jobs {
             number,
             supervisor: Some(Supervisor::start(Some(&namespaces))?),
             view,
+            tmpdir,
         })
+    }
+
+    /// Makes a [`Job::tmpdir`] in a directory that checks see at `seen`.
+    fn tmpdir(&self, dir: &Path, seen: &Path) -> io::Result<Option<PathBuf>> {
+        let made = self.has_tmpdir.then(|| create_dir(&dir.join("tmp")));
+        Ok(made.transpose()?.map(|()| seen.join("tmp")))
     }
 
     pub fn originals(&self) -> &Originals {

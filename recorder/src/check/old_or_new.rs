@@ -22,6 +22,7 @@ use super::{Checking, Trouble, Verdict};
 use crate::omission::{Omission, Untestable};
 use crate::originals::named;
 use crate::recording::Recording;
+use crate::tmpdir;
 use history::History;
 use successors::Written;
 
@@ -109,7 +110,8 @@ impl<'a> Oracle<'a> for OldOrNew {
 
 impl OldOrNew {
     pub fn of(recording: &Recording, checking: &Checking) -> io::Result<Self> {
-        let mut all = History::of(recording)?.rules(&|path| checking.is_in_cache(path));
+        let is_ignored = |path: &str| checking.is_in_cache(path) || tmpdir::contains(path);
+        let mut all = History::of(recording)?.rules(&is_ignored);
         all.old_contents = all.rules.iter().map(|rule| rule.old.content).collect();
         all.allows_backups = checking.allow_backups;
         Ok(all)
@@ -205,6 +207,7 @@ fn state(found: Option<&Content>, new: Content) -> String {
 /// The regular files, by path.
 fn files(entries: &[Entry]) -> Files<'_> {
     let files = entries.iter().filter_map(|entry| match entry.kind {
+        _ if tmpdir::contains(&entry.path) => None,
         Kind::File { len, hash } => Some((&*entry.path, Content { len, hash })),
         _ => None,
     });

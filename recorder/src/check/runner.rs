@@ -149,6 +149,7 @@ impl<'a> CheckRunner<'a> {
     fn prepare(&self, command: &mut Command) -> &Arc<Supervisor> {
         command.envs(self.environment.iter().cloned());
         command.env("AFTERIMAGE_JOB", self.job.number.to_string());
+        command.envs(self.job.tmpdir.iter().map(|dir| ("TMPDIR", dir)));
         (self.prepare)(command);
         let supervisor = self.job.supervisor.as_ref();
         supervisor.expect("only the job of a function has none")
@@ -231,7 +232,6 @@ fn no_input() -> io::Result<File> {
 }
 
 /// The program's original command line, with `dir` as its directory, and its input.
-#[allow(clippy::disallowed_methods)] // Opens the program's own input.
 fn restart_command(
     program: &[OsString],
     recording: &Recording,
@@ -249,13 +249,7 @@ fn restart_command(
     };
     let command = crate::run::command(program, &std::env::current_dir()?, &place);
     let command = command.ok_or(io::ErrorKind::InvalidInput)?;
-    // If our stdin is a file, the program reads it again from the start. Input from a terminal or a
-    // pipe can't be repeated.
-    let input = match std::fs::metadata("/proc/self/fd/0") {
-        Ok(stdin) if stdin.is_file() => File::open("/proc/self/fd/0")?,
-        _ => no_input()?,
-    };
-    Ok((command, input))
+    Ok((command, crate::run::repeated_input()?))
 }
 
 /// A command as the user wrote it, to which arguments can be added. Plain words are run without a

@@ -1,7 +1,6 @@
 //! Runs the program again, with one fault or none, and then restarts it on the same page cache.
 
 use std::cell::RefCell;
-use std::fs::File;
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -286,7 +285,7 @@ impl<'a> Launcher<'a> {
         let options = RunOptions {
             time_limit: Some(limit),
             quiet: true,
-            stdin: Some(input().map_err(RecordError::Io)?),
+            stdin: Some(crate::run::repeated_input().map_err(RecordError::Io)?),
         };
         let run = session.run(self.program, options, self.stop)?;
         // Ctrl-C reaches the program too, which must not look like its answer to the fault.
@@ -295,14 +294,4 @@ impl<'a> Launcher<'a> {
         }
         Ok(run)
     }
-}
-
-/// Our standard input from its start, if it is a file. The recorded run has used up any other.
-#[allow(clippy::disallowed_methods)] // The program's input is real.
-fn input() -> std::io::Result<File> {
-    const OURS: &str = "/proc/self/fd/0";
-    if !std::fs::metadata(OURS).is_ok_and(|input| input.is_file()) {
-        return File::open("/dev/null");
-    }
-    File::open(OURS)
 }

@@ -24,6 +24,7 @@ use super::handover;
 use super::inode::Inode;
 use super::shared::Shared;
 use crate::sys;
+use crate::tmpdir;
 
 /// After this time without a job, the keeper does its periodic checks: see the end of `run`.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(20);
@@ -168,7 +169,8 @@ fn run(shared: &Shared, mount: &Mounted, jobs: &Receiver<Job>) {
             }
             Ok(Job::Remove(dir)) => {
                 // If the kernel has nothing cached of the directory, there is nothing to free.
-                let _ = std::fs::remove_dir(mount.path.join(dir.to_string()));
+                let dir = mount.path.join(dir.to_string());
+                let _ = [dir.with_extension(tmpdir::EXTENSION), dir].map(std::fs::remove_dir);
             }
             Ok(Job::Stop) | Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) => {

@@ -17,6 +17,7 @@ use crate::capture::node::{Dir, Kind, Node};
 use crate::capture::tree::{Intent, New, NewAttributes, ROOT, Result, Tree};
 use crate::capture::{Show, notes::Note, owner};
 use crate::recording::Owner;
+use crate::tmpdir;
 
 #[derive(Default)]
 pub struct Trees {
@@ -43,11 +44,24 @@ impl Trees {
         self.trees.get(&dir)
     }
 
+    /// Like [`Inode::named`], with the [`tmpdir`] beside each tree that has one.
+    fn in_root(&self, name: &OsStr) -> Result<Inode> {
+        let Some((dir, tmpdir::EXTENSION)) = name.to_str().and_then(|it| it.split_once('.')) else {
+            return Inode::named(name);
+        };
+        let dir = dir.parse().map_err(|_| Errno::ENOENT)?;
+        let tree = self.peek(dir).ok_or(Errno::ENOENT)?;
+        Ok(Inode::Node(dir, tree.lookup(ROOT, tmpdir::NAME.as_ref())?))
+    }
+
     /// See [`ReadLink`](crate::outside::ReadLink). `path` starts at the root of the mount.
     pub fn read_link(&self, path: &Path) -> Option<PathBuf> {
         let mut names = path.iter();
-        let tree = self.peek(names.next()?.to_str()?.parse().ok()?)?;
-        let node = names.try_fold(ROOT, |dir, name| tree.lookup(dir, name));
+        let Inode::Node(dir, top) = self.in_root(names.next()?).ok()? else {
+            return None;
+        };
+        let tree = self.peek(dir)?;
+        let node = names.try_fold(top, |dir, name| tree.lookup(dir, name));
         Some(tree.read_link(node.ok()?).unwrap_or_default().into())
     }
 
@@ -124,7 +138,7 @@ impl Trees {
     /// `None`: the name does not exist, and the kernel may cache that.
     pub fn lookup(&mut self, parent: INodeNo, name: &OsStr) -> Result<Option<FileAttr>> {
         let inode = match Inode::of(parent) {
-            Inode::Root => Inode::named(name)?,
+            Inode::Root => self.in_root(name)?,
             inode => {
                 let (tree, parent_node) = self.at(parent)?;
                 match tree.lookup(parent_node, name) {

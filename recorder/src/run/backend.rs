@@ -9,13 +9,14 @@ use std::sync::Arc;
 
 use super::RecordError;
 use crate::capture::log::StackReader;
-use crate::capture::tree::Tree;
+use crate::capture::tree::{New, ROOT, Tree};
 use crate::capture::{Changes, Show, notes::Note, owner};
 use crate::listener::Listener;
 use crate::mount::{self, Mount};
 use crate::outside::{Outside, read_real_link};
 use crate::recording::{Detail, End, Existing, Recording};
 use crate::supervisor::Supervisor;
+use crate::tmpdir;
 use crate::trace::{self, Scratch};
 
 /// Chooses the back end where nothing else does.
@@ -162,6 +163,19 @@ impl Dir<'_> {
         match self {
             Dir::Fuse(..) => Ok(()),
             Dir::Ptrace(dir, ..) => dir.import(),
+        }
+    }
+
+    /// Makes the directory of [`tmpdir`], without an event.
+    pub fn add_tmpdir(&self) -> io::Result<()> {
+        self.with_tree(|tree| tree.log.note(Note::Tmpdir));
+        match self {
+            Dir::Fuse(dir, _) => dir.with_tree(|tree| {
+                let node = tree.add_existing(New::Dir, tmpdir::MODE, owner(), 0);
+                let linked = tree.link_node(node, ROOT, tmpdir::NAME);
+                linked.map_err(|errno| io::Error::from_raw_os_error(errno.code()))
+            }),
+            Dir::Ptrace(dir, ..) => dir.add_tmpdir(),
         }
     }
 

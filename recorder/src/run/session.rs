@@ -24,6 +24,7 @@ use crate::outside::Outside;
 use crate::recording::{BackedRecording, Detail, Disks, End, Existing, Recording};
 use crate::source::Sampler;
 use crate::sys;
+use crate::tmpdir;
 
 /// How much of a program's standard error is kept, from its end.
 const STDERR_LEN_MAX: u64 = 64 << 10;
@@ -37,6 +38,8 @@ pub struct Recorder {
     pub is_setup_quiet: bool,
     /// Recordings get no stacks, which take long to resolve. [`Recorder::stacks`] has them.
     pub defers_stacks: bool,
+    /// Programs get a `$TMPDIR` on the recorded disk.
+    pub(crate) has_tmpdir: bool,
 }
 
 /// A recording in progress.
@@ -91,6 +94,7 @@ impl Recorder {
             sampler: sampler.expect("each back end asks for it"),
             is_setup_quiet: false,
             defers_stacks: false,
+            has_tmpdir: false,
         })
     }
 
@@ -150,6 +154,9 @@ impl Recorder {
         let imported = dir.import();
         guard::result(&guard)?;
         imported?;
+        if self.has_tmpdir {
+            dir.add_tmpdir()?;
+        }
         // Drops the setup's events. The files that it left are the recording's initial state.
         let before = dir.with_tree(|tree| tree.restart()).unwrap_or_default();
         let originals = Originals::new(namesakes(&before, &from).chain(originals()));
@@ -202,6 +209,9 @@ impl Session<'_> {
         let command = program::command(&program.command, &relative_to(program)?, &place);
         let mut command = command.ok_or(RecordError::NoProgram)?;
         command.envs(program.environment.iter().cloned());
+        if self.recorder.has_tmpdir {
+            command.env("TMPDIR", dir.path().with_extension(tmpdir::EXTENSION));
+        }
         print_at_once(&mut command); // A buffered line would be recorded after later operations.
         self.recorder.sampler.prepare(&mut command);
         if let Some(stdin) = options.stdin {
@@ -247,6 +257,15 @@ impl Session<'_> {
     /// A note on the changes of the user's own files that were refused, if there were any.
     pub(crate) fn refusal(&self) -> Option<String> {
         self.outside.refusal()
+    }
+
+    /// Whether a rename from or to `$TMPDIR` has failed that works without the recorder. With
+    /// several disks, nothing says which of them has that directory.
+    pub(crate) fn needs_tmpdir(&self, program: &Program) -> io::Result<bool> {
+        let own = program.environment.iter().rfind(|it| it.0 == "TMPDIR");
+        let dir = own.map_or_else(std::env::temp_dir, |(_, dir)| dir.into());
+        let dir = tmpdir::on_filesystem_of(&relative_to(program)?, &dir);
+        Ok(self.disks.is_empty() && dir.is_some_and(|dir| self.outside.has_crossed_to(&dir)))
     }
 
     pub fn finish(self) -> Result<Recording, RecordError> {

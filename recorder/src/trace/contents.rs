@@ -1,7 +1,6 @@
 //! Compares real files with the tree. That finds the stores to memory maps, which make no system
 //! call, and at the end of a run any change that the tracer has missed.
 
-use std::ffi::OsStr;
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
@@ -14,6 +13,7 @@ use crate::capture::log::{Caller, WHOLE_WRITE, WriteInfo};
 use crate::capture::node::Kind;
 use crate::capture::notes::Note;
 use crate::capture::tree::{ROOT, Tree};
+use crate::tmpdir;
 
 const PAGE: u64 = 4096;
 /// How many bytes are compared at a time.
@@ -207,8 +207,11 @@ impl Mirror {
                     }
                 }
                 let compare = |(name, child)| {
-                    self.compare(child, &path.join(OsStr::new(name)))
-                        .transpose()
+                    let path = match (node, name) {
+                        (ROOT, tmpdir::NAME) => path.with_extension(tmpdir::EXTENSION),
+                        _ => path.join(name),
+                    };
+                    self.compare(child, &path).transpose()
                 };
                 dir.iter().find_map(compare).transpose()
             }),
