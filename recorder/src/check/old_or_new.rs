@@ -213,3 +213,64 @@ fn files(entries: &[Entry]) -> Files<'_> {
     });
     files.collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use afterimage_disk::disk::Profile;
+
+    use super::*;
+    use crate::recording::{By, Event, Existing, FileId, Node, Op, finished};
+
+    /// Each old file is moved to a backup, and deleted once its successor is written.
+    fn conversion(files: u64, successor: &str) -> Recording {
+        let mut recording = Recording::default();
+        recording.data.push(1);
+        for n in 0..files {
+            let (old, backup, mode) = (format!("{n}.txt"), format!("{n}.bak"), 0o644);
+            let (file, len, extents) = (FileId(n), n + 2, Vec::new());
+            let (path, node) = (old.clone(), Node::File { file, len, extents });
+            recording.before.push(Existing { path, mode, node });
+            let (path, file) = (format!("{n}{successor}"), FileId(files + n));
+            let ops = [
+                Op::Rename {
+                    from: old,
+                    to: backup.clone(),
+                },
+                Op::Create { path, file, mode },
+                Op::Write {
+                    file,
+                    offset: 0,
+                    data: 0..1,
+                    by: By::Call,
+                },
+                Op::Unlink { path: backup },
+            ];
+            recording.events.extend(ops.map(|op| Event {
+                op,
+                stack: None,
+                process: None,
+                continues: false,
+            }));
+        }
+        recording
+    }
+
+    /// Listing a file or comparing its name allocates, and allocations can be counted exactly.
+    #[test]
+    fn the_analysis_and_a_check_take_linear_work() {
+        for successor in [".txt", ".txt.gz", "-unrelated"] {
+            let [few, many] = [100, 400].map(|files| {
+                let recording = conversion(files, successor);
+                let end = finished(&recording, Profile::EXT4_ORDERED).unwrap();
+                let allocations = allocation_counter::measure(|| {
+                    let rules = OldOrNew::of(&recording, &Checking::default()).unwrap();
+                    // Nothing is written before the first file goes, so it may have no rule.
+                    assert!(rules.changed as u64 >= files - 1);
+                    assert!(matches!(rules.check(&end, 0, Cache::Use), Ok(Ok(()))));
+                });
+                allocations.count_total
+            });
+            assert!(many < 5 * few, "{successor}: {few}, then {many}");
+        }
+    }
+}
