@@ -14,6 +14,7 @@ use std::sync::Mutex;
 use super::syscall::blocked_in;
 use crate::capture::log::Stack;
 use crate::lock;
+use crate::trace::Caller;
 
 const PAGE: u64 = 4096;
 
@@ -104,18 +105,12 @@ impl Pieces {
 
 /// The offset at which the thread's current write began. The position of the file descriptor
 /// changes only when a write is finished.
-#[allow(clippy::disallowed_methods)] // About a process, not a file of its own.
 fn write_offset(thread: u32) -> Option<u64> {
     let call = blocked_in(thread).ok()?;
     let args = call.arguments;
     match call.number {
         libc::SYS_pwrite64 => args.get(3).copied(),
-        libc::SYS_write => {
-            let path = format!("/proc/{thread}/fdinfo/{}", args.first()?);
-            let info = std::fs::read_to_string(path).ok()?;
-            let position = info.lines().find_map(|line| line.strip_prefix("pos:"))?;
-            position.trim().parse().ok()
-        }
+        libc::SYS_write => Some(Caller::new(thread).opened(*args.first()?)?.position),
         _ => None,
     }
 }

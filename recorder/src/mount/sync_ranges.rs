@@ -9,6 +9,7 @@ use std::sync::Mutex;
 use super::syscall::blocked_in;
 use crate::capture::notes::Note;
 use crate::lock;
+use crate::trace::Caller;
 
 #[derive(Default)]
 pub struct SyncRanges {
@@ -65,32 +66,18 @@ impl SyncRanges {
 /// The parts of the file that the thread's `msync` covers. `None` if it is in another call.
 ///
 /// The kernel sends one request for each map in the range. Each gets the parts of all these maps.
-#[allow(clippy::disallowed_methods)] // About a process, not a file of its own.
 fn msync_ranges(thread: u32, ino: u64) -> io::Result<Option<Vec<Range<u64>>>> {
     let call = blocked_in(thread)?;
     let (libc::SYS_msync, &[address, len, ..]) = (call.number, &*call.arguments) else {
         return Ok(None);
     };
-    let maps = std::fs::read(format!("/proc/{thread}/maps"))?;
-    let maps = String::from_utf8_lossy(&maps);
-    let synced = address..address.saturating_add(len);
-    let ranges = maps.lines().filter_map(|map| part_in(map, ino, &synced));
+    let maps = Caller::new(thread).shared_maps(address, len);
+    let maps = maps.ok_or_else(|| io::Error::other("its maps can't be read"))?;
+    let inode = format!(" {ino}");
+    let maps = maps.iter().filter(|map| map.file.ends_with(&inode));
+    let ranges = maps.map(|map| map.bytes());
     match ranges.collect::<Vec<_>>() {
         ranges if ranges.is_empty() => Err(io::Error::other("its map is gone")),
         ranges => Ok(Some(ranges)),
     }
-}
-
-/// The bytes of the file `ino` that a map has at these addresses. A line of `/proc/PID/maps` is
-/// `START-END MODE OFFSET DEVICE INODE PATH`.
-fn part_in(map: &str, ino: u64, addresses: &Range<u64>) -> Option<Range<u64>> {
-    let hex = |word| u64::from_str_radix(word, 16).ok();
-    let mut words = map.split_whitespace();
-    let (start, end) = words.next()?.split_once('-')?;
-    let (start, end) = (hex(start)?, hex(end)?);
-    let is_shared = words.next()?.ends_with('s');
-    let offset = hex(words.next()?)?;
-    let is_file = words.nth(1)?.parse() == Ok(ino);
-    let (from, to) = (start.max(addresses.start), end.min(addresses.end));
-    (is_shared && is_file && from < to).then(|| offset + (from - start)..offset + (to - start))
 }

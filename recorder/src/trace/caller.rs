@@ -1,4 +1,4 @@
-//! Looks at a thread that the tracer has stopped in a system call, the [`Caller`]: `/proc` shows its
+//! Looks at a thread that is stopped or blocked in a system call, the [`Caller`]: `/proc` shows its
 //! open files, its memory and its working directory.
 
 use std::cell::Cell;
@@ -37,6 +37,13 @@ pub struct Map {
     pub is_writable: bool,
     /// Its device and inode. On overlayfs they may differ from those of `stat`.
     pub file: String,
+}
+
+impl Map {
+    /// The part of the file that it shows.
+    pub fn bytes(&self) -> Range<u64> {
+        self.offset..self.offset + (self.addresses.end - self.addresses.start)
+    }
 }
 
 impl Caller {

@@ -467,10 +467,7 @@ impl Decoder<'_> {
             let Some(node) = self.mirror.mapped(&map.file) else {
                 continue;
             };
-            synced.push((
-                node,
-                map.offset..map.offset + (map.addresses.end - map.addresses.start),
-            ));
+            synced.push((node, map.bytes()));
             self.mirror.pins.get_mut(&node)?.is_writable |= !is_sync;
         }
         (is_sync && !synced.is_empty()).then_some(Operation::SyncMaps(synced))
