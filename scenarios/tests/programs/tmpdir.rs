@@ -77,11 +77,12 @@ fn a_file_does_not_survive_in_tmpdir() {
 fn a_program_that_fails_on_exdev_is_recorded_and_restarted() {
     require!(recorder());
     require!(program("perl"));
-    let program = "perl -e '$t = qq($ENV{TMPDIR}/$$); mkdir $t; rename $t, q(d) or die $!'";
+    let program = "perl -MFile::Temp -e '$t = File::Temp->newdir; rename $t, q(d) or die $!'";
     for recorder in recorders() {
         let arguments = format!("--recorder {recorder} --require-complete -- {program}");
-        for before in ["", "AFTERIMAGE_NO_NAMESPACES=1"] {
-            test(&shell(), before, &arguments, 0);
+        for before in ["", "unset TMPDIR; AFTERIMAGE_NO_NAMESPACES=1"] {
+            let report = test(&shell(), before, &arguments, 0);
+            assert_eq!(report["warnings"], serde_json::json!([]));
         }
     }
 }

@@ -19,7 +19,10 @@
 
 static volatile sig_atomic_t signals;
 
-static void count(int signal) { signals++; }
+// A call that is restarted without end fails the test instead of hanging it.
+static void count(int signal) {
+    if (++signals > 1000) _exit(1);
+}
 
 static void alarm_after(long first_us, long then_us) {
     setitimer(ITIMER_REAL, &(struct itimerval){{0, then_us}, {0, first_us}}, NULL);
