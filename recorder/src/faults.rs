@@ -2,17 +2,20 @@
 //! again for each target, with one fault.
 //!
 //! `target` chooses the calls that fail. `launch` runs the program with the hook of `inject`, and
-//! restarts it. `states` lists what a power cut may leave then, and `judge` has the user's check
-//! look at that (`checks`) and decides whether the fault is to `blame`. `describe` makes a finding
-//! for `report`.
+//! restarts it. `states` lists what a power cut may leave then, and `scan` has the user's check
+//! look at that (`checks`). `judge` decides against the `baseline` whether the fault is to `blame`.
+//! `handling` cuts the power in the error path. `describe` makes a finding for `report`.
 
+mod baseline;
 mod blame;
 mod checks;
 mod describe;
+mod handling;
 mod inject;
 mod judge;
 mod launch;
 mod report;
+mod scan;
 mod states;
 mod target;
 mod text;
@@ -22,17 +25,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use afterimage_disk::__private::verify_bytes;
 use afterimage_disk::explain::Progress;
-use afterimage_disk::numbers::{grouped, plural};
 
 use crate::check::{Budget, Checking, Trouble};
 use crate::explore::Explore;
+use crate::omission::{EarlyEnd, Omission};
 use crate::recording::Recording;
 use crate::report::TestResult;
 use crate::run::{Program, RecordError, Recorder};
 use crate::test::TestError;
-use judge::{Failure, Judge};
+use crate::tmpdir;
+use baseline::Baseline;
+use describe::{Damage, Harm};
+use judge::Judge;
 use launch::{FaultRun, Launcher};
-use target::{Planned, Site};
+use target::Site;
 
 pub use report::{FaultFinding, FaultReport};
 pub use target::Faults;
@@ -107,40 +113,29 @@ impl<'a> FaultSearch<'a> {
         };
         let mut recorder = Recorder::new(self.program)?;
         (recorder.is_setup_quiet, recorder.defers_stacks) = (true, true);
+        recorder.has_tmpdir = tmpdir::is_recorded(result.recording);
         let launcher = Launcher::new(self, &recorder, &budget, stop);
         let ended = self.try_all(result, launcher, &budget, &mut tally, on_progress);
         verify_bytes(result.recording).map_err(Trouble::Play)?;
         recorder.close().map_err(RecordError::Io)?;
-        let untried = tally.report.targets - tally.report.tried - tally.not_reached;
+        let (all, missed) = (tally.report.targets, tally.not_reached);
+        let untried = all - tally.report.tried - missed;
         let why = if self.has_enough(&tally) {
-            let findings = plural(tally.findings as u64, "finding");
-            format!("the search ended after {findings}")
+            EarlyEnd::Findings(tally.findings as u64)
         } else {
-            "the search was stopped".to_owned()
+            EarlyEnd::Stopped
         };
-        let all = plural(tally.report.targets, "I/O fault");
-        match ended {
-            Ok(()) => (),
-            Err(Stop::Error(error)) => return Err(error),
-            Err(Stop::NotRepeatable(how)) => tally.leave_out(format!(
-                "all I/O faults: when the program is run again without one, {how}"
-            )),
-            Err(Stop::Stopped) if tally.report.plan.is_empty() => {
-                tally.leave_out(format!("all I/O faults: {why}"));
-            }
-            Err(Stop::Stopped) if untried > 0 => {
-                tally.leave_out(format!("{} of {all}: {why}", grouped(untried)));
-            }
-            Err(Stop::Stopped) => tally.leave_out(format!(
-                "some power cuts while the program handles an I/O error: {why}"
-            )),
+        if let Err(stop) = ended {
+            tally.left_out.insert(match stop {
+                Stop::Error(error) => return Err(error),
+                Stop::NotRepeatable(how) => Omission::NotRepeatable(how),
+                Stop::Stopped if tally.report.plan.is_empty() => Omission::AllFaults(why),
+                Stop::Stopped if untried > 0 => Omission::FaultsStopped { untried, all, why },
+                Stop::Stopped => Omission::HandlingStopped(why),
+            });
         }
-        if tally.not_reached > 0 {
-            tally.leave_out(format!(
-                "{} of {all}: the program did not make that call when it was run again",
-                grouped(tally.not_reached)
-            ));
-        }
+        let not_reached = Omission::FaultsNotReached { missed, all };
+        tally.left_out.extend((missed > 0).then_some(not_reached));
         let report = &mut result.report;
         for what in tally.left_out {
             report.leave_out(what);
@@ -176,7 +171,8 @@ impl<'a> FaultSearch<'a> {
         let mut targets = self.faults.targets(&calls);
         let plan = target::fingerprint(&targets);
         targets.retain(|planned| planned.target.is_in(self.explore.options.shard));
-        let mut judge = Judge::new(self, result, &clean, &launcher, budget, tally)?;
+        let baseline = Baseline::new(self, result, &clean, &launcher, budget, tally)?;
+        let mut judge = Judge::new(&baseline);
         tally.report.plan = plan;
         tally.report.targets = targets.len() as u64;
         let (mut handlers, mut searched) = (Vec::new(), BTreeSet::new());
@@ -193,8 +189,8 @@ impl<'a> FaultSearch<'a> {
             tally.report.tried += 1;
             tally.report.waited_for_space += u64::from(run.has_waited_for_space);
             if let Some(failure) = failure {
-                judge.require_same_result(None, tally)?;
-                if failure.is_hang() {
+                baseline.require_same_result(None, tally)?;
+                if failure.harm == Harm::Hang {
                     hanging.insert(planned.site.clone());
                 }
                 self.add(launcher.with_stacks(run), &failure, tally)?;
@@ -202,39 +198,22 @@ impl<'a> FaultSearch<'a> {
                 handlers.push(planned);
             }
         }
-        self.cut_error_handling(&handlers, &launcher, &mut judge, tally)
-    }
-
-    /// Cuts the power at each step by which the program handles these faults. That takes many more
-    /// checks than the rest, so it comes last.
-    fn cut_error_handling(
-        &self,
-        targets: &[&Planned],
-        launcher: &Launcher<'_>,
-        judge: &mut Judge<'_>,
-        tally: &mut Tally,
-    ) -> Result<(), Stop> {
-        if !judge.may_cut_power() {
-            return Ok(());
-        }
-        for planned in targets {
-            match launcher.with_fault(planned, /* is_patient */ true)? {
-                Some(run) => {
-                    if let Some(failure) = judge.during_error_handling(&run, tally)? {
-                        judge.require_same_result(None, tally)?;
-                        self.add(launcher.with_stacks(run), &failure, tally)?;
-                    }
-                }
-                None => tally.leave_out(
-                    "some power cuts while the program handles an I/O error: it did not make \
-                     that call again",
-                ),
+        // This takes many more checks than the rest, so it comes last. It would find a crash bug
+        // again after each fault.
+        for planned in handlers.into_iter().filter(|_| !baseline.has_crash_bugs) {
+            let Some(run) = launcher.with_fault(planned, /* is_patient */ true)? else {
+                tally.left_out.insert(Omission::HandlingNotReached);
+                continue;
+            };
+            if let Some(failure) = handling::first_damage(&baseline, &run, tally)? {
+                baseline.require_same_result(None, tally)?;
+                self.add(launcher.with_stacks(run), &failure, tally)?;
             }
         }
         Ok(())
     }
 
-    fn add(&self, run: FaultRun, failure: &Failure, tally: &mut Tally) -> Result<(), Stop> {
+    fn add(&self, run: FaultRun, failure: &Damage, tally: &mut Tally) -> Result<(), Stop> {
         if tally.report.add(describe::finding(&run, failure)) {
             tally.recordings.push(run.recording);
             tally.findings += 1;
@@ -258,17 +237,11 @@ struct Tally {
     findings: usize,
     /// One for each finding of `report`.
     recordings: Vec<Recording>,
-    left_out: BTreeSet<String>,
+    left_out: BTreeSet<Omission>,
     not_reached: u64,
     /// Failures that match a `--known` text.
     known: u64,
     slow_checks: u64,
     /// See `states::maybe_stored_again`.
     has_unseen_stores: bool,
-}
-
-impl Tally {
-    fn leave_out(&mut self, what: impl Into<String>) {
-        self.left_out.insert(what.into());
-    }
 }

@@ -1,6 +1,6 @@
 #![doc = include_str!("../README.md")]
 
-// Begin with `Test`, in `test`: it does everything from a program to a report. `run` records the
+// Begin with `Test`, whose `runner` does everything from a program to a report. `run` records the
 // program, in a `mount` or by a `trace`. Both report to `capture`, and `source` finds the line of
 // each operation. `explore` cuts the power in
 // the recording, `layout` writes what is left to real files, and `check` runs the user's check on
@@ -19,17 +19,22 @@ mod layout;
 mod limits;
 mod listener;
 mod mount;
+mod omission;
 mod originals;
 mod outside;
 mod recovery;
 mod report;
 mod resume;
 mod run;
+mod runner;
 mod scratch;
+mod seccomp;
 #[doc(hidden)]
 pub mod source;
+mod supervisor;
 mod sys;
 mod test;
+mod tmpdir;
 mod trace;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -43,7 +48,7 @@ pub use capture::{Call, CallKind, Decision, FaultHook};
 pub use capture::{Changes, notes::leaves_out};
 pub use check::Trouble;
 #[doc(hidden)]
-pub use check::{Check, Checking, Comparison, Function, Isolation, kill_checks_and_exit};
+pub use check::{Check, Checking, Comparison, Function, Isolation};
 #[doc(hidden)]
 pub use explore::{Explore, Found, explore, search, search_from, search_with};
 #[doc(hidden)]
@@ -66,12 +71,15 @@ pub use run::{Backend, RecordError};
 #[doc(hidden)]
 pub use run::{Program, Recorder, Run, RunOptions, Session, name_of, record, record_backed};
 #[doc(hidden)]
+pub use supervisor::kill_checks_and_exit;
+#[doc(hidden)]
 pub use test::succeeded;
 pub use test::{Test, TestError};
 
 /// What the other crates of this workspace need. It is outside of the promise of compatibility.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::runner::{Runner, Stage};
     pub use crate::scratch::ScratchDir;
 }
 

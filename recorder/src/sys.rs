@@ -4,17 +4,33 @@
 
 use std::io;
 use std::mem::MaybeUninit;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
-use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::time::Instant;
 
-use rustix::process::Pid;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::thread::UnshareFlags;
 
 #[allow(clippy::disallowed_methods)] // Real processes take real time.
 pub fn now() -> Instant {
     Instant::now()
+}
+
+/// The result of a libc call that sets `errno`.
+pub fn checked<T: From<i8> + PartialEq>(result: T) -> io::Result<T> {
+    if result == T::from(-1) {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(result)
+}
+
+pub fn is_readable_before(file: impl AsFd, deadline: Instant) -> io::Result<bool> {
+    loop {
+        let left = Timespec::try_from(deadline.saturating_duration_since(now())).ok();
+        match poll(&mut [PollFd::new(&file, PollFlags::IN)], left.as_ref()) {
+            Err(rustix::io::Errno::INTR) => (),
+            ready => return Ok(ready? > 0),
+        }
+    }
 }
 
 /// Starts to write the file's dirty pages back, without waiting for it.
@@ -83,32 +99,6 @@ pub fn use_huge_pages(memory: &mut [MaybeUninit<u8>]) {
     }
 }
 
-/// Makes `command` fork once more when it is spawned. The child runs the program, and the parent
-/// runs `supervise` with the program's PID and then exits.
-///
-/// # Safety
-///
-/// `supervise` must be async-signal-safe. It must not allocate, lock or panic, because other
-/// threads may have held locks at the time of the fork.
-pub unsafe fn run_supervised(
-    command: &mut Command,
-    supervise: impl Fn(Pid) + Send + Sync + 'static,
-) {
-    // SAFETY: `fork`, `_exit` and, by the contract above, `supervise` are safe after a fork.
-    unsafe {
-        command.pre_exec(move || match libc::fork() {
-            -1 => Err(io::Error::last_os_error()),
-            0 => Ok(()),
-            child => {
-                if let Some(child) = Pid::from_raw(child) {
-                    supervise(child);
-                }
-                libc::_exit(0)
-            }
-        });
-    }
-}
-
 /// Closes all descriptors numbered `from` or higher, except `keep`. Does not allocate.
 ///
 /// # Safety
@@ -128,95 +118,5 @@ pub unsafe fn close_others(from: libc::c_uint, keep: &impl AsRawFd) {
     for other in (from..1 << 16).filter(|other| *other != keep) {
         // SAFETY: as above.
         unsafe { libc::close(other as libc::c_int) };
-    }
-}
-
-/// Blocks `SIGCHLD`, and returns a `signalfd` that is readable when it arrives. Does not allocate.
-pub fn child_signals() -> io::Result<OwnedFd> {
-    // SAFETY: the set is initialized by `sigemptyset`, and the new descriptor has no other owner.
-    unsafe {
-        let mut signals = std::mem::zeroed();
-        libc::sigemptyset(&mut signals);
-        libc::sigaddset(&mut signals, libc::SIGCHLD);
-        libc::sigprocmask(libc::SIG_BLOCK, &signals, std::ptr::null_mut());
-        match libc::signalfd(-1, &signals, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK) {
-            -1 => Err(io::Error::last_os_error()),
-            signals => Ok(OwnedFd::from_raw_fd(signals)),
-        }
-    }
-}
-
-/// Installs a seccomp filter in this process, and returns the call's result. A process without
-/// privileges first gives up gaining any. Does not allocate.
-fn install_filter(filter: &[libc::sock_filter], flags: libc::c_ulong) -> io::Result<libc::c_long> {
-    let program = libc::sock_fprog {
-        len: filter.len() as u16,
-        filter: filter.as_ptr().cast_mut(),
-    };
-    // `SPEC_ALLOW`: older kernels otherwise slow the program down with mitigations.
-    let flags = flags | libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
-    let mode = libc::SECCOMP_SET_MODE_FILTER;
-    // SAFETY: the kernel only reads `program` and `filter`.
-    let install =
-        || match unsafe { libc::syscall(libc::SYS_seccomp, mode, flags, &raw const program) } {
-            -1 => Err(io::Error::last_os_error()),
-            result => Ok(result),
-        };
-    match install() {
-        Err(error) if error.raw_os_error() == Some(libc::EACCES) => {
-            rustix::thread::set_no_new_privs(true)?;
-            install()
-        }
-        installed => installed,
-    }
-}
-
-/// Installs a seccomp filter that stops calls for a tracer. Does not allocate.
-pub fn filter_calls(filter: &[libc::sock_filter]) -> io::Result<()> {
-    install_filter(filter, 0).map(drop)
-}
-
-/// Installs a seccomp filter, and returns the descriptor that receives the calls which it holds.
-/// Does not allocate.
-pub fn listen_to_calls(filter: &[libc::sock_filter]) -> io::Result<OwnedFd> {
-    let install = |flag| install_filter(filter, libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | flag);
-    // The first flag, of Linux 5.19, keeps signals from a call that is being recorded. The second
-    // has no effect here, but shows that the kernel is 5.7 or later, and can continue a call.
-    let listener = match install(libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV) {
-        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
-            install(libc::SECCOMP_FILTER_FLAG_TSYNC_ESRCH)
-        }
-        installed => installed,
-    }?;
-    // SAFETY: the new descriptor has no other owner.
-    Ok(unsafe { OwnedFd::from_raw_fd(listener as RawFd) })
-}
-
-/// The next call that the filter of `listener` holds.
-pub fn held_call(listener: &OwnedFd) -> io::Result<libc::seccomp_notif> {
-    // SAFETY: the struct has only integers. The kernel wants it zeroed, and writes no more than it.
-    unsafe {
-        let mut call: libc::seccomp_notif = std::mem::zeroed();
-        let request = libc::SECCOMP_IOCTL_NOTIF_RECV;
-        match libc::ioctl(listener.as_raw_fd(), request, &raw mut call) {
-            -1 => Err(io::Error::last_os_error()),
-            _ => Ok(call),
-        }
-    }
-}
-
-/// Ends a held call with 0 or a negated error. `None` lets the kernel carry it out.
-pub fn answer_call(listener: &OwnedFd, id: u64, result: Option<i64>) -> io::Result<()> {
-    let mut answer = libc::seccomp_notif_resp {
-        id,
-        val: 0,
-        error: result.unwrap_or(0) as i32,
-        flags: result.map_or(libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32, |_| 0),
-    };
-    let request = libc::SECCOMP_IOCTL_NOTIF_SEND;
-    // SAFETY: the kernel accesses only `answer`.
-    match unsafe { libc::ioctl(listener.as_raw_fd(), request, &raw mut answer) } {
-        -1 => Err(io::Error::last_os_error()),
-        _ => Ok(()),
     }
 }

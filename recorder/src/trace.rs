@@ -13,13 +13,14 @@ mod contents;
 mod effects;
 mod filter;
 mod mirror;
-mod ptrace;
+pub mod ptrace;
 mod tracer;
 mod transfers;
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -38,13 +39,14 @@ use crate::mount::{MountPoint, NO_SECCOMP, variable};
 use crate::outside::Outside;
 use crate::recording::Detail;
 use crate::scratch::remove_tree;
+use crate::tmpdir;
 use crate::{lock, mount};
 use mirror::{Mirror, Output, identity};
 use tracer::Tracer;
 
 pub use caller::Caller;
 pub use calls::in_modern_form;
-pub use filter::{OLD_CHANGES, OUTSIDE_CHANGES, SYS_FCHMODAT2, SYS_SETXATTRAT};
+pub use filter::{OLD_CHANGES, OPENS, OUTSIDE_CHANGES, SYS_FCHMODAT2, SYS_SETXATTRAT};
 pub use ptrace::{Call, is_foreign};
 
 /// What a tracer's thread shares with the others.
@@ -100,7 +102,7 @@ impl Scratch {
         let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
         let path = self.point.path().join(number.to_string());
         fs::create_dir(&path)?;
-        fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+        fs::set_permissions(&path, PermissionsExt::from_mode(0o755))?;
         // As with FUSE, no read changes a time of access. Not every filesystem has this flag.
         let dir = File::open(&path)?;
         let _ = ioctl_getflags(&dir).and_then(|old| ioctl_setflags(&dir, old | IFlags::NOATIME));
@@ -184,6 +186,13 @@ impl Dir {
         self.with_mirror(|mirror| mirror.import(ROOT, &self.path))
     }
 
+    pub fn add_tmpdir(&self) -> io::Result<()> {
+        let path = self.path.with_extension(tmpdir::EXTENSION);
+        fs::create_dir(&path)?;
+        fs::set_permissions(&path, PermissionsExt::from_mode(tmpdir::MODE))?;
+        self.with_mirror(|mirror| mirror.adopt(ROOT, tmpdir::NAME.as_ref(), &path).map(drop))
+    }
+
     /// Makes the file that stands for a program's output: each line that is written to it becomes
     /// an event. `show` gets the output, too.
     pub fn output(&self, show: Option<Show>) -> io::Result<File> {
@@ -251,6 +260,7 @@ impl Drop for Dir {
         if self.is_temporary {
             // What remains is removed with the `Scratch`.
             let _ = remove_tree(&self.path);
+            let _ = remove_tree(&self.path.with_extension(tmpdir::EXTENSION));
         }
     }
 }
@@ -282,7 +292,7 @@ fn spawn(
 }
 
 fn seize(process: Pid) -> io::Result<()> {
-    ptrace::seize(process).map_err(|error| {
+    ptrace::seize(process, ptrace::RECORDING).map_err(|error| {
         io::Error::other(format!(
             "ptrace is refused: {error}. It needs Linux 5.3, kernel.yama.ptrace_scope of 0 or 1, and \
              no debugger or other tracer around this command"

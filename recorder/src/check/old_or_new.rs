@@ -12,12 +12,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use afterimage_disk::disk::{Entry, Kind, SimFs};
+use afterimage_disk::explain::Finding;
 use afterimage_disk::lines::printable;
 
-use super::message::Failure;
-use super::{Checking, Verdict};
+use super::executor::{Cache, Executor};
+use super::message::Rejection;
+use super::oracle::{Attempt, Caveats, Halt, Oracle};
+use super::{Checking, Trouble, Verdict};
+use crate::omission::{Omission, Untestable};
 use crate::originals::named;
 use crate::recording::Recording;
+use crate::tmpdir;
 use history::History;
 use successors::Written;
 
@@ -48,14 +53,6 @@ struct Rule {
     earlier: usize,
 }
 
-/// Why a file has no rule.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Untestable {
-    Recovered,
-    Dropped,
-    Appended,
-}
-
 #[derive(Default)]
 pub(crate) struct OldOrNew {
     rules: Vec<Rule>,
@@ -63,61 +60,61 @@ pub(crate) struct OldOrNew {
     old_contents: BTreeSet<Content>,
     allows_backups: bool,
     /// How many of the rules are for files that the program changes.
-    pub changed: usize,
+    changed: usize,
     left_out: BTreeMap<Untestable, Vec<String>>,
     /// The files in caches that the program changes.
     ignored: Vec<String>,
 }
 
-impl OldOrNew {
-    pub fn of(recording: &Recording, checking: &Checking) -> io::Result<Self> {
-        let mut all = History::of(recording)?.rules(&|path| checking.is_in_cache(path));
-        all.old_contents = all.rules.iter().map(|rule| rule.old.content).collect();
-        all.allows_backups = checking.allow_backups;
-        Ok(all)
-    }
-
-    /// What is not tested, as clauses for the report.
-    pub fn left_out(&self) -> Vec<String> {
-        if self.changed == 0 && self.left_out.is_empty() {
-            let all = "all crash states: the program changes no file that was there before it. \
-                       Put its files there with --copy, or test new ones with --observe";
-            return vec![all.to_owned()];
-        }
-        let clauses = self.left_out.iter().map(|(why, paths)| {
-            let why = match why {
-                Untestable::Recovered => {
-                    "changed in place as by a program that has a recovery of its own"
-                }
-                Untestable::Dropped => {
-                    "deleted or emptied, and no new file clearly takes the place"
-                }
-                Untestable::Appended => {
-                    "only appended to, and only its reader can tell whether a part will do"
-                }
-            };
-            let named = named(paths.iter());
-            format!("{named}: {why}. To test that, give --observe a command that prints the data")
-        });
-        clauses.collect()
-    }
-
-    pub fn note(&self) -> Option<String> {
-        let note = format!(
-            "ignored as caches (--caches): {}",
-            named(self.ignored.iter())
-        );
-        (!self.ignored.is_empty()).then_some(note)
-    }
-
-    pub(super) fn check(&self, disk: &SimFs) -> Verdict {
+impl<'a> Oracle<'a> for OldOrNew {
+    fn check(&self, disk: &SimFs, _interval: usize, _cache: Cache) -> Result<Verdict, Halt> {
         let entries = disk.entries();
         let files = files(&entries);
         let harm = self.lost(&files).or_else(|| self.out_of_place(&files));
         // A report shows only the last line of a message, and a name may have several.
-        harm.map_or(Ok(()), |harm| {
-            Err(Failure::new(&printable(&harm).replace('\n', "\\n")))
-        })
+        let harm = harm.map(|harm| Rejection::new(&printable(&harm).replace('\n', "\\n")));
+        Ok(harm.map_or(Ok(()), Err))
+    }
+
+    fn interval(&self, _acknowledged: usize, _events: usize) -> usize {
+        0
+    }
+
+    fn executor(&self) -> Option<&Executor<'a>> {
+        None
+    }
+
+    fn begin(&self, _files: &SimFs, _verdict: Attempt<'_>) -> Result<(), Trouble> {
+        Ok(())
+    }
+
+    fn caveats(&self, _findings: &[Finding]) -> Result<Caveats, Trouble> {
+        let mut caveats = Caveats::default();
+        for (why, paths) in &self.left_out {
+            caveats.left_out.push(Omission::Files(paths.clone(), *why));
+        }
+        if self.is_vacuous() && self.left_out.is_empty() {
+            caveats.left_out.push(Omission::NoOldFileChanged);
+        }
+        if !self.ignored.is_empty() {
+            let ignored = named(self.ignored.iter());
+            caveats.notes = vec![format!("ignored as caches (--caches): {ignored}")];
+        }
+        Ok(caveats)
+    }
+
+    fn is_vacuous(&self) -> bool {
+        self.changed == 0
+    }
+}
+
+impl OldOrNew {
+    pub fn of(recording: &Recording, checking: &Checking) -> io::Result<Self> {
+        let is_ignored = |path: &str| checking.is_in_cache(path) || tmpdir::contains(path);
+        let mut all = History::of(recording)?.rules(&is_ignored);
+        all.old_contents = all.rules.iter().map(|rule| rule.old.content).collect();
+        all.allows_backups = checking.allow_backups;
+        Ok(all)
     }
 
     /// Describes a path that holds neither its old file nor a saved one.
@@ -210,8 +207,70 @@ fn state(found: Option<&Content>, new: Content) -> String {
 /// The regular files, by path.
 fn files(entries: &[Entry]) -> Files<'_> {
     let files = entries.iter().filter_map(|entry| match entry.kind {
+        _ if tmpdir::contains(&entry.path) => None,
         Kind::File { len, hash } => Some((&*entry.path, Content { len, hash })),
         _ => None,
     });
     files.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use afterimage_disk::disk::Profile;
+
+    use super::*;
+    use crate::recording::{By, Event, Existing, FileId, Node, Op, finished};
+
+    /// Each old file is moved to a backup, and deleted once its successor is written.
+    fn conversion(files: u64, successor: &str) -> Recording {
+        let mut recording = Recording::default();
+        recording.data.push(1);
+        for n in 0..files {
+            let (old, backup, mode) = (format!("{n}.txt"), format!("{n}.bak"), 0o644);
+            let (file, len, extents) = (FileId(n), n + 2, Vec::new());
+            let (path, node) = (old.clone(), Node::File { file, len, extents });
+            recording.before.push(Existing { path, mode, node });
+            let (path, file) = (format!("{n}{successor}"), FileId(files + n));
+            let ops = [
+                Op::Rename {
+                    from: old,
+                    to: backup.clone(),
+                },
+                Op::Create { path, file, mode },
+                Op::Write {
+                    file,
+                    offset: 0,
+                    data: 0..1,
+                    by: By::Call,
+                },
+                Op::Unlink { path: backup },
+            ];
+            recording.events.extend(ops.map(|op| Event {
+                op,
+                stack: None,
+                process: None,
+                continues: false,
+            }));
+        }
+        recording
+    }
+
+    /// Listing a file or comparing its name allocates, and allocations can be counted exactly.
+    #[test]
+    fn the_analysis_and_a_check_take_linear_work() {
+        for successor in [".txt", ".txt.gz", "-unrelated"] {
+            let [few, many] = [100, 400].map(|files| {
+                let recording = conversion(files, successor);
+                let end = finished(&recording, Profile::EXT4_ORDERED).unwrap();
+                let allocations = allocation_counter::measure(|| {
+                    let rules = OldOrNew::of(&recording, &Checking::default()).unwrap();
+                    // Nothing is written before the first file goes, so it may have no rule.
+                    assert!(rules.changed as u64 >= files - 1);
+                    assert!(matches!(rules.check(&end, 0, Cache::Use), Ok(Ok(()))));
+                });
+                allocations.count_total
+            });
+            assert!(many < 5 * few, "{successor}: {few}, then {many}");
+        }
+    }
 }

@@ -13,15 +13,14 @@ use std::time::Duration;
 use afterimage_disk::panics;
 
 use super::isolation::Job;
-use super::message::Failure;
+use super::message::Rejection;
 use super::observe::{self, Observation, Observer, Output};
-use super::process::{run, run_observer};
-
+use super::process::{failure_or, failure_with, run};
 use super::server::{Answer, Server};
-use super::supervisor::Supervisor;
 use super::{Check, Trouble, Verdict};
 use crate::recording::Recording;
 use crate::run::Workplace;
+use crate::supervisor::Supervisor;
 
 /// What is run on each state.
 #[derive(Clone)]
@@ -59,19 +58,8 @@ impl<'a> CheckRunner<'a> {
 
     /// `printed`: the program's output up to the crash. `acks`: a file with the same lines.
     /// A command that takes longer than `limit` is killed; a function can't be.
-    /// `Ok(Err(..))` means that the check failed; `Err`, that it could not be run properly.
-    pub fn run(
-        &mut self,
-        dir: &Path,
-        acks: &Path,
-        printed: &[String],
-        limit: Duration,
-    ) -> Result<Verdict, Trouble> {
-        Ok(self.observe(dir, acks, printed, limit)?.verdict)
-    }
-
-    /// Like `run`, with the output of an observer.
-    pub(super) fn observe(
+    /// An error means that the check could not be run properly.
+    pub(super) fn run(
         &mut self,
         dir: &Path,
         acks: &Path,
@@ -127,7 +115,7 @@ impl<'a> CheckRunner<'a> {
             }
             Method::Check(Check::Function(check), _) => {
                 let verdict = panics::caught(|| check(dir, printed)).flatten();
-                verdict.map_err(|message| Failure::new(&message))
+                verdict.map_err(|message| Rejection::new(&message))
             }
         };
         if let Some(place) = &place {
@@ -149,7 +137,7 @@ impl<'a> CheckRunner<'a> {
     /// The process that starts the check. `None` for a function.
     pub fn parent(&self) -> io::Result<Option<rustix::process::Pid>> {
         let supervisor = self.job.supervisor.as_ref();
-        supervisor.map_or(Ok(None), |outer| crate::run::child_of(outer.process()))
+        supervisor.map_or(Ok(None), |it| it.inner_process())
     }
 
     /// The next state starts a new server, if the check is one.
@@ -161,6 +149,7 @@ impl<'a> CheckRunner<'a> {
     fn prepare(&self, command: &mut Command) -> &Arc<Supervisor> {
         command.envs(self.environment.iter().cloned());
         command.env("AFTERIMAGE_JOB", self.job.number.to_string());
+        command.envs(self.job.tmpdir.iter().map(|dir| ("TMPDIR", dir)));
         (self.prepare)(command);
         let supervisor = self.job.supervisor.as_ref();
         supervisor.expect("only the job of a function has none")
@@ -178,6 +167,7 @@ impl<'a> CheckRunner<'a> {
             run(
                 |output| supervisor.spawn(&command, [input.as_fd(), output, output], mount),
                 limit,
+                failure_or,
             )
         };
         self.in_view(dir, check)
@@ -196,9 +186,11 @@ impl<'a> CheckRunner<'a> {
         let supervisor = self.prepare(&mut command);
         let (input, output) = (no_input()?, tempfile::tempfile()?);
         let verdict = self.in_view(dir, |mount| {
-            run_observer(
+            // With the status in the message, equal failures have ended alike.
+            run(
                 |errors| supervisor.spawn(&command, [input.as_fd(), output.as_fd(), errors], mount),
                 limit,
+                failure_with,
             )
         })?;
         let output = match &verdict {
@@ -240,7 +232,6 @@ fn no_input() -> io::Result<File> {
 }
 
 /// The program's original command line, with `dir` as its directory, and its input.
-#[allow(clippy::disallowed_methods)] // Opens the program's own input.
 fn restart_command(
     program: &[OsString],
     recording: &Recording,
@@ -258,13 +249,7 @@ fn restart_command(
     };
     let command = crate::run::command(program, &std::env::current_dir()?, &place);
     let command = command.ok_or(io::ErrorKind::InvalidInput)?;
-    // If our stdin is a file, the program reads it again from the start. Input from a terminal or a
-    // pipe can't be repeated.
-    let input = match std::fs::metadata("/proc/self/fd/0") {
-        Ok(stdin) if stdin.is_file() => File::open("/proc/self/fd/0")?,
-        _ => no_input()?,
-    };
-    Ok((command, input))
+    Ok((command, crate::run::repeated_input()?))
 }
 
 /// A command as the user wrote it, to which arguments can be added. Plain words are run without a

@@ -8,14 +8,15 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use super::RecordError;
-use super::supervisor::Supervised;
 use crate::capture::log::StackReader;
-use crate::capture::tree::Tree;
-use crate::capture::{Changes, Show, notes, owner};
+use crate::capture::tree::{New, ROOT, Tree};
+use crate::capture::{Changes, Show, notes::Note, owner};
 use crate::listener::Listener;
 use crate::mount::{self, Mount};
 use crate::outside::{Outside, read_real_link};
 use crate::recording::{Detail, End, Existing, Recording};
+use crate::supervisor::Supervisor;
+use crate::tmpdir;
 use crate::trace::{self, Scratch};
 
 /// Chooses the back end where nothing else does.
@@ -37,8 +38,7 @@ pub enum Backend {
 impl Backend {
     /// The one that made a recording of a program.
     pub fn of(recording: &Recording) -> Backend {
-        let mut all = recording.notes.keys();
-        if all.any(|note| note.starts_with(notes::PTRACE)) {
+        if Note::all_of(recording).any(|note| note == Note::Ptrace) {
             Backend::Ptrace
         } else {
             Backend::Fuse
@@ -166,14 +166,39 @@ impl Dir<'_> {
         }
     }
 
-    /// Lets `outside` see the calls of a command that is not traced.
-    pub fn listen(&self, command: &mut Command, outside: Arc<Outside>) -> io::Result<Listener> {
+    /// Makes the directory of [`tmpdir`], without an event.
+    pub fn add_tmpdir(&self) -> io::Result<()> {
+        self.with_tree(|tree| tree.log.note(Note::Tmpdir));
         match self {
-            Dir::Fuse(_, mount) => mount.listen(command, outside),
-            Dir::Ptrace(..) => {
-                Listener::start(command, outside, read_real_link, Vec::new(), |_| ())
-            }
+            Dir::Fuse(dir, _) => dir.with_tree(|tree| {
+                let node = tree.add_existing(New::Dir, tmpdir::MODE, owner(), 0);
+                let linked = tree.link_node(node, ROOT, tmpdir::NAME);
+                linked.map_err(|errno| io::Error::from_raw_os_error(errno.code()))
+            }),
+            Dir::Ptrace(dir, ..) => dir.add_tmpdir(),
         }
+    }
+
+    /// Runs a command without the tracer. Also returns whether `outside` has seen its calls.
+    pub fn run_untraced(
+        &self,
+        command: Command,
+        name: &str,
+        outside: Option<Arc<Outside>>,
+        stop: &dyn Fn() -> bool,
+    ) -> Result<(End, bool), RecordError> {
+        let mut listener = None;
+        let running = Supervisor::run(command, |command| {
+            let started = outside.map(|outside| match self {
+                Dir::Fuse(_, mount) => mount.listen(command, outside),
+                Dir::Ptrace(..) => {
+                    Listener::start(command, outside, read_real_link, Vec::new(), |_| ())
+                }
+            });
+            started.transpose().map(|started| listener = started)
+        });
+        let end = running.map_err(cannot_start(name))?.wait(stop)?;
+        Ok((end, listener.map_or(Ok(false), |mut it| it.end())?))
     }
 
     /// Runs and records a program until it ends, or `stop` returns true.
@@ -189,14 +214,14 @@ impl Dir<'_> {
             Dir::Fuse(dir, mount) => {
                 command.stdout(dir.output(show)?);
                 let has_library = mount.preload(&mut command);
-                let mut listener = self.listen(&mut command, outside)?;
-                let end = start(command, name)?.wait(&|| stop() || dir.is_killed())?;
-                let saw_raw_syncs = listener.end()?;
+                let stop = || stop() || dir.is_killed();
+                let (end, saw_raw_syncs) =
+                    self.run_untraced(command, name, Some(outside), &stop)?;
                 dir.with_tree(|tree| match (saw_raw_syncs, has_library) {
                     // The syncs of programs without the library were seen after all.
                     (true, _) => tree.log.without_library.clear(),
-                    (false, true) => tree.log.note(notes::ONLY_LIBC_SYNCS),
-                    (false, false) => tree.log.note(notes::UNSEEN_SYNCS),
+                    (false, true) => tree.log.note(Note::OnlyLibcSyncs),
+                    (false, false) => tree.log.note(Note::UnseenSyncs),
                 });
                 Ok(end)
             }
@@ -214,7 +239,7 @@ impl Dir<'_> {
                 })?;
                 dir.verify()?;
                 let because = without_fuse.map_or("", |_| ", because FUSE can't be mounted here");
-                let note = format!("{}{because}", notes::PTRACE);
+                let note = format!("{}{because}", Note::Ptrace);
                 dir.with_tree(|tree| tree.log.notes.insert(note, /* count */ 1));
                 Ok(end)
             }
@@ -235,10 +260,6 @@ fn cannot_start(program: &str) -> impl FnOnce(io::Error) -> RecordError {
     |source| RecordError::Start { program, source }
 }
 
-pub fn start(command: Command, name: &str) -> Result<Supervised, RecordError> {
-    Supervised::start(command, |_| Ok(())).map_err(cannot_start(name))
-}
-
 /// Runs a program under the tracer of `dir`.
 pub fn traced(
     dir: &trace::Dir,
@@ -247,7 +268,7 @@ pub fn traced(
     stop: &dyn Fn() -> bool,
 ) -> Result<End, RecordError> {
     let mut tracing = None;
-    let running = Supervised::start(command, |command| {
+    let running = Supervisor::run(command, |command| {
         tracing = Some(dir.trace(command)?);
         Ok(())
     });

@@ -1,7 +1,6 @@
 //! Compares real files with the tree. That finds the stores to memory maps, which make no system
 //! call, and at the end of a run any change that the tracer has missed.
 
-use std::ffi::OsStr;
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
@@ -12,8 +11,9 @@ use rustix::fs::{Access, OFlags, SeekFrom, access, fcntl_setfl, seek};
 use super::mirror::Mirror;
 use crate::capture::log::{Caller, WHOLE_WRITE, WriteInfo};
 use crate::capture::node::Kind;
-use crate::capture::notes;
+use crate::capture::notes::Note;
 use crate::capture::tree::{ROOT, Tree};
+use crate::tmpdir;
 
 const PAGE: u64 = 4096;
 /// How many bytes are compared at a time.
@@ -133,7 +133,7 @@ impl Mirror {
         }
         if from > 0 {
             if is_behind {
-                tree.log.note(notes::LARGE_MAP);
+                tree.log.note(Note::LargeMap);
             }
             let metadata = pin.file.metadata()?;
             self.refresh(node, &metadata);
@@ -207,8 +207,11 @@ impl Mirror {
                     }
                 }
                 let compare = |(name, child)| {
-                    self.compare(child, &path.join(OsStr::new(name)))
-                        .transpose()
+                    let path = match (node, name) {
+                        (ROOT, tmpdir::NAME) => path.with_extension(tmpdir::EXTENSION),
+                        _ => path.join(name),
+                    };
+                    self.compare(child, &path).transpose()
                 };
                 dir.iter().find_map(compare).transpose()
             }),

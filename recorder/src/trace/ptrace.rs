@@ -9,8 +9,12 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use libc::{c_int, c_long, c_void};
+use rustix::io::{Errno, retry_on_intr};
 use rustix::net::{RecvFlags, SendFlags, recv, send};
-use rustix::process::Pid;
+use rustix::process::{Pid, WaitOptions, WaitStatus, wait};
+
+use crate::seccomp::{ARCHS, X32, install_filter};
+use crate::sys::checked;
 
 /// A system call as it was made.
 #[derive(Debug, Clone, Copy)]
@@ -27,16 +31,8 @@ pub(super) enum Stop {
     Other,
 }
 
-/// The kernel's `AUDIT_ARCH_*` value for the target architecture.
-#[cfg(target_arch = "x86_64")]
-pub(super) const AUDIT_ARCH: u32 = 0xc000_003e;
-#[cfg(target_arch = "aarch64")]
-pub(super) const AUDIT_ARCH: u32 = 0xc000_00b7;
-/// The calls of x86-64 with 32-bit pointers have this bit in their numbers.
-pub(super) const X32: u32 = 0x4000_0000;
-
 /// `PTRACE_EVENT_STOP`: a new thread, or one that job control has stopped.
-pub(super) const EVENT_STOP: c_int = 128;
+pub const EVENT_STOP: c_int = 128;
 const SEIZE: c_int = 0x4206;
 const LISTEN: c_int = 0x4208;
 
@@ -58,13 +54,13 @@ pub(super) fn wait_for_tracer(
     let wait = move || {
         let has_filter = filter
             .as_ref()
-            .is_some_and(|filter| crate::sys::filter_calls(filter).is_ok());
+            .is_some_and(|filter| install_filter(filter, 0).is_ok());
         let hello: Hello =
             [rustix::process::getpid().as_raw_pid(), has_filter.into()].map(i32::to_ne_bytes);
         // Not `write`: without a tracer, the filter would fail it.
         send(&socket, hello.as_flattened(), SendFlags::NOSIGNAL)?;
         let mut is_traced = [0];
-        rustix::io::retry_on_intr(|| recv(&socket, &mut is_traced, RecvFlags::empty()).map(drop))?;
+        retry_on_intr(|| recv(&socket, &mut is_traced, RecvFlags::empty()).map(drop))?;
         if is_traced == [0] {
             // SAFETY: it takes no pointer. The tracer reports the error.
             unsafe { libc::_exit(126) };
@@ -76,23 +72,41 @@ pub(super) fn wait_for_tracer(
     unsafe { command.pre_exec(wait) };
 }
 
-/// Follows the process and everything that it starts. All of it is killed if this thread ends.
-pub(super) fn seize(process: Pid) -> io::Result<()> {
-    let options = libc::PTRACE_O_TRACESYSGOOD
-        | libc::PTRACE_O_TRACESECCOMP
-        | libc::PTRACE_O_TRACECLONE
-        | libc::PTRACE_O_TRACEFORK
-        | libc::PTRACE_O_TRACEVFORK
-        | libc::PTRACE_O_TRACEEXEC
-        | libc::PTRACE_O_TRACEEXIT
-        | libc::PTRACE_O_EXITKILL;
+/// The options of a tracer that records. All that it follows is killed if its thread ends.
+pub const RECORDING: c_int = libc::PTRACE_O_TRACESYSGOOD
+    | libc::PTRACE_O_TRACESECCOMP
+    | libc::PTRACE_O_TRACEEXEC
+    | libc::PTRACE_O_TRACEEXIT
+    | libc::PTRACE_O_EXITKILL;
+
+/// Follows the process and everything that it starts.
+pub fn seize(process: Pid, more_options: c_int) -> io::Result<()> {
+    let forks = libc::PTRACE_O_TRACECLONE | libc::PTRACE_O_TRACEFORK | libc::PTRACE_O_TRACEVFORK;
+    let options = forks | more_options;
     // SAFETY: this request takes no pointers.
     unsafe { request(SEIZE, process.as_raw_pid(), 0, options as usize) }
 }
 
+/// Waits for the children and tracees of this thread, but not of others. `None`: all have ended.
+pub fn next_event() -> io::Result<Option<(Pid, WaitStatus)>> {
+    let own = WaitOptions::from_bits_retain((libc::__WALL | libc::__WNOTHREAD).cast_unsigned());
+    match retry_on_intr(|| wait(own)) {
+        Err(Errno::CHILD) => Ok(None),
+        event => Ok(event?),
+    }
+}
+
+/// It is no error if ptrace failed because the thread was killed meanwhile. `wait` will report that.
+pub fn unless_gone(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::SRCH) => Ok(()),
+        result => result,
+    }
+}
+
 /// Lets a stopped thread run. It gets the signal, unless that is 0. `stops_at_call`: it stops when
 /// its current system call ends, or the next one begins.
-pub(super) fn resume(thread: Pid, signal: c_int, stops_at_call: bool) -> io::Result<()> {
+pub fn resume(thread: Pid, signal: c_int, stops_at_call: bool) -> io::Result<()> {
     let how = if stops_at_call {
         libc::PTRACE_SYSCALL
     } else {
@@ -103,7 +117,7 @@ pub(super) fn resume(thread: Pid, signal: c_int, stops_at_call: bool) -> io::Res
 }
 
 /// Leaves a thread that job control has stopped as it is, until it gets `SIGCONT`.
-pub(super) fn stay_stopped(thread: Pid) -> io::Result<()> {
+pub fn stay_stopped(thread: Pid) -> io::Result<()> {
     // SAFETY: this request takes no pointers.
     unsafe { request(LISTEN, thread.as_raw_pid(), 0, 0) }
 }
@@ -145,7 +159,7 @@ pub(super) fn stop_reason(thread: Pid) -> io::Result<Stop> {
     let [kind_and_arch, _pc, _sp, number_or_result, args @ .., _] = info;
     let is_x32 = number_or_result >> 30 == u64::from(X32 >> 30);
     Ok(match kind_and_arch as u8 {
-        ENTRY | SECCOMP if (kind_and_arch >> 32) as u32 != AUDIT_ARCH || is_x32 => {
+        ENTRY | SECCOMP if (kind_and_arch >> 32) as u32 != ARCHS[0] || is_x32 => {
             return Err(io::Error::other(Foreign));
         }
         ENTRY | SECCOMP => Stop::Entry(Call {
@@ -159,7 +173,7 @@ pub(super) fn stop_reason(thread: Pid) -> io::Result<Stop> {
 
 /// The registers of a thread that is stopped at a system call.
 #[derive(Clone, Copy)]
-pub(super) struct Registers(libc::user_regs_struct);
+pub struct Registers(libc::user_regs_struct);
 
 impl Registers {
     pub fn of(thread: Pid) -> io::Result<Registers> {
@@ -188,6 +202,17 @@ impl Registers {
         let args = all.regs.each_mut();
         *args[index] = value;
         self
+    }
+
+    /// At a signal: the call from which the thread returns. Other processors have settled its result
+    /// by then, and the shorter registers of a 32-bit program leave `cs` at zero.
+    pub fn interrupted_call(self) -> Option<Call> {
+        #[cfg(target_arch = "x86_64")]
+        if let (all, number @ 0.., 1..) = (self.0, self.0.orig_rax as c_long, self.0.cs) {
+            let args = [all.rdi, all.rsi, all.rdx, all.r10, all.r8, all.r9];
+            return Some(Call { number, args });
+        }
+        None
     }
 
     fn result_mut(&mut self) -> &mut u64 {
@@ -229,8 +254,5 @@ fn registers_request(
 unsafe fn request(which: c_int, thread: i32, address: usize, data: usize) -> io::Result<()> {
     // The system call itself is used, because its wrappers have different types in different libcs.
     // SAFETY: guaranteed by the caller.
-    match unsafe { libc::syscall(libc::SYS_ptrace, which, thread, address, data) } {
-        -1 => Err(io::Error::last_os_error()),
-        _ => Ok(()),
-    }
+    checked(unsafe { libc::syscall(libc::SYS_ptrace, which, thread, address, data) }).map(drop)
 }

@@ -3,7 +3,6 @@
 
 use std::path::PathBuf;
 
-use afterimage_recorder::Comparison;
 use clap::Args;
 
 #[derive(Debug, Args)]
@@ -31,7 +30,7 @@ pub struct CompareArgs {
 }
 
 /// The settings of `--old-or-new`.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct OldOrNewArgs {
     /// Make --old-or-new accept a missing or incomplete file while its data has another name
     #[arg(long, conflicts_with_all = ["check", "server", "observe"])]
@@ -41,14 +40,4 @@ pub struct OldOrNewArgs {
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     #[arg(conflicts_with_all = ["check", "server", "observe"])]
     pub caches: Option<Vec<String>>,
-}
-
-impl CompareArgs {
-    pub fn comparison(&self) -> Option<Comparison> {
-        let observe = self.observe.clone().map(|command| Comparison::Observe {
-            command,
-            in_between: self.in_between,
-        });
-        observe.or(self.old_or_new.then_some(Comparison::OldOrNew))
-    }
 }

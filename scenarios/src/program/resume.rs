@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::named_files::named_files;
-use crate::cli::{CrashCheckArgs, SearchArgs, TestArgs};
+use crate::cli::{CrashCheckArgs, OldOrNewArgs, SearchArgs, TestArgs};
 use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
 use crate::json::hex;
@@ -23,10 +23,13 @@ use crate::json::hex;
 const FORMAT: u32 = 1;
 
 /// The options that define the check and the program.
+#[derive(Default)]
 pub struct Definition {
     options: String,
     /// Those that may name files.
     commands: Vec<OsString>,
+    pub rule: Option<OldOrNewArgs>,
+    has_released_rule: bool,
 }
 
 impl Definition {
@@ -35,6 +38,7 @@ impl Definition {
         Definition {
             options: format!("{checks:?}"),
             commands: commands.into_iter().flatten().map(OsString::from).collect(),
+            ..Definition::default()
         }
     }
 
@@ -48,31 +52,47 @@ impl Definition {
         Definition {
             options: format!("{options:?}"),
             commands,
+            ..Definition::default()
         }
     }
 
-    /// Adds the rule of `--old-or-new`, if that is the check. The rule with backups adds nothing:
-    /// the searches of earlier versions had it, and their verdicts hold for no stricter one.
-    pub fn with_rule(
-        mut self,
-        checks: &CrashCheckArgs,
-        args: &SearchArgs,
-        has_copies: bool,
-    ) -> Self {
-        let is_used = checks.compare.old_or_new || has_copies && !checks.has_check();
-        if is_used && (!args.rule.allow_backups || args.rule.caches.is_some()) {
-            self.options += &format!("{:?}", args.rule);
-        }
+    /// Adds the rule of `--old-or-new`, if that is the check.
+    pub fn with_rule(mut self, rule: Option<&OldOrNewArgs>) -> Self {
+        self.rule = rule.cloned();
         self
     }
 
+    /// Takes the rule of 0.1.0 if that version has stopped the search. It allowed backups and
+    /// ignored no cache, and its verdicts hold for no stricter rule.
+    fn adopt_released_rule(&mut self, earlier: &ResumeFile) {
+        if let Some(rule @ OldOrNewArgs { caches: None, .. }) = &mut self.rule
+            && earlier.options == hash(&self.options)
+        {
+            (rule.allow_backups, rule.caches) = (true, Some(Vec::new()));
+            self.has_released_rule = true;
+        }
+    }
+
+    pub fn note(&self) -> Option<String> {
+        let note = "an earlier version began this search, so it keeps that version's rule, which \
+                    is now --allow-backups. Start again without --resume for the stricter one";
+        self.has_released_rule.then(|| note.to_owned())
+    }
+
     fn hash(&self) -> String {
-        hex(xxh3_64(self.options.as_bytes()))
+        match &self.rule {
+            Some(rule) if !self.has_released_rule => hash(&format!("{}{rule:?}", self.options)),
+            _ => hash(&self.options),
+        }
     }
 
     fn files(&self) -> Result<BTreeMap<String, String>, Error> {
         named_files(&self.commands, |name| std::env::var(name).ok())
     }
+}
+
+fn hash(options: &str) -> String {
+    hex(xxh3_64(options.as_bytes()))
 }
 
 #[derive(Serialize, Deserialize)]
@@ -86,7 +106,7 @@ pub struct ResumeFile {
 }
 
 impl ResumeFile {
-    pub fn given(args: &SearchArgs, options: &Definition) -> Result<Option<Self>, Error> {
+    pub fn given(args: &SearchArgs, options: &mut Definition) -> Result<Option<Self>, Error> {
         let Some(path) = &args.resume else {
             return Ok(None);
         };
@@ -96,6 +116,7 @@ impl ResumeFile {
             let advice = "so its verdicts may not hold; start again without --resume";
             Err(Error::in_file(path, format!("{what}, {advice}")))
         };
+        options.adopt_released_rule(&file);
         if file.options != options.hash() {
             return refuse("that search had another program or other options for the check");
         }
