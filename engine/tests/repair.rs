@@ -60,18 +60,28 @@ struct Cluster {
     /// `None`: the nodes do not repair themselves.
     options: Option<RepairOptions>,
     nodes: Vec<Option<Node<Stateless>>>,
+    /// No message gets from the first member to the second.
+    cut: Option<(NodeId, NodeId)>,
 }
 
 impl Cluster {
     fn new(size: u64, options: Option<RepairOptions>) -> Self {
+        Cluster::with_cut(size, options, None)
+    }
+
+    /// The cut begins after the handshakes.
+    fn with_cut(size: u64, options: Option<RepairOptions>, cut: Option<(NodeId, NodeId)>) -> Self {
         let mut cluster = Cluster {
+            cut: None,
             dir: tempfile::tempdir().unwrap(),
             env: Arc::default(),
             options,
             nodes: (0..size).map(|_| None).collect(),
         };
         (1..=size).for_each(|id| cluster.open(id).unwrap());
-        cluster.ticks(50);
+        cluster.ticks(1);
+        cluster.cut = cut;
+        cluster.ticks(49);
         cluster.propose(&[0; 1200]);
         cluster.propose(b"the last command");
         cluster
@@ -143,7 +153,9 @@ impl Cluster {
                 let parts = |bytes| Envelope::from_parts(from, to, sent.message().cloned(), bytes);
                 assert_eq!(parts(&bytes).as_ref(), Some(&sent));
                 assert!((1..bytes.len()).all(|len| parts(&bytes[..len]).is_none()));
-                if let Some(node) = &mut self.nodes[to.0 as usize - 1] {
+                if let Some(node) = &mut self.nodes[to.0 as usize - 1]
+                    && self.cut != Some((from, to))
+                {
                     node.check_envelope(&sent).unwrap().unwrap();
                     node.handle_envelope(sent).unwrap();
                 }
@@ -203,9 +215,10 @@ fn copy_files(from: &Path, to: &Path) {
     }
 }
 
-/// For `golden.rs`: a member with two peers, and a command of zeros.
+/// For `golden.rs`: a member with a command of zeros, which knows the promises of one of its peers.
 pub fn write_member(dir: &Path) {
-    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let cut = Some((NodeId(3), NodeId(2)));
+    let mut cluster = Cluster::with_cut(3, Some(RepairOptions::default()), cut);
     copy_files(&cluster.close(2), dir);
 }
 
