@@ -97,7 +97,7 @@ fn a_story_of_unavailability_says_why_more_was_expected() {
 fn a_story_of_a_repair_shows_the_fault_and_blames_nothing_else() {
     let mut failures = planted_failures();
     failures.retain(|(.., bug)| bug.scenario == REPAIR);
-    assert!(failures.len() >= 19);
+    assert!(failures.len() >= 23);
     for (name, plan, mutant) in failures {
         let story = story_in(&run_traced(&plan, mutant.name));
         assert!(story.notes.len() <= 16, "{name}: {}", story.notes.len());

@@ -116,7 +116,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "damaged-tail-taken-for-torn",
             "a flipped bit in the last batch is taken for a torn write, and the member votes without it",
-            2,
+            3,
         ),
     ),
     (
@@ -124,7 +124,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "torn-tail-doubted",
             "an ordinary torn write puts its member in doubt",
-            12,
+            14,
         ),
     ),
     (
@@ -140,7 +140,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "append-grows-the-file",
             "after a power cut the end of the log has stale data, which looks like damage",
-            84,
+            26,
         ),
     ),
     (
@@ -148,7 +148,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "damaged-entry-forgotten",
             "a damaged entry loses its index and term, so intact copies can't make up for it",
-            26,
+            142,
         ),
     ),
     (
@@ -156,7 +156,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "damaged-file-deleted",
             "a damaged segment is deleted, with the only copies of its other entries",
-            2,
+            3,
         ),
     ),
     (
@@ -164,7 +164,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "damaged-vote-ignored",
             "a member with a damaged hard state goes on with an older one",
-            24,
+            33,
         ),
     ),
     (
@@ -188,7 +188,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "wiped-member-votes",
             "a member votes although it may have forgotten a vote",
-            9,
+            4,
         ),
     ),
     (
@@ -196,7 +196,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "wiped-member-counted",
             "a leader commits with the word of a member that may have forgotten a vote",
-            38,
+            5,
         ),
     ),
     (
@@ -220,7 +220,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "rollback-unnoticed",
             "a member that went back in time since its last start is not noticed",
-            4,
+            5,
         ),
     ),
     (
@@ -228,7 +228,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "repaired-again",
             "a peer that has missed a repair takes the member's vote away again",
-            193,
+            816,
         ),
     ),
     (
@@ -244,7 +244,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "only-leaders-repair",
             "the cluster waits forever, although its members together have all entries",
-            2,
+            50,
         ),
     ),
     (
@@ -252,7 +252,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "state-dropped-at-damage",
             "members whose snapshots are damaged restart, and lose the state in their memory",
-            27,
+            31,
         ),
     ),
     (
@@ -268,7 +268,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "backup-after-wipe-unnoticed",
             "an old copy that replaces a wiped disk takes the wipe for one that it has made good",
-            1,
+            12,
         ),
     ),
     (
@@ -284,7 +284,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "damaged-header-forgotten",
             "a flipped bit in a file's header hides where the log ended, and the cluster waits forever",
-            1,
+            22,
         ),
     ),
     (
@@ -292,7 +292,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "vote-not-scrubbed",
             "a damaged hard state is found only at the next start, when memory no longer has the vote",
-            1,
+            58,
         ),
     ),
 ];
