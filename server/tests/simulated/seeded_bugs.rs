@@ -11,7 +11,7 @@ use madsim::runtime::Handle;
 use madsim::time::{sleep, timeout};
 
 use crate::monitor::Coverage;
-use crate::resources::Resources;
+use crate::resources::{CROWD, Resources, SLOW_CALL};
 use crate::simulate;
 use crate::world::{ELECTION_TIMEOUT, World};
 
@@ -38,28 +38,27 @@ macro_rules! bugs {
 }
 
 bugs! {
-    Rule::FailedSyncsAreFinal, 569, "", quick;
-    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 190, "", quick;
-    Rule::CleaningWaitsForTheSnapshot, 590, "", quick;
+    Rule::FailedSyncsAreFinal, 731, "", quick;
+    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 202, "", quick;
+    Rule::CleaningWaitsForTheSnapshot, 610, "", quick;
     Rule::OneVoteATerm, 168, "", quick;
-    Rule::FollowersAcknowledgeWhatIsDurable, 392, "", quick;
-    Rule::ReadsAskAQuorum, 737, "", quick;
+    Rule::FollowersAcknowledgeWhatIsDurable, 393, "", quick;
+    Rule::ReadsAskAQuorum, 748, "", quick;
     Rule::InstallsBringTheirMembers, 20, "", quick;
     LaterRule::MachinesRunOutsideTheNode, 6, "does not report its status", slow;
-    LaterRule::BusyFollowersAnswer, 5439, "is deposed", slow;
     LaterRule::StalledLeadersHandOver, 119, "the disk of leader", quick;
-    LaterRule::PiecesFollowTheLink, 1708, "unavailable", thin;
-    LaterRule::LogsAreKeptForCatchingUp, 58, "does not catch up", thin;
+    LaterRule::PiecesFollowTheLink, 1903, "unavailable", thin;
+    LaterRule::LogsAreKeptForCatchingUp, 294, "does not catch up", thin;
     LaterRule::LearnersThatKeepUpArePromoted, 131, "is not promoted", distant;
-    LaterRule::ChangesKeepAWorkingMajority, 876, "accepts the voters", quick;
-    LaterRule::RemovedMembersAreTold, 20, "is not told of its removal", quick;
+    LaterRule::ChangesKeepAWorkingMajority, 1076, "accepts the voters", quick;
+    LaterRule::RemovedMembersAreTold, 25, "is not told of its removal", quick;
     LaterRule::SnapshotsFollowFreeSpace, 207, "out of space", finite;
-    LaterRule::TrailsFollowFreeSpace, 266, "out of space", finite;
-    LaterRule::DamagedTailsAreNotTorn, 13, "", damaged;
+    LaterRule::TrailsFollowFreeSpace, 314, "out of space", finite;
+    LaterRule::DamagedTailsAreNotTorn, 69, "", damaged;
     LaterRule::DamagedFilesAreKept, 21, "no repair", damaged;
-    LaterRule::LostEntriesStillCountInVotes, 13, "", damaged;
-    LaterRule::ForgetfulMembersDoNotVote, 37, "", damaged;
-    LaterRule::PeersRememberIncarnations, 37, "", damaged;
+    LaterRule::LostEntriesStillCountInVotes, 85, "", damaged;
+    LaterRule::ForgetfulMembersDoNotVote, 45, "", damaged;
+    LaterRule::PeersRememberIncarnations, 45, "", damaged;
     LaterRule::EntriesAreGatheredWithoutALeader, 21, "no repair", damaged;
 }
 
@@ -157,4 +156,46 @@ fn a_server_whose_disk_hangs_in_an_install_reports_its_status() {
         hang_in_an_install().await;
     });
     assert!(matches!(with_bug, Err(Error::Failed(it)) if it.message.contains("no status")));
+}
+
+/// The followers' backlogs must fill before the leader's, with no fault to excuse its resignation.
+/// Fewer than one seed in a thousand has that.
+#[test]
+fn followers_with_a_full_backlog_keep_their_leader() {
+    async fn crowd_behind_a_slow_command() {
+        let world = World::start(3);
+        let machine = world.add_client_machine();
+        sleep(12 * ELECTION_TIMEOUT).await;
+        let calls = Vec::from_iter((0..CROWD).map(|number| {
+            let world = world.clone();
+            machine.spawn(async move {
+                let mut client = world.client_with(3, 8 * SLOW_CALL, 4 * SLOW_CALL);
+                // No session can be registered while the state machine is busy.
+                client
+                    .propose(format!("work 0 first.{number} "))
+                    .await
+                    .unwrap();
+                sleep(ELECTION_TIMEOUT + number * ELECTION_TIMEOUT / CROWD).await;
+                let time_us = if number == 0 {
+                    2 * SLOW_CALL.as_micros()
+                } else {
+                    0
+                };
+                client
+                    .propose(format!("work {time_us} second.{number} "))
+                    .await
+                    .unwrap();
+            })
+        }));
+        for call in calls {
+            call.await.unwrap();
+        }
+    }
+    let test = || Test::new().seeds(12);
+    test().run(crowd_behind_a_slow_command);
+    let with_bug = test().try_run(|| async {
+        let _bug = LaterRule::BusyFollowersAnswer.broken();
+        crowd_behind_a_slow_command().await;
+    });
+    assert!(matches!(with_bug, Err(Error::Failed(it)) if it.message.contains("is deposed")));
 }
