@@ -66,6 +66,19 @@ impl SimFs {
         entries_at(self, "")
     }
 
+    /// `len` bytes of the file with this [`Entry::id`]. Unlike a read, it pages nothing in.
+    pub(crate) fn bytes_at(&self, file: u64, offset: u64, len: usize) -> Vec<u8> {
+        let image = self.disk.state().file(file).cache.clone();
+        let (first, skipped) = (offset / GROUP_BYTES as u64, offset as usize % GROUP_BYTES);
+        let mut groups = vec![[0; GROUP_BYTES]; (skipped + len).div_ceil(GROUP_BYTES)];
+        for (number, bytes) in (first as u32..).zip(&mut groups) {
+            if let Some(group) = image.group(number) {
+                group.read(bytes);
+            }
+        }
+        groups.as_flattened()[skipped..][..len].to_vec()
+    }
+
     /// Calls `visit(offset, bytes)` for each run of non-zero sectors in the file with this
     /// [`Entry::id`]. Runs longer than `max` bytes are split between sectors. The last one is cut
     /// at the end of the file.

@@ -6,6 +6,21 @@ use crate::disk::SimFs;
 /// Why a check could not be run. It says nothing about the files.
 pub type CheckError = Box<dyn std::error::Error + Send + Sync>;
 
+/// An error that ends a search. It is not a crash bug.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SearchError {
+    /// The recording has an operation that the simulated disk refuses.
+    #[error("the recording can't be played: {0}")]
+    Play(std::io::Error),
+    /// The check could not be run.
+    #[error("{0}")]
+    Check(CheckError),
+    /// A state failed with this message, and then passed.
+    #[error("the check is flaky: it failed ({0}), and then passed on the same files")]
+    Flaky(String),
+}
+
 /// A crash state to check.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]

@@ -1,14 +1,13 @@
 //! What a stopped search hands to the next one. A search is deterministic, so the next one takes
 //! the same path, and gets to the same point without running the checks that have passed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::Progress;
 use super::checker::Verdict;
-use super::checks::StateKey;
-use super::search::Search;
+use super::crash::StateKey;
 
 /// The states of one recording that one checker has accepted. They hold at any level and on any
 /// profile. Failures are not kept, so a report quotes only checks that its own search has run.
@@ -37,13 +36,13 @@ impl Checkpoint {
         passed.or_else(|| self.suppressed.contains(key).then_some(Verdict::Suppressed))
     }
 
-    pub(super) fn of(search: &Search<'_>) -> Self {
+    pub(super) fn with(&self, results: &BTreeMap<StateKey, Verdict>, progress: Progress) -> Self {
         let mut checkpoint = Checkpoint {
-            checks: search.progress.checks,
-            states: search.progress.states,
-            ..search.earlier.clone()
+            checks: progress.checks,
+            states: progress.states,
+            ..self.clone()
         };
-        for (key, verdict) in &search.results {
+        for (key, verdict) in results {
             match verdict {
                 Verdict::Pass => checkpoint.passed.insert(*key),
                 Verdict::Suppressed => checkpoint.suppressed.insert(*key),

@@ -18,6 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
+use serde::{Deserialize, Serialize};
+
 use crate::disk::{Part, Profile, write_ranges};
 
 /// The most sectors of one write: 2 GiB, which is the kernel's limit.
@@ -31,6 +33,25 @@ pub struct Effect {
     /// An index into the recording's events.
     pub event: usize,
     pub part: Part,
+}
+
+/// All that the result of a check depends on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct StateKey {
+    /// The hash of the disk.
+    pub image: u64,
+    /// What the program had acknowledged before the crash.
+    pub promised: usize,
+    /// See `StateChecker::context`.
+    pub context: u64,
+}
+
+/// A state that the check rejects, and a crash that leaves it.
+#[derive(Debug, Clone)]
+pub(super) struct FailedState {
+    pub crash: Crash,
+    pub state: StateKey,
+    pub message: String,
 }
 
 /// A moment of a recording, and what a power cut there loses.
@@ -92,10 +113,14 @@ impl Crash {
         crash
     }
 
+    /// The effects that are lost or show garbage.
+    pub(super) fn damage(&self) -> impl Iterator<Item = &Effect> {
+        self.lost.iter().chain(&self.garbage)
+    }
+
     /// The events of which a part is lost or shows garbage.
     pub(super) fn damaged_events(&self) -> BTreeSet<usize> {
-        let effects = self.lost.iter().chain(&self.garbage);
-        effects.map(|effect| effect.event).collect()
+        self.damage().map(|effect| effect.event).collect()
     }
 
     /// Whether nothing is lost, so that a kill of the process is enough.
@@ -106,7 +131,7 @@ impl Crash {
     /// The parts that are lost or show garbage, for each event that has any.
     pub(super) fn parts_by_event(&self) -> BTreeMap<usize, Vec<Part>> {
         let mut events: BTreeMap<usize, Vec<Part>> = BTreeMap::new();
-        for Effect { event, part } in self.lost.iter().chain(&self.garbage) {
+        for Effect { event, part } in self.damage() {
             events.entry(*event).or_default().push(*part);
         }
         events

@@ -3,34 +3,35 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use super::cause::Cause;
-use super::finding::Loss;
-use super::places::parent;
-use super::search::Search;
-use super::timeline::{ReplayedDisk, Syncs, Timelines};
+use super::events::{Events, parent};
+use super::timeline::ReplayedDisk;
 use crate::disk::{Entry, Kind, Part, SimFs};
 use crate::recording::{FileNames, Op, Scope};
 
 const SECTOR: usize = 512;
 
+/// The effects of one event that did not persist.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Loss {
+    pub event: usize,
+    /// The name of the file at the time of the crash.
+    pub path: Arc<str>,
+    /// The state of the file after the crash, such as "is empty".
+    pub state: &'static str,
+}
+
 /// What the smallest crash of this cause does to the files.
-pub(super) fn losses(
-    search: &Search<'_>,
-    timelines: &Timelines<'_>,
-    cause: &Cause,
-) -> io::Result<Vec<Loss>> {
+pub(super) fn losses(events: &Events<'_>, cause: &Cause) -> io::Result<Vec<Loss>> {
     let crash = &cause.smallest.crash;
-    let before = timelines
-        .of(crash.profile)
-        .moment(&Syncs::new(), crash.at)?;
+    let before = ReplayedDisk::before(events.recording(), crash)?;
     let after = before.crashed(crash);
     let damage = Damage {
-        search,
+        events,
         cause,
-        names: FileNames::at(search.recording, crash.at),
+        names: FileNames::at(events.recording(), crash.at),
         entries: after.entries(),
         before,
         after,
@@ -50,7 +51,7 @@ pub(super) fn losses(
 }
 
 struct Damage<'s> {
-    search: &'s Search<'s>,
+    events: &'s Events<'s>,
     cause: &'s Cause,
     /// The names of the files as the program last saw them.
     names: FileNames,
@@ -67,8 +68,8 @@ impl Damage<'_> {
 
     /// For an event that changed a directory entry.
     fn of_entry(&self, event: usize) -> (Arc<str>, &'static str) {
-        let op = &self.search.recording.events[event].op;
-        let mut path = self.search.outline.steps[event].path.clone();
+        let op = self.events.op(event);
+        let mut path = self.events.step(event).path.clone();
         if let Op::Rename { from, to } = op {
             // A move to another directory, without a sync of the old one.
             let old_dir = (Scope::Dir(parent(from).into()), event);
@@ -91,8 +92,8 @@ impl Damage<'_> {
 
     /// For an event that changed the bytes or the length of a file, and lost these parts.
     fn of_content(&self, event: usize, parts: &[Part]) -> (Arc<str>, &'static str) {
-        let op = &self.search.recording.events[event].op;
-        let step = &self.search.outline.steps[event];
+        let op = self.events.op(event);
+        let step = self.events.step(event);
         let last_name = op
             .file()
             .map_or(step.path.clone(), |file| self.names.last(file));
@@ -121,13 +122,9 @@ impl Damage<'_> {
                 "shows old bytes of a deleted file"
             }
             Op::Write { offset, data, .. } => {
-                let written = self.search.recording.bytes(data);
+                let written = self.events.recording().bytes(data);
                 let written = &*written.expect("the write was played");
-                let left = bytes(
-                    &self.after,
-                    entry.id,
-                    *offset..offset + written.len() as u64,
-                );
+                let left = self.after.bytes_at(entry.id, *offset, written.len());
                 state_of_write(*offset, written, &left, step.in_place)
             }
             _ if loses_length => "has its old length",
@@ -155,25 +152,4 @@ fn state_of_write(offset: u64, written: &[u8], left: &[u8], is_in_place: bool) -
     } else {
         "lacks new bytes"
     }
-}
-
-/// A range of a file's bytes.
-fn bytes(disk: &SimFs, file: u64, range: Range<u64>) -> Vec<u8> {
-    let mut bytes = vec![0; (range.end - range.start) as usize];
-    // `Break` only means that the file goes on after the range.
-    let _ = disk.extents(file, 1 << 20, |offset, piece| {
-        let (from, to) = (
-            offset.max(range.start),
-            (offset + piece.len() as u64).min(range.end),
-        );
-        if offset >= range.end {
-            return ControlFlow::Break(());
-        }
-        if from < to {
-            let shared = &piece[(from - offset) as usize..(to - offset) as usize];
-            bytes[(from - range.start) as usize..][..shared.len()].copy_from_slice(shared);
-        }
-        ControlFlow::Continue(())
-    });
-    bytes
 }

@@ -4,20 +4,21 @@
 //! The field names are those that the page reads. The events have short ones, because there may be
 //! thousands.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::crash::{Crash, Effect};
+use super::damage::Loss;
 use super::file_changes::FileChanges;
-use super::finding::{Finding, Loss};
+use super::finding::Finding;
 use super::teller::Teller;
 use super::text::Report;
-use super::timeline::{ReplayedDisk, Syncs, Timeline};
-use crate::disk::{Part, Profile, SimFs};
-use crate::recording::{Op, Recording, named, short};
+use super::timeline::ReplayedDisk;
+use crate::disk::Part;
+use crate::recording::{Op, named, short};
 
 impl Report<'_> {
     /// All events, the places in the source that they came from, and each finding: in plain words,
@@ -31,9 +32,8 @@ impl Report<'_> {
         let events: Vec<ShownEvent> = (self.recording.kinds().into_iter().enumerate())
             .map(|(index, kind)| ShownEvent::of(&teller, index, kind))
             .collect();
-        let disks = disks_before_crashes(self.recording, self.findings)?;
-        let to_json = |found| finding(&teller, found, &ShownCrash::of(found, &disks));
-        let findings: Vec<Value> = self.findings.iter().map(to_json).collect();
+        let findings = self.findings.iter().map(|found| finding(&teller, found));
+        let findings = findings.collect::<io::Result<Vec<Value>>>()?;
         Ok(json!({
             "events": events,
             "stacks": self.recording.stacks,
@@ -107,54 +107,9 @@ impl<'a> ShownEvent<'a> {
     }
 }
 
-/// The disk right before each crash. The key: (profile name, number of events before the crash).
-type DisksBeforeCrashes = BTreeMap<(&'static str, usize), ReplayedDisk>;
-
-fn disks_before_crashes(
-    recording: &Recording,
-    findings: &[Finding],
-) -> io::Result<DisksBeforeCrashes> {
-    let mut wanted: BTreeMap<&str, (Profile, BTreeSet<usize>)> = BTreeMap::new();
-    for found in findings {
-        let Crash { profile, at, .. } = found.smallest;
-        let (_, moments) = wanted
-            .entry(profile.name)
-            .or_insert((profile, BTreeSet::new()));
-        moments.insert(at);
-    }
-    let mut disks = BTreeMap::new();
-    for (profile, moments) in wanted.into_values() {
-        let timeline = Timeline::new(recording, profile)?;
-        for disk in timeline.moments(&Syncs::new(), &Vec::from_iter(moments))? {
-            disks.insert((profile.name, disk.at), disk);
-        }
-    }
-    Ok(disks)
-}
-
-/// The crash that the page shows for a finding.
-struct ShownCrash<'a> {
-    crash: Crash,
-    /// The disk right before the crash.
-    before: &'a ReplayedDisk,
-    /// The disk after the crash.
-    after: SimFs,
-}
-
-impl<'a> ShownCrash<'a> {
-    fn of(found: &Finding, disks: &'a DisksBeforeCrashes) -> Self {
-        let crash = found.smallest.clone();
-        let before = &disks[&(crash.profile.name, crash.at)];
-        ShownCrash {
-            after: before.crashed(&crash),
-            crash,
-            before,
-        }
-    }
-}
-
-fn finding(teller: &Teller<'_>, found: &Finding, shown: &ShownCrash<'_>) -> Value {
-    let ShownCrash { crash, before, .. } = shown;
+fn finding(teller: &Teller<'_>, found: &Finding) -> io::Result<Value> {
+    let crash = &found.smallest;
+    let before = &ReplayedDisk::before(teller.recording, crash)?;
     let (last_promise, relevant_events) = teller.story(found);
     let story: Vec<usize> = last_promise.into_iter().chain(relevant_events).collect();
     let missing = found.missing.iter().map(|missing| {
@@ -168,7 +123,7 @@ fn finding(teller: &Teller<'_>, found: &Finding, shown: &ShownCrash<'_>) -> Valu
     });
     let state = |loss: &Loss| format!("`{}` {}", named(&loss.path), loss.state);
     let lost = BTreeMap::from_iter(found.lost.iter().map(|loss| (loss.event, state(loss))));
-    json!({
+    Ok(json!({
         "kind": found.kind_name(),
         "title": teller.title(found),
         "harm": teller.harm(found),
@@ -193,8 +148,8 @@ fn finding(teller: &Teller<'_>, found: &Finding, shown: &ShownCrash<'_>) -> Valu
         "story": story,
         "lost": lost,
         "fates": fates(crash, before),
-        "left": FileChanges::between(&before.disk, &shown.after),
-    })
+        "left": FileChanges::between(&before.disk, &before.crashed(crash)),
+    }))
 }
 
 /// The *fate* of each event that was not durable at the crash: kept, lost, or kept in part.

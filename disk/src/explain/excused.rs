@@ -6,48 +6,65 @@
 //! times, and then *excused*. Repeats are recognized by the crash, never by the check's message.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use super::checker::Verdict;
-use super::checks::{StateKey, task};
-use super::crash::{Crash, Effect};
-use super::search::{Failure, Search};
+use super::crash::{Crash, Effect, FailedState, StateKey};
+use super::events::Events;
 use super::timeline::ReplayedDisk;
-use crate::disk;
+use super::verdicts::Verdicts;
+use crate::disk::{Class, Part};
+use crate::recording::Op;
 
-/// After this many failures of one [`Class`], further ones are not explained.
+/// After this many failures of one [`Likeness`], further ones are not explained.
 const REPEATS_MAX: usize = 3;
 /// The parts of an event that a filesystem may persist in order.
-const PARTS: [disk::Class; 2] = [disk::Class::Name, disk::Class::Size];
+const PARTS: [Class; 2] = [Class::Name, Class::Size];
 
-#[derive(Default, Clone)]
-pub(super) struct Excused {
+#[derive(Clone)]
+pub(super) struct Excused<'a> {
+    events: &'a Events<'a>,
+    verdicts: &'a Verdicts<'a>,
     /// These exact states are skipped.
-    pub states: BTreeSet<StateKey>,
+    states: BTreeSet<StateKey>,
     /// The *kill windows*: the moments at which even a kill of the process fails, each with the
     /// check's message. A power cut there would show nothing new.
-    pub kills: BTreeMap<usize, String>,
+    kills: BTreeMap<usize, String>,
     /// The losses that fail by themselves, by their first event. Each has what was acknowledged.
     harmful: BTreeMap<usize, Vec<(Crash, usize)>>,
-    counts: BTreeMap<Class, usize>,
+    counts: BTreeMap<Likeness, usize>,
 }
 
 /// Failures after the same kind of operation on the same kind of file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Class {
+struct Likeness {
     shape: Option<u32>,
     is_kill: bool,
     /// Failures before the first acknowledgement do not excuse those that may break one.
     is_acknowledged: bool,
 }
 
-impl Excused {
+impl<'a> Excused<'a> {
+    pub fn new(events: &'a Events<'a>, verdicts: &'a Verdicts<'a>) -> Self {
+        Excused {
+            events,
+            verdicts,
+            states: BTreeSet::new(),
+            kills: BTreeMap::new(),
+            harmful: BTreeMap::new(),
+            counts: BTreeMap::new(),
+        }
+    }
+
+    pub fn kills(&self) -> &BTreeMap<usize, String> {
+        &self.kills
+    }
+
     pub fn is_in_kill_window(&self, moment: usize) -> bool {
         self.kills.contains_key(&moment)
     }
 
     /// Whether this very loss is known to fail by itself.
-    pub fn has_loss(&self, crash: &Crash) -> bool {
+    fn has_loss(&self, crash: &Crash) -> bool {
         let known = crash
             .damaged_events()
             .first()
@@ -56,73 +73,49 @@ impl Excused {
     }
 
     /// Whether a crash during this event or right after it is known to fail.
-    pub fn has_event(&self, event: usize) -> bool {
+    fn has_event(&self, event: usize) -> bool {
         self.harmful.contains_key(&event) || self.is_in_kill_window(event + 1)
     }
-}
 
-impl Search<'_> {
-    /// The events of the last step before a crash. No sync can come in the middle of them.
-    pub fn last_step(&self, crash: &Crash) -> Range<usize> {
-        let Some(last) = crash.at.checked_sub(1) else {
-            return 0..0;
-        };
-        self.recording.written_back_with(last).start..crash.at
-    }
-
-    /// Whether the crash keeps everything before its last step.
-    pub fn is_within_last_step(&self, crash: &Crash) -> bool {
-        let start = self.last_step(crash).start;
-        crash
-            .damaged_events()
-            .first()
-            .is_none_or(|first| *first >= start)
-    }
-
-    fn class_of(&self, failure: &Failure) -> Class {
+    fn likeness_of(&self, failure: &FailedState) -> Likeness {
         let last = failure.crash.at.checked_sub(1);
-        Class {
-            shape: last.map(|event| self.outline.steps[event].shape),
+        Likeness {
+            shape: last.map(|event| self.events.step(event).shape),
             is_kill: failure.crash.is_kill(),
             is_acknowledged: failure.state.promised > 0,
         }
     }
 
     /// Whether no sync can prevent the failure, and enough like it were explained.
-    pub fn is_routine(&self, failure: &Failure) -> bool {
-        let count = self.excused.counts.get(&self.class_of(failure));
-        count.is_some_and(|count| *count >= REPEATS_MAX) && self.is_within_last_step(&failure.crash)
+    pub fn is_routine(&self, failure: &FailedState) -> bool {
+        let count = self.counts.get(&self.likeness_of(failure));
+        count.is_some_and(|count| *count >= REPEATS_MAX)
+            && self.events.is_within_last_step(&failure.crash)
     }
 
     /// Makes the search skip a failure for which no sync is added. `found` was shrunk to `smallest`.
-    pub fn excuse(&mut self, found: &Failure, smallest: &Failure) {
+    pub fn excuse(&mut self, found: &FailedState, smallest: &FailedState) {
         // If `smallest` is new, `found` may have a second cause, which shrinking finds next time.
         if !self.remember(smallest) {
-            self.excused.states.insert(found.state);
-        } else if self.is_within_last_step(&smallest.crash) {
-            *self
-                .excused
-                .counts
-                .entry(self.class_of(smallest))
-                .or_default() += 1;
+            self.states.insert(found.state);
+        } else if self.events.is_within_last_step(&smallest.crash) {
+            *self.counts.entry(self.likeness_of(smallest)).or_default() += 1;
         }
     }
 
     /// Returns whether the failure is new.
-    fn remember(&mut self, failure: &Failure) -> bool {
-        let Failure { crash, state, .. } = failure;
-        let excused = &mut self.excused;
-        excused.states.insert(*state);
+    pub fn remember(&mut self, failure: &FailedState) -> bool {
+        let FailedState { crash, state, .. } = failure;
+        self.states.insert(*state);
         let Some(first) = crash.damaged_events().pop_first() else {
-            return excused
+            return self
                 .kills
                 .insert(crash.at, failure.message.clone())
                 .is_none();
         };
-        let is_new = !excused.has_loss(crash);
+        let is_new = !self.has_loss(crash);
         if is_new {
-            excused
-                .harmful
+            self.harmful
                 .entry(first)
                 .or_default()
                 .push((crash.clone(), state.promised));
@@ -131,18 +124,20 @@ impl Search<'_> {
     }
 
     /// Whether a failure that a walk has found needs no explanation of its own.
-    pub fn is_repeat(&mut self, moment: &ReplayedDisk, failure: &Failure) -> bool {
+    pub fn is_repeat(&mut self, moment: &ReplayedDisk, failure: &FailedState) -> bool {
         let crash = &failure.crash;
-        if self.excused.is_in_kill_window(crash.at) {
+        if self.is_in_kill_window(crash.at) {
             return true;
         }
         let continues_window =
-            crash.is_kill() && crash.at > 0 && self.excused.is_in_kill_window(crash.at - 1);
+            crash.is_kill() && crash.at > 0 && self.is_in_kill_window(crash.at - 1);
         if continues_window || self.is_routine(failure) {
             self.remember(failure);
             return true;
         }
-        if self.excused.states.contains(&failure.state) {
+        if self.states.contains(&failure.state)
+            || self.verdicts.intermittent().contains(&failure.state)
+        {
             // The same state at a later moment: a kill is a new kill window there.
             if crash.is_kill() {
                 self.remember(failure);
@@ -152,13 +147,61 @@ impl Search<'_> {
         self.has_harmful_loss(moment, failure)
     }
 
+    /// The failure after this crash, unless it has a loss that is already known to fail by itself.
+    pub fn new_failure_of(&self, moment: &ReplayedDisk, crash: &Crash) -> Option<FailedState> {
+        let failure = self.verdicts.failure_of(moment, crash)?;
+        (!self.has_harmful_loss(moment, &failure)).then_some(failure)
+    }
+
+    /// Whether the failure belongs to a known one that no sync prevents. A sync might prevent this
+    /// state, but a crash in the same update would still fail.
+    pub fn is_part_of_known(&self, crash: &Crash, blamed: &[Effect]) -> bool {
+        if self.is_in_kill_window(crash.at) || self.has_loss(crash) {
+            return true;
+        }
+        let Some(first) = blamed
+            .first()
+            .filter(|_| !self.events.is_within_last_step(crash))
+        else {
+            return false;
+        };
+        let (update, fatal) = (first.event..crash.at, crash.at - 1);
+        let op = |event: usize| self.events.op(event);
+        let is_in_window =
+            |at: usize| self.is_in_kill_window(at) || self.events.is_within_write_back(at);
+        if (update.start + 1..update.end).all(is_in_window) {
+            return true;
+        }
+        let is_torn = |event| op(event).file() == op(fatal).file() && self.has_event(event);
+        self.is_torn_end(blamed, fatal)
+            && update.clone().any(is_torn)
+            && !update.clone().any(|event| op(event).is_print())
+    }
+
+    /// Whether a record was appended in several writes, and only a later one persisted: say its
+    /// body, without its header.
+    fn is_torn_end(&self, lost: &[Effect], fatal: usize) -> bool {
+        let Op::Write { file, offset, .. } = self.events.op(fatal) else {
+            return false;
+        };
+        let is_of_record = |Effect { event, part }: &Effect| match self.events.op(*event) {
+            Op::Write {
+                file: lost_file,
+                offset: lost_offset,
+                ..
+            } => lost_file == file && lost_offset <= offset && *part != Part::Name,
+            _ => false,
+        };
+        !self.events.step(fatal).in_place && lost.iter().all(is_of_record)
+    }
+
     /// Whether the state shows a loss that is known to fail by itself.
-    pub fn has_harmful_loss(&mut self, moment: &ReplayedDisk, failure: &Failure) -> bool {
-        let Failure { crash, state, .. } = failure;
+    fn has_harmful_loss(&self, moment: &ReplayedDisk, failure: &FailedState) -> bool {
+        let FailedState { crash, state, .. } = failure;
         let events = crash.damaged_events();
         let mut known = events
             .iter()
-            .filter_map(|event| self.excused.harmful.get(event))
+            .filter_map(|event| self.harmful.get(event))
             .flatten()
             .peekable();
         if known.peek().is_none() {
@@ -176,7 +219,7 @@ impl Search<'_> {
                 || predictor.image(&with) != state.image
                 || image_without == state.image
                 // With a part of it overwritten, it is another loss than the one that failed.
-                || loss.lost.iter().any(|lost| self.is_overwritten(*lost, &with))
+                || loss.lost.iter().any(|lost| self.events.is_overwritten(*lost, &with))
             {
                 return false;
             }
@@ -202,7 +245,7 @@ impl Search<'_> {
         };
         // If the state fails only because more was acknowledged since, a sync is missing too.
         let earlier = StateKey { promised, ..*state };
-        self.check(earlier, || task(earlier, moment, predictor.keep(crash)));
-        matches!(self.results.get(&earlier), Some(Verdict::Fail(_)))
+        let verdict = self.verdicts.check(earlier, moment, predictor.keep(crash));
+        matches!(verdict, Some(Verdict::Fail(_)))
     }
 }

@@ -2,8 +2,6 @@
 //! JSON into the HTML page of a failure, whose script expects the `serde` names below.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
-use std::ops::ControlFlow;
 
 use serde::Serialize;
 
@@ -61,10 +59,17 @@ struct Content {
     /// The offset of the first byte that is shown.
     #[serde(rename = "from")]
     offset: usize,
-    /// `text`, `hex` or `zeros`.
     #[serde(rename = "form")]
-    format: &'static str,
+    format: Format,
     text: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Format {
+    Text,
+    Hex,
+    Zeros,
 }
 
 impl FileChanges {
@@ -122,7 +127,11 @@ impl Content {
         let shown = |offset: usize| readable(&bytes[offset..bytes.len().min(offset + TEXT_MAX)]);
         // A file is shown from its beginning if it is short enough to be shown as a whole.
         let (format, _) = shown(0);
-        let len_max = if format == "hex" { HEX_MAX } else { TEXT_MAX };
+        let len_max = if format == Format::Hex {
+            HEX_MAX
+        } else {
+            TEXT_MAX
+        };
         let offset = if bytes.len() <= len_max {
             0
         } else {
@@ -149,17 +158,7 @@ fn first_bytes(disk: &SimFs, entry: &Entry) -> Vec<u8> {
     let Kind::File { len, .. } = entry.kind else {
         return Vec::new();
     };
-    let mut bytes = vec![0; len.min(LOADED_MAX) as usize];
-    // `Break` only means that the file is longer than the buffer.
-    let _ = disk.extents(entry.id, 1 << 20, |offset, piece| {
-        let Some(rest) = bytes.get_mut(offset as usize..) else {
-            return ControlFlow::Break(());
-        };
-        let len = rest.len().min(piece.len());
-        rest[..len].copy_from_slice(&piece[..len]);
-        ControlFlow::Continue(())
-    });
-    bytes
+    disk.bytes_at(entry.id, 0, len.min(LOADED_MAX) as usize)
 }
 
 fn first_difference(one: &[u8], other: &[u8]) -> usize {
@@ -167,10 +166,10 @@ fn first_difference(one: &[u8], other: &[u8]) -> usize {
     same.count()
 }
 
-/// The format that shows these bytes best (`text`, `hex` or `zeros`), and the bytes in that format.
-fn readable(bytes: &[u8]) -> (&'static str, String) {
+/// The format that shows these bytes best, and the bytes in that format.
+fn readable(bytes: &[u8]) -> (Format, String) {
     if !bytes.is_empty() && bytes.iter().all(|byte| *byte == 0) {
-        return ("zeros", String::new());
+        return (Format::Zeros, String::new());
     }
     let is_text = |c: char| !c.is_control() && c != char::REPLACEMENT_CHARACTER || c == '\n';
     let text = String::from_utf8_lossy(bytes);
@@ -178,14 +177,10 @@ fn readable(bytes: &[u8]) -> (&'static str, String) {
     // It counts as text if at least three quarters of it are readable.
     if readable * 4 >= text.chars().count() * 3 {
         let plain = text.chars().map(|c| if is_text(c) { c } else { '·' });
-        return ("text", plain.collect());
+        return (Format::Text, plain.collect());
     }
-    let mut hex = String::new();
-    for byte in bytes.iter().take(HEX_MAX) {
-        // Writing to a string can't fail.
-        let _ = write!(hex, "{byte:02x} ");
-    }
-    ("hex", hex.trim_end().to_owned())
+    let hex = bytes.iter().take(HEX_MAX).map(|byte| format!("{byte:02x}"));
+    (Format::Hex, Vec::from_iter(hex).join(" "))
 }
 
 #[cfg(test)]
@@ -197,14 +192,14 @@ mod tests {
     #[test]
     fn mostly_readable_bytes_are_shown_as_text() {
         #[track_caller]
-        fn check(bytes: &[u8], format: &str, text: &str) {
+        fn check(bytes: &[u8], format: Format, text: &str) {
             assert_eq!(readable(bytes), (format, text.to_owned()));
         }
-        check(b"", "text", "");
-        check(b"buy milk\n", "text", "buy milk\n");
-        check(b"buy milk\0", "text", "buy milk·");
-        check(&[0; 9], "zeros", "");
-        check(&[0, 1, 255, b'a'], "hex", "00 01 ff 61");
+        check(b"", Format::Text, "");
+        check(b"buy milk\n", Format::Text, "buy milk\n");
+        check(b"buy milk\0", Format::Text, "buy milk·");
+        check(&[0; 9], Format::Zeros, "");
+        check(&[0, 1, 255, b'a'], Format::Hex, "00 01 ff 61");
     }
 
     #[test]
@@ -226,7 +221,7 @@ mod tests {
                 panic!("one file has changed: {changes:?}");
             };
             let (old, new) = (file.before.as_ref().unwrap(), file.after.as_ref().unwrap());
-            assert_eq!((old.format, new.format), ("hex", "hex"));
+            assert_eq!((old.format, new.format), (Format::Hex, Format::Hex));
             assert_eq!(old.offset, new.offset);
             assert_ne!(
                 old.text, new.text,

@@ -1,8 +1,5 @@
 //! The result of the search: one [`Finding`] for each cause of failures, with what the crash does
 //! to the files. `merge.rs` builds them with `Finding::of`, and `text.rs` prints them.
-//!
-//! Events are given by their index in the recording. The *fatal* event is the one that makes a
-//! loss harmful, for example a rename that persists without the content of the renamed file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,10 +8,9 @@ use std::sync::Arc;
 
 use super::cause::{Cause, Reason};
 use super::crash::Crash;
-use super::damage::losses;
-use super::places::{changes_content, changes_name, parent};
-use super::search::Search;
-use super::timeline::{Syncs, Timelines};
+use super::damage::{Loss, losses};
+use super::events::{Events, changes_content, changes_name, parent};
+use super::timeline::{Syncs, Timeline};
 use crate::disk::Profile;
 use crate::recording::{Op, Outline, Recording, Scope, role};
 
@@ -89,16 +85,6 @@ impl Kind {
     }
 }
 
-/// The effects of one event that did not persist.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Loss {
-    pub event: usize,
-    /// The name of the file at the time of the crash.
-    pub path: Arc<str>,
-    /// The state of the file after the crash, such as "is empty".
-    pub state: &'static str,
-}
-
 /// A sync that the program does not make.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Missing {
@@ -171,11 +157,10 @@ impl Finding {
         }
     }
 
-    /// `all_syncs`: the missing syncs of all findings. A *need* of the cause asks for a sync after
-    /// the event `after` and before the deadline `before`. The search put it at `added_before`.
+    /// `all_syncs`: the missing syncs of all findings.
     pub(super) fn of(
-        search: &Search<'_>,
-        timelines: &Timelines<'_>,
+        events: &Events<'_>,
+        unordered: &Timeline<'_>,
         cause: Cause,
         profile: Profile,
         all_syncs: &Syncs,
@@ -194,11 +179,11 @@ impl Finding {
                 let mut needs = cause.needs.iter().filter(|need| need.before < fatal);
                 let need = needs.find(|need| (need.after..need.before).contains(lost_event));
                 let deadline = need.map_or(fatal, |need| need.before);
-                missing.push(missing_sync(search, scope, *lost_event, deadline));
+                missing.push(missing_sync(events, scope, *lost_event, deadline));
             }
         }
         let too_late = match (cause.is_missing_sync(), cause.fatal) {
-            (true, Some(fatal)) => late_own_sync(search.recording, timelines, &cause, fatal)?,
+            (true, Some(fatal)) => late_own_sync(events, unordered, &cause, fatal)?,
             _ => None,
         };
         Ok(Finding {
@@ -208,7 +193,7 @@ impl Finding {
                 Reason::InPlace => Kind::InPlace,
                 Reason::NothingLost | Reason::BetweenPages | Reason::Unknown => Kind::Logic,
             },
-            lost: losses(search, timelines, &cause)?,
+            lost: losses(events, &cause)?,
             kill: cause.smallest.crash.is_kill(),
             places: all_syncs
                 .iter()
@@ -222,7 +207,7 @@ impl Finding {
             too_early: cause
                 .syncs
                 .first()
-                .and_then(|sync| early_own_sync(search, sync)),
+                .and_then(|sync| early_own_sync(events, sync)),
             // `kill_window_end` counts the events before the first harmless kill; 0 for no kill.
             harmless_after: cause.kill_window_end.checked_sub(1),
             missing,
@@ -238,11 +223,11 @@ impl Finding {
 
 /// Describes the sync of `scope` that must make `event` durable before the event `before`. It has
 /// to come after the last change in between that it covers.
-fn missing_sync(search: &Search<'_>, scope: &Scope, event: usize, before: usize) -> Missing {
-    let covers = |event: &usize| search.is_covered(*event, scope);
+fn missing_sync(events: &Events<'_>, scope: &Scope, event: usize, before: usize) -> Missing {
+    let covers = |event: &usize| events.is_covered(*event, scope);
     Missing {
         path: match scope {
-            Scope::File(_) | Scope::Pages { .. } => search.outline.steps[event].path.clone(),
+            Scope::File(_) | Scope::Pages { .. } => events.step(event).path.clone(),
             Scope::Dir(path) => path.clone(),
         },
         dir: matches!(scope, Scope::Dir(_)),
@@ -253,19 +238,19 @@ fn missing_sync(search: &Search<'_>, scope: &Scope, event: usize, before: usize)
 }
 
 /// The program's own sync of a file, if it came before the write and after the last promise.
-fn early_own_sync(search: &Search<'_>, (scope, event): &(Scope, usize)) -> Option<usize> {
+fn early_own_sync(events: &Events<'_>, (scope, event): &(Scope, usize)) -> Option<usize> {
     let Scope::File(lost_file) = scope else {
         return None;
     };
-    let op = |event: &usize| &search.recording.events[*event].op;
+    let op = |event: &usize| events.op(*event);
     let mut since_promise = (0..*event).rev().take_while(|event| !op(event).is_print());
     since_promise.find(|event| matches!(op(event), Op::Sync { file, .. } if file == lost_file))
 }
 
 /// The first event after `fatal` that makes all of the loss durable: the program's own sync.
 fn late_own_sync(
-    recording: &Recording,
-    timelines: &Timelines<'_>,
+    events: &Events<'_>,
+    unordered: &Timeline<'_>,
     cause: &Cause,
     fatal: usize,
 ) -> io::Result<Option<usize>> {
@@ -273,9 +258,9 @@ fn late_own_sync(
     let lost = &cause.blamed;
     let range = fatal + 1..fatal + LATE_SYNC_WINDOW;
     // Replays with no sync added, on a disk where a sync persists only its own file or directory.
-    timelines.unordered.walk(&Syncs::new(), range, |moment| {
+    unordered.walk(&Syncs::new(), range, |moment| {
         // A write is no sync, and listing what is pending after each of thousands takes long.
-        let is_write = matches!(recording.events[moment.at - 1].op, Op::Write { .. });
+        let is_write = matches!(events.op(moment.at - 1), Op::Write { .. });
         if is_write || moment.pending().iter().any(|effect| lost.contains(effect)) {
             return ControlFlow::Continue(());
         }

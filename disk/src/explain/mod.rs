@@ -17,23 +17,32 @@
 //! A failure is identified by its crash state. The check's message is only quoted, and used to
 //! choose which examples a report shows.
 //!
-//! `run` is the whole search: first the `probes`, then passes in which `search` finds the next
-//! failure. Both put states in a `lineup`, whose `checks` the `workers` run on the `checker`.
-//! `cause` explains a failure. `refine` drops the syncs that are not needed, and `merge` makes one
-//! `finding` of all causes that are alike, with a crash that `replay` has tried. `coverage` says
-//! what was searched. `text`, `headline` and `data` put a finding into words and into JSON. `pages`
-//! deals with memory maps, `setup` with a check that rejects the initial files, and `excused` with
-//! repeats of a failure that no sync prevents.
+//! Each part uses only those before it:
+//!
+//! | part | modules |
+//! |---|---|
+//! | the recording and its crash states | `events`, `crash`, `timeline`, `states`, `probes` |
+//! | verdicts on states | `verdicts`, with `workers`, `checkpoint` and `setup` |
+//! | a walker for each profile | `walker`, with `lineup`, `excused` and `tally` |
+//! | from a failure to its cause | `diagnosis`, with `shrink` and `missing_sync`; `refine` |
+//! | findings and their rendering | `merge`, `quotes`, `replay`, `finding`; `text`, `data` |
+//! | the whole search | `run`, which follows the table in `passes` |
+//!
+//! *Moment* `at` is the crash point after `at` events. A *state* is a disk image plus what was
+//! acknowledged. A *kill* loses nothing, and a *kill window* is a span of moments at which even that
+//! fails. A *need* is a place that lacks a sync, up to its *deadline*. The *chosen* disk has the
+//! user's profile, and the *unordered* one may lose all that POSIX permits.
 
 mod cause;
 mod checker;
 mod checkpoint;
-mod checks;
 mod coverage;
 mod crash;
 mod damage;
 mod data;
+mod diagnosis;
 mod disks;
+mod events;
 mod excused;
 mod file_changes;
 mod finding;
@@ -43,34 +52,37 @@ mod lineup;
 mod merge;
 mod missing_sync;
 mod outcome;
-mod pages;
+mod passes;
 mod places;
 mod probes;
-mod probing;
+mod quotes;
 mod refine;
 mod replay;
 mod run;
-mod search;
 mod setup;
 mod shrink;
 mod states;
+mod tally;
 mod teller;
 mod text;
 mod timeline;
+mod verdicts;
+mod walker;
 mod workers;
 
 use crate::choices::Level;
 use crate::disk::{Profile, SimFs};
 use crate::shard::Shard;
 
-pub use checker::{CheckError, CheckRequest, StateChecker, Verdict};
+pub use checker::{CheckError, CheckRequest, SearchError, StateChecker, Verdict};
 pub use checkpoint::Checkpoint;
 pub use coverage::Coverage;
 pub use crash::{Crash, Effect};
-pub use finding::{Finding, Kind, Loss, Missing};
+pub use damage::Loss;
+pub use finding::{Finding, Kind, Missing};
+pub use outcome::{SearchOutcome, explain, resume_search, search_recording};
 #[doc(hidden)]
-pub use merge::kind_of;
-pub use outcome::{SearchError, SearchOutcome, explain, resume_search, search_recording};
+pub use quotes::kind_of;
 #[doc(hidden)]
 pub use teller::user_frame;
 #[doc(hidden)]

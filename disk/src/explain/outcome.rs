@@ -2,13 +2,18 @@
 
 use std::io;
 
-use super::checker::{CheckError, Infallible, StateChecker, Verdict};
+use super::checker::{Infallible, SearchError, StateChecker};
 use super::checkpoint::Checkpoint;
 use super::coverage::Coverage;
-use super::run::Run;
-use super::search::Search;
+use super::events::Events;
+use super::run::{Run, Searched};
+use super::tally::Tally;
+use super::timeline::Timeline;
+use super::verdicts::Verdicts;
+use super::walker::{Subject, Walker};
 use super::workers::Workers;
 use super::{CrashChecker, Explained, Options};
+use crate::disk::Profile;
 use crate::recording::Recording;
 use crate::recording::backed::verify_bytes;
 
@@ -30,21 +35,6 @@ pub struct SearchOutcome {
     pub error: Option<SearchError>,
 }
 
-/// An error that ends a search. It is not a crash bug.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum SearchError {
-    /// The recording has an operation that the simulated disk refuses.
-    #[error("the recording can't be played: {0}")]
-    Play(io::Error),
-    /// The check could not be run.
-    #[error("{0}")]
-    Check(CheckError),
-    /// A state failed with this message, and then passed.
-    #[error("the check is flaky: it failed ({0}), and then passed on the same files")]
-    Flaky(String),
-}
-
 /// Cuts the power everywhere in a recording, and explains each failure of the checker.
 pub fn search_recording(
     recording: &Recording,
@@ -63,7 +53,7 @@ pub fn resume_search(
     earlier: &Checkpoint,
 ) -> SearchOutcome {
     let (mut outcome, error) = Workers::run(checker, options.jobs, |workers| {
-        outcome_of(Search::new(recording, options, checker, workers, earlier))
+        outcome_of(recording, &options, Verdicts::new(workers, earlier))
     });
     let unread = verify_bytes(recording).err().map(SearchError::Play);
     outcome.error = unread.or(outcome.error).or(error.map(SearchError::Check));
@@ -74,32 +64,51 @@ pub fn resume_search(
     outcome
 }
 
-fn outcome_of(mut search: Search<'_>) -> SearchOutcome {
-    let searched = Run::new(&mut search).and_then(Run::finish);
-    let (findings, passes, proof, coverage) = searched.unwrap_or_else(|error| {
-        search.fail(SearchError::Play(error));
-        (Vec::new(), Vec::new(), None, search.coverage())
+fn outcome_of(recording: &Recording, options: &Options, verdicts: Verdicts<'_>) -> SearchOutcome {
+    let mut tally = Tally::default();
+    let searched = Timeline::new(recording, options.profile).and_then(|timeline| {
+        let unordered = match options.profile {
+            Profile::POSIX_WORST => &timeline,
+            _ => &Timeline::new(recording, Profile::POSIX_WORST)?,
+        };
+        let subject = Subject {
+            events: &Events::of(recording),
+            verdicts: &verdicts,
+            options,
+            unordered,
+        };
+        let mut walker = Walker::new(subject, &timeline);
+        let searched = Run::search(&mut walker);
+        tally = walker.into_tally();
+        searched
     });
-    let flaky = match &search.error {
+    let (findings, passes, proof, left_out) = searched.unwrap_or_else(|error| {
+        verdicts.stop(Some(SearchError::Play(error)));
+        Searched::default()
+    });
+    let (mut coverage, sound, suppressed) = tally.finish(recording.printed().count());
+    coverage.merge(&left_out);
+    let progress = verdicts.progress();
+    let (checkpoint, suppressed_by_checker, error) = verdicts.finish();
+    let flaky = match &error {
         Some(SearchError::Flaky(message)) => Some(message.clone()),
         _ => None,
     };
-    let verdicts = search.results.values();
     SearchOutcome {
-        checkpoint: search.is_stopped.then(|| Checkpoint::of(&search)),
         explained: Explained {
             findings,
-            progress: search.progress,
+            progress,
             complete: coverage.is_complete(),
             flaky,
-            sound: search.sound,
+            sound,
             passes,
             proof,
         },
         coverage,
-        suppressed: search.tally.suppressed.len() as u64,
-        suppressed_by_checker: verdicts.filter(|one| **one == Verdict::Suppressed).count() as u64,
-        error: search.error,
+        suppressed,
+        suppressed_by_checker,
+        checkpoint,
+        error,
     }
 }
 

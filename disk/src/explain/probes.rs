@@ -10,8 +10,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 
+use super::Options;
+use super::checker::StateChecker;
 use super::crash::Effect;
-use super::search::Search;
+use super::disks::EventDisks;
+use super::events::Events;
 use super::states::{Choices, Pending, SECTOR, SinceLast, sectors};
 use super::timeline::Predictor;
 use crate::recording::Op;
@@ -54,87 +57,17 @@ impl Probe {
     pub fn at(&self) -> usize {
         self.series[self.index]
     }
-}
-
-/// An event with all that are like it.
-type Occurrence = (Rc<[usize]>, usize);
-
-impl Search<'_> {
-    /// The moments right after an acknowledgement.
-    pub fn acknowledged_moments(&self) -> Vec<usize> {
-        let (mut printed, mut before) = (0, self.checker.acknowledged(0, 0));
-        let mut moments = Vec::new();
-        for (at, event) in (1..).zip(&self.recording.events) {
-            printed += usize::from(event.op.is_print());
-            let acknowledged = self.checker.acknowledged(at, printed);
-            if std::mem::replace(&mut before, acknowledged) != acknowledged {
-                moments.push(self.crash_point_from(at));
-            }
-        }
-        moments.dedup();
-        moments
-    }
-
-    fn crash_point_from(&self, mut at: usize) -> usize {
-        while self.is_within_write_back(at) {
-            at += 1;
-        }
-        at
-    }
-
-    /// The probes among the moments from `start` on, the most promising first.
-    pub fn probes(&self, start: usize) -> Vec<Probe> {
-        let mut acknowledged = self.acknowledged_moments();
-        acknowledged.retain(|at| *at >= start);
-        let end = self.recording.events.len();
-        if acknowledged.is_empty() && start <= end {
-            acknowledged.push(end);
-        }
-        let series: Rc<[usize]> = acknowledged.into();
-        let acknowledged: Vec<Occurrence> = spread(series.len())
-            .take(ACKNOWLEDGEMENTS_MAX)
-            .map(|index| (series.clone(), index))
-            .collect();
-        let (first, more) = acknowledged.split_at(acknowledged.len().min(FIRST_ACKNOWLEDGEMENTS));
-        let [firsts, files, lasts] = self.new_events(start);
-        let mut probes = Vec::new();
-        let mut add = |occurrences: &[Occurrence], damages: &[Damage], only_in_place: bool| {
-            for (series, index) in occurrences {
-                for &damage in damages {
-                    let (series, index) = (series.clone(), *index);
-                    let at = series[index];
-                    let is_wanted = damage != Damage::Torn
-                        || self.can_tear(at - 1)
-                            && self.outline.steps[at - 1].in_place == only_in_place;
-                    if is_wanted && self.options.shard.has(at) {
-                        probes.push(Probe {
-                            damage,
-                            series,
-                            index,
-                        });
-                    }
-                }
-            }
-        };
-        // A kill or a torn write that fails changes what a lost write means, so they come first.
-        let others = [Damage::Nothing, Damage::Torn, Damage::Earlier];
-        add(first, &[Damage::Everything], false);
-        add(first, &[Damage::Writes], false);
-        add(&firsts, &[Damage::Torn], true);
-        add(&files, &[Damage::Torn], true);
-        add(&firsts, &others, false);
-        add(more, &[Damage::Everything], false);
-        add(&lasts, &[Damage::Torn], true);
-        add(&lasts, &others, false);
-        add(&files, &others, false);
-        probes
-    }
 
     /// The states of a probe at the predictor's moment.
-    pub fn choices_of(&self, damage: Damage, predictor: &mut Predictor) -> Choices {
-        let pending = Pending::of(self.recording, predictor);
+    pub fn choices(
+        &self,
+        events: &Events<'_>,
+        disks: &EventDisks,
+        predictor: &mut Predictor,
+    ) -> Choices {
+        let pending = Pending::of(events.recording(), predictor);
         let (latest, indexes) = pending.latest_events().next().unwrap_or_default();
-        let lost_before = match damage {
+        let lost_before = match self.damage {
             Damage::Nothing => 0,
             Damage::Earlier => latest,
             Damage::Everything | Damage::Writes => usize::MAX,
@@ -146,73 +79,135 @@ impl Search<'_> {
             }
         };
         let is_lost = |Effect { event, .. }: Effect| {
-            let is_write = matches!(self.recording.events[event].op, Op::Write { .. });
-            event < lost_before && (is_write || damage != Damage::Writes)
+            let is_write = matches!(events.op(event), Op::Write { .. });
+            event < lost_before && (is_write || self.damage != Damage::Writes)
         };
-        self.disks
-            .choices(&pending, SinceLast::default(), |pending, _| Choices {
-                choices: vec![pending.losing(|index| is_lost(pending.effects[index]))],
-                cap: None,
-            })
+        disks.choices(&pending, SinceLast::default(), |pending, _| Choices {
+            choices: vec![pending.losing(|index| is_lost(pending.effects[index]))],
+            cap: None,
+        })
     }
+}
 
-    fn can_tear(&self, event: usize) -> bool {
-        match &self.recording.events[event].op {
-            Op::Write { offset, data, .. } => offset % SECTOR + data.len() as u64 > SECTOR,
-            _ => false,
+/// An event with all that are like it.
+type Occurrence = (Rc<[usize]>, usize);
+
+/// The moments right after an acknowledgement.
+pub(super) fn acknowledged_moments(events: &Events<'_>, checker: &dyn StateChecker) -> Vec<usize> {
+    let (mut printed, mut before) = (0, checker.acknowledged(0, 0));
+    let mut moments = Vec::new();
+    for (at, event) in (1..).zip(&events.recording().events) {
+        printed += usize::from(event.op.is_print());
+        let acknowledged = checker.acknowledged(at, printed);
+        if std::mem::replace(&mut before, acknowledged) != acknowledged {
+            moments.extend((at..=events.len()).find(|at| !events.is_within_write_back(*at)));
         }
     }
+    moments.dedup();
+    moments
+}
 
-    /// Of the changes that lead to the moments from `start` on: the first of each kind, the first
-    /// of a kind on each further file, and the last of each kind.
-    fn new_events(&self, start: usize) -> [Vec<Occurrence>; 3] {
-        let mut kinds: BTreeMap<_, Vec<usize>> = BTreeMap::new();
-        let events = self.recording.events.iter().zip(&self.outline.steps);
-        for (at, (event, step)) in (1..).zip(events).filter(|(at, _)| *at >= start) {
-            let changes_nothing = matches!(
-                event.op,
-                Op::Print { .. }
-                    | Op::Sync { .. }
-                    | Op::SyncDir { .. }
-                    | Op::SyncRange { .. }
-                    | Op::SyncAll
-            );
-            if !changes_nothing && !self.is_within_write_back(at) {
-                let kind = (
-                    step.shape,
-                    event.stack,
-                    step.in_place,
-                    self.can_tear(at - 1),
-                );
-                kinds.entry(kind).or_default().push(at);
+/// The probes from the first of the `acknowledged` moments on, the most promising first.
+pub(super) fn probes(
+    events: &Events<'_>,
+    mut acknowledged: Vec<usize>,
+    options: &Options,
+) -> Vec<Probe> {
+    let start = options.safe_events.max(*acknowledged.first().unwrap_or(&0));
+    acknowledged.retain(|at| *at >= start);
+    let end = events.len();
+    if acknowledged.is_empty() && start <= end {
+        acknowledged.push(end);
+    }
+    let series: Rc<[usize]> = acknowledged.into();
+    let acknowledged: Vec<Occurrence> = spread(series.len())
+        .take(ACKNOWLEDGEMENTS_MAX)
+        .map(|index| (series.clone(), index))
+        .collect();
+    let (first, more) = acknowledged.split_at(acknowledged.len().min(FIRST_ACKNOWLEDGEMENTS));
+    let [firsts, files, lasts] = new_events(events, start);
+    let mut probes = Vec::new();
+    let mut add = |occurrences: &[Occurrence], damages: &[Damage], only_in_place: bool| {
+        for (series, index) in occurrences {
+            for &damage in damages {
+                let (series, index) = (series.clone(), *index);
+                let at = series[index];
+                let is_wanted = damage != Damage::Torn
+                    || can_tear(events.op(at - 1)) && events.step(at - 1).in_place == only_in_place;
+                if is_wanted && options.shard.has(at) {
+                    probes.push(Probe {
+                        damage,
+                        series,
+                        index,
+                    });
+                }
             }
         }
-        // One call stack of each kind of operation comes before a second one of any.
-        let mut kinds: Vec<_> = kinds.into_iter().collect();
-        kinds.sort_by_key(|(_, moments)| moments[0]);
-        let mut stacks: BTreeMap<_, usize> = BTreeMap::new();
-        let mut ranked = Vec::new();
-        for ((shape, _, in_place, can_tear), moments) in kinds {
-            let count = stacks.entry((shape, in_place, can_tear)).or_default();
-            *count += 1;
-            ranked.push((*count, Rc::<[usize]>::from(moments)));
-        }
-        ranked.sort_by_key(|(count, _)| *count);
-        let (mut firsts, mut files, mut lasts) = (Vec::new(), Vec::new(), Vec::new());
-        for (_, series) in ranked.into_iter().take(KINDS_MAX) {
-            let mut paths = BTreeSet::new();
-            let indexes = 0..series.len();
-            let new =
-                indexes.filter(|index| paths.insert(&self.outline.steps[series[*index] - 1].path));
-            let further = new.enumerate().skip(1).take(FILES_MAX);
-            files.extend(further.map(|(rank, index)| (rank, (series.clone(), index))));
-            lasts.extend((series.len() > 1).then(|| (series.clone(), series.len() - 1)));
-            firsts.push((series, 0));
-        }
-        files.sort_by_key(|(rank, _)| *rank);
-        let files = files.into_iter().take(FILES_MAX).map(|(_, file)| file);
-        [firsts, files.collect(), lasts]
+    };
+    // A kill or a torn write that fails changes what a lost write means, so they come first.
+    let others = [Damage::Nothing, Damage::Torn, Damage::Earlier];
+    add(first, &[Damage::Everything], false);
+    add(first, &[Damage::Writes], false);
+    add(&firsts, &[Damage::Torn], true);
+    add(&files, &[Damage::Torn], true);
+    add(&firsts, &others, false);
+    add(more, &[Damage::Everything], false);
+    add(&lasts, &[Damage::Torn], true);
+    add(&lasts, &others, false);
+    add(&files, &others, false);
+    probes
+}
+
+fn can_tear(op: &Op) -> bool {
+    match op {
+        Op::Write { offset, data, .. } => offset % SECTOR + data.len() as u64 > SECTOR,
+        _ => false,
     }
+}
+
+/// Of the changes that lead to the moments from `start` on: the first of each kind, the first
+/// of a kind on each further file, and the last of each kind.
+fn new_events(events: &Events<'_>, start: usize) -> [Vec<Occurrence>; 3] {
+    let mut kinds: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+    for at in start.max(1)..=events.len() {
+        let (event, step) = (&events.recording().events[at - 1], events.step(at - 1));
+        let changes_nothing = matches!(
+            event.op,
+            Op::Print { .. }
+                | Op::Sync { .. }
+                | Op::SyncDir { .. }
+                | Op::SyncRange { .. }
+                | Op::SyncAll
+        );
+        if !changes_nothing && !events.is_within_write_back(at) {
+            let kind = (step.shape, event.stack, step.in_place, can_tear(&event.op));
+            kinds.entry(kind).or_default().push(at);
+        }
+    }
+    // One call stack of each kind of operation comes before a second one of any.
+    let mut kinds: Vec<_> = kinds.into_iter().collect();
+    kinds.sort_by_key(|(_, moments)| moments[0]);
+    let mut stacks: BTreeMap<_, usize> = BTreeMap::new();
+    let mut ranked = Vec::new();
+    for ((shape, _, in_place, can_tear), moments) in kinds {
+        let count = stacks.entry((shape, in_place, can_tear)).or_default();
+        *count += 1;
+        ranked.push((*count, Rc::<[usize]>::from(moments)));
+    }
+    ranked.sort_by_key(|(count, _)| *count);
+    let (mut firsts, mut files, mut lasts) = (Vec::new(), Vec::new(), Vec::new());
+    for (_, series) in ranked.into_iter().take(KINDS_MAX) {
+        let mut paths = BTreeSet::new();
+        let indexes = 0..series.len();
+        let new = indexes.filter(|index| paths.insert(&events.step(series[*index] - 1).path));
+        let further = new.enumerate().skip(1).take(FILES_MAX);
+        files.extend(further.map(|(rank, index)| (rank, (series.clone(), index))));
+        lasts.extend((series.len() > 1).then(|| (series.clone(), series.len() - 1)));
+        firsts.push((series, 0));
+    }
+    files.sort_by_key(|(rank, _)| *rank);
+    let files = files.into_iter().take(FILES_MAX).map(|(_, file)| file);
+    [firsts, files.collect(), lasts]
 }
 
 /// One choice that loses the end of these sectors, and one that loses their beginning. A page that

@@ -1,26 +1,18 @@
 //! Makes the missing syncs precise, once `run.rs` has found them: drops those that are not needed,
 //! and finds out how late the others may come.
-//!
-//! A *cause* is one explained failure. Its *needs* are the places in the recording where its sync
-//! is missing: after the event `need.after`, and before the *deadline* `need.before`. In a loop of
-//! "write, rename, print", the unsynced file is one cause, with a need between each write and its
-//! rename. The events that repeat one step of the loop have the same *shape*.
-//!
-//! The *chosen* disk has the profile that the user asked for. A crash at *moment* `at` comes right
-//! after event `at - 1`. The options allow none before the moment `safe_events`.
 
 use std::collections::BTreeSet;
 use std::io;
 
-use super::cause::Cause;
+use super::Strategy;
+use super::cause::{Cause, needs_on};
+use super::events::Events;
 use super::places::{Need, syncs_for};
-use super::run::Run;
-use super::search::{Search, Walk};
-use super::shrink::Shrunk;
-use super::timeline::{Syncs, Timelines};
-use super::{Pass, Strategy};
+use super::shrink::{Shrunk, smallest};
+use super::timeline::Syncs;
+use super::walker::{Subject, Walk, Walker};
 use crate::disk::Profile;
-use crate::recording::{Scope, Step};
+use crate::recording::Scope;
 
 /// How often the deadlines of a cause are moved at most.
 const MOVES_MAX: usize = 8;
@@ -31,20 +23,36 @@ const HARM_EVENTS_MAX: usize = 32;
 /// With more needs than this, it is not checked whether each one does harm.
 const NEEDS_MAX: usize = 64;
 
-impl Run<'_, '_> {
+pub(super) struct Refiner<'r, 'a> {
+    subject: Subject<'a>,
+    profile: Profile,
+    walker: &'r mut Walker<'a>,
+    causes: &'r mut [Cause],
+}
+
+impl<'r, 'a> Refiner<'r, 'a> {
+    pub fn new(walker: &'r mut Walker<'a>, causes: &'r mut [Cause]) -> Self {
+        Refiner {
+            subject: walker.subject(),
+            profile: walker.timeline().profile,
+            walker,
+            causes,
+        }
+    }
+
     /// Whether it is shown that these syncs prevent all that syncs can prevent.
     fn are_enough(&mut self, syncs: &Syncs, strategies: &[Strategy]) -> io::Result<bool> {
+        let moments = self.subject.options.safe_events..self.subject.events.len() + 1;
         for strategy in strategies {
             let walk = Walk {
-                shard: self.search.options.shard,
-                ..Walk::of(self.all_moments(), *strategy)
+                shard: self.subject.options.shard,
+                ..Walk::of(moments.clone(), *strategy)
             };
-            let failure = self.search.find_preventable(&self.timelines, syncs, walk)?;
-            if failure.is_some() {
+            if self.find_preventable(syncs, walk)?.is_some() {
                 return Ok(false);
             }
         }
-        Ok(!self.search.is_stopped)
+        Ok(!self.subject.verdicts.is_stopped())
     }
 
     /// Drops the needs of a cause if the syncs for the other causes are enough. That includes a
@@ -53,11 +61,14 @@ impl Run<'_, '_> {
         let is_any_unpreventable = !self.causes.iter().all(Cause::is_missing_sync);
         for index in 0..self.causes.len() {
             let cause = &self.causes[index];
-            let is_own = cause.smallest.crash.profile == self.timelines.chosen.profile;
-            let other_syncs = self.syncs_of_others(index, |cause| self.is_on_chosen(cause));
+            let is_own = cause.smallest.crash.profile == self.profile;
+            let other_syncs = self.syncs_of_others(index);
             // `are_enough` passes over losses within one step, such as a write-back of mapped
             // pages. Only a sync among those pages prevents one.
-            let is_among_pages = self.search.is_within_last_step(&cause.smallest.crash);
+            let is_among_pages = self
+                .subject
+                .events
+                .is_within_last_step(&cause.smallest.crash);
             if is_own
                 && !is_among_pages
                 && !cause.needs.is_empty()
@@ -74,18 +85,13 @@ impl Run<'_, '_> {
     pub fn prove_alternatives(&mut self, strategies: &[Strategy]) -> io::Result<()> {
         for index in 0..self.causes.len() {
             let cause = &self.causes[index];
-            if cause.needs.is_empty() || !self.is_on_chosen(cause) {
+            if cause.needs.is_empty() || !cause.shows_on(self.profile) {
                 continue;
             }
             for other in cause.alternatives.clone() {
-                let mut syncs = self.syncs_of_others(index, |cause| self.is_on_chosen(cause));
+                let mut syncs = self.syncs_of_others(index);
                 // As late as the report allows.
-                syncs.extend(
-                    other
-                        .needs
-                        .iter()
-                        .map(|need| (need.before, need.scope.clone())),
-                );
+                syncs.extend(other.needs.iter().map(Need::at_deadline));
                 if self.are_enough(&syncs, strategies)? {
                     self.causes[index].syncs.push((other.scope, other.event));
                 }
@@ -94,10 +100,9 @@ impl Run<'_, '_> {
         Ok(())
     }
 
-    fn syncs_of_others(&self, index: usize, is_included: impl Fn(&Cause) -> bool) -> Syncs {
-        let others = self.causes[..index].iter().chain(&self.causes[index + 1..]);
-        let included = others.filter(|cause| is_included(cause));
-        syncs_for(included.flat_map(|cause| &cause.needs))
+    fn syncs_of_others(&self, index: usize) -> Syncs {
+        let earlier = needs_on(&self.causes[..index], self.profile);
+        syncs_for(earlier.chain(needs_on(&self.causes[index + 1..], self.profile)))
     }
 
     /// Only the explained need of a cause is known to matter. At a similar place, another thread
@@ -105,7 +110,7 @@ impl Run<'_, '_> {
     /// need if nothing fails without it. If its deadline is an acknowledgement, moves that to the
     /// failure.
     pub fn drop_harmless(&mut self) -> io::Result<()> {
-        if self.needs().len() > NEEDS_MAX {
+        if needs_on(self.causes, self.profile).count() > NEEDS_MAX {
             return Ok(());
         }
         // Other files first. With a shared journal, their syncs can stand in for those of the file
@@ -115,23 +120,24 @@ impl Run<'_, '_> {
     }
 
     fn drop_harmless_where(&mut self, is_tried: fn(bool) -> bool) -> io::Result<()> {
-        let first = self.search.options.safe_events;
-        let events = &self.search.recording.events;
+        let first = self.subject.options.safe_events;
+        let events = self.subject.events;
         for index in 0..self.causes.len() {
             let cause = &self.causes[index];
-            let Some((_, lost)) = cause.syncs.first().filter(|_| self.is_on_chosen(cause)) else {
+            let Some((_, lost)) = cause.syncs.first().filter(|_| cause.shows_on(self.profile))
+            else {
                 continue;
             };
             // `fatal` made the loss harmful in the explained failure: it is that need's deadline.
             let (fatal, syncs) = (cause.fatal, cause.syncs.clone());
-            let is_acknowledgement = fatal.is_some_and(|event| events[event].op.is_print());
-            let path = self.search.outline.steps[*lost].path.clone();
+            let is_acknowledgement = fatal.is_some_and(|event| events.op(event).is_print());
+            let path = self.subject.events.step(*lost).path.clone();
             let mut next = 0;
             while let Some(mut need) = self.causes[index].needs.get(next).cloned() {
                 let is_explained = fatal.is_none_or(|fatal| need.before <= fatal)
                     && syncs.iter().any(|(scope, _)| *scope == need.scope);
                 let is_other_file = matches!(need.scope, Scope::File(_))
-                    && self.search.outline.steps[need.after].path != path;
+                    && self.subject.events.step(need.after).path != path;
                 if is_explained || !is_tried(is_other_file) || !is_acknowledgement && !is_other_file
                 {
                     next += 1;
@@ -139,20 +145,17 @@ impl Run<'_, '_> {
                 }
                 // Search without this need. It is put back below unless it is harmless.
                 self.causes[index].needs.remove(next);
-                let other_syncs = syncs_for(&self.needs());
+                let other_syncs = syncs_for(needs_on(self.causes, self.profile));
                 let moments = (need.after + 1).max(first)..need.before + HARM_EVENTS_MAX;
                 let walk = Walk::of(moments, Strategy::Likely);
-                match self
-                    .search
-                    .find_preventable(&self.timelines, &other_syncs, walk)?
-                {
+                match self.find_preventable(&other_syncs, walk)? {
                     Some(Shrunk { failure, .. }) => {
                         if is_acknowledgement && failure.crash.at > need.after + 1 {
                             need.before = failure.crash.at - 1;
                             need.added_before = need.added_before.min(need.before);
                         }
                     }
-                    None if self.search.is_stopped => {} // An unfinished search proves nothing.
+                    None if self.subject.verdicts.is_stopped() => {} // An unfinished search proves nothing.
                     None => continue,
                 }
                 self.causes[index].needs.insert(next, need);
@@ -174,10 +177,13 @@ impl Run<'_, '_> {
                 continue;
             }
             // If a shape is the deadline of one need, it is a deadline for the others, too.
-            let steps = &self.search.outline.steps;
-            let shapes: BTreeSet<u32> = needs.iter().map(|need| steps[need.before].shape).collect();
+            let events = self.subject.events;
+            let shapes: BTreeSet<u32> = needs
+                .iter()
+                .map(|need| events.step(need.before).shape)
+                .collect();
             for shape in shapes {
-                bring_forward(&mut self.causes[index].needs, steps, shape);
+                bring_forward(&mut self.causes[index].needs, events, shape);
             }
             for _ in 0..MOVES_MAX {
                 if !self.move_deadline(index)? {
@@ -192,68 +198,53 @@ impl Run<'_, '_> {
     /// deadlines earlier. Returns whether one was moved.
     fn move_deadline(&mut self, index: usize) -> io::Result<bool> {
         let cause = &self.causes[index];
-        let event_count = self.search.recording.events.len();
-        // If the whole recording was searched with `POSIX_WORST`, which keeps no order, use that
-        // disk: its deadlines hold on any other.
-        let is_on_unordered =
-            |pass: &Pass| (pass.profile, pass.events) == (Profile::POSIX_WORST, event_count);
-        let is_portable = self.passes.iter().any(is_on_unordered);
-        let mut timelines = self.timelines.clone();
-        if is_portable {
-            timelines.chosen = timelines.unordered.clone();
-        }
         let (tried, untried) = cause.needs.split_at(cause.needs.len().min(TRIED_NEEDS_MAX));
         let (Some(first), Some(last)) = (tried.first(), tried.last()) else {
             return Ok(false);
         };
-        let start = (first.after + 1).max(self.search.options.safe_events);
-        let end = (last.before + HARM_EVENTS_MAX).min(event_count) + 1;
-        let mut added =
-            self.syncs_of_others(index, |cause| is_portable || self.is_on_chosen(cause));
+        let start = (first.after + 1).max(self.subject.options.safe_events);
+        let end = (last.before + HARM_EVENTS_MAX).min(self.subject.events.len()) + 1;
+        let mut added = self.syncs_of_others(index);
         // `syncs_for` adds a sync as soon as its data is written. These must come at the deadline.
-        added.extend(tried.iter().map(|need| (need.before, need.scope.clone())));
+        added.extend(tried.iter().map(Need::at_deadline));
         added.extend(syncs_for(untried));
         for strategy in [Strategy::Likely, Strategy::Pairs] {
             let walk = Walk::of(start..end, strategy);
-            let Some(shrunk) = self.search.find_preventable(&timelines, &added, walk)? else {
+            let Some(shrunk) = self.find_preventable(&added, walk)? else {
                 continue;
             };
-            let Some(fatal) = self.search.earlier_deadline(&shrunk, cause) else {
+            let Some(fatal) = self.earlier_deadline(&shrunk, &self.causes[index]) else {
                 return Ok(false);
             };
-            let steps = &self.search.outline.steps;
-            let shape = steps[fatal].shape;
-            return Ok(bring_forward(&mut self.causes[index].needs, steps, shape));
+            let events = self.subject.events;
+            let shape = events.step(fatal).shape;
+            return Ok(bring_forward(&mut self.causes[index].needs, events, shape));
         }
         Ok(false)
     }
-}
 
-impl<'a> Search<'a> {
     /// The first failure of this walk that a sync may prevent. It passes over the others, but does
     /// not excuse them for good, because they may not have been reported.
-    fn find_preventable(
-        &mut self,
-        timelines: &Timelines<'a>,
-        syncs: &Syncs,
-        mut walk: Walk,
-    ) -> io::Result<Option<Shrunk>> {
-        let excused = self.excused.clone();
+    fn find_preventable(&mut self, syncs: &Syncs, mut walk: Walk) -> io::Result<Option<Shrunk>> {
+        let excused = self.walker.excused().clone();
         let preventable = loop {
-            let Some(found) = self.find_failure(&timelines.chosen, syncs, &walk)?.failure else {
+            let Some(found) = self.walker.find_failure(syncs, &walk)?.failure else {
                 break None;
             };
-            let shrunk = self.smallest(&found, timelines, syncs)?;
-            if self.is_stopped {
+            let shrunk = smallest(self.walker, &found, syncs)?;
+            if self.subject.verdicts.is_stopped() {
                 break None;
             }
-            if self.is_preventable(&shrunk) {
+            let (crash, excused) = (&shrunk.failure.crash, self.walker.excused());
+            if !self.subject.events.is_within_last_step(crash)
+                && !excused.is_part_of_known(crash, &shrunk.blamed)
+            {
                 break Some(shrunk);
             }
             walk.range.start = found.crash.at;
-            self.excuse(&found, &shrunk.failure);
+            excused.excuse(&found, &shrunk.failure);
         };
-        self.excused = excused;
+        *self.walker.excused() = excused;
         Ok(preventable)
     }
 
@@ -261,13 +252,9 @@ impl<'a> Search<'a> {
     /// before which it must come.
     fn earlier_deadline(&self, shrunk: &Shrunk, cause: &Cause) -> Option<usize> {
         let fatal = shrunk.failure.crash.at.checked_sub(1)?;
-        let mut lost = BTreeSet::new();
-        for &effect in &shrunk.blamed {
-            // A sync before `fatal` can't save what `fatal` itself did.
-            if effect.event != fatal {
-                lost.extend(self.scopes(effect));
-            }
-        }
+        // A sync before `fatal` can't save what `fatal` itself did.
+        let earlier = shrunk.blamed.iter().filter(|effect| effect.event != fatal);
+        let lost = BTreeSet::from_iter(earlier.flat_map(|it| self.subject.events.scopes(*it)));
         let is_late =
             |need: &Need| need.after < fatal && fatal < need.before && lost.contains(&need.scope);
         cause.needs.iter().any(is_late).then_some(fatal)
@@ -276,11 +263,11 @@ impl<'a> Search<'a> {
 
 /// Moves each deadline earlier, to the first event of this shape after `need.after`, if there is
 /// one. Returns whether any was moved.
-fn bring_forward(needs: &mut [Need], steps: &[Step], shape: u32) -> bool {
+fn bring_forward(needs: &mut [Need], events: &Events<'_>, shape: u32) -> bool {
     let mut is_moved = false;
     for need in needs {
         let mut earlier = need.after + 1..need.before;
-        if let Some(event) = earlier.find(|event| steps[*event].shape == shape) {
+        if let Some(event) = earlier.find(|event| events.step(*event).shape == shape) {
             need.before = event;
             need.added_before = need.added_before.min(event);
             is_moved = true;

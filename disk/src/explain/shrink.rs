@@ -1,22 +1,17 @@
 //! Shrinks a failure to the smallest loss that makes the check fail, and to the first moment of the
 //! recording at which it does. The crash stays on its profile, so that filesystem can leave it.
 //!
-//! The *loss* of a crash is the effects that did not persist. An *effect* is a part of what an
-//! event did to the disk: a name, a length, or one sector. The *moment* `at` is the disk after `at`
-//! events. `cause.rs` calls `smallest` before it looks for the missing sync.
-//!
 //! Any failure counts, whatever its message. So shrinking may end at another bug than it began
 //! with. The search then comes back to the first one.
 
 use std::collections::BTreeSet;
 use std::io;
 
-use super::crash::{Crash, Effect};
-use super::search::{Failure, Search};
-use super::states::SECTOR;
-use super::timeline::{ReplayedDisk, Syncs, Timeline, Timelines};
-use crate::disk::{Class, Part};
-use crate::recording::Op;
+use super::crash::{Crash, Effect, FailedState};
+use super::excused::Excused;
+use super::timeline::{ReplayedDisk, Syncs, Timeline};
+use super::walker::{Subject, Walker};
+use crate::disk::Class;
 
 /// How many copies of the disk are kept at a time during the search for the first moment.
 const COPIES_MAX: usize = 16;
@@ -27,41 +22,57 @@ const EVENTS_MAX: usize = 32;
 const MISSES_MAX: usize = 2;
 
 pub(super) struct Shrunk {
-    pub failure: Failure,
+    pub failure: FailedState,
     /// The lost effects that do the harm. A filesystem that persists in order loses later,
     /// unrelated ones with them.
     pub blamed: Vec<Effect>,
 }
 
-impl<'a> Search<'a> {
-    /// The smallest form of a failure that was found with these syncs added to the recording.
-    pub fn smallest(
-        &mut self,
-        found: &Failure,
-        timelines: &Timelines<'a>,
-        syncs: &Syncs,
-    ) -> io::Result<Shrunk> {
-        let mut failure = found.clone();
-        // An earlier crash may need a smaller loss, and a smaller loss may do harm earlier.
-        loop {
-            let before = failure.crash.clone();
-            self.shrink(&timelines.chosen.moment(syncs, before.at)?, &mut failure);
-            let blamed = self.blame(&timelines.unordered, syncs, &failure.crash)?;
-            self.move_to_first_moment(&timelines.chosen, syncs, &mut failure, &blamed)?;
-            if failure.crash == before {
-                return Ok(Shrunk { failure, blamed });
-            }
+struct Shrinker<'s> {
+    subject: Subject<'s>,
+    timeline: &'s Timeline<'s>,
+    excused: &'s Excused<'s>,
+    syncs: &'s Syncs,
+}
+
+/// The smallest form of a failure that was found with these syncs added to the recording.
+pub(super) fn smallest(
+    walker: &mut Walker<'_>,
+    found: &FailedState,
+    syncs: &Syncs,
+) -> io::Result<Shrunk> {
+    let shrinker = Shrinker {
+        subject: walker.subject(),
+        timeline: walker.timeline(),
+        excused: walker.excused(),
+        syncs,
+    };
+    let mut failure = found.clone();
+    // An earlier crash may need a smaller loss, and a smaller loss may do harm earlier.
+    loop {
+        let before = failure.crash.clone();
+        shrinker.shrink(&shrinker.timeline.moment(syncs, before.at)?, &mut failure);
+        let blamed = shrinker.blame(&failure.crash)?;
+        shrinker.move_to_first_moment(&mut failure, &blamed)?;
+        if failure.crash == before {
+            return Ok(Shrunk { failure, blamed });
         }
+    }
+}
+
+impl Shrinker<'_> {
+    /// Replaces `failure` if the smaller loss fails too.
+    fn try_smaller(&self, moment: &ReplayedDisk, less: &Crash, failure: &mut FailedState) -> bool {
+        let smaller = self.excused.new_failure_of(moment, less);
+        smaller.map(|smaller| *failure = smaller).is_some()
     }
 
     /// Removes from the loss the events that are not needed for the check to fail.
-    fn shrink(&mut self, moment: &ReplayedDisk, failure: &mut Failure) {
+    fn shrink(&self, moment: &ReplayedDisk, failure: &mut FailedState) {
         // Try without *garbage*: new sectors that show old bytes.
         if !failure.crash.garbage.is_empty() {
             let without = failure.crash.keeping(|effect| effect.part.is_garbage());
-            if let Some(smaller) = self.new_failure_of(moment, &without) {
-                *failure = smaller;
-            }
+            self.try_smaller(moment, &without, failure);
         }
         for size in chunk_sizes(&failure.crash) {
             let events = Vec::from_iter(failure.crash.damaged_events());
@@ -69,11 +80,7 @@ impl<'a> Search<'a> {
                 let less = failure
                     .crash
                     .keeping(|effect| chunk.binary_search(&effect.event).is_ok());
-                let smaller = self.go_on().then(|| self.new_failure_of(moment, &less));
-                smaller
-                    .flatten()
-                    .map(|smaller| *failure = smaller)
-                    .is_some()
+                self.subject.verdicts.go_on() && self.try_smaller(moment, &less, failure)
             });
         }
         // Of an event, only the parts that make no difference to the image are taken out. Keeping
@@ -93,50 +100,19 @@ impl<'a> Search<'a> {
         }
         // An overwritten sector would be lost at an earlier moment, and is not at this one.
         let crash = &failure.crash;
-        let less = crash
-            .keeping(|effect| first.contains(&effect.event) && self.is_overwritten(effect, crash));
+        let less = crash.keeping(|effect| {
+            first.contains(&effect.event) && self.subject.events.is_overwritten(effect, crash)
+        });
         if less != *crash && predictor.image(&less) == failure.state.image {
             failure.crash = less;
         }
     }
 
-    /// Whether `effect` is a sector that `crash` keeps from a later write. Its loss does not show
-    /// then, because a sector is written as a whole.
-    pub fn is_overwritten(&self, effect: Effect, crash: &Crash) -> bool {
-        let sectors = |event: usize| match &self.recording.events[event].op {
-            Op::Write {
-                file, offset, data, ..
-            } => {
-                let end = offset + data.len() as u64;
-                Some((file, offset / SECTOR..end.div_ceil(SECTOR)))
-            }
-            _ => None,
-        };
-        let (Part::Sector(index), Some((file, written))) = (effect.part, sectors(effect.event))
-        else {
-            return false;
-        };
-        let sector = written.start + u64::from(index);
-        (effect.event + 1..crash.at).any(|event| {
-            sectors(event).is_some_and(|(other, later)| {
-                other == file && later.contains(&sector) && {
-                    let part = Part::Sector((sector - later.start) as u32);
-                    !crash.lost.contains(&Effect { event, part })
-                }
-            })
-        })
-    }
-
     /// The lost effects without which the check passes even on a disk that keeps no order.
-    fn blame(
-        &mut self,
-        unordered: &Timeline<'a>,
-        syncs: &Syncs,
-        crash: &Crash,
-    ) -> io::Result<Vec<Effect>> {
+    fn blame(&self, crash: &Crash) -> io::Result<Vec<Effect>> {
         let mut needed = crash.damaged_events();
-        if needed.len() > 1 && crash.profile != unordered.profile {
-            let moment = unordered.moment(syncs, crash.at)?;
+        if needed.len() > 1 && crash.profile != self.subject.unordered.profile {
+            let moment = self.subject.unordered.moment(self.syncs, crash.at)?;
             let mut loss = moment.with_all_lengths(crash);
             for size in chunk_sizes(crash) {
                 // The latest first: they are the ones that an earlier loss takes with it.
@@ -144,8 +120,8 @@ impl<'a> Search<'a> {
                 try_chunks(events.len(), events.rchunks(size), |chunk| {
                     let less = loss.keeping(|effect| chunk.binary_search(&effect.event).is_ok());
                     let fails = !less.is_kill()
-                        && self.go_on()
-                        && self.failure_of(&moment, &less).is_some();
+                        && self.subject.verdicts.go_on()
+                        && self.subject.verdicts.failure_of(&moment, &less).is_some();
                     fails.then(|| loss = less).is_some()
                 });
             }
@@ -158,24 +134,22 @@ impl<'a> Search<'a> {
 
     /// A probe may find a kill that fails far into its window. Moves it back in growing steps while
     /// it fails. Returns the earliest moment at which the window may begin.
-    fn move_kill_back(
-        &mut self,
-        timeline: &Timeline<'a>,
-        syncs: &Syncs,
-        failure: &mut Failure,
-    ) -> io::Result<usize> {
-        let (at, first) = (failure.crash.at, self.options.safe_events);
-        let known = self.excused.kills.range(..=at).next_back();
+    fn move_kill_back(&self, failure: &mut FailedState) -> io::Result<usize> {
+        let (at, first) = (failure.crash.at, self.subject.options.safe_events);
+        let known = self.excused.kills().range(..=at).next_back();
         let first = known.map_or(first, |(known, _)| first.max(known + 1));
         let steps = std::iter::successors(Some(1usize), |step| step.checked_mul(2));
         let mut earlier: Vec<usize> = steps
             .map_while(|step| at.checked_sub(step).filter(|at| *at >= first))
-            .filter_map(|at| (first..=at).rfind(|at| !self.is_within_write_back(*at)))
+            .filter_map(|at| {
+                (first..=at).rfind(|at| !self.subject.events.is_within_write_back(*at))
+            })
             .collect();
         earlier.dedup();
         earlier.reverse();
-        for moment in timeline.moments(syncs, &earlier)?.iter().rev() {
-            match self.failure_of(moment, &Crash::kill(timeline.profile, moment.at)) {
+        for moment in self.timeline.moments(self.syncs, &earlier)?.iter().rev() {
+            let kill = Crash::kill(self.timeline.profile, moment.at);
+            match self.subject.verdicts.failure_of(moment, &kill) {
                 Some(earlier) => *failure = earlier,
                 None => return Ok(moment.at + 1),
             }
@@ -184,29 +158,24 @@ impl<'a> Search<'a> {
     }
 
     /// Moves the crash to the first moment at which this loss makes the checker fail.
-    fn move_to_first_moment(
-        &mut self,
-        timeline: &Timeline<'a>,
-        syncs: &Syncs,
-        failure: &mut Failure,
-        blamed: &[Effect],
-    ) -> io::Result<()> {
+    fn move_to_first_moment(&self, failure: &mut FailedState, blamed: &[Effect]) -> io::Result<()> {
         // The check fails at `high`. Before `low` it does not, or not everything in the loss had
         // happened yet, or the options allow no crash (`safe_events`). To lose all of the last
         // event is the same as a crash before it, so that moment is always tried.
         let mut low = match blamed.last() {
             Some(last) => (last.event + 1).min(failure.crash.at - 1),
-            None => self.move_kill_back(timeline, syncs, failure)?,
+            None => self.move_kill_back(failure)?,
         };
-        low = low.max(self.options.safe_events);
+        low = low.max(self.subject.options.safe_events);
         let mut high = failure.crash.at;
-        while low < high && self.go_on() {
+        while low < high && self.subject.verdicts.go_on() {
             // A moment is reached only by a replay from the start. So each round replays once, and
             // bisects over copies of the disk. This assumes that a harmful loss stays harmful.
             let step = (high - low).div_ceil(COPIES_MAX);
             // Where even a kill fails, a failure says nothing about this loss.
             let is_crash_point = |at: &usize| {
-                !self.is_within_write_back(*at) && !self.excused.is_in_kill_window(*at)
+                !self.subject.events.is_within_write_back(*at)
+                    && !self.excused.is_in_kill_window(*at)
             };
             let mut probes: Vec<usize> = (low..high)
                 .step_by(step)
@@ -216,12 +185,12 @@ impl<'a> Search<'a> {
             if probes.is_empty() {
                 break;
             }
-            let moments = timeline.moments(syncs, &probes)?;
+            let moments = self.timeline.moments(self.syncs, &probes)?;
             // Each probe that fails replaces `failure`, and the last of them is the earliest.
             let first_failing = partition_point(&moments, |moment| {
                 let mut crash = failure.crash.keeping(|effect| effect.event >= moment.at);
                 crash.at = moment.at;
-                let earlier = self.failure_of(moment, &crash);
+                let earlier = self.subject.verdicts.failure_of(moment, &crash);
                 earlier.map(|earlier| *failure = earlier).is_none()
             });
             high = moments.get(first_failing).map_or(high, |moment| moment.at);

@@ -1,4 +1,4 @@
-//! Chooses which crash states `search.rs` tries at one crash point of a recording.
+//! Chooses which crash states `walker.rs` tries at one crash point of a recording.
 //!
 //! A *unit* is the smallest thing that a power cut keeps or loses: a name, a length, or one sector.
 //! It is *pending* until it is synced. A *choice* has one `bool` for each pending unit, `true` if

@@ -1,7 +1,6 @@
 //! A recording, played on a simulated disk that can be looked at after any event.
 //!
 //! To find out whether a sync is missing, the recording can be played with additional syncs.
-//! Each printed line is a promise. *Moment* n is the point after n events, where a crash may come.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -22,24 +21,6 @@ pub(super) struct Timeline<'a> {
     start: SimFs,
     /// Everything is synced right before this event.
     all_synced_before: Option<usize>,
-}
-
-/// The same recording on two filesystem profiles, for examining a failure.
-#[derive(Clone)]
-pub(super) struct Timelines<'a> {
-    pub chosen: Timeline<'a>,
-    /// A disk without ordering guarantees: losing one write does not force the loss of others.
-    pub unordered: Timeline<'a>,
-}
-
-impl<'a> Timelines<'a> {
-    pub fn of(&self, profile: Profile) -> &Timeline<'a> {
-        if profile == self.chosen.profile {
-            &self.chosen
-        } else {
-            &self.unordered
-        }
-    }
 }
 
 /// The disk at the moment `at`. Events are played in order, except within a [`WriteBack`].
@@ -181,8 +162,7 @@ impl CrashState {
     ///
     /// If the recording can't be played, or ends before the crash.
     pub fn of(recording: &Recording, crash: &Crash) -> io::Result<Self> {
-        let timeline = Timeline::new(recording, crash.profile)?;
-        let moment = timeline.moment(&Syncs::new(), crash.at)?;
+        let moment = ReplayedDisk::before(recording, crash)?;
         Ok(CrashState {
             disk: moment.crashed(crash),
             promised: moment.promised,
@@ -191,6 +171,11 @@ impl CrashState {
 }
 
 impl ReplayedDisk {
+    /// The disk right before the crash that an ID names.
+    pub fn before(recording: &Recording, crash: &Crash) -> io::Result<Self> {
+        Timeline::new(recording, crash.profile)?.moment(&Syncs::new(), crash.at)
+    }
+
     /// A copy that later events do not change.
     pub fn fork(&self) -> ReplayedDisk {
         ReplayedDisk {

@@ -12,7 +12,7 @@ use std::thread;
 
 use super::Progress;
 use super::checker::{CheckError, CheckRequest, StateChecker, Verdict};
-use super::checks::StateKey;
+use super::crash::StateKey;
 use crate::disk::SimFs;
 
 /// A state to check.
@@ -84,6 +84,10 @@ impl<'a> Workers<'a> {
             search(&workers)
         });
         (result, Self::trouble(workers.lock()))
+    }
+
+    pub fn checker(&self) -> &'a dyn StateChecker {
+        self.checker
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {

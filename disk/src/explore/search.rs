@@ -91,7 +91,7 @@ pub struct SearchResult<V> {
 
 /// A run that is still to be done.
 struct Task<P> {
-    /// The state from which it starts: see [`Search::known`].
+    /// The state from which it starts: see [`Exploration::known`].
     key: u64,
     /// For a power cut: the hash of the image that it leaves.
     image: Option<u64>,
@@ -130,7 +130,7 @@ pub fn search<S: SystemUnderTest>(
     bounds: Bounds,
     watch: &mut dyn FnMut(&Counts) -> bool,
 ) -> SearchResult<S::Violation> {
-    let mut search = Search {
+    let mut search = Exploration {
         system,
         bounds,
         known: BTreeMap::new(),
@@ -150,7 +150,7 @@ pub fn search<S: SystemUnderTest>(
     }
 }
 
-struct Search<'a, S: SystemUnderTest> {
+struct Exploration<'a, S: SystemUnderTest> {
     system: &'a S,
     bounds: Bounds,
     /// For each state seen so far, the greatest `Task::crashes_left` with which it was queued. The
@@ -164,7 +164,7 @@ struct Search<'a, S: SystemUnderTest> {
     is_capped: bool,
 }
 
-impl<S: SystemUnderTest> Search<'_, S> {
+impl<S: SystemUnderTest> Exploration<'_, S> {
     /// Returns `false` if `watch` or the limit on violations stopped the search.
     fn run(
         &mut self,

@@ -1,0 +1,142 @@
+//! Facts about the events of a recording that need no disk and no check.
+
+use std::ops::Range;
+
+use super::crash::{Crash, Effect};
+use super::states::SECTOR;
+use crate::disk::Part;
+use crate::recording::{Op, Outline, Recording, Scope, Step};
+
+pub(super) struct Events<'a> {
+    recording: &'a Recording,
+    outline: Outline,
+}
+
+impl<'a> Events<'a> {
+    pub fn of(recording: &'a Recording) -> Self {
+        let outline = Outline::of(recording);
+        Events { recording, outline }
+    }
+
+    pub fn recording(&self) -> &'a Recording {
+        self.recording
+    }
+
+    pub fn len(&self) -> usize {
+        self.recording.events.len()
+    }
+
+    pub fn op(&self, event: usize) -> &'a Op {
+        &self.recording.events[event].op
+    }
+
+    pub fn step(&self, event: usize) -> &Step {
+        &self.outline.steps[event]
+    }
+
+    /// Whether moment `at` lies between two write-backs of memory-mapped pages. Such pages have no
+    /// order, so the power is cut only after the last one, where any of them may be lost.
+    pub fn is_within_write_back(&self, at: usize) -> bool {
+        let is_page = |event| self.op(event).page().is_some();
+        (1..self.len()).contains(&at) && is_page(at - 1) && is_page(at)
+    }
+
+    /// The events of the last step before a crash. No sync can come in the middle of them.
+    pub fn last_step(&self, crash: &Crash) -> Range<usize> {
+        let Some(last) = crash.at.checked_sub(1) else {
+            return 0..0;
+        };
+        self.recording.written_back_with(last).start..crash.at
+    }
+
+    /// Whether the crash keeps everything before its last step.
+    pub fn is_within_last_step(&self, crash: &Crash) -> bool {
+        let start = self.last_step(crash).start;
+        crash.damage().all(|effect| effect.event >= start)
+    }
+
+    /// Whether `effect` is a sector that `crash` keeps from a later write. Its loss does not show
+    /// then, because a sector is written as a whole.
+    pub fn is_overwritten(&self, effect: Effect, crash: &Crash) -> bool {
+        let sectors = |event: usize| match self.op(event) {
+            Op::Write {
+                file, offset, data, ..
+            } => {
+                let end = offset + data.len() as u64;
+                Some((file, offset / SECTOR..end.div_ceil(SECTOR)))
+            }
+            _ => None,
+        };
+        let (Part::Sector(index), Some((file, written))) = (effect.part, sectors(effect.event))
+        else {
+            return false;
+        };
+        let sector = written.start + u64::from(index);
+        (effect.event + 1..crash.at).any(|event| {
+            sectors(event).is_some_and(|(other, later)| {
+                other == file && later.contains(&sector) && {
+                    let part = Part::Sector((sector - later.start) as u32);
+                    !crash.lost.contains(&Effect { event, part })
+                }
+            })
+        })
+    }
+
+    /// The files or directories to sync so that an effect (a name, length or sector that an event
+    /// changed) is durable. A move between two directories gives both, the new one first.
+    pub fn scopes(&self, effect: Effect) -> Vec<Scope> {
+        let Effect { event, part } = effect;
+        let op = self.op(event);
+        if part != Part::Name {
+            return op.file().map(Scope::File).into_iter().collect();
+        }
+        let mut dirs = vec![parent(&self.step(event).path)];
+        if let Op::Rename { from, .. } | Op::Exchange { a: from, .. } = op {
+            dirs.push(parent(from));
+            dirs.dedup();
+        }
+        dirs.into_iter().map(|dir| Scope::Dir(dir.into())).collect()
+    }
+
+    /// Whether a sync of this scope makes any part of the event durable.
+    pub fn is_covered(&self, event: usize, scope: &Scope) -> bool {
+        let op = self.op(event);
+        match scope {
+            Scope::File(file) | Scope::Pages { file, .. } => {
+                changes_content(op) && op.file() == Some(*file)
+            }
+            Scope::Dir(_) => {
+                let part = Part::Name;
+                changes_name(op) && self.scopes(Effect { event, part }).contains(scope)
+            }
+        }
+    }
+}
+
+pub(super) fn changes_content(op: &Op) -> bool {
+    matches!(
+        op,
+        Op::Write { .. } | Op::SetLen { .. } | Op::Allocate { .. }
+    )
+}
+
+pub(super) fn changes_name(op: &Op) -> bool {
+    matches!(
+        op,
+        Op::Create { .. }
+            | Op::CreateDir { .. }
+            | Op::Symlink { .. }
+            | Op::Fifo { .. }
+            | Op::Socket { .. }
+            | Op::Link { .. }
+            | Op::Rename { .. }
+            | Op::Exchange { .. }
+            | Op::Unlink { .. }
+            | Op::RemoveDir { .. }
+    )
+}
+
+/// The directory of a path. The recorded directory itself is the empty string.
+pub(super) fn parent(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(dir, _)| dir)
+}

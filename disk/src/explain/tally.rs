@@ -1,0 +1,58 @@
+//! Counts what the walks on one profile have checked.
+
+use std::collections::BTreeSet;
+
+use super::Options;
+use super::coverage::Coverage;
+use super::crash::{Crash, StateKey};
+use super::lineup::Candidate;
+use super::setup::Suppression;
+
+#[derive(Default)]
+pub(super) struct Tally {
+    power_cuts: BTreeSet<StateKey>,
+    /// The acknowledgements that were followed by one of these, counted from 0.
+    acknowledgements: BTreeSet<usize>,
+    /// The states that passed, if the caller wants them, and the crashes of the first ones.
+    passed: BTreeSet<StateKey>,
+    sound: Vec<(Crash, usize)>,
+    suppressed: BTreeSet<StateKey>,
+    has_undecided: bool,
+}
+
+impl Tally {
+    pub fn suppress(&mut self, state: StateKey, why: Suppression) {
+        self.suppressed.insert(state);
+        self.has_undecided |= why == Suppression::Undecided;
+    }
+
+    pub fn count(&mut self, state: &Candidate, has_passed: bool, options: &Options) {
+        let (key, max) = (state.key, options.sound_max);
+        if state.is_power_cut {
+            self.power_cuts.insert(key);
+            let latest = state.moment().promised.checked_sub(1);
+            self.acknowledgements.extend(latest);
+        }
+        if has_passed && max > 0 && self.passed.insert(key) && self.sound.len() < max {
+            self.sound
+                .push((state.crash(options.profile), key.promised));
+        }
+    }
+
+    /// The coverage, the crashes that passed, and the number of suppressed states.
+    pub fn finish(self, acknowledgements: usize) -> (Coverage, Vec<(Crash, usize)>, u64) {
+        let mut coverage = Coverage::new(acknowledgements, self.acknowledgements.into_iter());
+        coverage.power_cut_states = self.power_cuts.len() as u64;
+        if self.has_undecided {
+            coverage.leave_out(
+                "crashes while the files are first written: the check fails on them, but also on \
+                 the files from before the start; make it accept those",
+            );
+        }
+        if self.passed.len() > self.sound.len() {
+            let max = self.sound.len();
+            coverage.leave_out(format!("second crashes after all but {max} states"));
+        }
+        (coverage, self.sound, self.suppressed.len() as u64)
+    }
+}
