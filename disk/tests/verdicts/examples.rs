@@ -416,7 +416,13 @@ fn a_failure_that_only_posix_permits_leaves_the_search_complete() {
         explained.proof.is_some() && coverage.is_complete(),
         "{coverage:?}"
     );
-    assert!(coverage.extras_left_out[0].contains("test again"));
+    let in_both = explained
+        .findings
+        .iter()
+        .find(|found| found.profile == Profile::POSIX_WORST);
+    let in_both = in_both.expect("a finding");
+    assert_eq!(&*in_both.missing[0].path, "dir");
+    is_true(&program.recording, in_both, &passes, &mut Reached::new()).unwrap();
 }
 
 #[test]
@@ -539,4 +545,38 @@ fn a_recorded_failed_sync_follows_the_rule_of_the_profile() {
             "{profile}"
         );
     }
+}
+
+#[test]
+fn a_write_back_in_a_crash_id_follows_the_profile_and_must_fit_the_recording() {
+    let mut program = Program::default();
+    program.append("log", b'a', 600).append("log", b'b', 600);
+    let left = |id: &str| CrashState::of(&program.recording, &id.parse().unwrap());
+    let len = |id: &str| read(&left(id).unwrap().disk, "log").len();
+    assert_eq!((len("3-1-2"), len("3-1-2+2f1")), (0, 600));
+    // Only a journal persists the entry with the file.
+    assert_eq!((len("3-0-2+2f1"), len("3-0-2+2f1@posix-worst")), (600, 0));
+    assert_eq!(len("3-0-2+2f1+2d0@posix-worst"), 600);
+    for wrong in ["3+9f1", "3+2f9", "3+2o1", "3+2m1"] {
+        assert!(left(wrong).is_err(), "{wrong}");
+    }
+}
+
+#[test]
+fn a_disk_whose_scratch_file_cannot_be_read_shows_no_zeros() {
+    let mut program = Program::default();
+    program.existing("old", 1 << 20);
+    let scratch = tempfile::tempfile().unwrap();
+    let file = DataFile::new(scratch.try_clone().unwrap());
+    file.append(&std::mem::take(&mut program.recording.data))
+        .unwrap();
+    let recording = BackedRecording::new(program.recording, file.into(), u64::MAX);
+    let disk = prepare(&recording, Profile::EXT4_ORDERED).unwrap().fork();
+    scratch.set_len(0).unwrap();
+    // The second read finds the sectors in memory.
+    for _ in 0..2 {
+        let error = disk.boot().read("old".as_ref()).map(drop).unwrap_err();
+        assert!(error.to_string().contains("cannot read the scratch file"));
+    }
+    assert!(std::panic::catch_unwind(|| disk.cached_files()).is_err());
 }

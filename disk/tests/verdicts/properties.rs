@@ -5,7 +5,9 @@ use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 
 use afterimage_disk::disk::SimFs;
-use afterimage_disk::explain::{Checkpoint, Kind, Options, SearchOutcome, resume_search};
+use afterimage_disk::explain::{
+    Checkpoint, CrashState, Kind, Options, SearchOutcome, resume_search,
+};
 use afterimage_disk::recording::{Outline, Recording};
 use afterimage_disk::rng::{SimRng, hash};
 
@@ -80,6 +82,44 @@ fn the_verdict_on_an_arbitrary_check_is_that_of_the_naive_enumeration() {
             .iter()
             .try_for_each(|found| is_true(&recording, found, &passes, reached))
     });
+}
+
+#[test]
+fn every_crash_id_gives_the_very_files_that_failed() {
+    const WRITE_BACK: &str = "a crash ID with a write-back";
+    for_each_case(
+        Property::CrashIds,
+        &[(WRITE_BACK, 1..=30)],
+        |case, reached| {
+            let recording = case.recording(NAMES, false);
+            // Only a loss fails, so no kill window hides the states after it.
+            let moments = naive::moments(&recording, case.profile);
+            let kills = Vec::from_iter(moments.iter().map(|moment| files(&moment.disk)));
+            let passes = |disk: &SimFs, acks: usize| {
+                !hash(&[case.seed, disk.image_hash(), acks as u64]).is_multiple_of(6)
+                    || kills.contains(&files(disk))
+            };
+            let check = Check {
+                is_verbose: true,
+                ..Check::new(&passes)
+            };
+            let options = Options {
+                then_posix: true,
+                ..on(case.profile)
+            };
+            for found in check.search(&recording, options).explained.findings {
+                let id = found.crash.to_string();
+                reached.extend(id.contains('+').then_some(WRITE_BACK));
+                let CrashState { disk, promised } =
+                    CrashState::of(&recording, &id.parse()?).unwrap();
+                let is_same = format!("{:x}", disk.image_hash()) == found.says;
+                ensure(is_same && !passes(&disk, promised), || {
+                    format!("{id} gives other files")
+                })?;
+            }
+            Ok(())
+        },
+    );
 }
 
 /// Whether anything is found, and what is to be synced, with the files called as in `NAMES`.

@@ -8,7 +8,7 @@ use std::ops::{Range, RangeInclusive};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::case::Case;
-use super::known::KNOWN_FAILURES;
+use super::known::REGRESSIONS;
 
 /// The default. Fewer cases are for looking at a failure, and need not meet the bounds.
 const CASES: u64 = 96;
@@ -22,6 +22,7 @@ pub enum Property {
     Explanations,
     Stopped,
     Resumed,
+    CrashIds,
 }
 
 /// What one case has reached, and why it left out a part of the property.
@@ -57,13 +58,12 @@ pub fn for_each_case(
         let result = catch_unwind(AssertUnwindSafe(|| holds(case, reached)));
         result.unwrap_or_else(|_| Err("a panic, see above".to_owned()))
     };
-    let known = KNOWN_FAILURES
-        .iter()
-        .filter(|known| known.property == property);
-    let known = BTreeMap::from_iter(known.map(|known| (known.seed, known)));
     let (seeds, mut errors) = (seeds(), Vec::new());
+    let known = REGRESSIONS
+        .iter()
+        .filter(|(of, seed)| *of == property && !seeds.contains(seed));
     let mut counts = BTreeMap::from_iter(bounds.iter().map(|(what, _)| (*what, 0u64)));
-    for seed in seeds.clone().filter(|seed| !known.contains_key(seed)) {
+    for seed in seeds.clone().chain(known.map(|(_, seed)| *seed)) {
         let (case, mut reached) = (Case::of(seed), Reached::new());
         if let Err(what) = run(&case, &mut reached) {
             let (case, small) = shrink(case, what.clone(), |case| run(case, &mut Reached::new()));
@@ -75,16 +75,8 @@ pub fn for_each_case(
         for what in reached {
             *counts
                 .get_mut(what)
-                .unwrap_or_else(|| panic!("{what:?} has no bound")) += 1;
-        }
-    }
-    for (seed, known) in known {
-        let result = run(&Case::of(seed), &mut Reached::new());
-        if !result.as_ref().is_err_and(|what| what.contains(known.says)) {
-            let cause = known.cause;
-            errors.push(format!(
-                "known.rs lists seed {seed} ({cause}), but it gives {result:?}"
-            ));
+                .unwrap_or_else(|| panic!("{what:?} has no bound")) +=
+                u64::from(seeds.contains(&seed));
         }
     }
     let cases = seeds.end - seeds.start;

@@ -1,6 +1,6 @@
 //! Tests what findings say, by replays that use no code of the search.
 
-use afterimage_disk::disk::Profile;
+use afterimage_disk::disk::{Part, Profile};
 use afterimage_disk::explain::{CrashState, Finding, Kind};
 use afterimage_disk::recording::Recording;
 
@@ -23,7 +23,7 @@ pub fn is_true(
 ) -> Result<(), String> {
     let (crash, kind) = (&found.crash, found.kind_name());
     assert_eq!(crash, &found.smallest);
-    assert!([found.profile, Profile::POSIX_WORST].contains(&crash.profile));
+    assert_eq!(crash.profile, found.profile);
     let state = CrashState::of(recording, &crash.to_string().parse().unwrap()).unwrap();
     ensure(!passes(&state.disk, state.promised), || {
         format!("{crash} ({kind}) passes")
@@ -62,7 +62,11 @@ pub fn is_true(
         return Ok(());
     }
     reached.insert(UNPREVENTABLE);
-    reached.extend((!crash.garbage.is_empty()).then_some(GARBAGE));
+    let shows_garbage = crash
+        .garbage
+        .iter()
+        .any(|it| matches!(it.part, Part::Garbage(_)));
+    reached.extend(shows_garbage.then_some(GARBAGE));
     let synced = (0..crash.at).flat_map(|event| {
         let sync = (!is_within_write_back(recording, event)).then_some(Action::SyncAll);
         sync.into_iter().chain([Action::Play(event)])
