@@ -61,8 +61,8 @@ impl DataFile {
         self.verify()
     }
 
-    /// Fails once any read has. A simulated disk can't return that error: it would be a fault of the
-    /// simulation. So whoever draws a conclusion from the disk's bytes asks here afterwards.
+    /// Fails once any read has. A simulated disk also loads bytes where it can return no error, as
+    /// in a power cut. So whoever draws a conclusion from its bytes asks here afterwards.
     pub(crate) fn verify(&self) -> io::Result<()> {
         let failed = |error| io::Error::other(format!("cannot read the scratch file: {error}"));
         self.read_error.get().map(failed).map_or(Ok(()), Err)

@@ -83,7 +83,8 @@ impl SimFs {
     /// [`Entry::id`]. Runs longer than `max` bytes are split between sectors. The last one is cut
     /// at the end of the file.
     ///
-    /// `visit` may use this disk. If it breaks, its value is returned.
+    /// `visit` may use this disk. If it breaks, its value is returned. Bytes that a scratch file
+    /// does not give are left out, so ask [`SimFs::verify_bytes`] afterwards.
     ///
     /// # Panics
     ///

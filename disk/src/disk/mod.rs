@@ -333,6 +333,10 @@ impl SimFs {
     }
 
     /// What would be left of each file if all pending effects were lost.
+    ///
+    /// # Panics
+    ///
+    /// If [`SimFs::verify_bytes`] fails.
     pub fn durable_files(&self) -> BTreeMap<String, Vec<u8>> {
         let state = self.disk.state();
         files(&state, &state.names.disk, |file| {
@@ -342,6 +346,10 @@ impl SimFs {
     }
 
     /// What a process reads now.
+    ///
+    /// # Panics
+    ///
+    /// If [`SimFs::verify_bytes`] fails.
     pub fn cached_files(&self) -> BTreeMap<String, Vec<u8>> {
         let state = self.disk.state();
         files(&state, &state.names.cache, |file| {
@@ -378,5 +386,7 @@ fn files(
     content: impl Fn(&inode::Inode) -> Vec<u8>,
 ) -> BTreeMap<String, Vec<u8>> {
     let with_content = |(path, inode)| (path, content(state.file(inode)));
-    names.files().into_iter().map(with_content).collect()
+    let files = names.files().into_iter().map(with_content).collect();
+    state.verify_bytes().expect("the contents are unknown");
+    files
 }

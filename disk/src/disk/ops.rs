@@ -29,6 +29,7 @@ impl State {
         file.check_read(offset, len)
             .map_err(|bad| attempt.unreadable(bad))?;
         let read = file.read(&mut buf[..len], offset);
+        self.verify_bytes()?;
         attempt.len = read as u64;
         Ok(read)
     }

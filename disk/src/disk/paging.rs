@@ -15,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::SimFs;
 use super::group::{GROUP, GROUP_BYTES, Group, Sectors};
 use super::image::{Image, SECTOR, SectorData, pieces};
+use super::state::State;
 use super::write_back::Undo;
 use crate::data_file::DataFile;
 
@@ -141,7 +142,23 @@ fn groups_of(bytes: &Range<u64>) -> Range<u32> {
     number(bytes.start / GROUP_LEN)..number(bytes.end.div_ceil(GROUP_LEN))
 }
 
+impl State {
+    pub(super) fn verify_bytes(&self) -> io::Result<()> {
+        self.scratch.as_ref().map_or(Ok(()), |file| file.verify())
+    }
+}
+
 impl SimFs {
+    /// Fails once the scratch file of a [`BackedRecording`](crate::recording::BackedRecording) that
+    /// this disk was played from could not be read. So does each read of a file on the disk.
+    pub fn verify_bytes(&self) -> io::Result<()> {
+        self.disk.state().verify_bytes()
+    }
+
+    pub(crate) fn page_from(&self, pager: &Pager) {
+        self.disk.state().scratch = Some(pager.file.clone());
+    }
+
     /// Gives a new file its durable content. Its length must have been set, and is synced later.
     pub(crate) fn fill(&self, inode: u64, extents: &Extents, pager: &Pager) -> io::Result<()> {
         let image = pager.image(extents)?;

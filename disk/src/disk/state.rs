@@ -17,6 +17,7 @@ use super::profile::Profile;
 use super::tree::{Name, ROOT};
 use super::trigger::Armed;
 use super::{Capture, OpRecord};
+use crate::data_file::DataFile;
 use crate::rng::Ratio;
 
 #[derive(Debug, Default)]
@@ -62,6 +63,8 @@ pub(super) struct State {
     pub is_journal_aborted: bool,
     /// See [`super::SimFs::limit_refusals`].
     pub refusals_left: Option<u32>,
+    /// Where the contents that are not in memory are: see `paging.rs`.
+    pub scratch: Option<Arc<DataFile>>,
     /// See `write_back.rs`.
     pub has_written_back: bool,
     /// The faults and the power cut that are scheduled for future operations.
@@ -148,6 +151,7 @@ impl State {
             capturing: false,
             captures: Vec::new(),
             names: self.names.clone(),
+            scratch: self.scratch.clone(),
             mounts: self.mounts.clone(),
             attributes: self.attributes.clone(),
             inodes: self.inodes.clone(),

@@ -43,11 +43,11 @@ pub(super) fn losses(events: &Events<'_>, cause: &Cause) -> io::Result<Vec<Loss>
         let (path, state) = if parts.contains(&Part::Name) {
             damage.of_entry(event)
         } else {
-            damage.of_content(event, &parts)
+            damage.of_content(event, &parts)?
         };
-        Loss { event, path, state }
+        Ok(Loss { event, path, state })
     });
-    Ok(lost.collect())
+    lost.collect()
 }
 
 struct Damage<'s> {
@@ -91,7 +91,7 @@ impl Damage<'_> {
     }
 
     /// For an event that changed the bytes or the length of a file, and lost these parts.
-    fn of_content(&self, event: usize, parts: &[Part]) -> (Arc<str>, &'static str) {
+    fn of_content(&self, event: usize, parts: &[Part]) -> io::Result<(Arc<str>, &'static str)> {
         let op = self.events.op(event);
         let step = self.events.step(event);
         let last_name = op
@@ -106,7 +106,7 @@ impl Damage<'_> {
             } else {
                 "is missing"
             };
-            return (last_name, state);
+            return Ok((last_name, state));
         };
         let len = match entry.kind {
             Kind::File { len, .. } => len,
@@ -122,15 +122,14 @@ impl Damage<'_> {
                 "shows old bytes of a deleted file"
             }
             Op::Write { offset, data, .. } => {
-                let written = self.events.recording().bytes(data);
-                let written = &*written.expect("the write was played");
+                let written = &*self.events.recording().bytes(data)?;
                 let left = self.after.bytes_at(entry.id, *offset, written.len());
                 state_of_write(*offset, written, &left, step.in_place)
             }
             _ if loses_length => "has its old length",
             _ => "has its old bytes",
         };
-        (entry.path.as_str().into(), state)
+        Ok((entry.path.as_str().into(), state))
     }
 }
 

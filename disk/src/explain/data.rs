@@ -18,6 +18,7 @@ use super::teller::Teller;
 use super::text::Report;
 use super::timeline::ReplayedDisk;
 use crate::disk::Part;
+use crate::recording::backed::verify_bytes;
 use crate::recording::{Op, named, short};
 
 impl Report<'_> {
@@ -34,6 +35,7 @@ impl Report<'_> {
             .collect();
         let findings = self.findings.iter().map(|found| finding(&teller, found));
         let findings = findings.collect::<io::Result<Vec<Value>>>()?;
+        verify_bytes(self.recording)?;
         Ok(json!({
             "events": events,
             "stacks": self.recording.stacks,

@@ -44,7 +44,7 @@ pub(super) struct Store {
 
 /// A [`Recording`] whose bytes may be in a file. Read them with [`Recording::bytes`]. A copy of the
 /// `Recording` can be played and saved only as long as this exists. Once a read of the file has
-/// failed, [`Recording::bytes`], saving and searching fail, and a disk shows zeros for those bytes.
+/// failed, [`Recording::bytes`], saving, searching and all reads on its disks fail.
 #[derive(Debug)]
 pub struct BackedRecording {
     recording: Recording,

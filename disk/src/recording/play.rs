@@ -22,6 +22,9 @@ pub fn prepare(recording: &Recording, profile: Profile) -> io::Result<SimFs> {
     }
     let process = disk.process();
     let (mut files, store) = (Files::new(), recording.store()?);
+    if let Some(store) = &store {
+        disk.page_from(&store.pager);
+    }
     for existing in &recording.before {
         let path = Path::new(&existing.path);
         match &existing.node {
