@@ -33,6 +33,7 @@ pub mod std_fs;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::disk::entries::entries_at;
+    pub use crate::explain::timeline::pending_before;
     pub use crate::recording::backed::verify_bytes;
 }
 

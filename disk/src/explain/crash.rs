@@ -2,7 +2,7 @@
 //! form, and the user passes that on the command line to get the same disk state.
 //!
 //! ```text
-//! crash   = events *("-" event [":" event] *part) ["@" profile]
+//! crash   = events *("-" event [":" event] *part) *("+" event target event) ["@" profile]
 //! part    = "n" | "s" | ("p" | "d" | "g") indexes     no part: the whole event is lost
 //! indexes = range *("." range)
 //! range   = index [":" index]                         the first and the last
@@ -13,6 +13,8 @@
 //! the event, see [`Part::PartialSize`]. `d0.2` is the data of the first and third sector that the
 //! event wrote. `g0` is a new sector that shows old bytes of another file. Events count from 0.
 //! `57-12:40s` loses the same part of each event from 12 to 40.
+//! `57-12+9f8` has a write-back right before event 9. Its targets: `f8` is the file of event 8,
+//! `d8` its directory, `o8` the old directory of a move, and `m8` its file between mapped pages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -34,6 +36,17 @@ pub struct Effect {
     pub event: usize,
     pub part: Part,
 }
+
+/// Before `event`, the kernel brought a file or directory of the event `of` to the disk. The profile
+/// treats that like a sync. `target` is an index into [`TARGETS`].
+#[derive(Clone, Copy)]
+pub(super) struct WriteBack {
+    pub event: usize,
+    pub target: usize,
+    pub of: usize,
+}
+
+pub(super) const TARGETS: [char; 4] = ['f', 'd', 'o', 'm'];
 
 /// All that the result of a check depends on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -64,7 +77,8 @@ pub struct Crash {
     pub lost: BTreeSet<Effect>,
     /// Events that were lost as a whole.
     pub lost_events: BTreeSet<usize>,
-    /// New sectors that show old bytes.
+    /// New sectors that show old bytes, as [`Part::Garbage`]. Any other part here stands for a
+    /// write-back before the crash, in a form that is private.
     pub garbage: BTreeSet<Effect>,
 }
 
@@ -115,7 +129,25 @@ impl Crash {
 
     /// The effects that are lost or show garbage.
     pub(super) fn damage(&self) -> impl Iterator<Item = &Effect> {
-        self.lost.iter().chain(&self.garbage)
+        let garbage = self.garbage.iter().filter(|it| it.part.is_garbage());
+        self.lost.iter().chain(garbage)
+    }
+
+    /// The type can get no field for it. `None` if the number of the event is too high.
+    pub(super) fn add_write_back(&mut self, it: WriteBack) -> Option<bool> {
+        let code = u32::try_from(it.of.checked_mul(TARGETS.len())? + it.target).ok()?;
+        let (event, part) = (it.event, Part::Sector(code));
+        Some(self.garbage.insert(Effect { event, part }))
+    }
+
+    pub(super) fn write_backs(&self) -> impl Iterator<Item = WriteBack> {
+        self.garbage.iter().filter_map(|&Effect { event, part }| {
+            let Part::Sector(code) = part else {
+                return None;
+            };
+            let (of, target) = (code as usize / TARGETS.len(), code as usize % TARGETS.len());
+            Some(WriteBack { event, target, of })
+        })
     }
 
     /// The events of which a part is lost or shows garbage.
@@ -169,6 +201,9 @@ impl fmt::Display for Crash {
                 }
             }
         }
+        for WriteBack { event, target, of } in self.write_backs() {
+            write!(f, "+{event}{}{of}", TARGETS[target])?;
+        }
         if self.profile != Profile::EXT4_ORDERED {
             write!(f, "@{}", self.profile)?;
         }
@@ -199,12 +234,17 @@ impl FromStr for Crash {
             Some((numbers, profile)) => (numbers, profile.parse()?),
             None => (text, Profile::EXT4_ORDERED),
         };
-        let mut words = numbers.split('-');
+        let mut write_backs = numbers.split('+');
+        let mut words = write_backs.next().ok_or_else(bad)?.split('-');
         let at = words
             .next()
             .and_then(|at| at.parse().ok())
             .ok_or_else(bad)?;
         let mut crash = Crash::kill(profile, at);
+        for word in write_backs {
+            let write_back = parse_write_back(word).ok_or_else(bad)?;
+            crash.add_write_back(write_back).ok_or_else(bad)?;
+        }
         for word in words {
             let digits_end = word.find(|c: char| !c.is_ascii_digit() && c != ':');
             let (events, mut parts) = word.split_at(digits_end.unwrap_or(word.len()));
@@ -233,6 +273,13 @@ impl FromStr for Crash {
         }
         Ok(crash)
     }
+}
+
+fn parse_write_back(word: &str) -> Option<WriteBack> {
+    let target = TARGETS.iter().position(|letter| word.contains(*letter))?;
+    let (event, of) = word.split_once(TARGETS[target])?;
+    let (event, of) = (event.parse().ok()?, of.parse().ok()?);
+    Some(WriteBack { event, target, of })
 }
 
 fn parse_parts(letter: char, indexes: &str) -> Option<Vec<Part>> {
@@ -310,6 +357,7 @@ mod tests {
         }
         check("57");
         check("57-12");
+        check("57-12g0+3d1+3o1+9f8+11m10@btrfs");
         check("57-12n-13sd0.2g1@posix-worst");
         check("57-12d0:3.5.7:8");
         check("57-12sp0:2d0-13-13n");
@@ -325,6 +373,8 @@ mod tests {
             "57-12x",
             "57-12d",
             "57@zfs",
+            "57+9f",
+            "57+9f4294967295",
             "57-12dé",
             "57-12d4:1",
             "57-12d0:4294967295",

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::crash::{Crash, Effect};
+use super::crash::{Crash, Effect, TARGETS, WriteBack};
 use super::states::SECTOR;
 use crate::disk::Part;
 use crate::recording::{Op, Outline, Recording, Scope, Step};
@@ -84,8 +84,7 @@ impl<'a> Events<'a> {
 
     /// The files or directories to sync so that an effect (a name, length or sector that an event
     /// changed) is durable. A move between two directories gives both, the new one first.
-    pub fn scopes(&self, effect: Effect) -> Vec<Scope> {
-        let Effect { event, part } = effect;
+    pub fn scopes(&self, event: usize, part: Part) -> Vec<Scope> {
         let op = self.op(event);
         if part != Part::Name {
             return op.file().map(Scope::File).into_iter().collect();
@@ -98,6 +97,22 @@ impl<'a> Events<'a> {
         dirs.into_iter().map(|dir| Scope::Dir(dir.into())).collect()
     }
 
+    /// The sync that does what this write-back does. `None` if the events have no such target.
+    pub fn sync_of(&self, WriteBack { event, target, of }: WriteBack) -> Option<(usize, Scope)> {
+        let file = self.recording.events.get(of)?.op.file();
+        let mut dirs = self.scopes(of, Part::Name).into_iter();
+        Some(match TARGETS[target] {
+            'f' => (event, Scope::File(file?)),
+            'd' => (event, dirs.next()?),
+            'o' => (event, dirs.nth(1)?),
+            _ => {
+                let last = [self.recording.events.get(event)?.op.page()?].into();
+                let start = self.recording.written_back_with(event).start;
+                (start, Scope::Pages { file: file?, last })
+            }
+        })
+    }
+
     /// Whether a sync of this scope makes any part of the event durable.
     pub fn is_covered(&self, event: usize, scope: &Scope) -> bool {
         let op = self.op(event);
@@ -105,10 +120,7 @@ impl<'a> Events<'a> {
             Scope::File(file) | Scope::Pages { file, .. } => {
                 changes_content(op) && op.file() == Some(*file)
             }
-            Scope::Dir(_) => {
-                let part = Part::Name;
-                changes_name(op) && self.scopes(Effect { event, part }).contains(scope)
-            }
+            Scope::Dir(_) => changes_name(op) && self.scopes(event, Part::Name).contains(scope),
         }
     }
 }

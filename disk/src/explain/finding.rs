@@ -53,9 +53,7 @@ pub struct Finding {
     pub harmless_after: Option<usize>,
     /// The kind of filesystem on which it was found.
     pub profile: Profile,
-    /// The crash that reproduces it. `says`, `lost` and `fatal` describe this one. It is on
-    /// `profile`, unless that leaves the state only after earlier changes were written back. Then
-    /// it is the crash on `POSIX_WORST` that leaves the same files.
+    /// The crash that reproduces it on `profile`. `says`, `lost` and `fatal` describe this one.
     pub crash: Crash,
     /// The same as `crash`: each failure is shrunk before it is reported.
     pub smallest: Crash,
@@ -162,7 +160,6 @@ impl Finding {
         events: &Events<'_>,
         unordered: &Timeline<'_>,
         cause: Cause,
-        profile: Profile,
         all_syncs: &Syncs,
     ) -> io::Result<Self> {
         // A sync that was added for another cause may also meet a need of this one.
@@ -211,7 +208,7 @@ impl Finding {
             // `kill_window_end` counts the events before the first harmless kill; 0 for no kill.
             harmless_after: cause.kill_window_end.checked_sub(1),
             missing,
-            profile,
+            profile: cause.smallest.crash.profile,
             crash: cause.smallest.crash.clone(),
             smallest: cause.smallest.crash,
             says: cause.smallest.message,

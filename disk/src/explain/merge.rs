@@ -11,9 +11,8 @@ use super::events::{Events, parent};
 use super::finding::Finding;
 use super::places::syncs_for;
 use super::quotes::Quotes;
-use super::replay::make_replayable;
+use super::replay::replayable;
 use super::teller::frame_of;
-use super::timeline::Timeline;
 use super::walker::Subject;
 use crate::disk::Profile;
 use crate::recording::{FileNames, Op, Scope, role};
@@ -56,14 +55,8 @@ impl MergeKey {
     }
 }
 
-/// One finding for each cause, however often it was found. Also returns the profile of each
-/// cause that is left out, because its files can't be written out until the missing syncs are
-/// added.
-pub(super) fn findings(
-    subject: Subject<'_>,
-    chosen: &Timeline<'_>,
-    causes: Vec<Cause>,
-) -> io::Result<(Vec<Finding>, Vec<Profile>)> {
+/// One finding for each cause, however often it was found.
+pub(super) fn findings(subject: Subject<'_>, causes: Vec<Cause>) -> io::Result<Vec<Finding>> {
     let (events, quotes) = (subject.events, Quotes::new(&subject.verdicts.repeats()));
     let examples = |cause| quotes.examples(events, cause);
     let causes = Vec::from_iter(causes.into_iter().flat_map(examples));
@@ -91,36 +84,19 @@ pub(super) fn findings(
         }
         let key = MergeKey::of(events, &cause);
         match shown.iter_mut().find(|(other, _)| *other == key) {
-            Some((_, known)) => merge(known, cause, chosen.profile, &quotes),
+            Some((_, known)) => merge(known, cause, subject.options.profile, &quotes),
             None => shown.push((key, cause)),
         }
     }
     let all_syncs = syncs_for(shown.iter().flat_map(|(_, cause)| &cause.needs));
-    let (mut findings, mut left_out) = (Vec::new(), Vec::new());
-    let mut has_sync = false;
+    let mut findings = Vec::new();
     for (_, mut cause) in shown {
-        let profile = cause.smallest.crash.profile;
-        let timeline = if profile == chosen.profile {
-            chosen
-        } else {
-            subject.unordered
-        };
-        if !make_replayable(subject, timeline, &mut cause)? && has_sync {
-            left_out.push(profile);
-            continue;
-        }
-        has_sync |= cause.is_missing_sync() && profile == chosen.profile;
-        findings.push(Finding::of(
-            events,
-            subject.unordered,
-            cause,
-            profile,
-            &all_syncs,
-        )?);
+        cause.smallest.crash = replayable(events, &cause)?;
+        findings.push(Finding::of(events, subject.unordered, cause, &all_syncs)?);
     }
     // In the order of the program's operations.
     findings.sort_by_key(|found| found.missing.first().map(|first| first.after));
-    Ok((findings, left_out))
+    Ok(findings)
 }
 
 /// Adds a cause to a known one with the same key. The better example of the two is kept.

@@ -99,7 +99,12 @@ impl<'t> SyncTrial<'t> {
         let mut candidates: Vec<SyncCandidate> = Vec::new();
         for effect in lost.iter().rev() {
             // A move between directories has two scopes: the new directory and the old one.
-            for (scope_index, scope) in self.events.scopes(*effect).into_iter().enumerate() {
+            for (scope_index, scope) in self
+                .events
+                .scopes(effect.event, effect.part)
+                .into_iter()
+                .enumerate()
+            {
                 if candidates.iter().any(|other| other.scope == scope) {
                     continue;
                 }
@@ -127,7 +132,7 @@ impl<'t> SyncTrial<'t> {
                 if ahead.peek().is_some_and(|need| need.before == moment.at) {
                     let effects = moment.pending().into_iter();
                     let unsynced: BTreeSet<Scope> = effects
-                        .flat_map(|effect| self.events.scopes(effect))
+                        .flat_map(|effect| self.events.scopes(effect.event, effect.part))
                         .collect();
                     while let Some(need) = ahead.next_if(|need| need.before == moment.at) {
                         needs.extend(unsynced.contains(&need.scope).then_some(need));

@@ -65,7 +65,7 @@ mod states;
 mod tally;
 mod teller;
 mod text;
-mod timeline;
+pub(crate) mod timeline;
 mod verdicts;
 mod walker;
 mod workers;

@@ -52,7 +52,7 @@ pub(super) fn syncs_for<'a>(needs: impl IntoIterator<Item = &'a Need>) -> Syncs 
 /// The effect `lost` must be durable before event `fatal`, which makes its loss harmful. The
 /// same holds for each pair of events of the same *shapes*: the same operations on similar
 /// files. If one write of `note.tmp` needs a sync before its rename, each such write does.
-/// `scope_index` selects one of `events.scopes(lost)`.
+/// `scope_index` selects one of the scopes of `lost`.
 pub(super) fn needs_everywhere(
     events: &Events<'_>,
     lost: Effect,
@@ -83,7 +83,7 @@ pub(super) fn needs_everywhere(
             }
         }
         if shape(event) == lost_shape {
-            let mut scopes = events.scopes(Effect { event, ..lost }).into_iter();
+            let mut scopes = events.scopes(event, lost.part).into_iter();
             if let Some(scope) = scopes.nth(scope_index) {
                 waiting.insert(scope, (event, event));
             }

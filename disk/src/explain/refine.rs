@@ -254,7 +254,9 @@ impl<'r, 'a> Refiner<'r, 'a> {
         let fatal = shrunk.failure.crash.at.checked_sub(1)?;
         // A sync before `fatal` can't save what `fatal` itself did.
         let earlier = shrunk.blamed.iter().filter(|effect| effect.event != fatal);
-        let lost = BTreeSet::from_iter(earlier.flat_map(|it| self.subject.events.scopes(*it)));
+        let lost = BTreeSet::from_iter(
+            earlier.flat_map(|it| self.subject.events.scopes(it.event, it.part)),
+        );
         let is_late =
             |need: &Need| need.after < fatal && fatal < need.before && lost.contains(&need.scope);
         cause.needs.iter().any(is_late).then_some(fatal)

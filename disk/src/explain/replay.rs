@@ -1,70 +1,65 @@
-//! Makes sure that the crash of a finding fails on the recording as it is, which is what `replay`
-//! plays.
+//! Gives a finding a crash ID that leaves its very files on the recording as it is.
 //!
 //! A failure is found with the syncs of earlier findings in place, and a sync can make a state
-//! possible. On ext4, a new block becomes visible as a whole, but one that a sync has allocated is
-//! overwritten in place and can tear. The kernel's write-back does the same at any time, so the
-//! state is real without the sync, too. The profiles have no timers, though. Such a state is
-//! therefore named by a crash on the unordered disk that leaves the same files.
+//! possible. On ext4, a new block becomes visible as a whole, but one that is on the disk can tear.
+//! The kernel's write-back does the same at any time, so the ID has write-backs for such syncs.
 
 use std::io;
 
 use super::cause::Cause;
-use super::crash::Crash;
+use super::crash::{Crash, TARGETS, WriteBack};
+use super::events::Events;
 use super::timeline::{ReplayedDisk, Syncs, Timeline};
-use super::walker::Subject;
-use crate::disk::{Part, Profile};
+use crate::disk::Part;
+use crate::recording::Scope;
 
-/// Changes the example of `cause`, if it does not fail without the added syncs. Returns whether
-/// it fails without them now.
-pub(super) fn make_replayable(
-    subject: Subject<'_>,
-    timeline: &Timeline<'_>,
-    cause: &mut Cause,
-) -> io::Result<bool> {
-    let (crash, image) = (cause.smallest.crash.clone(), cause.smallest.state.image);
-    if cause.found_with.is_empty() {
-        return Ok(true);
+pub(super) fn replayable(events: &Events<'_>, cause: &Cause) -> io::Result<Crash> {
+    let mut crash = cause.smallest.crash.clone();
+    let mut syncs = Vec::from_iter(cause.found_with.iter().filter(|(at, _)| *at < crash.at));
+    if syncs.is_empty() {
+        return Ok(crash);
     }
-
-    let synced = timeline.moment(&cause.found_with, crash.at)?;
-    // A crash before an added sync among mapped pages loses all pages that follow that sync.
-    let mut pages = crash.at..crash.at;
-    if synced.is_before_page_sync {
-        pages = subject.events.recording().written_back_with(crash.at);
-    }
-    let without_sync = |moment: &ReplayedDisk, mut crash: Crash| {
-        let is_later = |event| pages.contains(&event) && synced.file_of(event).is_none();
-        let pending = moment.pending().into_iter();
-        let later = pending.filter(|it| is_later(it.event) && !it.part.is_garbage());
-        crash.lost.extend(later);
-        Crash {
-            at: pages.end,
-            ..crash
+    let is_same = |crash: &Crash| -> io::Result<bool> {
+        let moment = ReplayedDisk::before(events.recording(), crash)?;
+        Ok(moment.predictor().image(crash) == cause.smallest.state.image)
+    };
+    if events.is_within_write_back(crash.at) {
+        // A crash before an added sync among mapped pages loses all pages that follow that sync.
+        let timeline = Timeline::new(events.recording(), crash.profile)?;
+        let synced = timeline.moment(&cause.found_with, crash.at)?;
+        let mut plain = crash.clone();
+        plain.at = events.recording().written_back_with(crash.at).end;
+        let mut later = timeline.moment(&Syncs::new(), plain.at)?.pending();
+        later.retain(|it| events.op(it.event).page().is_some() && !it.part.is_garbage());
+        later.retain(|it| synced.file_of(it.event).is_none());
+        plain.lost.extend(later);
+        if is_same(&plain)? {
+            return Ok(plain);
         }
-    };
-    let plain = timeline.moment(&Syncs::new(), pages.end)?;
-    let on_plain = without_sync(&plain, crash.clone());
-    if plain.predictor().image(&on_plain) == image {
-        cause.smallest.crash = on_plain;
-        return Ok(true);
     }
-    if let Some(failure) = subject.verdicts.failure_of(&plain, &on_plain) {
-        cause.smallest = failure;
-        return Ok(true);
+    // With all of the syncs it is the crash that was checked. Usually none or the latest will do.
+    let mut count = 1;
+    while !syncs.is_empty() && !is_same(&crash)? {
+        for sync in syncs.split_off(syncs.len().saturating_sub(count)) {
+            add_write_backs(events, &mut crash, sync).expect("a sync is that of an event");
+        }
+        count *= 2;
     }
-    let unordered = subject.unordered.moment(&Syncs::new(), pages.end)?;
-    let mut same = unordered.with_all_lengths(&without_sync(&unordered, synced.resolved(&crash)));
-    same.profile = Profile::POSIX_WORST;
-    // The two disks number the lengths from the middle of a write differently.
-    let lengths = same.lost.iter();
-    let lengths = lengths.filter(|effect| matches!(effect.part, Part::PartialSize(_)));
-    let with_length = lengths.map(|length| same.keeping(|effect| effect == *length));
-    let mut predictor = unordered.predictor();
-    let mut crashes = std::iter::once(same.clone()).chain(with_length);
-    let Some(same) = crashes.find(|crash| predictor.image(crash) == image) else {
-        return Ok(false);
+    Ok(crash)
+}
+
+fn add_write_backs(events: &Events<'_>, crash: &mut Crash, sync: &(usize, Scope)) -> Option<()> {
+    let (event, scope) = (sync.0, &sync.1);
+    let pages = events.recording().written_back_with(event);
+    let is_in_dir = |of| events.scopes(of, Part::Name).contains(scope);
+    let of = (0..pages.end).rfind(|of| events.is_covered(*of, scope) || is_in_dir(*of))?;
+    let is_sync = |it: &WriteBack| match (events.sync_of(*it), scope) {
+        (Some((_, Scope::Pages { last: page, .. })), Scope::Pages { last, .. }) => {
+            page.is_subset(last)
+        }
+        (other, _) => other.as_ref() == Some(sync),
     };
-    cause.smallest.crash = same;
-    Ok(true)
+    let all_before = |event| (0..TARGETS.len()).map(move |target| WriteBack { event, target, of });
+    let mut matching = pages.chain([event]).flat_map(all_before).filter(is_sync);
+    matching.try_for_each(|it| crash.add_write_back(it).map(drop))
 }

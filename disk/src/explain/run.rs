@@ -101,17 +101,8 @@ impl<'a> Run<'a> {
                 }
             }
         }
-        let (mut proof, mut coverage) = (run.proof(), run.left_out());
-        let (findings, left_out) = findings(subject, chosen.timeline(), run.causes)?;
-        let what = "a failure that needs the missing syncs: add them, and test again";
-        if left_out.contains(&profile) {
-            proof = None;
-            coverage.leave_out(what);
-        } else if !left_out.is_empty() {
-            coverage
-                .extras_left_out
-                .push(format!("a part of what only POSIX permits: {what}"));
-        }
+        let (proof, coverage) = (run.proof(), run.left_out());
+        let findings = findings(subject, run.causes)?;
         Ok((findings, run.log.passes().collect(), proof, coverage))
     }
 

@@ -118,9 +118,9 @@ impl<'a> Teller<'a> {
         sentences
     }
 
-    /// Says why the crash ID names another profile than the finding, if it does.
+    /// Says that the crash needs a write-back, if it does.
     pub fn write_back(&self, found: &Finding) -> Option<String> {
-        (found.crash.profile != found.profile).then(|| {
+        found.crash.write_backs().next().map(|_| {
             format!(
                 "On {} this happens once earlier changes have reached the disk, by a sync or by \
                  the kernel's write-back.",
@@ -153,7 +153,7 @@ impl<'a> Teller<'a> {
                 "UNEXPLAINED: it is not known whether an fsync prevents this. If the search ran out\n\
                  of time, more --time may tell."
             }
-            _ if !found.crash.garbage.is_empty() => {
+            _ if found.crash.damage().any(|it| it.part.is_garbage()) => {
                 "No fsync prevents this. It takes a filesystem that shows the bytes of deleted files\n\
                  in new ones. The code that loads the file can tell them apart if each record\n\
                  names its file (by a random number in the checksum, say)."

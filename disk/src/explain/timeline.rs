@@ -2,11 +2,13 @@
 //!
 //! To find out whether a sync is missing, the recording can be played with additional syncs.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::ops::{ControlFlow, Range};
 
 use super::crash::{Crash, Effect};
+use super::events::Events;
 use crate::disk::{CrashPredictor, Fates, Keep, Part, Profile, SimFs, Unit};
 use crate::recording::{Op, Player, Recording, Scope, prepare};
 
@@ -23,7 +25,7 @@ pub(super) struct Timeline<'a> {
     all_synced_before: Option<usize>,
 }
 
-/// The disk at the moment `at`. Events are played in order, except within a [`WriteBack`].
+/// The disk at the moment `at`. Events are played in order, except for mapped pages around a sync.
 pub(super) struct ReplayedDisk {
     pub at: usize,
     /// The number of lines that had been printed.
@@ -79,11 +81,12 @@ impl<'a> Timeline<'a> {
             origins: imbl::Vector::new(),
         };
         let mut syncs = syncs.iter().peekable();
-        let mut write_back = WriteBack::default();
+        // The recorded order of mapped pages is arbitrary. Those that an added sync is to precede
+        // are played `late`, after the `early` ones and the sync.
+        let (mut early, mut page_syncs, mut late) = (VecDeque::new(), Vec::new(), VecDeque::new());
         for at in 0..range.end {
             moment.at = at;
-            moment.is_before_page_sync =
-                write_back.before_syncs.is_empty() && !write_back.syncs.is_empty();
+            moment.is_before_page_sync = early.is_empty() && !page_syncs.is_empty();
             if range.contains(&at) && visit(&moment).is_break() {
                 break;
             }
@@ -93,23 +96,25 @@ impl<'a> Timeline<'a> {
             if self.all_synced_before == Some(at) {
                 moment.disk.unnumbered(|| player.play(&Op::SyncAll))?;
             }
-            let mut page_syncs = Vec::new();
+            let mut last_pages = BTreeSet::new();
             while let Some((_, scope)) = syncs.next_if(|(before, _)| *before <= at) {
                 match scope {
-                    Scope::Pages { .. } => page_syncs.push(scope),
+                    Scope::Pages { last, .. } => {
+                        page_syncs.push(scope);
+                        last_pages.extend(last.iter().copied().map(Some));
+                    }
                     _ => moment.disk.unnumbered(|| player.sync(scope))?,
                 }
             }
-            // A page sync belongs between two pages of a memory map, so `write_back` places it. It
-            // is listed at the first event of its write-back, so the previous one is finished.
-            if !page_syncs.is_empty() {
-                write_back = WriteBack::of(self.recording, at, page_syncs);
+            if !last_pages.is_empty() {
+                let is_late =
+                    |it: &usize| last_pages.contains(&self.recording.events[*it].op.page());
+                (late, early) = self.recording.written_back_with(at).partition(is_late);
             }
-            // `played` is `at`, unless a page sync reorders the events of a write-back.
-            let (syncs_before, played) = write_back.next(at);
-            for scope in syncs_before {
+            for scope in page_syncs.extract_if(.., |_| early.is_empty()) {
                 moment.disk.unnumbered(|| player.sync(scope))?;
             }
+            let played = early.pop_front().or_else(|| late.pop_front()).unwrap_or(at);
             let event = &self.recording.events[played];
             moment.promised += usize::from(event.op.is_print());
             player.play_event(played).map_err(|error| {
@@ -173,7 +178,11 @@ impl CrashState {
 impl ReplayedDisk {
     /// The disk right before the crash that an ID names.
     pub fn before(recording: &Recording, crash: &Crash) -> io::Result<Self> {
-        Timeline::new(recording, crash.profile)?.moment(&Syncs::new(), crash.at)
+        let events = LazyCell::new(|| Events::of(recording));
+        let sync_of = |it| events.sync_of(it).filter(|(before, _)| *before < crash.at);
+        let syncs = crash.write_backs().map(sync_of).collect::<Option<Syncs>>();
+        let misfit = || io::Error::new(io::ErrorKind::InvalidInput, "no such write-back");
+        Timeline::new(recording, crash.profile)?.moment(&syncs.ok_or_else(misfit)?, crash.at)
     }
 
     /// A copy that later events do not change.
@@ -280,43 +289,7 @@ impl Predictor {
     }
 }
 
-/// Pages of memory maps that the kernel wrote back together. Their recorded order is arbitrary, so
-/// they are split into those to play before and after the added syncs, as indexes of events.
-#[derive(Default)]
-struct WriteBack<'a> {
-    before_syncs: VecDeque<usize>,
-    syncs: Vec<&'a Scope>,
-    after_syncs: VecDeque<usize>,
-}
-
-impl<'a> WriteBack<'a> {
-    /// The pages that are written back from this event on, with these syncs among them.
-    fn of(recording: &Recording, event: usize, syncs: Vec<&'a Scope>) -> Self {
-        let comes_after_sync = |event: &usize| {
-            let Some(page) = recording.events[*event].op.page() else {
-                return false;
-            };
-            syncs.iter().any(|scope| match scope {
-                // `last` has the pages that must be written after this sync.
-                Scope::Pages { last, .. } => last.contains(&page),
-                _ => false,
-            })
-        };
-        let pages = recording.written_back_with(event);
-        let (after_syncs, before_syncs) = pages.partition(comes_after_sync);
-        WriteBack {
-            before_syncs,
-            syncs,
-            after_syncs,
-        }
-    }
-
-    /// Returns the syncs to make now, and the event to play next in place of `event`.
-    fn next(&mut self, event: usize) -> (Vec<&'a Scope>, usize) {
-        if let Some(first) = self.before_syncs.pop_front() {
-            return (Vec::new(), first);
-        }
-        let syncs = std::mem::take(&mut self.syncs);
-        (syncs, self.after_syncs.pop_front().unwrap_or(event))
-    }
+/// What a power cut may lose at the moment of this crash.
+pub fn pending_before(recording: &Recording, crash: &Crash) -> io::Result<Vec<Effect>> {
+    Ok(ReplayedDisk::before(recording, crash)?.pending())
 }

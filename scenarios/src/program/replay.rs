@@ -8,11 +8,11 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use afterimage_disk::__private::verify_bytes;
-use afterimage_disk::disk::Profile;
+use afterimage_disk::__private::{pending_before, verify_bytes};
+use afterimage_disk::disk::{Part, Profile};
 use afterimage_disk::explain::{Crash, CrashState, Effect};
 use afterimage_disk::lines::printable;
-use afterimage_recorder::recording::{Player, Recording, named, prepare};
+use afterimage_recorder::recording::{Recording, named};
 use afterimage_recorder::{Limits, lay_out_without_set_id};
 
 use super::{change_disks, load};
@@ -75,14 +75,21 @@ pub fn replay(
 
 /// Why the crash can't be one of this recording: it loses something that is not pending.
 fn misfit(recording: &Recording, crash: &Crash) -> io::Result<Option<String>> {
-    if crash.is_kill() {
+    let is_garbage = |of: &&Effect| matches!(of.part, Part::Garbage(_));
+    let parts = || {
+        crash
+            .lost
+            .iter()
+            .chain(crash.garbage.iter().filter(is_garbage))
+    };
+    if parts().next().is_none() && crash.lost_events.is_empty() {
         return Ok(None);
     }
-    let on_profile = pending(recording, crash.profile, crash.at)?;
+    let on_profile = BTreeSet::from_iter(pending_before(recording, crash)?);
     // A report may have a loss that was shrunk on posix-worst, of which only a part does the harm.
-    let mut anywhere = pending(recording, Profile::POSIX_WORST, crash.at)?;
+    let unordered = Crash::kill(Profile::POSIX_WORST, crash.at);
+    let mut anywhere = BTreeSet::from_iter(pending_before(recording, &unordered)?);
     anywhere.extend(&on_profile);
-    let parts = || crash.lost.iter().chain(&crash.garbage);
     let has_event = |all: &BTreeSet<Effect>, event| all.iter().any(|of| of.event == event);
     let mut events = crash.lost_events.iter().copied();
     // An ID may list more parts of an event than it has, as long as one of them exists.
@@ -102,24 +109,4 @@ fn misfit(recording: &Recording, crash: &Crash) -> io::Result<Option<String>> {
     let loses_any = parts().any(|part| on_profile.contains(part))
         || events.any(|event| has_event(&on_profile, event));
     Ok((!loses_any).then(|| format!("what it loses is durable by then on {}", crash.profile)))
-}
-
-/// What a power cut after this many events may lose.
-fn pending(recording: &Recording, profile: Profile, at: usize) -> io::Result<BTreeSet<Effect>> {
-    let disk = prepare(recording, profile)?.fork();
-    let mut player = Player::new(recording, &disk)?;
-    disk.record_ops(true);
-    // The disk numbers its mutating operations from 1.
-    let mut event_of_op = Vec::new();
-    for event in 0..at {
-        player.play_event(event)?;
-        let ops = disk.take_ops().into_iter();
-        event_of_op.extend(ops.filter(|op| op.kind.mutates()).map(|_| event));
-    }
-    let units = disk.pending().into_iter();
-    let effects = units.map(|unit| Effect {
-        event: event_of_op[unit.op.n as usize - 1],
-        part: unit.part,
-    });
-    Ok(effects.collect())
 }
