@@ -13,6 +13,7 @@ use super::places::{Need, needs_between_pages, needs_everywhere, syncs_for};
 use super::timeline::Timeline;
 use super::verdicts::Verdicts;
 use super::walker::Walker;
+use crate::disk::Part;
 use crate::recording::{FileId, Scope};
 
 pub(super) struct SyncTrial<'t> {
@@ -58,8 +59,21 @@ impl<'t> SyncTrial<'t> {
             }
             return Ok(());
         }
-        // First the losses that do the harm, then also those that the filesystem forces.
-        for mut lost in [cause.blamed.clone(), Vec::from_iter(crash.lost)] {
+        // The loss of a new file's data may count as the repeat of a known failure. A sync of the
+        // directory would then seem to be enough, and save an empty file.
+        let file = |effect: &Effect| self.events.op(effect.event).file();
+        let names = Vec::from_iter(cause.blamed.iter().filter(|it| it.part == Part::Name));
+        let mut data = Vec::from_iter(crash.lost.iter().copied());
+        data.retain(|it| it.part != Part::Name && names.iter().any(|name| file(name) == file(it)));
+        if !data.is_empty() {
+            let moment = self.timeline.moment(&cause.found_with, crash.at)?;
+            let only_data = crash.keeping(|effect| !data.contains(&effect));
+            if self.verdicts.failure_of(&moment, &only_data).is_none() {
+                data.clear();
+            }
+        }
+        // Then the losses that do the harm, and last also those that the filesystem forces.
+        for mut lost in [data, cause.blamed.clone(), Vec::from_iter(crash.lost)] {
             lost.retain(|effect| effect.event < step.start);
             if !cause.is_missing_sync() && self.verdicts.go_on() {
                 self.look_for_sync(cause, step.start, &lost)?;
