@@ -11,7 +11,7 @@ use crate::recording::Scope;
 pub(super) struct Cause {
     /// The failure with the smallest loss that does harm, at the first moment at which it does.
     pub smallest: FailedState,
-    /// The lost effects that do the harm.
+    /// The lost effects that do the harm. A filesystem may lose later, unrelated ones with them.
     pub blamed: Vec<Effect>,
     /// The syncs of earlier causes, which were in place in that failure.
     pub found_with: Syncs,

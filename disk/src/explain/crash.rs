@@ -94,23 +94,6 @@ impl Crash {
         }
     }
 
-    /// The crash that keeps each of the pending effects whose `kept` is true.
-    pub(super) fn of_choice(
-        profile: Profile,
-        at: usize,
-        effects: &[Effect],
-        kept: &[bool],
-    ) -> Self {
-        let mut crash = Crash::kill(profile, at);
-        for (effect, kept) in effects.iter().zip(kept) {
-            // Garbage, a new sector that shows the old bytes of its block, goes wrong if kept.
-            if *kept == effect.part.is_garbage() {
-                crash.add(*effect);
-            }
-        }
-        crash
-    }
-
     /// Makes this effect go wrong: it is lost or, if it is garbage, it shows.
     pub(super) fn add(&mut self, effect: Effect) {
         match effect.part {

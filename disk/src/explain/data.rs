@@ -7,12 +7,11 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::crash::{Crash, Effect};
+use super::crash::Crash;
 use super::damage::Loss;
-use super::file_changes::FileChanges;
+use super::file_changes::file_changes;
 use super::finding::Finding;
 use super::teller::Teller;
 use super::text::Report;
@@ -30,9 +29,8 @@ impl Report<'_> {
     /// If the recording can't be played.
     pub fn data(&self) -> io::Result<Value> {
         let teller = Teller::new(self.recording);
-        let events: Vec<ShownEvent> = (self.recording.kinds().into_iter().enumerate())
-            .map(|(index, kind)| ShownEvent::of(&teller, index, kind))
-            .collect();
+        let kinds = self.recording.kinds().into_iter().enumerate();
+        let events = Vec::from_iter(kinds.map(|(index, kind)| event(&teller, index, kind)));
         let findings = self.findings.iter().map(|found| finding(&teller, found));
         let findings = findings.collect::<io::Result<Vec<Value>>>()?;
         verify_bytes(self.recording)?;
@@ -44,69 +42,35 @@ impl Report<'_> {
     }
 }
 
-#[derive(Serialize)]
-struct ShownEvent<'a> {
-    /// The kind of operation.
-    k: &'static str,
-    /// See [`Recording::numbers`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    n: Option<u32>,
-    /// The path. For a printed line, its text.
-    f: String,
-    /// The new name, or where a symbolic link leads.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    to: Option<&'a str>,
-    /// The offset in the file at which it begins.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    at: Option<u64>,
-    /// The number of bytes, or the new length.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    len: Option<u64>,
-    /// The program whose process did it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    p: Option<&'a str>,
-    /// The index of its stack in the recording.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    s: Option<u32>,
-}
-
-impl<'a> ShownEvent<'a> {
-    fn of(teller: &'a Teller<'_>, index: usize, kind: &'static str) -> Self {
-        let event = &teller.recording.events[index];
-        let step = &teller.outline.steps[index];
-        let file = match &event.op {
-            Op::Print { line } => short(line),
-            Op::Rename { from, .. } | Op::Exchange { a: from, .. } => from.clone(),
-            _ => named(&step.path).to_owned(), // "." for the recorded directory
-        };
-        let to = match &event.op {
-            Op::Rename { to, .. } | Op::Exchange { b: to, .. } => Some(&**to),
-            Op::Symlink { target, .. } => Some(&**target),
-            _ => None,
-        };
-        let (offset, len) = match &event.op {
-            Op::Write { offset, data, .. } => (Some(*offset), Some(data.len() as u64)),
-            Op::Allocate { offset, len, .. } | Op::SyncRange { offset, len, .. } => {
-                (Some(*offset), Some(*len))
-            }
-            Op::SetLen { len, .. } => (None, Some(*len)),
-            _ => (None, None),
-        };
-        ShownEvent {
-            k: match &event.op {
-                Op::SyncFailed { .. } => "failed fsync",
-                op if op.page().is_some() => "store", // a write through a memory map
-                _ => kind,
-            },
-            n: step.number,
-            f: file,
-            to,
-            at: offset,
-            len,
-            p: event.process.as_deref(),
-            s: event.stack,
+/// `k` is the kind, `n` the number, `f` the path or the printed line, `p` the program, `s` the stack.
+fn event(teller: &Teller<'_>, index: usize, kind: &str) -> Value {
+    let (event, step) = (
+        &teller.recording.events[index],
+        &teller.outline.steps[index],
+    );
+    let mut shown = json!({
+        "k": if event.op.page().is_some() { "store" } else { kind },
+        "n": step.number,
+        "f": named(&step.path),
+        "p": event.process.as_deref(),
+        "s": event.stack,
+    });
+    let mut own = match &event.op {
+        Op::Print { line } => json!({ "f": short(line) }),
+        Op::Rename { from, to } | Op::Exchange { a: from, b: to } => json!({ "f": from, "to": to }),
+        Op::Symlink { target, .. } => json!({ "to": target }),
+        Op::Write { offset, data, .. } => json!({ "at": offset, "len": data.len() }),
+        Op::Allocate { offset, len, .. } | Op::SyncRange { offset, len, .. } => {
+            json!({ "at": offset, "len": len })
         }
-    }
+        Op::SetLen { len, .. } => json!({ "len": len }),
+        Op::SyncFailed { .. } => json!({ "k": "failed fsync" }),
+        _ => json!({}),
+    };
+    let [fields, own] = [&mut shown, &mut own].map(|it| it.as_object_mut().expect("an object"));
+    fields.append(own);
+    fields.retain(|_, value| !value.is_null());
+    shown
 }
 
 fn finding(teller: &Teller<'_>, found: &Finding) -> io::Result<Value> {
@@ -150,7 +114,7 @@ fn finding(teller: &Teller<'_>, found: &Finding) -> io::Result<Value> {
         "story": story,
         "lost": lost,
         "fates": fates(crash, before),
-        "left": FileChanges::between(&before.disk, &before.crashed(crash)),
+        "left": file_changes(&before.disk, &before.crashed(crash)),
     }))
 }
 
@@ -159,16 +123,12 @@ fn finding(teller: &Teller<'_>, found: &Finding) -> io::Result<Value> {
 fn fates(crash: &Crash, before: &ReplayedDisk) -> Vec<(usize, usize, &'static str)> {
     let mut events: BTreeMap<usize, Vec<(Part, bool)>> = BTreeMap::new();
     for effect in before.pending() {
-        let Effect { event, part } = effect;
-        let is_kept = crash.keeps(effect);
-        // A *garbage* part makes a new sector show stale bytes. If the crash keeps it, the data of
-        // the sector is lost. If not, it says nothing about the event.
-        let is_garbage = part.is_garbage();
-        if is_garbage && !is_kept {
-            continue;
+        // Garbage that shows means that the sector's data is lost. Otherwise it says nothing.
+        let (is_kept, is_garbage) = (crash.keeps(effect), effect.part.is_garbage());
+        if is_kept || !is_garbage {
+            let parts = events.entry(effect.event).or_default();
+            parts.push((effect.part, is_kept && !is_garbage));
         }
-        let parts = events.entry(event).or_default();
-        parts.push((part, is_kept && !is_garbage));
     }
     let mut rows: Vec<(usize, usize, &str)> = Vec::new();
     for (event, parts) in events {

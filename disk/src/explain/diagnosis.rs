@@ -6,10 +6,10 @@ use std::ops::ControlFlow;
 
 use super::cause::{Cause, Reason};
 use super::checker::SearchError;
-use super::crash::{Crash, FailedState};
+use super::crash::FailedState;
 use super::missing_sync::SyncTrial;
 use super::places::{Need, syncs_for};
-use super::shrink::{Shrunk, smallest};
+use super::shrink::smallest;
 use super::timeline::Syncs;
 use super::walker::Walker;
 
@@ -25,9 +25,9 @@ pub(super) fn diagnose(
 ) -> io::Result<Option<Cause>> {
     let (events, verdicts) = (walker.subject().events, walker.subject().verdicts);
     let (timeline, syncs) = (walker.timeline(), syncs_for(known));
-    let Shrunk { failure, blamed } = smallest(walker, found, &syncs)?;
-    let excused = walker.excused();
-    if excused.is_routine(&failure) || excused.is_part_of_known(&failure.crash, &blamed) {
+    let mut cause = smallest(walker, found, &syncs)?;
+    let (failure, excused) = (cause.smallest.clone(), walker.excused());
+    if excused.is_routine(&failure) || excused.is_part_of_known(&failure.crash, &cause.blamed) {
         excused.excuse(found, &failure);
         return Ok(None);
     }
@@ -50,7 +50,6 @@ pub(super) fn diagnose(
         excused.excuse(found, &failure);
         return kill_window(walker, &syncs, failure).map(Some);
     }
-    let mut cause = Cause::new(failure, blamed, &syncs);
     SyncTrial::new(walker, known).find_reason(&mut cause)?;
     if !cause.is_missing_sync() {
         walker.excused().excuse(found, &cause.smallest);
@@ -67,8 +66,7 @@ fn kill_window(walker: &mut Walker<'_>, syncs: &Syncs, first: FailedState) -> io
     let (timeline, mut end, mut later) = (walker.timeline(), first.crash.at + 1, Vec::new());
     timeline.walk(syncs, end..events.len() + 1, |moment| {
         if !events.is_within_write_back(moment.at) {
-            let kill = Crash::kill(timeline.profile, moment.at);
-            let Some(failure) = verdicts.failure_of(moment, &kill) else {
+            let Some(failure) = verdicts.failure_of(moment, &moment.kill()) else {
                 return ControlFlow::Break(());
             };
             walker.excused().remember(&failure);

@@ -3,19 +3,25 @@
 use std::ops::Range;
 
 use super::crash::{Crash, Effect, TARGETS, WriteBack};
-use super::states::SECTOR;
-use crate::disk::Part;
-use crate::recording::{Op, Outline, Recording, Scope, Step};
+use crate::disk::{Part, Volume};
+use crate::recording::{FileId, Op, Outline, Recording, Scope, Step};
+
+pub(super) const SECTOR: u64 = 512;
 
 pub(super) struct Events<'a> {
     recording: &'a Recording,
     outline: Outline,
+    disks: Vec<Option<Volume>>,
 }
 
 impl<'a> Events<'a> {
     pub fn of(recording: &'a Recording) -> Self {
-        let outline = Outline::of(recording);
-        Events { recording, outline }
+        Events {
+            recording,
+            outline: Outline::of(recording),
+            // `prepare` reports the error, before any crash point is reached.
+            disks: recording.disks().of_events(recording).unwrap_or_default(),
+        }
     }
 
     pub fn recording(&self) -> &'a Recording {
@@ -28,6 +34,11 @@ impl<'a> Events<'a> {
 
     pub fn op(&self, event: usize) -> &'a Op {
         &self.recording.events[event].op
+    }
+
+    /// The same for all events if there is only one disk.
+    pub fn disk_of(&self, event: usize) -> Option<Volume> {
+        *self.disks.get(event)?
     }
 
     pub fn step(&self, event: usize) -> &Step {
@@ -55,17 +66,20 @@ impl<'a> Events<'a> {
         crash.damage().all(|effect| effect.event >= start)
     }
 
+    /// The file of a write, and its range of bytes.
+    pub fn written(&self, event: usize) -> Option<(FileId, Range<u64>)> {
+        let op @ Op::Write { offset, data, .. } = self.op(event) else {
+            return None;
+        };
+        Some((op.file()?, *offset..offset + data.len() as u64))
+    }
+
     /// Whether `effect` is a sector that `crash` keeps from a later write. Its loss does not show
     /// then, because a sector is written as a whole.
     pub fn is_overwritten(&self, effect: Effect, crash: &Crash) -> bool {
-        let sectors = |event: usize| match self.op(event) {
-            Op::Write {
-                file, offset, data, ..
-            } => {
-                let end = offset + data.len() as u64;
-                Some((file, offset / SECTOR..end.div_ceil(SECTOR)))
-            }
-            _ => None,
+        let sectors = |event| {
+            let (file, bytes) = self.written(event)?;
+            Some((file, bytes.start / SECTOR..bytes.end.div_ceil(SECTOR)))
         };
         let (Part::Sector(index), Some((file, written))) = (effect.part, sectors(effect.event))
         else {

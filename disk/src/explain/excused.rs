@@ -12,8 +12,7 @@ use super::crash::{Crash, Effect, FailedState, StateKey};
 use super::events::Events;
 use super::timeline::ReplayedDisk;
 use super::verdicts::Verdicts;
-use crate::disk::{Class, Part};
-use crate::recording::Op;
+use crate::disk::Class;
 
 /// After this many failures of one [`Likeness`], further ones are not explained.
 const REPEATS_MAX: usize = 3;
@@ -65,10 +64,8 @@ impl<'a> Excused<'a> {
 
     /// Whether this very loss is known to fail by itself.
     fn has_loss(&self, crash: &Crash) -> bool {
-        let known = crash
-            .damaged_events()
-            .first()
-            .and_then(|first| self.harmful.get(first));
+        let first = crash.damaged_events().pop_first();
+        let known = first.and_then(|first| self.harmful.get(&first));
         known.is_some_and(|known| known.iter().any(|(loss, _)| loss == crash))
     }
 
@@ -181,16 +178,11 @@ impl<'a> Excused<'a> {
     /// Whether a record was appended in several writes, and only a later one persisted: say its
     /// body, without its header.
     fn is_torn_end(&self, lost: &[Effect], fatal: usize) -> bool {
-        let Op::Write { file, offset, .. } = self.events.op(fatal) else {
-            return false;
-        };
-        let is_of_record = |Effect { event, part }: &Effect| match self.events.op(*event) {
-            Op::Write {
-                file: lost_file,
-                offset: lost_offset,
-                ..
-            } => lost_file == file && lost_offset <= offset && *part != Part::Name,
-            _ => false,
+        let is_of_record = |effect: &Effect| {
+            let [lost, last] = [effect.event, fatal].map(|event| self.events.written(event));
+            lost.zip(last).is_some_and(|((file, lost), (same, last))| {
+                file == same && lost.start <= last.start
+            })
         };
         !self.events.step(fatal).in_place && lost.iter().all(is_of_record)
     }

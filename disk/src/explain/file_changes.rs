@@ -1,9 +1,10 @@
 //! Compares the files as the program last saw them with the files after a crash. The result goes as
-//! JSON into the HTML page of a failure, whose script expects the `serde` names below.
+//! JSON into the HTML page of a failure, whose script expects these field names.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use serde_json::{Value, json};
 
 use crate::disk::{Entry, Kind, SimFs};
 
@@ -18,52 +19,6 @@ const HEX_MAX: usize = 32;
 /// This many bytes are shown before the first difference.
 const CONTEXT: usize = 16;
 
-/// The files before and after a crash.
-#[derive(Debug, Serialize)]
-pub(super) struct FileChanges {
-    #[serde(rename = "files")]
-    changed: Vec<ChangedFile>,
-    /// If the crash changed nothing: the files that are there.
-    #[serde(rename = "there")]
-    unchanged: Vec<UnchangedFile>,
-    /// How many files are not shown because there are too many.
-    #[serde(rename = "more")]
-    left_out: usize,
-    #[serde(rename = "same")]
-    unchanged_count: usize,
-}
-
-#[derive(Debug, Serialize)]
-struct UnchangedFile {
-    path: String,
-    #[serde(rename = "file")]
-    content: Content,
-}
-
-#[derive(Debug, Serialize)]
-struct ChangedFile {
-    path: String,
-    /// `None`: the path did not exist.
-    #[serde(rename = "saw")]
-    before: Option<Content>,
-    #[serde(rename = "left")]
-    after: Option<Content>,
-}
-
-/// What is shown of one file.
-#[derive(Debug, Serialize)]
-struct Content {
-    /// `file`, or a description such as `a directory`.
-    is: String,
-    len: u64,
-    /// The offset of the first byte that is shown.
-    #[serde(rename = "from")]
-    offset: usize,
-    #[serde(rename = "form")]
-    format: Format,
-    text: String,
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Format {
@@ -72,98 +27,61 @@ enum Format {
     Zeros,
 }
 
-impl FileChanges {
-    /// Compares the disk right before a crash with what the crash left.
-    pub fn between(before: &SimFs, after: &SimFs) -> Self {
-        let (old_entries, new_entries) = (by_path(before), by_path(after));
-        let mut paths: Vec<&String> = old_entries.keys().chain(new_entries.keys()).collect();
-        paths.sort_unstable();
-        paths.dedup();
-        let total = paths.len();
-        paths.retain(|path| {
-            // `Kind::File` includes the length and a content hash, so this compares contents too.
-            let old_kind = old_entries.get(*path).map(|entry| &entry.kind);
-            old_kind != new_entries.get(*path).map(|entry| &entry.kind)
-        });
-        let changed = paths.iter().take(FILES_MAX).map(|&path| {
-            let (old, new) = (old_entries.get(path), new_entries.get(path));
-            let old_bytes = old.map_or(Vec::new(), |entry| first_bytes(before, entry));
-            let new_bytes = new.map_or(Vec::new(), |entry| first_bytes(after, entry));
-            let offset = first_difference(&old_bytes, &new_bytes).saturating_sub(CONTEXT);
-            ChangedFile {
-                path: path.clone(),
-                before: old.map(|entry| Content::of(entry, &old_bytes, offset)),
-                after: new.map(|entry| Content::of(entry, &new_bytes, offset)),
-            }
-        });
-        let mut changes = FileChanges {
-            changed: changed.collect(),
-            unchanged: Vec::new(),
-            left_out: paths.len().saturating_sub(FILES_MAX),
-            unchanged_count: total - paths.len(),
-        };
-        if changes.changed.is_empty() {
-            changes.left_out = total.saturating_sub(FILES_MAX);
-            for entry in new_entries.values().take(FILES_MAX) {
-                changes.unchanged.push(UnchangedFile {
-                    path: entry.path.clone(),
-                    content: Content::of(entry, &first_bytes(after, entry), 0),
-                });
-            }
-        }
-        changes
-    }
-}
-
-impl Content {
-    fn of(entry: &Entry, bytes: &[u8], offset: usize) -> Self {
-        let (is, len) = match &entry.kind {
-            Kind::File { len, .. } => ("file".to_owned(), *len),
-            Kind::Dir => ("a directory".to_owned(), 0),
-            Kind::Symlink { target } => (format!("a link to {target}"), 0),
-            Kind::Fifo => ("a pipe".to_owned(), 0),
-            Kind::Socket => ("a socket".to_owned(), 0),
-        };
-        let shown = |offset: usize| readable(&bytes[offset..bytes.len().min(offset + TEXT_MAX)]);
-        // A file is shown from its beginning if it is short enough to be shown as a whole.
-        let (format, _) = shown(0);
-        let len_max = if format == Format::Hex {
-            HEX_MAX
-        } else {
-            TEXT_MAX
-        };
-        let offset = if bytes.len() <= len_max {
-            0
-        } else {
-            offset.min(bytes.len())
-        };
-        let (format, text) = shown(offset);
-        Content {
-            is,
-            len,
-            offset,
-            format,
-            text,
+/// Compares the disk right before a crash with what the crash left.
+pub(super) fn file_changes(before: &SimFs, after: &SimFs) -> Value {
+    let mut paths: BTreeMap<String, [Option<Entry>; 2]> = BTreeMap::new();
+    for (side, disk) in [before, after].into_iter().enumerate() {
+        for entry in disk.entries() {
+            paths.entry(entry.path.clone()).or_default()[side].replace(entry);
         }
     }
+    // `Kind::File` includes the length and a content hash, so this compares contents too.
+    let kind = |entry: &Option<Entry>| Some(entry.as_ref()?.kind.clone());
+    let (same, changed): (Vec<_>, Vec<_>) = paths
+        .iter()
+        .partition(|(_, [old, new])| kind(old) == kind(new));
+    let files = changed.iter().take(FILES_MAX).map(|(path, [old, new])| {
+        let (saw, left) = (first_bytes(before, old), first_bytes(after, new));
+        let shared = saw.iter().zip(&left).take_while(|(a, b)| a == b).count();
+        let from = shared.saturating_sub(CONTEXT);
+        json!({ "path": path, "saw": content(old, &saw, from), "left": content(new, &left, from) })
+    });
+    // If the crash changed nothing, the page shows the files that are there.
+    let listed = if changed.is_empty() { &same[..] } else { &[] };
+    let there = listed.iter().take(FILES_MAX).map(|(path, [_, new])| {
+        json!({ "path": path, "file": content(new, &first_bytes(after, new), 0) })
+    });
+    json!({
+        "files": Vec::from_iter(files),
+        "there": Vec::from_iter(there),
+        "more": (changed.len() + listed.len()).saturating_sub(FILES_MAX),
+        "same": same.len(),
+    })
 }
 
-fn by_path(disk: &SimFs) -> BTreeMap<String, Entry> {
-    let entries = disk.entries().into_iter();
-    entries.map(|entry| (entry.path.clone(), entry)).collect()
+/// What is shown of one file, if it exists.
+fn content(entry: &Option<Entry>, bytes: &[u8], offset: usize) -> Option<Value> {
+    let (is, len) = match &entry.as_ref()?.kind {
+        Kind::File { len, .. } => ("file".to_owned(), *len),
+        Kind::Dir => ("a directory".to_owned(), 0),
+        Kind::Symlink { target } => (format!("a link to {target}"), 0),
+        Kind::Fifo => ("a pipe".to_owned(), 0),
+        Kind::Socket => ("a socket".to_owned(), 0),
+    };
+    let shown = |offset: usize| readable(&bytes[offset..bytes.len().min(offset + TEXT_MAX)]);
+    // A file is shown from its beginning if it is short enough to be shown as a whole.
+    let is_whole = bytes.len() <= HEX_MAX || bytes.len() <= TEXT_MAX && shown(0).0 != Format::Hex;
+    let offset = if is_whole { 0 } else { offset.min(bytes.len()) };
+    let (format, text) = shown(offset);
+    Some(json!({ "is": is, "len": len, "from": offset, "form": format, "text": text }))
 }
 
 /// The first bytes of a file. Empty for anything else.
-fn first_bytes(disk: &SimFs, entry: &Entry) -> Vec<u8> {
-    let Kind::File { len, .. } = entry.kind else {
-        return Vec::new();
-    };
-    disk.bytes_at(entry.id, 0, len.min(LOADED_MAX) as usize)
-}
-
-fn first_difference(one: &[u8], other: &[u8]) -> usize {
-    let same = one.iter().zip(other).take_while(|(a, b)| a == b);
-    same.count()
+fn first_bytes(disk: &SimFs, entry: &Option<Entry>) -> Vec<u8> {
+    match entry.as_ref().map(|entry| (entry.id, &entry.kind)) {
+        Some((id, Kind::File { len, .. })) => disk.bytes_at(id, 0, LOADED_MAX.min(*len) as usize),
+        _ => Vec::new(),
+    }
 }
 
 /// The format that shows these bytes best, and the bytes in that format.
@@ -216,15 +134,15 @@ mod tests {
                 file.write_all_at(&bytes, 0).unwrap();
                 disk
             });
-            let changes = FileChanges::between(&old, &new);
-            let [file] = &changes.changed[..] else {
+            let changes = file_changes(&old, &new);
+            let [file] = &changes["files"].as_array().unwrap()[..] else {
                 panic!("one file has changed: {changes:?}");
             };
-            let (old, new) = (file.before.as_ref().unwrap(), file.after.as_ref().unwrap());
-            assert_eq!((old.format, new.format), (Format::Hex, Format::Hex));
-            assert_eq!(old.offset, new.offset);
+            let (old, new) = (&file["saw"], &file["left"]);
+            assert_eq!([&old["form"], &new["form"]], ["hex"; 2]);
+            assert_eq!(old["from"], new["from"]);
             assert_ne!(
-                old.text, new.text,
+                old["text"], new["text"],
                 "{len} bytes, of which {difference} differs"
             );
         }

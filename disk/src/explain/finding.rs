@@ -169,8 +169,9 @@ impl Finding {
                 need.added_before == *place || need.after < *place && *place <= need.before
             })
         };
-        let mut missing = Vec::new();
-        if let Some(fatal) = cause.fatal {
+        let (mut missing, mut too_late) = (Vec::new(), None);
+        if let Some(fatal) = cause.fatal.filter(|_| cause.is_missing_sync()) {
+            too_late = late_own_sync(events, unordered, &cause, fatal)?;
             for (scope, lost_event) in &cause.syncs {
                 // `refine.rs` may have moved the need's deadline to an event before the fatal one.
                 let mut needs = cause.needs.iter().filter(|need| need.before < fatal);
@@ -179,10 +180,6 @@ impl Finding {
                 missing.push(missing_sync(events, scope, *lost_event, deadline));
             }
         }
-        let too_late = match (cause.is_missing_sync(), cause.fatal) {
-            (true, Some(fatal)) => late_own_sync(events, unordered, &cause, fatal)?,
-            _ => None,
-        };
         Ok(Finding {
             kind: match cause.reason {
                 Reason::OneSyncMissing | Reason::SyncsMissing => Kind::MissingSync,

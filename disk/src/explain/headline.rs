@@ -1,9 +1,5 @@
 //! Puts a finding into sentences for the HTML report: what is lost, why, and what to do. They are
 //! for people who have never heard of a sync. File names are in backticks.
-//!
-//! Events are indexes into the recording, and `refer` puts one into words. The *fatal* event makes
-//! the loss harmful: a printed promise, or an operation that persisted ahead of the lost one.
-//! A `Missing` sync belongs between the events `after`, whose effect is unsynced, and `before`.
 
 use super::finding::{Finding, Kind, Missing};
 use super::teller::Teller;
@@ -60,10 +56,7 @@ impl Teller<'_> {
                 self.refer_to_fatal(found)
             ),
         };
-        let mut sentences = vec![why];
-        sentences.extend(self.mistimed_syncs(found));
-        sentences.extend(self.write_back(found));
-        sentences.join(" ")
+        [vec![why], self.timing(found)].concat().join(" ")
     }
 
     fn why_unsynced(&self, missing: &Missing, fatal: usize) -> String {

@@ -7,9 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::events::Events;
+use super::states::{LIKELY_MAX, Pending, without};
 use super::timeline::Predictor;
 use crate::disk::Class;
-use crate::recording::{Op, Recording};
+use crate::recording::Op;
 
 #[derive(Default)]
 pub(super) struct InertWrites {
@@ -21,19 +23,19 @@ pub(super) struct InertWrites {
 
 impl InertWrites {
     /// Moves on to moment `at`.
-    pub fn follow(&mut self, recording: &Recording, at: usize, predictor: &mut Predictor) {
-        let is_write = |event: usize| matches!(recording.events[event].op, Op::Write { .. });
+    pub fn follow(&mut self, events: &Events<'_>, at: usize, predictor: &mut Predictor) {
+        let is_write = |event: usize| matches!(events.op(event), Op::Write { .. });
         let new = std::mem::replace(&mut self.at, at)..at;
         if !new.clone().all(is_write) {
             self.events.clear();
             self.ages.clear();
             return;
         }
-        let Predictor { disk, effects } = predictor;
-        let all_kept = Vec::from_iter(effects.iter().map(|effect| !effect.part.is_garbage()));
-        let kill = disk.hash(&all_kept);
-        let pending = BTreeSet::from_iter(effects.iter().map(|effect| effect.event));
-        for event in pending.into_iter().rev().take(super::states::LIKELY_MAX) {
+        let pending = Pending::of(events, predictor);
+        let all_kept = pending.losing(|_| false);
+        let latest = Vec::from_iter(pending.latest_events().take(LIKELY_MAX));
+        let kill = predictor.disk.hash(&all_kept);
+        for (event, indexes) in latest {
             if event >= new.start || !is_write(event) || self.events.contains(&event) {
                 continue;
             }
@@ -41,11 +43,9 @@ impl InertWrites {
             let age = self.ages.entry(event).or_default();
             *age += 1;
             let mut is_inert = |classes: &[Class]| {
-                let mut kept = all_kept.clone();
-                for (kept, effect) in kept.iter_mut().zip(&*effects) {
-                    *kept &= effect.event != event || !classes.contains(&effect.part.class());
-                }
-                disk.hash(&kept) == kill
+                let is_lost = |it: &&usize| classes.contains(&predictor.effects[**it].part.class());
+                let kept = without(&all_kept, indexes.iter().filter(is_lost));
+                predictor.disk.hash(&kept) == kill
             };
             if age.is_power_of_two()
                 && is_inert(&[Class::Data])

@@ -12,15 +12,10 @@ use super::states::{Cap, Choices};
 use super::timeline::{Predictor, ReplayedDisk};
 use super::verdicts::Verdicts;
 use super::workers::Task;
-use crate::disk::{Profile, Unit};
-
-/// How many checks are lined up for each job, so that a slow one does not leave the others idle.
-const AHEAD_PER_JOB: usize = 8;
+use crate::disk::Unit;
 
 pub(super) struct Lineup<'a> {
     verdicts: &'a Verdicts<'a>,
-    jobs: usize,
-    profile: Profile,
     /// It ends when the whole search has made this many checks.
     checks_max: u64,
     items: VecDeque<Item>,
@@ -74,8 +69,8 @@ impl Candidate {
         &self.point.moment
     }
 
-    pub fn crash(&self, profile: Profile) -> Crash {
-        Crash::of_choice(profile, self.moment().at, &self.point.effects, &self.kept)
+    pub fn crash(&self) -> Crash {
+        self.moment().crash_of(&self.point.effects, &self.kept)
     }
 
     fn task(&self) -> Task {
@@ -98,11 +93,9 @@ impl Candidate {
 type Examine<'e> = &'e mut dyn FnMut(&Candidate, Verdict) -> Option<FailedState>;
 
 impl<'a> Lineup<'a> {
-    pub fn new(verdicts: &'a Verdicts<'a>, jobs: usize, profile: Profile, checks_max: u64) -> Self {
+    pub fn new(verdicts: &'a Verdicts<'a>, checks_max: u64) -> Self {
         Lineup {
             verdicts,
-            jobs,
-            profile,
             checks_max,
             items: VecDeque::new(),
             unchecked: 0,
@@ -116,24 +109,23 @@ impl<'a> Lineup<'a> {
     pub fn add(
         &mut self,
         moment: &ReplayedDisk,
-        predictor: Predictor,
+        mut predictor: Predictor,
         Choices { choices, cap }: Choices,
         has_every_loss: bool,
     ) {
         // The predictor hashes the image of a choice without building it.
+        let kill = self.verdicts.key(moment, predictor.image(&moment.kill()));
         let Predictor { mut disk, effects } = predictor;
         let (at, states) = (moment.at, choices.len() as u64);
         self.items.push_back(Item::Point { at, states, cap });
         let images: Vec<u64> = choices.iter().map(|kept| disk.hash(kept)).collect();
-        let all_kept: Vec<bool> = effects.iter().map(|one| !one.part.is_garbage()).collect();
-        let kill = self.verdicts.key(moment, disk.hash(&all_kept));
         let can_lose_nothing =
             effects.is_empty() || has_every_loss && images.iter().all(|image| *image == kill.image);
         let (setup, mut shared) = (self.verdicts.setup_of(kill), None);
         for (kept, image) in choices.into_iter().zip(images) {
             let key = StateKey { image, ..kill };
             let is_power_cut = can_lose_nothing || key != kill;
-            let crash = || Crash::of_choice(self.profile, at, &effects, &kept);
+            let crash = || moment.crash_of(&effects, &kept);
             let touches_setup = setup.as_ref().is_some_and(|it| it.is_touched_by(&crash()));
             if !self
                 .seen
@@ -167,11 +159,10 @@ impl<'a> Lineup<'a> {
     /// search is to stop. That is asked even if no check is due: thousands of crash points may have
     /// no new state.
     pub fn advance(&mut self, at: usize, examine: Examine<'_>) -> ControlFlow<()> {
-        let ahead = self.jobs.saturating_mul(AHEAD_PER_JOB);
+        let workers = self.verdicts.workers();
         while let Some(next) = self.items.front() {
             if let Item::State(candidate) = next
-                && self.unchecked < ahead
-                && self.verdicts.workers().is_busy_with(&candidate.key)
+                && workers.wants_more_than(self.unchecked, &candidate.key)
             {
                 break;
             }

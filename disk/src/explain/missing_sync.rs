@@ -113,12 +113,8 @@ impl<'t> SyncTrial<'t> {
         let mut candidates: Vec<SyncCandidate> = Vec::new();
         for effect in lost.iter().rev() {
             // A move between directories has two scopes: the new directory and the old one.
-            for (scope_index, scope) in self
-                .events
-                .scopes(effect.event, effect.part)
-                .into_iter()
-                .enumerate()
-            {
+            let scopes = self.events.scopes(effect.event, effect.part);
+            for (scope_index, scope) in scopes.into_iter().enumerate() {
                 if candidates.iter().any(|other| other.scope == scope) {
                     continue;
                 }
@@ -187,8 +183,7 @@ impl<'t> SyncTrial<'t> {
         let Some((file, _)) = self.events.op(first_lost).page() else {
             return Ok(());
         };
-        let known_syncs = syncs_for(self.known);
-        let before_crash = self.timeline.moment(&known_syncs, smallest.crash.at)?;
+        let before_crash = self.timeline.moment(&cause.found_with, smallest.crash.at)?;
         // A page is harmful if the check no longer fails when this page is lost, too.
         let mut harmful = BTreeMap::new();
         for event in pages.start..smallest.crash.at {
@@ -210,7 +205,7 @@ impl<'t> SyncTrial<'t> {
         let mut crashes = vec![smallest.crash.clone()];
         crashes.extend(pages.map(|page| Crash {
             lost_events: BTreeSet::from([page]),
-            ..Crash::kill(smallest.crash.profile, smallest.crash.at)
+            ..before_crash.kill()
         }));
         if let Some(need) = needs.first()
             && self.prevents(&needs, &crashes)?

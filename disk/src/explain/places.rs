@@ -29,9 +29,8 @@ impl Need {
 }
 
 /// Syncs that meet all needs: one sync may do for several of them.
-/// Each is a scope (what to sync) with the index of the event before which the sync is added.
 pub(super) fn syncs_for<'a>(needs: impl IntoIterator<Item = &'a Need>) -> Syncs {
-    let mut needs: Vec<&Need> = needs.into_iter().collect();
+    let mut needs = Vec::from_iter(needs);
     // Earliest deadline first, so that a sync that was added is never too late for the next need.
     needs.sort_by_key(|need| need.before);
     let mut last_sync = BTreeMap::new();

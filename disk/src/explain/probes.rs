@@ -13,9 +13,9 @@ use std::rc::Rc;
 use super::Options;
 use super::checker::StateChecker;
 use super::crash::Effect;
-use super::disks::EventDisks;
-use super::events::Events;
-use super::states::{Choices, Pending, SECTOR, SinceLast, sectors};
+use super::disks::on_each_disk;
+use super::events::{Events, SECTOR};
+use super::states::{Choices, Pending, SinceLast, sectors, without};
 use super::timeline::Predictor;
 use crate::recording::Op;
 
@@ -38,7 +38,8 @@ pub(super) enum Damage {
     /// is written back, so this is the commonest result of a real power cut.
     Writes,
     /// The beginning or the end of the latest write.
-    Torn,
+    TornAppend,
+    TornInPlace,
     /// All that is unsynced, except for the latest event.
     Earlier,
     /// Nothing, as in a kill.
@@ -59,19 +60,14 @@ impl Probe {
     }
 
     /// The states of a probe at the predictor's moment.
-    pub fn choices(
-        &self,
-        events: &Events<'_>,
-        disks: &EventDisks,
-        predictor: &mut Predictor,
-    ) -> Choices {
-        let pending = Pending::of(events.recording(), predictor);
+    pub fn choices(&self, events: &Events<'_>, predictor: &mut Predictor) -> Choices {
+        let pending = Pending::of(events, predictor);
         let (latest, indexes) = pending.latest_events().next().unwrap_or_default();
         let lost_before = match self.damage {
             Damage::Nothing => 0,
             Damage::Earlier => latest,
             Damage::Everything | Damage::Writes => usize::MAX,
-            Damage::Torn => {
+            Damage::TornAppend | Damage::TornInPlace => {
                 let (all_kept, sectors) =
                     (pending.losing(|_| false), sectors(pending.units, &indexes));
                 let choices = tears(predictor, &all_kept, &sectors);
@@ -82,7 +78,7 @@ impl Probe {
             let is_write = matches!(events.op(event), Op::Write { .. });
             event < lost_before && (is_write || self.damage != Damage::Writes)
         };
-        disks.choices(&pending, SinceLast::default(), |pending, _| Choices {
+        on_each_disk(&pending, SinceLast::default(), |pending, _| Choices {
             choices: vec![pending.losing(|index| is_lost(pending.effects[index]))],
             cap: None,
         })
@@ -126,35 +122,36 @@ pub(super) fn probes(
         .collect();
     let (first, more) = acknowledged.split_at(acknowledged.len().min(FIRST_ACKNOWLEDGEMENTS));
     let [firsts, files, lasts] = new_events(events, start);
-    let mut probes = Vec::new();
-    let mut add = |occurrences: &[Occurrence], damages: &[Damage], only_in_place: bool| {
-        for (series, index) in occurrences {
-            for &damage in damages {
-                let (series, index) = (series.clone(), *index);
-                let at = series[index];
-                let is_wanted = damage != Damage::Torn
-                    || can_tear(events.op(at - 1)) && events.step(at - 1).in_place == only_in_place;
-                if is_wanted && options.shard.has(at) {
-                    probes.push(Probe {
-                        damage,
-                        series,
-                        index,
-                    });
-                }
-            }
-        }
-    };
     // A kill or a torn write that fails changes what a lost write means, so they come first.
-    let others = [Damage::Nothing, Damage::Torn, Damage::Earlier];
-    add(first, &[Damage::Everything], false);
-    add(first, &[Damage::Writes], false);
-    add(&firsts, &[Damage::Torn], true);
-    add(&files, &[Damage::Torn], true);
-    add(&firsts, &others, false);
-    add(more, &[Damage::Everything], false);
-    add(&lasts, &[Damage::Torn], true);
-    add(&lasts, &others, false);
-    add(&files, &others, false);
+    let others = [Damage::Nothing, Damage::TornAppend, Damage::Earlier];
+    let order: [(&[Occurrence], &[Damage]); _] = [
+        (first, &[Damage::Everything]),
+        (first, &[Damage::Writes]),
+        (&firsts, &[Damage::TornInPlace]),
+        (&files, &[Damage::TornInPlace]),
+        (&firsts, &others),
+        (more, &[Damage::Everything]),
+        (&lasts, &[Damage::TornInPlace]),
+        (&lasts, &others),
+        (&files, &others),
+    ];
+    let mut probes = Vec::new();
+    for (occurrences, damages) in order {
+        for (series, index) in occurrences {
+            let at = series[*index];
+            let applies = |damage: &&Damage| match damage {
+                _ if !options.shard.has(at) => false,
+                Damage::TornAppend => can_tear(events.op(at - 1)) && !events.step(at - 1).in_place,
+                Damage::TornInPlace => can_tear(events.op(at - 1)) && events.step(at - 1).in_place,
+                _ => true,
+            };
+            probes.extend(damages.iter().filter(applies).map(|&damage| Probe {
+                damage,
+                series: series.clone(),
+                index: *index,
+            }));
+        }
+    }
     probes
 }
 
@@ -213,13 +210,7 @@ fn new_events(events: &Events<'_>, start: usize) -> [Vec<Occurrence>; 3] {
 /// One choice that loses the end of these sectors, and one that loses their beginning. A page that
 /// is written again changes in few places, and only a tear between them leaves a new state.
 fn tears(predictor: &mut Predictor, all_kept: &[bool], sectors: &[usize]) -> Vec<Vec<bool>> {
-    let losing = |lost: &[usize]| {
-        let mut kept = all_kept.to_vec();
-        for index in lost {
-            kept[*index] = false;
-        }
-        kept
-    };
+    let losing = |lost: &[usize]| without(all_kept, lost);
     let whole = [all_kept, &losing(sectors)].map(|kept| predictor.disk.hash(kept));
     let places = (1..sectors.len()).step_by(sectors.len().div_ceil(TEARS_MAX).max(1));
     let (ends, beginnings) = places

@@ -8,7 +8,7 @@ use super::Strategy;
 use super::cause::{Cause, needs_on};
 use super::events::Events;
 use super::places::{Need, syncs_for};
-use super::shrink::{Shrunk, smallest};
+use super::shrink::smallest;
 use super::timeline::Syncs;
 use super::walker::{Subject, Walk, Walker};
 use crate::disk::Profile;
@@ -61,15 +61,12 @@ impl<'r, 'a> Refiner<'r, 'a> {
         let is_any_unpreventable = !self.causes.iter().all(Cause::is_missing_sync);
         for index in 0..self.causes.len() {
             let cause = &self.causes[index];
-            let is_own = cause.smallest.crash.profile == self.profile;
+            let crash = &cause.smallest.crash;
             let other_syncs = self.syncs_of_others(index);
             // `are_enough` passes over losses within one step, such as a write-back of mapped
             // pages. Only a sync among those pages prevents one.
-            let is_among_pages = self
-                .subject
-                .events
-                .is_within_last_step(&cause.smallest.crash);
-            if is_own
+            let is_among_pages = self.subject.events.is_within_last_step(crash);
+            if crash.profile == self.profile
                 && !is_among_pages
                 && !cause.needs.is_empty()
                 && (is_any_unpreventable || !other_syncs.is_empty())
@@ -115,11 +112,11 @@ impl<'r, 'a> Refiner<'r, 'a> {
         }
         // Other files first. With a shared journal, their syncs can stand in for those of the file
         // that is known to matter.
-        self.drop_harmless_where(|is_other_file| is_other_file)?;
-        self.drop_harmless_where(|is_other_file| !is_other_file)
+        self.drop_harmless_where(/* of_others */ true)?;
+        self.drop_harmless_where(/* of_others */ false)
     }
 
-    fn drop_harmless_where(&mut self, is_tried: fn(bool) -> bool) -> io::Result<()> {
+    fn drop_harmless_where(&mut self, of_others: bool) -> io::Result<()> {
         let first = self.subject.options.safe_events;
         let events = self.subject.events;
         for index in 0..self.causes.len() {
@@ -138,8 +135,7 @@ impl<'r, 'a> Refiner<'r, 'a> {
                     && syncs.iter().any(|(scope, _)| *scope == need.scope);
                 let is_other_file = matches!(need.scope, Scope::File(_))
                     && self.subject.events.step(need.after).path != path;
-                if is_explained || !is_tried(is_other_file) || !is_acknowledgement && !is_other_file
-                {
+                if is_explained || is_other_file != of_others || !is_acknowledgement && !of_others {
                     next += 1;
                     continue;
                 }
@@ -149,13 +145,14 @@ impl<'r, 'a> Refiner<'r, 'a> {
                 let moments = (need.after + 1).max(first)..need.before + HARM_EVENTS_MAX;
                 let walk = Walk::of(moments, Strategy::Likely);
                 match self.find_preventable(&other_syncs, walk)? {
-                    Some(Shrunk { failure, .. }) => {
-                        if is_acknowledgement && failure.crash.at > need.after + 1 {
-                            need.before = failure.crash.at - 1;
+                    Some(Cause { smallest, .. }) => {
+                        if is_acknowledgement && smallest.crash.at > need.after + 1 {
+                            need.before = smallest.crash.at - 1;
                             need.added_before = need.added_before.min(need.before);
                         }
                     }
-                    None if self.subject.verdicts.is_stopped() => {} // An unfinished search proves nothing.
+                    // An unfinished search proves nothing.
+                    None if self.subject.verdicts.is_stopped() => {}
                     None => continue,
                 }
                 self.causes[index].needs.insert(next, need);
@@ -178,11 +175,7 @@ impl<'r, 'a> Refiner<'r, 'a> {
             }
             // If a shape is the deadline of one need, it is a deadline for the others, too.
             let events = self.subject.events;
-            let shapes: BTreeSet<u32> = needs
-                .iter()
-                .map(|need| events.step(need.before).shape)
-                .collect();
-            for shape in shapes {
+            for shape in BTreeSet::from_iter(needs.iter().map(|it| events.step(it.before).shape)) {
                 bring_forward(&mut self.causes[index].needs, events, shape);
             }
             for _ in 0..MOVES_MAX {
@@ -225,7 +218,7 @@ impl<'r, 'a> Refiner<'r, 'a> {
 
     /// The first failure of this walk that a sync may prevent. It passes over the others, but does
     /// not excuse them for good, because they may not have been reported.
-    fn find_preventable(&mut self, syncs: &Syncs, mut walk: Walk) -> io::Result<Option<Shrunk>> {
+    fn find_preventable(&mut self, syncs: &Syncs, mut walk: Walk) -> io::Result<Option<Cause>> {
         let excused = self.walker.excused().clone();
         let preventable = loop {
             let Some(found) = self.walker.find_failure(syncs, &walk)?.failure else {
@@ -235,14 +228,14 @@ impl<'r, 'a> Refiner<'r, 'a> {
             if self.subject.verdicts.is_stopped() {
                 break None;
             }
-            let (crash, excused) = (&shrunk.failure.crash, self.walker.excused());
+            let (crash, excused) = (&shrunk.smallest.crash, self.walker.excused());
             if !self.subject.events.is_within_last_step(crash)
                 && !excused.is_part_of_known(crash, &shrunk.blamed)
             {
                 break Some(shrunk);
             }
             walk.range.start = found.crash.at;
-            excused.excuse(&found, &shrunk.failure);
+            excused.excuse(&found, &shrunk.smallest);
         };
         *self.walker.excused() = excused;
         Ok(preventable)
@@ -250,8 +243,8 @@ impl<'r, 'a> Refiner<'r, 'a> {
 
     /// Whether the failure shows that a sync of this cause comes too late. If so, returns the event
     /// before which it must come.
-    fn earlier_deadline(&self, shrunk: &Shrunk, cause: &Cause) -> Option<usize> {
-        let fatal = shrunk.failure.crash.at.checked_sub(1)?;
+    fn earlier_deadline(&self, shrunk: &Cause, cause: &Cause) -> Option<usize> {
+        let fatal = shrunk.fatal?;
         // A sync before `fatal` can't save what `fatal` itself did.
         let earlier = shrunk.blamed.iter().filter(|effect| effect.event != fatal);
         let lost = BTreeSet::from_iter(

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use super::cause::Cause;
 use super::crash::{Crash, Effect, FailedState};
 use super::excused::Excused;
 use super::timeline::{ReplayedDisk, Syncs, Timeline};
@@ -21,13 +22,6 @@ const EVENTS_MAX: usize = 32;
 /// In such a loss, so many chunks in a row that are needed end the round.
 const MISSES_MAX: usize = 2;
 
-pub(super) struct Shrunk {
-    pub failure: FailedState,
-    /// The lost effects that do the harm. A filesystem that persists in order loses later,
-    /// unrelated ones with them.
-    pub blamed: Vec<Effect>,
-}
-
 struct Shrinker<'s> {
     subject: Subject<'s>,
     timeline: &'s Timeline<'s>,
@@ -35,12 +29,12 @@ struct Shrinker<'s> {
     syncs: &'s Syncs,
 }
 
-/// The smallest form of a failure that was found with these syncs added to the recording.
+/// The smallest form of a failure that was found with these syncs, as a cause without a reason.
 pub(super) fn smallest(
     walker: &mut Walker<'_>,
     found: &FailedState,
     syncs: &Syncs,
-) -> io::Result<Shrunk> {
+) -> io::Result<Cause> {
     let shrinker = Shrinker {
         subject: walker.subject(),
         timeline: walker.timeline(),
@@ -55,7 +49,7 @@ pub(super) fn smallest(
         let blamed = shrinker.blame(&failure.crash)?;
         shrinker.move_to_first_moment(&mut failure, &blamed)?;
         if failure.crash == before {
-            return Ok(Shrunk { failure, blamed });
+            return Ok(Cause::new(failure, blamed, syncs));
         }
     }
 }
@@ -88,24 +82,20 @@ impl Shrinker<'_> {
         let mut predictor = moment.predictor();
         let first =
             BTreeSet::from_iter(failure.crash.damaged_events().into_iter().take(EVENTS_MAX));
+        let mut keep_if_unseen = |is_kept: &dyn Fn(Effect, &Crash) -> bool| {
+            let less = failure.crash.keeping(|it| is_kept(it, &failure.crash));
+            if less != failure.crash && predictor.image(&less) == failure.state.image {
+                failure.crash = less;
+            }
+        };
         for &event in &first {
             for class in [Class::Name, Class::Data, Class::Size] {
-                let is_part =
-                    |effect: Effect| effect.event == event && effect.part.class() == class;
-                let less = failure.crash.keeping(is_part);
-                if less != failure.crash && predictor.image(&less) == failure.state.image {
-                    failure.crash = less;
-                }
+                keep_if_unseen(&|effect, _| effect.event == event && effect.part.class() == class);
             }
         }
         // An overwritten sector would be lost at an earlier moment, and is not at this one.
-        let crash = &failure.crash;
-        let less = crash.keeping(|effect| {
-            first.contains(&effect.event) && self.subject.events.is_overwritten(effect, crash)
-        });
-        if less != *crash && predictor.image(&less) == failure.state.image {
-            failure.crash = less;
-        }
+        let events = self.subject.events;
+        keep_if_unseen(&|it, crash| first.contains(&it.event) && events.is_overwritten(it, crash));
     }
 
     /// The lost effects without which the check passes even on a disk that keeps no order.
@@ -127,9 +117,8 @@ impl Shrinker<'_> {
             }
             needed = loss.damaged_events();
         }
-        let effects: BTreeSet<Effect> = crash.lost.union(&crash.garbage).copied().collect();
-        let is_needed = |effect: &Effect| needed.contains(&effect.event);
-        Ok(effects.into_iter().filter(is_needed).collect())
+        let effects = crash.lost.union(&crash.garbage).copied();
+        Ok(effects.filter(|it| needed.contains(&it.event)).collect())
     }
 
     /// A probe may find a kill that fails far into its window. Moves it back in growing steps while
@@ -139,17 +128,13 @@ impl Shrinker<'_> {
         let known = self.excused.kills().range(..=at).next_back();
         let first = known.map_or(first, |(known, _)| first.max(known + 1));
         let steps = std::iter::successors(Some(1usize), |step| step.checked_mul(2));
-        let mut earlier: Vec<usize> = steps
+        let earlier = steps
             .map_while(|step| at.checked_sub(step).filter(|at| *at >= first))
             .filter_map(|at| {
                 (first..=at).rfind(|at| !self.subject.events.is_within_write_back(*at))
-            })
-            .collect();
-        earlier.dedup();
-        earlier.reverse();
-        for moment in self.timeline.moments(self.syncs, &earlier)?.iter().rev() {
-            let kill = Crash::kill(self.timeline.profile, moment.at);
-            match self.subject.verdicts.failure_of(moment, &kill) {
+            });
+        for moment in self.timeline.moments(self.syncs, earlier)?.iter().rev() {
+            match self.subject.verdicts.failure_of(moment, &moment.kill()) {
                 Some(earlier) => *failure = earlier,
                 None => return Ok(moment.at + 1),
             }
@@ -177,15 +162,13 @@ impl Shrinker<'_> {
                 !self.subject.events.is_within_write_back(*at)
                     && !self.excused.is_in_kill_window(*at)
             };
-            let mut probes: Vec<usize> = (low..high)
+            let probes = (low..high)
                 .step_by(step)
-                .filter_map(|at| (at..high).find(is_crash_point))
-                .collect();
-            probes.dedup();
-            if probes.is_empty() {
+                .filter_map(|at| (at..high).find(is_crash_point));
+            let moments = self.timeline.moments(self.syncs, probes)?;
+            if moments.is_empty() {
                 break;
             }
-            let moments = self.timeline.moments(self.syncs, &probes)?;
             // Each probe that fails replaces `failure`, and the last of them is the earliest.
             let first_failing = partition_point(&moments, |moment| {
                 let mut crash = failure.crash.keeping(|effect| effect.event >= moment.at);

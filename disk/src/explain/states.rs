@@ -9,11 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Strategy;
 use super::crash::Effect;
+use super::events::{Events, SECTOR};
 use super::timeline::Predictor;
 use crate::choices::{EXHAUSTIVE_MAX, Level, Limits, choices, group_count};
 use crate::disk::{Class, Part, Unit};
 use crate::numbers::grouped;
-use crate::recording::{FileId, Op, Recording};
+use crate::recording::{FileId, Op};
 
 /// If more events are pending than this, only the latest are tried as likely losses.
 pub(super) const LIKELY_MAX: usize = 200;
@@ -32,12 +33,11 @@ const CHOICES_MAX: usize = 20_000;
 const PAIRS_MAX: usize = 8;
 /// At most this many files, those written last, are each lost together with a torn write.
 const FILES_MAX: usize = 8;
-pub(super) const SECTOR: u64 = 512;
 const SECTORS_PER_BLOCK: u64 = 8;
 
 /// What is pending at a crash point. Each list has one item for each unit, in the same order.
 pub(super) struct Pending<'a> {
-    pub recording: &'a Recording,
+    pub events: &'a Events<'a>,
     pub units: &'a [Unit],
     /// The index of the event that the unit comes from, and which part of the event it is.
     pub effects: &'a [Effect],
@@ -163,9 +163,9 @@ impl Choices {
 }
 
 impl<'a> Pending<'a> {
-    pub fn of(recording: &'a Recording, predictor: &'a Predictor) -> Self {
+    pub fn of(events: &'a Events<'a>, predictor: &'a Predictor) -> Self {
         Pending {
-            recording,
+            events,
             units: predictor.disk.units(),
             effects: &predictor.effects,
             places: None,
@@ -178,7 +178,7 @@ impl<'a> Pending<'a> {
     }
 
     fn op(&self, index: usize) -> &Op {
-        &self.recording.events[self.effects[index].event].op
+        self.events.op(self.effects[index].event)
     }
 
     /// For a written sector, the number of its block in the file.
@@ -221,6 +221,15 @@ impl<'a> Pending<'a> {
     }
 }
 
+/// The same choice, except that it loses the units with these indexes.
+pub(super) fn without<'i>(kept: &[bool], lost: impl IntoIterator<Item = &'i usize>) -> Vec<bool> {
+    let mut kept = kept.to_vec();
+    for index in lost {
+        kept[*index] = false;
+    }
+    kept
+}
+
 /// Each of the latest events torn or partly lost, and any two such losses.
 fn pairs(pending: &Pending<'_>, since_last: SinceLast) -> Vec<Vec<bool>> {
     let latest: Vec<_> = pending
@@ -229,7 +238,7 @@ fn pairs(pending: &Pending<'_>, since_last: SinceLast) -> Vec<Vec<bool>> {
         .map(|(event, indexes)| (event, losses(pending.units, &indexes)))
         .collect();
     // Pairing a loss with this empty one tries it alone.
-    let no_loss = Vec::new();
+    let (no_loss, all_kept) = (Vec::new(), pending.losing(|_| false));
     let mut choices = BTreeSet::new();
     for (number, (event, losses)) in latest.iter().enumerate() {
         // In a pair, the later event is the one that must be new.
@@ -239,11 +248,7 @@ fn pairs(pending: &Pending<'_>, since_last: SinceLast) -> Vec<Vec<bool>> {
         let of_earlier_events = latest[number + 1..].iter().flat_map(|(_, losses)| losses);
         for earlier in of_earlier_events.chain([&no_loss]) {
             for later in losses.iter().chain([&no_loss]) {
-                let mut kept = pending.losing(|_| false);
-                for index in earlier.iter().chain(later) {
-                    kept[*index] = false;
-                }
-                choices.insert(kept);
+                choices.insert(without(&all_kept, earlier.iter().chain(later)));
             }
         }
     }
@@ -346,17 +351,11 @@ fn likely(pending: &Pending<'_>, since_last: SinceLast, inert: &BTreeSet<usize>)
         if let Some(blocks) = pending.block(first).zip(pending.block(last))
             && blocks.1 - blocks.0 >= 2
         {
-            let lose_blocks = |lost: std::ops::Range<u64>| {
-                move |index: usize| {
-                    let block = pending
-                        .block(index)
-                        .filter(|_| effects[index].event == event);
-                    block.is_some_and(|block| lost.contains(&block))
-                }
-            };
             let middle = u64::midpoint(blocks.0, blocks.1);
-            lose(&lose_blocks(middle..middle + 1));
-            lose(&lose_blocks(blocks.0 + 1..blocks.1));
+            for lost in [middle..middle + 1, blocks.0 + 1..blocks.1] {
+                let is_lost = |index| pending.block(index).is_some_and(|it| lost.contains(&it));
+                lose(&|index| effects[index].event == event && is_lost(index));
+            }
         }
         for file in &latest_files {
             let is_earlier_content = |index: usize| {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use super::Options;
 use super::coverage::Coverage;
 use super::crash::{Crash, StateKey};
 use super::lineup::Candidate;
@@ -26,16 +25,16 @@ impl Tally {
         self.has_undecided |= why == Suppression::Undecided;
     }
 
-    pub fn count(&mut self, state: &Candidate, has_passed: bool, options: &Options) {
-        let (key, max) = (state.key, options.sound_max);
+    /// `max`: see [`Options::sound_max`](super::Options::sound_max).
+    pub fn count(&mut self, state: &Candidate, has_passed: bool, max: usize) {
+        let key = state.key;
         if state.is_power_cut {
             self.power_cuts.insert(key);
             let latest = state.moment().promised.checked_sub(1);
             self.acknowledgements.extend(latest);
         }
         if has_passed && max > 0 && self.passed.insert(key) && self.sound.len() < max {
-            self.sound
-                .push((state.crash(options.profile), key.promised));
+            self.sound.push((state.crash(), key.promised));
         }
     }
 

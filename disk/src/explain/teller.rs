@@ -1,8 +1,5 @@
 //! Builds the sentences about a finding that the terminal (`text.rs`) and the HTML page
 //! (`headline.rs`, `data.rs`) share: the relevant events, the state of the files, and the advice.
-//!
-//! An event is given by its index in the recording. The *fatal* event is the one after which losing
-//! the unsynced data makes the check fail. A *promise* is a line that the program printed.
 
 use std::collections::BTreeSet;
 
@@ -56,13 +53,10 @@ impl<'a> Teller<'a> {
             states.retain(|(other, _)| *other != path);
             states.push((path, loss.state));
         }
+        let part = Part::Name;
         if let Some(Op::Unlink { path }) = self.fatal_op(found)
-            && found.fatal.is_some_and(|event| {
-                found.crash.keeps(Effect {
-                    event,
-                    part: Part::Name,
-                })
-            })
+            && let Some(event) = found.fatal
+            && found.crash.keeps(Effect { event, part })
             && !states.iter().any(|(other, _)| other == path)
         {
             states.push((path, "is gone"));
@@ -100,8 +94,8 @@ impl<'a> Teller<'a> {
         (promise, shown)
     }
 
-    /// Says why the program's own syncs don't prevent the loss: they come too late or too early.
-    pub fn mistimed_syncs(&self, found: &Finding) -> Vec<String> {
+    /// Says if the program's own syncs come too late or too early, and if it takes a write-back.
+    pub fn timing(&self, found: &Finding) -> Vec<String> {
         let mut sentences = Vec::new();
         if let Some(late) = found.too_late {
             let late = self.refer(late);
@@ -115,18 +109,14 @@ impl<'a> Teller<'a> {
                 "The program's {early} came before {after}: too early."
             ));
         }
-        sentences
-    }
-
-    /// Says that the crash needs a write-back, if it does.
-    pub fn write_back(&self, found: &Finding) -> Option<String> {
-        found.crash.write_backs().next().map(|_| {
-            format!(
+        if found.crash.write_backs().next().is_some() {
+            sentences.push(format!(
                 "On {} this happens once earlier changes have reached the disk, by a sync or by \
                  the kernel's write-back.",
                 found.profile
-            )
-        })
+            ));
+        }
+        sentences
     }
 
     /// Says at which points a kill of the process, without a power cut, causes the failure.

@@ -103,11 +103,7 @@ impl Teller<'_> {
         if let Some(place) = first.and_then(|first| self.source(first.after)) {
             writeln!(f, "   in:   {}", one_line(place))?;
         }
-        for sentence in self
-            .mistimed_syncs(found)
-            .into_iter()
-            .chain(self.write_back(found))
-        {
+        for sentence in self.timing(found) {
             wrapped(f, "   ", "   ", &sentence)?;
         }
         writeln!(f)?;
@@ -147,7 +143,7 @@ impl Teller<'_> {
             let (fatal, state) = (self.refer_to_fatal(found), self.damage(found));
             format!("The power went right after {fatal}: {state}.")
         };
-        for sentence in [moment].into_iter().chain(self.write_back(found)) {
+        for sentence in [moment].into_iter().chain(self.timing(found)) {
             wrapped(f, "", "", &sentence)?;
         }
         writeln!(f, "{}", self.advice(found))?;

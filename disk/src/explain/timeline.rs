@@ -28,6 +28,7 @@ pub(super) struct Timeline<'a> {
 /// The disk at the moment `at`. Events are played in order, except for mapped pages around a sync.
 pub(super) struct ReplayedDisk {
     pub at: usize,
+    profile: Profile,
     /// The number of lines that had been printed.
     pub promised: usize,
     pub disk: SimFs,
@@ -75,6 +76,7 @@ impl<'a> Timeline<'a> {
         disk.record_ops(true);
         let mut moment = ReplayedDisk {
             at: 0,
+            profile: self.profile,
             promised: 0,
             disk,
             is_before_page_sync: false,
@@ -132,14 +134,15 @@ impl<'a> Timeline<'a> {
     }
 
     /// The moments after these numbers of events, in ascending order. Skips those past the end.
-    pub fn moments(&self, syncs: &Syncs, moments: &[usize]) -> io::Result<Vec<ReplayedDisk>> {
-        let mut wanted = moments.iter().peekable();
-        let mut found = Vec::new();
-        let end = moments.last().map_or(0, |last| last + 1);
+    pub fn moments(
+        &self,
+        syncs: &Syncs,
+        at: impl IntoIterator<Item = usize>,
+    ) -> io::Result<Vec<ReplayedDisk>> {
+        let (wanted, mut found) = (BTreeSet::from_iter(at), Vec::new());
+        let end = wanted.last().map_or(0, |last| last + 1);
         self.walk(syncs, 0..end, |moment| {
-            if wanted.next_if(|at| **at == moment.at).is_some() {
-                found.push(moment.fork());
-            }
+            found.extend(wanted.contains(&moment.at).then(|| moment.fork()));
             ControlFlow::Continue(())
         })?;
         Ok(found)
@@ -147,7 +150,7 @@ impl<'a> Timeline<'a> {
 
     /// The disk after this many events.
     pub fn moment(&self, syncs: &Syncs, at: usize) -> io::Result<ReplayedDisk> {
-        self.moments(syncs, &[at])?.pop().ok_or_else(|| {
+        self.moments(syncs, [at])?.pop().ok_or_else(|| {
             let what = format!("no event {at}, it has {}", self.recording.events.len());
             io::Error::new(io::ErrorKind::InvalidInput, what)
         })
@@ -183,6 +186,22 @@ impl ReplayedDisk {
         let syncs = crash.write_backs().map(sync_of).collect::<Option<Syncs>>();
         let misfit = || io::Error::new(io::ErrorKind::InvalidInput, "no such write-back");
         Timeline::new(recording, crash.profile)?.moment(&syncs.ok_or_else(misfit)?, crash.at)
+    }
+
+    pub fn kill(&self) -> Crash {
+        Crash::kill(self.profile, self.at)
+    }
+
+    /// The crash that keeps each of the pending effects whose `kept` is true.
+    pub fn crash_of(&self, effects: &[Effect], kept: &[bool]) -> Crash {
+        let mut crash = self.kill();
+        for (effect, kept) in effects.iter().zip(kept) {
+            // Garbage, a new sector that shows the old bytes of its block, goes wrong if kept.
+            if *kept == effect.part.is_garbage() {
+                crash.add(*effect);
+            }
+        }
+        crash
     }
 
     /// A copy that later events do not change.
@@ -242,13 +261,8 @@ impl ReplayedDisk {
         let predictor = self.predictor();
         let fates = Fates::Explicit(predictor.keep(crash));
         let kept = self.disk.fork().power_cut(&fates).keep;
-        let mut resolved = Crash::kill(crash.profile, crash.at);
-        for (unit, effect) in predictor.disk.units().iter().zip(&predictor.effects) {
-            if kept.contains(*unit) == effect.part.is_garbage() {
-                resolved.add(*effect);
-            }
-        }
-        resolved
+        let kept = Vec::from_iter(predictor.disk.units().iter().map(|it| kept.contains(*it)));
+        self.crash_of(&predictor.effects, &kept)
     }
 
     /// The disk after this crash.

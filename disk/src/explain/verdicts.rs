@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 
 use super::Progress;
-use super::checker::{CheckError, SearchError, StateChecker, Verdict};
+use super::checker::{CheckError, SearchError, Verdict};
 use super::checkpoint::Checkpoint;
 use super::crash::{Crash, FailedState, StateKey};
 use super::events::Events;
@@ -20,7 +20,6 @@ use crate::disk::Keep;
 
 /// All parts of a search share it, on one thread.
 pub(super) struct Verdicts<'a> {
-    checker: &'a dyn StateChecker,
     workers: &'a Workers<'a>,
     earlier: &'a Checkpoint,
     known: RefCell<Known>,
@@ -44,7 +43,6 @@ struct Known {
 impl<'a> Verdicts<'a> {
     pub fn new(workers: &'a Workers<'a>, earlier: &'a Checkpoint) -> Self {
         Verdicts {
-            checker: workers.checker(),
             workers,
             earlier,
             known: RefCell::default(),
@@ -68,7 +66,7 @@ impl<'a> Verdicts<'a> {
     }
 
     pub fn go_on(&self) -> bool {
-        if !self.is_stopped() && !self.checker.go_on(&self.progress()) {
+        if !self.is_stopped() && !self.workers.checker().go_on(&self.progress()) {
             self.stop(None);
         }
         !self.is_stopped()
@@ -91,10 +89,11 @@ impl<'a> Verdicts<'a> {
     }
 
     pub fn key(&self, moment: &ReplayedDisk, image: u64) -> StateKey {
+        let checker = self.workers.checker();
         StateKey {
             image,
-            promised: self.checker.acknowledged(moment.at, moment.promised),
-            context: self.checker.context(moment.at),
+            promised: checker.acknowledged(moment.at, moment.promised),
+            context: checker.context(moment.at),
         }
     }
 
@@ -215,12 +214,12 @@ impl<'a> Verdicts<'a> {
         let is_spent = self.known.borrow().setup.is_some() && checks_max < u64::MAX;
         if is_spent
             || std::mem::replace(&mut self.known.borrow_mut().is_setup_known, true)
-            || !self.checker.may_reject_initial_files()
+            || !self.workers.checker().may_reject_initial_files()
         {
             return Ok(());
         }
         let checks_end = self.progress().checks.saturating_add(checks_max);
-        let kill = |of: &ReplayedDisk| self.check_crash(of, &Crash::kill(timeline.profile, of.at));
+        let kill = |of: &ReplayedDisk| self.check_crash(of, &of.kill());
         let initial = timeline.moment(&Syncs::new(), 0)?;
         if self.key(&initial, 0).promised > 0 || !matches!(kill(&initial).1, Some(Verdict::Fail(_)))
         {

@@ -1,13 +1,12 @@
 //! Walks through a recording on one profile, up to the next state that fails and is not excused.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::ops::{ControlFlow, Range};
 
 use super::checker::Verdict;
 use super::crash::{Effect, FailedState, StateKey};
-use super::disks::EventDisks;
-use super::events::{Events, parent};
+use super::disks::on_each_disk;
+use super::events::Events;
 use super::excused::Excused;
 use super::inert::InertWrites;
 use super::lineup::{Candidate, Lineup, LineupResult};
@@ -32,7 +31,6 @@ pub(super) struct Subject<'a> {
 pub(super) struct Walker<'a> {
     subject: Subject<'a>,
     timeline: &'a Timeline<'a>,
-    disks: EventDisks,
     /// What is excused on one profile must not hide a failure on another.
     excused: Excused<'a>,
     tally: Tally,
@@ -74,7 +72,6 @@ impl<'a> Walker<'a> {
         Walker {
             subject,
             timeline,
-            disks: EventDisks::of(subject.events.recording()),
             excused: Excused::new(subject.events, subject.verdicts),
             tally: Tally::default(),
             is_wide: false,
@@ -109,16 +106,9 @@ impl<'a> Walker<'a> {
         self.tally
     }
 
-    fn lineup(&self, checks_max: u64) -> Lineup<'a> {
-        let (verdicts, jobs) = (self.subject.verdicts, self.subject.options.jobs);
-        Lineup::new(verdicts, jobs, self.timeline.profile, checks_max)
-    }
-
     /// Tries the states of a walk, with `syncs` added to the recording.
     pub fn find_failure(&mut self, syncs: &Syncs, walk: &Walk) -> io::Result<LineupResult> {
-        let Subject {
-            events, verdicts, ..
-        } = self.subject;
+        let (events, verdicts) = (self.subject.events, self.subject.verdicts);
         let mut reached = walk.range.start;
         if !verdicts.go_on() {
             return Ok(LineupResult {
@@ -126,7 +116,7 @@ impl<'a> Walker<'a> {
                 ..LineupResult::default()
             });
         }
-        let mut lineup = self.lineup(walk.checks_max);
+        let mut lineup = Lineup::new(verdicts, walk.checks_max);
         let (mut previous, mut inert) = (Previous::default(), InertWrites::default());
         let mut is_after_kill_window = false;
         self.timeline.walk(syncs, walk.range.clone(), |moment| {
@@ -175,13 +165,7 @@ impl<'a> Walker<'a> {
             let pending = moment.pending();
             let old = pending.iter().filter(|effect| effect.event < first_event);
             // A sync of the new directory persists half of a move, which then is still pending.
-            let is_move = |effect: &Effect| {
-                matches!(
-                    op(effect.event),
-                    Op::Rename { from, to } | Op::Exchange { a: from, b: to }
-                        if parent(from) != parent(to)
-                )
-            };
+            let is_move = |it: &Effect| self.subject.events.scopes(it.event, it.part).len() > 1;
             let changes_pending = |op: &Op| match op {
                 Op::SyncFailed { .. } => true,
                 Op::SyncDir { .. } => pending.iter().any(is_move),
@@ -215,7 +199,7 @@ impl<'a> Walker<'a> {
             return;
         }
         if strategy == Strategy::Likely {
-            inert.follow(self.subject.events.recording(), moment.at, &mut predictor);
+            inert.follow(self.subject.events, moment.at, &mut predictor);
         }
         // Whether a failure during the setup counts depends on what is lost, not on the state alone.
         let verdicts = self.subject.verdicts;
@@ -223,25 +207,21 @@ impl<'a> Walker<'a> {
         let places = (!is_in_setup).then(|| predictor.disk.places());
         let pending = Pending {
             places: places.as_deref(),
-            ..Pending::of(self.subject.events.recording(), &predictor)
+            ..Pending::of(self.subject.events, &predictor)
         };
-        let choices = self.disks.choices(&pending, since_last, |pending, since| {
+        let choices = on_each_disk(&pending, since_last, |pending, since| {
             Choices::of(pending, strategy, since, self.is_wide, &inert.events)
         });
         lineup.add(moment, predictor, choices, strategy != Strategy::Whole);
     }
 
     pub fn try_probes(&mut self, syncs: &Syncs, probes: &[Probe]) -> io::Result<LineupResult> {
-        let mut lineup = self.lineup(u64::MAX);
-        let mut wanted: Vec<usize> = probes.iter().map(Probe::at).collect();
-        wanted.sort_unstable();
-        wanted.dedup();
-        let moments = self.timeline.moments(syncs, &wanted)?;
-        let moments: BTreeMap<_, _> = wanted.into_iter().zip(moments).collect();
+        let mut lineup = Lineup::new(self.subject.verdicts, u64::MAX);
+        let moments = self.timeline.moments(syncs, probes.iter().map(Probe::at))?;
         for probe in probes {
-            let moment = &moments[&probe.at()];
+            let moment = &moments[moments.partition_point(|moment| moment.at < probe.at())];
             let mut predictor = moment.predictor();
-            let mut choices = probe.choices(self.subject.events, &self.disks, &mut predictor);
+            let mut choices = probe.choices(self.subject.events, &mut predictor);
             if self.excused.is_in_kill_window(moment.at) {
                 choices.choices.clear();
             }
@@ -260,7 +240,7 @@ impl<'a> Walker<'a> {
         let (has_passed, mut new) = (verdict == Verdict::Pass, None);
         if let Verdict::Fail(message) = verdict {
             let failure = FailedState {
-                crash: state.crash(self.timeline.profile),
+                crash: state.crash(),
                 state: state.key,
                 message,
             };
@@ -270,7 +250,8 @@ impl<'a> Walker<'a> {
             }
             new = (!self.excused.is_repeat(state.moment(), &failure)).then_some(failure);
         }
-        self.tally.count(state, has_passed, self.subject.options);
+        self.tally
+            .count(state, has_passed, self.subject.options.sound_max);
         new
     }
 }

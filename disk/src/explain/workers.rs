@@ -15,6 +15,9 @@ use super::checker::{CheckError, CheckRequest, StateChecker, Verdict};
 use super::crash::StateKey;
 use crate::disk::SimFs;
 
+/// How many checks are lined up for each job, so that a slow one does not leave the others idle.
+const AHEAD_PER_JOB: usize = 8;
+
 /// A state to check.
 pub(super) struct Task {
     pub key: StateKey,
@@ -28,7 +31,7 @@ pub(super) struct Task {
 pub(super) struct Workers<'a> {
     checker: &'a dyn StateChecker,
     /// With one job there are no threads, and each check runs when it is asked for.
-    has_threads: bool,
+    jobs: usize,
     shared: Mutex<Shared>,
     has_task: Condvar,
     has_answer: Condvar,
@@ -45,7 +48,6 @@ struct Shared {
     panic: Option<Box<dyn Any + Send>>,
 }
 
-#[derive(PartialEq)]
 enum Status {
     Waiting,
     Running,
@@ -71,14 +73,14 @@ impl<'a> Workers<'a> {
     ) -> (T, Option<CheckError>) {
         let workers = Workers {
             checker,
-            has_threads: jobs > 1,
+            jobs,
             shared: Mutex::default(),
             has_task: Condvar::new(),
             has_answer: Condvar::new(),
         };
         let result = thread::scope(|scope| {
             let _closing = Closing(&workers);
-            for _ in (0..jobs).filter(|_| workers.has_threads) {
+            for _ in (0..jobs).filter(|_| jobs > 1) {
                 scope.spawn(|| workers.work());
             }
             search(&workers)
@@ -144,7 +146,7 @@ impl<'a> Workers<'a> {
 
     /// Has a state checked once a thread is free.
     pub fn expect(&self, key: StateKey, task: impl FnOnce() -> Task) {
-        if !self.has_threads || self.lock().states.contains_key(&key) {
+        if self.jobs < 2 || self.lock().states.contains_key(&key) {
             return;
         }
         let task = task();
@@ -156,13 +158,10 @@ impl<'a> Workers<'a> {
         }
     }
 
-    /// Whether asking for this state would have to wait for a thread.
-    pub fn is_busy_with(&self, key: &StateKey) -> bool {
-        self.has_threads
-            && matches!(
-                self.lock().states.get(key),
-                Some(Status::Waiting | Status::Running)
-            )
+    /// Whether the verdict would have to be waited for, while so many states ahead are too few.
+    pub fn wants_more_than(&self, ahead: usize, key: &StateKey) -> bool {
+        let is_busy = |status: &Status| !matches!(status, Status::Done(_));
+        ahead / AHEAD_PER_JOB < self.jobs && self.lock().states.get(key).is_some_and(is_busy)
     }
 
     /// The expected states that no thread has begun are not needed any more.
@@ -187,7 +186,7 @@ impl<'a> Workers<'a> {
         let mut shared = self.lock();
         shared.progress = *progress;
         if !shared.states.contains_key(&key) && !shared.is_stopped {
-            if !self.has_threads {
+            if self.jobs < 2 {
                 drop(shared);
                 return self.check(task(), progress);
             }
