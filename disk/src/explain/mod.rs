@@ -64,6 +64,8 @@ mod shrink;
 mod states;
 mod tally;
 mod teller;
+#[cfg(test)]
+mod tests;
 mod text;
 pub(crate) mod timeline;
 mod verdicts;
