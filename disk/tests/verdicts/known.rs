@@ -10,4 +10,6 @@ pub const REGRESSIONS: &[(Property, u64)] = &[
     (Property::Explanations, 284),
     (Property::ArbitraryCheck, 339),
     (Property::ArbitraryCheck, 378),
+    // The crash needs a write-back between two mapped pages.
+    (Property::Explanations, 376),
 ];

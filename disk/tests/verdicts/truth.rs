@@ -1,8 +1,8 @@
 //! Tests what findings say, by replays that use no code of the search.
 
-use afterimage_disk::disk::{Part, Profile};
-use afterimage_disk::explain::{CrashState, Finding, Kind};
-use afterimage_disk::recording::Recording;
+use afterimage_disk::disk::{FailedSync, Part, Profile};
+use afterimage_disk::explain::{Crash, CrashState, Finding, Kind};
+use afterimage_disk::recording::{Op, Recording};
 
 use super::naive::{self, Action, is_within_write_back};
 use super::runner::Reached;
@@ -67,14 +67,30 @@ pub fn is_true(
         .iter()
         .any(|it| matches!(it.part, Part::Garbage(_)));
     reached.extend(shows_garbage.then_some(GARBAGE));
-    let synced = (0..crash.at).flat_map(|event| {
-        let sync = (!is_within_write_back(recording, event)).then_some(Action::SyncAll);
-        sync.into_iter().chain([Action::Play(event)])
-    });
+    let synced = with_every_sync(recording, crash);
     let moment = &naive::replay(recording, crash.profile, synced)[crash.at];
     ensure(!passes(&moment.crashed(crash), moment.acks), || {
         format!("syncs prevent {crash} ({kind})")
     })
+}
+
+/// The events, with a sync wherever a program could add one.
+fn with_every_sync(recording: &Recording, crash: &Crash) -> Vec<Action> {
+    // btrfs drops data without a crash. A sync before the failed one would only take the fault away.
+    let reverts = crash.profile.failed_sync() == FailedSync::RevertsPages;
+    let has_failed = |at: &usize| matches!(recording.events[*at].op, Op::SyncFailed { .. });
+    let reverted = (0..crash.at).rfind(has_failed).filter(|_| reverts);
+    let (id, mut actions) = (crash.to_string(), Vec::new());
+    for at in (0..crash.at).filter(|at| !is_within_write_back(recording, *at)) {
+        let step = at..recording.written_back_with(at).end.max(at + 1);
+        // The ID says which mapped pages come after a write-back of the others.
+        let (late, early): (Vec<_>, _) = step.partition(|page| id.contains(&format!("+{page}m")));
+        for events in [early, late] {
+            actions.extend((Some(at) > reverted).then_some(Action::SyncAll));
+            actions.extend(events.into_iter().map(Action::Play));
+        }
+    }
+    actions
 }
 
 /// Whether every state passes if everything is synced at the places of the findings.
