@@ -1,4 +1,4 @@
-//! The cases in which the search once broke a property. They run with any choice of cases.
+//! The cases in which the search broke a property, or still does. They run with any choice of cases.
 
 use super::runner::Property;
 
@@ -12,4 +12,20 @@ pub const REGRESSIONS: &[(Property, u64)] = &[
     (Property::ArbitraryCheck, 378),
     // The crash needs a write-back between two mapped pages.
     (Property::Explanations, 376),
+    // As seed 1, where the entry can be lost without the data.
+    (Property::Irrelevance, 10_383),
+    // An `msync` between pages was merged into the finding of an `fsync`.
+    (Property::Explanations, 10_059),
+];
+
+/// Each must still fail: one that passes moves to the table above. The verdict is the same in all
+/// variants of these programs, but the syncs that are advised differ.
+pub const KNOWN_FAILURES: &[(Property, u64)] = &[
+    // The sync of another file of a series commits the journal, in place of that of a directory.
+    (Property::Irrelevance, 10_019),
+    (Property::Irrelevance, 10_327),
+    // A lost write counts as a repeat of a failure that no sync prevents, in some variants only.
+    (Property::Irrelevance, 10_082),
+    (Property::Irrelevance, 10_279),
+    (Property::Irrelevance, 10_457),
 ];

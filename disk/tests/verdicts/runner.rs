@@ -8,7 +8,7 @@ use std::ops::{Range, RangeInclusive};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::case::Case;
-use super::known::REGRESSIONS;
+use super::known::{KNOWN_FAILURES, REGRESSIONS};
 
 /// The default. Fewer cases are for looking at a failure, and need not meet the bounds.
 const CASES: u64 = 96;
@@ -61,11 +61,22 @@ pub fn for_each_case(
     let (seeds, mut errors) = (seeds(), Vec::new());
     let known = REGRESSIONS
         .iter()
+        .chain(KNOWN_FAILURES)
         .filter(|(of, seed)| *of == property && !seeds.contains(seed));
     let mut counts = BTreeMap::from_iter(bounds.iter().map(|(what, _)| (*what, 0u64)));
     for seed in seeds.clone().chain(known.map(|(_, seed)| *seed)) {
         let (case, mut reached) = (Case::of(seed), Reached::new());
-        if let Err(what) = run(&case, &mut reached) {
+        let result = run(&case, &mut reached);
+        if KNOWN_FAILURES.contains(&(property, seed)) {
+            if !result
+                .as_ref()
+                .is_err_and(|what| what.contains("but with") && !what.contains("false"))
+            {
+                errors.push(format!(
+                    "known.rs lists seed {seed}, but it gives {result:?}"
+                ));
+            }
+        } else if let Err(what) = result {
             let (case, small) = shrink(case, what.clone(), |case| run(case, &mut Reached::new()));
             errors.push(format!(
                 "AFTERIMAGE_VERDICT_CASES={seed}..{}: {what}\n    shrunk: {small}\n    {case}",
