@@ -25,6 +25,8 @@ pub(super) enum MergeKey {
     Entry(String, Site),
     /// An unsynced change of a file, and the fatal event.
     Data(String, Site, Option<Site>),
+    /// The same between mapped pages, which takes another call.
+    Pages(String, Site, Option<Site>),
     NoSync(String, Reason, Option<Site>),
 }
 
@@ -45,10 +47,13 @@ impl MergeKey {
         let fatal = cause.fatal.filter(|_| !is_half_done).map(site);
         match cause.syncs.first() {
             Some((Scope::Dir(dir), event)) => MergeKey::Entry(role(dir), site(*event)),
-            Some((Scope::File(file) | Scope::Pages { file, .. }, event)) => {
+            Some((scope @ (Scope::File(file) | Scope::Pages { file, .. }), event)) => {
                 // The name that the file has by then: a temporary one may be random letters.
                 let path = FileNames::at(events.recording(), cause.smallest.crash.at).last(*file);
-                MergeKey::Data(role(&path), site(*event), fatal)
+                match scope {
+                    Scope::File(_) => MergeKey::Data(role(&path), site(*event), fatal),
+                    _ => MergeKey::Pages(role(&path), site(*event), fatal),
+                }
             }
             None => MergeKey::NoSync(role(&path_of(events, cause)), cause.reason, fatal),
         }

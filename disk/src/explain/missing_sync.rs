@@ -59,19 +59,7 @@ impl<'t> SyncTrial<'t> {
             }
             return Ok(());
         }
-        // The loss of a new file's data may count as the repeat of a known failure. A sync of the
-        // directory would then seem to be enough, and save an empty file.
-        let file = |effect: &Effect| self.events.op(effect.event).file();
-        let names = Vec::from_iter(cause.blamed.iter().filter(|it| it.part == Part::Name));
-        let mut data = Vec::from_iter(crash.lost.iter().copied());
-        data.retain(|it| it.part != Part::Name && names.iter().any(|name| file(name) == file(it)));
-        if !data.is_empty() {
-            let moment = self.timeline.moment(&cause.found_with, crash.at)?;
-            let only_data = crash.keeping(|effect| !data.contains(&effect));
-            if self.verdicts.failure_of(&moment, &only_data).is_none() {
-                data.clear();
-            }
-        }
+        let data = self.data_of_new_files(cause)?;
         // Then the losses that do the harm, and last also those that the filesystem forces.
         for mut lost in [data, cause.blamed.clone(), Vec::from_iter(crash.lost)] {
             lost.retain(|effect| effect.event < step.start);
@@ -80,6 +68,25 @@ impl<'t> SyncTrial<'t> {
             }
         }
         Ok(())
+    }
+
+    /// The unsynced data of the files whose entries are lost, if its loss fails too. That may count
+    /// as a repeat, and a sync of the directory would then seem to be enough.
+    fn data_of_new_files(&self, cause: &Cause) -> io::Result<Vec<Effect>> {
+        let file = |effect: &Effect| self.events.op(effect.event).file();
+        let names = cause.blamed.iter().filter(|it| it.part == Part::Name);
+        let files = BTreeSet::from_iter(names.filter_map(file));
+        let Crash { profile, at, .. } = cause.smallest.crash;
+        if files.is_empty() || !profile.sync_persists_name {
+            return Ok(Vec::new());
+        }
+        let moment = self.timeline.moment(&cause.found_with, at)?;
+        let (mut data, mut crash) = (moment.pending(), moment.kill());
+        data.retain(|it| it.part != Part::Name && !it.part.is_garbage());
+        data.retain(|it| file(it).is_some_and(|file| files.contains(&file)));
+        crash.lost.extend(&data);
+        let fails = !data.is_empty() && self.verdicts.failure_of(&moment, &crash).is_some();
+        Ok(if fails { data } else { Vec::new() })
     }
 
     /// Tries each sync that would save one of `lost` before the event `deadline`, then all of them
