@@ -59,19 +59,17 @@ pub fn for_each_case(
         result.unwrap_or_else(|_| Err("a panic, see above".to_owned()))
     };
     let (seeds, mut errors) = (seeds(), Vec::new());
-    let known = REGRESSIONS
-        .iter()
-        .chain(KNOWN_FAILURES)
+    let pinned = KNOWN_FAILURES.iter().map(|(of, seed, _)| (*of, *seed));
+    let known = pinned
+        .chain(REGRESSIONS.iter().copied())
         .filter(|(of, seed)| *of == property && !seeds.contains(seed));
     let mut counts = BTreeMap::from_iter(bounds.iter().map(|(what, _)| (*what, 0u64)));
-    for seed in seeds.clone().chain(known.map(|(_, seed)| *seed)) {
+    for seed in seeds.clone().chain(known.map(|(_, seed)| seed)) {
         let (case, mut reached) = (Case::of(seed), Reached::new());
         let result = run(&case, &mut reached);
-        if KNOWN_FAILURES.contains(&(property, seed)) {
-            if !result
-                .as_ref()
-                .is_err_and(|what| what.contains("but with") && !what.contains("false"))
-            {
+        let mut pinned = KNOWN_FAILURES.iter();
+        if let Some((.., says)) = pinned.find(|(of, at, _)| (*of, *at) == (property, seed)) {
+            if !result.as_ref().is_err_and(|what| what.contains(says)) {
                 errors.push(format!(
                     "known.rs lists seed {seed}, but it gives {result:?}"
                 ));
