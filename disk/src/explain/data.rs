@@ -4,20 +4,21 @@
 //! The field names are those that the page reads. The events have short ones, because there may be
 //! thousands.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 
-use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::crash::{Crash, Effect};
-use super::file_changes::FileChanges;
-use super::finding::{Finding, Loss};
+use super::crash::Crash;
+use super::damage::Loss;
+use super::file_changes::file_changes;
+use super::finding::Finding;
 use super::teller::Teller;
 use super::text::Report;
-use super::timeline::{ReplayedDisk, Syncs, Timeline};
-use crate::disk::{Part, Profile, SimFs};
-use crate::recording::{Op, Recording, named, short};
+use super::timeline::ReplayedDisk;
+use crate::disk::Part;
+use crate::recording::backed::verify_bytes;
+use crate::recording::{Op, named, short};
 
 impl Report<'_> {
     /// All events, the places in the source that they came from, and each finding: in plain words,
@@ -28,12 +29,11 @@ impl Report<'_> {
     /// If the recording can't be played.
     pub fn data(&self) -> io::Result<Value> {
         let teller = Teller::new(self.recording);
-        let events: Vec<ShownEvent> = (self.recording.kinds().into_iter().enumerate())
-            .map(|(index, kind)| ShownEvent::of(&teller, index, kind))
-            .collect();
-        let disks = disks_before_crashes(self.recording, self.findings)?;
-        let to_json = |found| finding(&teller, found, &ShownCrash::of(found, &disks));
-        let findings: Vec<Value> = self.findings.iter().map(to_json).collect();
+        let kinds = self.recording.kinds().into_iter().enumerate();
+        let events = Vec::from_iter(kinds.map(|(index, kind)| event(&teller, index, kind)));
+        let findings = self.findings.iter().map(|found| finding(&teller, found));
+        let findings = findings.collect::<io::Result<Vec<Value>>>()?;
+        verify_bytes(self.recording)?;
         Ok(json!({
             "events": events,
             "stacks": self.recording.stacks,
@@ -42,119 +42,40 @@ impl Report<'_> {
     }
 }
 
-#[derive(Serialize)]
-struct ShownEvent<'a> {
-    /// The kind of operation.
-    k: &'static str,
-    /// See [`Recording::numbers`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    n: Option<u32>,
-    /// The path. For a printed line, its text.
-    f: String,
-    /// The new name, or where a symbolic link leads.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    to: Option<&'a str>,
-    /// The offset in the file at which it begins.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    at: Option<u64>,
-    /// The number of bytes, or the new length.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    len: Option<u64>,
-    /// The program whose process did it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    p: Option<&'a str>,
-    /// The index of its stack in the recording.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    s: Option<u32>,
-}
-
-impl<'a> ShownEvent<'a> {
-    fn of(teller: &'a Teller<'_>, index: usize, kind: &'static str) -> Self {
-        let event = &teller.recording.events[index];
-        let step = &teller.outline.steps[index];
-        let file = match &event.op {
-            Op::Print { line } => short(line),
-            Op::Rename { from, .. } | Op::Exchange { a: from, .. } => from.clone(),
-            _ => named(&step.path).to_owned(), // "." for the recorded directory
-        };
-        let to = match &event.op {
-            Op::Rename { to, .. } | Op::Exchange { b: to, .. } => Some(&**to),
-            Op::Symlink { target, .. } => Some(&**target),
-            _ => None,
-        };
-        let (offset, len) = match &event.op {
-            Op::Write { offset, data, .. } => (Some(*offset), Some(data.len() as u64)),
-            Op::Allocate { offset, len, .. } | Op::SyncRange { offset, len, .. } => {
-                (Some(*offset), Some(*len))
-            }
-            Op::SetLen { len, .. } => (None, Some(*len)),
-            _ => (None, None),
-        };
-        ShownEvent {
-            k: match &event.op {
-                Op::SyncFailed { .. } => "failed fsync",
-                op if op.page().is_some() => "store", // a write through a memory map
-                _ => kind,
-            },
-            n: step.number,
-            f: file,
-            to,
-            at: offset,
-            len,
-            p: event.process.as_deref(),
-            s: event.stack,
+/// `k` is the kind, `n` the number, `f` the path or the printed line, `p` the program, `s` the stack.
+fn event(teller: &Teller<'_>, index: usize, kind: &str) -> Value {
+    let (event, step) = (
+        &teller.recording.events[index],
+        &teller.outline.steps[index],
+    );
+    let mut shown = json!({
+        "k": if event.op.page().is_some() { "store" } else { kind },
+        "n": step.number,
+        "f": named(&step.path),
+        "p": event.process.as_deref(),
+        "s": event.stack,
+    });
+    let mut own = match &event.op {
+        Op::Print { line } => json!({ "f": short(line) }),
+        Op::Rename { from, to } | Op::Exchange { a: from, b: to } => json!({ "f": from, "to": to }),
+        Op::Symlink { target, .. } => json!({ "to": target }),
+        Op::Write { offset, data, .. } => json!({ "at": offset, "len": data.len() }),
+        Op::Allocate { offset, len, .. } | Op::SyncRange { offset, len, .. } => {
+            json!({ "at": offset, "len": len })
         }
-    }
+        Op::SetLen { len, .. } => json!({ "len": len }),
+        Op::SyncFailed { .. } => json!({ "k": "failed fsync" }),
+        _ => json!({}),
+    };
+    let [fields, own] = [&mut shown, &mut own].map(|it| it.as_object_mut().expect("an object"));
+    fields.append(own);
+    fields.retain(|_, value| !value.is_null());
+    shown
 }
 
-/// The disk right before each crash. The key: (profile name, number of events before the crash).
-type DisksBeforeCrashes = BTreeMap<(&'static str, usize), ReplayedDisk>;
-
-fn disks_before_crashes(
-    recording: &Recording,
-    findings: &[Finding],
-) -> io::Result<DisksBeforeCrashes> {
-    let mut wanted: BTreeMap<&str, (Profile, BTreeSet<usize>)> = BTreeMap::new();
-    for found in findings {
-        let Crash { profile, at, .. } = found.smallest;
-        let (_, moments) = wanted
-            .entry(profile.name)
-            .or_insert((profile, BTreeSet::new()));
-        moments.insert(at);
-    }
-    let mut disks = BTreeMap::new();
-    for (profile, moments) in wanted.into_values() {
-        let timeline = Timeline::new(recording, profile)?;
-        for disk in timeline.moments(&Syncs::new(), &Vec::from_iter(moments))? {
-            disks.insert((profile.name, disk.at), disk);
-        }
-    }
-    Ok(disks)
-}
-
-/// The crash that the page shows for a finding.
-struct ShownCrash<'a> {
-    crash: Crash,
-    /// The disk right before the crash.
-    before: &'a ReplayedDisk,
-    /// The disk after the crash.
-    after: SimFs,
-}
-
-impl<'a> ShownCrash<'a> {
-    fn of(found: &Finding, disks: &'a DisksBeforeCrashes) -> Self {
-        let crash = found.smallest.clone();
-        let before = &disks[&(crash.profile.name, crash.at)];
-        ShownCrash {
-            after: before.crashed(&crash),
-            crash,
-            before,
-        }
-    }
-}
-
-fn finding(teller: &Teller<'_>, found: &Finding, shown: &ShownCrash<'_>) -> Value {
-    let ShownCrash { crash, before, .. } = shown;
+fn finding(teller: &Teller<'_>, found: &Finding) -> io::Result<Value> {
+    let crash = &found.smallest;
+    let before = &ReplayedDisk::before(teller.recording, crash)?;
     let (last_promise, relevant_events) = teller.story(found);
     let story: Vec<usize> = last_promise.into_iter().chain(relevant_events).collect();
     let missing = found.missing.iter().map(|missing| {
@@ -168,7 +89,7 @@ fn finding(teller: &Teller<'_>, found: &Finding, shown: &ShownCrash<'_>) -> Valu
     });
     let state = |loss: &Loss| format!("`{}` {}", named(&loss.path), loss.state);
     let lost = BTreeMap::from_iter(found.lost.iter().map(|loss| (loss.event, state(loss))));
-    json!({
+    Ok(json!({
         "kind": found.kind_name(),
         "title": teller.title(found),
         "harm": teller.harm(found),
@@ -193,8 +114,8 @@ fn finding(teller: &Teller<'_>, found: &Finding, shown: &ShownCrash<'_>) -> Valu
         "story": story,
         "lost": lost,
         "fates": fates(crash, before),
-        "left": FileChanges::between(&before.disk, &shown.after),
-    })
+        "left": file_changes(&before.disk, &before.crashed(crash)),
+    }))
 }
 
 /// The *fate* of each event that was not durable at the crash: kept, lost, or kept in part.
@@ -202,16 +123,12 @@ fn finding(teller: &Teller<'_>, found: &Finding, shown: &ShownCrash<'_>) -> Valu
 fn fates(crash: &Crash, before: &ReplayedDisk) -> Vec<(usize, usize, &'static str)> {
     let mut events: BTreeMap<usize, Vec<(Part, bool)>> = BTreeMap::new();
     for effect in before.pending() {
-        let Effect { event, part } = effect;
-        let is_kept = crash.keeps(effect);
-        // A *garbage* part makes a new sector show stale bytes. If the crash keeps it, the data of
-        // the sector is lost. If not, it says nothing about the event.
-        let is_garbage = part.is_garbage();
-        if is_garbage && !is_kept {
-            continue;
+        // Garbage that shows means that the sector's data is lost. Otherwise it says nothing.
+        let (is_kept, is_garbage) = (crash.keeps(effect), effect.part.is_garbage());
+        if is_kept || !is_garbage {
+            let parts = events.entry(effect.event).or_default();
+            parts.push((effect.part, is_kept && !is_garbage));
         }
-        let parts = events.entry(event).or_default();
-        parts.push((part, is_kept && !is_garbage));
     }
     let mut rows: Vec<(usize, usize, &str)> = Vec::new();
     for (event, parts) in events {

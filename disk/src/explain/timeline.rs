@@ -1,13 +1,14 @@
 //! A recording, played on a simulated disk that can be looked at after any event.
 //!
 //! To find out whether a sync is missing, the recording can be played with additional syncs.
-//! Each printed line is a promise. *Moment* n is the point after n events, where a crash may come.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::ops::{ControlFlow, Range};
 
 use super::crash::{Crash, Effect};
+use super::events::Events;
 use crate::disk::{CrashPredictor, Fates, Keep, Part, Profile, SimFs, Unit};
 use crate::recording::{Op, Player, Recording, Scope, prepare};
 
@@ -24,27 +25,10 @@ pub(super) struct Timeline<'a> {
     all_synced_before: Option<usize>,
 }
 
-/// The same recording on two filesystem profiles, for examining a failure.
-#[derive(Clone)]
-pub(super) struct Timelines<'a> {
-    pub chosen: Timeline<'a>,
-    /// A disk without ordering guarantees: losing one write does not force the loss of others.
-    pub unordered: Timeline<'a>,
-}
-
-impl<'a> Timelines<'a> {
-    pub fn of(&self, profile: Profile) -> &Timeline<'a> {
-        if profile == self.chosen.profile {
-            &self.chosen
-        } else {
-            &self.unordered
-        }
-    }
-}
-
-/// The disk at the moment `at`. Events are played in order, except within a [`WriteBack`].
+/// The disk at the moment `at`. Events are played in order, except for mapped pages around a sync.
 pub(super) struct ReplayedDisk {
     pub at: usize,
+    profile: Profile,
     /// The number of lines that had been printed.
     pub promised: usize,
     pub disk: SimFs,
@@ -92,17 +76,19 @@ impl<'a> Timeline<'a> {
         disk.record_ops(true);
         let mut moment = ReplayedDisk {
             at: 0,
+            profile: self.profile,
             promised: 0,
             disk,
             is_before_page_sync: false,
             origins: imbl::Vector::new(),
         };
         let mut syncs = syncs.iter().peekable();
-        let mut write_back = WriteBack::default();
+        // The recorded order of mapped pages is arbitrary. Those that an added sync is to precede
+        // are played `late`, after the `early` ones and the sync.
+        let (mut early, mut page_syncs, mut late) = (VecDeque::new(), Vec::new(), VecDeque::new());
         for at in 0..range.end {
             moment.at = at;
-            moment.is_before_page_sync =
-                write_back.before_syncs.is_empty() && !write_back.syncs.is_empty();
+            moment.is_before_page_sync = early.is_empty() && !page_syncs.is_empty();
             if range.contains(&at) && visit(&moment).is_break() {
                 break;
             }
@@ -112,23 +98,25 @@ impl<'a> Timeline<'a> {
             if self.all_synced_before == Some(at) {
                 moment.disk.unnumbered(|| player.play(&Op::SyncAll))?;
             }
-            let mut page_syncs = Vec::new();
+            let mut last_pages = BTreeSet::new();
             while let Some((_, scope)) = syncs.next_if(|(before, _)| *before <= at) {
                 match scope {
-                    Scope::Pages { .. } => page_syncs.push(scope),
+                    Scope::Pages { last, .. } => {
+                        page_syncs.push(scope);
+                        last_pages.extend(last.iter().copied().map(Some));
+                    }
                     _ => moment.disk.unnumbered(|| player.sync(scope))?,
                 }
             }
-            // A page sync belongs between two pages of a memory map, so `write_back` places it. It
-            // is listed at the first event of its write-back, so the previous one is finished.
-            if !page_syncs.is_empty() {
-                write_back = WriteBack::of(self.recording, at, page_syncs);
+            if !last_pages.is_empty() {
+                let is_late =
+                    |it: &usize| last_pages.contains(&self.recording.events[*it].op.page());
+                (late, early) = self.recording.written_back_with(at).partition(is_late);
             }
-            // `played` is `at`, unless a page sync reorders the events of a write-back.
-            let (syncs_before, played) = write_back.next(at);
-            for scope in syncs_before {
+            for scope in page_syncs.extract_if(.., |_| early.is_empty()) {
                 moment.disk.unnumbered(|| player.sync(scope))?;
             }
+            let played = early.pop_front().or_else(|| late.pop_front()).unwrap_or(at);
             let event = &self.recording.events[played];
             moment.promised += usize::from(event.op.is_print());
             player.play_event(played).map_err(|error| {
@@ -146,14 +134,15 @@ impl<'a> Timeline<'a> {
     }
 
     /// The moments after these numbers of events, in ascending order. Skips those past the end.
-    pub fn moments(&self, syncs: &Syncs, moments: &[usize]) -> io::Result<Vec<ReplayedDisk>> {
-        let mut wanted = moments.iter().peekable();
-        let mut found = Vec::new();
-        let end = moments.last().map_or(0, |last| last + 1);
+    pub fn moments(
+        &self,
+        syncs: &Syncs,
+        at: impl IntoIterator<Item = usize>,
+    ) -> io::Result<Vec<ReplayedDisk>> {
+        let (wanted, mut found) = (BTreeSet::from_iter(at), Vec::new());
+        let end = wanted.last().map_or(0, |last| last + 1);
         self.walk(syncs, 0..end, |moment| {
-            if wanted.next_if(|at| **at == moment.at).is_some() {
-                found.push(moment.fork());
-            }
+            found.extend(wanted.contains(&moment.at).then(|| moment.fork()));
             ControlFlow::Continue(())
         })?;
         Ok(found)
@@ -161,7 +150,7 @@ impl<'a> Timeline<'a> {
 
     /// The disk after this many events.
     pub fn moment(&self, syncs: &Syncs, at: usize) -> io::Result<ReplayedDisk> {
-        self.moments(syncs, &[at])?.pop().ok_or_else(|| {
+        self.moments(syncs, [at])?.pop().ok_or_else(|| {
             let what = format!("no event {at}, it has {}", self.recording.events.len());
             io::Error::new(io::ErrorKind::InvalidInput, what)
         })
@@ -181,8 +170,7 @@ impl CrashState {
     ///
     /// If the recording can't be played, or ends before the crash.
     pub fn of(recording: &Recording, crash: &Crash) -> io::Result<Self> {
-        let timeline = Timeline::new(recording, crash.profile)?;
-        let moment = timeline.moment(&Syncs::new(), crash.at)?;
+        let moment = ReplayedDisk::before(recording, crash)?;
         Ok(CrashState {
             disk: moment.crashed(crash),
             promised: moment.promised,
@@ -191,6 +179,31 @@ impl CrashState {
 }
 
 impl ReplayedDisk {
+    /// The disk right before the crash that an ID names.
+    pub fn before(recording: &Recording, crash: &Crash) -> io::Result<Self> {
+        let events = LazyCell::new(|| Events::of(recording));
+        let sync_of = |it| events.sync_of(it).filter(|(before, _)| *before < crash.at);
+        let syncs = crash.write_backs().map(sync_of).collect::<Option<Syncs>>();
+        let misfit = || io::Error::new(io::ErrorKind::InvalidInput, "no such write-back");
+        Timeline::new(recording, crash.profile)?.moment(&syncs.ok_or_else(misfit)?, crash.at)
+    }
+
+    pub fn kill(&self) -> Crash {
+        Crash::kill(self.profile, self.at)
+    }
+
+    /// The crash that keeps each of the pending effects whose `kept` is true.
+    pub fn crash_of(&self, effects: &[Effect], kept: &[bool]) -> Crash {
+        let mut crash = self.kill();
+        for (effect, kept) in effects.iter().zip(kept) {
+            // Garbage, a new sector that shows the old bytes of its block, goes wrong if kept.
+            if *kept == effect.part.is_garbage() {
+                crash.add(*effect);
+            }
+        }
+        crash
+    }
+
     /// A copy that later events do not change.
     pub fn fork(&self) -> ReplayedDisk {
         ReplayedDisk {
@@ -248,13 +261,8 @@ impl ReplayedDisk {
         let predictor = self.predictor();
         let fates = Fates::Explicit(predictor.keep(crash));
         let kept = self.disk.fork().power_cut(&fates).keep;
-        let mut resolved = Crash::kill(crash.profile, crash.at);
-        for (unit, effect) in predictor.disk.units().iter().zip(&predictor.effects) {
-            if kept.contains(*unit) == effect.part.is_garbage() {
-                resolved.add(*effect);
-            }
-        }
-        resolved
+        let kept = Vec::from_iter(predictor.disk.units().iter().map(|it| kept.contains(*it)));
+        self.crash_of(&predictor.effects, &kept)
     }
 
     /// The disk after this crash.
@@ -295,43 +303,7 @@ impl Predictor {
     }
 }
 
-/// Pages of memory maps that the kernel wrote back together. Their recorded order is arbitrary, so
-/// they are split into those to play before and after the added syncs, as indexes of events.
-#[derive(Default)]
-struct WriteBack<'a> {
-    before_syncs: VecDeque<usize>,
-    syncs: Vec<&'a Scope>,
-    after_syncs: VecDeque<usize>,
-}
-
-impl<'a> WriteBack<'a> {
-    /// The pages that are written back from this event on, with these syncs among them.
-    fn of(recording: &Recording, event: usize, syncs: Vec<&'a Scope>) -> Self {
-        let comes_after_sync = |event: &usize| {
-            let Some(page) = recording.events[*event].op.page() else {
-                return false;
-            };
-            syncs.iter().any(|scope| match scope {
-                // `last` has the pages that must be written after this sync.
-                Scope::Pages { last, .. } => last.contains(&page),
-                _ => false,
-            })
-        };
-        let pages = recording.written_back_with(event);
-        let (after_syncs, before_syncs) = pages.partition(comes_after_sync);
-        WriteBack {
-            before_syncs,
-            syncs,
-            after_syncs,
-        }
-    }
-
-    /// Returns the syncs to make now, and the event to play next in place of `event`.
-    fn next(&mut self, event: usize) -> (Vec<&'a Scope>, usize) {
-        if let Some(first) = self.before_syncs.pop_front() {
-            return (Vec::new(), first);
-        }
-        let syncs = std::mem::take(&mut self.syncs);
-        (syncs, self.after_syncs.pop_front().unwrap_or(event))
-    }
+/// What a power cut may lose at the moment of this crash.
+pub fn pending_before(recording: &Recording, crash: &Crash) -> io::Result<Vec<Effect>> {
+    Ok(ReplayedDisk::before(recording, crash)?.pending())
 }
