@@ -67,7 +67,8 @@ pub(super) fn needs_everywhere(
     for event in 0..events.len() {
         // Up to `fatal`, losing `lost` does no harm: similar events in between need no sync.
         let is_harmless = lost.event < event && event < fatal;
-        if shape(event) == fatal_shape && !is_harmless {
+        // Mapped pages have no known order, so an ordinary sync cannot come between them.
+        if shape(event) == fatal_shape && !is_harmless && !events.is_within_write_back(event) {
             let due = std::mem::take(&mut waiting).into_iter();
             needs.extend(due.map(|(scope, (after, last))| Need {
                 scope,

@@ -14,12 +14,12 @@ pub const REGRESSIONS: &[(Property, u64)] = &[
     (Property::Explanations, 376),
     // As seed 1, where the entry can be lost without the data.
     (Property::Irrelevance, 10_383),
+    // An `fsync` stood in for an `msync` between two mapped pages.
+    (Property::Explanations, 10_059),
 ];
 
 /// Each must still fail with these words: one that passes moves to the table above.
 pub const KNOWN_FAILURES: &[(Property, u64, &str)] = &[
-    // A repeat of an `fsync` is placed between two mapped pages, whose order is unknown.
-    (Property::Explanations, 10_059, "the syncs are not enough"),
     // The sync of another file of a series commits the journal, in place of that of a directory.
     (Property::Irrelevance, 10_019, "a series\", (true"),
     (Property::Irrelevance, 10_327, "a series\", (true"),
