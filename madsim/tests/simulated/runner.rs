@@ -73,7 +73,7 @@ fn a_seed_replays_its_failure_and_prints_what_each_power_cut_lost() {
     assert!(failure.to_string().ends_with(&hint));
 
     let (verdict, trace) = run_child(&[("SEEDED_BUG", "1"), ("MADSIM_TEST_SEED", &seed)]);
-    assert!(verdict.contains(&campaign(bug)), "{verdict}");
+    assert!(verdict.contains(&format!("{failure:?}")), "{verdict}");
     for event in &failure.events {
         assert!(trace.contains(event), "{event} is not in\n{trace}");
     }
