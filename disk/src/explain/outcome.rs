@@ -27,7 +27,7 @@ pub struct SearchOutcome {
     pub coverage: Coverage,
     /// How many failing states did not count: see [`StateChecker::may_reject_initial_files`].
     pub suppressed: u64,
-    /// How many states got [`Verdict::Suppressed`].
+    /// How many states got [`Verdict::Suppressed`](super::Verdict::Suppressed).
     pub suppressed_by_checker: u64,
     /// If the search was stopped: what [`resume_search`] needs to go on.
     pub checkpoint: Option<Checkpoint>,
