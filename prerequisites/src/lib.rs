@@ -85,3 +85,16 @@ mod tests {
         report(&"no FUSE", Some("true".as_ref()), Vec::new());
     }
 }
+
+/// The right to see where a child process is blocked, which sandboxes and Yama may deny.
+#[allow(clippy::disallowed_methods)] // A real process.
+pub fn stacks() -> Result<(), String> {
+    let mut child = std::process::Command::new("cat")
+        .stdin(std::process::Stdio::piped())
+        .spawn()
+        .unwrap();
+    let read = std::fs::read(format!("/proc/{}/syscall", child.id()));
+    child.wait().unwrap();
+    read.map(drop)
+        .map_err(|error| format!("/proc/PID/syscall of a child: {error}"))
+}

@@ -1,7 +1,6 @@
 //! Probes for what the tests need of the machine, as arguments of `require!`.
 #![allow(clippy::disallowed_methods)] // Real processes and files.
 
-use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::sync::atomic::AtomicBool;
 
@@ -38,11 +37,4 @@ pub fn ptrace() -> Result<(), String> {
     traced.map(drop).map_err(|error| format!("ptrace: {error}"))
 }
 
-/// The right to see where a child process is blocked, which sandboxes and Yama may deny.
-pub fn stacks() -> Result<(), String> {
-    let mut child = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
-    let read = std::fs::read(format!("/proc/{}/syscall", child.id()));
-    child.wait().unwrap();
-    read.map(drop)
-        .map_err(|error| format!("/proc/PID/syscall of a child: {error}"))
-}
+pub use afterimage_prerequisites::stacks;

@@ -98,7 +98,7 @@ fn every_page_is_in_the_book() {
 }
 
 /// Whether `printed` begins with the documented output `shown`, in which `...` matches any text.
-fn shows(shown: &str, printed: &str) -> bool {
+pub fn shows(shown: &str, printed: &str) -> bool {
     let mut pieces = shown.trim_end().split("...");
     let first = pieces.next().unwrap_or_default();
     let mut rest = printed.strip_prefix(first);

@@ -12,6 +12,7 @@ mod old_or_new;
 mod originals;
 mod read_only;
 mod recorders;
+mod reports;
 mod resume;
 mod servers;
 mod shell;
@@ -312,7 +313,7 @@ fn commands_print_what_the_tutorial_shows() {
             let output = shell.run(command.trim_start_matches("$ "));
             let printed = String::from_utf8_lossy(&output.stdout);
             assert!(
-                printed.starts_with(expected),
+                crate::docs::shows(expected, &printed),
                 "{command}\n{expected}\n--- but ---\n{printed}{}",
                 String::from_utf8_lossy(&output.stderr)
             );

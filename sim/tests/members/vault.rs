@@ -38,6 +38,7 @@ struct Server {
 }
 
 const REUSES_NUMBERS: &str = "numbers-again";
+const IGNORES_ERROR: &str = "ignores-sync-error";
 const TRUSTS_CACHE: &str = "trusts-cache";
 
 impl Member for Server {
@@ -45,6 +46,7 @@ impl Member for Server {
     type Message = Message;
     const MUTANTS: &'static [MutantInfo] = &[
         MutantInfo::of_member(REUSES_NUMBERS, "each life numbers its requests from 1"),
+        MutantInfo::of_member(IGNORES_ERROR, "the result of a sync is not looked at"),
         MutantInfo::of_member(TRUSTS_CACHE, "what a start reads is taken for durable"),
     ];
 
@@ -116,7 +118,10 @@ impl Member for Server {
                         let mut line = serde_json::to_vec(&command)?;
                         line.push(b'\n');
                         self.file.write_all_at(&line, self.end)?;
-                        self.file.sync(SyncMode::Data)?;
+                        let synced = self.file.sync(SyncMode::Data);
+                        if !self.start.has(IGNORES_ERROR) {
+                            synced?;
+                        }
                         self.end += line.len() as u64;
                         self.commands += 1;
                         let no_reply = None::<&mut Out<Message>>;
@@ -165,6 +170,20 @@ fn trust_in_the_cache_after_a_failed_sync_is_named() {
         Some(Safeguard::HonestCache.hint()),
         "{failure}"
     );
+}
+
+#[test]
+fn an_ignored_sync_error_is_not_taken_for_a_missing_sync() {
+    let campaign = Campaign::new().members(2).seeds(1000);
+    let failure = campaign.mutant(IGNORES_ERROR).run::<Server>().failure;
+    let failure = failure.expect("the bug is found");
+    assert!(
+        failure
+            .hint
+            .is_some_and(|hint| hint.ends_with("has failed.")),
+        "{failure}"
+    );
+    assert!(!failure.to_string().contains("Fix:"), "{failure}");
 }
 
 /// The front is killed so often that each life is about as long as one round trip.
