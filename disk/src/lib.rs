@@ -11,6 +11,7 @@
 
 mod choices;
 mod data_file;
+mod diagnostic;
 pub mod disk;
 pub mod explain;
 pub mod explore;
@@ -32,9 +33,16 @@ pub mod std_fs;
 /// What the other crates of this workspace need. It is outside of the promise of compatibility.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::diagnostic::{
+        Diagnostic, Emphasis, EvidenceLine, PLAIN, Paint, Topic, labelled, render_all, safe_line,
+    };
     pub use crate::disk::entries::entries_at;
+    pub use crate::explain::fixes::Fixes;
+    pub use crate::explain::replacement::AbandonedSave;
+    pub use crate::explain::text::replacement_of;
     pub use crate::explain::timeline::pending_before;
     pub use crate::recording::backed::verify_bytes;
+    pub use crate::recording::origin::Origin;
 }
 
 /// The filesystem that a store is written against.

@@ -38,11 +38,15 @@ pub fn safe_for_logs(text: &str) -> String {
 /// Breaks a text into lines of at most [`WIDTH`] columns, unless a word is longer. The first line
 /// begins with `first`, and each further one with `next`.
 pub fn wrapped(first: &str, next: &str, text: &str) -> Vec<String> {
+    wrapped_at(WIDTH, first, next, text)
+}
+
+pub(crate) fn wrapped_at(width: usize, first: &str, next: &str, text: &str) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = first.to_owned();
     let mut has_word = false;
     for word in text.split(' ') {
-        if has_word && line.chars().count() + 1 + word.chars().count() > WIDTH {
+        if has_word && line.chars().count() + 1 + word.chars().count() > width {
             lines.push(std::mem::replace(&mut line, next.to_owned()));
             has_word = false;
         }

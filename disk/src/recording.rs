@@ -16,6 +16,7 @@ mod disks;
 mod file;
 mod modes;
 mod names;
+pub(crate) mod origin;
 mod outline;
 #[doc(hidden)]
 pub mod place;

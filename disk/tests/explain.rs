@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
+use afterimage_disk::__private::{Fixes, render_all};
 use afterimage_disk::disk::{Profile, SimFs};
-use afterimage_disk::explain::{CrashChecker, Missing, Options, Report, explain};
+use afterimage_disk::explain::{CrashChecker, Missing, Options, explain};
 use afterimage_disk::explore::Level;
 use afterimage_disk::fs::{File, FileExt, Fs, FsExt, SyncMode};
 use afterimage_disk::recording::{By, Op, Outline, Recording, Tape};
@@ -52,10 +53,8 @@ fn options(profile: Profile) -> Options {
 
 fn report_on_recording(recording: &Recording, check: Check, profile: Profile) -> String {
     let explained = explain(recording, options(profile), &Checker(check)).unwrap();
-    let report = Report {
-        recording,
-        findings: &explained.findings,
-    };
+    let fixes = Fixes::of_syncs(&explained, profile);
+    let report = render_all(fixes.diagnostics(recording, &explained.findings));
     let text = format!(
         "{report}\ncomplete: {}, {:?}, {} checks",
         explained.complete, explained.proof, explained.progress.checks
@@ -328,7 +327,7 @@ fn a_promise_is_made_while_a_kill_is_fatal() {
         }
     }
     let text = report_on(program, check, Profile::EXT4_ORDERED);
-    assert!(text.contains("1. fsync log"), "{text}");
+    assert!(text.contains("fix: fsync log"), "{text}");
     insta::assert_snapshot!(text);
 }
 
@@ -347,8 +346,9 @@ fn a_kill_does_harm_until_the_end() {
         }
     }
     let text = report_on(program, check, Profile::EXT4_ORDERED);
-    let when = "right after creating\nlock (1), or at any time after that.";
-    assert!(text.contains(when), "{text}");
+    for part in ["follows creating lock (1)", "any later crash fails too"] {
+        assert!(text.contains(part), "{text}");
+    }
 }
 
 /// The file had content before the write that makes it longer.
@@ -365,7 +365,7 @@ fn a_file_that_is_written_again_from_its_start_keeps_its_old_length() {
         Ok(())
     }
     let text = report_on(program, state_is_long_enough, Profile::EXT4_ORDERED);
-    assert!(text.contains("state lacks its new end"), "{text}");
+    assert!(text.contains("leave state without its new end"), "{text}");
 }
 
 /// Neither the write to the old file nor the rename of the new one is synced.
@@ -381,8 +381,11 @@ fn a_replaced_file_is_described_by_its_own_length() {
         tape.print("1".to_owned());
         Ok(())
     }
-    let text = report_on(program, state_is_long_enough, Profile::POSIX_WORST);
-    assert!(text.contains("<- is empty"), "{text}");
+    let (options, check) = (options(Profile::POSIX_WORST), Checker(state_is_long_enough));
+    let findings = explain(&recorded(program), options, &check)
+        .unwrap()
+        .findings;
+    assert_eq!(findings[0].lost[0].state, "is empty", "{findings:?}");
 }
 
 /// Each promise is for 100 bytes.
@@ -509,6 +512,6 @@ fn a_torn_record_does_not_hide_a_missing_sync_before_its_commit_mark() {
         }
     }
     let report = report_on(program, check, Profile::EXT4_ORDERED);
-    assert!(report.contains("1. fsync log"), "{report}");
-    assert!(report.contains("No fsync prevents this"), "{report}");
+    assert!(report.contains("fix: fsync log"), "{report}");
+    assert!(report.contains("no fsync helps"), "{report}");
 }

@@ -34,9 +34,10 @@ use std::sync::Arc;
 pub(crate) use budget::Budget;
 pub(crate) use checker::{Checker, trouble_in};
 pub use compare::{Checking, Comparison};
-pub(crate) use compare::{Expected, Reference, remark};
+pub(crate) use compare::{Expected, Reference};
 pub(crate) use executor::Executor;
 pub use isolation::Isolation;
+pub(crate) use isolation::WITHOUT_NAMESPACES;
 pub(crate) use message::Rejection;
 pub(crate) use runner::CheckRunner;
 
@@ -91,8 +92,7 @@ pub enum Trouble {
     NoRestart(String),
     #[error(
         "the check's answers differ from run to run: it failed ({0}), and passed on the same \
-         files. If parallel checks share a port, pass --private-network; if they share a file, put \
-         $AFTERIMAGE_JOB into its name, or pass --jobs 1"
+         files"
     )]
     Flaky(String),
     #[error("the server answers with more than one line; the second is: {0}")]

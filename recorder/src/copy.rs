@@ -50,6 +50,11 @@ impl Copies {
         Ok(Copies { all })
     }
 
+    /// The path of each copy in the recorded directory.
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.all.iter().map(|original| &*original.copy)
+    }
+
     pub fn copy_into(&self, dir: &Path) -> Result<(), RecordError> {
         let mut copier = Copier {
             copies: self,

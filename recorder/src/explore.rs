@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use afterimage_disk::__private::Fixes;
 use afterimage_disk::explain::{Explained, Options, Progress, resume_search};
 use afterimage_disk::recording::finished;
 use afterimage_disk::shard::Shard;
@@ -148,6 +149,7 @@ pub fn search_from<'a>(
     };
     let mut budget = Budget::new(explore.time - kept_for_second, watch);
     budget.earlier = Some(earlier);
+    budget.share_with_fix();
     budget.memory = Some(MemoryWatch::new(checking.limits));
     let expected = Expected::of(checking, recording).map_err(Trouble::Play)?;
     let checker = Checker::new(explore, checking, expected, recording, &budget)?;
@@ -161,16 +163,19 @@ pub fn search_from<'a>(
     if checker.oracle.is_vacuous() {
         (options.safe_events, options.then_posix) = (recording.events.len(), false);
     }
-    let outcome = resume_search(recording, options, &checker, &earlier.checkpoint);
+    let mut outcome = resume_search(recording, options, &checker, &earlier.checkpoint);
     let wall = budget.elapsed();
     checker.verify()?;
-    trouble_in(outcome.error)?;
+    trouble_in(outcome.error.take())?;
+    budget.raise_limit(explore.time - kept_for_second);
+    let fixes = Fixes::verify(recording, options, &checker, &mut outcome);
     let (explained, mut coverage) = (outcome.explained, outcome.coverage);
     // The checker has also counted states that were checked ahead, and then not needed.
     let set_aside_at_first = checker.set_aside();
     // Second crashes get their share of the time even if the first search used up its own.
     budget.raise_limit(explore.time);
-    let (mut second, left_out) = crash_recoveries(recording, explore, &checker, &explained)?;
+    let (mut second, left_out, second_fixes) =
+        crash_recoveries(recording, explore, &checker, &explained)?;
     second.is_complete &= explained.sound.len() < SOUND_MAX;
     let caveats = checker.oracle.caveats(&explained.findings)?;
     let left_out = left_out.into_iter().chain(caveats.left_out);
@@ -202,7 +207,7 @@ pub fn search_from<'a>(
         integrity: explore.integrity,
         warnings: caveats.warnings,
         shard: Some(options.shard).filter(|shard| *shard != Shard::ALL),
-        ..TestReport::of(recording, &found, profile.name)
+        ..TestReport::of(recording, &found, profile.name, [&fixes, &second_fixes])
     };
     checker.verify()?;
     report.notes.extend(recording.notes_on_disks());

@@ -4,12 +4,14 @@
 //! `target` chooses the calls that fail. `launch` runs the program with the hook of `inject`, and
 //! restarts it. `states` lists what a power cut may leave then, and `scan` has the user's check
 //! look at that (`checks`). `judge` decides against the `baseline` whether the fault is to `blame`.
-//! `handling` cuts the power in the error path. `describe` makes a finding for `report`.
+//! `handling` cuts the power in the error path. `describe` makes a finding for `report`, with the
+//! `fix` if that holds.
 
 mod baseline;
 mod blame;
 mod checks;
 mod describe;
+mod fix;
 mod handling;
 mod inject;
 mod judge;
@@ -193,7 +195,7 @@ impl<'a> FaultSearch<'a> {
                 if failure.harm == Harm::Hang {
                     hanging.insert(planned.site.clone());
                 }
-                self.add(launcher.with_stacks(run), &failure, tally)?;
+                self.add(&baseline, launcher.with_stacks(run), &failure, tally)?;
             } else if run.error_handling().is_some() && searched.insert(&planned.site) {
                 handlers.push(planned);
             }
@@ -207,14 +209,21 @@ impl<'a> FaultSearch<'a> {
             };
             if let Some(failure) = handling::first_damage(&baseline, &run, tally)? {
                 baseline.require_same_result(None, tally)?;
-                self.add(launcher.with_stacks(run), &failure, tally)?;
+                self.add(&baseline, launcher.with_stacks(run), &failure, tally)?;
             }
         }
         Ok(())
     }
 
-    fn add(&self, run: FaultRun, failure: &Damage, tally: &mut Tally) -> Result<(), Stop> {
-        if tally.report.add(describe::finding(&run, failure)) {
+    fn add(
+        &self,
+        baseline: &Baseline<'_>,
+        run: FaultRun,
+        failure: &Damage,
+        tally: &mut Tally,
+    ) -> Result<(), Stop> {
+        let fix = fix::verified(baseline, &run, failure)?;
+        if tally.report.add(describe::finding(&run, failure, fix)) {
             tally.recordings.push(run.recording);
             tally.findings += 1;
         }

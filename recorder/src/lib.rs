@@ -79,6 +79,8 @@ pub use test::{Test, TestError};
 /// What the other crates of this workspace need. It is outside of the promise of compatibility.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::report::findings::{FindingList, ReplayCommand, listed_findings};
+    pub use crate::report::text::TextOptions;
     pub use crate::runner::{Runner, Stage};
     pub use crate::scratch::ScratchDir;
 }

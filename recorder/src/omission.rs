@@ -26,14 +26,17 @@ pub(crate) enum Omission {
     )]
     ShowsNoLoss,
     #[error(
-        "whether acknowledged data is durable: --observe shows nothing new at the first line and \
-         more after the last, so the program may print before it saves. Print a line after each \
-         commit, or write a --check"
+        "durability: the data changes only after each printed line, so the program may print \
+         before it saves. Print a line after each commit, or write a --check"
     )]
     PrintsEarly,
     #[error(
         "all crash states: the program changes no file that was there before it. Put its files \
          there with --copy, or test new ones with --observe"
+    )]
+    NoOldFiles,
+    #[error(
+        "all crash states: the program changes no file that was there before it. Test new files with --observe"
     )]
     NoOldFileChanged,
     #[error(
@@ -137,11 +140,11 @@ impl From<Omission> for String {
 /// Why `--old-or-new` has no rule for a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub(crate) enum Untestable {
-    #[error("changed in place as by a program that has a recovery of its own")]
+    #[error("updated like a database, which has a recovery of its own")]
     Recovered,
     #[error("deleted or emptied, and no new file clearly takes the place")]
     Dropped,
-    #[error("only appended to, and only its reader can tell whether a part will do")]
+    #[error("only appended to, and only its reader knows whether a partial append is valid")]
     Appended,
 }
 

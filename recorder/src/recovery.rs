@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use afterimage_disk::__private::Fixes;
 use afterimage_disk::disk::{Entry, Kind, SimFs};
 use afterimage_disk::explain::{
     CheckError, CheckRequest, Crash, CrashState, Explained, Options, Progress, StateChecker,
@@ -66,13 +67,13 @@ impl Recovery {
 }
 
 /// Cuts the power in the recovery from each crash in `first.sound`: those that passed the check.
-/// Also returns what was left out.
+/// Also returns what was left out, and the fixes for the recovery that failed.
 pub(crate) fn crash_recoveries(
     recording: &Recording,
     explore: &Explore,
     checker: &Checker<'_>,
     first: &Explained,
-) -> Result<(SecondCrashes, BTreeSet<Omission>), Trouble> {
+) -> Result<(SecondCrashes, BTreeSet<Omission>, Fixes), Trouble> {
     let mut second = SecondCrashes {
         recoveries: 0,
         failed: None,
@@ -82,7 +83,7 @@ pub(crate) fn crash_recoveries(
     let is_on_profile = |(crash, _): &&(Crash, usize)| crash.profile == explore.options.profile;
     let mut crashes = first.sound.iter().filter(is_on_profile).peekable();
     let (Some(_), Some(executor)) = (crashes.peek(), checker.oracle.executor()) else {
-        return Ok((second, BTreeSet::new()));
+        return Ok((second, BTreeSet::new(), Fixes::default()));
     };
     // The files that a recovery starts from are kept in memory.
     let memory = checker.budget.memory.as_ref();
@@ -119,6 +120,7 @@ pub(crate) fn crash_recoveries(
     if !with_kills {
         recorder.left_out.insert(Omission::RecoveriesFromKills);
     }
+    let mut fixes = Fixes::default();
     let mut progress = Progress {
         explaining: false,
         ..first.progress
@@ -151,8 +153,9 @@ pub(crate) fn crash_recoveries(
             promised: *promised,
             before: progress,
         };
-        let outcome = search_recording(&recovery, options, &second_check);
-        trouble_in(outcome.error)?;
+        let mut outcome = search_recording(&recovery, options, &second_check);
+        trouble_in(outcome.error.take())?;
+        fixes = Fixes::verify(&recovery, options, &second_check, &mut outcome);
         let explained = outcome.explained;
         if !explained.findings.is_empty() {
             second.failed = Some(Recovery {
@@ -180,16 +183,16 @@ pub(crate) fn crash_recoveries(
     drop(recorder.runner);
     let ended = tracing.map_or(Ok(()), crate::trace::Tracing::end);
     ended.map_err(Trouble::Play)?;
-    Ok((second, recorder.left_out))
+    Ok((second, recorder.left_out, fixes))
 }
 
-fn all_left_out(why: Omission) -> (SecondCrashes, BTreeSet<Omission>) {
+fn all_left_out(why: Omission) -> (SecondCrashes, BTreeSet<Omission>, Fixes) {
     let second = SecondCrashes {
         recoveries: 0,
         failed: None,
         is_complete: false,
     };
-    (second, BTreeSet::from([why]))
+    (second, BTreeSet::from([why]), Fixes::default())
 }
 
 /// The recoveries of a program that was recorded with ptrace are recorded with that, too.

@@ -1,13 +1,16 @@
 //! The result of crash-testing a program, as data. The terminal report, the HTML report, the JSON
 //! report, `merge` and [`Test`](crate::Test) all take their verdict from a [`TestReport`].
 //!
-//! `text` renders it, and `cause` has its findings. `program` is the same text for callers that
-//! have only a [`Found`].
+//! `cause` has its findings, which `findings` lists. `summary` says what was tested, and `text`
+//! renders both. `program` is the same text for callers that have only a [`Found`].
 
 pub mod cause;
+pub(crate) mod findings;
 mod program;
-mod text;
+mod summary;
+pub(crate) mod text;
 
+use afterimage_disk::__private::Fixes;
 use afterimage_disk::explain::{Coverage, Finding};
 use afterimage_disk::shard::Shard;
 use serde::{Deserialize, Serialize};
@@ -16,10 +19,10 @@ use crate::explore::Found;
 use crate::faults::FaultReport;
 use crate::omission::Omission;
 use crate::recording::Recording;
-use cause::Cause;
+use cause::{Cause, with_fixes};
 
 pub use program::{ProgramReport, sound_headline};
-pub use text::{set_aside, size};
+pub use summary::{set_aside, size};
 
 /// What a search found, and what it covered. Serialized, it is the JSON report of
 /// `afterimage test`, whose fields are a stable interface.
@@ -92,6 +95,9 @@ pub struct TestReport {
     /// The file in which the recording is, if a finding refers to it or the search is incomplete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recording_file: Option<String>,
+    /// The same for the recording of the recovery, to which `second_crash` refers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery_file: Option<String>,
     /// The file for `--resume`, if the search was stopped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resume_file: Option<String>,
@@ -112,8 +118,14 @@ pub enum Outcome {
 }
 
 impl TestReport {
-    /// The part of the report that a [`Found`] has. It does not say what was covered.
-    pub(crate) fn of(recording: &Recording, found: &Found, profile: &str) -> Self {
+    /// The part of the report that a [`Found`] has. It does not say what was covered. `fixes`: those
+    /// for the first crash, and for the second.
+    pub(crate) fn of(
+        recording: &Recording,
+        found: &Found,
+        profile: &str,
+        fixes: [&Fixes; 2],
+    ) -> Self {
         let (on_profile, posix_only) = by_profile(found, profile);
         let progress = &found.explained.progress;
         let failed_recovery = found.second.failed.as_ref();
@@ -126,11 +138,11 @@ impl TestReport {
             checks: progress.checks,
             complete: found.is_complete(),
             profile: profile.to_owned(),
-            causes: Cause::all(recording, &on_profile),
+            causes: with_fixes(recording, &on_profile, fixes[0]),
             posix_only: Cause::all(recording, &posix_only),
             recoveries: found.second.recoveries,
             second_crash: failed_recovery.map_or(Vec::new(), |recovery| {
-                Cause::all(&recovery.recording, &recovery.explained.findings)
+                Cause::of_recovery(recovery, fixes[1])
             }),
             set_aside: found.set_aside,
             suppressed_initial: found.as_before,
@@ -218,7 +230,7 @@ impl TestReport {
         self.depth = self.depth.or(other.depth);
         self.integrity |= other.integrity;
         self.wall_s = self.wall_s.max(other.wall_s);
-        (self.recording_file, self.resume_file) = (None, None);
+        (self.recording_file, self.recovery_file, self.resume_file) = (None, None, None);
         for (texts, more) in [
             (&mut self.not_exercised, other.not_exercised),
             (&mut self.warnings, other.warnings),
@@ -252,7 +264,7 @@ impl TestResult<'_> {
 
     /// Says what was shown to work once the missing syncs are in place.
     pub fn proof(&self) -> Option<String> {
-        text::proof(&self.found, &self.report.profile)
+        summary::proof(&self.found, &self.report.profile)
     }
 }
 
@@ -266,7 +278,7 @@ fn operations(recording: &Recording) -> u64 {
     events.filter(|event| !event.op.is_print()).count() as u64
 }
 
-fn add_new<T: PartialEq>(items: &mut Vec<T>, more: impl IntoIterator<Item = T>) {
+pub(crate) fn add_new<T: PartialEq>(items: &mut Vec<T>, more: impl IntoIterator<Item = T>) {
     for item in more {
         if !items.contains(&item) {
             items.push(item);

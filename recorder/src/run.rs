@@ -9,6 +9,7 @@ mod interpreter;
 mod program;
 pub(crate) use program::{Workplace, command, print_at_once};
 mod session;
+mod terminal;
 
 use std::io;
 use std::sync::atomic::AtomicBool;
@@ -78,9 +79,14 @@ fn record_once(
     let Some(mut session) = recorder.prepare(program, stop)? else {
         return Ok((Recording::default().into(), false));
     };
-    session.run(program, RunOptions::default(), stop)?;
+    let terminal = terminal::watch(program, |program, options| {
+        session.run(program, options, stop).map(drop)
+    })?;
     let (refusal, needs_tmpdir) = (session.refusal(), session.needs_tmpdir(program)?);
-    let recording = session.finish_backed()?;
+    let mut recording = session.finish_backed()?;
+    if let Some(note) = terminal.filter(|_| crate::succeeded(&recording).is_err()) {
+        recording.notes.insert(note.to_string(), /* count */ 1);
+    }
     recorder.close()?;
     if let Some(refusal) = refusal
         && recording.end != End::Stopped

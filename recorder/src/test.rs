@@ -9,6 +9,7 @@ use std::time::Duration;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::explore::Level;
 
+use crate::capture::notes::Note;
 use crate::check::{Check, Checking, Comparison, Trouble};
 use crate::explore::Explore;
 use crate::faults::Faults;
@@ -45,6 +46,7 @@ pub struct Test {
     has_check: bool,
     in_between: bool,
     require_complete: bool,
+    is_verbose: bool,
     pub(crate) faults: Option<Faults>,
 }
 
@@ -61,6 +63,7 @@ impl Test {
             has_check: false,
             in_between: false,
             require_complete: false,
+            is_verbose: false,
             faults: None,
         }
     }
@@ -257,6 +260,12 @@ impl Test {
         self
     }
 
+    /// Adds all remarks to the text of the report, and what only POSIX permits.
+    pub fn verbose(mut self) -> Self {
+        self.is_verbose = true;
+        self
+    }
+
     /// Runs the test. Returns whether it passed, and the report as text. It does not pass if the
     /// check fails after some crash, or if nothing was tested.
     pub fn run(&self) -> Result<(bool, String), TestError> {
@@ -272,7 +281,11 @@ impl Test {
         let recording = runner.record()?;
         succeeded(&recording)?;
         let (result, _) = runner.search(&recording, &|_| ())?;
-        let text = result.to_string();
+        let text = if self.is_verbose {
+            format!("{result:#}")
+        } else {
+            result.to_string()
+        };
         Ok((result.report, text))
     }
 
@@ -298,15 +311,11 @@ pub enum TestError {
     Record(#[from] RecordError),
     #[error(transparent)]
     Trouble(#[from] Trouble),
-    #[error(
-        "{program} {how} by itself, so nothing was tested; it runs in an empty directory of its \
-         own, where files from here have their full paths, or are put by --copy; without --copy \
-         and with {{}} in its arguments it runs here, and gets that directory's path instead"
-    )]
+    #[error("{program} {how}")]
     Failed { program: String, how: String },
     #[error(
-        "{0} changed no file in its directory, so nothing was tested; it runs in an empty \
-         directory of its own, or gets that directory's path in place of {{}} in its arguments"
+        "{0} changed no file in its directory, so nothing was tested; it runs in a directory of \
+         its own, or gets that directory's path in place of {{}} in its arguments"
     )]
     Nothing(String),
 }
@@ -321,6 +330,13 @@ pub fn succeeded(recording: &Recording) -> Result<(), TestError> {
         End::Signal(signal) => Some(format!("dies of signal {signal}")),
     };
     if let Some(how) = how {
+        let mut how = how + " by itself, so nothing was tested";
+        let is_of_terminal = |note: &Note| matches!(note, Note::NeedsTerminal | Note::NoTerminal);
+        let terminal = Note::all_of(recording).find(is_of_terminal);
+        if recording.before.is_empty() && terminal != Some(Note::NeedsTerminal) {
+            how += "; it runs in an empty directory of its own, and --copy puts your files there";
+        }
+        how.extend(terminal.map(|note| format!("; {note}")));
         return Err(TestError::Failed { program, how });
     }
     if recording.events.iter().all(|event| event.op.is_print()) {

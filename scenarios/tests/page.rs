@@ -125,7 +125,7 @@ fn the_page_of_a_program_works_in_a_browser() {
     );
     let expected = json!({
         "ready": true,
-        "says what is lost": "After a power cut, settings is empty.",
+        "says what is lost": "A power cut after printing \"saved\" can leave settings empty.",
         "each finding is at the top": 2,
         "the missing sync has its place": ["writes", "missing", "renames", "prints", "cut"],
         "a write is lost": true,

@@ -1,8 +1,11 @@
 //! An explained failure.
 
+use std::sync::Arc;
+
 use super::crash::{Effect, FailedState};
 use super::events::Events;
 use super::places::Need;
+use super::rewrites::Rewrite;
 use super::timeline::Syncs;
 use crate::disk::Profile;
 use crate::recording::Scope;
@@ -104,6 +107,30 @@ impl Cause {
     /// The unordered disk shows all failures.
     pub fn shows_on(&self, profile: Profile) -> bool {
         profile == Profile::POSIX_WORST || self.smallest.crash.profile == profile
+    }
+
+    /// The rewrite that the crash interrupts, if no sync helps.
+    pub fn rewrite<'e>(&self, events: &'e Events<'_>) -> Option<&'e Rewrite> {
+        if self.is_missing_sync() || self.reason == Reason::Unknown {
+            return None;
+        }
+        events
+            .rewrites()
+            .with_event(self.fatal?)
+            .filter(|it| it.has_data)
+    }
+
+    /// The file to attribute it to: that of the last event or, if that is an acknowledgement, that
+    /// of the last lost effect.
+    pub fn path(&self, events: &Events<'_>) -> Arc<str> {
+        if let Some(rewrite) = self.rewrite(events) {
+            return rewrite.path.clone();
+        }
+        let is_file_op = |event: &usize| !events.op(*event).is_print();
+        let last_lost = self.blamed.last().map(|effect| effect.event);
+        let last = self.smallest.crash.at.checked_sub(1);
+        let event = last.filter(is_file_op).or(last_lost);
+        event.map_or("".into(), |event| events.step(event).path.clone())
     }
 
     pub fn is_missing_sync(&self) -> bool {

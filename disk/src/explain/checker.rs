@@ -101,6 +101,11 @@ pub trait StateChecker: Sync {
     fn may_reject_initial_files(&self) -> bool {
         false
     }
+
+    /// Called when a file fails while it is rewritten. The fix for that takes a second search, for
+    /// which a checker with a time limit may want to keep time.
+    #[doc(hidden)]
+    fn expect_second_search(&self) {}
 }
 
 /// A check that can always be run.

@@ -12,6 +12,9 @@ use crate::disk::{Entry, Kind, Part, SimFs};
 use crate::recording::{FileNames, Op, Scope};
 
 const SECTOR: usize = 512;
+pub(super) const HALF_WRITTEN: &str = "is half written";
+pub(super) const BACK: &str = "is back";
+pub(super) const OLD: &str = "is still the old one";
 
 /// The effects of one event that did not persist.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,7 +77,7 @@ impl Damage<'_> {
             // A move to another directory, without a sync of the old one.
             let old_dir = (Scope::Dir(parent(from).into()), event);
             if parent(from) != parent(to) && self.cause.syncs.contains(&old_dir) && self.has(from) {
-                return (from.as_str().into(), "is back");
+                return (from.as_str().into(), BACK);
             }
         }
         if let Some(last) = op.file().map(|file| self.names.last(file))
@@ -84,8 +87,8 @@ impl Damage<'_> {
         }
         let state = match op {
             _ if !self.has(&path) => "is missing",
-            Op::Unlink { .. } | Op::RemoveDir { .. } => "is back",
-            _ => "is still the old one",
+            Op::Unlink { .. } | Op::RemoveDir { .. } => BACK,
+            _ => OLD,
         };
         (path, state)
     }
@@ -102,7 +105,7 @@ impl Damage<'_> {
         let Some(entry) = links.min_by_key(|entry| entry.path != *last_name) else {
             let is_replaced = self.has(&last_name);
             let state = if is_replaced {
-                "is another file"
+                "has the content of another file"
             } else {
                 "is missing"
             };
@@ -119,12 +122,16 @@ impl Damage<'_> {
                 "lacks its new end"
             }
             Op::Write { .. } if parts.iter().any(|part| part.is_garbage()) => {
-                "shows old bytes of a deleted file"
+                "has old bytes of a deleted file"
             }
             Op::Write { offset, data, .. } => {
                 let written = &*self.events.recording().bytes(data)?;
                 let left = self.after.bytes_at(entry.id, *offset, written.len());
-                state_of_write(*offset, written, &left, step.in_place)
+                if left.len() as u64 == len && left.iter().all(|byte| *byte == 0) {
+                    "is filled with zeros"
+                } else {
+                    state_of_write(*offset, written, &left, step.in_place)
+                }
             }
             _ if loses_length => "has its old length",
             _ => "has its old bytes",
@@ -143,11 +150,11 @@ fn state_of_write(offset: u64, written: &[u8], left: &[u8], is_in_place: bool) -
     };
     let mut pairs = sectors(written).zip(sectors(left));
     if pairs.any(|(written, left)| written == left && !is_zeros(written)) {
-        "is half written"
+        HALF_WRITTEN
     } else if is_in_place {
         "has its old bytes"
     } else if is_zeros(left) {
-        "is long enough, but has zeros"
+        "has zeros in place of new data"
     } else {
         "lacks new bytes"
     }

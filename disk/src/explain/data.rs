@@ -83,7 +83,7 @@ fn finding(teller: &Teller<'_>, found: &Finding) -> io::Result<Value> {
             "sync": named(&missing.path),
             "dir": missing.dir,
             "after": missing.after,
-            "text": teller.fix(missing),
+            "text": teller.sync(missing),
             "source": teller.source(missing.after),
         })
     });
@@ -92,7 +92,7 @@ fn finding(teller: &Teller<'_>, found: &Finding) -> io::Result<Value> {
     Ok(json!({
         "kind": found.kind_name(),
         "title": teller.title(found),
-        "harm": teller.harm(found),
+        "harm": teller.title(found),
         "why": teller.why(found),
         "missing": missing.collect::<Vec<Value>>(),
         // The other files or directories that lack the same sync.
@@ -100,8 +100,7 @@ fn finding(teller: &Teller<'_>, found: &Finding) -> io::Result<Value> {
         "any": found.one_is_enough,
         // In how many other places the same sync is missing.
         "again": found.places.len().saturating_sub(found.sync_count()),
-        // The advice has line breaks for a terminal. A page does not need them.
-        "advice": teller.advice(found).replace('\n', " "),
+        "advice": format!("See {}.", teller.topic(found)),
         "source": found.fatal.and_then(|fatal| teller.source(fatal)),
         // The messages of the check, and whether killing the process is enough to cause them.
         "says": found.says,

@@ -1,8 +1,10 @@
 //! Facts about the events of a recording that need no disk and no check.
 
 use std::ops::Range;
+use std::sync::OnceLock;
 
 use super::crash::{Crash, Effect, TARGETS, WriteBack};
+use super::rewrites::Rewrites;
 use crate::disk::{Part, Volume};
 use crate::recording::{FileId, Op, Outline, Recording, Scope, Step};
 
@@ -12,6 +14,7 @@ pub(super) struct Events<'a> {
     recording: &'a Recording,
     outline: Outline,
     disks: Vec<Option<Volume>>,
+    rewrites: OnceLock<Rewrites>,
 }
 
 impl<'a> Events<'a> {
@@ -21,7 +24,12 @@ impl<'a> Events<'a> {
             outline: Outline::of(recording),
             // `prepare` reports the error, before any crash point is reached.
             disks: recording.disks().of_events(recording).unwrap_or_default(),
+            rewrites: OnceLock::new(),
         }
+    }
+
+    pub fn rewrites(&self) -> &Rewrites {
+        self.rewrites.get_or_init(|| Rewrites::of(self.recording))
     }
 
     pub fn recording(&self) -> &'a Recording {

@@ -12,6 +12,7 @@ use super::damage::{Loss, losses};
 use super::events::{Events, changes_content, changes_name, parent};
 use super::timeline::{Syncs, Timeline};
 use crate::disk::Profile;
+use crate::recording::origin::Origin;
 use crate::recording::{Op, Outline, Recording, Scope, role};
 
 /// How many events after the fatal one are searched for the program's own sync.
@@ -64,7 +65,7 @@ pub struct Finding {
 pub enum Kind {
     /// A sync has to be added.
     MissingSync,
-    /// The code that reads the file has to drop an unfinished end.
+    /// The check does not accept a write of which only a part has persisted.
     Torn,
     /// The file has to be replaced instead of changed in place.
     InPlace,
@@ -114,7 +115,7 @@ impl Finding {
             return Vec::new();
         };
         let first_role = role(&first.path);
-        let is_alike = |path: &&str| role(path) == first_role;
+        let is_of_new_dir = parent(&outline.steps[first.after].path) == &*first.path;
         let places = BTreeSet::from_iter(&self.places);
         let mut seen: BTreeSet<&str> = self.missing.iter().map(|sync| &*sync.path).collect();
         // By the time of its sync, a file may have been renamed to a path that is not alike.
@@ -122,13 +123,19 @@ impl Finding {
         let mut others = Vec::new();
         for (index, (event, step)) in recording.events.iter().zip(&outline.steps).enumerate() {
             let path = &*step.path;
+            // Causes with stacks are merged by their call site, whatever their files are called.
+            let is_by_site = self.one_is_enough
+                && places.contains(&(index + 1))
+                && !Origin::of_event(recording, index).calls().is_empty();
+            let is_alike = |path: &&str| is_by_site || role(path) == first_role;
             let (alike, synced) = match (first.dir, &event.op) {
                 (false, op) if changes_content(op) => {
                     alike_paths.extend(is_alike(&path).then_some((op.file(), path)));
                     (alike_paths.get(&op.file()).copied(), Some(path))
                 }
                 (true, Op::Rename { from, .. }) => {
-                    let dirs = [parent(path), parent(from)];
+                    let mut dirs = [parent(path), parent(from)];
+                    dirs.rotate_left(usize::from(is_by_site && !is_of_new_dir));
                     (dirs.into_iter().find(is_alike), None)
                 }
                 (true, op) if changes_name(op) => (Some(parent(path)).filter(is_alike), None),

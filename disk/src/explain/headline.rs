@@ -1,62 +1,74 @@
-//! Puts a finding into sentences for the HTML report: what is lost, why, and what to do. They are
-//! for people who have never heard of a sync. File names are in backticks.
+//! Puts a finding into sentences: its title, and for the HTML report why the files are damaged.
 
+use super::damage::{BACK, OLD};
 use super::finding::{Finding, Kind, Missing};
 use super::teller::Teller;
+use crate::numbers::plural;
 use crate::recording::{Op, named, quoted};
 
 /// At most this many files are named in a title.
 const NAMED_MAX: usize = 2;
 
 impl Teller<'_> {
-    /// What the crash does to the files, as a sentence.
+    /// What the crash can do to the files.
     pub fn title(&self, found: &Finding) -> String {
-        if found.kill {
-            "A kill at the wrong moment leaves damaged files.".to_owned()
-        } else {
-            format!("After a power cut, {}.", self.harm(found))
-        }
-    }
-
-    /// What the crash does to the files, as a part of a sentence.
-    pub fn harm(&self, found: &Finding) -> String {
-        if found.kill {
-            return format!("after a kill: {}", quoted(&found.says)); // the check's message
-        }
-        let states = self.damaged_files(found);
-        let describe = |(path, state): &(&str, &str)| format!("`{path}` {state}");
-        let mut words: Vec<String> = states.iter().take(NAMED_MAX).map(describe).collect();
-        match states.len().saturating_sub(NAMED_MAX) {
-            0 => (),
-            1 => words.push("one more file is damaged".to_owned()),
-            more => words.push(format!("{more} more files are damaged")),
-        }
-        match words.pop() {
-            None => "the files are damaged".to_owned(),
-            Some(last) if words.is_empty() => last,
-            Some(last) => format!("{} and {last}", words.join(", ")),
-        }
-    }
-
-    /// Says why the files are damaged.
-    pub fn why(&self, found: &Finding) -> String {
-        let why = match (found.kind, found.missing.first(), found.fatal) {
-            (Kind::MissingSync, Some(missing), Some(fatal)) => self.why_unsynced(missing, fatal),
-            _ if found.kill => self.kill_sentence(found),
-            // The fatal event is itself the write that was torn.
-            (Kind::Torn | Kind::InPlace, _, fatal) if is_lost(found, fatal) => {
-                let fatal = self.refer_to_fatal(found);
-                format!(
-                    "The power failed during {fatal}: a part of it reached the disk, the rest did \
-                     not."
-                )
-            }
-            _ => format!(
-                "The power failed right after {}.",
-                self.refer_to_fatal(found)
-            ),
+        let fatal = self.refer_to_fatal(found);
+        let crash = match self.fatal_op(found) {
+            _ if found.kill => "a crash".to_owned(),
+            Some(Op::Print { .. }) => format!("a power cut after {fatal}"),
+            _ => "a power cut".to_owned(),
         };
-        [vec![why], self.timing(found)].concat().join(" ")
+        let mut states = self.damaged_files(found);
+        if found.kill {
+            states = Vec::from_iter(self.half_changed(found));
+        }
+        let (mut clauses, mut last_verb) = (Vec::new(), "");
+        for (path, state) in states.iter().take(NAMED_MAX) {
+            let (verb, rest) = predicate(path, state);
+            let is_same = std::mem::replace(&mut last_verb, verb) == verb;
+            clauses.push(if is_same {
+                rest
+            } else {
+                format!("{verb} {rest}")
+            });
+        }
+        if let more @ 1.. = states.len().saturating_sub(NAMED_MAX) {
+            clauses.push(format!("damage {}", plural(more as u64, "more file")));
+        }
+        if clauses.is_empty() {
+            return format!("the check fails after a crash that follows {fatal}");
+        }
+        format!("{crash} can {}", clauses.join(" and "))
+    }
+
+    /// The file that a kill leaves in the middle of a change.
+    fn half_changed(&self, found: &Finding) -> Option<(&str, &'static str)> {
+        let path = &self.outline.steps[found.fatal?].path;
+        let ends_in_write = |end: usize| {
+            let op = self.recording.events.get(end).map(|event| &event.op);
+            matches!(op, Some(Op::Write { .. })) && self.outline.steps[end].path == *path
+        };
+        if found.kind != Kind::InPlace && !found.harmless_after.is_some_and(ends_in_write) {
+            return None;
+        }
+        Some(match self.fatal_op(found)? {
+            Op::Unlink { path } | Op::Rename { from: path, .. } => (path, "is missing"),
+            Op::Create { .. } | Op::SetLen { len: 0, .. } => (path, "is empty"),
+            _ => (path, "is partly updated"),
+        })
+    }
+
+    /// Says why the files are damaged. File names are in backticks.
+    pub fn why(&self, found: &Finding) -> String {
+        let last = self.refer_to_fatal(found);
+        match (found.kind, found.missing.first(), found.fatal) {
+            (Kind::MissingSync, Some(missing), Some(fatal)) => self.why_unsynced(missing, fatal),
+            _ if found.kill => format!("It is enough that the process dies right after {last}."),
+            (Kind::Torn | Kind::InPlace, _, fatal) if is_lost(found, fatal) => {
+                format!("The power failed during {last}, and only a part of it reached the disk.")
+            }
+            _ => format!("The power failed right after {last}."),
+        }
     }
 
     fn why_unsynced(&self, missing: &Missing, fatal: usize) -> String {
@@ -88,21 +100,19 @@ impl Teller<'_> {
         };
         format!("{opening} {what} was still only in memory: {sync} had brought it to the disk.")
     }
+}
 
-    /// Where a sync has to be added.
-    pub fn fix(&self, missing: &Missing) -> String {
-        let (path, after) = (named(&missing.path), self.refer(missing.after));
-        let before = self.refer(missing.before);
-        let call = if missing.dir && path == "." {
-            "Open the directory that the files are in and call `fsync` on it".to_owned()
-        } else if missing.dir {
-            format!("Open the directory `{path}` and call `fsync` on it")
-        } else if missing.pages {
-            format!("Call `msync` on the memory map of `{path}`")
-        } else {
-            format!("Call `fsync` on `{path}`")
-        };
-        format!("{call}, after {after} and before {before}.")
+/// Turns "is empty" into the verb "leave" and "PATH empty".
+fn predicate(path: &str, state: &str) -> (&'static str, String) {
+    match state.split_once(' ') {
+        _ if state == BACK => ("undo", format!("the removal of {path}")),
+        _ if state == OLD => ("undo", format!("the replacement of {path}")),
+        Some(("has", rest)) => ("leave", format!("{path} with {rest}")),
+        Some(("lacks", rest)) => ("leave", format!("{path} without {rest}")),
+        _ => (
+            "leave",
+            format!("{path} {}", state.trim_start_matches("is ")),
+        ),
     }
 }
 

@@ -1,5 +1,5 @@
 //! Turns causes into the findings of the report. A program repeats its steps, so one bug is often
-//! found several times. Such causes have the same [`MergeKey`], and are merged.
+//! found several times. Such causes share a [`MergeKey`], and are merged.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -7,71 +7,57 @@ use std::sync::Arc;
 
 use super::cause::{Cause, Reason};
 use super::crash::FailedState;
-use super::events::{Events, parent};
+use super::events::Events;
 use super::finding::Finding;
+use super::merge_key::MergeKey;
 use super::places::syncs_for;
 use super::quotes::Quotes;
 use super::replay::replayable;
-use super::teller::frame_of;
 use super::walker::Subject;
 use crate::disk::Profile;
-use crate::recording::{FileNames, Op, Scope, role};
+use crate::recording::Op;
 
-/// Two causes share it if the program does the same in both places, whatever its files are called.
-/// Each path is a [`role`]: `wal-1` becomes `wal-*`.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum MergeKey {
-    /// An unsynced entry of a directory, whichever event makes its loss harmful.
-    Entry(String, Site),
-    /// An unsynced change of a file, and the fatal event.
-    Data(String, Site, Option<Site>),
-    /// The same between mapped pages, which takes another call.
-    Pages(String, Site, Option<Site>),
-    NoSync(String, Reason, Option<Site>),
-}
-
-/// The kind of an operation, its place in the source, and its file. Without a place, its directory.
-type Site = (&'static str, Option<String>, String);
-
-impl MergeKey {
-    pub fn of(events: &Events<'_>, cause: &Cause) -> Self {
-        let site = |event: usize| {
-            let (kind, path) = (events.op(event).kind(), &events.step(event).path);
-            match frame_of(events.recording(), event) {
-                Some(frame) => (kind, Some(frame.place.clone()), role(path)),
-                None => (kind, None, role(parent(path))),
-            }
-        };
-        // A half-changed file is one finding, whichever operation was interrupted.
-        let is_half_done = matches!(cause.reason, Reason::Torn | Reason::InPlace);
-        let fatal = cause.fatal.filter(|_| !is_half_done).map(site);
-        match cause.syncs.first() {
-            Some((Scope::Dir(dir), event)) => MergeKey::Entry(role(dir), site(*event)),
-            Some((scope @ (Scope::File(file) | Scope::Pages { file, .. }), event)) => {
-                // The name that the file has by then: a temporary one may be random letters.
-                let path = FileNames::at(events.recording(), cause.smallest.crash.at).last(*file);
-                match scope {
-                    Scope::File(_) => MergeKey::Data(role(&path), site(*event), fatal),
-                    _ => MergeKey::Pages(role(&path), site(*event), fatal),
-                }
-            }
-            None => MergeKey::NoSync(role(&path_of(events, cause)), cause.reason, fatal),
+/// The files whose rewrite fails on `profile`: it tears old data, or not even a kill is safe until
+/// it is done.
+pub(super) fn rewritten(
+    events: &Events<'_>,
+    causes: &[Cause],
+    profile: Profile,
+) -> BTreeSet<Arc<str>> {
+    let rewrite_before = |at: usize| events.rewrites().with_event(at.checked_sub(1)?);
+    let mut paths = BTreeSet::new();
+    for cause in causes.iter().filter(|cause| cause.shows_on(profile)) {
+        let is_window = |end| end == 0 || rewrite_before(end).is_some();
+        let is_kill = cause.reason == Reason::NothingLost && is_window(cause.kill_window_end);
+        if (is_kill || cause.reason == Reason::InPlace) && cause.rewrite(events).is_some() {
+            // Files that are written side by side share one kill window.
+            let crashes = cause.later_kills.iter().chain([&cause.smallest]);
+            let rewrites = crashes.filter_map(|failure| rewrite_before(failure.crash.at));
+            let rewrites = rewrites.filter(|it| it.replaces && it.has_data);
+            paths.extend(rewrites.map(|rewrite| rewrite.path.clone()));
         }
     }
+    paths
 }
 
 /// One finding for each cause, however often it was found.
 pub(super) fn findings(subject: Subject<'_>, causes: Vec<Cause>) -> io::Result<Vec<Finding>> {
     let (events, quotes) = (subject.events, Quotes::new(&subject.verdicts.repeats()));
+    let rewritten = rewritten(events, &causes, subject.options.profile);
+    let is_rewrite = |cause: &Cause| {
+        cause
+            .rewrite(events)
+            .is_some_and(|it| rewritten.contains(&it.path))
+    };
     let examples = |cause| quotes.examples(events, cause);
     let causes = Vec::from_iter(causes.into_iter().flat_map(examples));
-    let path_of = |cause: &Cause| path_of(events, cause);
-    let in_place = causes.iter().filter(|one| one.reason == Reason::InPlace);
-    let changed_in_place: BTreeSet<_> = in_place.map(path_of).collect();
-    let mut shown: Vec<(MergeKey, Cause)> = Vec::new();
+    let in_place = causes
+        .iter()
+        .filter(|it| it.reason == Reason::InPlace && !is_rewrite(it));
+    let changed_in_place = BTreeSet::from_iter(in_place.map(|cause| cause.path(events)));
+    let mut shown: Vec<(BTreeSet<MergeKey>, Cause)> = Vec::new();
     for mut cause in causes {
-        // If a file is changed in place, that is also why it is torn or empty. Replacing the
-        // file as a whole would prevent both.
+        // If a file is changed in place, that is also why it is torn or empty.
         let is_half_done = match (cause.reason, cause.fatal) {
             (Reason::Torn, _) => true,
             (Reason::NothingLost, Some(fatal)) => {
@@ -79,7 +65,7 @@ pub(super) fn findings(subject: Subject<'_>, causes: Vec<Cause>) -> io::Result<V
             }
             _ => false,
         };
-        if is_half_done && changed_in_place.contains(&path_of(&cause)) {
+        if is_rewrite(&cause) || is_half_done && changed_in_place.contains(&cause.path(events)) {
             cause.reason = Reason::InPlace;
         }
         // `refine.rs` clears the needs of a cause if the syncs of the other causes are enough.
@@ -87,10 +73,20 @@ pub(super) fn findings(subject: Subject<'_>, causes: Vec<Cause>) -> io::Result<V
         if is_superfluous {
             continue;
         }
-        let key = MergeKey::of(events, &cause);
-        match shown.iter_mut().find(|(other, _)| *other == key) {
-            Some((_, known)) => merge(known, cause, subject.options.profile, &quotes),
-            None => shown.push((key, cause)),
+        let keys = if is_rewrite(&cause) {
+            BTreeSet::from([MergeKey::Rewrite])
+        } else {
+            MergeKey::all_of(events, &cause)
+        };
+        match shown
+            .iter_mut()
+            .find(|(known, _)| !known.is_disjoint(&keys))
+        {
+            Some((known_keys, known)) => {
+                known_keys.extend(keys);
+                merge(subject, known, cause, &quotes);
+            }
+            None => shown.push((keys, cause)),
         }
     }
     let all_syncs = syncs_for(shown.iter().flat_map(|(_, cause)| &cause.needs));
@@ -105,15 +101,23 @@ pub(super) fn findings(subject: Subject<'_>, causes: Vec<Cause>) -> io::Result<V
 }
 
 /// Adds a cause to a known one with the same key. The better example of the two is kept.
-fn merge(known: &mut Cause, mut cause: Cause, chosen: Profile, quotes: &Quotes) {
-    // Prefer the user's profile. If no sync helps, then also, in this order: no garbage sectors, a
-    // crash after an acknowledgement, fewer lost effects.
+fn merge(subject: Subject<'_>, known: &mut Cause, mut cause: Cause, quotes: &Quotes) {
+    // Prefer the user's profile, and then a sync that is due before the acknowledgement: its deadline
+    // holds for both. If no sync helps, then in this order: no garbage sectors, old data at stake, a
+    // crash after an acknowledgement, fewer lost effects, an earlier rewrite.
+    let (events, chosen) = (subject.events, subject.options.profile);
     let rank = |cause: &Cause| {
         let FailedState { crash, state, .. } = &cause.smallest;
         let has_garbage = !crash.garbage.is_empty();
-        let complexity = (has_garbage, state.promised == 0, crash.lost.len());
+        let rewrite = cause.rewrite(events).filter(|rewrite| rewrite.replaces);
+        let size = (crash.lost.len(), rewrite.map(|_| crash.at));
+        let complexity = (has_garbage, rewrite.is_none(), state.promised == 0, size);
         let complexity = (!cause.is_missing_sync()).then_some(complexity);
-        (crash.profile != chosen, complexity)
+        let is_late = cause
+            .needs
+            .first()
+            .map(|it| events.op(it.before).is_print());
+        (crash.profile != chosen, is_late, complexity)
     };
     if rank(&cause) < rank(known) {
         std::mem::swap(known, &mut cause);
@@ -132,14 +136,4 @@ fn merge(known: &mut Cause, mut cause: Cause, chosen: Profile, quotes: &Quotes) 
     if !quoted.any(|message| quotes.read_alike(message, &cause.smallest.message)) {
         known.also.push(cause.smallest.message);
     }
-}
-
-/// The file to attribute a cause to: that of the last event or, if that is an acknowledgement,
-/// that of the last lost effect.
-fn path_of(events: &Events<'_>, cause: &Cause) -> Arc<str> {
-    let is_file_op = |event: &usize| !events.op(*event).is_print();
-    let last_lost = cause.blamed.last().map(|effect| effect.event);
-    let last = cause.smallest.crash.at.checked_sub(1);
-    let event = last.filter(is_file_op).or(last_lost);
-    event.map_or("".into(), |event| events.step(event).path.clone())
 }

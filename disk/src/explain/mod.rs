@@ -21,12 +21,14 @@
 //!
 //! | part | modules |
 //! |---|---|
-//! | the recording and its crash states | `events`, `crash`, `timeline`, `states`, `probes` |
+//! | the recording and its crash states | `events`, `rewrites`, `crash`, `timeline`, `states`, `probes` |
 //! | verdicts on states | `verdicts`, with `workers`, `checkpoint` and `setup` |
 //! | a walker for each profile | `walker`, with `lineup`, `excused` and `tally` |
 //! | from a failure to its cause | `diagnosis`, with `shrink` and `missing_sync`; `refine` |
-//! | findings and their rendering | `merge`, `quotes`, `replay`, `finding`; `text`, `data` |
+//! | findings | `merge`, with `merge_key`, `quotes`, `replay` and `finding` |
 //! | the whole search | `run`, which follows the table in `passes` |
+//! | a second search, with files replaced atomically | `fixes`, with `replacement` |
+//! | rendering | `text`, with `headline` and `evidence`; `data` |
 //!
 //! *Moment* `at` is the crash point after `at` events. A *state* is a disk image plus what was
 //! acknowledged. A *kill* loses nothing, and a *kill window* is a span of moments at which even that
@@ -43,13 +45,16 @@ mod data;
 mod diagnosis;
 mod disks;
 mod events;
+mod evidence;
 mod excused;
 mod file_changes;
 mod finding;
+pub(crate) mod fixes;
 mod headline;
 mod inert;
 mod lineup;
 mod merge;
+mod merge_key;
 mod missing_sync;
 mod outcome;
 mod passes;
@@ -57,7 +62,9 @@ mod places;
 mod probes;
 mod quotes;
 mod refine;
+pub(crate) mod replacement;
 mod replay;
+mod rewrites;
 mod run;
 mod setup;
 mod shrink;
@@ -66,7 +73,7 @@ mod tally;
 mod teller;
 #[cfg(test)]
 mod tests;
-mod text;
+pub(crate) mod text;
 pub(crate) mod timeline;
 mod verdicts;
 mod walker;
@@ -193,7 +200,7 @@ pub struct Explained {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Proof {
     pub syncs: usize,
-    /// The number of disk states that were tried with these syncs.
+    /// The number of different states that were tried with these syncs.
     pub states: u64,
 }
 

@@ -1,6 +1,8 @@
 //! The entry points of the search, and the one value that it returns.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 
 use super::checker::{Infallible, SearchError, StateChecker};
 use super::checkpoint::Checkpoint;
@@ -33,6 +35,8 @@ pub struct SearchOutcome {
     pub checkpoint: Option<Checkpoint>,
     /// What ended the search, unless it finished or was told to stop.
     pub error: Option<SearchError>,
+    /// The files of the finding about rewrites, which shows only one of them.
+    pub(super) rewritten: BTreeSet<Arc<str>>,
 }
 
 /// Cuts the power everywhere in a recording, and explains each failure of the checker.
@@ -82,7 +86,13 @@ fn outcome_of(recording: &Recording, options: &Options, verdicts: Verdicts<'_>) 
         tally = walker.into_tally();
         searched
     });
-    let (findings, passes, proof, left_out) = searched.unwrap_or_else(|error| {
+    let Searched {
+        findings,
+        rewritten,
+        passes,
+        proof,
+        left_out,
+    } = searched.unwrap_or_else(|error| {
         verdicts.stop(Some(SearchError::Play(error)));
         Searched::default()
     });
@@ -109,6 +119,7 @@ fn outcome_of(recording: &Recording, options: &Options, verdicts: Verdicts<'_>) 
         suppressed_by_checker,
         checkpoint,
         error,
+        rewritten,
     }
 }
 

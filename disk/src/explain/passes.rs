@@ -7,7 +7,6 @@ use super::states::Cap;
 use super::{Options, Pass, Strategy};
 use crate::choices::Level;
 use crate::disk::Profile;
-use crate::numbers::grouped;
 
 #[derive(Clone, Copy)]
 pub(super) enum Stage {
@@ -88,11 +87,12 @@ impl PassLog {
         } else {
             let pass = self.position(profile, Strategy::Level(level));
             let left = events.saturating_sub(pass.map_or(0, |index| self.0[index].0.events));
-            let [left, events] = [left.max(1), events].map(|count| grouped(count as u64));
-            coverage.leave_out(format!(
-                "states of level {level} after the last {left} of {events} operations and \
-                 acknowledgements: {why}"
-            ));
+            let part = if left < events {
+                format!("in the last {}% of", (100 * left.max(1)).div_ceil(events))
+            } else {
+                "throughout".to_owned()
+            };
+            coverage.leave_out(format!("crash states {part} the run: {why}"));
         }
         if self.caps(profile, Strategy::Pairs).is_none() {
             coverage.extras_left_out.push(format!("{PAIRS}: {why}"));

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::crash::Effect;
 use super::events::Events;
 use super::timeline::Syncs;
+use crate::recording::origin::Origin;
 use crate::recording::{FileId, Recording, Scope};
 
 /// A sync of `scope` that must come between the events with the indexes `after` and `before`.
@@ -60,6 +61,14 @@ pub(super) fn needs_everywhere(
 ) -> Vec<Need> {
     let shape = |event: usize| events.step(event).shape;
     let (lost_shape, fatal_shape) = (shape(lost.event), shape(fatal));
+    // A file that other code writes may only happen to have a similar name.
+    let site = |event| Origin::of_event(events.recording(), event).call_site();
+    let (lost_site, mut by_stack) = (site(lost.event), BTreeMap::new());
+    let mut is_like_lost = |event: usize| {
+        let known = by_stack.entry(events.recording().events[event].stack);
+        *known.or_insert_with(|| site(event) == lost_site)
+            || events.step(event).path == events.step(lost.event).path
+    };
     // The syncs that are due before the next event like `fatal`. Each is `(after, last)`: the
     // latest event like `lost` in its scope, and the last event of any shape that it covers.
     let mut waiting: BTreeMap<Scope, (usize, usize)> = BTreeMap::new();
@@ -82,7 +91,7 @@ pub(super) fn needs_everywhere(
                 *last = event;
             }
         }
-        if shape(event) == lost_shape {
+        if shape(event) == lost_shape && is_like_lost(event) {
             let mut scopes = events.scopes(event, lost.part).into_iter();
             if let Some(scope) = scopes.nth(scope_index) {
                 waiting.insert(scope, (event, event));

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 
 use super::cause::{Cause, Reason, needs_on};
 use super::coverage::Coverage;
@@ -10,7 +11,8 @@ use super::crash::FailedState;
 use super::diagnosis::diagnose;
 use super::events::Events;
 use super::finding::Finding;
-use super::merge::{MergeKey, findings};
+use super::merge::{findings, rewritten};
+use super::merge_key::MergeKey;
 use super::passes::{PassLog, Stage, stages};
 use super::places::syncs_for;
 use super::probes::{Probe, acknowledged_moments, probes};
@@ -42,7 +44,7 @@ pub(super) struct Run<'a> {
     verdicts: &'a Verdicts<'a>,
     options: &'a Options,
     causes: Vec<Cause>,
-    /// One for each finding.
+    /// Those of all findings.
     keys: BTreeSet<MergeKey>,
     log: PassLog,
     /// The syncs with which the search was last repeated, and how many states that took.
@@ -51,8 +53,14 @@ pub(super) struct Run<'a> {
     pruned: usize,
 }
 
-/// The findings, the passes, the proof, and what the passes have left out.
-pub(super) type Searched = (Vec<Finding>, Vec<Pass>, Option<Proof>, Coverage);
+#[derive(Default)]
+pub(super) struct Searched {
+    pub findings: Vec<Finding>,
+    pub rewritten: BTreeSet<Arc<str>>,
+    pub passes: Vec<Pass>,
+    pub proof: Option<Proof>,
+    pub left_out: Coverage,
+}
 
 impl<'a> Run<'a> {
     /// Runs all stages. Once the search is stopped, the rest do nothing.
@@ -101,9 +109,13 @@ impl<'a> Run<'a> {
                 }
             }
         }
-        let (proof, coverage) = (run.proof(), run.left_out());
-        let findings = findings(subject, run.causes)?;
-        Ok((findings, run.log.passes().collect(), proof, coverage))
+        Ok(Searched {
+            proof: run.proof(),
+            left_out: run.left_out(),
+            passes: run.log.passes().collect(),
+            rewritten: rewritten(run.events, &run.causes, profile),
+            findings: findings(subject, run.causes)?,
+        })
     }
 
     fn syncs(&self, profile: Profile) -> Syncs {
@@ -119,7 +131,7 @@ impl<'a> Run<'a> {
     }
 
     fn has_enough_findings(&self) -> bool {
-        self.keys.len() >= self.options.findings_max.max(1)
+        self.verdicts.progress().findings >= self.options.findings_max.max(1)
     }
 
     fn is_over(&self) -> bool {
@@ -264,9 +276,16 @@ impl<'a> Run<'a> {
         self.verdicts.count(|progress| progress.explaining = false);
         let Some(cause) = cause else { return Ok(None) };
         if cause.kill_before.is_none() {
-            self.keys.insert(MergeKey::of(self.events, &cause));
-            self.verdicts
-                .count(|progress| progress.findings = self.keys.len());
+            let mut keys = MergeKey::all_of(self.events, &cause);
+            if cause.rewrite(self.events).is_some_and(|it| it.replaces) {
+                keys.insert(MergeKey::Rewrite);
+                if cause.shows_on(self.options.profile) {
+                    self.verdicts.workers().checker().expect_second_search();
+                }
+            }
+            let new = usize::from(self.keys.is_disjoint(&keys));
+            self.verdicts.count(|progress| progress.findings += new);
+            self.keys.extend(keys);
         }
         let first_synced = cause.needs.iter().map(|need| need.after).min();
         self.causes.push(cause);
@@ -295,13 +314,17 @@ impl<'a> Run<'a> {
                 }
             }
             let Some(syncs) = self.unproved() else { break };
-            let states = self.verdicts.progress().states;
+            walker.tally().proving = Some(BTreeSet::new());
             for strategy in &strategies {
                 if !self.pass(walker, *strategy, self.events.len())? {
                     return Ok(());
                 }
             }
-            self.proved = Some((syncs, self.verdicts.progress().states - states));
+            self.proved = walker
+                .tally()
+                .proving
+                .take()
+                .map(|states| (syncs, states.len() as u64));
         }
         Ok(())
     }
@@ -321,7 +344,7 @@ impl<'a> Run<'a> {
 
     fn left_out(&self) -> Coverage {
         let why = if self.has_enough_findings() {
-            let findings = plural(self.keys.len() as u64, "finding");
+            let findings = plural(self.verdicts.progress().findings as u64, "finding");
             format!("the search ended after {findings}")
         } else {
             "the search was stopped".to_owned()

@@ -17,6 +17,8 @@ pub(super) struct Tally {
     sound: Vec<(Crash, usize)>,
     suppressed: BTreeSet<StateKey>,
     has_undecided: bool,
+    /// While a proof is under way: its states.
+    pub proving: Option<BTreeSet<StateKey>>,
 }
 
 impl Tally {
@@ -28,6 +30,9 @@ impl Tally {
     /// `max`: see [`Options::sound_max`](super::Options::sound_max).
     pub fn count(&mut self, state: &Candidate, has_passed: bool, max: usize) {
         let key = state.key;
+        if let Some(states) = &mut self.proving {
+            states.insert(key);
+        }
         if state.is_power_cut {
             self.power_cuts.insert(key);
             let latest = state.moment().promised.checked_sub(1);

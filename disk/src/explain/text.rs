@@ -1,22 +1,21 @@
-//! Formats the findings of a search as the terminal report ("2 SYNCS ARE MISSING"), for readers who
-//! are new to crash consistency. `teller.rs` has the sentences that the HTML page shares. An event
-//! is an index into the recording; the *fatal* one makes the loss harmful.
+//! Makes a [`Diagnostic`] of each finding. It states facts of the recording, and a fix only if
+//! [`Fixes`] has verified it. Otherwise it names the manual's section on such failures.
 
 use std::fmt;
 
 use super::finding::{Finding, Kind, Missing};
+use super::fixes::{Fixes, Trial};
+use super::rewrites::Rewrite;
 use super::teller::Teller;
-use crate::lines::{self, WIDTH};
-use crate::recording::{Op, Recording, named, quoted, short};
+use crate::diagnostic::{Diagnostic, Topic, render_all};
+use crate::numbers::plural;
+use crate::recording::origin::Origin;
+use crate::recording::{Op, Recording, named};
 
-/// How many operations around a finding are shown.
-const SHOWN_MAX: usize = 8;
-/// The width of the column that describes an operation.
-const OP_WIDTH: usize = 52;
-/// How many other files that lack the same sync are named.
-const OTHER_PATHS_MAX: usize = 12;
+/// How many files or source lines a finding names.
+const NAMED_MAX: usize = 6;
 
-/// All findings of one recording, as text.
+/// All findings of one recording, as text. It has no proof of them, and so states no fix.
 pub struct Report<'a> {
     pub recording: &'a Recording,
     pub findings: &'a [Finding],
@@ -24,242 +23,250 @@ pub struct Report<'a> {
 
 impl fmt::Display for Report<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write(f, &Teller::new(self.recording))
+        f.write_str(&render_all(
+            Fixes::default().diagnostics(self.recording, self.findings),
+        ))
     }
 }
 
-impl Report<'_> {
-    /// The report with these numbers for the events, in place of the recording's own.
-    pub(crate) fn with_numbers(&self, numbers: &[Option<u32>]) -> impl fmt::Display {
-        let mut teller = Teller::new(self.recording);
+/// The steps of an atomic replacement, as a fix.
+pub fn replacement_of(path: &str) -> String {
+    format!("write a temporary file, fsync it, rename it to {path}, and fsync the directory")
+}
+
+impl Fixes {
+    /// One for each finding, in the same order.
+    pub fn diagnostics(&self, recording: &Recording, findings: &[Finding]) -> Vec<Diagnostic> {
+        self.diagnostics_with_numbers(recording, findings, &[])
+    }
+
+    /// With these numbers for the events, in place of the recording's own.
+    pub(crate) fn diagnostics_with_numbers(
+        &self,
+        recording: &Recording,
+        findings: &[Finding],
+        numbers: &[Option<u32>],
+    ) -> Vec<Diagnostic> {
+        let mut teller = Teller::new(recording);
         for (step, number) in teller.outline.steps.iter_mut().zip(numbers) {
             step.number = *number;
         }
-        fmt::from_fn(move |f| self.write(f, &teller))
+        let fixed = findings.iter().filter(|found| self.has_fix(found)).count();
+        let diagnostic = |found| {
+            let mut it = teller.facts(found);
+            let rewrites = self.rewrites_of(found);
+            if found.kind == Kind::MissingSync {
+                teller.add_syncs(&mut it, found, self.has_fix(found));
+            } else if !rewrites.is_empty() {
+                self.add_rewrites(&mut it, &teller, found);
+            } else if found.unexplained {
+                it.note(
+                    "note",
+                    "the cause is unknown, and so is whether an fsync helps",
+                );
+            } else if !found.kill && !teller.is_between_pages(found) {
+                it.note(
+                    "note",
+                    "no fsync helps: it also fails with all earlier changes synced",
+                );
+            }
+            if let Some(proof) = self.proof(fixed).filter(|_| self.has_fix(found)) {
+                it.note("verified", proof);
+            }
+            // Without a line, the program is probably somebody else's, and may have a setting.
+            let origin = subject(found).map(|event| Origin::of_event(recording, event));
+            let is_settled = self.has_fix(found) && origin.is_some_and(Origin::has_line);
+            if !is_settled && !found.unexplained {
+                it.note(
+                    "see",
+                    rewrites
+                        .first()
+                        .map_or(teller.topic(found), |_| Topic::InPlace),
+                );
+            }
+            it
+        };
+        findings.iter().map(diagnostic).collect()
     }
 
-    fn write(&self, f: &mut fmt::Formatter<'_>, teller: &Teller<'_>) -> fmt::Result {
-        let is_sync = |found: &&Finding| found.kind == Kind::MissingSync;
-        let (missing, others): (Vec<_>, Vec<_>) = self.findings.iter().partition(is_sync);
-        if !missing.is_empty() {
-            let syncs: usize = missing.iter().map(|found| found.sync_count()).sum();
-            let places: usize = missing.iter().map(|found| found.places.len()).sum();
-            let title = match syncs {
-                1 => "A SYNC IS MISSING".to_owned(),
-                _ => format!("{syncs} SYNCS ARE MISSING"),
-            };
-            // One sync may be missing at many places of the recording, as in a loop.
-            match places.saturating_sub(syncs) {
-                0 => writeln!(f, "{title}")?,
-                1 => writeln!(f, "{title} (and once more in this run)")?,
-                more => writeln!(f, "{title} (and {more} more times in this run)")?,
-            }
-            for (number, found) in (1..).zip(&missing) {
-                writeln!(f)?;
-                teller.write_missing_sync(f, number, found)?;
+    fn has_fix(&self, found: &Finding) -> bool {
+        let is_replaced =
+            matches!(self.replacement, Trial::Passed) && !self.rewrites_of(found).is_empty();
+        self.verified.is_some_and(|it| it.profile == found.profile)
+            && (found.kind == Kind::MissingSync || is_replaced)
+    }
+
+    /// `fixed`: how many findings have a fix. They were applied together.
+    fn proof(&self, fixed: usize) -> Option<String> {
+        let verified = self.verified?;
+        let fixes = match fixed {
+            ..=1 => "this fix".to_owned(),
+            2 => "both fixes".to_owned(),
+            more => format!("all {more} fixes"),
+        };
+        let shard = if self.is_shard { " of one shard" } else { "" };
+        let states = plural(verified.states, "crash state") + shard;
+        Some(if verified.has_rest {
+            format!("with {fixes}, only the other failures remain in {states}")
+        } else {
+            format!("with {fixes}, all {states} pass")
+        })
+    }
+
+    fn add_rewrites(&self, it: &mut Diagnostic, teller: &Teller<'_>, found: &Finding) {
+        let rewrites = self.rewrites_of(found);
+        let is_shown = |it: &&Rewrite| found.fatal.is_some_and(|at| it.events.contains(&at));
+        let shown = rewrites.iter().find(is_shown).unwrap_or(&rewrites[0]);
+        let origin = |it: &Rewrite| Origin::of_event(teller.recording, it.first()).describe();
+        it.sources.clear();
+        for source in [shown].into_iter().chain(rewrites).filter_map(origin) {
+            if it.sources.len() < NAMED_MAX && !it.sources.contains(&source) {
+                it.sources.push(source);
             }
         }
-        for (index, found) in others.iter().enumerate() {
-            if index > 0 || !missing.is_empty() {
-                writeln!(f)?;
+        let first_op = |it: &Rewrite| &teller.recording.events[it.first()].op;
+        let how = match first_op(shown) {
+            _ if !shown.replaces => "has its final name before it is complete",
+            Op::Unlink { .. } => "is deleted before its replacement is in place",
+            Op::Rename { .. } => "is moved away before its replacement is in place",
+            _ => "is rewritten in place",
+        };
+        let mut others = self.rewritten_paths(found);
+        others.retain(|path| **path != *shown.path);
+        let label = if self.has_fix(found) { "cause" } else { "note" };
+        it.note(label, format!("{} {how}{}", shown.path, likewise(&others)));
+        let tried = "replacing the file by a rename";
+        match &self.replacement {
+            Trial::Passed => {
+                let mut fix = replacement_of(&shown.path);
+                if rewrites
+                    .iter()
+                    .any(|it| matches!(first_op(it), Op::Rename { .. }))
+                {
+                    fix += ". Make the backup with a hard link, not a rename";
+                } else if rewrites.iter().any(|it| it.removed.is_some()) {
+                    fix += ". Do not delete the old file first";
+                }
+                it.note("fix", fix);
             }
-            teller.write_other(f, found)?;
+            Trial::Failed => it.note(
+                "note",
+                format!("{tried} was tried, and the check still fails"),
+            ),
+            Trial::Stopped => it.note("note", "the search ended before a fix was verified"),
+            Trial::Error(why) => it.note("note", format!("{tried} could not be tried: {why}")),
         }
-        Ok(())
+    }
+}
+
+/// The event whose source line a finding shows.
+fn subject(found: &Finding) -> Option<usize> {
+    found
+        .missing
+        .first()
+        .map(|first| first.after)
+        .or(found.fatal)
+}
+
+/// Names further files at the end of a sentence.
+fn likewise(paths: &[&str]) -> String {
+    let named = paths[..paths.len().min(NAMED_MAX)].join(", ");
+    match paths.len() {
+        0 => String::new(),
+        1..=NAMED_MAX => format!("; likewise {named}"),
+        all => format!("; likewise {named} and {} more", all - NAMED_MAX),
     }
 }
 
 impl Teller<'_> {
-    fn write_missing_sync(
-        &self,
-        f: &mut fmt::Formatter<'_>,
-        number: usize,
-        found: &Finding,
-    ) -> fmt::Result {
-        for (index, missing) in found.missing.iter().enumerate() {
-            let lead = match (index, found.one_is_enough) {
-                (0, _) => format!("{number}."),
-                (_, true) => "or".to_owned(),
-                (_, false) => "and".to_owned(),
-            };
-            let Missing { after, before, .. } = *missing;
-            let (call, after, before) = (missing.call(), self.refer(after), self.refer(before));
-            let when = format!("after {after}, before {before}");
-            let line = one_line(&format!("{lead:<3}{call}   {when}"));
-            if line.chars().count() <= WIDTH {
-                writeln!(f, "{line}")?;
-            } else {
-                writeln!(f, "{lead:<3}{call}")?;
-                wrapped(f, "   ", "      ", &when)?;
-            }
+    fn facts(&self, found: &Finding) -> Diagnostic {
+        let is_print = |sync: &Missing| self.recording.events[sync.before].op.is_print();
+        // Damage to old data is worse than the loss of the latest change, and a kill is likelier
+        // than a power cut.
+        let (rank, label) = match found.kind {
+            _ if found.unexplained => (5, "crash bug"),
+            Kind::InPlace => (0, "data loss"),
+            Kind::MissingSync if found.missing.iter().all(is_print) => (4, "data loss"),
+            Kind::MissingSync => (1, "data loss"),
+            Kind::Torn | Kind::Logic => (if found.kill { 2 } else { 3 }, "crash bug"),
+        };
+        let origin = subject(found).map(|event| Origin::of_event(self.recording, event));
+        let mut it = Diagnostic {
+            rank,
+            label: label.to_owned(),
+            title: self.title(found),
+            sources: Vec::from_iter(origin.and_then(Origin::describe)),
+            evidence: self.evidence(found),
+            message: found.says.clone(),
+            ..Diagnostic::default()
+        };
+        if found.crash.write_backs().next().is_some() {
+            it.note(
+                "note",
+                "this needs earlier changes to have reached the disk",
+            );
         }
-        self.write_other_paths(f, found)?;
-        let harm = format!("else: {}: {}", self.damage(found), quoted(&found.says));
-        wrapped(f, "   ", "         ", &harm)?;
-        for says in &found.also {
-            wrapped(f, "   or:   ", "         ", &quoted(says))?;
-        }
-        let first = found.missing.first();
-        if let Some(place) = first.and_then(|first| self.source(first.after)) {
-            writeln!(f, "   in:   {}", one_line(place))?;
-        }
-        for sentence in self.timing(found) {
-            wrapped(f, "   ", "   ", &sentence)?;
-        }
-        writeln!(f)?;
-        self.write_operations(f, found)
+        it
     }
 
-    fn write_other_paths(&self, f: &mut fmt::Formatter<'_>, found: &Finding) -> fmt::Result {
-        let paths = found.other_paths(self.recording, &self.outline);
-        for (index, path) in paths.iter().take(OTHER_PATHS_MAX).enumerate() {
-            let lead = if index == 0 { "also:" } else { "" };
-            let same = Missing {
-                path: path.clone(),
-                ..found.missing[0]
-            };
-            writeln!(f, "   {lead:<6}{}", same.call())?;
-        }
-        match paths.len().saturating_sub(OTHER_PATHS_MAX) {
-            0 => Ok(()),
-            more => writeln!(f, "         and {more} more like these"),
-        }
-    }
-
-    /// Describes a failure that no sync can prevent, or that is unexplained.
-    fn write_other(&self, f: &mut fmt::Formatter<'_>, found: &Finding) -> fmt::Result {
-        let crash = if found.kill {
-            "when the process is killed"
+    fn add_syncs(&self, it: &mut Diagnostic, found: &Finding, is_verified: bool) {
+        let syncs = Vec::from_iter(found.missing.iter().map(|missing| self.sync(missing)));
+        let mut text = syncs.join(if found.one_is_enough {
+            "; or "
         } else {
-            "after a power cut"
-        };
-        writeln!(f, "RECOVERY FAILS {crash}: {}", short(&found.says))?;
-        writeln!(f)?;
-        self.write_operations(f, found)?;
-        writeln!(f)?;
-        let moment = if found.kill {
-            self.kill_sentence(found)
+            "; and "
+        });
+        let others = found.other_paths(self.recording, &self.outline);
+        text += &likewise(&Vec::from_iter(others.iter().map(|path| named(path))));
+        if found.places.len() > found.sync_count() + others.len() {
+            text += &format!("; missing {} times", found.places.len());
+        }
+        if is_verified {
+            it.note("fix", text);
         } else {
-            let (fatal, state) = (self.refer_to_fatal(found), self.damage(found));
-            format!("The power went right after {fatal}: {state}.")
+            it.note("missing", text);
+            it.note(
+                "note",
+                "that prevents this crash state; it is not verified for all others",
+            );
+        }
+    }
+
+    pub(super) fn sync(&self, missing: &Missing) -> String {
+        let path = named(&missing.path);
+        let call = match missing {
+            Missing { dir: true, .. } => format!("fsync the directory \"{path}\""),
+            Missing { pages: true, .. } => format!("msync {path}"),
+            _ => format!("fsync {path}"),
         };
-        for sentence in [moment].into_iter().chain(self.timing(found)) {
-            wrapped(f, "", "", &sentence)?;
-        }
-        writeln!(f, "{}", self.advice(found))?;
-        if let Some(place) = found.fatal.and_then(|fatal| self.source(fatal)) {
-            writeln!(f, "The last operation came from {}.", one_line(place))?;
-        }
-        match found.repeated {
-            0 => Ok(()),
-            1 => writeln!(f, "One more failure has the same cause."),
-            more => writeln!(f, "{more} more failures have the same cause."),
-        }
-    }
-
-    /// The damaged files as a part of a sentence, with the promise that was broken.
-    fn damage(&self, found: &Finding) -> String {
-        let states = self.damaged_files(found).into_iter();
-        let mut words: Vec<String> = states
-            .map(|(path, state)| format!("{path} {state}"))
-            .collect();
-        if let Some(Op::Print { line }) = self.fatal_op(found) {
-            let verb = self.recording.promised(); // "printed" or "acknowledged"
-            words.push(format!("although {} was {verb}", quoted(line)));
-        }
-        words.join(", ")
-    }
-
-    /// The few operations that matter, and what the crash did to them.
-    fn write_operations(&self, f: &mut fmt::Formatter<'_>, found: &Finding) -> fmt::Result {
-        let (promise, shown) = self.story(found);
-        // In the middle there may be thousands of similar operations.
-        let (head, tail) = match shown.len() {
-            ..=SHOWN_MAX => (&shown[..], &[][..]),
-            len => (&shown[..SHOWN_MAX / 2], &shown[len - SHOWN_MAX / 2..]),
+        // The evidence shows both events with their numbers and paths.
+        let refer = |event: usize| match self.outline.steps[event].number {
+            Some(number) => format!("{} {number}", self.recording.events[event].op.kind()),
+            None => self.refer(event),
         };
-        for event in promise.into_iter().chain(head.iter().copied()) {
-            self.write_operation(f, found, event)?;
-        }
-        if !tail.is_empty() {
-            writeln!(f, "         ...")?;
-        }
-        for event in tail {
-            self.write_operation(f, found, *event)?;
-        }
-        let crash = if found.kill { "killed" } else { "power cut" };
-        writeln!(f, "        ---- {crash} ----")
+        format!(
+            "{call} after {}, before {}",
+            refer(missing.after),
+            refer(missing.before)
+        )
     }
 
-    fn write_operation(
-        &self,
-        f: &mut fmt::Formatter<'_>,
-        found: &Finding,
-        event: usize,
-    ) -> fmt::Result {
-        let line = self.line(event);
-        match found.lost.iter().find(|loss| loss.event == event) {
-            Some(loss) if line.chars().count() > OP_WIDTH => {
-                writeln!(f, "   {line}\n   {:OP_WIDTH$} <- {}", "", loss.state)
-            }
-            Some(loss) => writeln!(f, "   {line:<OP_WIDTH$} <- {}", loss.state),
-            None => writeln!(f, "   {line}"),
+    pub(super) fn topic(&self, found: &Finding) -> Topic {
+        match found.kind {
+            Kind::MissingSync => Topic::MissingSyncs,
+            _ if found.crash.damage().any(|it| it.part.is_garbage()) => Topic::StaleData,
+            _ if self.is_between_pages(found) => Topic::MemoryMaps,
+            Kind::Torn => Topic::TornWrites,
+            Kind::InPlace => Topic::InPlace,
+            Kind::Logic => Topic::UnsafeSteps,
         }
     }
 
-    /// An operation with its number, as a line of its own.
-    fn line(&self, event: usize) -> String {
-        let step = &self.outline.steps[event];
-        let op = &self.recording.events[event].op;
-        let number = step
-            .number
-            .map_or(String::new(), |number| number.to_string());
-        let what = match op {
-            Op::Print { line } => quoted(line),
-            Op::Write { offset, data, .. } => {
-                let unit = if data.len() == 1 { "byte" } else { "bytes" };
-                format!("{}, {} {unit} at {offset}", step.path, data.len())
-            }
-            Op::SetLen { len, .. } => format!("{} to {len} bytes", step.path),
-            Op::Rename { from, to } => format!("{from} -> {to}"),
-            Op::Exchange { a, b } => format!("{a} <-> {b}"),
-            _ => named(&step.path).to_owned(),
-        };
-        // A `page` was changed through a memory map. A library promises by a call, not a print.
-        let kind = match op {
-            op if op.page().is_some() => "store",
-            Op::Print { .. } if self.recording.is_of_library() => "ack",
-            Op::Sync { .. } | Op::Mode { .. } => self.recording.kinds()[event],
-            op => op.kind(),
-        };
-        let mut line = one_line(&format!("{number:>5} {kind:<9} {what}"));
-        // Paths stay whole: any part of one may be all that tells it from another.
-        if op.is_print() && line.chars().count() > OP_WIDTH {
-            line = line.chars().take(OP_WIDTH - 3).collect::<String>() + "...";
-        }
-        line
-    }
-}
-
-fn wrapped(f: &mut fmt::Formatter<'_>, first: &str, next: &str, text: &str) -> fmt::Result {
-    let lines = lines::wrapped(first, next, &one_line(text));
-    lines.iter().try_for_each(|line| writeln!(f, "{line}"))
-}
-
-/// A path may contain line breaks and commands for the terminal.
-fn one_line(text: &str) -> String {
-    lines::printable(text).replace('\n', "\\n")
-}
-
-impl Missing {
-    fn call(&self) -> String {
-        let path = one_line(named(&self.path));
-        if self.dir {
-            format!("fsync directory {path}")
-        } else if self.pages {
-            format!("msync {path}")
-        } else {
-            format!("fsync {path}")
-        }
+    /// Whether one page of a memory map persisted without another.
+    fn is_between_pages(&self, found: &Finding) -> bool {
+        let page = |event: usize| self.recording.events[event].op.page();
+        let fatal = found.fatal.and_then(page);
+        let mut lost = found.lost.iter().filter_map(|loss| page(loss.event));
+        fatal.is_some_and(|fatal| lost.any(|lost| lost != fatal))
     }
 }

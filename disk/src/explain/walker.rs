@@ -102,6 +102,10 @@ impl<'a> Walker<'a> {
         self.is_wide = true;
     }
 
+    pub fn tally(&mut self) -> &mut Tally {
+        &mut self.tally
+    }
+
     pub fn into_tally(self) -> Tally {
         self.tally
     }

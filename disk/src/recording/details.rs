@@ -72,6 +72,11 @@ impl Detail {
     /// The same fact, for a recording that has this many more events in front.
     #[must_use]
     pub fn after(mut self, events: usize) -> Detail {
+        *self.at_mut() += events;
+        self
+    }
+
+    pub(crate) fn at_mut(&mut self) -> &mut usize {
         let (Detail::Ranges { at, .. }
         | Detail::Line { at, .. }
         | Detail::Chown { at }
@@ -82,9 +87,8 @@ impl Detail {
         | Detail::Copies { at }
         | Detail::Disk { at, .. }
         | Detail::WriteBack { at, .. }
-        | Detail::Within { at, .. }) = &mut self;
-        *at += events;
-        self
+        | Detail::Within { at, .. }) = self;
+        at
     }
 
     /// Whether it has times or a temporary path, which differ from one run of a program to the next.

@@ -95,7 +95,7 @@ fn a_checkpoint_that_is_renamed_before_its_sync_is_found() {
 
 #[test]
 fn a_name_that_is_never_synced_is_found() {
-    check(Step::SyncNames, "fsync directory db", "in open");
+    check(Step::SyncNames, "fsync the directory \"db\"", "in open");
 }
 
 /// The acknowledged records lie before the torn tail, and survive. Only records appended after

@@ -53,7 +53,7 @@ fn an_ignored_sync_error_is_found() {
 #[test]
 fn each_mishandled_fault_is_named() {
     for (variant, parts) in [
-        (Variant::RetriesSync, ["it is retried", "second fsync"]),
+        (Variant::RetriesSync, ["it is retried", "#failed-syncs"]),
         (
             Variant::IgnoresDirSyncError,
             ["fsync directory .", "in sync_dir"],
@@ -62,10 +62,13 @@ fn each_mishandled_fault_is_named() {
             Variant::IgnoresWriteError,
             ["write log (", "is acknowledged"],
         ),
-        (Variant::IgnoresShortWrite, ["stops short", "`write_all`"]),
+        (
+            Variant::IgnoresShortWrite,
+            ["stops short", "#failed-writes"],
+        ),
         (
             Variant::AppendsAfterError,
-            ["\"2\" is acknowledged", "its remains"],
+            ["\"2\" is acknowledged", "#failed-writes"],
         ),
     ] {
         assert_explains(&found(1, variant), &parts);
@@ -82,17 +85,14 @@ fn a_restart_that_trusts_the_page_cache_after_a_failed_sync_is_found() {
 #[test]
 fn a_recovery_that_takes_an_unreadable_file_for_an_empty_one_is_found() {
     let found = found(2, Variant::UnreadableIsEmpty);
-    assert_explains(
-        &found,
-        &["in the recovery after crash 1", "other than NotFound"],
-    );
+    assert_explains(&found, &["in the recovery after crash 1", "#failed-reads"]);
 }
 
 #[test]
 fn a_bug_that_needs_no_fault_is_reported_without_one() {
     let found = failure(explore(with_faults(2), Variant::RepairWithoutDirSync));
     assert!(!found.crashes.contains('@'), "{found}");
-    assert_explains(&found, &["fsync directory ."]);
+    assert_explains(&found, &["fix: fsync the directory \".\""]);
 }
 
 #[test]

@@ -32,33 +32,44 @@ fn a_repair_without_a_directory_sync_loses_later_puts() {
 fn random_crashes_name_the_missing_sync_too() {
     let sampled = Explore::new().seeds(500);
     let found = failure(explore(sampled, Variant::RepairWithoutDirSync));
-    assert_explains(&found, &["fsync directory .", "in replace"]);
+    assert_explains(&found, &["fsync the directory \".\"", "in replace"]);
 }
 
 #[test]
 fn a_repair_without_a_file_sync_is_named() {
     let found = failure(explore(Explore::new(), Variant::RepairWithoutFileSync));
-    assert_explains(&found, &["1. fsync log.tmp", "before renaming log.tmp"]);
+    assert_explains(&found, &["fix: fsync log.tmp", "before rename"]);
 }
 
 #[test]
 fn a_repair_in_place_is_not_taken_for_a_missing_sync() {
     let found = failure(explore(Explore::new(), Variant::RepairInPlace));
-    assert_explains(&found, &["truncating log", "changed in place"]);
-    assert!(!found.explanation.contains("MISSING"), "{found}");
+    assert_explains(
+        &found,
+        &[
+            "truncate log",
+            "rewritten in place",
+            "fix: write a temporary file",
+        ],
+    );
+    assert!(!found.explanation.contains("fsync log"), "{found}");
 }
 
 #[test]
 fn an_append_after_a_torn_record_is_not_blamed_on_a_buffer() {
     let found = failure(explore(Explore::new(), Variant::NoRepair));
-    assert_explains(&found, &["no fsync prevents this", "torn record"]);
+    assert_explains(
+        &found,
+        &["kill or power cut", "#unsafe-intermediate-states"],
+    );
     assert!(!found.explanation.contains("buffer"), "{found}");
 }
 
 #[test]
-fn a_record_without_a_checksum_is_told_to_get_one() {
+fn a_record_without_a_checksum_gets_the_facts_and_no_fix() {
     let found = failure(explore(Explore::new(), Variant::NoChecksum));
-    assert_explains(&found, &["fails its checksum"]);
+    assert_explains(&found, &["no fsync helps", "#torn-writes"]);
+    assert!(!found.explanation.contains("fix:"), "{found}");
 }
 
 /// The recovery acknowledges what it finds, and writes nothing.
@@ -80,7 +91,7 @@ fn a_recovery_must_sync_what_a_killed_process_left() {
     explore(Variant::Truncates).assert();
     let found = failure(explore(Variant::TrustsKilledProcess));
     assert!(found.crashes.contains(":kill "), "{found}");
-    assert_explains(&found, &["1. fsync log after write", "was killed"]);
+    assert_explains(&found, &["fix: fsync log after write", "was killed"]);
 }
 
 #[test]
@@ -99,7 +110,7 @@ fn a_failure_that_takes_bytes_deleted_before_the_recovery_says_so() {
             _ => Ok(()),
         },
     );
-    assert_explains(&failure(explored), &["the bytes of deleted files"]);
+    assert_explains(&failure(explored), &["old bytes of a deleted file"]);
 }
 
 #[test]

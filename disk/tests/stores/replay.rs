@@ -76,7 +76,10 @@ fn replayed(case: Case, key: &str) -> String {
 
 /// A line of an explanation or of a trace, as its number or `ack`, and its first operand.
 fn event(line: &str) -> Option<(&str, &str)> {
-    let words: Vec<&str> = line.split_whitespace().collect();
+    let words: Vec<&str> = line
+        .trim_start_matches([' ', '|'])
+        .split_whitespace()
+        .collect();
     let (number, operand) = match words[..] {
         ["ack", what] => return Some(("ack", what.trim_matches('"'))),
         [number, "fsync", "directory", path, ..] | [number, _, path, ..] => (number, path),
@@ -84,25 +87,23 @@ fn event(line: &str) -> Option<(&str, &str)> {
     };
     let number = number.trim_start_matches('.');
     let is_done = !line.contains("CRASH") && !line.contains("refused");
-    (number.parse::<u32>().is_ok() && is_done).then(|| (number, operand.trim_end_matches(',')))
+    (number.parse::<u32>().is_ok() && is_done).then(|| (number, operand.trim_matches([',', '"'])))
 }
 
 /// Compares the first crash that the explanation draws with the last one of the trace.
 fn assert_one_crash(failure: &Failure) {
-    let (drawn, ending) = failure.explanation.split_once("----").unwrap();
-    assert!(unwrapped(drawn).contains(&failure.what), "{failure}");
-    let drawn: Vec<&str> = drawn.rsplit_once("\n\n").unwrap().1.lines().collect();
+    let (drawn, notes) = failure.explanation.split_once(" power cut\n   ").unwrap();
+    let result = unwrapped(notes.split_once("= result: ").unwrap().1);
+    assert!(result.starts_with(&failure.what), "{failure}");
+    let is_kill = drawn.ends_with("kill or");
+    let drawn = Vec::from_iter(drawn.lines().filter(|line| line.starts_with("   |")));
 
     let is_restart = |line: &&str| matches!(line.trim(), "check" | "recovery");
     let lines: Vec<&str> = failure.trace.lines().collect();
     let process = lines.rsplit(is_restart).nth(1).unwrap();
     let is_crash = |line: &&str| line.starts_with("  CRASH") || *line == "  killed";
     let (before, crash) = process.split_at(process.iter().position(is_crash).unwrap());
-    assert_eq!(
-        ending.starts_with(" killed"),
-        crash[0] == "  killed",
-        "{failure}"
-    );
+    assert_eq!(is_kill, crash[0] == "  killed", "{failure}");
 
     let traced: Vec<_> = before.iter().filter_map(|line| event(line)).collect();
     let shown: Vec<_> = drawn.iter().filter_map(|line| event(line)).collect();
@@ -114,7 +115,10 @@ fn assert_one_crash(failure: &Failure) {
         number.split_whitespace().next()
     });
     let lost: Vec<&str> = lost.collect();
-    for line in drawn.iter().filter(|line| line.contains("<- ")) {
+    for line in drawn
+        .iter()
+        .filter(|line| line.contains("<- ") && !line.ends_with("too early"))
+    {
         assert!(lost.contains(&event(line).unwrap().0), "{line}\n{failure}");
     }
 }
@@ -130,11 +134,8 @@ fn assert_one_fault(failure: &Failure) {
 fn assert_consistent(case: Case, failure: &Failure) {
     if case.0 >= FIRST_FAULT_BUG {
         assert_one_fault(failure);
-    } else if failure.explanation.contains("----") {
-        assert_one_crash(failure);
     } else {
-        assert!(failure.explanation.contains("loses nothing"), "{failure}");
-        assert!(failure.crashes.ends_with(":kill"), "{failure}");
+        assert_one_crash(failure);
     }
     let last_line = format!("  FAIL            {}\n", failure.what);
     assert!(failure.trace.ends_with(&last_line), "{failure}");

@@ -31,6 +31,11 @@ fn search(program: &Program, passes: Passes<'_>) -> (SearchOutcome, String) {
     (outcome, text)
 }
 
+fn is_to_be_synced(text: &str, path: &str) -> bool {
+    let mut notes = text.split("   = ");
+    notes.any(|note| note.starts_with("missing: fsync") && note.contains(path))
+}
+
 /// Overwrites this many files, and syncs none.
 fn overwrites(count: usize) -> Program {
     let mut program = Program::default();
@@ -112,7 +117,7 @@ fn a_lost_block_in_the_middle_of_a_write_is_found() {
         let db = read(disk, "db");
         db[0] != b'x' || db[12_287] != b'x' || !db.contains(&b'0')
     });
-    assert!(text.contains("db is half written"), "{text}");
+    assert!(text.contains("db half written"), "{text}");
 }
 
 /// One record in two appends. The second begins in a block that the first one adds.
@@ -180,11 +185,11 @@ fn a_check_that_rejects_the_initial_files_hides_nothing_after_the_setup() {
         .truncate("conf")
         .append("conf", b'2', 4)
         .sync("conf");
-    assert!(search(&program, &passes).1.contains("changed in place"));
+    assert!(search(&program, &passes).1.contains("changed-in-place"));
 
     let mut unsynced = Program::default();
     unsynced.append("t", b'1', 4).rename("t", "conf");
-    assert!(search(&unsynced, &passes).1.contains("1. fsync t"));
+    assert!(search(&unsynced, &passes).1.contains("missing: fsync t"));
 
     let mut undecided = Program::default();
     undecided.append("conf", b'1', 4);
@@ -206,7 +211,7 @@ fn an_unrelated_log_does_not_change_the_advice() {
         acks == 0 || read(disk, "n.txt") == b"hhhhh"
     });
     assert!(
-        text.contains("fsync n.tmp") && !text.contains("No fsync") && !text.contains("log"),
+        text.contains("fsync n.tmp") && !text.contains("no fsync") && !text.contains("log"),
         "{text}"
     );
 }
@@ -229,12 +234,9 @@ fn every_file_that_lacks_a_sync_is_named_in_full() {
         };
         let (_, text) = search(&program, &passes);
         for name in names {
-            assert!(
-                text.contains(&format!("fsync {}", name.replace('\n', "\\n"))),
-                "{text}"
-            );
+            assert!(is_to_be_synced(&text, &name.replace('\n', "\\n")), "{text}");
         }
-        assert!(text.contains("8 bytes at 0"), "{text}");
+        assert!(text.contains(", 8 bytes"), "{text}");
     }
 }
 
@@ -385,7 +387,7 @@ fn a_file_of_a_series_that_is_renamed_before_its_sync_is_named() {
                 .all(|name| read(disk, name) == [b'y'; 10])
     });
     assert!(
-        text.contains("fsync wal-2") && text.contains("fsync last"),
+        is_to_be_synced(&text, "wal-2") && is_to_be_synced(&text, "last"),
         "{text}"
     );
 }
@@ -440,7 +442,7 @@ fn no_sync_is_advised_for_a_file_of_a_series_that_the_check_does_not_read() {
         acks == 0 || wal.is_empty() || acks == 1 && wal[0] == b'x'
     });
     assert!(
-        text.contains("fsync wal-1") && !text.contains("fsync wal-2"),
+        is_to_be_synced(&text, "wal-1") && !is_to_be_synced(&text, "wal-2"),
         "{text}"
     );
 }

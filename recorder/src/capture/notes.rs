@@ -40,10 +40,14 @@ notes! {
         directories are on one filesystem. The other directory:",
     Tmpdir = "the program renames files from or to $TMPDIR, so it was run again with one on the \
         tested disk. To test it with two filesystems, set TMPDIR to another, such as /dev/shm",
+    NeedsTerminal = "the program needs a terminal, and its recorded output is none. Use its batch \
+        mode, or give it a terminal: script -qec 'PROGRAM' /dev/null",
+    NoTerminal = "the program's output was recorded, so it was not a terminal. If the program needs \
+        one, test script -qec 'PROGRAM' /dev/null",
 }
 
 impl Note {
-    fn decode(stored: &str) -> Option<Note> {
+    pub fn decode(stored: &str) -> Option<Note> {
         let row = STORED.iter().find(|(_, start)| stored.starts_with(start));
         row.map(|(note, _)| *note)
     }
@@ -60,8 +64,13 @@ impl Note {
             | CrossDevice => true,
             Ptrace | OnlyLibcSyncs | UnseenSyncs | NameNotUtf8 | TargetNotUtf8 | Device
             | LinkToSpecial | Whiteout | ExtendedAttribute | Outside | IoUring | Libaio
-            | Elsewhere | Tmpdir => false,
+            | Elsewhere | Tmpdir | NeedsTerminal | NoTerminal => false,
         }
+    }
+
+    /// Whether ordinary runs have it, so that only a verbose report shows it.
+    pub fn is_routine(self) -> bool {
+        matches!(self, Note::Ptrace | Note::ExtendedAttribute | Note::IoUring)
     }
 }
 

@@ -17,6 +17,8 @@ type OnProgress<'a> = dyn Fn(&Progress) -> bool + Sync + 'a;
 pub(crate) struct Budget<'a> {
     began: Instant,
     limit: Mutex<Duration>,
+    /// The limit once a finding needs a second search to verify its fix.
+    shared_limit: Mutex<Option<Duration>>,
     watch: &'a OnProgress<'a>,
     latest: Mutex<Progress>,
     /// `watch` has returned false once.
@@ -33,6 +35,7 @@ impl<'a> Budget<'a> {
         Budget {
             began: now(),
             limit: Mutex::new(limit),
+            shared_limit: Mutex::new(None),
             watch,
             latest: Mutex::new(Progress {
                 pass: 1,
@@ -48,6 +51,18 @@ impl<'a> Budget<'a> {
     /// The limit counts from the beginning, not from now.
     pub fn raise_limit(&self, limit: Duration) {
         *lock(&self.limit) = limit;
+        *lock(&self.shared_limit) = None;
+    }
+
+    /// Lets [`Budget::keep_time_for_fix`] halve the limit, until it is raised.
+    pub fn share_with_fix(&self) {
+        *lock(&self.shared_limit) = Some(*lock(&self.limit) / 2);
+    }
+
+    pub fn keep_time_for_fix(&self) {
+        if let Some(limit) = lock(&self.shared_limit).take() {
+            *lock(&self.limit) = limit;
+        }
     }
 
     pub fn elapsed(&self) -> Duration {

@@ -146,6 +146,10 @@ impl StateChecker for Checker<'_> {
         self.budget.go_on(progress)
     }
 
+    fn expect_second_search(&self) {
+        self.budget.keep_time_for_fix();
+    }
+
     fn may_reject_initial_files(&self) -> bool {
         self.oracle.may_reject_initial_files()
     }

@@ -12,7 +12,6 @@ use afterimage_disk::disk::{Profile, SimFs};
 use super::Isolation;
 use super::observe::{Lines, Observer};
 use super::old_or_new::OldOrNew;
-use crate::TestReport;
 use crate::originals::{CACHES, is_in_cache};
 use crate::recording::{Player, Recording, prepare};
 
@@ -69,32 +68,6 @@ impl Comparison {
             Comparison::OldOrNew => "old-or-new",
         }
     }
-}
-
-/// What a report has to say about the comparison that it names, if any.
-pub(crate) fn remark(report: &TestReport) -> Option<&'static str> {
-    let is_silent = report
-        .coverage
-        .as_ref()
-        .is_some_and(|it| it.acknowledgements == 0);
-    Some(match report.comparison.as_deref()? {
-        "old-or-new" if !report.causes.is_empty() => {
-            "that each file is old or new, with no recovery. If the program repairs its files when \
-             it starts, give --observe a command that prints the data"
-        }
-        "old-or-new" => {
-            "only that each file that was there is old or new; --observe can test new files, a \
-             recovery, and that what was acknowledged is durable"
-        }
-        _ if is_silent => {
-            "consistency only: the program printed nothing, so a crash may undo all that it did. \
-             Print a line whenever something is saved"
-        }
-        "observe-in-between" => {
-            "with --in-between, so a change that is half done passes if the observer succeeds on it"
-        }
-        _ => return None,
-    })
 }
 
 /// As in [`TestReport::search`](crate::TestReport::search).

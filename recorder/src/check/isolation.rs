@@ -20,6 +20,9 @@ use crate::scratch::remove_tree;
 use crate::supervisor::{Namespaces, Supervisor};
 use crate::tmpdir;
 
+/// How the notes begin that every run in a container has. Only a verbose report shows them.
+pub const WITHOUT_NAMESPACES: &str = "checks run without";
+
 /// If this variable is set, checks get no namespaces.
 const OPT_OUT: &str = "AFTERIMAGE_NO_NAMESPACES";
 
@@ -216,14 +219,14 @@ impl Jobs {
         match (&*lock(&self.level), &self.place) {
             (Level::None(why), _) if self.is_in_process => (self.has_absolute_links
                 || self.wants_network)
-                .then(|| format!("checks run without namespaces ({why}). {MOVED}")),
+                .then(|| format!("{WITHOUT_NAMESPACES} namespaces ({why}). {MOVED}")),
             (Level::None(why), _) => Some(format!(
-                "checks run without namespaces ({why}). {MOVED}. A subreaper kills what a check \
+                "{WITHOUT_NAMESPACES} namespaces ({why}). {MOVED}. A subreaper kills what a check \
                  leaves running, and parallel checks can choose ports by $AFTERIMAGE_JOB"
             )),
             (_, Some(Err(error))) => Some(format!("{MOVED} ({error})")),
             (Level::NoPids(why), _) => Some(format!(
-                "checks run without a PID namespace ({why}). A subreaper kills what a check leaves \
+                "{WITHOUT_NAMESPACES} a PID namespace ({why}). A subreaper kills what a check leaves \
                  running"
             )),
             (Level::All | Level::Untried, _) => None,

@@ -43,7 +43,7 @@ impl Rejection {
         let lines: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
         let last_line = lines.last()?.trim();
         Some(Rejection {
-            message: error_in(&lines).unwrap_or_else(|| last_line.to_owned()),
+            message: error_in(&without_ignored(&lines)).unwrap_or_else(|| last_line.to_owned()),
             last_line: last_line.to_owned(),
             is_timeout: false,
         })
@@ -73,6 +73,20 @@ struct Trace {
     message: String,
     /// The index of the first line after it.
     end: usize,
+}
+
+/// Leaves out the errors that Python reports and ignores, as in a destructor that runs at its exit.
+fn without_ignored<'a>(lines: &[&'a str]) -> Vec<&'a str> {
+    let (mut kept, mut lines) = (Vec::new(), lines.iter().copied());
+    while let Some(line) = lines.next() {
+        if line.starts_with("Exception ignored ") || line.starts_with("Error in atexit.") {
+            // Its traceback ends with the line that has the error.
+            lines.find(|line| !is_indented(line) && !line.starts_with("Traceback "));
+        } else {
+            kept.push(line);
+        }
+    }
+    kept
 }
 
 fn error_in(lines: &[&str]) -> Option<String> {

@@ -59,6 +59,7 @@ pub(crate) struct OldOrNew {
     written: Vec<Written>,
     old_contents: BTreeSet<Content>,
     allows_backups: bool,
+    has_copies: bool,
     /// How many of the rules are for files that the program changes.
     changed: usize,
     left_out: BTreeMap<Untestable, Vec<String>>,
@@ -94,7 +95,11 @@ impl<'a> Oracle<'a> for OldOrNew {
             caveats.left_out.push(Omission::Files(paths.clone(), *why));
         }
         if self.is_vacuous() && self.left_out.is_empty() {
-            caveats.left_out.push(Omission::NoOldFileChanged);
+            caveats.left_out.push(if self.has_copies {
+                Omission::NoOldFileChanged
+            } else {
+                Omission::NoOldFiles
+            });
         }
         if !self.ignored.is_empty() {
             let ignored = named(self.ignored.iter());
@@ -114,6 +119,7 @@ impl OldOrNew {
         let mut all = History::of(recording)?.rules(&is_ignored);
         all.old_contents = all.rules.iter().map(|rule| rule.old.content).collect();
         all.allows_backups = checking.allow_backups;
+        all.has_copies = recording.has_copies();
         Ok(all)
     }
 

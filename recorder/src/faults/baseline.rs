@@ -1,10 +1,11 @@
 //! What the program and its check do without a fault. Each run with a fault is checked against it.
 
+use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::Verdict;
 
 use super::checks::{Checks, after_acks};
 use super::launch::{FaultRun, Launcher};
-use super::states::Loss;
+use super::states::{self, Loss};
 use super::{FaultSearch, Stop, Tally};
 use crate::check::{Budget, Checker, Checking, Executor, Expected, Reference, Trouble};
 use crate::explore::Explore;
@@ -115,6 +116,7 @@ impl<'a> Baseline<'a> {
             for moment in checks.moments(wanted)? {
                 let moment = moment?;
                 if let Verdict::Fail(says) = checks.verdict(&moment, &moment.disk)? {
+                    let says = says.replace('\n', " ");
                     return varies(&format!("it leaves other data ({says})"));
                 }
             }
@@ -160,6 +162,22 @@ impl<'a> Baseline<'a> {
         tally.known += checks.checker.set_aside();
         tally.slow_checks += checks.checker.slow_checks();
         result
+    }
+
+    /// The files without a fault after so many acknowledgements, or else at the end.
+    pub fn files_after(&self, acknowledged: usize, with_restart: bool) -> Result<SimFs, Trouble> {
+        let (recording, restart) = (&self.clean.recording, self.clean.restart.as_ref());
+        let end = restart
+            .filter(|_| with_restart)
+            .unwrap_or(&self.clean.first)
+            .events
+            .end;
+        let at = after_acks(recording, 0..end)
+            .get(acknowledged - 1)
+            .copied()
+            .unwrap_or(end);
+        let moment = states::moment(recording, self.explore.options.profile, at);
+        Ok(moment.map_err(Trouble::Play)?.disk)
     }
 
     pub fn succeeds(&self, process: &Run) -> bool {

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use afterimage_disk::__private::{AbandonedSave, Origin, replacement_of};
 use afterimage_disk::disk::{Kind, SimFs};
-use afterimage_disk::explain::{Crash, user_frame};
+use afterimage_disk::explain::Crash;
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::recording::{Outline, named, quoted};
 
@@ -49,13 +50,13 @@ pub(super) enum Harm {
     Hang,
 }
 
-pub(super) fn finding(run: &FaultRun, failure: &Damage) -> FaultFinding {
+pub(super) fn finding(
+    run: &FaultRun,
+    failure: &Damage,
+    fix: Option<AbandonedSave>,
+) -> FaultFinding {
     let (struck, recording) = (run.struck(), &run.recording);
     let call = &struck.call;
-    let frames = call
-        .stack
-        .and_then(|stack| recording.stacks.get(stack as usize));
-    let frame = frames.and_then(|frames| user_frame(frames));
     let (kind, title) = match failure.harm {
         Harm::WrongResult => (
             "wrong-result",
@@ -67,24 +68,29 @@ pub(super) fn finding(run: &FaultRun, failure: &Damage) -> FaultFinding {
         Harm::NoRestart => ("no-restart", "The program does not start again"),
         Harm::Hang => ("hang", "The program hangs"),
     };
-    FaultFinding {
+    let mut finding = FaultFinding {
         kind: kind.to_owned(),
         title: title.to_owned(),
         fault: struck.target.to_string(),
         call: call.kind.name().to_owned(),
         path: named(&call.path).to_owned(),
         what: what(struck),
-        source: frame
-            .filter(|frame| !frame.library)
-            .map(|frame| frame.place.clone()),
+        source: Origin::of(recording, call.stack).place().map(str::to_owned),
         then: sequel(run, failure),
         lost: failure.lost.clone(),
         says: failure.says.clone(),
-        advice: advice(struck, failure).to_owned(),
+        advice: String::new(),
+        fix: fix.as_ref().map(fix_of),
+        rewritten: Vec::from_iter(fix.filter(|it| it.is_in_place).map(|it| it.path)),
         crash: failure.crash.as_ref().map(ToString::to_string),
         recording_file: None,
         faults: 1,
-    }
+    };
+    finding.advice = finding
+        .fix
+        .clone()
+        .unwrap_or_else(|| format!("See {}.", finding.topic()));
+    finding
 }
 
 fn what(struck: &Struck) -> String {
@@ -176,68 +182,43 @@ pub(super) fn ending(process: &Run, time_limit: Duration) -> String {
     }
 }
 
-fn advice(struck: &Struck, failure: &Damage) -> &'static str {
-    let is_short = matches!(struck.decision, Decision::Short(_)) || struck.call.continues;
-    match (failure.harm, struck.call.kind) {
-        (Harm::Hang, _) => {
-            "Release locks and wake waiting threads on the error path, and do not retry in a busy \
-             loop. If the program only needs longer, raise --check-limit."
-        }
-        (Harm::NoRestart, _) => {
-            "It does start again after a kill at the same call, so the error path leaves something \
-             that the start can't handle."
-        }
-        (Harm::ErrorHandling, _) => {
-            "The steps that follow the error need the same order and \
-             syncs as those without it."
-        }
-        (Harm::PowerCut(Loss::FailedPages), _) if failure.is_in_restart => {
-            "After a failed fsync, the page cache still shows the next process what never reached \
-             the disk. A recovery has to write that again before it builds on it: another fsync \
-             does not."
-        }
-        (Harm::PowerCut(_), CallKind::Sync) => {
-            "After a failed fsync, Linux marks the pages as clean, so a second one succeeds \
-             without writing them. Acknowledge nothing until the data has been written anew."
-        }
-        (Harm::PowerCut(_), CallKind::SyncDir) => {
-            "After a failed fsync of a directory, its new entries may be lost. Acknowledge nothing \
-             that depends on them."
-        }
-        (Harm::PowerCut(_), _) => "What the program does after the error is not synced.",
-        (_, CallKind::Read) => {
-            "A failed read does not mean that the file is empty, or that it ends there. Return the \
-             error."
-        }
-        (Harm::Damaged, _) => {
-            "Keep the old data until the new is complete: write another file and rename it, or \
-             undo the step that failed."
-        }
-        (Harm::WrongResult, _) if is_short && struck.failed_calls == 1 => {
-            "A write may write fewer bytes than it was given, without an error. Look at its result, \
-             and write the rest."
-        }
-        (Harm::WrongResult, _) => {
-            "Return the error, and remove the remains of the failed step before the next one."
-        }
+fn fix_of(save: &AbandonedSave) -> String {
+    if save.is_in_place {
+        replacement_of(&save.path) + ". After an error, skip the rename and stop"
+    } else {
+        format!("after an error, skip the rename to {} and stop", save.path)
     }
 }
 
-/// How the files differ from those before the failed step. New files are left out.
-pub(super) fn changes(old: &SimFs, new: &SimFs) -> Vec<String> {
-    differences(old, new, "has other contents")
+/// How the files differ from those of the run without a fault. A file that is still as it was
+/// `before` the failed step is not damaged.
+pub(super) fn changes(before: &SimFs, without_fault: &SimFs, found: &SimFs) -> Vec<String> {
+    let [before, mut expected, found] = [before, without_fault, found].map(by_path);
+    expected.retain(|path, _| before.get(path) != found.get(path));
+    differences(&expected, &found, "has other contents")
 }
 
 /// How the files after a power cut differ from those that the program saw.
 pub(super) fn losses(cached: &SimFs, left: &SimFs) -> Vec<String> {
-    differences(cached, left, "lacks bytes that were written")
+    differences(
+        &by_path(cached),
+        &by_path(left),
+        "lacks bytes that were written",
+    )
 }
 
-fn differences(old: &SimFs, new: &SimFs, of_same_length: &str) -> Vec<String> {
-    let new = new.entries().into_iter();
-    let new: BTreeMap<String, Kind> = new.map(|entry| (entry.path, entry.kind)).collect();
-    let differences = old.entries().into_iter().filter_map(|entry| {
-        let state = match (&entry.kind, new.get(&entry.path)) {
+type Files = BTreeMap<String, Kind>;
+
+fn by_path(disk: &SimFs) -> Files {
+    disk.entries()
+        .into_iter()
+        .map(|entry| (entry.path, entry.kind))
+        .collect()
+}
+
+fn differences(old: &Files, new: &Files, of_same_length: &str) -> Vec<String> {
+    let differences = old.iter().filter_map(|(path, kind)| {
+        let state = match (kind, new.get(path)) {
             (_, None) => "is missing".to_owned(),
             (old, Some(new)) if old == new => return None,
             (Kind::File { len: old, .. }, Some(Kind::File { len, .. })) if old != len => {
@@ -245,7 +226,7 @@ fn differences(old: &SimFs, new: &SimFs, of_same_length: &str) -> Vec<String> {
             }
             _ => of_same_length.to_owned(),
         };
-        Some(format!("{} {state}", entry.path))
+        Some(format!("{path} {state}"))
     });
     let mut differences: Vec<String> = differences.collect();
     if let more @ 1.. = differences.len().saturating_sub(FILES_MAX) {

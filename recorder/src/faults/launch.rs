@@ -284,6 +284,7 @@ impl<'a> Launcher<'a> {
         let options = RunOptions {
             time_limit: Some(limit),
             quiet: true,
+            stderr: None,
             stdin: Some(crate::run::repeated_input().map_err(RecordError::Io)?),
         };
         let run = session.run(self.program, options, self.stop)?;

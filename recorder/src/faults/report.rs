@@ -3,6 +3,8 @@
 use afterimage_disk::recording::role;
 use serde::{Deserialize, Serialize};
 
+use crate::report::add_new;
+
 /// The part of a [`TestReport`](crate::TestReport) that is about I/O faults.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -46,7 +48,14 @@ pub struct FaultFinding {
     pub lost: Vec<String>,
     /// The check's message. For `hang` and `no-restart`, how the program ended.
     pub says: String,
+    /// `fix`, or else the manual's section on such failures.
     pub advice: String,
+    /// A change with which the files pass after each of these faults.
+    #[serde(default)]
+    pub fix: Option<String>,
+    /// If the fix is to replace files atomically: all of them.
+    #[serde(default)]
+    pub rewritten: Vec<String>,
     /// The state that the check rejects, for `replay --crash` on `recording_file`.
     pub crash: Option<String>,
     /// The recording of the run with this fault, if it was saved.
@@ -61,7 +70,24 @@ impl FaultFinding {
             let effect = one.fault.split('@').next().map(str::to_owned);
             (effect, one.call.clone(), role(&one.path))
         };
-        self.kind == other.kind && self.source == other.source && key(self) == key(other)
+        let is_same_call = self.source == other.source && key(self) == key(other);
+        self.kind == other.kind && (is_same_call || self.is_rewrite() && other.is_rewrite())
+    }
+
+    pub(crate) fn is_rewrite(&self) -> bool {
+        !self.rewritten.is_empty()
+    }
+
+    /// Whether a report shows the two as one: they have one fix, or differ only in the error.
+    pub(crate) fn has_cause_of(&self, other: &FaultFinding) -> bool {
+        match (&self.fix, &other.fix) {
+            _ if self.is_rewrite() || other.is_rewrite() => self.is_rewrite() == other.is_rewrite(),
+            (None, None) => {
+                (&self.kind, &self.call, &self.source, role(&self.path))
+                    == (&other.kind, &other.call, &other.source, role(&other.path))
+            }
+            (one, other) => one == other,
+        }
     }
 }
 
@@ -73,6 +99,11 @@ impl FaultReport {
             self.findings.push(finding);
             return true;
         };
+        if finding.fix.is_none() {
+            (known.fix, known.advice, known.rewritten) = (None, finding.advice, Vec::new());
+        } else if known.is_rewrite() {
+            add_new(&mut known.rewritten, finding.rewritten);
+        }
         known.faults = known.faults.saturating_add(finding.faults);
         false
     }

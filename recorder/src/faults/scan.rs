@@ -68,7 +68,15 @@ pub(super) fn scan(
                     } else {
                         Harm::WrongResult
                     };
-                    (harm, describe::changes(&old.disk, &state))
+                    let step = moment.acknowledged.max(old.acknowledged + 1);
+                    (
+                        harm,
+                        describe::changes(
+                            &old.disk,
+                            &baseline.files_after(step, index > 0)?,
+                            &state,
+                        ),
+                    )
                 }
                 _ => (Harm::PowerCut(loss), describe::losses(&moment.disk, &state)),
             };

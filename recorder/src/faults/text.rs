@@ -1,27 +1,11 @@
-//! Renders a [`FaultReport`] for the terminal.
+//! Puts a [`FaultReport`] into words: its findings as diagnostics, and remarks on what was tried.
 
-use afterimage_disk::lines::wrapped;
+use afterimage_disk::__private::{Diagnostic, EvidenceLine, Topic};
 use afterimage_disk::numbers::{grouped, plural};
-use afterimage_disk::recording::quoted;
 
 use super::report::{FaultFinding, FaultReport};
 
 impl FaultReport {
-    /// The findings under a title. Empty if there are none.
-    pub(crate) fn findings_text(&self) -> String {
-        if self.findings.is_empty() {
-            return String::new();
-        }
-        let failures = plural(self.findings.len() as u64, "failure").to_uppercase();
-        let mut lines = vec![format!("{failures} AFTER AN I/O FAULT"), String::new()];
-        for (number, finding) in (1..).zip(&self.findings) {
-            lines.extend(finding.lines(number));
-            lines.push(String::new());
-        }
-        lines.join("\n") + "\n"
-    }
-
-    /// For the headline.
     pub(crate) fn scope(&self) -> String {
         let all = plural(self.targets, "I/O fault");
         format!("{} of {all}", grouped(self.tried))
@@ -65,40 +49,69 @@ impl FaultReport {
 }
 
 impl FaultFinding {
-    fn lines(&self, number: usize) -> Vec<String> {
-        const INDENT: &str = "          ";
-        let mut lines = Vec::new();
-        // A line break in a file name must not begin a line that looks like one of ours.
-        let mut add = |first: &str, next: &str, text: &str| {
-            lines.extend(wrapped(first, next, &text.replace('\n', "\\n")));
+    pub(super) fn topic(&self) -> Topic {
+        match (&*self.kind, &*self.call) {
+            ("hang" | "no-restart" | "error-handling", _) => Topic::ErrorPaths,
+            (_, "fsync" | "fsync directory") => Topic::FailedSyncs,
+            (_, "read") => Topic::FailedReads,
+            _ => Topic::FailedWrites,
+        }
+    }
+
+    /// `faults`: how many have this cause.
+    pub(crate) fn diagnostic(&self, faults: u64) -> Diagnostic {
+        let worst_first = [
+            "wrong-result",
+            "damaged",
+            "power-cut",
+            "error-handling",
+            "no-restart",
+        ];
+        let then = self.then.iter().map(|step| EvidenceLine::new(step, ""));
+        let mut it = Diagnostic {
+            rank: worst_first
+                .iter()
+                .take_while(|kind| **kind != self.kind)
+                .count() as u8,
+            label: "error handling".to_owned(),
+            title: format!(
+                "after a failed {}, {}",
+                self.call,
+                self.title.to_lowercase()
+            ),
+            sources: Vec::from_iter(self.source.clone()),
+            evidence: [EvidenceLine::new(&self.what, "injected")]
+                .into_iter()
+                .chain(then)
+                .collect(),
+            // Without a state, the last step says the same.
+            message: self
+                .crash
+                .as_ref()
+                .map_or(String::new(), |_| self.says.clone()),
+            notes: Vec::new(),
+            commands: vec![("repeat with".to_owned(), format!("--faults {}", self.fault))],
         };
-        add(&format!("{number}. "), "   ", &self.title);
-        add("   fault: ", INDENT, &self.what);
-        if let Some(source) = &self.source {
-            add("   in:    ", INDENT, source);
+        if !self.lost.is_empty() {
+            it.note("files", self.lost.join("; "));
         }
-        for (label, items) in [("   then:  ", &self.then), ("   files: ", &self.lost)] {
-            for (index, item) in items.iter().enumerate() {
-                add(
-                    if index == 0 { label } else { INDENT },
-                    "            ",
-                    item,
-                );
-            }
+        if let more @ 1.. = faults.saturating_sub(1) {
+            it.note("also", format!("after {}", plural(more, "other fault")));
         }
-        if self.crash.is_some() {
-            add("   check: ", INDENT, &quoted(&self.says));
-        }
-        add("   again: ", INDENT, &format!("--faults {}", self.fault));
-        add("   ", "   ", &self.advice);
-        if let more @ 1.. = self.faults.saturating_sub(1) {
-            let more = plural(more, "more fault");
-            add(
-                "   ",
-                "   ",
-                &format!("The same follows {more} of this kind."),
+        if let Some(fix) = &self.fix {
+            let faults = if faults > 1 {
+                "these faults"
+            } else {
+                "this fault"
+            };
+            it.note("fix", fix);
+            it.note(
+                "verified",
+                format!("with this fix, the files pass after {faults}"),
             );
+        } else {
+            it.note("see", self.topic());
         }
-        lines
+        it
     }
 }

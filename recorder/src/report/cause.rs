@@ -3,11 +3,13 @@
 
 use std::fmt;
 
-use afterimage_disk::explain::{Finding, user_frame};
+use afterimage_disk::__private::{Diagnostic, EvidenceLine, Fixes, Origin};
+use afterimage_disk::explain::Finding;
 use afterimage_disk::recording::{Outline, Recording, named};
 use serde::{Deserialize, Serialize};
 
 use super::add_new;
+use crate::recovery::Recovery;
 
 /// One cause of failed checks: a [`Finding`], with its operations as text.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -35,6 +37,12 @@ pub struct Cause {
     pub crash: String,
     /// A kill of the process is enough: no power cut is needed.
     pub kill: bool,
+    /// If the cause is that files are not replaced atomically: all of them.
+    #[serde(default)]
+    pub rewritten: Vec<String>,
+    /// `None` in a report of a version that did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    diagnostic: Option<Diagnostic>,
 }
 
 /// A missing sync, and the operations between which it belongs.
@@ -60,9 +68,43 @@ impl fmt::Display for Missing {
 
 impl Cause {
     pub fn all(recording: &Recording, found: &[Finding]) -> Vec<Self> {
-        let outline = Outline::of(recording);
-        let to_cause = |finding| cause(recording, &outline, finding);
-        found.iter().map(to_cause).collect()
+        with_fixes(recording, found, &Fixes::default())
+    }
+
+    pub(super) fn of_recovery(recovery: &Recovery, fixes: &Fixes) -> Vec<Self> {
+        let first = match recovery.of_kill() {
+            Some((last, next)) => format!(
+                "the program is killed after {last}; the check recovers from operation {next} on"
+            ),
+            None => "after a first power cut, the check recovers:".to_owned(),
+        };
+        let mut all = with_fixes(&recovery.recording, &recovery.explained.findings, fixes);
+        for diagnostic in all.iter_mut().flat_map(|cause| &mut cause.diagnostic) {
+            diagnostic.title.insert_str(0, "during recovery, ");
+            diagnostic.evidence.insert(0, EvidenceLine::new(&first, ""));
+        }
+        all
+    }
+
+    pub(super) fn diagnostic(&self) -> Diagnostic {
+        self.diagnostic.clone().unwrap_or_else(|| {
+            let mut it = Diagnostic {
+                label: self.kind.clone(),
+                title: "the check fails after a crash".to_owned(),
+                evidence: self
+                    .lost
+                    .iter()
+                    .map(|loss| EvidenceLine::new(loss, ""))
+                    .collect(),
+                message: self.says.clone(),
+                ..Diagnostic::default()
+            };
+            for missing in self.missing.iter().chain(&self.others) {
+                it.sources.extend(missing.source.clone());
+                it.note("missing", format!("fsync {missing}"));
+            }
+            it
+        })
     }
 
     /// Whether two shards (parts of one search, run separately) have found the same cause. For a
@@ -74,7 +116,8 @@ impl Cause {
         let is_shared = |place| other.all_places.contains(place);
         match (&self.missing, &other.missing) {
             (Some(a), Some(b)) => a.sync == b.sync && self.all_places.iter().any(is_shared),
-            (None, None) => self.lost == other.lost,
+            (None, None) if !self.rewritten.is_empty() => !other.rewritten.is_empty(),
+            (None, None) => self.lost == other.lost && other.rewritten.is_empty(),
             _ => false,
         }
     }
@@ -88,6 +131,13 @@ pub fn merge(causes: &mut Vec<Cause>, more: Vec<Cause>) {
             causes.push(cause);
             continue;
         };
+        let paths = |of: &Cause| [&of.other_paths[..], &of.rewritten].concat();
+        let (old, mut new) = (paths(known), paths(&cause));
+        new.retain(|path| !old.contains(path));
+        if let Some(diagnostic) = known.diagnostic.as_mut().filter(|_| !new.is_empty()) {
+            diagnostic.note("also", format!("{}, in another shard", new.join(", ")));
+        }
+        add_new(&mut known.rewritten, cause.rewritten);
         add_new(&mut known.all_places, cause.all_places);
         add_new(&mut known.other_paths, cause.other_paths);
         for missing in cause.others {
@@ -99,13 +149,25 @@ pub fn merge(causes: &mut Vec<Cause>, more: Vec<Cause>) {
     }
 }
 
+pub(super) fn with_fixes(recording: &Recording, found: &[Finding], fixes: &Fixes) -> Vec<Cause> {
+    let outline = Outline::of(recording);
+    let all = found.iter().zip(fixes.diagnostics(recording, found));
+    let all = all.map(|(found, diagnostic)| Cause {
+        rewritten: fixes
+            .rewritten_paths(found)
+            .into_iter()
+            .map(str::to_owned)
+            .collect(),
+        diagnostic: Some(diagnostic),
+        ..cause(recording, &outline, found)
+    });
+    all.collect()
+}
+
 fn cause(recording: &Recording, outline: &Outline, found: &Finding) -> Cause {
     let refer = |event: usize| outline.refer(recording, event);
     let mut missing = found.missing.iter().map(|missing| {
-        let stack = recording.events[missing.after].stack;
-        let frames = stack.and_then(|stack| recording.stacks.get(stack as usize));
-        let frame = frames.and_then(|frames| user_frame(frames));
-        let source = frame.filter(|frame| !frame.library);
+        let origin = Origin::of(recording, recording.events[missing.after].stack);
         Missing {
             sync: match &*missing.path {
                 "" => ".".to_owned(),
@@ -114,7 +176,7 @@ fn cause(recording: &Recording, outline: &Outline, found: &Finding) -> Cause {
             directory: missing.dir,
             after: refer(missing.after),
             before: refer(missing.before),
-            source: source.map(|frame| frame.place.clone()),
+            source: origin.place().map(str::to_owned),
         }
     });
     let other_paths = found.other_paths(recording, outline).into_iter();
@@ -134,5 +196,7 @@ fn cause(recording: &Recording, outline: &Outline, found: &Finding) -> Cause {
         profile: found.profile.name.to_owned(),
         crash: found.crash.to_string(),
         kill: found.kill,
+        rewritten: Vec::new(),
+        diagnostic: None,
     }
 }

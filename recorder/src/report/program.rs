@@ -3,11 +3,12 @@
 
 use std::fmt;
 
+use afterimage_disk::__private::Fixes;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::explain::Finding;
 use afterimage_disk::shard::Shard;
 
-use super::{Outcome, TestReport, by_profile, text};
+use super::{Outcome, TestReport, by_profile, summary};
 use crate::check::Check;
 use crate::explore::{Explore, Found};
 use crate::recording::Recording;
@@ -55,7 +56,7 @@ impl<'a> ProgramReport<'a> {
 impl ProgramReport<'_> {
     /// Says what was shown to work once the missing syncs are in place.
     pub fn proof(&self) -> Option<String> {
-        text::proof(self.found, self.profile.name)
+        summary::proof(self.found, self.profile.name)
     }
 
     /// How much was recorded and tried.
@@ -64,17 +65,21 @@ impl ProgramReport<'_> {
     }
 
     fn report(&self) -> TestReport {
+        let fixes = [
+            &Fixes::of_syncs(&self.found.explained, self.profile),
+            &Fixes::default(),
+        ];
         TestReport {
             restarts: self.restarts,
             shard: Some(self.shard),
-            ..TestReport::of(self.recording, self.found, self.profile.name)
+            ..TestReport::of(self.recording, self.found, self.profile.name, fixes)
         }
     }
 }
 
 impl fmt::Display for ProgramReport<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.report().write_explained(f, self.recording, self.found)
+        write!(f, "{:#}", self.report())
     }
 }
 

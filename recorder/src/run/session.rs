@@ -5,11 +5,12 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rustix::fs::{MemfdFlags, OFlags, fcntl_setfl, memfd_create};
@@ -23,8 +24,8 @@ use crate::originals::{Originals, namesakes};
 use crate::outside::Outside;
 use crate::recording::{BackedRecording, Detail, Disks, End, Existing, Recording};
 use crate::source::Sampler;
-use crate::sys;
 use crate::tmpdir;
+use crate::{lock, sys};
 
 /// How much of a program's standard error is kept, from its end.
 const STDERR_LEN_MAX: u64 = 64 << 10;
@@ -40,6 +41,8 @@ pub struct Recorder {
     pub defers_stacks: bool,
     /// Programs get a `$TMPDIR` on the recorded disk.
     pub(crate) has_tmpdir: bool,
+    /// Paths in the recorded directories, each with the user's name for it. Later ones take priority.
+    own_paths: Mutex<Vec<(PathBuf, PathBuf)>>,
 }
 
 /// A recording in progress.
@@ -63,6 +66,7 @@ pub struct RunOptions {
     pub quiet: bool,
     /// `None`: that of this process.
     pub stdin: Option<File>,
+    pub(crate) stderr: Option<OwnedFd>,
 }
 
 /// How one run of a program went.
@@ -95,6 +99,7 @@ impl Recorder {
             is_setup_quiet: false,
             defers_stacks: false,
             has_tmpdir: false,
+            own_paths: Mutex::default(),
         })
     }
 
@@ -108,6 +113,12 @@ impl Recorder {
         let dir = self.capture.put(&[], Arc::default())?;
         let from = relative_to(program)?;
         let copies = Copies::find(&program.copies, &from)?;
+        let own = [(Path::new(""), &PathBuf::new())]
+            .into_iter()
+            .chain(copies.paths().zip(&program.copies))
+            .map(|(copy, own)| (dir.path().join(copy), own.clone()))
+            .collect::<Vec<_>>();
+        lock(&self.own_paths).extend(own);
         let originals = || program.copies.iter().map(|path| from.join(path));
         let guard = program.limits.map(Guard::new);
         dir.with_tree(|tree| tree.log.bytes.guard.clone_from(&guard));
@@ -177,7 +188,21 @@ impl Recorder {
 
     /// The stacks of all recordings so far, by their ID.
     pub fn stacks(&self) -> Vec<Vec<crate::recording::Frame>> {
-        self.sampler.frames()
+        let (mut stacks, own_paths) = (self.sampler.frames(), lock(&self.own_paths));
+        for frame in stacks.iter_mut().flatten().filter(|frame| !frame.library) {
+            // A script that ran as a copy is gone by the time that the report is read.
+            let own = frame.place.rsplit_once(':').and_then(|(file, line)| {
+                let file = std::path::absolute(file).ok()?;
+                let mut known = own_paths.iter().rev();
+                let own =
+                    known.find_map(|(copy, own)| Some(own.join(file.strip_prefix(copy).ok()?)))?;
+                let own =
+                    PathBuf::from_iter(own.components().filter(|it| *it != Component::CurDir));
+                Some(format!("{}:{line}", own.display()))
+            });
+            frame.place = own.unwrap_or(std::mem::take(&mut frame.place));
+        }
+        stacks
     }
 
     /// An error says that calls were not answered correctly.
@@ -216,6 +241,9 @@ impl Session<'_> {
         self.recorder.sampler.prepare(&mut command);
         if let Some(stdin) = options.stdin {
             command.stdin(stdin);
+        }
+        if let Some(stderr) = options.stderr {
+            command.stderr(stderr);
         }
         let stderr = options.quiet.then(|| capture_stderr(&mut command));
         let stderr = stderr.transpose()?;
@@ -291,7 +319,7 @@ impl Session<'_> {
         for note in sampler.notes().into_iter().chain(self.outside.notes()) {
             changes.notes.insert(note, /* count */ 1);
         }
-        let stacks = (!self.recorder.defers_stacks).then(|| sampler.frames());
+        let stacks = (!self.recorder.defers_stacks).then(|| self.recorder.stacks());
         let stacks = stacks.unwrap_or_default();
         if stacks.is_empty() {
             for why in sampler.missed().into_keys() {

@@ -316,8 +316,8 @@ fn a_search_that_was_told_once_to_stop_tries_no_second_crash() {
 fn without_a_check_only_the_restart_is_called_sound() {
     require!(recorder());
     let (sound, output) = Test::new(["sh", "-c", "echo 1 > a"]).run().unwrap();
-    assert!(sound && output.starts_with("NOTHING FOUND: "), "{output}");
-    let scope = "\nTested: only that the program starts again";
+    assert!(sound && output.starts_with("NOTHING FOUND on "), "{output}");
+    let scope = "\nTested: that the program starts again";
     assert!(output.contains(scope), "{output}");
 }
 

@@ -21,6 +21,22 @@ const GROUPS: [(&str, &[&str]); 4] = [
     ("Other", &["list", "litmus", "completions", "man"]),
 ];
 
+/// The headings in the help of `test` and `explore`, each with its options in order.
+const OPTION_GROUPS: [(&str, &str); 6] = [
+    ("The program's files", "copy setup disk recorder"),
+    ("The check (choose one)", "observe old-or-new check server"),
+    (
+        "Adjusting the check",
+        "in-between allow-backups caches integrity known check-limit private-network",
+    ),
+    ("What to try", "faults profile level depth"),
+    (
+        "Time and resources",
+        "time jobs resume shard max-findings max-memory max-data max-unsynced",
+    ),
+    ("The report", "verbose html json require-complete"),
+];
+
 /// A command shows the examples that begin with its name. They name no scenario and no seeded bug,
 /// because a program that calls `main_of` has its own.
 const EXAMPLES: [&str; 33] = [
@@ -71,7 +87,24 @@ pub fn command(program: &str) -> Command {
     command
         .help_template(template)
         .after_help(examples(program, TOP_LEVEL_EXAMPLES))
+        .mut_subcommand("test", with_option_groups)
+        .mut_subcommand("explore", with_option_groups)
         .mut_subcommands(|command| with_examples(command, program, ""))
+}
+
+/// clap orders the headings by their first option, and `mut_arg` moves an option to the end.
+fn with_option_groups(mut command: Command) -> Command {
+    for (heading, names) in OPTION_GROUPS {
+        for (order, name) in names.split(' ').enumerate() {
+            let option = command
+                .get_arguments()
+                .find(|it| it.get_long() == Some(name));
+            if let Some(id) = option.map(|option| option.get_id().clone()) {
+                command = command.mut_arg(id, |it| it.help_heading(heading).display_order(order));
+            }
+        }
+    }
+    command
 }
 
 /// clap has only one heading for commands. The options of `run` are left out, though they work.
@@ -144,6 +177,15 @@ mod tests {
         }
         assert!(!help.contains("--keep-going"), "{help}");
         assert!(help.lines().all(|line| line.len() <= 100), "{help}");
+    }
+
+    #[test]
+    fn each_option_of_test_is_in_a_group() {
+        let command = command("afterimage");
+        for option in command.find_subcommand("test").unwrap().get_arguments() {
+            let is_grouped = option.get_help_heading().is_some();
+            assert_eq!(is_grouped, !option.is_positional(), "{}", option.get_id());
+        }
     }
 
     #[test]

@@ -160,7 +160,7 @@ pub struct SearchArgs {
     /// program]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub time: Option<Duration>,
-    /// Go on with the stopped search that has left this file, on its recording
+    /// Resume an interrupted search from its checkpoint file
     #[arg(long, value_name = "FILE")]
     pub resume: Option<PathBuf>,
     /// End a program's search as soon as N findings are explained [default: 40]
@@ -169,6 +169,9 @@ pub struct SearchArgs {
     /// Exit with status 3 if nothing was found and the search is incomplete
     #[arg(long)]
     pub require_complete: bool,
+    /// Also show what only POSIX permits, and all remarks on the search of a program
+    #[arg(short, long)]
+    pub verbose: bool,
     /// Write a program's findings as a self-contained HTML report
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,

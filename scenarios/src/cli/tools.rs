@@ -17,6 +17,9 @@ pub struct MergeArgs {
     /// Exit with status 3 unless the reports show that a crash search left nothing out
     #[arg(long)]
     pub require_complete: bool,
+    /// Also show what only POSIX permits, and all remarks on the search of a program
+    #[arg(short, long)]
+    pub verbose: bool,
     #[command(flatten)]
     pub json: JsonOption,
 }

@@ -8,7 +8,7 @@ pub mod report;
 use std::io::Write;
 use std::path::Path;
 
-use afterimage_disk::explain::Report;
+use afterimage_disk::__private::{Fixes, render_all};
 use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
 use afterimage_sim::explore::{self, Bounds, Counterexample, Level};
@@ -58,6 +58,7 @@ fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
             ("--allow-backups", args.search.rule.allow_backups),
             ("--caches", args.search.rule.caches.is_some()),
             ("--html", args.search.html.is_some()),
+            ("--verbose", args.search.verbose),
             ("--trust-recording", args.trust_recording),
         ]);
         return match misplaced {
@@ -145,10 +146,8 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
             let (recording, explained) =
                 explore::explained(plan, mutant, bounds.level, bounds.jobs)?;
             let findings = &explained.findings;
-            let report = Report {
-                recording: &recording,
-                findings,
-            };
+            let report =
+                render_all(Fixes::of_syncs(&explained, profile).diagnostics(&recording, findings));
             progress.suspend(|| writeln!(out, "\n{report}"))?;
             workload.causes = Cause::all(&recording, findings);
         }

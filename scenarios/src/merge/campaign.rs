@@ -13,6 +13,7 @@ use crate::campaign::digest::CampaignDigest;
 use crate::campaign::labels::unreached;
 use crate::campaign::report::CampaignReport;
 use crate::campaign::scenario_and_seed;
+use crate::cli::MergeArgs;
 use crate::error::Error;
 use crate::json::hex;
 use crate::out::Out;
@@ -54,7 +55,7 @@ impl Report for CampaignReport {
         }
     }
 
-    fn conclude(&mut self, shards: &Shards, out: &mut Out) -> Result<Status, Error> {
+    fn conclude(&mut self, shards: &Shards, _: &MergeArgs, out: &mut Out) -> Result<Status, Error> {
         let mut digest = CampaignDigest::default();
         for (number, run_hash) in runs(self) {
             let (scenario, seed) = scenario_and_seed(&self.scenarios, self.first_seed.0, *number);

@@ -57,7 +57,12 @@ trait Report: Serialize + DeserializeOwned {
         None
     }
     /// Turns the sum into the report of the whole, and prints it.
-    fn conclude(&mut self, shards: &Shards, out: &mut Out) -> Result<Status, Error>;
+    fn conclude(
+        &mut self,
+        shards: &Shards,
+        args: &MergeArgs,
+        out: &mut Out,
+    ) -> Result<Status, Error>;
 }
 
 /// `reports` are the contents of `args.files`.
@@ -107,7 +112,7 @@ fn merge_as<R: Report>(args: &MergeArgs, reports: Vec<Value>) -> Result<Status, 
         }
     }
     let mut merged = merged.expect("clap requires at least one file");
-    let status = merged.conclude(&shards, &mut out)?;
+    let status = merged.conclude(&shards, args, &mut out)?;
     out.flush()?;
     json::write(json, &merged)?;
     let is_incomplete = args.require_complete && merged.is_conclusive() == Some(false);

@@ -9,6 +9,7 @@ use afterimage_disk::shard::Shard;
 use afterimage_recorder::{Outcome, TestReport};
 
 use super::{ANOTHER_SEARCH, Report, Shards};
+use crate::cli::MergeArgs;
 use crate::error::Error;
 use crate::explore::report::{WorkloadReport, print_total, status};
 use crate::out::Out;
@@ -55,7 +56,7 @@ impl Report for Vec<WorkloadReport> {
         }
     }
 
-    fn conclude(&mut self, shards: &Shards, out: &mut Out) -> Result<Status, Error> {
+    fn conclude(&mut self, shards: &Shards, _: &MergeArgs, out: &mut Out) -> Result<Status, Error> {
         let width = self.iter().map(|entry| entry.scenario.len()).max();
         for entry in self.iter_mut() {
             entry.shard = None;
@@ -109,24 +110,25 @@ impl Report for TestReport {
         Some(self.outcome(/* require_complete */ true) != Outcome::Inconclusive)
     }
 
-    fn conclude(&mut self, shards: &Shards, out: &mut Out) -> Result<Status, Error> {
+    fn conclude(
+        &mut self,
+        shards: &Shards,
+        args: &MergeArgs,
+        out: &mut Out,
+    ) -> Result<Status, Error> {
         self.shard = None;
         if let Some(absent) = shards.absent() {
             self.leave_out(format!("the shards whose reports are absent: {absent}"));
         }
-        write!(out, "{self}")?;
-        let command = crate::cli::program_name();
-        if !self.causes.is_empty() || !self.posix_only.is_empty() {
-            writeln!(out, "The files after one of these crashes:")?;
-            writeln!(out, "  {command} replay RECORDING --crash ID --into DIR")?;
-        }
-        if !self.second_crash.is_empty() {
-            writeln!(
-                out,
-                "The files after a second power cut, with the recording of its shard:"
-            )?;
-            writeln!(out, "  {command} replay RECOVERY --crash ID --into DIR")?;
-        }
+        // Each shard has saved the recordings on its own machine.
+        let replay = |file: Option<&str>, crash: &str| {
+            program::replay_command(file.or(Some("RECORDING")), crash)
+        };
+        write!(
+            out,
+            "{}",
+            program::text_options(args.verbose, &replay).render(self)
+        )?;
         writeln!(out, "{shards}")?;
         Ok(program::status(self, /* require_complete */ false))
     }

@@ -3,4 +3,4 @@
 
 mod program;
 
-pub use program::{Commands, of_program};
+pub use program::of_program;

@@ -65,7 +65,7 @@ function findings() {
   if (all.length < 2) return;
   $('.bar').after($('#findings'));
   $('#findings').hidden = false;
-  $('#findings ol').replaceChildren(...all.map((f, k) => make('li', {}, make('button', { onclick: () => go(k), title: f.harm.replaceAll('`', '') }, make('span', { className: 'pin end' }, String(k + 1)), make('b', {}, ...prose(f.harm)),
+  $('#findings ol').replaceChildren(...all.map((f, k) => make('li', {}, make('button', { onclick: () => go(k), title: f.diagnostic.title }, make('span', { className: 'pin end' }, String(k + 1)), make('b', {}, capital(f.diagnostic.title)),
     make('small', {}, ...prose(f.missing.length ? `no sync of ${synced(f.missing[0])}` : SHORT[f.kill ? 'kill' : f.kind]), f.profile === doc.profile ? '' : ', POSIX only')))));
 }
 
@@ -199,33 +199,23 @@ function about() {
 // ----------------------------------------------------------------- header
 
 function header() {
-  const f = found, p = (...what) => make('p', {}, ...what), source = (place) => (place ? make('span', { className: 'source' }, ' In ', make('code', {}, place), '.') : '');
-  $('#title').replaceChildren(...prose(f.title), make('span', {}, ...prose(f.why)));
+  const d = found.diagnostic;
+  $('#title').replaceChildren(`${capital(d.title)}.`, make('span', {}, ...prose(found.why)));
   $('#facts').replaceChildren();
-  if (f.part.about) fact('When', f.part.about);
-  if (f.profile !== doc.profile) fact('Where', `Only POSIX permits this: it was not found on ${doc.profile}, but another filesystem may do it.`);
-  const again = f.again ? p(`The same is missing ${f.again === 1 ? 'once' : many(f.again, 'time')} more in this run.`) : '';
-  const others = f.others.length ? p('The same sync is missing for ', ...f.others.flatMap((path, k) => [k ? ', ' : '', make('code', {}, path)]), '.') : '';
-  if (f.missing.length) fact('Fix', ...f.missing.map((m, k) => p(k ? (f.any ? 'Or: ' : 'And: ') : '', make('b', {}, ...prose(m.text)), source(m.source))), others, again);
-  else fact('Fix', p(f.advice, source(f.source)));
+  if (found.profile !== doc.profile) fact('Where', `Only POSIX permits this: it was not found on ${doc.profile}, but another filesystem may do it.`);
+  if (found.part !== doc.parts[0]) fact('When', capital(d.evidence[0].text));
+  for (const place of d.sources) fact('In', make('code', {}, place));
+  for (const [label, text] of d.notes) fact(capital(label), label === 'fix' ? make('b', {}, text) : text);
+  for (const [label, text] of d.commands) fact(capital(label), commandBox(text));
   fact('Rerun', commandBox(doc.again));
-  fact('Files', commandBox(filesOf(f)));
-  if (doc.proof && f.missing.length && f.profile === doc.profile && !f.part.about) fact('Proof', capital(doc.proof));
-  if (doc.headline) fact('Search', doc.headline);
-  remarks();
+  fact('Search', make('details', {}, make('summary', {}, `${doc.headline ?? ''} ${doc.searched}`), ...doc.remarks.map(([label, text]) => make('p', {}, `${label}: ${text}.`))));
 }
-/** What limits the verdict. */
-function remarks() {
-  for (const [label, text] of doc.remarks) fact(label, `${capital(text)}.`);
-}
-const filesOf = (f) => `${f.part.replay} --crash ${f.crash} --into DIR`;
 /** Without a finding there is only the list. */
 function sound() {
   E = doc.parts[0].events;
   $('main').hidden = $('#fates').hidden = true;
   $('#title').append(doc.faults.length ? `${many(doc.faults.length, 'failure')} after an I/O fault.` : doc.headline);
-  if (doc.faults.length && doc.headline) fact('Search', doc.headline);
-  remarks();
+  for (const [label, text] of doc.remarks) fact(label, `${text}.`);
   fact('Searched', doc.searched); fact('Rerun', commandBox(doc.again));
   sift(); about();
 }
@@ -234,9 +224,6 @@ function fenced(text) {
   const fence = '`'.repeat(Math.max(2, ...(text.match(/`+/g) ?? []).map((run) => run.length)) + 1);
   return `${fence}text\n${text}\n${fence}`;
 }
-const markdown = () => (!found ? [doc.headline ?? '', '', ...doc.remarks.map(([label, text]) => `- ${label}: ${text}.`), '', doc.searched] : [`**${found.title}** ${found.why}`, '', ...(found.missing.length ? found.missing.map((m) => `Fix: ${m.text}${m.source ? ` In \`${m.source}\`.` : ''}`) : [`Fix: ${found.advice}`]), '',
-  ...steps().filter((s) => s.i !== undefined || s.missing || s.cut).map((s) => (s.cut ? `- **${found.kill ? 'The process is killed' : 'The power fails'}**` : s.missing ? `- **Missing here: a sync of ${synced(s.missing)}**` :
-    `- ${E[s.i].n ? `(${E[s.i].n}) ` : ''}${told(E[s.i])}${fates[s.i] ? `: ${FATES[fates[s.i]][1]}` : ''}`)), '', 'The check says:', '', fenced(found.says), '', fenced(`${doc.again}\n${filesOf(found)}`)]).join('\n');
 
 // ------------------------------------------------------------------- keys
 
@@ -258,7 +245,7 @@ function follow() {
 }
 (async () => {
   doc = await unpack();
-  all = doc.parts.flatMap((part) => part.findings.map((f) => ({ ...f, part })));
+  all = doc.crashes.map(({ part, index, diagnostic }) => ({ ...doc.parts[part].findings[index], part: doc.parts[part], diagnostic }));
   $('#run').textContent = doc.program;
   $('#all .tools').after(make('div', { id: 'chosen' }));
   switches('fates', 'Fates', [['lost', 'lost'], ['kept', 'kept'], ['disk', 'durable'], ['never', 'not reached']], filter.fates, sift);
@@ -266,7 +253,7 @@ function follow() {
   onSearch('Search: rename, journal, 57', (words) => { filter.words = words; sift(); });
   if (doc.notes.length) $('#all').append(...doc.notes.map((n) => make('p', { className: 'note' }, `Note: ${n}`)));
   $('#story').append(make('p', { className: 'gloss' }, HOW));
-  issueText(() => markdown() + faultsMarkdown());
+  issueText(() => fenced(`$ ${doc.again}\n${doc.text}`));
   findings(); faults();
   if (all.length) { follow(); addEventListener('hashchange', follow); } else sound();
   document.documentElement.dataset.ready = 'yes';

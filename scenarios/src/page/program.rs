@@ -1,15 +1,16 @@
 //! Builds the HTML report for a recorded program: what a power cut does to its files, and which
 //! sync is missing. The data is embedded as JSON, which `program.js` renders.
 
-use afterimage_disk::explain::{Finding, Kind, Report};
+use afterimage_disk::__private::PLAIN;
+use afterimage_disk::explain::Report;
 use afterimage_disk::numbers::plural;
-use afterimage_disk::recording::Recording;
+use afterimage_recorder::__private::{FindingList, TextOptions, listed_findings};
 use afterimage_recorder::TestResult;
 use afterimage_sim::runner::page::Page;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::error::Error;
-use crate::program::files_command;
+use crate::program::{replay_command, text_options};
 
 const PAGE: Page = Page::new(
     include_str!("program.html"),
@@ -17,82 +18,55 @@ const PAGE: Page = Page::new(
     concat!(include_str!("faults.js"), include_str!("program.js")),
 );
 
-/// Commands that the page shows.
-#[derive(Debug, Default)]
-pub struct Commands {
-    /// The command that found these results.
-    pub again: String,
-    /// The `replay` command that recreates the files of a crash; the page adds the crash's id and
-    /// the directory. `None` if there are no files to write.
-    pub replay: Option<String>,
-    /// The same for a recovery that was interrupted by a power cut.
-    pub replay_recovery: Option<String>,
-}
-
-pub fn of_program(result: &TestResult<'_>, commands: &Commands) -> Result<String, Error> {
+pub fn of_program(result: &TestResult<'_>) -> Result<String, Error> {
     let report = &result.report;
     let program = result.recording.command.join(" ");
-    let (mut findings, mut posix_only) = result.findings();
-    // As in the terminal: the chosen filesystem's findings first, and missing syncs first in each.
-    for part in [&mut findings, &mut posix_only] {
-        part.sort_by_key(|found| found.kind != Kind::MissingSync);
-    }
-    findings.extend(posix_only);
-    let mut parts = vec![part(result.recording, &findings, None, &commands.replay)?];
-    let mut count = findings.len();
+    // Each part is a recording with its findings.
+    let part = |recording, findings| {
+        Report {
+            recording,
+            findings,
+        }
+        .data()
+    };
+    let findings = <[_; 2]>::from(result.findings()).concat();
+    let mut parts = vec![part(result.recording, &findings)?];
     if let Some(recovery) = &result.found.second.failed {
-        let about = match recovery.of_kill() {
-            Some((last, next)) => format!(
-                "The program was killed right after {last}. The check recovers, from operation \
-                 {next} on, and the power fails."
-            ),
-            None => "The power failed once before. The check recovers from that, and the power \
-                     fails again."
-                .to_owned(),
-        };
-        let findings = &recovery.explained.findings;
-        let replay = &commands.replay_recovery;
-        parts.push(part(&recovery.recording, findings, Some(about), replay)?);
-        count += findings.len();
+        parts.push(part(&recovery.recording, &recovery.explained.findings)?);
     }
-    let faults = report.io_faults.iter().flat_map(|faults| &faults.findings);
-    let faults = faults.map(|finding| {
-        let mut shown = json!(finding);
-        shown["files"] = json!(files_command(finding));
-        shown
-    });
-    let faults: Vec<Value> = faults.collect();
-    count += faults.len();
+    let (mut crashes, mut faults) = (Vec::new(), Vec::new());
+    for found in listed_findings(report, &replay_command) {
+        let (part, index) = match found.list {
+            FindingList::Crash => (0, found.index),
+            FindingList::PosixOnly => (0, report.causes.len() + found.index),
+            FindingList::SecondCrash => (1, found.index),
+            FindingList::Fault => {
+                faults.push(found.diagnostic);
+                continue;
+            }
+        };
+        crashes.push(json!({ "part": part, "index": index, "diagnostic": found.diagnostic }));
+    }
+    let count = crashes.len() + faults.len() - report.posix_only.len();
+    let options = TextOptions {
+        paint: PLAIN,
+        ..text_options(/* is_verbose */ true, &replay_command)
+    };
+    let text = options.render(report);
     let document = json!({
         "program": program,
-        "again": commands.again,
+        "again": crate::cli::command_line(),
         "profile": report.profile,
         "restarts": report.restarts,
         "headline": report.headline(),
         "remarks": report.remarks(),
-        "proof": result.proof(),
         "searched": report.totals(),
         "notes": report.notes,
         "parts": parts,
+        "crashes": crashes,
         "faults": faults,
+        "text": text,
     });
     let title = format!("{program}: {}", plural(count as u64, "finding"));
-    Ok(PAGE.render(&title, &result.to_string(), &document))
-}
-
-/// One section of the page: a recording and its findings. `about` introduces a recovery's section.
-fn part(
-    recording: &Recording,
-    findings: &[Finding],
-    about: Option<String>,
-    replay: &Option<String>,
-) -> Result<Value, Error> {
-    let report = Report {
-        recording,
-        findings,
-    };
-    let mut part = report.data()?;
-    part["about"] = json!(about);
-    part["replay"] = json!(replay);
-    Ok(part)
+    Ok(PAGE.render(&title, &text, &document))
 }

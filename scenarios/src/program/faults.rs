@@ -1,22 +1,17 @@
 //! `--faults` of `test` and `explore`: makes a program of a recording, and saves the recordings
 //! of the findings.
 
-use std::io::Write;
 use std::path::Path;
 
 use afterimage_disk::disk::Profile;
-use afterimage_disk::lines::safe_for_logs;
 use afterimage_recorder::__private::ScratchDir;
 use afterimage_recorder::recording::{Recording, prepare};
-use afterimage_recorder::{
-    Backend, FaultFinding, Limits, Program, TestReport, lay_out_without_set_id,
-};
+use afterimage_recorder::{Backend, Limits, Program, TestReport, lay_out_without_set_id};
 
-use super::{if_saved, plain_name, replay_command, save_under_own_name};
+use super::{if_saved, plain_name, save_under_own_name};
 use crate::cli::shell_word;
 use crate::error::Error;
 use crate::files::DEFAULT_DIR;
-use crate::out::Out;
 
 /// The program of a recording. A recording has no setup command, so its initial files are copied
 /// from the returned directory.
@@ -40,10 +35,10 @@ pub fn program_of(recording: &Recording, limits: Limits) -> Result<(Program, Scr
     Ok((disks.paths().iter().fold(program, Program::disk), files))
 }
 
-/// Saves the recordings of the findings that have a state, and says how to write out the first.
-pub fn save(report: &mut TestReport, runs: &[Recording], out: &mut Out) -> Result<(), Error> {
+/// Saves the recordings of the findings that have a state.
+pub fn save(report: &mut TestReport, runs: &[Recording]) {
     let Some(faults) = &mut report.io_faults else {
-        return Ok(());
+        return;
     };
     let findings = faults.findings.iter_mut().zip(runs);
     for (finding, run) in findings.filter(|(finding, _)| finding.crash.is_some()) {
@@ -54,20 +49,4 @@ pub fn save(report: &mut TestReport, runs: &[Recording], out: &mut Out) -> Resul
         };
         finding.recording_file = Some(file.display().to_string());
     }
-    let mut numbered = (1..).zip(&faults.findings);
-    if let Some((number, command)) = numbered.find_map(|(n, one)| Some((n, files_command(one)?))) {
-        let command = safe_for_logs(&command);
-        writeln!(
-            out,
-            "To write out the files of failure {number} after an I/O fault:\n  {command}"
-        )?;
-    }
-    Ok(())
-}
-
-/// The command that writes out the state which the check has rejected.
-pub fn files_command(finding: &FaultFinding) -> Option<String> {
-    let replay = replay_command(Path::new(finding.recording_file.as_ref()?));
-    let crash = finding.crash.as_ref()?;
-    Some(format!("{replay} --crash {crash} --into DIR"))
 }

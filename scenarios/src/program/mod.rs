@@ -11,10 +11,9 @@ mod resume;
 mod settings;
 mod trust;
 
-pub use faults::files_command;
 pub use kill::kill;
 pub use replay::replay;
-pub use reporter::status;
+pub use reporter::{replay_command, status, text_options};
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -29,7 +28,7 @@ use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
 use crate::interrupt;
 use crate::status::Status;
-use reporter::{Outputs, Reporter, replay_command};
+use reporter::{Outputs, Reporter};
 use resume::{Definition, ResumeFile};
 use settings::Setters;
 
@@ -60,6 +59,7 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
     let reporter = Reporter {
         recording: &recording,
         args: &args.search,
+        checks: &args.checks,
         options: &options,
         earlier: earlier.as_ref(),
     };
@@ -113,6 +113,7 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     let reporter = Reporter {
         recording: &recording,
         args: &args.search,
+        checks: &args.checks,
         options: &options,
         earlier: earlier.as_ref(),
     };

@@ -2,24 +2,23 @@
 //! those refer.
 
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
-use afterimage_disk::explain::{Crash, Finding, Kind};
 use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::numbers::grouped;
-use afterimage_recorder::__private::{Runner, Stage};
+use afterimage_recorder::__private::{ReplayCommand, Runner, Stage, TextOptions};
 use afterimage_recorder::recording::Recording;
 use afterimage_recorder::{Outcome, TestError, TestReport, TestResult, Trouble};
 
 use super::resume::{Definition, ResumeFile};
 use super::{faults, if_saved, save_under_own_name};
-use crate::cli::{self, SearchArgs};
+use crate::cli::{self, CrashCheckArgs, SearchArgs};
 use crate::error::Error;
 use crate::interrupt;
 use crate::out::progress::Progress;
-use crate::out::{Out, Sink, sinks};
-use crate::page::{self, Commands};
+use crate::out::{Out, Sink, sinks, style};
+use crate::page;
 use crate::status::Status;
 
 /// Where the results go.
@@ -45,6 +44,7 @@ type EnsureSaved<'a> = &'a dyn Fn() -> Result<PathBuf, Error>;
 pub(super) struct Reporter<'a> {
     pub recording: &'a Recording,
     pub args: &'a SearchArgs,
+    pub checks: &'a CrashCheckArgs,
     /// What must be the same for `--resume`.
     pub options: &'a Definition,
     pub earlier: Option<&'a ResumeFile>,
@@ -65,7 +65,7 @@ impl Reporter<'_> {
         let (mut result, fault_runs) = match searched {
             Ok(searched) => searched,
             Err(TestError::Trouble(trouble @ Trouble::Flaky(_))) => {
-                crate::error::print(&trouble.to_string());
+                crate::error::print(&format!("{trouble}{}", self.remedy_for_clashes()));
                 return Ok(Status::Unproven);
             }
             Err(trouble) => return Err(Error::Other(trouble.to_string())),
@@ -73,78 +73,79 @@ impl Reporter<'_> {
         result.report.shard = args.shard; // `merge` takes even `--shard 0/1`
         result.report.notes.extend(self.options.note());
         result.report.interrupted = interrupt::requested();
-        write!(outputs.out, "{result}")?;
-        // Failures on the chosen filesystem, and those that only POSIX permits. The latter are
-        // reported, but do not change the exit status.
-        let (on_profile, posix_only) = result.findings();
-        // The crash that comes first in the report, which begins with the missing syncs.
-        let first_crash = |findings: &[Finding]| {
-            let missing_sync = findings.iter().find(|f| f.kind == Kind::MissingSync);
-            Some(missing_sync.or(findings.first())?.crash.clone())
-        };
-        let mut commands = Commands::default();
-        let crash = first_crash(&on_profile).or_else(|| first_crash(&posix_only));
-        let needs_file = crash.is_some() || result.found.second.failed.is_some();
-        let file = needs_file.then(ensure_saved).and_then(if_saved);
-        result.report.recording_file = file.as_ref().map(|file| file.display().to_string());
-        if let (Some(crash), Some(file)) = (crash, &file) {
-            let replay = replay_command(file);
-            let what = "To write out the files of the first finding";
-            print_replay(&mut outputs.out, what, &replay, &crash)?;
-            commands.replay = Some(replay);
+        self.save(&mut result, ensure_saved);
+        faults::save(&mut result.report, &fault_runs);
+        let report = &result.report;
+        write!(
+            outputs.out,
+            "{}",
+            text_options(args.verbose, &replay_command).render(report)
+        )?;
+        let mut print = |line: String| writeln!(outputs.out, "{}", safe_for_logs(&line));
+        if let Some(file) = &report.resume_file {
+            print(format!(
+                "To continue the search, add: --resume {}",
+                cli::shell_path(file)
+            ))?;
         }
-        // With `--depth 2`, the check's own recovery is recorded and crashed too. Such a crash refers
-        // to that second recording, so it needs a file of its own.
-        if let Some(recovery) = &result.found.second.failed
-            && let Some(first) = recovery.explained.findings.first()
-            && let Some(stem) = file.as_ref().map(|file| file.with_extension("recovery"))
-            // It is not noted as the user's own: its command may be that of a stranger's recording.
-            && let Some(file) = if_saved(save_under_own_name(&recovery.recording, &stem))
-        {
-            let replay = replay_command(&file);
-            let what = "To write out the files after the second power cut";
-            print_replay(&mut outputs.out, what, &replay, &first.crash)?;
-            commands.replay_recovery = Some(replay);
+        if let Some(file) = report.recording_file.as_ref().filter(|_| args.verbose) {
+            print(format!("Recording: {file}"))?;
         }
-        if !result.report.complete
-            && let Err(error) = self.keep(&mut result, file, ensure_saved, &mut outputs.out)
-        {
-            // The verdict stands without it.
-            crate::error::print(&format!("the incomplete search was not kept: {error}"));
-        }
-        faults::save(&mut result.report, &fault_runs, &mut outputs.out)?;
         if let (Some(page), Some(path)) = (outputs.page, &args.html) {
-            commands.again = cli::command_line();
-            page.write(page::of_program(&result, &commands)?.as_bytes())?;
-            writeln!(outputs.out, "HTML report:\n  {}", path.display())?;
+            page.write(page::of_program(&result)?.as_bytes())?;
+            print(format!("HTML report: {}", path.display()))?;
         }
         outputs.out.flush()?;
         crate::json::write(outputs.json, &result.report)?;
         Ok(status(&result.report, args.require_complete))
     }
 
-    /// Saves what it takes to go on with an incomplete search. `file`: the recording's, if known.
-    fn keep(
-        &self,
-        result: &mut TestResult<'_>,
-        file: Option<PathBuf>,
-        ensure_saved: EnsureSaved<'_>,
-        out: &mut Out,
-    ) -> Result<(), Error> {
-        let file = file.map_or_else(ensure_saved, Ok)?;
-        result.report.recording_file = Some(file.display().to_string());
-        let (what, how) = match result.resume.take() {
-            Some(search) => {
-                let path = ResumeFile::save(search, self.recording, &file, self.options)?;
-                let path = path.display().to_string();
-                let option = format!("--resume {}", cli::shell_path(&path));
-                result.report.resume_file = Some(path);
-                ("To search on from here, repeat the command with", option)
-            }
-            None => ("The recording, for `explore`", file.display().to_string()),
+    /// Saves the recordings that the findings refer to, and what it takes to resume the search.
+    fn save(&self, result: &mut TestResult<'_>, ensure_saved: EnsureSaved<'_>) {
+        let (report, recovery) = (&mut result.report, result.found.second.failed.as_ref());
+        let has_findings = !result.found.explained.findings.is_empty() || recovery.is_some();
+        let Some(file) = (has_findings || !report.complete)
+            .then(ensure_saved)
+            .and_then(if_saved)
+        else {
+            return;
         };
-        writeln!(out, "{what}:\n  {}", safe_for_logs(&how))?;
-        Ok(())
+        let text = |file: PathBuf| file.display().to_string();
+        // It is not noted as the user's own: its command may be that of a stranger's recording.
+        let stem = file.with_extension("recovery");
+        let recovery = recovery.map(|it| save_under_own_name(&it.recording, &stem));
+        report.recovery_file = recovery.and_then(if_saved).map(text);
+        if let Some(search) = result.resume.take().filter(|_| !report.complete) {
+            match ResumeFile::save(search, self.recording, &file, self.options) {
+                Ok(path) => report.resume_file = Some(text(path)),
+                // The verdict stands without it.
+                Err(error) => {
+                    crate::error::print(&format!("the incomplete search was not kept: {error}"))
+                }
+            }
+        }
+        report.recording_file = Some(text(file));
+    }
+
+    /// For a flaky check: the options that were not given, and keep parallel checks apart.
+    fn remedy_for_clashes(&self) -> String {
+        let mut text = String::new();
+        if cli::jobs(self.args.jobs) > 1 {
+            text += ". If parallel checks share a file, put $AFTERIMAGE_JOB into its name";
+            if !self.checks.private_network {
+                text += "; if they share a port, pass --private-network";
+            }
+        }
+        text
+    }
+}
+
+pub fn text_options(is_verbose: bool, replay: ReplayCommand<'_>) -> TextOptions<'_> {
+    TextOptions {
+        is_verbose,
+        more: "--verbose",
+        paint: style::emphasized,
+        replay,
     }
 }
 
@@ -182,14 +183,11 @@ fn progress_line(recording: &Recording) -> impl Fn(Stage<'_>) + Sync {
     }
 }
 
-/// The start of the `replay` command for a recording. `print_replay` adds `--crash` and `--into`.
-pub(super) fn replay_command(file: &Path) -> String {
-    let file = cli::shell_path(&file.to_string_lossy());
-    format!("{} replay {file}", cli::program_name())
-}
-
-fn print_replay(out: &mut Out, what: &str, replay: &str, crash: &Crash) -> Result<(), Error> {
-    let command = safe_for_logs(&format!("{replay} --crash {crash} --into DIR"));
-    writeln!(out, "{what}:\n  {command}")?;
-    Ok(())
+/// The command that writes out the files of a crash, if its recording was saved.
+pub fn replay_command(file: Option<&str>, crash: &str) -> Option<String> {
+    let (program, file) = (cli::program_name(), cli::shell_path(file?));
+    Some(format!(
+        "{program} replay {file} --crash {} --into DIR",
+        cli::shell_word(crash)
+    ))
 }

@@ -3,6 +3,6 @@ visit(async (saw) => {
   saw.title = $('#title').textContent;
   saw.fault = facts.Fault.textContent;
   saw['a name stays text'] = !$('#faults i');
-  saw['it can be repeated'] = facts['To repeat it'].querySelector('code').textContent.startsWith('--faults full@write1');
-  saw['its files can be written out'] = facts['Its files'].textContent.includes(' --crash ');
+  saw['it can be repeated'] = facts['Repeat with'].querySelector('code').textContent.startsWith('--faults full@write1');
+  saw['its files can be written out'] = facts.Reproduce.textContent.includes(' --crash ');
 });

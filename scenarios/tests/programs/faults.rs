@@ -97,9 +97,10 @@ fn an_ignored_short_write_is_reported_and_can_be_repeated() {
         "write t is short: the disk is full at byte 4,096",
         "rename t -> data\n",
         "print \"saved\"\n",
-        "data has 4,096 bytes instead of 4",
-        "check: \"the data is broken\"",
-        &format!("again: --faults {}\n", field("fault")),
+        "data has 4,096 bytes instead of 9,000",
+        "result: the data is broken",
+        "fix: after an error, skip the rename to data",
+        &format!("repeat with: --faults {}\n", field("fault")),
     ] {
         assert!(text.contains(expected), "{expected}: {text}");
     }
@@ -326,7 +327,10 @@ fn the_library_injects_faults_too() {
         report.outcome(/* require_complete */ false),
         Outcome::Failed
     );
-    assert!(text.starts_with("1 FAILURE AFTER AN I/O FAULT\n"), "{text}");
+    assert!(
+        text.starts_with("error handling: after a failed write"),
+        "{text}"
+    );
     assert_eq!(
         report.io_faults.unwrap().findings[0].what,
         "write t fails with ENOSPC"

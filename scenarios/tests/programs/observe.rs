@@ -54,7 +54,7 @@ fn a_verdict_is_not_reused_after_the_next_acknowledgement() {
     let script = "echo 1; echo 2 > new; sync new; mv new f; echo 2";
     let options = "--setup 'echo 1 > f' --observe 'cat f'";
     let report = observe(&shell, options, script, 1);
-    let says = "the output differs from that at the last acknowledgement: -[2] +[1]";
+    let says = "the output differs from that at the last acknowledgement:\n@@ line 1: -expected +found @@\n-2\n+1";
     assert_eq!(texts(&report["causes"], "/says"), [says]);
     observe(&shell, &format!("{options} --integrity"), script, 0);
     let known = observe(&shell, &format!("{options} --known '+[1]'"), script, 0);
@@ -72,7 +72,7 @@ fn sqlite_needs_to_sync_its_directory() {
         |mode| format!("sqlite3 db 'pragma synchronous={mode}; insert into t values(7)' && echo 7");
     let report = observe(&shell, options, &script("FULL"), 1);
     assert_eq!(texts(&report["causes"], "/missing/sync"), ["."]);
-    assert!(texts(&report["causes"], "/says")[0].ends_with("-[INSERT INTO t VALUES(7);]"));
+    assert!(texts(&report["causes"], "/says")[0].ends_with("\n-INSERT INTO t VALUES(7);"));
     assert_eq!(
         observe(&shell, options, &script("EXTRA"), 0)["complete"],
         true
@@ -175,7 +175,7 @@ fn a_pass_says_what_the_observer_could_not_show() {
     observe(&shell, options, "echo 1 > new; mv new f", 1);
     observe(&shell, options, "echo 1 > new; sync new; mv new f", 0);
     let output = shell.run_expecting(&format!("afterimage test {options} -- ./program"), 0);
-    assert!(String::from_utf8_lossy(&output.stdout).contains("Tested: consistency only"));
+    assert!(String::from_utf8_lossy(&output.stdout).contains("Not tested: durability"));
 }
 
 #[test]

@@ -39,10 +39,11 @@ fn a_pass_says_what_was_tried_and_what_was_not() {
     let shell = Shell::for_one_file();
     let options = "--require-complete --check ./has-a --json r.json --html r.html";
     let text = shell.text(&format!("afterimage test {options} -- {SAFE}"), 0);
-    let headline =
-        "NOTHING FOUND: ext4-ordered, level 2, 1 of 1 acknowledgements followed by a power cut.\n";
+    let headline = "NOTHING FOUND on ext4-ordered. 4 file operations, ";
+    assert_eq!(text.lines().count(), 5, "{text}");
+    assert!(text.contains("after 1 of 1 printed line"), "{text}");
     assert!(text.starts_with(headline), "{text}");
-    assert!(text.contains("\nNot tried: I/O errors"), "{text}");
+    assert!(text.contains("\nNot tested: I/O errors"), "{text}");
     assert!(shell.read("r.html").contains(headline));
     let report: Value = serde_json::from_str(&shell.read("r.json")).expect("JSON");
     assert_eq!(report["coverage"]["acknowledgements"], 1);
@@ -59,7 +60,7 @@ fn a_search_that_tested_nothing_does_not_pass() {
     let test = format!("afterimage test {options} -- {UNSAFE}");
     for line in [&*test, "afterimage merge 0.json"] {
         let text = shell.text(line, 3);
-        assert!(text.starts_with("INCOMPLETE, NOTHING TESTED: "), "{text}");
+        assert!(text.starts_with("NOTHING TESTED: "), "{text}");
     }
 }
 
@@ -76,7 +77,7 @@ fn an_incomplete_search_passes_unless_a_complete_one_is_required() {
         let text = shell.text(line, 0);
         assert!(text.starts_with("INCOMPLETE: nothing found on "), "{text}");
         assert!(
-            text.contains("\nLeft out: the rest of some recov"),
+            text.contains("\nNot tested: the rest of some recov"),
             "{text}"
         );
         shell.run_expecting(&format!("{line} --require-complete"), 3);
@@ -131,7 +132,8 @@ fn reports_without_coverage_are_merged_and_claim_none() {
     };
     write(json!({}));
     let text = shell.text("afterimage merge 0.json", 0);
-    let start = "NOTHING FOUND: ext4-ordered.\nCoverage: not recorded";
+    assert!(text.contains("\nNot tested: unknown"), "{text}");
+    let start = "NOTHING FOUND on ext4-ordered.";
     assert!(text.starts_with(start), "{text}");
     shell.run_expecting("afterimage merge 0.json --require-complete", 3);
     for (changes, status) in [

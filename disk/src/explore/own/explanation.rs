@@ -12,8 +12,13 @@ use super::replay::{Replay, Stage};
 use super::series::{Crash, Series};
 use super::store::{Acked, Store};
 use super::under_test::StoreUnderTest;
-use crate::disk::{Fates, OpOutcome, OpRecord, SimFs, Unit};
-use crate::explain::{self, CrashChecker, Effect, Finding, Kind, Options, Progress, Report};
+use crate::diagnostic::{Diagnostic, PLAIN, Topic};
+use crate::disk::{Fates, OpOutcome, OpRecord, Unit};
+use crate::explain::fixes::Fixes;
+use crate::explain::{
+    self, CheckError, CheckRequest, Effect, Finding, Options, Progress, SearchError, StateChecker,
+    Verdict,
+};
 use crate::explore::point::CrashKind;
 use crate::lines::wrapped;
 use crate::recording::Recording;
@@ -55,10 +60,11 @@ fn unexplained(under_test: &StoreUnderTest<'_>, series: &Series) -> String {
         }
     }
     if zeroed != *series && Replay::of(under_test, &zeroed).violation.is_none() {
-        text += " It takes a filesystem that shows the bytes of deleted or truncated files in new \
-                 blocks (`garbage` in the trace): without that, the same crashes pass. The code \
-                 that loads the file can tell them apart by a strong checksum in each record that \
-                 also covers its offset and a random number of its file.";
+        text += &format!(
+            " It takes a filesystem that shows the bytes of deleted or truncated files in new blocks \
+             (`garbage` in the trace): without that, the same crashes pass. See {}.",
+            Topic::StaleData
+        );
     }
     paragraph(&text)
 }
@@ -142,21 +148,27 @@ impl<'a> Recorded<'a> {
                 .max(explore.seeds.map_or(0, |_| sampled_from)),
             ..Options::default()
         };
-        let mut findings = match explain::explain(&self.recording, options, self) {
-            Ok(explained) => explained.findings,
-            Err(error) => return (None, format!("no explanation: {error}\n")),
-        };
-        // This is the order of the report.
-        findings.sort_by_key(|finding| finding.kind != Kind::MissingSync);
-        let replayed = findings.into_iter().filter_map(|mut finding| {
-            let mut series = series.clone();
-            *series.crashes.last_mut()? = self.crash_of(&finding.crash)?;
-            finding.says = Replay::of(under_test, &series).violation?;
-            (!finding.unexplained).then_some((finding, series))
-        });
-        let (findings, all): (Vec<Finding>, Vec<Series>) = replayed.unzip();
+        let mut outcome = explain::search_recording(&self.recording, options, self);
+        if let Some(error @ SearchError::Play(_)) = &outcome.error {
+            return (None, format!("no explanation: {error}\n"));
+        }
+        let fixes = Fixes::verify(&self.recording, options, self, &mut outcome);
+        let findings = &outcome.explained.findings;
+        let diagnostics = fixes.diagnostics_with_numbers(&self.recording, findings, &self.numbers);
+        let replayed = findings
+            .iter()
+            .zip(diagnostics)
+            .filter_map(|(finding, mut diagnostic)| {
+                let mut series = series.clone();
+                *series.crashes.last_mut()? = self.crash_of(&finding.crash)?;
+                diagnostic.message = Replay::of(under_test, &series).violation?;
+                self.note_inherited(finding, &mut diagnostic);
+                (!finding.unexplained).then_some((diagnostic, series))
+            });
+        let mut all = Vec::from_iter(replayed);
+        all.sort_by_key(|(diagnostic, _)| diagnostic.rank);
         match all.first() {
-            Some(first) => (Some(first.clone()), self.text(findings, &all)),
+            Some((_, first)) => (Some(first.clone()), text(&all)),
             None => (None, unexplained(under_test, series)),
         }
     }
@@ -199,66 +211,39 @@ impl<'a> Recorded<'a> {
         (start..self.numbers.len()).find(|event| self.numbers[*event] == Some(unit.op.n))
     }
 
-    /// `all`: the series of each finding.
-    fn text(&self, mut findings: Vec<Finding>, all: &[Series]) -> String {
-        let mut paragraphs = Vec::new();
-        let mut keys: Vec<String> = all.iter().map(|series| format!("'{series}'")).collect();
-        let earlier = all[0].crashes.len() - 1;
-        if earlier > 0 {
-            paragraphs.push(paragraph(&format!(
-                "This takes {} crashes. The recovery from crash {earlier} passed and carried on. \
-                 What follows is about that recovery, and the crash that ended it.",
-                earlier + 1
-            )));
+    fn note_inherited(&self, finding: &Finding, diagnostic: &mut Diagnostic) {
+        if finding
+            .missing
+            .iter()
+            .any(|it| it.after < self.last_start())
+        {
+            diagnostic.note(
+                "note",
+                "a process that was killed made the unsynced change, and the recovery found it in \
+                 the page cache. Each process numbers its operations from 1",
+            );
         }
-        let is_of_killed = |finding: &Finding| {
-            let mut missing = finding.missing.iter();
-            missing.any(|missing| missing.after < self.last_start())
-        };
-        let is_inherited = findings.iter().any(is_of_killed);
-        let needs_no_loss = earlier > 0 && findings[0].kill && findings[0].kind != Kind::InPlace;
-        if earlier > 0 {
-            // `explain` takes these for an acknowledgement before the write. But the same code has
-            // passed in the workload: the difference is in the files that the recovery started on.
-            let is_at_ack = |finding: &Finding| {
-                finding.kill && finding.fatal.is_some_and(|at| self.numbers[at].is_none())
-            };
-            if is_at_ack(&findings[0]) {
-                findings.clear();
-            }
-            let mut of_findings = findings.iter();
-            keys.retain(|_| of_findings.next().is_some_and(|found| !is_at_ack(found)));
-            findings.retain(|finding| !is_at_ack(finding));
-        }
-        if !findings.is_empty() {
-            let report = Report {
-                recording: &self.recording,
-                findings: &findings,
-            };
-            paragraphs.push(report.with_numbers(&self.numbers).to_string());
-        }
-        if is_inherited {
-            paragraphs.push(paragraph(
-                "The unsynced change was made by a process that was killed. The recovery found it \
-                 in the page cache, and has to sync it before it builds on it. Each process \
-                 numbers its operations from 1.",
-            ));
-        }
-        if needs_no_loss {
-            paragraphs.push(paragraph(
-                "The last crash loses nothing, so no fsync prevents this: the recovery itself \
-                 leaves files that fail. If the crash before it left a torn record, the recovery \
-                 has to detect that by a checksum, and remove it before it appends.",
-            ));
-        }
-        if keys.len() > 1 {
-            paragraphs.push(format!(
-                "The trace below is of the first of these. The replay keys of the others:\n  {}\n",
-                keys[1..].join("\n  ")
-            ));
-        }
-        paragraphs.join("\n")
     }
+}
+
+fn text(all: &[(Diagnostic, Series)]) -> String {
+    let mut paragraphs = Vec::new();
+    if let earlier @ 1.. = all[0].1.crashes.len() - 1 {
+        paragraphs.push(paragraph(&format!(
+            "This takes {} crashes. The recovery from crash {earlier} passed and carried on. What \
+             follows is about that recovery, and the crash that ended it.",
+            earlier + 1
+        )));
+    }
+    paragraphs.extend(all.iter().map(|(diagnostic, _)| diagnostic.render(PLAIN)));
+    if all.len() > 1 {
+        let keys = Vec::from_iter(all[1..].iter().map(|(_, series)| format!("'{series}'")));
+        paragraphs.push(format!(
+            "The trace below is of the first of these. The replay keys of the others:\n  {}\n",
+            keys.join("\n  ")
+        ));
+    }
+    paragraphs.join("\n")
 }
 
 /// A recording has no event for a read, or for an operation that was refused.
@@ -286,9 +271,9 @@ fn paragraph(text: &str) -> String {
     wrapped("", "", text).join("\n") + "\n"
 }
 
-impl CrashChecker for Recorded<'_> {
-    fn check(&self, disk: &SimFs, promised: usize) -> Result<(), String> {
-        process::check(self.store, disk, self.acked[promised])
+impl StateChecker for Recorded<'_> {
+    fn check(&self, request: &CheckRequest<'_>) -> Result<Verdict, CheckError> {
+        Ok(process::check(self.store, request.disk, self.acked[request.acknowledged]).into())
     }
 
     fn go_on(&self, progress: &Progress) -> bool {

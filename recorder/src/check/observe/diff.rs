@@ -1,4 +1,4 @@
-//! Says in one line how two observations differ. A report shows 200 characters of a message.
+//! Says how two observations differ: like a unified diff, or in one line.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,8 @@ use crate::check::message::Rejection;
 /// At most this many bytes of a line are shown, and this many of them precede the difference.
 const SHOWN_MAX: usize = 46;
 const CONTEXT: usize = 16;
+/// A diff shows at most this many removed lines, and as many added ones.
+const LINES_MAX: usize = 2;
 
 /// The failure of a state that is not accepted. Each of the marks comes with its name.
 pub fn closest_difference(marks: &[(&str, Observation)], seen: &Observation) -> Rejection {
@@ -27,9 +29,18 @@ pub fn closest_difference(marks: &[(&str, Observation)], seen: &Observation) -> 
     let closest = others.min_by_key(|(_, mark)| distance(mark));
     let (name, mark) = closest.expect("a state that is like all marks is accepted");
     let difference = difference(mark, seen);
-    Rejection::new(&format!(
+    let mut failure = Rejection::new(&format!(
         "the output differs from that {name}: {difference}"
-    ))
+    ));
+    // `--known` also matches `last_line`, so texts that name the one-line form keep working.
+    if let Some(lines) = Lines::of(mark, seen).filter(|lines| !lines.is_reordered()) {
+        let header = format!(
+            "the output differs from that {name}:\n@@ line {}: -expected +found @@",
+            lines.first
+        );
+        failure.message = header + &lines.unified();
+    }
+    failure
 }
 
 pub fn difference(expected: &Observation, seen: &Observation) -> String {
@@ -43,26 +54,13 @@ pub fn difference(expected: &Observation, seen: &Observation) -> String {
     let Some(lines) = Lines::of(expected, seen) else {
         return "it is too large to show how".to_owned();
     };
-    if lines.removed.is_empty() && lines.added.is_empty() {
+    if lines.is_reordered() {
         return format!("from line {} on, the order differs", lines.first);
     }
-    let firsts = [lines.removed.first(), lines.added.first()];
-    let same = match firsts {
-        [Some(a), Some(b)] => a.iter().zip(*b).take_while(|(a, b)| a == b).count(),
-        _ => 0,
-    };
-    let skipped = if same < SHOWN_MAX { 0 } else { same - CONTEXT };
     let mut text = String::new();
-    // Lines that differ only in how they end would look alike.
-    let with_ends = matches!(firsts, [Some(a), Some(b)] if a.trim_ascii() == b.trim_ascii());
-    for (sign, changed) in [('-', &lines.removed), ('+', &lines.added)] {
+    for (sign, changed) in lines.sides() {
         if let Some((line, more)) = changed.split_first() {
-            let line = if with_ends {
-                line
-            } else {
-                line.trim_ascii_end()
-            };
-            text += &format!(" {sign}[{}]", excerpt(line, skipped));
+            text += &format!(" {sign}[{}]", lines.first_excerpt(line));
             if !more.is_empty() {
                 text += &format!(" and {} more", more.len());
             }
@@ -80,6 +78,48 @@ struct Lines<'a> {
 }
 
 impl<'a> Lines<'a> {
+    fn is_reordered(&self) -> bool {
+        self.removed.is_empty() && self.added.is_empty()
+    }
+
+    fn sides(&self) -> [(char, &[&'a [u8]]); 2] {
+        [('-', &self.removed), ('+', &self.added)]
+    }
+
+    /// The first line of one side, from where it differs from that of the other.
+    fn first_excerpt(&self, line: &[u8]) -> String {
+        let Some((a, b)) = self.removed.first().zip(self.added.first()) else {
+            return excerpt(line.trim_ascii_end(), 0);
+        };
+        let same = a.iter().zip(*b).take_while(|(a, b)| a == b).count();
+        // Lines that differ only in how they end would look alike.
+        let with_end = a.trim_ascii() == b.trim_ascii();
+        let line = if with_end {
+            line
+        } else {
+            line.trim_ascii_end()
+        };
+        excerpt(line, if same < SHOWN_MAX { 0 } else { same - CONTEXT })
+    }
+
+    /// Each line comes after a line break.
+    fn unified(&self) -> String {
+        let mut text = String::new();
+        for (sign, changed) in self.sides() {
+            for (index, line) in changed.iter().take(LINES_MAX).enumerate() {
+                let shown = match index {
+                    0 => self.first_excerpt(line),
+                    _ => excerpt(line.trim_ascii_end(), 0),
+                };
+                text += &format!("\n{sign}{shown}");
+            }
+            if let more @ 1.. = changed.len().saturating_sub(LINES_MAX) {
+                text += &format!("  (and {more} more)");
+            }
+        }
+        text
+    }
+
     fn of(expected: &'a Observation, seen: &'a Observation) -> Option<Self> {
         let lines = |of: &'a Observation| -> Option<Vec<&'a [u8]>> {
             let text = of.output.text.as_deref()?;

@@ -196,7 +196,7 @@ impl<'a> Observing<'a> {
     }
 
     fn warning(&self, findings: &[Finding]) -> Result<Option<String>, Trouble> {
-        let warning = if self.has_kill_in_between(findings)? {
+        let warning = if !self.observer.accepts_in_between && self.has_kill_in_between(findings)? {
             "a kill leaves a state that the program passes through between two acknowledgements. \
              If it makes several commits per printed line, or prints its lines late, print a line \
              right after each commit, or accept such states with --in-between"

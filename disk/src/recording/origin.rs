@@ -1,0 +1,150 @@
+//! Chooses the frames of a call stack that a report shows. A stored [`Frame`] says only whether it
+//! is library code, so the kind of library is told from the text that `place.rs` gave it.
+
+use super::place::is_runtime;
+use super::{Frame, Recording};
+
+#[derive(Clone, Copy, PartialEq)]
+enum Code {
+    OwnLine,
+    /// A line of a dependency, such as a package in `site-packages`.
+    PackageLine,
+    /// A function of a binary without debug information.
+    Function,
+    /// It tells call sites apart, but says nothing to a reader.
+    Address,
+    /// A script that an installer has generated to start a package.
+    Launcher,
+    /// A standard library, an interpreter, start-up code, or ours.
+    Runtime,
+}
+
+fn code_of(frame: &Frame) -> Code {
+    let is_system = |module| is_runtime(module) || module == "preload.so";
+    let (head, tail) = (frame.place.rsplit_once(" in ")).unwrap_or((&frame.place, ""));
+    if let Some((module, _)) = head.split_once("+0x") {
+        let is_system = is_system(module);
+        return if is_system {
+            Code::Runtime
+        } else {
+            Code::Address
+        };
+    }
+    match head.rsplit_once(':') {
+        Some((file, _)) if frame.library && is_package(file) => Code::PackageLine,
+        Some(_) if frame.library => Code::Runtime,
+        Some((file, _)) if tail == "<module>" && is_launcher(file) => Code::Launcher,
+        Some(_) => Code::OwnLine,
+        None if is_system(tail) || head == "_start" || head.starts_with("__libc_start") => {
+            Code::Runtime
+        }
+        None if frame.library => Code::Address,
+        None => Code::Function,
+    }
+}
+
+fn is_package(file: &str) -> bool {
+    let top = file.split('/').next().unwrap_or_default();
+    match file.rsplit('.').next().unwrap_or_default() {
+        "py" | "js" | "cjs" | "mjs" | "ts" => {
+            let is_standard = ["lib/python3", "lib64/python3", "node:"];
+            !top.is_empty() && !is_standard.iter().any(|part| file.contains(part))
+        }
+        // The directory of a published crate has its version.
+        "rs" => {
+            let ours = ["afterimage-", "backtrace-"];
+            top.contains('-') && top.contains('.') && !ours.iter().any(|it| top.starts_with(it))
+        }
+        "go" => file.contains("@v") && !file.contains("/toolchain@") || file.contains("/vendor/"),
+        _ => false,
+    }
+}
+
+fn is_launcher(file: &str) -> bool {
+    file.rsplit('/').nth(1) == Some("bin") && !file.ends_with(".py")
+}
+
+/// Where in a program an operation came from.
+#[derive(Clone, Copy)]
+pub struct Origin<'a>(&'a [Frame]);
+
+impl<'a> Origin<'a> {
+    pub fn of(recording: &'a Recording, stack: Option<u32>) -> Self {
+        let frames = stack.and_then(|stack| recording.stacks.get(stack as usize));
+        Origin(frames.map_or(&[], Vec::as_slice))
+    }
+
+    pub(crate) fn of_event(recording: &'a Recording, event: usize) -> Self {
+        Self::of(recording, recording.events[event].stack)
+    }
+
+    fn innermost(self, code: Code) -> Option<usize> {
+        self.0.iter().position(|frame| code_of(frame) == code)
+    }
+
+    fn best(self) -> Option<usize> {
+        use Code::{Function, Launcher, OwnLine, PackageLine};
+        let mut codes = [OwnLine, PackageLine, Launcher, Function].into_iter();
+        codes.find_map(|code| self.innermost(code))
+    }
+
+    /// The user's innermost line, or else that of a dependency, or else the name of a function.
+    pub fn place(self) -> Option<&'a str> {
+        Some(&self.0[self.best()?].place)
+    }
+
+    /// [`Origin::place`], and the line of the dependency that it has called.
+    pub(crate) fn describe(self) -> Option<String> {
+        let (place, called) = (self.place()?, self.innermost(Code::PackageLine));
+        Some(match called.filter(|_| called < self.best()) {
+            Some(called) => format!("{place}, through {}", self.0[called].place),
+            None => place.to_owned(),
+        })
+    }
+
+    pub(crate) fn has_line(self) -> bool {
+        self.best() != self.innermost(Code::Function)
+    }
+
+    /// All calls that led to the operation. Those within a runtime vary with its buffers.
+    pub(crate) fn calls(self) -> Vec<&'a str> {
+        let frames = self.0.iter().filter(|it| code_of(it) != Code::Runtime);
+        frames.map(|frame| &*frame.place).collect()
+    }
+
+    /// The calls up to [`Origin::place`]. Empty if no stack was recorded.
+    pub(crate) fn call_site(self) -> Vec<&'a str> {
+        Origin(&self.0[..self.best().map_or(self.0.len(), |best| best + 1)]).calls()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Frames are separated by `|`. Those of libraries begin with `~`, and the expected one ends
+    /// with `!`.
+    #[test]
+    fn the_place_is_never_in_a_runtime_in_start_up_code_or_in_ours() {
+        for stack in [
+            "~write in libc.so.6|~box.py:5 in put|p.py:3 in <module>!",
+            "~/usr/lib/python3.11/json/a.py:1 in dump|~tidy.py:2 in f!|~<frozen runpy>:88 in run",
+            "~black/__init__.py:9 in main!|/venv/bin/black:8 in <module>",
+            "~write in libc.so.6|bin/tool:8 in <module>!",
+            "~node:fs:20 in writeSync|~yarn/lib/cli.js:7!",
+            "~std/src/fs.rs:1 in write|~sled-0.34.7/src/lib.rs:2 in put!|main in kv",
+            "~os/file.go:1 in Write|~go.etcd.io/bbolt@v1.3.6/db.go:2 in write!",
+            "~libsqlite3.so.0+0x12|sqlite3_step in libsqlite3.so.0!|_start in sqlite3",
+            "renameat2 in preload.so|~sed+0x7a|__libc_start_main in sed|_start in sed",
+            "~backtrace-0.3.1/src/a.rs:1 in trace|~afterimage-disk-0.1.1/src/b.rs:2 in write",
+            "~syscall/asm_linux_amd64.s:35 in Syscall6|~FileOutputStream.java:3 in write",
+        ] {
+            let frames = Vec::from_iter(stack.split('|').map(|place| Frame {
+                place: place.trim_matches(['~', '!']).to_owned(),
+                library: place.starts_with('~'),
+            }));
+            let expected = stack.split('|').position(|place| place.ends_with('!'));
+            assert_eq!(Origin(&frames).best(), expected, "{stack}");
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Lists the findings of a [`TestReport`] as the terminal and the HTML report show them: one for
+//! each cause, the worst first.
+
+use afterimage_disk::__private::Diagnostic;
+use afterimage_disk::numbers::plural;
+
+use super::TestReport;
+
+/// The list of the report that a finding is from. A report shows them in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FindingList {
+    Crash,
+    SecondCrash,
+    Fault,
+    PosixOnly,
+}
+
+#[derive(Debug)]
+pub struct ListedFinding {
+    pub list: FindingList,
+    pub index: usize,
+    pub diagnostic: Diagnostic,
+}
+
+/// Gives the command that writes out a crash, from the recording's file and the crash's ID.
+pub type ReplayCommand<'a> = &'a dyn Fn(Option<&str>, &str) -> Option<String>;
+
+pub fn listed_findings(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<ListedFinding> {
+    let reproduce = |file: &Option<String>, crash: &str| {
+        replay(file.as_deref(), crash).map(|command| ("reproduce".to_owned(), command))
+    };
+    let mut all = Vec::new();
+    for (list, causes, file) in [
+        (FindingList::Crash, &report.causes, &report.recording_file),
+        (
+            FindingList::SecondCrash,
+            &report.second_crash,
+            &report.recovery_file,
+        ),
+        (
+            FindingList::PosixOnly,
+            &report.posix_only,
+            &report.recording_file,
+        ),
+    ] {
+        for (index, cause) in causes.iter().enumerate() {
+            let mut diagnostic = cause.diagnostic();
+            diagnostic.commands.extend(reproduce(file, &cause.crash));
+            if list == FindingList::PosixOnly {
+                diagnostic.label = format!("POSIX only, not found on {}", report.profile);
+            }
+            all.push(ListedFinding {
+                list,
+                index,
+                diagnostic,
+            });
+        }
+    }
+    let faults = report.io_faults.as_ref().map_or(&[][..], |it| &it.findings);
+    let rewrite = report
+        .causes
+        .iter()
+        .position(|cause| !cause.rewritten.is_empty());
+    for (index, fault) in faults.iter().enumerate() {
+        if faults[..index]
+            .iter()
+            .any(|earlier| earlier.has_cause_of(fault))
+        {
+            continue;
+        }
+        let same = faults.iter().filter(|other| fault.has_cause_of(other));
+        let count = same.fold(0, |sum: u64, other| sum.saturating_add(other.faults));
+        let is_of = |it: &usize| {
+            fault
+                .rewritten
+                .iter()
+                .all(|path| report.causes[*it].rewritten.contains(path))
+        };
+        if let Some(rewrite) = rewrite.filter(is_of).filter(|_| fault.is_rewrite()) {
+            let faults = plural(count, "I/O fault");
+            all[rewrite].diagnostic.note(
+                "also",
+                format!(
+                    "a failed {} does the same without a crash (--faults {}). In the fix, skip the \
+                     rename and stop after an error; verified for {faults}",
+                    fault.call, fault.fault
+                ),
+            );
+            continue;
+        }
+        let (list, mut diagnostic) = (FindingList::Fault, fault.diagnostic(count));
+        let crash = fault.crash.as_ref();
+        (diagnostic.commands).extend(crash.and_then(|it| reproduce(&fault.recording_file, it)));
+        all.push(ListedFinding {
+            list,
+            index,
+            diagnostic,
+        });
+    }
+    all.sort_by_key(|it| (it.list, it.diagnostic.rank));
+    all
+}
