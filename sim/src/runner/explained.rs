@@ -41,7 +41,7 @@ impl Runner {
         if let (Some(walkthrough), Some(story)) = (walkthrough, &mut story) {
             let mut suspects = walkthrough.suspects(&report, story).into_iter();
             if let Some(cause) = suspects.find(|it| self.depends_on(&report, it.safeguard)) {
-                hint = Some(cause.safeguard.hint());
+                hint = Some(cause.hint);
                 cause.blame(story);
             }
         }

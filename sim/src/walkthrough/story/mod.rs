@@ -116,6 +116,8 @@ pub(super) fn tell(
     let mut explanation =
         explain(run, violation).unwrap_or_else(|| fallback::explain(run, violation));
     if run.is_foreign {
+        // The fixes are rules of our Raft. Nothing shows that they apply to another protocol.
+        explanation.fix = "";
         // First, so that a note about the same event replaces it.
         explanation.notes.splice(0..0, outside::background(run));
     }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use afterimage_disk::__private::Topic;
 use afterimage_engine::NodeId;
 
 use super::Story;
@@ -21,14 +22,17 @@ pub(crate) struct Suspect {
     pub safeguard: Safeguard,
     /// What the records show, and that the reruns pass.
     reason: String,
-    fix: &'static str,
+    /// The kind of mistake.
+    pub hint: &'static str,
+    /// The manual's section on it. No change of the protocol was tried, so none is advised.
+    topic: Topic,
     notes: Vec<Note>,
 }
 
 impl Suspect {
     /// Makes this the cause in the story.
     pub fn blame(self, story: &mut Story) {
-        (story.reason, story.fix) = (self.reason, self.fix);
+        story.reason = format!("{} See {}.", self.reason, self.topic);
         for note in self.notes {
             match story.notes.binary_search_by_key(&note.at, |known| known.at) {
                 Ok(place) => {
@@ -90,7 +94,8 @@ fn trusted_cache(run: &History, node: NodeId) -> Option<Suspect> {
                 "n{node} restarted after a failed sync of `{name}`, and did not write that data \
                  again. The plan passes if a restart reads only what is on the disk."
             ),
-            fix: "When a file is opened, write what is read from it to a new file, and sync that.",
+            hint: Safeguard::HonestCache.hint(),
+            topic: Topic::FailedSyncs,
             notes: vec![Note::new(up_at, Tone::Mistake, text).related_to([failed_at])],
         })
     })
@@ -131,7 +136,8 @@ fn old_answer(run: &History, calls: &Calls, story: &Story) -> Option<Suspect> {
                 "After a restart, n{node} acted on the answer to a message from before it. The plan \
                  passes if such answers are dropped."
             ),
-            fix: "Make each answer say which request it is for, and never reuse a request's number.",
+            hint: Safeguard::NoOldAnswers.hint(),
+            topic: Topic::OldAnswers,
             notes: vec![
                 Note::new(asked_at, Tone::Plain, asks),
                 Note::new(answered_at, Tone::Plain, format!("n{other} sends {answer}.")),
@@ -178,14 +184,38 @@ fn early_output(run: &History, calls: &Calls, story: &Story) -> Option<Suspect> 
         TraceEvent::Reply { client, .. } => format!("answered c{client}"),
         _ => format!("sent {}", run.message(at)?),
     };
-    let early = format!("n{node} has {output} before its {change} is durable.");
+    let is_its_sync = |sync: &OpRecord| match sync.kind {
+        OpKind::Sync => sync.file == op.file,
+        OpKind::SyncDir => op.kind != OpKind::Write,
+        _ => false,
+    };
+    let mut since = run.operations(node, changed_at..calls.outputs[&at].left_at);
+    let (when, hint, topic) = if since.any(|(_, it)| is_its_sync(it) && it.outcome != OpOutcome::Ok)
+    {
+        let hint =
+            "A member answers, or sends, although the sync of what that rests on has failed.";
+        (
+            format!("although the sync of its {change} had failed"),
+            hint,
+            Topic::FailedSyncs,
+        )
+    } else {
+        let hint = Safeguard::NothingLost.hint();
+        (
+            format!("before its {change} was durable"),
+            hint,
+            Topic::MissingSyncs,
+        )
+    };
+    let early = format!("n{node} {output} {when}.");
     Some(Suspect {
         safeguard: Safeguard::NothingLost,
         reason: format!(
-            "n{node} {output} before its {change} was durable, and a power cut undid that. The \
-             plan passes if power cuts lose nothing."
+            "n{node} {output} {when}, and a power cut undid that. The plan passes if power cuts \
+             lose nothing."
         ),
-        fix: "Sync a change before a message or an answer that rests on it leaves.",
+        hint,
+        topic,
         notes: vec![Note::new(at, Tone::Mistake, early).related_to([changed_at])],
     })
 }
