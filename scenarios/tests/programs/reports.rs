@@ -51,6 +51,8 @@ fn rewrites_are_one_short_finding_however_many_states_faults_and_files_show_them
         ("tar xf new.tar", json!(["a", "b"])),
         ("cp new/a new/b .", json!(["a", "b"])),
         ("cp -b new/a a", json!(["a"])),
+        ("sh -c 'mv a b; cp new/a a'", json!(["a"])),
+        ("sh -c '{ mv t a; seq 5; } > t'", json!(["a"])),
         ("sed -i.old s/1/x/ a", json!(["a"])),
         ("dd if=new/a of=a conv=notrunc status=none", json!(["a"])),
     ] {
@@ -91,6 +93,20 @@ fn a_real_program_that_follows_the_fix_passes() {
         options,
         "sh -ec 'seq 5 > t; sync t; mv t a; sync .; echo saved'",
         0,
+    );
+}
+
+#[test]
+fn a_program_with_a_temporary_file_is_only_told_to_stop_at_an_error() {
+    require!(recorder());
+    let program = "sh -c 'seq 5 > t && sync t && mv t a && sync .; echo saved'";
+    let (text, _) = failure(
+        &shell(),
+        &format!("--copy a --observe 'cat a' --faults all -- {program}"),
+    );
+    assert_has(
+        &text,
+        &["\n1 finding on", "= fix: stop at the error", "!temporary"],
     );
 }
 
