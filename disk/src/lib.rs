@@ -38,7 +38,7 @@ pub mod __private {
     };
     pub use crate::disk::entries::entries_at;
     pub use crate::explain::fixes::Fixes;
-    pub use crate::explain::replacement::AbandonedSave;
+    pub use crate::explain::replacement::abandoned_rewrite;
     pub use crate::explain::text::replacement_of;
     pub use crate::explain::timeline::pending_before;
     pub use crate::recording::backed::verify_bytes;

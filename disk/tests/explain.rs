@@ -346,7 +346,7 @@ fn a_kill_does_harm_until_the_end() {
         }
     }
     let text = report_on(program, check, Profile::EXT4_ORDERED);
-    for part in ["follows creating lock (1)", "any later crash fails too"] {
+    for part in ["right after creating lock (1)", "any later crash fails too"] {
         assert!(text.contains(part), "{text}");
     }
 }

@@ -140,7 +140,7 @@ impl From<Omission> for String {
 /// Why `--old-or-new` has no rule for a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub(crate) enum Untestable {
-    #[error("updated like a database, which has a recovery of its own")]
+    #[error("changed in the way of a database, so the program may have a recovery for it")]
     Recovered,
     #[error("deleted or emptied, and no new file clearly takes the place")]
     Dropped,

@@ -60,7 +60,7 @@ impl Teller<'_> {
             lines.extend(acknowledgement.map(|event| self.line(event, "")));
         }
         let early = found.too_early.filter(|early| Some(early) < shown.first());
-        lines.extend(early.map(|event| self.line(event, "too early")));
+        lines.extend(early.map(|event| self.line(event, "before the write, so too early")));
         let gap = EvidenceLine::new("...", "");
         for (index, &event) in shown.iter().enumerate() {
             let is_shown = shown.len() <= SHOWN_MAX

@@ -197,7 +197,9 @@ impl ReplacementTrial<'_> {
         // A rename changes what the program does to a file with several hard links.
         let files = |of| final_files(of).map_err(|error| Trial::Error(error.to_string()));
         if files(self.original)? != files(&self.edited.recording)? {
-            return Err(Trial::Error("it would leave other files".to_owned()));
+            return Err(Trial::Error(
+                "it changes the program's result, as it does with hard links".to_owned(),
+            ));
         }
         let origins = &self.edited.origins;
         let options = Options {

@@ -36,7 +36,7 @@ impl Teller<'_> {
             clauses.push(format!("damage {}", plural(more as u64, "more file")));
         }
         if clauses.is_empty() {
-            return format!("the check fails after a crash that follows {fatal}");
+            return format!("a crash right after {fatal} leaves files that fail the check");
         }
         format!("{crash} can {}", clauses.join(" and "))
     }
@@ -52,6 +52,9 @@ impl Teller<'_> {
             return None;
         }
         Some(match self.fatal_op(found)? {
+            Op::Rename { .. } if found.harmless_after.is_some_and(ends_in_write) => {
+                (path, "is incomplete")
+            }
             Op::Unlink { path } | Op::Rename { from: path, .. } => (path, "is missing"),
             Op::Create { .. } | Op::SetLen { len: 0, .. } => (path, "is empty"),
             _ => (path, "is partly updated"),

@@ -1,11 +1,11 @@
 //! Edits a recording into that of a program which replaces its files atomically: it writes a
 //! temporary file, syncs it, renames it over the old one, and syncs the directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::events::parent;
 use super::rewrites::{Rewrite, Rewrites};
-use crate::recording::{Detail, Event, FileId, FileNames, Op, Recording, Rights};
+use crate::recording::{By, Detail, Event, FileId, FileNames, Op, Recording, Rights};
 
 pub(super) struct Replaced {
     pub recording: Recording,
@@ -79,12 +79,19 @@ impl Editor<'_> {
         let mut added = Vec::new();
         match (&op, rewrite) {
             (Op::Unlink { .. }, Some(_)) => return (added, None),
+            (Op::Rename { from, to }, Some(rewrite)) if rewrite.is_renamed_early => {
+                let (from, to) = (from.clone(), self.hide(to, self.file_at(from)));
+                op = Op::Rename { from, to };
+            }
             // The old file stays where it is, so its backup is a second link.
             (Op::Rename { from, to }, Some(rewrite)) if rewrite.first() == at => {
-                let (file, path) = (self.file_at(from), to.clone());
-                added.extend(self.names.get(to).map(|_| Op::Unlink { path: to.clone() }));
+                let (file, to) = (self.file_at(from), to.clone());
+                let path = temporary_path(&to, file);
+                op = Op::Rename {
+                    from: path.clone(),
+                    to,
+                };
                 added.push(Op::Link { file, path });
-                return (added, None);
             }
             (Op::Rename { from, .. }, Some(_)) => added.push(sync(self.file_at(from))),
             (Op::Create { path, file, mode }, Some(_)) => op = self.create(path, *file, *mode),
@@ -115,11 +122,16 @@ impl Editor<'_> {
     }
 
     fn create(&mut self, target: &str, file: FileId, mode: u32) -> Op {
-        let path = format!("{}/.afterimage-{}.tmp", parent(target), file.0);
-        let path = path.trim_start_matches('/').to_owned();
+        let path = self.hide(target, file);
+        Op::Create { path, file, mode }
+    }
+
+    /// The path of a file until it is renamed to `target`.
+    fn hide(&mut self, target: &str, file: FileId) -> String {
+        let path = temporary_path(target, file);
         self.temporary
             .insert(target.to_owned(), (file, path.clone()));
-        Op::Create { path, file, mode }
+        path
     }
 
     fn commit(&mut self, target: &str) -> Vec<Op> {
@@ -135,51 +147,54 @@ impl Editor<'_> {
     }
 }
 
+fn temporary_path(beside: &str, file: FileId) -> String {
+    let path = format!("{}/.afterimage-{}.tmp", parent(beside), file.0);
+    path.trim_start_matches('/').to_owned()
+}
+
 fn sync(file: FileId) -> Op {
     let data_only = false;
     Op::Sync { file, data_only }
 }
 
-/// A run with a failed call, as it goes if the program skips the rename and stops.
-pub struct AbandonedSave {
-    pub recording: Recording,
-    /// The file that was being saved.
-    pub path: String,
-    /// The program has no temporary file of its own.
-    pub is_in_place: bool,
-}
-
-impl AbandonedSave {
-    /// The call on the path `failed` comes after `at` events. `None` if no file was being saved.
-    pub fn of(run: &Recording, at: usize, failed: &str) -> Option<Self> {
-        let ops = || run.events.iter().map(|event| &event.op);
-        let renamed_to = ops().skip(at).find_map(|op| match op {
-            Op::Rename { from, to } if from == failed => Some(to),
-            _ => None,
-        });
-        if let Some(path) = renamed_to {
-            return Some(AbandonedSave {
-                recording: run.until(at),
-                path: path.clone(),
-                is_in_place: false,
-            });
-        }
-        let mut begun = Rewrites::of(run).all;
-        begun.retain(|rewrite| rewrite.first() < at);
-        // A read of the source may fail too, while the latest file is written.
-        let own = begun.iter().rfind(|rewrite| *rewrite.path == *failed);
-        let mut rewrite = own.or(begun.last())?.clone();
-        let is_acknowledged = ops().take(at).skip(rewrite.last()).any(Op::is_print);
-        if rewrite.is_continued || rewrite.has_data && is_acknowledged {
-            return None;
-        }
-        rewrite.has_data = false;
-        Some(AbandonedSave {
-            path: rewrite.path.to_string(),
-            recording: replaced(run, &Rewrites::new(vec![rewrite]), at).recording,
-            is_in_place: true,
-        })
+/// A run whose call on the path `failed` fails after `at` events, as it goes if the program writes
+/// a temporary file and stops there. Also returns the path that it was rewriting, if there was one.
+pub fn abandoned_rewrite(
+    run: &Recording,
+    without_fault: &Recording,
+    at: usize,
+    failed: &str,
+) -> Option<(Recording, String)> {
+    let mut cut = run.until(at);
+    // The write that has failed may be all that shows a rewrite.
+    if let Some(file) = FileNames::at(run, at).get(failed) {
+        let (offset, data, by) = (1, 0..0, By::Call);
+        let (op, last) = (
+            Op::Write {
+                file,
+                offset,
+                data,
+                by,
+            },
+            cut.events.last()?.clone(),
+        );
+        cut.events.push(Event { op, ..last });
     }
+    // Only the run without the fault shows which files the program writes as a whole.
+    let mut whole = Rewrites::of(without_fault).all;
+    whole.retain(|it| it.has_data && (it.replaces || !it.is_continued));
+    let whole = BTreeSet::from_iter(whole.into_iter().map(|it| it.path));
+    let mut begun = Rewrites::with_unfinished(&cut).all;
+    begun.retain(|rewrite| whole.contains(&rewrite.path));
+    // A read of the source may fail too, while the latest file is written.
+    let own = begun.iter().rfind(|rewrite| *rewrite.path == *failed);
+    let mut rewrite = own.or(begun.last()).filter(|it| !it.is_continued)?.clone();
+    rewrite.has_data = false;
+    let path = rewrite.path.to_string();
+    Some((
+        replaced(run, &Rewrites::new(vec![rewrite]), at).recording,
+        path,
+    ))
 }
 
 #[cfg(test)]

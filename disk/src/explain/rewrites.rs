@@ -6,6 +6,7 @@
 //! | truncation | truncate to 0, write |
 //! | overwriting | write from offset 0 over all old bytes, or truncate those that remain |
 //! | removal | delete or rename the old file; then create and write, or rename another file in |
+//! | an early rename | rename a file that is being written, and write the rest |
 //! | a new file | create, write |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,8 @@ pub(super) struct Rewrite {
     pub events: Vec<usize>,
     /// The old file, if the first event deletes or renames it.
     pub removed: Option<FileId>,
+    /// The first event renames the unfinished file to the path.
+    pub is_renamed_early: bool,
     /// The path had data before.
     pub replaces: bool,
     /// New data has arrived. After an I/O error, it may not.
@@ -31,6 +34,10 @@ pub(super) struct Rewrite {
 }
 
 impl Rewrite {
+    fn has_content(&self) -> bool {
+        self.has_data || self.is_renamed_early
+    }
+
     pub fn first(&self) -> usize {
         self.events[0]
     }
@@ -49,6 +56,13 @@ pub(super) struct Rewrites {
 
 impl Rewrites {
     pub fn of(recording: &Recording) -> Self {
+        let mut all = Self::with_unfinished(recording).all;
+        all.retain(|rewrite| rewrite.old.is_empty());
+        Self::new(all)
+    }
+
+    /// Also those that have overwritten only the beginning of a file.
+    pub fn with_unfinished(recording: &Recording) -> Self {
         let mut scan = Scan {
             names: FileNames::at(recording, 0),
             ..Scan::default()
@@ -65,7 +79,15 @@ impl Rewrites {
         // Temporary files and journals come and go, and nobody expects them to be whole.
         let names = [FileNames::at(recording, 0), scan.names];
         let lasts = |path: &str| names.iter().any(|names| names.get(path).is_some());
-        scan.all.retain(|it| it.old.is_empty() && lasts(&it.path));
+        scan.all.retain(|it| lasts(&it.path));
+        // A rename is early only if a write follows. It then removes nothing.
+        let early = scan
+            .all
+            .iter()
+            .filter(|it| it.is_renamed_early && it.has_data);
+        let early = BTreeSet::from_iter(early.map(Rewrite::first));
+        scan.all
+            .retain(|it| early.contains(&it.first()) == it.is_renamed_early);
         Self::new(scan.all)
     }
 
@@ -110,16 +132,35 @@ impl Scan {
                     self.all[index].events.push(at);
                     self.all[index].has_data = true;
                 }
-                _ => self.remove(at, from),
+                (file, _) => {
+                    let is_open = |file: &FileId| {
+                        self.open
+                            .get(file)
+                            .is_some_and(|it| !self.synced.contains(it))
+                    };
+                    let unfinished = file.filter(is_open);
+                    self.remove(at, from);
+                    if let Some(file) = unfinished {
+                        let index = self.begin(to);
+                        self.all[index].is_renamed_early = true;
+                        self.open.insert(file, index);
+                        self.extend(at, file);
+                    }
+                }
             },
             Op::Create { path, file, .. } => {
                 let vacant = self.arrive(path);
-                let index = vacant.unwrap_or_else(|| self.begin(path, *file));
+                let index = vacant.unwrap_or_else(|| self.begin(path));
                 self.open.insert(*file, index);
                 self.extend(at, *file);
             }
             Op::SetLen { file, len } => {
-                if *len == 0 && self.open.get(file).is_none_or(|it| self.all[*it].has_data) {
+                if *len == 0
+                    && self
+                        .open
+                        .get(file)
+                        .is_none_or(|it| self.all[*it].has_content())
+                {
                     self.begin_in_place(*file);
                 }
                 if let Some(rewrite) = self.extend(at, *file) {
@@ -158,7 +199,7 @@ impl Scan {
                 let written = self.open.get(file).filter(|it| self.all[**it].has_data);
                 self.synced.extend(written);
             }
-            Op::Print { .. } => self.open.retain(|_, index| !self.all[*index].has_data),
+            Op::Print { .. } => self.open.retain(|_, index| !self.all[*index].has_content()),
             _ => (),
         }
     }
@@ -171,10 +212,10 @@ impl Scan {
         self.lens.insert(file, self.len(file).max(len));
     }
 
-    fn begin(&mut self, path: &str, old: FileId) -> usize {
+    fn begin(&mut self, path: &str) -> usize {
         self.all.push(Rewrite {
             path: path.into(),
-            replaces: self.len(old) > 0,
+            replaces: self.names.get(path).is_some_and(|old| self.len(old) > 0),
             ..Rewrite::default()
         });
         self.all.len() - 1
@@ -183,7 +224,7 @@ impl Scan {
     fn begin_in_place(&mut self, file: FileId) {
         let path = self.names.last(file);
         if self.names.get(&path) == Some(file) {
-            let index = self.begin(&path, file);
+            let index = self.begin(&path);
             self.all[index].old = 0..self.len(file);
             self.open.insert(file, index);
         }
@@ -200,7 +241,7 @@ impl Scan {
     fn remove(&mut self, at: usize, path: &str) {
         if let Some(file) = self.names.get(path) {
             self.open.remove(&file);
-            let index = self.begin(path, file);
+            let index = self.begin(path);
             self.all[index].removed = Some(file);
             self.all[index].events.push(at);
             self.vacant.insert(path.into(), index);

@@ -75,7 +75,9 @@ impl Fixes {
             }
             // Without a line, the program is probably somebody else's, and may have a setting.
             let origin = subject(found).map(|event| Origin::of_event(recording, event));
-            let is_settled = self.has_fix(found) && origin.is_some_and(Origin::has_line);
+            let is_settled = self.has_fix(found)
+                && origin.is_some_and(Origin::has_line)
+                && found.too_early.is_none();
             if !is_settled && !found.unexplained {
                 it.note(
                     "see",
@@ -101,15 +103,15 @@ impl Fixes {
         let verified = self.verified?;
         let fixes = match fixed {
             ..=1 => "this fix".to_owned(),
-            2 => "both fixes".to_owned(),
+            2 => "this and the other fix".to_owned(),
             more => format!("all {more} fixes"),
         };
         let shard = if self.is_shard { " of one shard" } else { "" };
         let states = plural(verified.states, "crash state") + shard;
         Some(if verified.has_rest {
-            format!("with {fixes}, only the other failures remain in {states}")
+            format!("replayed with {fixes}, only the other failures remain in {states}")
         } else {
-            format!("with {fixes}, all {states} pass")
+            format!("replayed with {fixes}, all {states} pass")
         })
     }
 
@@ -126,7 +128,9 @@ impl Fixes {
         }
         let first_op = |it: &Rewrite| &teller.recording.events[it.first()].op;
         let how = match first_op(shown) {
-            _ if !shown.replaces => "has its final name before it is complete",
+            _ if !shown.replaces || shown.is_renamed_early => {
+                "has its final name before it is complete"
+            }
             Op::Unlink { .. } => "is deleted before its replacement is in place",
             Op::Rename { .. } => "is moved away before its replacement is in place",
             _ => "is rewritten in place",
@@ -141,11 +145,13 @@ impl Fixes {
                 let mut fix = replacement_of(&shown.path);
                 if rewrites
                     .iter()
-                    .any(|it| matches!(first_op(it), Op::Rename { .. }))
+                    .any(|it| !it.is_renamed_early && matches!(first_op(it), Op::Rename { .. }))
                 {
-                    fix += ". Make the backup with a hard link, not a rename";
+                    fix += ". Make the backup by renaming a new hard link to the old file";
                 } else if rewrites.iter().any(|it| it.removed.is_some()) {
                     fix += ". Do not delete the old file first";
+                } else if shown.is_renamed_early {
+                    fix += ". Flush or close the file before the fsync";
                 }
                 it.note("fix", fix);
             }
@@ -219,7 +225,7 @@ impl Teller<'_> {
         let others = found.other_paths(self.recording, &self.outline);
         text += &likewise(&Vec::from_iter(others.iter().map(|path| named(path))));
         if found.places.len() > found.sync_count() + others.len() {
-            text += &format!("; missing {} times", found.places.len());
+            text += ", each time";
         }
         if is_verified {
             it.note("fix", text);
@@ -241,7 +247,7 @@ impl Teller<'_> {
         };
         // The evidence shows both events with their numbers and paths.
         let refer = |event: usize| match self.outline.steps[event].number {
-            Some(number) => format!("{} {number}", self.recording.events[event].op.kind()),
+            Some(number) => format!("the {} ({number})", self.recording.events[event].op.kind()),
             None => self.refer(event),
         };
         format!(

@@ -38,7 +38,7 @@ fn random_crashes_name_the_missing_sync_too() {
 #[test]
 fn a_repair_without_a_file_sync_is_named() {
     let found = failure(explore(Explore::new(), Variant::RepairWithoutFileSync));
-    assert_explains(&found, &["fix: fsync log.tmp", "before rename"]);
+    assert_explains(&found, &["fix: fsync log.tmp", "before the rename"]);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn a_recovery_must_sync_what_a_killed_process_left() {
     explore(Variant::Truncates).assert();
     let found = failure(explore(Variant::TrustsKilledProcess));
     assert!(found.crashes.contains(":kill "), "{found}");
-    assert_explains(&found, &["fix: fsync log after write", "was killed"]);
+    assert_explains(&found, &["fix: fsync log after the write", "was killed"]);
 }
 
 #[test]

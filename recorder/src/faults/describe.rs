@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use afterimage_disk::__private::{AbandonedSave, Origin, replacement_of};
+use afterimage_disk::__private::Origin;
 use afterimage_disk::disk::{Kind, SimFs};
 use afterimage_disk::explain::Crash;
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::recording::{Outline, named, quoted};
 
+use super::fix::Fix;
 use super::launch::{FaultRun, Struck};
 use super::report::FaultFinding;
 use super::states::Loss;
@@ -50,11 +51,7 @@ pub(super) enum Harm {
     Hang,
 }
 
-pub(super) fn finding(
-    run: &FaultRun,
-    failure: &Damage,
-    fix: Option<AbandonedSave>,
-) -> FaultFinding {
+pub(super) fn finding(run: &FaultRun, failure: &Damage, fix: Option<Fix>) -> FaultFinding {
     let (struck, recording) = (run.struck(), &run.recording);
     let call = &struck.call;
     let (kind, title) = match failure.harm {
@@ -80,8 +77,8 @@ pub(super) fn finding(
         lost: failure.lost.clone(),
         says: failure.says.clone(),
         advice: String::new(),
-        fix: fix.as_ref().map(fix_of),
-        rewritten: Vec::from_iter(fix.filter(|it| it.is_in_place).map(|it| it.path)),
+        fix: fix.as_ref().map(|fix| fix.text.clone()),
+        rewritten: Vec::from_iter(fix.and_then(|fix| fix.rewritten)),
         crash: failure.crash.as_ref().map(ToString::to_string),
         recording_file: None,
         faults: 1,
@@ -179,14 +176,6 @@ pub(super) fn ending(process: &Run, time_limit: Duration) -> String {
     match crate::check::Rejection::from_output(&process.stderr) {
         Some(error) => format!("{how}: {}", quoted(&error.message)),
         None => how,
-    }
-}
-
-fn fix_of(save: &AbandonedSave) -> String {
-    if save.is_in_place {
-        replacement_of(&save.path) + ". After an error, skip the rename and stop"
-    } else {
-        format!("after an error, skip the rename to {} and stop", save.path)
     }
 }
 

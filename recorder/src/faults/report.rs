@@ -86,7 +86,7 @@ impl FaultFinding {
                 (&self.kind, &self.call, &self.source, role(&self.path))
                     == (&other.kind, &other.call, &other.source, role(&other.path))
             }
-            (one, other) => one == other,
+            (one, other) => one.is_some() == other.is_some(),
         }
     }
 }
@@ -101,7 +101,11 @@ impl FaultReport {
         };
         if finding.fix.is_none() {
             (known.fix, known.advice, known.rewritten) = (None, finding.advice, Vec::new());
-        } else if known.is_rewrite() {
+        } else if known.fix.is_some() && finding.is_rewrite() {
+            // This fix includes the stop at the error.
+            if !known.is_rewrite() {
+                (known.fix, known.advice) = (finding.fix, finding.advice);
+            }
             add_new(&mut known.rewritten, finding.rewritten);
         }
         known.faults = known.faults.saturating_add(finding.faults);

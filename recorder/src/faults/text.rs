@@ -4,6 +4,7 @@ use afterimage_disk::__private::{Diagnostic, EvidenceLine, Topic};
 use afterimage_disk::numbers::{grouped, plural};
 
 use super::report::{FaultFinding, FaultReport};
+use crate::report::add_new;
 
 impl FaultReport {
     pub(crate) fn scope(&self) -> String {
@@ -58,8 +59,8 @@ impl FaultFinding {
         }
     }
 
-    /// `faults`: how many have this cause.
-    pub(crate) fn diagnostic(&self, faults: u64) -> Diagnostic {
+    /// `same`: all findings with this cause. `faults`: how many faults have led to them.
+    pub(crate) fn diagnostic(&self, same: &[&FaultFinding], faults: u64) -> Diagnostic {
         let worst_first = [
             "wrong-result",
             "damaged",
@@ -79,7 +80,7 @@ impl FaultFinding {
                 self.call,
                 self.title.to_lowercase()
             ),
-            sources: Vec::from_iter(self.source.clone()),
+            sources: Vec::new(),
             evidence: [EvidenceLine::new(&self.what, "injected")]
                 .into_iter()
                 .chain(then)
@@ -92,11 +93,27 @@ impl FaultFinding {
             notes: Vec::new(),
             commands: vec![("repeat with".to_owned(), format!("--faults {}", self.fault))],
         };
+        add_new(
+            &mut it.sources,
+            same.iter().filter_map(|one| one.source.clone()),
+        );
         if !self.lost.is_empty() {
             it.note("files", self.lost.join("; "));
         }
         if let more @ 1.. = faults.saturating_sub(1) {
-            it.note("also", format!("after {}", plural(more, "other fault")));
+            let mut calls = Vec::new();
+            add_new(
+                &mut calls,
+                same.iter().map(|one| format!("{} {}", one.call, one.path)),
+            );
+            it.note(
+                "also",
+                format!(
+                    "after {}. The calls: {}",
+                    plural(more, "other fault"),
+                    calls.join(", ")
+                ),
+            );
         }
         if let Some(fix) = &self.fix {
             let faults = if faults > 1 {
@@ -107,7 +124,7 @@ impl FaultFinding {
             it.note("fix", fix);
             it.note(
                 "verified",
-                format!("with this fix, the files pass after {faults}"),
+                format!("replayed with this fix, the files pass after {faults}"),
             );
         } else {
             it.note("see", self.topic());

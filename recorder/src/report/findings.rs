@@ -68,12 +68,13 @@ pub fn listed_findings(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<Li
         {
             continue;
         }
-        let same = faults.iter().filter(|other| fault.has_cause_of(other));
-        let count = same.fold(0, |sum: u64, other| sum.saturating_add(other.faults));
+        let same = Vec::from_iter(faults.iter().filter(|other| fault.has_cause_of(other)));
+        let count = same
+            .iter()
+            .fold(0, |sum: u64, other| sum.saturating_add(other.faults));
         let is_of = |it: &usize| {
-            fault
-                .rewritten
-                .iter()
+            same.iter()
+                .flat_map(|one| &one.rewritten)
                 .all(|path| report.causes[*it].rewritten.contains(path))
         };
         if let Some(rewrite) = rewrite.filter(is_of).filter(|_| fault.is_rewrite()) {
@@ -88,7 +89,7 @@ pub fn listed_findings(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<Li
             );
             continue;
         }
-        let (list, mut diagnostic) = (FindingList::Fault, fault.diagnostic(count));
+        let (list, mut diagnostic) = (FindingList::Fault, fault.diagnostic(&same, count));
         let crash = fault.crash.as_ref();
         (diagnostic.commands).extend(crash.and_then(|it| reproduce(&fault.recording_file, it)));
         all.push(ListedFinding {

@@ -86,7 +86,7 @@ impl TestReport {
         let mut text = match &self.coverage {
             _ if self.tested_no_power_cut() => return None,
             _ if self.is_old_or_new() => {
-                "that a crash leaves the old or the new version of each file".to_owned()
+                "that a crash leaves the old or the new version of a changed file".to_owned()
             }
             _ if self.restarts => "that the program starts again after a crash".to_owned(),
             Some(it) if it.acknowledgements > 0 => format!(
@@ -110,6 +110,12 @@ impl TestReport {
         if self.is_old_or_new() && !self.causes.is_empty() {
             let text = "if the program repairs its files when it starts, test it with --observe";
             doubts.push(("Note", text.to_owned()));
+        }
+        if self.restarts && self.has_failures() {
+            doubts.push((
+                "Note",
+                "the check was to start the program again".to_owned(),
+            ));
         }
         doubts
     }

@@ -171,7 +171,7 @@ fn progress_line(recording: &Recording) -> impl Fn(Stage<'_>) + Sync {
                         0 => String::new(),
                         found => format!(", {found} found"),
                     };
-                    format!(", pass {pass}, operation {current} of {total}{found}")
+                    format!(", pass {pass}, event {current} of {total}{found}")
                 });
             }
             Stage::Faults { tried, all } => {

@@ -99,7 +99,7 @@ fn an_ignored_short_write_is_reported_and_can_be_repeated() {
         "print \"saved\"\n",
         "data has 4,096 bytes instead of 9,000",
         "result: the data is broken",
-        "fix: after an error, skip the rename to data",
+        "fix: stop at the error, and skip the rename to data",
         &format!("repeat with: --faults {}\n", field("fault")),
     ] {
         assert!(text.contains(expected), "{expected}: {text}");

@@ -123,10 +123,7 @@ fn a_fix_that_was_not_shown_to_work_is_not_stated() {
             "--observe 'ls -A; cat a' -- cp new/a a",
             "the check still fails",
         ),
-        (
-            "--setup 'ln a link' -- cp new/a a",
-            "would leave other files",
-        ),
+        ("--setup 'ln a link' -- cp new/a a", "hard links"),
         (
             "--max-findings 1 -- cp new/a a",
             "ended before a fix was verified",
@@ -160,7 +157,7 @@ fn another_bug_beside_a_rewrite_stays_a_finding_and_the_worse_comes_first() {
     let sync = "= fix: fsync the directory";
     assert_has(
         &text,
-        &["\n2 findings on", REPLACE, sync, "with both fixes, all"],
+        &["\n2 findings on", REPLACE, sync, "and the other fix, all"],
     );
     assert!(text.find(REPLACE) < text.find(sync), "{text}");
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::disk::{Kind, Profile, SimFs};
 use crate::explain::{CrashChecker, Options, explain};
-use crate::recording::{By, Existing, Node, finished};
+use crate::recording::{Existing, Node, finished};
 use crate::rng::SimRng;
 
 type Files = BTreeMap<String, Kind>;
