@@ -515,3 +515,25 @@ fn a_torn_record_does_not_hide_a_missing_sync_before_its_commit_mark() {
     assert!(report.contains("fix: fsync log"), "{report}");
     assert!(report.contains("no fsync helps"), "{report}");
 }
+
+/// Both writes have one stack, as in a library whose frames are not known.
+#[test]
+fn two_syncs_of_one_commit_stay_two_findings_even_with_one_stack() {
+    let mut recording = recorded(|tape| {
+        let file = create(tape, "db")?;
+        file.set_len(8192)?;
+        file.sync(SyncMode::All)?;
+        file.write_all_at(&[1], 4096)?;
+        file.write_all_at(&[1], 0)?;
+        tape.print("committed".to_owned());
+        Ok(())
+    });
+    recording.events[4].stack = recording.events[3].stack;
+    let check: Check = |fs, promised| {
+        let bytes = fs.read(Path::new("db")).unwrap_or_default();
+        let [header, data] = [0, 4096].map(|at| bytes.get(at) == Some(&1));
+        ensure(if header { data } else { promised == 0 }, "bad")
+    };
+    let report = report_on_recording(&recording, check, Profile::EXT4_ORDERED);
+    assert_eq!(report.matches("= fix: fsync db").count(), 2, "{report}");
+}

@@ -114,6 +114,11 @@ fn a_program_with_a_temporary_file_is_only_told_to_stop_at_an_error() {
 fn a_fix_that_was_not_shown_to_work_is_not_stated() {
     require!(recorder());
     for (arguments, why) in [
+        // A database is written in pages, and is no longer written as a whole once it has grown.
+        (
+            "--setup 'printf %1024s > a' -- dd if=/dev/zero of=a count=2 conv=notrunc",
+            "in-place",
+        ),
         // The two files must change together.
         (
             "--observe 'cat a b' -- cp new/a new/b .",
