@@ -78,10 +78,11 @@ pub(super) fn findings(subject: Subject<'_>, causes: Vec<Cause>) -> io::Result<V
         } else {
             MergeKey::all_of(events, &cause)
         };
-        match shown
-            .iter_mut()
-            .find(|(known, _)| !known.is_disjoint(&keys))
-        {
+        match shown.iter_mut().find(|(known_keys, known)| {
+            known_keys
+                .intersection(&keys)
+                .any(|key| key.joins(events, known, &cause))
+        }) {
             Some((known_keys, known)) => {
                 known_keys.extend(keys);
                 merge(subject, known, cause, &quotes);

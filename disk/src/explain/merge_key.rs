@@ -1,9 +1,10 @@
 //! Tells which causes are one mistake of the program.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::cause::{Cause, Reason};
 use super::events::{Events, parent};
+use super::places::Need;
 use super::teller::frame_of;
 use crate::disk::Part;
 use crate::recording::origin::Origin;
@@ -62,6 +63,27 @@ impl MergeKey {
             keys.insert(MergeKey::Calls(dir, stack, None));
         }
         keys
+    }
+
+    /// Whether two causes that share this key are one. A stack may lack the frames that tell two
+    /// steps of a commit apart, and each of those needs its own sync.
+    pub fn joins(&self, events: &Events<'_>, one: &Cause, other: &Cause) -> bool {
+        let MergeKey::Calls(_, _, None) = self else {
+            return true;
+        };
+        let acks = Vec::from_iter((0..events.len()).filter(|event| events.op(*event).is_print()));
+        let commit = |need: &Need| {
+            (
+                acks.partition_point(|ack| *ack < need.after),
+                need.scope.clone(),
+            )
+        };
+        let places = BTreeMap::from_iter(one.needs.iter().map(|it| (commit(it), it.added_before)));
+        other.needs.iter().all(|it| {
+            places
+                .get(&commit(it))
+                .is_none_or(|at| *at == it.added_before)
+        })
     }
 
     fn by_role(events: &Events<'_>, cause: &Cause) -> Self {

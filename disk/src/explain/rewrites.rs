@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::events::SECTOR;
 use crate::recording::{By, FileId, FileNames, Node, Op, Recording};
 
 #[derive(Debug, Clone, Default)]
@@ -57,7 +58,15 @@ pub(super) struct Rewrites {
 impl Rewrites {
     pub fn of(recording: &Recording) -> Self {
         let mut all = Self::with_unfinished(recording).all;
-        all.retain(|rewrite| rewrite.old.is_empty());
+        // A small database may happen to have all of its pages overwritten.
+        let is_truncation =
+            |event: &usize| matches!(recording.events[*event].op, Op::SetLen { .. });
+        let is_paged = |it: &Rewrite| {
+            it.old.end > 0
+                && it.old.start.is_multiple_of(SECTOR)
+                && !it.events.iter().any(is_truncation)
+        };
+        all.retain(|rewrite| rewrite.old.is_empty() && !is_paged(rewrite));
         Self::new(all)
     }
 

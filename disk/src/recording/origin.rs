@@ -20,7 +20,10 @@ enum Code {
 }
 
 fn code_of(frame: &Frame) -> Code {
-    let is_system = |module| is_runtime(module) || module == "preload.so";
+    // The frames of a Python extension tell the steps of its store apart.
+    let is_system = |module: &str| {
+        is_runtime(module) && !module.contains(".cpython-") || module == "preload.so"
+    };
     let (head, tail) = (frame.place.rsplit_once(" in ")).unwrap_or((&frame.place, ""));
     if let Some((module, _)) = head.split_once("+0x") {
         let is_system = is_system(module);

@@ -68,10 +68,10 @@ impl FaultFinding {
     fn is_like(&self, other: &FaultFinding) -> bool {
         let key = |one: &FaultFinding| {
             let effect = one.fault.split('@').next().map(str::to_owned);
-            (effect, one.call.clone(), role(&one.path))
+            (effect, one.call.clone(), one.kind.clone())
         };
-        let is_same_call = self.source == other.source && key(self) == key(other);
-        self.kind == other.kind && (is_same_call || self.is_rewrite() && other.is_rewrite())
+        let is_same_place = self.source == other.source && role(&self.path) == role(&other.path);
+        key(self) == key(other) && (is_same_place || self.is_rewrite() && other.is_rewrite())
     }
 
     pub(crate) fn is_rewrite(&self) -> bool {
