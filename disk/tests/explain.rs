@@ -521,7 +521,7 @@ fn a_torn_record_does_not_hide_a_missing_sync_before_its_commit_mark() {
 fn two_syncs_of_one_commit_stay_two_findings_even_with_one_stack() {
     let mut recording = recorded(|tape| {
         let file = create(tape, "db")?;
-        file.set_len(8192)?;
+        file.write_all_at(&[9; 8192], 0)?;
         file.sync(SyncMode::All)?;
         file.write_all_at(&[1], 4096)?;
         file.write_all_at(&[1], 0)?;

@@ -96,8 +96,9 @@ impl Teller<'_> {
         let part = Part::Size;
         let keeps_length = found.crash.keeps(super::Effect { event, part });
         match found.lost.iter().find(|loss| loss.event == event) {
+            Some(_) if !matches!(op, Op::Write { .. }) => "not synced, and lost",
             Some(loss) if loss.state == HALF_WRITTEN => "only a part reaches the disk",
-            Some(_) if !keeps_length && found.kind != Kind::MissingSync => "is cut short",
+            Some(_) if !keeps_length && found.fatal == Some(event) => "is cut short",
             Some(_) if found.fatal == Some(event) => "its data never reaches the disk",
             Some(_) => "not synced, and lost",
             None if op.is_print() && !self.recording.is_of_library() => "counts as acknowledged",

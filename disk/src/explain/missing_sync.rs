@@ -125,9 +125,8 @@ impl<'t> SyncTrial<'t> {
                 if candidates.iter().any(|other| other.scope == scope) {
                     continue;
                 }
-                let mut needs = needs_everywhere(self.events, *effect, scope_index, fatal);
-                // Of the places that do the same, earlier ones passed the check without the sync.
-                needs.retain(|need| need.before >= fatal);
+                let mut needs =
+                    needs_everywhere(self.events, *effect, scope_index, fatal, self.known);
                 self.retain_missing(&mut needs)?;
                 candidates.push(SyncCandidate {
                     needs,

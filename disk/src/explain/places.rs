@@ -12,6 +12,9 @@ use super::timeline::Syncs;
 use crate::recording::origin::Origin;
 use crate::recording::{FileId, Recording, Scope};
 
+/// See [`needs_everywhere`].
+const KINDS_OF_FILES_MIN: usize = 3;
+
 /// A sync of `scope` that must come between the events with the indexes `after` and `before`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Need {
@@ -53,19 +56,37 @@ pub(super) fn syncs_for<'a>(needs: impl IntoIterator<Item = &'a Need>) -> Syncs 
 /// same holds for each pair of events of the same *shapes*: the same operations on similar
 /// files. If one write of `note.tmp` needs a sync before its rename, each such write does.
 /// `scope_index` selects one of the scopes of `lost`.
+///
+/// Once the `known` needs show that the same calls lack the sync for several kinds of files, the
+/// names no longer matter. Otherwise each file of a tree would be diagnosed by itself.
 pub(super) fn needs_everywhere(
     events: &Events<'_>,
     lost: Effect,
     scope_index: usize,
     fatal: usize,
+    known: &[Need],
 ) -> Vec<Need> {
-    let shape = |event: usize| events.step(event).shape;
+    let stack = |event: usize| events.recording().events[event].stack;
+    let call = |event: usize| Some((events.op(event).kind(), stack(event)?));
+    let calls = |after, before| call(after).zip(call(before));
+    let same = known
+        .iter()
+        .filter(|it| calls(it.after, it.before) == calls(lost.event, fatal));
+    let shapes = BTreeSet::from_iter(same.map(|need| events.step(need.after).shape));
+    let is_for_any_file = calls(lost.event, fatal).is_some() && shapes.len() >= KINDS_OF_FILES_MIN;
+    let shape = |event| {
+        if is_for_any_file {
+            call(event)
+        } else {
+            Some(("", events.step(event).shape))
+        }
+    };
     let (lost_shape, fatal_shape) = (shape(lost.event), shape(fatal));
     // A file that other code writes may only happen to have a similar name.
     let site = |event| Origin::of_event(events.recording(), event).call_site();
     let (lost_site, mut by_stack) = (site(lost.event), BTreeMap::new());
     let mut is_like_lost = |event: usize| {
-        let known = by_stack.entry(events.recording().events[event].stack);
+        let known = by_stack.entry(stack(event));
         *known.or_insert_with(|| site(event) == lost_site)
             || events.step(event).path == events.step(lost.event).path
     };
@@ -98,6 +119,8 @@ pub(super) fn needs_everywhere(
             }
         }
     }
+    // Of the places with similar files, earlier ones passed the check without the sync.
+    needs.retain(|need| is_for_any_file || need.before >= fatal);
     needs
 }
 

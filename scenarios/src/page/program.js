@@ -208,7 +208,7 @@ function header() {
   for (const [label, text] of d.notes) fact(capital(label), label === 'fix' ? make('b', {}, text) : text);
   for (const [label, text] of d.commands) fact(capital(label), commandBox(text));
   fact('Rerun', commandBox(doc.again));
-  fact('Search', make('details', {}, make('summary', {}, `${doc.headline ?? ''} ${doc.searched}`), ...doc.remarks.map(([label, text]) => make('p', {}, `${label}: ${text}.`))));
+  fact('Search', make('details', { open: doc.doubtful }, make('summary', {}, `${doc.headline ?? ''} ${doc.searched}`), ...doc.remarks.map(([label, text]) => make('p', {}, `${label}: ${text}.`))));
 }
 /** Without a finding there is only the list. */
 function sound() {

@@ -57,6 +57,7 @@ pub fn of_program(result: &TestResult<'_>) -> Result<String, Error> {
         "program": program,
         "again": crate::cli::command_line(),
         "profile": report.profile,
+        "doubtful": !report.complete || !report.warnings.is_empty(),
         "restarts": report.restarts,
         "headline": report.headline(),
         "remarks": report.remarks(),

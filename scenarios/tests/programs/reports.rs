@@ -238,8 +238,10 @@ fn a_missing_sync_is_one_finding_for_each_call_site_at_the_users_line_or_the_lib
             assert_eq!(text.matches(&place).count(), 1, "{text}");
         }
     }
-    let (text, _) = failure(&shell, "--copy a --copy b -- gzip a b");
-    assert_has(&text, &["\n1 finding on", "a.gz", "b.gz"]);
+    let setup = "--setup 'for f in c d e f g h; do echo $f > $f; done' --profile ext4";
+    let (text, _) = failure(&shell, &format!("{setup} --old-or-new -- gzip -r ."));
+    assert_has(&text, &["\n1 finding on", "= verified"]);
+    assert_has(&text, &["c.gz", "d.gz", "e.gz", "f.gz", "g.gz", "h.gz"]);
 }
 
 #[test]
