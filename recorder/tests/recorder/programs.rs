@@ -388,7 +388,7 @@ fn files_with_known_failures_are_not_called_sound() {
     let found = afterimage_recorder::explore(&recording, &explore, &|_| true).unwrap();
     let report = ProgramReport::new(&recording, &explore, &found);
     let output = report.to_string();
-    let headline = "ONLY KNOWN FAILURES FOUND: ext4-ordered.\n";
+    let headline = "ONLY KNOWN FAILURES FOUND on ext4-ordered.";
     assert!(report.is_sound(), "{output}");
     assert!(output.starts_with(headline), "{output}");
     assert!(output.contains("\nSuppressed as known: "), "{output}");

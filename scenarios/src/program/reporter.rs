@@ -120,7 +120,7 @@ impl Reporter<'_> {
                 Ok(path) => report.resume_file = Some(text(path)),
                 // The verdict stands without it.
                 Err(error) => {
-                    crate::error::print(&format!("the incomplete search was not kept: {error}"))
+                    crate::error::print(&format!("the incomplete search was not kept: {error}"));
                 }
             }
         }
