@@ -129,15 +129,11 @@ pub enum Error {
     #[error("{0}")]
     Failed(Box<Failure>),
     /// No seed used a simulated disk.
-    #[error(
-        "vacuous: no seed used a simulated disk; does the service import \
-         `afterimage_madsim::fs` instead of `tokio::fs`?"
-    )]
+    #[error("vacuous: no seed used a simulated disk")]
     DiskUnused,
     /// These faults were armed or given a probability, and fired in no seed.
     #[error(
-        "vacuous: in no seed did these fire: {}; check the patterns, run more seeds, or call \
-         `Test::allow_unfired_faults`",
+        "vacuous: in no seed did these fire: {} (`Test::allow_unfired_faults` accepts that)",
         .0.join(", ")
     )]
     Unfired(Vec<String>),
