@@ -65,6 +65,19 @@ fn report(missing: &dyn Display, ci: Option<&OsStr>, mut out: impl Write) {
     out.write_all(line.as_bytes()).expect("standard error");
 }
 
+/// The right to see where a child process is blocked, which sandboxes and Yama may deny.
+#[allow(clippy::disallowed_methods)] // A real process.
+pub fn stacks() -> Result<(), String> {
+    let mut child = std::process::Command::new("cat")
+        .stdin(std::process::Stdio::piped())
+        .spawn()
+        .unwrap();
+    let read = std::fs::read(format!("/proc/{}/syscall", child.id()));
+    child.wait().unwrap();
+    read.map(drop)
+        .map_err(|error| format!("/proc/PID/syscall of a child: {error}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -84,17 +97,4 @@ mod tests {
     fn in_ci_it_fails() {
         report(&"no FUSE", Some("true".as_ref()), Vec::new());
     }
-}
-
-/// The right to see where a child process is blocked, which sandboxes and Yama may deny.
-#[allow(clippy::disallowed_methods)] // A real process.
-pub fn stacks() -> Result<(), String> {
-    let mut child = std::process::Command::new("cat")
-        .stdin(std::process::Stdio::piped())
-        .spawn()
-        .unwrap();
-    let read = std::fs::read(format!("/proc/{}/syscall", child.id()));
-    child.wait().unwrap();
-    read.map(drop)
-        .map_err(|error| format!("/proc/PID/syscall of a child: {error}"))
 }
