@@ -262,7 +262,7 @@ fn an_ordinary_user_without_fuse_gets_ptrace() {
         let test =
             Test::new(["sh", "-c", script]).setup("mkdir -m 0 d; umask 777; echo 1 > secret");
         let test = test.check_command(r#"[ ! -s "$2" ] || grep -qs 1 "$1/a" #"#);
-        test.jobs(1).run().unwrap()
+        test.jobs(1).verbose().run().unwrap()
     };
     let (passed, output) = test("echo 1 > a; sync a .; echo saved");
     assert!(
