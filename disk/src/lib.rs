@@ -35,6 +35,7 @@ pub mod __private {
     pub use crate::disk::entries::entries_at;
     pub use crate::explain::timeline::pending_before;
     pub use crate::recording::backed::verify_bytes;
+    pub use crate::recording::stacks::Stacks;
 }
 
 /// The filesystem that a store is written against.

@@ -20,7 +20,7 @@ mod outline;
 #[doc(hidden)]
 pub mod place;
 mod play;
-mod stacks;
+pub(crate) mod stacks;
 mod tape;
 mod words;
 

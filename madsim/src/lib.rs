@@ -15,8 +15,8 @@ pub use afterimage_fs::Fs;
 pub use real::*;
 #[cfg(madsim)]
 pub use sim::{
-    Crash, DiskConfig, DiskCopy, Error, Failure, NodeDisk, Report, Stats, Test, blocking, compute,
-    disk, spend, stop_faults, test,
+    Cause, Crash, DiskConfig, DiskCopy, Error, Failure, NodeDisk, Report, Shrunk, Stats, Test,
+    blocking, compute, disk, spend, step, stop_faults, test,
 };
 
 #[cfg(all(doctest, madsim))]

@@ -2,16 +2,16 @@
 //! its source line. Our own frames are marked as `library`, to set them apart from the user's.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 
 use super::Frame;
 use super::place::with_line;
 
 /// Frames further out are not recorded. They belong to a test harness, unless the code recurses.
-const DEPTH_MAX: usize = 60;
+const DEPTH_MAX: usize = 100;
 
 #[derive(Debug, Default)]
-pub(super) struct Stacks {
+pub struct Stacks {
     /// The number of each stack, by its return addresses.
     numbers: BTreeMap<Vec<usize>, u32>,
 }
@@ -61,8 +61,19 @@ fn is_our_file(path: &str) -> bool {
     };
     let is_crate = |name: &str| dir == name || dir.starts_with(&format!("afterimage-{name}-"));
     // Of this crate, only these files can be between the user's file operation and `capture`.
-    is_crate("fs")
+    ["fs", "libc", "madsim"].into_iter().any(is_crate)
         || is_crate("disk") && (file.starts_with("recording/") || file.starts_with("std_fs"))
+}
+
+/// `a/c` for `a/b/../c`, which a `#[path]` attribute or a dependency's `path` gives.
+fn without_dots(path: &Path) -> PathBuf {
+    let mut plain = PathBuf::new();
+    for part in path.components() {
+        if part != Component::ParentDir || plain.file_name().is_none() || !plain.pop() {
+            plain.push(part);
+        }
+    }
+    plain
 }
 
 /// The frames at an address, including inlined ones.
@@ -75,10 +86,13 @@ fn frames(ip: usize) -> Vec<Frame> {
             return;
         };
         let name = symbol.name().map(|name| format!("{name:#}"));
+        let file = without_dots(file);
         let file = file.to_string_lossy();
         let (function_names, binary_name) = ([name.as_deref(), None], "");
         let mut frame = with_line(&file, line, function_names, work_dir.to_str(), binary_name);
         frame.library |= is_our_file(&file) || name.is_some_and(|name| is_our_function(&name));
+        // C code with debug information, such as SQLite or the start of a thread in libc.
+        frame.library |= !file.ends_with(".rs");
         frames.push(frame);
     });
     frames

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::task::{Context, Poll};
 
 use afterimage_disk::std_fs;
-use madsim::task::spawn;
 
 use super::{FileType, Metadata, metadata, on_path, remove_file};
+use crate::sim::call::spawn;
 
 /// Creates a directory.
 pub async fn create_dir(path: impl AsRef<Path>) -> io::Result<()> {

@@ -19,9 +19,8 @@ use std::path::{Path, PathBuf};
 
 use afterimage_disk::std_fs;
 pub use afterimage_disk::std_fs::{FileType, Metadata};
-use madsim::task::spawn;
 
-use crate::sim::call::{Cost, call};
+use crate::sim::call::{Cost, call, spawn};
 pub use dir::{
     DirBuilder, DirEntry, ReadDir, create_dir, create_dir_all, read_dir, remove_dir, remove_dir_all,
 };

@@ -1,7 +1,8 @@
 //! Gives disk work its simulated time. As in tokio, the work runs apart from its caller, so that
 //! dropping the future does not undo it. Here it runs in a task of the node, and dies with it.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::pin;
@@ -10,16 +11,45 @@ use std::time::Duration;
 
 use afterimage_disk::std_fs;
 use afterimage_fs::Fs;
-use madsim::task::{JoinHandle, spawn};
+use madsim::task::JoinHandle;
 use madsim::time::TimeHandle;
 
-use super::Disks;
 use super::faults::duration;
+use super::log::Site;
 use super::machine::Machine;
+use super::{Disks, lock};
 
 thread_local! {
     /// What the running work has spent so far. `None` outside such work.
     static SPENT: Cell<Option<Duration>> = const { Cell::new(None) };
+    /// Who started the running task, if it is one of [`spawn`].
+    static ORIGIN: RefCell<Site> = const { RefCell::new(Site::new()) };
+}
+
+/// Starts a task whose operations are attributed to the caller's source line.
+pub(crate) fn spawn<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> JoinHandle<T> {
+    struct Reset;
+    impl Drop for Reset {
+        fn drop(&mut self) {
+            ORIGIN.take();
+        }
+    }
+    let site = lock(&Disks::current().log).site();
+    madsim::task::spawn(async move {
+        let mut work = pin!(work);
+        let attributed = poll_fn(|context| {
+            ORIGIN.set(site.clone());
+            let _reset = Reset;
+            work.as_mut().poll(context)
+        });
+        attributed.await
+    })
+}
+
+pub(super) fn origin() -> Site {
+    ORIGIN.with_borrow(Clone::clone)
 }
 
 /// How long some work takes.
@@ -37,6 +67,7 @@ pub(crate) enum Cost {
 /// The handle belongs to this run of the node: after a kill, its operations fail. They meet the
 /// same faults as those of [`fs`](crate::fs), but take simulated time only inside [`blocking`].
 /// Outside it, a task whose operation hits a crash point gets an error, and runs on until it awaits.
+/// A panic until then is no failure.
 pub async fn disk() -> Arc<dyn Fs> {
     let process = spawn(async { current_machine().process().fs });
     process.await.expect("it dies only with its caller")

@@ -76,7 +76,8 @@ impl DiskConfig {
         self
     }
 
-    /// What madsim's `kill` and an armed crash point do. Default: [`Crash::PowerCut`].
+    /// What madsim's `kill` and an armed crash point do. Default: [`Crash::PowerCut`]. A node that
+    /// exits, or panics with `restart_on_panic`, keeps its page cache.
     pub fn on_kill(mut self, crash: Crash) -> Self {
         self.on_kill = crash;
         self

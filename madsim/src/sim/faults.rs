@@ -7,7 +7,7 @@ use std::time::Duration;
 use afterimage_disk::disk::{
     CrashPoint, CrashTrigger, FailTrigger, FaultKind, OpKind, OpRecord, Pattern, SimFs,
 };
-use afterimage_disk::rng::SimRng;
+use afterimage_disk::rng::{SimRng, hash};
 
 use super::log::Log;
 use super::{Crash, DiskConfig, Stats};
@@ -114,36 +114,45 @@ impl Faults {
         }
     }
 
-    /// Draws at most one fault for the operation that comes next.
+    /// Draws at most one fault for the operation that comes next, from that operation's own `seed`.
+    /// It is armed if `is_allowed` agrees.
     pub fn draw(
         &mut self,
         fs: &SimFs,
         kind: OpKind,
         config: &DiskConfig,
-        rng: &mut SimRng,
+        seed: u64,
         now: Duration,
+        mut is_allowed: impl FnMut() -> bool,
     ) {
         let rates = &config.rates;
+        let mut hits = |index, rate| chance(hash(&[seed, index]), rate) && is_allowed();
+        let rng = || SimRng::new(seed, "fault");
         // A `SimFs` holds one crash point, and the test's has priority.
         let may_crash = kind.mutates() && self.armed_crash.is_none();
         let needs_space = matches!(kind, OpKind::Write | OpKind::Allocate);
         let may_fill = needs_space && self.space == Space::Unlimited;
-        if may_crash && chance(rng, rates.power_cuts) {
-            self.crash_next(fs, Crash::PowerCut, *rng.pick(&CrashPoint::ALL));
-        } else if may_crash && chance(rng, rates.process_crashes) {
+        if may_crash && hits(0, rates.power_cuts) {
+            self.crash_next(fs, Crash::PowerCut, *rng().pick(&CrashPoint::ALL));
+        } else if may_crash && hits(1, rates.process_crashes) {
             // Not `Mid`: that writes any subset of the sectors, which a dying process does not.
-            let point = *rng.pick(&[CrashPoint::Before, CrashPoint::After]);
+            let point = *rng().pick(&[CrashPoint::Before, CrashPoint::After]);
             self.crash_next(fs, Crash::Process, point);
-        } else if is_sync(kind) && chance(rng, rates.sync_errors) {
-            let fault = *rng.pick(&[FaultKind::Eio, FaultKind::Enospc]);
+        } else if is_sync(kind) && hits(2, rates.sync_errors) {
+            let fault = *rng().pick(&[FaultKind::Eio, FaultKind::Enospc]);
             self.fail_next(fs, fault, SYNC_ERRORS);
-        } else if !is_sync(kind) && chance(rng, rates.io_errors) {
-            let fault = *rng.pick(&[FaultKind::Eio, FaultKind::EioDone]);
+        } else if !is_sync(kind) && hits(3, rates.io_errors) {
+            let fault = *rng().pick(&[FaultKind::Eio, FaultKind::EioDone]);
             self.fail_next(fs, fault, IO_ERRORS);
-        } else if may_fill && chance(rng, rates.full_disk) {
-            fs.limit_space(Some(*rng.pick(&[0, 0, 512, 4096])));
-            self.space = Space::FullUntil(now.saturating_add(duration(rng, &config.outage)));
+        } else if may_fill && hits(4, rates.full_disk) {
+            fs.limit_space(Some(*rng().pick(&[0, 0, 512, 4096])));
+            self.space = Space::FullUntil(now.saturating_add(outage(seed, config)));
         }
+    }
+
+    /// Whether a fault of the current operation would be one of the seed's.
+    pub fn is_drawn(&self) -> bool {
+        self.drawn.is_some() || matches!(self.space, Space::FullUntil(_))
     }
 
     fn crash_next(&mut self, fs: &SimFs, crash: Crash, point: CrashPoint) {
@@ -236,9 +245,14 @@ pub(super) fn is_sync(kind: OpKind) -> bool {
     matches!(kind, OpKind::Sync | OpKind::SyncDir)
 }
 
-fn chance(rng: &mut SimRng, probability: f64) -> bool {
+fn chance(draw: u64, probability: f64) -> bool {
     const STEPS: u64 = 1 << 53;
-    probability > 0.0 && (rng.below(STEPS) as f64) < probability * STEPS as f64
+    ((draw % STEPS) as f64) < probability * STEPS as f64
+}
+
+/// How long the fault lasts that was drawn from this seed.
+pub(super) fn outage(seed: u64, config: &DiskConfig) -> Duration {
+    duration(&mut SimRng::new(seed, "outage"), &config.outage)
 }
 
 pub(super) fn duration(rng: &mut SimRng, range: &RangeInclusive<Duration>) -> Duration {

@@ -1,24 +1,40 @@
 //! The disk of one node, and the life cycle of the processes that run on it.
 
+use std::collections::BTreeMap;
+use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use afterimage_disk::disk::{CrashReport, FailedSync, Fates, OpKind, OpOutcome, Profile, SimFs};
-use afterimage_disk::rng::SimRng;
+use afterimage_disk::disk::{CrashReport, FailedSync, OpId, OpKind, OpOutcome, Profile, SimFs};
+use afterimage_disk::rng::{SimRng, hash};
 use madsim::runtime::Handle;
 use madsim::task::{JoinHandle, NodeId};
 use madsim::time::TimeHandle;
 use tokio::sync::Notify;
 
-use super::faults::{Faults, Fired, Rates, duration, is_sync};
-use super::log::Log;
+use super::faults::{Faults, Fired, Rates, is_sync, outage};
+use super::log::{Log, Site};
+use super::plan::Choice;
 use super::process::Process;
-use super::{Crash, DiskConfig, Disks, Stats, lock};
+use super::{Crash, DiskConfig, Disks, Stats, cut, lock};
+
+/// Why a process ends.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum End {
+    Kill,
+    /// A `restart` without a `kill`.
+    Restart,
+    Panic,
+    /// The future of madsim's `init` has returned.
+    Exit,
+}
 
 pub(super) struct Machine {
     pub node: NodeId,
     supervisor: NodeId,
-    time: TimeHandle,
+    /// Of the faults and the losses.
+    seed: u64,
+    pub time: TimeHandle,
     /// Locked after `state`.
     log: Arc<Mutex<Log>>,
     state: Mutex<State>,
@@ -46,12 +62,25 @@ pub(super) struct State {
     process: Option<Process>,
     /// The number of processes so far, which is also the number of the latest.
     boots: u64,
+    /// The number of processes before the last power cut.
+    boots_before_cut: u64,
+    /// Who called each operation since the last power cut, by process and number.
+    sites: BTreeMap<(u64, u64), Site>,
+    /// The operations so far. A fault is tied to the count of one kind, so that it stays on that
+    /// kind when shrinking changes what comes before.
+    counts: BTreeMap<OpKind, u64>,
+    /// The number of power cuts that no fault or step gave a name.
+    kills: u64,
+    /// The name of the random crash that is under way.
+    next_cut: Option<String>,
     /// Overrides `config.on_kill` for the kill that is under way.
     next_kill: Option<Crash>,
     /// The task that restarts the node after a random crash.
     restart: Option<JoinHandle<()>>,
     /// Whether the latest crash point fired in a destructor, during a panic.
     pub crashed_while_panicking: bool,
+    /// When it fired.
+    crashed_at: Option<Duration>,
 }
 
 impl Machine {
@@ -63,6 +92,7 @@ impl Machine {
         let mut rng = SimRng::new(disks.seed, &format!("disk of node {node}"));
         let random_profile = *rng.pick(&Profile::ALL);
         let profile = config.profile.unwrap_or(random_profile);
+        let seed = rng.next_u64();
         let state = State {
             fs: empty_disk(&mut rng, profile),
             profile,
@@ -76,13 +106,20 @@ impl Machine {
             is_powered: false,
             process: None,
             boots: 0,
+            boots_before_cut: 0,
+            sites: BTreeMap::new(),
+            counts: BTreeMap::new(),
+            kills: 0,
+            next_cut: None,
             next_kill: None,
             restart: None,
             crashed_while_panicking: false,
+            crashed_at: None,
         };
         Machine {
             node,
             supervisor,
+            seed,
             time,
             log: disks.log.clone(),
             state: Mutex::new(state),
@@ -141,9 +178,9 @@ impl Machine {
     /// may run them while it holds the lock that this needs.
     pub fn notice_restart(&self) {
         let process = self.state().process.clone();
-        // madsim does not count the supervisor's tasks, and never restarts it.
+        // madsim never restarts the supervisor.
         if !self.is_supervisor() && process.is_some_and(|process| process.is_replaced()) {
-            self.on_kill();
+            self.end_process(End::Restart);
         }
     }
 
@@ -167,7 +204,7 @@ impl Machine {
     }
 
     /// Ends the process. Its destructors run later, and find their files fenced.
-    pub fn on_kill(&self) {
+    pub fn end_process(&self, end: End) {
         let state = &mut *self.state();
         // Whoever kills the node now decides when it comes back.
         if let Some(restart) = state.restart.take() {
@@ -175,29 +212,62 @@ impl Machine {
         }
         let was_running = state.process.take().is_some();
         let (now, mut log) = (self.time.elapsed(), lock(&self.log));
-        let mut crash = state.next_kill.take().unwrap_or(state.config.on_kill);
+        let name = state.next_cut.take().or_else(|| {
+            // When a restart is noticed depends on who looks at the disk, which must change nothing.
+            let step = log.current_step(now).filter(|_| end == End::Kill)?;
+            Some(format!("n{}.at.{step}", self.node))
+        });
+        let mut crash = state.next_kill.take().unwrap_or(match end {
+            End::Kill | End::Restart => state.config.on_kill,
+            End::Panic | End::Exit => Crash::Process,
+        });
         // Only a reboot ends an aborted journal. Without one, a random sync error would be for ever.
         if state.profile.failed_sync() == FailedSync::AbortsJournal && state.fs.is_read_only() {
             crash = Crash::PowerCut;
         }
         match crash {
-            Crash::PowerCut if state.is_powered => {
-                let report = state.fs.power_cut(&Fates::Random(state.rng.next_u64()));
-                state.is_powered = false;
-                state.stats.power_cuts += 1;
-                state.stats.lost_changes += report.lost as u64;
-                state.stats.torn_files += report.torn.len() as u64;
-                log.power_cut(now, self.node, &report);
-                state.power_cuts.push(report);
-            }
+            Crash::PowerCut if state.is_powered => self.cut_power(state, name, &mut log),
             Crash::Process if was_running => {
                 state.fs.kill();
-                state.stats.process_crashes += 1;
-                log.event(now, self.node, "process crash: the page cache survives");
+                state.stats.process_crashes += u64::from(end != End::Exit);
+                let what = match end {
+                    End::Kill | End::Restart => "process crash",
+                    End::Panic => "panic",
+                    End::Exit => "exit",
+                };
+                log.event(now, self.node, &format!("{what}: the page cache survives"));
             }
             Crash::PowerCut | Crash::Process => {}
         }
         log.mix(state.fs.image_hash());
+    }
+
+    /// The cut's name decides what it loses. It is named after its cause, so that it stays the same
+    /// when earlier cuts are left out.
+    fn cut_power(&self, state: &mut State, name: Option<String>, log: &mut Log) {
+        let (now, node) = (self.time.elapsed(), self.node);
+        let name = name.unwrap_or_else(|| {
+            state.kills += 1;
+            format!("n{node}.kill.{}", state.kills)
+        });
+        let report = cut::power_cut(&state.fs, self.seed, &name, &log.plan);
+        state.is_powered = false;
+        state.stats.power_cuts += 1;
+        state.stats.lost_changes += report.lost as u64;
+        state.stats.torn_files += report.torn.len() as u64;
+        let sites = mem::take(&mut state.sites);
+        let earlier = mem::replace(&mut state.boots_before_cut, state.boots);
+        log.power_cut(now, node, &name, &report, |op: OpId| {
+            let process = match op.boot {
+                0 => state.boots,
+                boot => earlier + u64::from(boot),
+            };
+            sites
+                .get(&(process, op.n.into()))
+                .cloned()
+                .unwrap_or_default()
+        });
+        state.power_cuts.push(report);
     }
 
     /// Carries out an operation of the process with this number. If a crash point fires in it, the
@@ -209,9 +279,15 @@ impl Machine {
             // The disk refuses it, and no fault is wasted on it.
             return operation();
         }
+        let count = state.counts.entry(kind).or_default();
+        *count += 1;
+        let count = *count;
+        let name = || format!("n{}.{kind}.{count}", self.node);
+        let seed = hash(&[self.seed, kind as u64, count]);
+        let is_allowed = || lock(&self.log).take(Choice::Fault(name()));
         let State { fs, faults, .. } = state;
         faults.expire(fs, now);
-        faults.draw(fs, kind, &state.config, &mut state.rng, now);
+        faults.draw(fs, kind, &state.config, seed, now, is_allowed);
         let result = operation();
         let fired = self.record(state, now);
         let on_kill = state.config.on_kill;
@@ -223,8 +299,9 @@ impl Machine {
                 self.crash_disarmed.notify_waiters();
             }
             Some(Fired::Drawn(crash)) => {
+                self.state().next_cut = Some(name());
                 self.kill(crash);
-                self.restart_later();
+                self.restart_later(seed);
             }
         }
         result
@@ -240,20 +317,31 @@ impl Machine {
                 }
                 OpOutcome::Crash(_) => {
                     state.stats.crash_points += 1;
+                    state.crashed_at = Some(now);
                     state.crashed_while_panicking = std::thread::panicking();
                 }
                 OpOutcome::Ok | OpOutcome::Refused(_) => {}
             }
             state.stats.operations += 1;
             state.stats.syncs += u64::from(is_sync(op.kind));
-            log.operation(now, self.node, &op);
+            if log.stacks.is_some() && op.kind.mutates() {
+                state.sites.insert((state.boots, op.n), log.site());
+            }
+            log.operation(now, self.node, &op, state.faults.is_drawn());
         }
         state.faults.finish(&state.fs, log)
     }
 
-    fn restart_later(&self) {
+    /// Whether the task that has just panicked met a crash point first, in the same poll. A real
+    /// process would not have lived to see that operation's error.
+    pub fn excuses_panic(&self) -> bool {
+        let mut state = self.state();
+        state.crashed_at.take() == Some(self.time.elapsed()) && !state.crashed_while_panicking
+    }
+
+    fn restart_later(&self, seed: u64) {
         let state = &mut *self.state();
-        let (node, outage) = (self.node, duration(&mut state.rng, &state.config.outage));
+        let (node, outage) = (self.node, outage(seed, &state.config));
         let supervisor = Handle::current().get_node(self.supervisor);
         let restart = supervisor.expect("it is never removed").spawn(async move {
             madsim::time::sleep(outage).await;
@@ -290,7 +378,7 @@ impl Machine {
 }
 
 impl State {
-    fn is_current(&self, process: u64) -> bool {
+    pub fn is_current(&self, process: u64) -> bool {
         self.process.is_some() && self.boots == process
     }
 }

@@ -1,17 +1,23 @@
 //! The simulation. `runner` starts a madsim runtime for each seed, and plugs [`Disks`] into it.
 //! Each node has a `machine`: its disk and the `process` that runs on it. `call` gives operations
 //! their simulated time, `faults` injects failures, and `log` records what happened.
+//! `shrink` reduces the `plan` of a failing seed, and `explain` describes what is left.
 
 pub(crate) mod call;
 mod config;
+mod cut;
 mod damage;
+mod explain;
 mod faults;
 mod log;
 mod machine;
 mod node_disk;
+mod plan;
 mod process;
+mod replay;
 mod report;
 mod runner;
+mod shrink;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -26,11 +32,12 @@ pub use call::{blocking, compute, disk, spend};
 pub use config::{Crash, DiskConfig};
 pub use damage::DiskCopy;
 pub use node_disk::{NodeDisk, stop_faults};
-pub use report::{Error, Failure, Report, Stats};
+pub use plan::step;
+pub use report::{Cause, Error, Failure, Report, Shrunk, Stats};
 pub use runner::{Test, test};
 
 use log::Log;
-use machine::Machine;
+use machine::{End, Machine};
 
 thread_local! {
     /// madsim's own `simulator()` panics without saying what is missing, so the disks are here.
@@ -103,8 +110,15 @@ impl Simulator for Plugin {
 
     /// madsim calls this in `kill`, but not in `restart`: see [`Machine::notice_restart`].
     fn reset_node(&self, node: NodeId) {
-        self.disks.machine(node).on_kill();
+        // Outside a task, only the executor kills: for `restart_on_panic`.
+        let end = current_node().map_or(End::Panic, |_| End::Kill);
+        self.disks.machine(node).end_process(end);
     }
+}
+
+/// The node of the running task. madsim tells that there is none only by a panic.
+fn current_node() -> Option<NodeId> {
+    afterimage_disk::panics::caught(madsim::plugin::node).ok()
 }
 
 /// Ignores poisoning: the run that panicked still needs its report.

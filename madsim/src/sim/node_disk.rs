@@ -119,11 +119,13 @@ impl NodeDisk {
     /// hangs may have taken effect. Work in [`blocking`](super::blocking) hangs at its end.
     pub fn hang(&self) {
         self.0.state().faults.is_hung = true;
+        self.0.note("the disk hangs");
     }
 
     /// Ends a [hang](NodeDisk::hang), also for the operations that wait.
     pub fn thaw(&self) {
         self.0.state().faults.is_hung = false;
+        self.0.note("the disk thaws");
         self.0.thawed.notify_waiters();
     }
 

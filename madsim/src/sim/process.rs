@@ -11,7 +11,8 @@ use afterimage_disk::std_fs;
 use afterimage_fs::{File, Fs, Lock, SyncMode};
 use madsim::runtime::{Handle, NodeHandle};
 
-use super::machine::Machine;
+use super::current_node;
+use super::machine::{End, Machine};
 
 #[derive(Clone)]
 pub(super) struct Process {
@@ -25,6 +26,13 @@ pub(super) struct Process {
 impl Process {
     pub fn start(machine: Arc<Machine>, number: u64, inner: Arc<dyn Fs>) -> Self {
         let node = Handle::current().get_node(machine.node);
+        if !machine.is_supervisor() {
+            let watch = ExitWatch(machine.clone(), number);
+            madsim::task::spawn(async move {
+                let _watch = watch;
+                std::future::pending::<()>().await;
+            });
+        }
         let fs: Arc<dyn Fs> = Arc::new(Observed {
             machine,
             process: number,
@@ -37,13 +45,37 @@ impl Process {
         }
     }
 
-    /// Whether the node was restarted since this process began. madsim has no call for that, but
-    /// it counts a new task only if it belongs to the latest run of its node.
+    /// Whether the node was restarted since this process began.
     pub fn is_replaced(&self) -> bool {
-        let metrics = Handle::current().metrics();
-        let before = metrics.num_tasks();
-        self.node.spawn(async {});
-        metrics.num_tasks() == before
+        let latest = Handle::current().get_node(self.node.id());
+        latest.is_none_or(|latest| addresses(&latest) != addresses(&self.node))
+    }
+}
+
+/// What tells two runs of a node apart. madsim can't compare handles, and its only other evidence
+/// is to spawn a task and count them all, which changes the schedule.
+#[allow(unsafe_code)]
+fn addresses(node: &NodeHandle) -> [*const (); 2] {
+    const { assert!(size_of::<NodeHandle>() == size_of::<[*const (); 2]>()) };
+    // SAFETY: a handle is two `Arc`s, of the task queue and of the node's run, so all its bytes are
+    // initialized. The pointers are only compared.
+    unsafe { std::mem::transmute_copy(node) }
+}
+
+/// Dropped with the tasks of the process with this number. madsim tells no plugin of an exit.
+struct ExitWatch(Arc<Machine>, u64);
+
+impl Drop for ExitWatch {
+    fn drop(&mut self) {
+        let ExitWatch(machine, process) = self;
+        let is_running = || machine.state().is_current(*process);
+        // A paused task is dropped by its killer, who holds the lock that `notice_restart` needs.
+        if is_running() && current_node() == Some(machine.node) {
+            machine.notice_restart();
+            if is_running() {
+                machine.end_process(End::Exit);
+            }
+        }
     }
 }
 

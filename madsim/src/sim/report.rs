@@ -2,8 +2,10 @@
 
 use std::fmt;
 
-/// How many events a failure shows. A replay prints all of them.
-const EVENTS_SHOWN: usize = 10;
+use afterimage_disk::lines::safe_for_logs;
+
+/// How many events a failure shows, besides those that shrinking left. A replay prints all of them.
+pub(super) const EVENTS_SHOWN: usize = 10;
 
 /// Counts of what happened to one disk, or to all disks of a test.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -19,7 +21,7 @@ pub struct Stats {
     pub lost_changes: u64,
     /// Files of which a power cut kept some unsynced data and lost some.
     pub torn_files: u64,
-    /// Kills that left the page cache intact.
+    /// Kills and panics that left the page cache intact.
     pub process_crashes: u64,
     /// How many of the power cuts and process crashes came at a crash point, armed or random.
     pub crash_points: u64,
@@ -101,23 +103,90 @@ pub struct Failure {
     pub events: Vec<String>,
     /// The sums over the nodes of this run.
     pub stats: Stats,
+    /// The same failure with fewer faults. `None` if shrinking is off, or if `is_flaky`.
+    pub shrunk: Option<Shrunk>,
+    /// Whether a second run with the same faults ended in another way.
+    pub is_flaky: bool,
+    /// The shell command that replays it, shrunk if it was.
+    pub replay: String,
+}
+
+/// A failing run from which faults, [steps](super::step) and losses were left out.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Shrunk {
+    /// The location and message of its panic.
+    pub message: String,
+    /// How many random faults, steps and power cuts with losses remain.
+    pub faults: usize,
+    /// How many there were.
+    pub faults_before: usize,
+    /// Whether each that remains was left out once more, and the failure went with it.
+    pub is_minimal: bool,
+    /// The lines of the report: what happened, in order.
+    pub events: Vec<String>,
+    /// The lost operations that matter.
+    pub causes: Vec<Cause>,
+}
+
+/// An operation that a power cut lost. The run was repeated with this one kept, and passed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Cause {
+    /// Its rows in the report of the power cut.
+    pub lost: String,
+    /// Its caller, as `src/store.rs:34 in save`. `None` in a build without line tables.
+    pub place: Option<String>,
+}
+
+impl Shrunk {
+    fn lines(&self) -> Vec<String> {
+        let (left, all) = (self.faults, self.faults_before);
+        let mut lines = Vec::new();
+        if self.is_minimal && left < all {
+            lines.push(format!("faults: shrunk from {all} to {left}"));
+        } else if left < all {
+            lines.push(format!(
+                "faults: shrunk from {all} to {left}, as far as `Test::shrink_runs` allows"
+            ));
+        }
+        lines.extend_from_slice(&self.events);
+        if !self.causes.is_empty() {
+            lines.push(
+                "=> marks a cause: the run passes if the power cut keeps that operation".into(),
+            );
+        }
+        lines
+    }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "seed {} failed: {}", self.seed, self.message)?;
-        let omitted = self.events.len().saturating_sub(EVENTS_SHOWN);
+        let message = self
+            .shrunk
+            .as_ref()
+            .map_or(&self.message, |shrunk| &shrunk.message);
+        let mut lines = vec![format!("seed {} failed: {message}", self.seed)];
         if self.events.is_empty() {
-            writeln!(f, "no crash or disk fault came before it")?;
-        } else if omitted > 0 {
+            lines.push("no crash or disk fault came before it".into());
+        } else if let Some(shrunk) = &self.shrunk {
+            lines.extend(shrunk.lines());
+        } else {
             let all = self.events.len();
-            writeln!(f, "the last {EVENTS_SHOWN} of {all} crashes and faults:")?;
+            if all > EVENTS_SHOWN {
+                lines.push(format!(
+                    "the last {EVENTS_SHOWN} of {all} crashes and faults:"
+                ));
+            }
+            lines.extend_from_slice(&self.events[all.saturating_sub(EVENTS_SHOWN)..]);
         }
-        for event in &self.events[omitted..] {
-            writeln!(f, "{event}")?;
+        if self.is_flaky {
+            lines.push(
+                "not deterministic: a second run with the same faults ended in another way".into(),
+            );
         }
-        let seed = self.seed;
-        write!(f, "replay it with MADSIM_TEST_SEED={seed}")
+        lines.push(format!("replay: {}", self.replay));
+        f.write_str(&safe_for_logs(&lines.join("\n")))
     }
 }
 
@@ -129,15 +198,11 @@ pub enum Error {
     #[error("{0}")]
     Failed(Box<Failure>),
     /// No seed used a simulated disk.
-    #[error(
-        "vacuous: no seed used a simulated disk; does the service import \
-         `afterimage_madsim::fs` instead of `tokio::fs`?"
-    )]
+    #[error("vacuous: no seed used a simulated disk")]
     DiskUnused,
     /// These faults were armed or given a probability, and fired in no seed.
     #[error(
-        "vacuous: in no seed did these fire: {}; check the patterns, run more seeds, or call \
-         `Test::allow_unfired_faults`",
+        "vacuous: in no seed did these fire: {} (`Test::allow_unfired_faults` accepts that)",
         .0.join(", ")
     )]
     Unfired(Vec<String>),

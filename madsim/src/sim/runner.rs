@@ -1,7 +1,9 @@
 //! Runs a test on many seeds. `#[madsim::test]` can't be used, because it builds its own runtime
 //! and offers no way to add a plugin to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::task::Poll;
 use std::time::Duration;
 use std::{env, mem, thread};
 
@@ -9,8 +11,13 @@ use afterimage_disk::panics::caught;
 use afterimage_disk::{parallel, rng};
 use madsim::runtime::{Builder, Runtime};
 
+use super::explain::explain;
 use super::log::Log;
-use super::{CURRENT, DiskConfig, Disks, Error, Failure, Plugin, Report, Stats, lock};
+use super::plan::{Choice, Plan};
+use super::shrink::{Shrinker, fails_alike};
+use super::{
+    CURRENT, DiskConfig, Disks, Error, Failure, Plugin, Report, Shrunk, Stats, lock, replay,
+};
 
 /// Runs `body` under madsim on 100 seeds, with a simulated disk for each node. Short for
 /// `Test::new().run(body)`.
@@ -25,6 +32,7 @@ pub fn test<F: Future<Output = ()>>(body: impl Fn() -> F + Sync) -> Report {
 /// | Variable | Effect |
 /// |---|---|
 /// | `MADSIM_TEST_SEED` | Replays this seed, and prints every operation and what each power cut lost |
+/// | `AFTERIMAGE_FAULTS` | With `MADSIM_TEST_SEED`: only these faults, as a failure lists them |
 /// | `MADSIM_TEST_NUM` | The number of seeds; with `MADSIM_TEST_SEED`, from that one on |
 /// | `MADSIM_TEST_JOBS` | How many seeds run at once; the result does not depend on it |
 /// | `MADSIM_TEST_CHECK_DETERMINISM` | [`Test::check_determinism`] |
@@ -41,6 +49,7 @@ pub struct Test {
     disks: DiskConfig,
     madsim: madsim::Config,
     time_limit: Duration,
+    shrink_runs: u32,
     checks_determinism: bool,
     allows_unfired_faults: bool,
 }
@@ -53,6 +62,7 @@ impl Default for Test {
             disks: DiskConfig::default(),
             madsim: madsim::Config::default(),
             time_limit: Duration::from_secs(3600),
+            shrink_runs: 400,
             checks_determinism: false,
             allows_unfired_faults: false,
         }
@@ -92,6 +102,13 @@ impl Test {
     /// Fails a seed that takes more simulated time than this. Default: one hour.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.time_limit = limit;
+        self
+    }
+
+    /// How often a failing seed may be run again to shrink it. Default: 400. With 0, a failure is
+    /// neither shrunk nor explained. A run that reached the time limit gets a twentieth of these.
+    pub fn shrink_runs(mut self, runs: u32) -> Self {
+        self.shrink_runs = runs;
         self
     }
 
@@ -135,6 +152,27 @@ impl Test {
         let settings = self.settings();
         // A replay of one seed out of many need not meet every fault.
         let is_replay = is_set("MADSIM_TEST_SEED") && settings.count == 1;
+        let replayed = replay::plan(is_replay);
+        let plan = replayed.clone().unwrap_or_default();
+        let limit = settings.time_limit.unwrap_or(self.time_limit);
+        // A fresh thread for each run: std draws the keys of its hash maps once per thread.
+        let run_once = |seed, log, limit| {
+            let work = || self.simulate(&settings, seed, log, limit, &body);
+            let joined = thread::scope(|scope| scope.spawn(work).join());
+            joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        };
+        let run_seed = |seed| {
+            let mut log = Log::new(plan.clone());
+            log.is_verbose = is_replay;
+            let run = run_once(seed, log, limit);
+            if settings.check && run.panic.is_none() {
+                let again = run_once(seed, Log::new(plan.clone()), limit);
+                if again.panic.is_some() || again.log.digest() != run.log.digest() {
+                    return Err(Error::Nondeterministic(seed));
+                }
+            }
+            Ok((seed, run))
+        };
         let mut report = Report {
             seeds: settings.count,
             stats: Stats::default(),
@@ -148,9 +186,18 @@ impl Test {
             if batch.is_empty() {
                 break;
             }
-            let run_seed = |seed| self.run_seed(&settings, seed, is_replay, &body);
             for run in parallel::map(jobs, batch, run_seed) {
-                let run = run?;
+                let (seed, run) = run?;
+                if run.panic.is_some() {
+                    let again = |log, limit| run_once(seed, log, limit);
+                    let shrink_runs = match replayed {
+                        Some(_) => 0,
+                        None if run.elapsed >= limit => self.shrink_runs / 20,
+                        None => self.shrink_runs,
+                    };
+                    let failure = self.failure(seed, run, shrink_runs, limit, &again);
+                    return Err(Error::Failed(Box::new(failure)));
+                }
                 report.stats = report.stats.plus(run.stats);
                 report.digest = rng::hash(&[report.digest, run.log.digest()]);
                 for (fault, has_fired) in run.log.expected {
@@ -191,35 +238,54 @@ impl Test {
         settings
     }
 
-    fn run_seed<F: Future<Output = ()>>(
+    /// `again` runs the same seed, with a limit of simulated time.
+    fn failure(
         &self,
-        settings: &Builder,
         seed: u64,
-        is_verbose: bool,
-        body: &(impl Fn() -> F + Sync),
-    ) -> Result<Run, Error> {
-        // A fresh thread for each run: std draws the keys of its hash maps once per thread.
-        let run_once = |log| {
-            let work = || self.simulate(settings, seed, log, body);
-            let joined = thread::scope(|scope| scope.spawn(work).join());
-            joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        run: Run,
+        shrink_runs: u32,
+        limit: Duration,
+        again: &dyn Fn(Log, Duration) -> Run,
+    ) -> Failure {
+        let mut failure = Failure {
+            seed,
+            message: run.panic.clone().unwrap_or_default(),
+            events: run.log.events.iter().map(ToString::to_string).collect(),
+            stats: run.stats,
+            shrunk: None,
+            is_flaky: false,
+            replay: replay::command(seed, &run.log.plan),
         };
-        let run = run_once(Log::new(is_verbose));
-        if let Some(message) = run.panic {
-            return Err(Error::Failed(Box::new(Failure {
-                seed,
-                message,
-                events: run.log.events,
-                stats: run.stats,
-            })));
+        if self.shrink_runs == 0 {
+            return failure;
         }
-        if settings.check {
-            let again = run_once(Log::default());
-            if again.panic.is_some() || again.log.digest() != run.log.digest() {
-                return Err(Error::Nondeterministic(seed));
+        // Without a fault that the test waits for, a run would last until the time limit.
+        let patience = limit.min(run.elapsed.saturating_mul(2) + Duration::from_secs(10));
+        let faults_before = run.faults();
+        let mut shrinker = Shrinker {
+            run: &|log| again(log, patience),
+            runs_left: shrink_runs,
+            best: run,
+        };
+        let is_minimal = shrink_runs > 0 && shrinker.shrink();
+        let mut best = shrinker.best;
+        // The plan may name faults that the run never came to.
+        let exact = again(Log::new(Plan::only(&best.log.taken)), limit);
+        if fails_alike(&exact, &best) {
+            best = exact;
+        }
+        match explain(&best, &|log| again(log, limit)) {
+            Some(shrunk) => {
+                failure.replay = replay::command(seed, &best.log.plan);
+                failure.shrunk = Some(Shrunk {
+                    faults_before,
+                    is_minimal,
+                    ..shrunk
+                });
             }
+            None => failure.is_flaky = true,
         }
-        Ok(run)
+        failure
     }
 
     fn simulate<F: Future<Output = ()>>(
@@ -227,23 +293,18 @@ impl Test {
         settings: &Builder,
         seed: u64,
         log: Log,
+        limit: Duration,
         body: &impl Fn() -> F,
     ) -> Run {
         let mut runtime = Runtime::with_seed_and_config(seed, settings.config.clone());
-        runtime.set_time_limit(settings.time_limit.unwrap_or(self.time_limit));
+        runtime.set_time_limit(limit);
         runtime.set_allow_system_thread(settings.allow_system_thread);
         let disks = Disks::install(seed, self.disks.clone(), log);
         runtime.add_simulator::<Plugin>();
-        let mut result = caught(|| {
-            runtime.block_on(async {
-                body().await;
-                // The scheduler draws from the same generator, so this covers the schedule too.
-                let draw = madsim::rand::random::<u64>();
-                lock(&disks.log).mix(draw);
-            });
-        });
+        let mut result = drive(&runtime, &disks, async { body().await });
 
         let machines = disks.machines();
+        let elapsed = machines[0].time.elapsed();
         let closed = machines.iter().map(|machine| machine.close());
         let stats = closed.fold(Stats::default(), Stats::plus);
         let log = mem::take(&mut *lock(&disks.log));
@@ -262,15 +323,64 @@ impl Test {
             panic: result.err(),
             stats,
             log,
+            elapsed,
         }
     }
 }
 
-/// The outcome of one seed.
-struct Run {
-    panic: Option<String>,
+/// Runs the test's future to its end, or to the first panic that counts.
+fn drive(runtime: &Runtime, disks: &Disks, body: impl Future<Output = ()>) -> Result<(), String> {
+    let mut body = Box::pin(body);
+    let mut ended = None;
+    loop {
+        // Its panic is kept from madsim, which would print a line for each run of shrinking.
+        let main = poll_fn(|context| {
+            if ended.is_none() {
+                ended = Some(match caught(|| body.as_mut().poll(context)) {
+                    Ok(Poll::Pending) => return Poll::Pending,
+                    // The scheduler draws from the same generator, so this covers the schedule.
+                    Ok(Poll::Ready(())) => Ok(madsim::rand::random::<u64>()),
+                    Err(panic) => Err(panic),
+                });
+            }
+            Poll::Ready(())
+        });
+        let of_nodes = caught(|| runtime.block_on(main));
+        if of_nodes.is_err()
+            && disks
+                .machines()
+                .iter()
+                .any(|machine| machine.excuses_panic())
+        {
+            continue;
+        }
+        let Some(own) = ended else {
+            // Its destructors may need the runtime's context.
+            mem::forget(body);
+            return of_nodes;
+        };
+        lock(&disks.log).mix(own?);
+        return of_nodes;
+    }
+}
+
+/// The outcome of one run of a seed.
+pub(super) struct Run {
+    pub panic: Option<String>,
     stats: Stats,
-    log: Log,
+    pub log: Log,
+    elapsed: Duration,
+}
+
+impl Run {
+    /// The number of random faults, steps and power cuts with losses. A random cut counts once.
+    pub fn faults(&self) -> usize {
+        let names = self.log.taken.iter().map(|choice| match choice {
+            Choice::Fault(name) => name,
+            Choice::Losses { cut } | Choice::Loss { cut, .. } => cut,
+        });
+        names.collect::<BTreeSet<_>>().len()
+    }
 }
 
 fn is_set(variable: &str) -> bool {

@@ -277,3 +277,45 @@ fn a_random_crash_ends_in_a_restart_unless_the_test_takes_over() {
         fs::write("file", "").await.unwrap();
     });
 }
+
+#[test]
+fn looking_at_a_disk_changes_nothing() {
+    let digest = |looks: bool| {
+        let report = Test::new().seeds(20).run(|| async {
+            let node = Node::new();
+            let look = || looks.then(|| node.disk.files());
+            for name in ["a", "b", "c"] {
+                node.run(fs::write(name, name)).await.unwrap();
+                look();
+                node.restart();
+                look();
+            }
+        });
+        report.digest
+    };
+    assert_eq!(digest(true), digest(false));
+}
+
+#[test]
+fn a_task_that_panics_over_its_own_crash_is_excused_and_the_test_goes_on() {
+    let failure = failure(Test::new().try_run(|| async {
+        let node = Node::new();
+        node.disk.crash_at(CrashPoint::Before, "create");
+        for path in ["file", "missing/file"] {
+            node.spawn(async move { disk().await.create_new(Path::new(path)).unwrap() });
+            sleep(Duration::from_secs(1)).await;
+            node.restart();
+        }
+    }));
+    assert!(failure.message.contains("NotFound"), "{failure}");
+}
+
+#[test]
+fn who_waits_for_an_excused_task_learns_that_it_is_gone() {
+    Test::new().seeds(10).run(|| async {
+        let node = Node::new();
+        node.disk.crash_at(CrashPoint::Before, "create");
+        let task = node.spawn(async { disk().await.create_new(Path::new("file")).unwrap() });
+        assert!(task.await.is_err());
+    });
+}

@@ -9,6 +9,7 @@ mod same_as_tokio;
 mod seeded_bugs;
 #[path = "../service/mod.rs"]
 mod service;
+mod shrinking;
 
 use afterimage_madsim::{Error, Failure, NodeDisk, Report};
 use madsim::runtime::Handle;

@@ -65,15 +65,22 @@ fn another_process_gives_the_same_result_with_any_number_of_jobs() {
 fn a_seed_replays_its_failure_and_prints_what_each_power_cut_lost() {
     let bug = Some(Bug::IgnoredSyncError);
     let disks = DiskConfig::faulty().random_profile();
-    let failure = failure(Test::new().disks(disks).try_run(|| scenario(bug)));
+    let failure = failure(
+        Test::new()
+            .first_seed(1)
+            .disks(disks)
+            .try_run(|| scenario(bug)),
+    );
     assert!(failure.seed > 0, "seed 0 would fail without the variable");
     assert!(failure.stats.lost_changes > 0, "{failure}");
     let seed = failure.seed.to_string();
     let hint = format!("MADSIM_TEST_SEED={seed}");
-    assert!(failure.to_string().ends_with(&hint));
+    assert!(failure.replay.starts_with(&hint));
 
     let (verdict, trace) = run_child(&[("SEEDED_BUG", "1"), ("MADSIM_TEST_SEED", &seed)]);
-    assert!(verdict.contains(&format!("{failure:?}")), "{verdict}");
+    let this_test = std::thread::current();
+    let expected = format!("{failure:?}").replace(this_test.name().unwrap(), "runner::child");
+    assert!(verdict.contains(&expected), "{verdict}");
     for event in &failure.events {
         assert!(trace.contains(event), "{event} is not in\n{trace}");
     }
@@ -85,6 +92,47 @@ fn a_seed_replays_its_failure_and_prints_what_each_power_cut_lost() {
         operations.count() as u64,
         failure.stats.operations + crashes
     );
+}
+
+#[test]
+fn the_printed_command_replays_the_shrunk_run() {
+    let test = Test::new().disks(DiskConfig::faulty().random_profile());
+    let failure = failure(test.try_run(|| scenario(Some(Bug::IgnoredSyncError))));
+    let name = "-- --exact runner::the_printed_command_replays_the_shrunk_run";
+    assert!(failure.to_string().ends_with(name), "{failure}");
+    let words = failure.replay.split(' ').take(2);
+    let mut variables: Vec<_> = words.map(|word| word.split_once('=').unwrap()).collect();
+    variables.push(("SEEDED_BUG", "1"));
+    let (verdict, _) = run_child(&variables);
+    let shrunk = failure.shrunk.unwrap();
+    assert!(shrunk.faults < shrunk.faults_before);
+    assert!(verdict.contains(&format!("faults_before: {},", shrunk.faults)));
+    assert!(
+        verdict.contains(&format!("{:?}", shrunk.events)),
+        "{verdict}"
+    );
+}
+
+#[test]
+fn a_list_of_faults_must_be_valid_and_have_its_seed() {
+    for (variable, faults, error) in [
+        ("MADSIM_TEST_NUM", "none", "belongs to one seed"),
+        (
+            "MADSIM_TEST_SEED",
+            "n1.sync.2,n1.wri",
+            "\"n1.wri\" is not the name",
+        ),
+    ] {
+        let output = Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", "runner::child", "--nocapture"])
+            .envs([(variable, "1"), ("AFTERIMAGE_FAULTS", faults)])
+            .output()
+            .unwrap();
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains(error),
+            "{output:?}"
+        );
+    }
 }
 
 #[test]

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use afterimage_madsim::{Crash, DiskConfig, Failure, Test, stop_faults};
+use afterimage_madsim::{Crash, DiskConfig, Failure, Test, fs, stop_faults};
 use madsim::rand::random;
 use madsim::runtime::Handle;
 use madsim::time::sleep;
+use tokio::io::{AsyncSeekExt, AsyncWriteExt};
 
 use crate::failure;
 use crate::service::{Bug, load, save};
@@ -92,7 +93,7 @@ fn a_missing_directory_sync_is_caught() {
     assert!(has_event(&failure, ["lost ", "rename"]), "{failure}");
     let guide = include_str!("../../../docs/madsim.md");
     let (_, excerpt) = guide.split_once("```text\n").unwrap();
-    let (excerpt, _) = excerpt.split_once("```").unwrap();
+    let (excerpt, _) = excerpt.split_once("...").unwrap();
     assert!(failure.to_string().contains(excerpt), "{failure}");
 }
 
@@ -121,5 +122,74 @@ fn process_crashes_do_not_reveal_missing_syncs() {
         let stats = test.run(|| scenario(Some(bug))).stats;
         assert!(stats.process_crashes > 30 && stats.crash_points > 0);
         assert_eq!(stats.power_cuts, 0);
+    }
+}
+
+/// Appends pages to a log. With `trusts_cache`, a start syncs the log that it finds, and takes it
+/// for durable. Otherwise it writes the log again first.
+async fn append(acknowledged: &AtomicU64, trusts_cache: bool) -> std::io::Result<()> {
+    const PAGE: [u8; 4096] = [1; 4096];
+    let mut log = fs::File::options()
+        .write(true)
+        .create(true)
+        .open("log")
+        .await?;
+    fs::File::open(".").await?.sync_all().await?;
+    let bytes = fs::read("log").await?;
+    let found = bytes
+        .chunks(PAGE.len())
+        .take_while(|page| *page == PAGE)
+        .count();
+    assert!(found as u64 >= acknowledged.load(SeqCst), "a page is lost");
+    let intact = &bytes[..found * PAGE.len()];
+    if trusts_cache {
+        log.seek(std::io::SeekFrom::Start(intact.len() as u64))
+            .await?;
+    } else {
+        log.write_all(intact).await?;
+    }
+    for pages in found + 1..found + 4 {
+        log.write_all(&PAGE).await?;
+        log.flush().await?;
+        log.sync_all().await?;
+        acknowledged.store(pages as u64, SeqCst);
+    }
+    std::future::pending().await
+}
+
+#[test]
+fn trust_in_the_page_cache_is_caught_whether_the_service_panics_or_exits() {
+    let scenario = |end: &'static str, trusts_cache| async move {
+        let (handle, acknowledged) = (Handle::current(), Arc::new(AtomicU64::new(0)));
+        let node = handle.create_node().restart_on_panic_matching("disk error");
+        let node = node.init(move || {
+            let acknowledged = acknowledged.clone();
+            async move {
+                let error = append(&acknowledged, trusts_cache).await.unwrap_err();
+                assert!(end == "exit", "disk error: {error}");
+            }
+        });
+        let node = node.build().id();
+        for _ in 0..4 {
+            sleep(Duration::from_secs(60)).await;
+            handle.restart(node);
+        }
+    };
+    let test = Test::new()
+        .seeds(40)
+        .disks(DiskConfig::faulty())
+        .allow_unfired_faults();
+    for end in ["panic", "exit"] {
+        test.run(|| scenario(end, false));
+        let text = failure(test.try_run(|| scenario(end, true))).to_string();
+        let survives = format!("{end}: the page cache survives");
+        for expected in [
+            "a page is lost",
+            "sync       log  FAULT",
+            &survives,
+            "=> lost",
+        ] {
+            assert!(text.contains(expected), "{text}");
+        }
     }
 }
