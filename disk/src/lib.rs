@@ -14,6 +14,7 @@ mod data_file;
 pub mod disk;
 pub mod explain;
 pub mod explore;
+mod interposer;
 #[doc(hidden)]
 pub mod lines;
 pub mod litmus;
@@ -33,9 +34,17 @@ pub mod std_fs;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::disk::entries::entries_at;
+    pub use crate::disk::error::has_failed_operation;
+    pub use crate::disk::report::lost_rows;
     pub use crate::explain::timeline::pending_before;
+    pub use crate::interposer::{INTERPOSER, Interposer, begin_run, report_escape, take_escape};
     pub use crate::recording::backed::verify_bytes;
     pub use crate::recording::stacks::Stacks;
+
+    #[cfg(unix)]
+    pub mod raw {
+        pub use crate::std_fs::raw::*;
+    }
 }
 
 /// The filesystem that a store is written against.

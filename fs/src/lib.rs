@@ -58,6 +58,10 @@ pub trait Fs: Send + Sync + fmt::Debug {
     fn free_space(&self, _dir: &Path) -> Option<u64> {
         None
     }
+    /// The inode of a file or directory. `None`, the default: not known.
+    fn inode(&self, _path: &Path) -> Option<Inode> {
+        None
+    }
     /// Makes the names in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Takes an exclusive advisory lock on `path`, creating the file if needed. `WouldBlock` if
@@ -79,6 +83,10 @@ pub trait File: Send + Sync + fmt::Debug {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
+    /// The file's inode. `None`, the default: not known.
+    fn inode(&self) -> Option<Inode> {
+        None
+    }
     /// Cuts or extends (with zeros) the file.
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Reserves space for `len` bytes from `offset`, extending the file with
@@ -97,6 +105,23 @@ pub trait File: Send + Sync + fmt::Debug {
     /// Tells the system how a range will be used soon. The advice may be ignored. It has no
     /// effect on what is durable or read, and does not wait for the disk.
     fn advise(&self, _advice: Advice, _offset: u64, _len: u64) {}
+}
+
+/// The identity of a file, whatever its names are.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Inode {
+    /// Unique on its filesystem.
+    pub number: u64,
+    /// How many names it has.
+    pub links: u64,
+}
+
+impl Inode {
+    /// An inode with this number and this many names.
+    pub fn new(number: u64, links: u64) -> Self {
+        Inode { number, links }
+    }
 }
 
 /// What a [`File::advise`] announces.

@@ -5,7 +5,7 @@ use std::io;
 
 use thiserror::Error;
 
-use super::FaultKind;
+use super::{FaultKind, OpOutcome, SimFs};
 
 /// Why the simulation, rather than the filesystem, refused an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -55,4 +55,13 @@ pub fn is_injected(error: &io::Error) -> bool {
         disk_error(error),
         Some(DiskError::Injected(_) | DiskError::ReadOnly | DiskError::Unreadable(_))
     )
+}
+
+/// Whether an injected fault has failed one of the operations that [`SimFs::take_ops`] would return.
+/// This still tells after the error has become an errno or a panic.
+pub fn has_failed_operation(disk: &SimFs) -> bool {
+    disk.disk.state().records.iter().any(|op| match op.outcome {
+        OpOutcome::Injected(fault) => fault != FaultKind::Short && !fault.is_latent(),
+        outcome => outcome == OpOutcome::Refused(io::ErrorKind::ReadOnlyFilesystem),
+    })
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use afterimage_fs::{File, FileExt, SyncMode};
+use afterimage_fs::{File, FileExt, Inode, SyncMode};
 
 use super::operate::{Attempt, Call, On};
 use super::process::SharedState;
@@ -85,6 +85,10 @@ impl OpenFile {
 }
 
 impl File for OpenFile {
+    fn inode(&self) -> Option<Inode> {
+        Some(self.disk.state().identity(self.inode))
+    }
+
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         self.operate(OpKind::Read, offset, buf.len() as u64, |disk, attempt| {
             disk.read(attempt, self.inode, buf, offset)

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use afterimage_fs::{File, Fs, Lock};
+use afterimage_fs::{File, Fs, Inode, Lock};
 
 use super::files::Opened;
 use super::image::SECTOR;
@@ -190,7 +190,24 @@ impl Process {
     }
 }
 
+impl State {
+    /// Numbers start at 1, because `readdir` skips an entry with 0. A directory has one link, as
+    /// on btrfs.
+    pub(super) fn identity(&self, id: u64) -> Inode {
+        Inode::new(
+            id + 1,
+            self.inodes.get(&id).map_or(1, |file| file.links.into()),
+        )
+    }
+}
+
 impl Fs for Process {
+    /// Not counted as an operation, and no fault is injected into it.
+    fn inode(&self, path: &Path) -> Option<Inode> {
+        let id = self.id(path).ok()?;
+        Some(self.disk.state().identity(id))
+    }
+
     /// Not counted as an operation, and no fault is injected into it.
     fn free_space(&self, _: &Path) -> Option<u64> {
         let room = self.disk.state().free_sectors();

@@ -156,3 +156,14 @@ fn as_suffix(note: &str) -> String {
         note => format!(" {note}"),
     }
 }
+
+/// The rows of the report that say what was lost, each with its operation. A released report
+/// can get no field for them, so this reads the columns that `add_line` writes.
+pub fn lost_rows(report: &CrashReport) -> impl Iterator<Item = (OpId, &str)> {
+    report.fates.iter().filter_map(|row| {
+        let op = row.strip_prefix("lost ")?.split_whitespace().next()?;
+        let (boot, n) = op.split_once('.')?;
+        let (boot, n) = (boot.parse().unwrap_or(0), n.parse().ok()?);
+        Some((OpId { boot, n }, row.as_str()))
+    })
+}

@@ -10,7 +10,7 @@ use super::place::with_line;
 /// Frames further out are not recorded. They belong to a test harness, unless the code recurses.
 const DEPTH_MAX: usize = 100;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Stacks {
     /// The number of each stack, by its return addresses.
     numbers: BTreeMap<Vec<usize>, u32>,
@@ -54,15 +54,21 @@ fn is_our_function(name: &str) -> bool {
 /// Whether a source file is ours. Needed because the names of inlined functions lack their crate.
 /// Our crates are sibling directories, both in the repository and in Cargo's registry cache.
 fn is_our_file(path: &str) -> bool {
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent();
-    let inside = crates.and_then(|crates| Path::new(path).strip_prefix(crates).ok());
-    let Some((dir, file)) = inside.and_then(|path| path.to_str()?.split_once("/src/")) else {
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .parent()
+        .unwrap_or(Path::new(""));
+    // The compiler records its directory without symbolic links.
+    let resolved = crates.canonicalize().ok();
+    let mut dirs = [Some(crates), resolved.as_deref()].into_iter().flatten();
+    let inside = dirs.find_map(|dir| Path::new(path).strip_prefix(dir).ok());
+    let Some((dir, _)) = inside.and_then(|path| path.to_str()?.split_once("/src/")) else {
         return false;
     };
     let is_crate = |name: &str| dir == name || dir.starts_with(&format!("afterimage-{name}-"));
-    // Of this crate, only these files can be between the user's file operation and `capture`.
-    ["fs", "libc", "madsim"].into_iter().any(is_crate)
-        || is_crate("disk") && (file.starts_with("recording/") || file.starts_with("std_fs"))
+    // Not the engine: it is a store under test, and reports name its lines.
+    ["disk", "fs", "libc", "madsim", "sim"]
+        .into_iter()
+        .any(is_crate)
 }
 
 /// `a/c` for `a/b/../c`, which a `#[path]` attribute or a dependency's `path` gives.
@@ -109,6 +115,7 @@ mod tests {
         assert!(is_ours("fs/src/lib.rs"));
         assert!(is_ours("afterimage-fs-0.1.0/src/lib.rs"));
         assert!(is_ours("afterimage-disk-0.1.0/src/std_fs/mod.rs"));
+        assert!(is_ours("disk/src/explore/own/store.rs"));
         assert!(!is_ours("walfs/src/lib.rs"));
         assert!(!is_our_file("/home/me/walfs/src/lib.rs"));
         assert!(!is_our_file("/home/me/fs/src/lib.rs"));

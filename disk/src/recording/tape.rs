@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use afterimage_fs::{Advice, File, Fs, Lock, SyncMode};
+use afterimage_fs::{Advice, File, Fs, Inode, Lock, SyncMode};
 
 use super::stacks::Stacks;
 use super::{Allocate, By, Event, Existing, FileId, FileNames, Node, Op, Recording, relative};
@@ -161,6 +161,10 @@ impl State {
 }
 
 impl Fs for Tape {
+    fn inode(&self, path: &Path) -> Option<Inode> {
+        self.fs.inode(path)
+    }
+
     fn free_space(&self, dir: &Path) -> Option<u64> {
         self.fs.free_space(dir)
     }
@@ -251,6 +255,10 @@ impl fmt::Debug for TapedFile {
 }
 
 impl File for TapedFile {
+    fn inode(&self) -> Option<Inode> {
+        self.file.inode()
+    }
+
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         self.file.read_at(buf, offset)
     }

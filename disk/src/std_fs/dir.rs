@@ -21,16 +21,17 @@ impl ReadDir {
         let mut entries = Vec::new();
         for name in disk.fs.list(&disk.resolve(dir)?)? {
             let path = dir.join(&name);
-            let file_type = match disk.metadata(&path) {
+            let metadata = match disk.metadata(&path) {
                 // Another thread has removed it.
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                metadata => metadata?.file_type(),
+                metadata => metadata?,
             };
             entries.push(DirEntry {
                 disk: disk.clone(),
                 path,
                 name,
-                file_type,
+                file_type: metadata.file_type(),
+                inode: metadata.ino(),
             });
         }
         Ok(ReadDir {
@@ -60,6 +61,7 @@ pub struct DirEntry {
     path: PathBuf,
     name: OsString,
     file_type: FileType,
+    pub(super) inode: u64,
 }
 
 impl DirEntry {

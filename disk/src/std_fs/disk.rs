@@ -1,20 +1,25 @@
 //! The thread-local *current disk*. The functions of `std_fs` mirror those of `std::fs`, so they
 //! take no disk argument and use this one.
 
+use std::any::Any;
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::ThreadId;
 
 use afterimage_fs::Fs;
 
 use super::Metadata;
 use super::locks::{LockKind, Locks};
+use crate::interposer::INTERPOSER;
 use crate::recording::{FileId, FileNames, Op, relative};
+
+/// The longest name in a directory, as on Linux.
+const NAME_BYTES_MAX: usize = 255;
 
 thread_local! {
     static CURRENT: RefCell<Option<Disk>> = const { RefCell::new(None) };
@@ -49,7 +54,7 @@ pub fn on<T>(disk: impl Into<Disk>, work: impl FnOnce() -> T) -> T {
 /// If this thread has no current disk.
 #[track_caller]
 pub fn current() -> Disk {
-    let Some(disk) = CURRENT.with_borrow(Clone::clone) else {
+    let Some(disk) = try_current() else {
         panic!(
             "no simulated disk in this thread: `afterimage_disk::std_fs` works in the closures \
              of `Explore`, in `std_fs::on(fs, || ...)`, and in threads that \
@@ -57,6 +62,29 @@ pub fn current() -> Disk {
         )
     };
     disk
+}
+
+pub(super) fn try_current() -> Option<Disk> {
+    CURRENT.try_with(|disk| disk.borrow().clone()).ok()?
+}
+
+/// A path below the mount of `afterimage-libc` must name the same file here as there.
+pub(super) fn below_mount(path: &Path) -> Option<(&'static Path, PathBuf)> {
+    (INTERPOSER.get()?.locate)(path)
+}
+
+/// Such a path can only name a directory. `Path` hides the slash, and a last `.`.
+pub(super) fn ends_in_slash(path: &Path) -> bool {
+    path.as_os_str().as_bytes().ends_with(b"/")
+}
+
+pub(super) fn last_name(path: &Path) -> &[u8] {
+    let mut names = path.as_os_str().as_bytes().rsplit(|byte| *byte == b'/');
+    names.find(|name| !name.is_empty()).unwrap_or_default()
+}
+
+pub(super) fn ends_in_dots(path: &Path) -> bool {
+    matches!(last_name(path), b"." | b"..")
 }
 
 /// A disk as one process sees it. Clones share the process's file locks.
@@ -71,6 +99,7 @@ struct Shared {
     state: Mutex<State>,
     /// Notified when a file lock is released, or converted between shared and exclusive.
     lock_released: Condvar,
+    attached: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 /// What `Fs` does not keep track of.
@@ -104,6 +133,10 @@ impl fmt::Debug for Disk {
 }
 
 impl Disk {
+    pub(super) fn attached(&self) -> &OnceLock<Box<dyn Any + Send + Sync>> {
+        &self.shared.attached
+    }
+
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         let state = self.shared.state.lock();
         state.unwrap_or_else(PoisonError::into_inner)
@@ -147,14 +180,48 @@ impl Disk {
         if path.as_os_str().as_bytes().contains(&0) {
             return Err(ErrorKind::InvalidInput.into());
         }
+        if path.iter().any(|name| name.len() > NAME_BYTES_MAX) {
+            return Err(ErrorKind::InvalidFilename.into());
+        }
+        let path = below_mount(path).map_or(Cow::Borrowed(path), |(_, rest)| rest.into());
+        let is_entered = last_name(&path) == b"." && path.file_name().is_some();
+        let resolved = self.without_parents(path)?;
+        if is_entered {
+            self.require_dir(&resolved)?;
+        }
+        Ok(resolved)
+    }
+
+    /// The same for a call that creates nothing at the path.
+    pub(super) fn resolve_existing<'p>(&self, path: &'p Path) -> io::Result<Cow<'p, Path>> {
+        let resolved = self.resolve(path)?;
+        if ends_in_slash(path) && path.file_name().is_some() {
+            self.require_dir(&resolved)?;
+        }
+        Ok(resolved)
+    }
+
+    fn require_dir(&self, resolved: &Path) -> io::Result<()> {
+        if self.stat(resolved)?.is_dir() {
+            Ok(())
+        } else {
+            Err(ErrorKind::NotADirectory.into())
+        }
+    }
+
+    pub(super) fn require_parent(&self, resolved: &Path) -> io::Result<()> {
+        self.require_dir(&Path::new(".").join(resolved.parent().unwrap_or(resolved)))
+    }
+
+    fn without_parents<'p>(&self, path: Cow<'p, Path>) -> io::Result<Cow<'p, Path>> {
         if !path.components().any(|part| part == Component::ParentDir) {
-            return Ok(Cow::Borrowed(path));
+            return Ok(path);
         }
         let mut resolved = PathBuf::from(".");
         for part in path.components() {
             if part != Component::ParentDir {
                 resolved.push(part);
-            } else if !self.metadata(&resolved)?.is_dir() {
+            } else if !self.stat(&resolved)?.is_dir() {
                 return Err(ErrorKind::NotADirectory.into());
             } else if resolved == Path::new(".") {
                 let what = "a path that leaves the directory in which the process runs";
@@ -167,15 +234,35 @@ impl Disk {
     }
 
     pub(super) fn metadata(&self, path: &Path) -> io::Result<Metadata> {
-        match self.fs.open(&self.resolve(path)?) {
-            Ok(file) => Ok(Metadata::file(file.len()?)),
-            Err(error) if error.kind() == ErrorKind::IsADirectory => Ok(Metadata::dir()),
+        self.stat(&self.resolve_existing(path)?)
+    }
+
+    pub(super) fn stat(&self, resolved: &Path) -> io::Result<Metadata> {
+        match self.fs.open(resolved) {
+            Ok(file) => Metadata::file(&*file),
+            Err(error) if error.kind() == ErrorKind::IsADirectory => {
+                Ok(Metadata::dir(self.fs.inode(resolved).unwrap_or_default()))
+            }
             Err(error) => Err(error),
         }
     }
 
     pub(super) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (self.resolve(from)?, self.resolve(to)?);
+        let has_slash = ends_in_slash(from) || ends_in_slash(to);
+        let has_dots = ends_in_dots(from) || ends_in_dots(to);
+        let (from, to) = (self.resolve(from)?, self.resolve(to));
+        if has_slash || has_dots || to.is_err() {
+            // Linux looks up both parents first, in this order.
+            self.require_parent(&from)?;
+        }
+        let to = to?;
+        if has_slash || has_dots {
+            self.require_parent(&to)?;
+            if has_dots {
+                return Err(ErrorKind::ResourceBusy.into());
+            }
+            self.require_dir(&from)?;
+        }
         let mut state = self.state();
         self.fs.rename(&from, &to)?;
         let (from, to) = (relative(&from), relative(&to));
@@ -184,7 +271,14 @@ impl Disk {
     }
 
     pub(super) fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (self.resolve(from)?, self.resolve(to)?);
+        let has_slash = ends_in_slash(to);
+        let (from, to) = (self.resolve_existing(from)?, self.resolve(to));
+        if has_slash || to.is_err() {
+            self.stat(&from)?;
+            self.stat(&to?)?;
+            return Err(ErrorKind::AlreadyExists.into());
+        }
+        let to = to?;
         let mut state = self.state();
         self.fs.link(&from, &to)?;
         let file = state.id(&from);
@@ -194,13 +288,12 @@ impl Disk {
 
     pub(super) fn remove(
         &self,
-        path: &Path,
+        resolved: &Path,
         remove: impl FnOnce(&dyn Fs, &Path) -> io::Result<()>,
     ) -> io::Result<()> {
-        let path = self.resolve(path)?;
         let mut state = self.state();
-        remove(&*self.fs, &path)?;
-        let path = relative(&path);
+        remove(&*self.fs, resolved)?;
+        let path = relative(resolved);
         state.names.follow(&Op::Unlink { path });
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use afterimage_fs::{self as fs, SyncMode};
@@ -38,6 +38,7 @@ pub(super) enum Node {
         /// Whether it was opened by an absolute path. A sync passes the path on in the same form:
         /// `/d` and `./d` are one directory on a simulated disk, but not on every `Fs`.
         absolute: bool,
+        inode: fs::Inode,
     },
 }
 
@@ -101,8 +102,8 @@ impl File {
 
     pub fn metadata(&self) -> io::Result<Metadata> {
         match &self.0.node {
-            Node::File(file) => Ok(Metadata::file(file.len()?)),
-            Node::Dir { .. } => Ok(Metadata::dir()),
+            Node::File(file) => Metadata::file(&**file),
+            Node::Dir { inode, .. } => Ok(Metadata::dir(*inode)),
         }
     }
 
@@ -114,6 +115,32 @@ impl File {
     /// Accepted, but ignored.
     pub fn set_permissions(&self, _: Permissions) -> io::Result<()> {
         Ok(())
+    }
+}
+
+/// For `raw.rs`.
+impl File {
+    pub(super) fn path(&self) -> Option<PathBuf> {
+        let path = self.0.disk.state().path(self.0.file)?;
+        Some(Path::new(".").join(&*path))
+    }
+
+    pub(super) fn is_dir(&self) -> bool {
+        matches!(self.0.node, Node::Dir { .. })
+    }
+
+    pub(super) fn inode(&self) -> fs::Inode {
+        match &self.0.node {
+            Node::File(file) => file.inode().unwrap_or_default(),
+            Node::Dir { inode, .. } => *inode,
+        }
+    }
+
+    pub(super) fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
+        match &self.0.node {
+            Node::File(file) if self.0.options.writes() => file.allocate(offset, len),
+            _ => Err(io::Error::from_raw_os_error(EBADF)),
+        }
     }
 }
 
@@ -184,7 +211,7 @@ impl Handle {
     fn sync(&self, mode: SyncMode) -> io::Result<()> {
         let absolute = match &self.node {
             Node::File(file) => return file.sync(mode),
-            Node::Dir { absolute } => *absolute,
+            Node::Dir { absolute, .. } => *absolute,
         };
         let state = self.disk.state();
         // A directory that was removed has no names to make durable.
@@ -254,7 +281,7 @@ impl Read for &File {
 impl Write for &File {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
         let mut position = self.0.position();
-        if self.0.options.append {
+        if self.0.options.append && !buf.is_empty() {
             let (written, end) = self.0.append(buf)?;
             *position = end;
             return Ok(written);

@@ -4,6 +4,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
 use std::time::SystemTime;
 
+use afterimage_fs::{File, Inode};
+
 use super::Permissions;
 
 /// Like [`std::fs::Metadata`], as far as a simulated disk has it.
@@ -11,6 +13,7 @@ use super::Permissions;
 pub struct Metadata {
     file_type: FileType,
     len: u64,
+    inode: Inode,
 }
 
 /// Like [`std::fs::FileType`].
@@ -21,14 +24,22 @@ pub struct FileType {
 
 #[expect(clippy::len_without_is_empty, reason = "std has none")]
 impl Metadata {
-    pub(super) fn file(len: u64) -> Self {
+    pub(super) fn file(file: &dyn File) -> io::Result<Self> {
         let file_type = FileType { is_dir: false };
-        Metadata { file_type, len }
+        Ok(Metadata {
+            file_type,
+            len: file.len()?,
+            inode: file.inode().unwrap_or_default(),
+        })
     }
 
-    pub(super) fn dir() -> Self {
+    pub(super) fn dir(inode: Inode) -> Self {
         let file_type = FileType { is_dir: true };
-        Metadata { file_type, len: 0 }
+        Metadata {
+            file_type,
+            len: 0,
+            inode,
+        }
     }
 
     pub fn file_type(&self) -> FileType {
@@ -50,6 +61,16 @@ impl Metadata {
     /// The length in bytes; 0 for a directory.
     pub fn len(&self) -> u64 {
         self.len
+    }
+
+    /// The inode's number, which outlasts renames and restarts. 0 if the disk is not simulated.
+    pub fn ino(&self) -> u64 {
+        self.inode.number
+    }
+
+    /// The number of names; 1 for a directory. 0 if the disk is not simulated.
+    pub fn nlink(&self) -> u64 {
+        self.inode.links
     }
 
     /// Fixed values, since permissions are not simulated: see the [module](super).

@@ -40,8 +40,8 @@
 //! **What does not go through this module is on the real disk**: `exists`, `is_file`,
 //! `is_dir`, `metadata`, `read_dir` and `canonicalize` of `Path` (write
 //! `fs::exists(path)?` instead), `std::os::unix::fs::symlink`, memory maps, and other crates
-//! that open files. Record a store that needs those while it runs, as a program:
-//! `docs/programs.md`.
+//! that open files. `afterimage-libc` brings all but links and maps to the simulated disk
+//! (`docs/libc.md`). Or record the store while it runs, as a program: `docs/programs.md`.
 //!
 //! The traits [`FileExt`], [`OpenOptionsExt`] and [`DirBuilderExt`] are implemented: import
 //! them from `std::os::unix::fs`, as always.
@@ -57,6 +57,7 @@ mod file;
 mod locks;
 mod metadata;
 mod options;
+pub(crate) mod raw;
 pub mod thread;
 
 use std::io::{self, ErrorKind, Read, Write};
@@ -123,13 +124,22 @@ pub fn hard_link(original: impl AsRef<Path>, link: impl AsRef<Path>) -> io::Resu
 /// Removes a name of a file.
 #[track_caller]
 pub fn remove_file(path: impl AsRef<Path>) -> io::Result<()> {
-    current().remove(path.as_ref(), |fs, path| fs.unlink(path))
+    let disk = current();
+    disk.remove(&disk.resolve_existing(path.as_ref())?, |fs, path| {
+        fs.unlink(path)
+    })
 }
 
 /// Removes an empty directory.
 #[track_caller]
 pub fn remove_dir(path: impl AsRef<Path>) -> io::Result<()> {
-    current().remove(path.as_ref(), |fs, path| fs.remove_dir(path))
+    let (disk, path) = (current(), path.as_ref());
+    let resolved = disk.resolve(path)?;
+    match disk::last_name(path) {
+        b"." => Err(ErrorKind::InvalidInput.into()),
+        b".." => Err(ErrorKind::DirectoryNotEmpty.into()),
+        _ => disk.remove(&resolved, |fs, path| fs.remove_dir(path)),
+    }
 }
 
 /// Removes a directory and all that is in it, one by one.
@@ -187,10 +197,11 @@ pub fn exists(path: impl AsRef<Path>) -> io::Result<bool> {
 /// The path from the disk's root, without `.` and `..`.
 #[track_caller]
 pub fn canonicalize(path: impl AsRef<Path>) -> io::Result<PathBuf> {
-    let disk = current();
-    let path = Path::new("/").join(disk.resolve(path.as_ref())?);
-    disk.metadata(&path)?;
-    Ok(path.components().collect())
+    let (disk, path) = (current(), path.as_ref());
+    let resolved = disk.resolve_existing(path)?;
+    disk.stat(&Path::new("/").join(&resolved))?;
+    let root = disk::below_mount(path).map_or(Path::new("/"), |(root, _)| root);
+    Ok(root.join(resolved).components().collect())
 }
 
 /// `InvalidInput` for every path that exists: there are no symbolic links.

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use super::disk::{ends_in_dots, ends_in_slash};
 use super::file::{File, Node};
 use super::{Disk, current};
 
@@ -60,7 +61,15 @@ impl OpenOptions {
     pub fn open(&self, path: impl AsRef<Path>) -> io::Result<File> {
         let disk = current();
         self.check()?;
-        let path = disk.resolve(path.as_ref())?;
+        self.open_on(disk, path.as_ref())
+    }
+
+    pub(super) fn open_on(&self, disk: Disk, path: &Path) -> io::Result<File> {
+        if (self.create || self.create_new) && ends_in_slash(path) && !ends_in_dots(path) {
+            disk.require_parent(&disk.resolve(path)?)?;
+            return Err(ErrorKind::IsADirectory.into());
+        }
+        let path = disk.resolve_existing(path)?;
         // The state stays locked, so that no rename comes between the open and `state.id`.
         let mut state = disk.state();
         let node = self.open_or_create(&disk, &path)?;
@@ -77,6 +86,7 @@ impl OpenOptions {
         if self.create_new {
             return Ok(Node::File(disk.fs.create_new(path)?));
         }
+        let only_reads = !(self.writes() || self.create || self.truncate);
         match disk.fs.open(path) {
             Ok(file) => {
                 if self.truncate && !file.is_empty()? {
@@ -84,10 +94,11 @@ impl OpenOptions {
                 }
                 Ok(Node::File(file))
             }
-            Err(error) if error.kind() == ErrorKind::IsADirectory && !self.writes() => {
+            Err(error) if error.kind() == ErrorKind::IsADirectory && only_reads => {
                 // Opened to be synced. That sync must name it in the same form: `/d` or `./d`.
                 let absolute = path.is_absolute();
-                Ok(Node::Dir { absolute })
+                let inode = disk.fs.inode(path).unwrap_or_default();
+                Ok(Node::Dir { absolute, inode })
             }
             Err(error) if error.kind() == ErrorKind::NotFound && self.create => {
                 Ok(Node::File(disk.fs.create_new(path)?))

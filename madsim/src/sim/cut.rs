@@ -28,14 +28,3 @@ pub(super) fn loss(cut: &str, op: OpId) -> Choice {
         op: format!("{dot}{op}"),
     }
 }
-
-/// The rows of the report that say what was lost, each with its operation. A report has that only
-/// in these documented columns.
-pub(super) fn lost_rows(report: &CrashReport) -> impl Iterator<Item = (OpId, &str)> {
-    report.fates.iter().filter_map(|row| {
-        let op = row.strip_prefix("lost ")?.split_whitespace().next()?;
-        let (boot, n) = op.split_once('.')?;
-        let (boot, n) = (boot.parse().unwrap_or(0), n.parse().ok()?);
-        Some((OpId { boot, n }, row.as_str()))
-    })
-}

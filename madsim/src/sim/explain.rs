@@ -11,6 +11,8 @@ use super::shrink::fails_alike;
 
 /// How many lost operations are tried as the cause. Each takes a whole run.
 const SUSPECTS_MAX: usize = 12;
+/// How many lost operations of one power cut are shown, besides the causes.
+const LOSSES_SHOWN: usize = 4;
 /// How many rows are shown of one operation. A long torn write has hundreds.
 const ROWS_SHOWN: usize = 4;
 
@@ -42,8 +44,13 @@ pub(super) fn explain(failed: &Run, run: &dyn Fn(Log) -> Run) -> Option<Shrunk> 
             continue;
         }
         lines.push(with_place(&event.line, place(&event.site)));
+        let (mut shown, mut hidden) = (0..LOSSES_SHOWN, 0);
         for loss in &event.losses {
             let is_cause = suspects.next().is_some() && is_cause(log, event, loss, run);
+            if !is_cause && shown.next().is_none() {
+                hidden += 1;
+                continue;
+            }
             let mark = if is_cause { "=>" } else { "" };
             for row in loss.rows.iter().take(ROWS_SHOWN) {
                 lines.push(with_place(&format!("{mark:>11} {row}"), place(&loss.site)));
@@ -55,6 +62,9 @@ pub(super) fn explain(failed: &Run, run: &dyn Fn(Log) -> Run) -> Option<Shrunk> 
                 lost: loss.rows.join("\n"),
                 place: place(&loss.site),
             }));
+        }
+        if hidden > 0 {
+            lines.push(format!("{:12}(further lost operations: {hidden})", ""));
         }
     }
     Some(Shrunk {

@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use afterimage_disk::__private::Stacks;
+use afterimage_disk::__private::{Stacks, lost_rows};
 use afterimage_disk::disk::{CrashReport, OpId, OpOutcome, OpRecord};
 use afterimage_disk::lines::safe_for_logs;
 use madsim::task::NodeId;
@@ -150,7 +150,7 @@ impl Log {
         self.mix((node, report));
         let (lost, pending) = (report.lost, report.lost + report.kept);
         let is_whole = lost > 0 && self.take(Choice::Losses { cut: cut.into() });
-        let rows: Vec<_> = cut::lost_rows(report).collect();
+        let rows: Vec<_> = lost_rows(report).collect();
         let mut losses = Vec::new();
         for rows in rows.chunk_by(|a, b| a.0 == b.0) {
             let (choice, site) = (cut::loss(cut, rows[0].0), site_of(rows[0].0));

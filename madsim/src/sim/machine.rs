@@ -198,6 +198,11 @@ impl Machine {
         state.process.insert(process).clone()
     }
 
+    /// The age of the running process.
+    pub fn uptime(&self) -> Option<Duration> {
+        Some(self.time.elapsed() - self.state().process.as_ref()?.began)
+    }
+
     pub fn kill(&self, crash: Crash) {
         self.state().next_kill = Some(crash);
         Handle::current().kill(self.node);

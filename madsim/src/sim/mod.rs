@@ -7,6 +7,7 @@ pub(crate) mod call;
 mod config;
 mod cut;
 mod damage;
+mod direct;
 mod explain;
 mod faults;
 mod log;
@@ -64,6 +65,7 @@ impl Disks {
             log: Arc::new(Mutex::new(log)),
             machines: Mutex::default(),
         });
+        afterimage_disk::__private::raw::NODE_DISK.set(Some(direct::node_disk));
         CURRENT.set(Some(disks.clone()));
         disks
     }

@@ -4,11 +4,12 @@
 use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, io};
 
 use afterimage_disk::disk::OpKind;
 use afterimage_disk::std_fs;
-use afterimage_fs::{File, Fs, Lock, SyncMode};
+use afterimage_fs::{File, Fs, Inode, Lock, SyncMode};
 use madsim::runtime::{Handle, NodeHandle};
 
 use super::current_node;
@@ -19,6 +20,7 @@ pub(super) struct Process {
     pub fs: Arc<dyn Fs>,
     /// The same disk for `std_fs`, which keeps the process's file locks in it.
     pub std: std_fs::Disk,
+    pub began: Duration,
     /// madsim's handle of the node, which is tied to this run of it.
     node: NodeHandle,
 }
@@ -26,6 +28,7 @@ pub(super) struct Process {
 impl Process {
     pub fn start(machine: Arc<Machine>, number: u64, inner: Arc<dyn Fs>) -> Self {
         let node = Handle::current().get_node(machine.node);
+        let began = machine.time.elapsed();
         if !machine.is_supervisor() {
             let watch = ExitWatch(machine.clone(), number);
             madsim::task::spawn(async move {
@@ -41,6 +44,7 @@ impl Process {
         Process {
             std: fs.clone().into(),
             fs,
+            began,
             node: node.expect("nodes are never removed"),
         }
     }
@@ -108,6 +112,10 @@ impl<T> fmt::Debug for Observed<T> {
 }
 
 impl Fs for Observed<Arc<dyn Fs>> {
+    fn inode(&self, path: &Path) -> Option<Inode> {
+        self.inner.inode(path)
+    }
+
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
         Ok(self.file(self.operate(OpKind::Open, |fs| fs.open(path))?))
     }
@@ -155,6 +163,10 @@ impl Fs for Observed<Arc<dyn Fs>> {
 }
 
 impl File for Observed<Box<dyn File>> {
+    fn inode(&self) -> Option<Inode> {
+        self.inner.inode()
+    }
+
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         self.operate(OpKind::Read, |file| file.read_at(buf, offset))
     }

@@ -7,6 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 use std::{env, mem, thread};
 
+use afterimage_disk::__private::{begin_run, take_escape};
 use afterimage_disk::panics::caught;
 use afterimage_disk::{parallel, rng};
 use madsim::runtime::{Builder, Runtime};
@@ -296,6 +297,7 @@ impl Test {
         limit: Duration,
         body: &impl Fn() -> F,
     ) -> Run {
+        let _run = begin_run(|| seed);
         let mut runtime = Runtime::with_seed_and_config(seed, settings.config.clone());
         runtime.set_time_limit(limit);
         runtime.set_allow_system_thread(settings.allow_system_thread);
@@ -320,7 +322,7 @@ impl Test {
         });
         CURRENT.take();
         Run {
-            panic: result.err(),
+            panic: take_escape().or(result.err()),
             stats,
             log,
             elapsed,

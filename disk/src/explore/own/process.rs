@@ -50,6 +50,7 @@ impl ProcessRun {
         if let Some(tape) = &tape {
             fs = Arc::new(tape.clone());
         }
+        let _run = begin_run(disk, role);
         let (acks, result) = store.run(fs, role, Some(Observer::new(disk, tape.clone())));
         if let (Some(recording), Some(tape)) = (recording, tape) {
             *recording = tape.take();
@@ -128,6 +129,13 @@ impl ProcessRun {
 
 /// Runs the recovery on `disk` itself, only for its verdict.
 pub(super) fn check(store: &dyn Store, disk: &SimFs, acked: Acked) -> Result<(), String> {
+    let _run = begin_run(disk, Role::Recovery(acked));
     let (_, result) = store.run(disk.boot(), Role::Recovery(acked), None);
     result.map_err(|stop| stop.message)
+}
+
+/// A process must not draw the numbers of the one before it: SQLite tells its journals apart by them.
+fn begin_run(disk: &SimFs, role: Role) -> impl Sized {
+    let is_workload = matches!(role, Role::Workload);
+    crate::interposer::begin_run(|| disk.image_hash() ^ u64::from(is_workload))
 }

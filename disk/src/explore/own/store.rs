@@ -189,7 +189,9 @@ where
 
 /// Calls `closure` with the module `std_fs` redirected to `fs`.
 fn call(fs: &Arc<dyn Fs>, closure: &mut dyn FnMut() -> Outcome) -> Result<(), Stop> {
-    let (message, is_inconsistent) = match panics::caught(|| on(fs.clone(), closure)) {
+    let result = panics::caught(|| on(fs.clone(), closure));
+    let (message, is_inconsistent) = match result {
+        _ if let Some(escape) = crate::interposer::take_escape() => (escape, true),
         Ok(Ok(())) => return Ok(()),
         Ok(Err(error)) => (error.to_string(), error.is::<Inconsistent>()),
         Err(panic) => (panic, false),

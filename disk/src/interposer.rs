@@ -1,0 +1,39 @@
+//! What the simulators and `afterimage-libc` know of each other. Neither depends on the other, and
+//! without that crate all of this does nothing.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::path::{Path, PathBuf};
+
+/// Set by `afterimage-libc` on each thread that has a mount.
+pub struct Interposer {
+    /// Seeds the randomness of C libraries, until the result is dropped.
+    pub begin_run: fn(u64) -> Box<dyn Any>,
+    /// For a path below the mount: the mount's directory, and the path from there.
+    pub locate: fn(&Path) -> Option<(&'static Path, PathBuf)>,
+}
+
+thread_local! {
+    pub static INTERPOSER: Cell<Option<&'static Interposer>> = const { Cell::new(None) };
+    static ESCAPE: RefCell<Option<String>> = const { RefCell::new(None) };
+}
+
+/// A simulator holds the result during each run that must be repeatable.
+pub fn begin_run(seed: impl FnOnce() -> u64) -> Option<Box<dyn Any>> {
+    let interposer = INTERPOSER.get()?;
+    take_escape();
+    Some((interposer.begin_run)(seed()))
+}
+
+/// Tells this thread's simulator of a call that could not be simulated.
+pub fn report_escape(text: &str) {
+    // A thread that is ending has no simulator. The mount reports it too.
+    let _ = ESCAPE.try_with(|first| {
+        first.borrow_mut().get_or_insert_with(|| text.to_owned());
+    });
+}
+
+/// The first such call since the last question. It is the run's failure, whatever followed it.
+pub fn take_escape() -> Option<String> {
+    INTERPOSER.get().and_then(|_| ESCAPE.take())
+}

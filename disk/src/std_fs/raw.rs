@@ -1,0 +1,53 @@
+//! What libc's file functions need beyond the interface of `std::fs`.
+
+use std::any::Any;
+use std::cell::Cell;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::{DirEntry, Disk, File, OpenOptions};
+
+type FindDisk = fn() -> Option<Disk>;
+
+thread_local! {
+    /// Finds the disk for a simulator that can't put [`on`](super::on) around its nodes' code.
+    pub static NODE_DISK: Cell<Option<FindDisk>> = const { Cell::new(None) };
+}
+
+/// Like [`current`](super::current), without the panic.
+pub fn try_current() -> Option<Disk> {
+    super::disk::try_current()
+}
+
+/// State that lives as long as the process. There can be only one type of it.
+pub fn attached<T: Any + Default + Send + Sync>(disk: &Disk) -> &T {
+    let state = disk.attached().get_or_init(|| Box::new(T::default()));
+    state.downcast_ref().expect("only one type is attached")
+}
+
+/// Also takes the options that `std` refuses and the kernel accepts.
+pub fn open(disk: Disk, options: &OpenOptions, path: &Path) -> io::Result<File> {
+    options.open_on(disk, path)
+}
+
+/// The present name. `None`: it was removed.
+pub fn path_of(file: &File) -> Option<PathBuf> {
+    file.path()
+}
+
+pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
+    file.allocate(offset, len)
+}
+
+/// The inode's number, and whether it is a directory. Unlike `metadata`, this meets no fault.
+pub fn identify(file: &File) -> (u64, bool) {
+    (file.inode().number, file.is_dir())
+}
+
+pub fn inode_of(entry: &DirEntry) -> u64 {
+    entry.inode
+}
+
+pub fn free_space(disk: &Disk) -> Option<u64> {
+    disk.fs.free_space(Path::new("."))
+}
