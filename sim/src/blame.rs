@@ -20,6 +20,11 @@ pub(crate) enum Blame {
     Member,
 }
 
+/// An error or a panic of a call in which an injected fault failed a file operation.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct AfterFault(pub String);
+
 impl Blame {
     /// Classifies by the outermost engine error or injected I/O error in the chain of sources.
     pub fn of(error: &(dyn Error + 'static)) -> Blame {
@@ -30,6 +35,7 @@ impl Blame {
             Some(EngineError::Poisoned) => Blame::Fault,
             Some(EngineError::Corrupt { .. }) => Blame::Corruption,
             Some(_) => Blame::Member,
+            None if error.is::<AfterFault>() => Blame::Fault,
             None if error.downcast_ref().is_some_and(is_fault) => Blame::Fault,
             None => cause_of(error).map_or(Blame::Member, Blame::of),
         }

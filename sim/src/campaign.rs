@@ -2,6 +2,7 @@
 //! first failure.
 
 mod outcome;
+mod progress;
 mod report_file;
 
 use std::convert::Infallible;
@@ -14,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub use self::outcome::{Campaigned, Failure};
 use self::outcome::{REPLAY, replay_command};
+use self::progress::Progress;
 use crate::check::available::CHECKED;
 use crate::disk::Profile;
 use crate::idle_steps::{idle_steps, is_hand_written, require_effects};
@@ -42,7 +44,8 @@ const SHRINK_RUNS_MAX: u64 = 300;
 /// ```
 ///
 /// A failure is shrunk to the smallest plan that still breaks the same rule, and explained in
-/// the test's message and in an HTML report.
+/// the test's message and in an HTML report. A campaign that takes more than a second shows its
+/// progress, if standard error is a terminal.
 #[derive(Debug, Clone)]
 pub struct Campaign {
     members: u32,
@@ -192,8 +195,11 @@ impl Campaign {
         let mut campaigned = Campaigned::default();
         let (mut failed, mut vacuous) = (None, Vec::new());
         let mut checked_ms = 0;
+        let mut progress = Progress::new(M::NAME);
+        let seeds = self.seeds.or(self.time.is_none().then_some(SEEDS_DEFAULT));
+        let of_all = seeds.map_or(String::new(), |seeds| format!(" of {seeds}"));
         let Ok(()) = runner.campaign(
-            self.seeds.or(self.time.is_none().then_some(SEEDS_DEFAULT)),
+            seeds,
             self.time,
             plan_of,
             |plan, run| Ok(runner.spot_check(plan, run)),
@@ -209,11 +215,12 @@ impl Campaign {
                         return Ok(ControlFlow::Break(()));
                     }
                 }
+                progress.show(format_args!("{}{of_all} seeds", campaigned.seeds));
                 Ok(ControlFlow::Continue(()))
             },
         );
         campaigned.failure = match (failed, vacuous.first()) {
-            (Some(run), _) => Some(self.investigate(runner, run)),
+            (Some(run), _) => Some(self.investigate(runner, run, progress)),
             (None, Some(&first)) => {
                 let (count, all) = (vacuous.len(), campaigned.seeds);
                 let what = format!(
@@ -278,7 +285,7 @@ impl Campaign {
     }
 
     /// Shrinks and explains a run that failed.
-    fn investigate(&self, runner: Runner, run: SeedRun) -> Failure {
+    fn investigate(&self, runner: Runner, run: SeedRun, mut progress: Progress) -> Failure {
         let can_be_repeated = run.can_be_repeated();
         // Neither a verdict nor a smaller plan means much if runs differ.
         if let Some(difference) = run.difference {
@@ -288,7 +295,13 @@ impl Campaign {
             return Failure::new(run.report);
         }
         let steps = run.report.resolved.steps.len();
-        let shrunk = runner.smallest(run.report, &[], SHRINK_RUNS_MAX, |_| {});
+        let (seed, mut tried) = (run.seed, 0);
+        let shrunk = runner.smallest(run.report, &[], SHRINK_RUNS_MAX, |left| {
+            tried += 1;
+            progress.show(format_args!(
+                "seed {seed} failed; shrinking: {left} of {steps} steps left, {tried} plans tried"
+            ));
+        });
         let explained = runner.explain(&shrunk.report.resolved, replay_command(Some(run.seed)));
         let report_file = report_file::write(self, &explained);
         Failure {

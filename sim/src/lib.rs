@@ -34,6 +34,7 @@ mod run_options;
 #[doc(hidden)]
 pub mod runner;
 mod scenario;
+mod scope;
 #[doc(hidden)]
 pub mod shrink;
 #[doc(hidden)]

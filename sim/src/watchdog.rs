@@ -44,10 +44,19 @@ pub(crate) enum Function {
     Operate,
     Contents,
     Status,
+    Connection,
 }
 
 /// In the order of [`Function`].
-const NAMES: [&str; 6] = ["open", "handle", "step", "operate", "contents", "status"];
+const NAMES: [&str; 7] = [
+    "open",
+    "handle",
+    "step",
+    "operate",
+    "contents",
+    "status",
+    "connection",
+];
 
 /// Calls a function of a member, so that the watching thread can name it.
 pub(crate) fn watched<T>(node: NodeId, function: Function, call: impl FnOnce() -> T) -> T {
@@ -93,6 +102,8 @@ fn run_within(
     plan: &Plan,
     options: RunOptions,
 ) -> RunReport {
+    // Here, so that the wait for another run does not look like a hang.
+    let _run = afterimage_disk::__private::begin_run(|| plan.seed);
     let (sender, receiver) = mpsc::channel();
     let calls = Arc::new(Calls::default());
     let (own_plan, own_calls) = (plan.clone(), calls.clone());

@@ -41,8 +41,9 @@ pub type InvariantCheck<M> = Box<dyn FnMut(&Members<'_, M>) -> Result<(), String
 /// One process of the protocol. The simulation calls `open`, then `handle` for each input and
 /// `step` for background work, one call at a time. It kills the process by dropping the value.
 ///
-/// What it does must depend only on its inputs. It may use only the files of [`Start::host`], and
-/// no threads. On 64-bit Linux, `Instant::now`, `SystemTime::now`, the order of a `HashMap` and the
+/// What it does must depend only on its inputs. It may use only the files of [`Start::host`],
+/// which `afterimage_disk::std_fs` and `afterimage-libc` reach too, and no threads.
+/// On 64-bit Linux, `Instant::now`, `SystemTime::now`, the order of a `HashMap` and the
 /// `getrandom` crate are simulated.
 pub trait Member: Sized + 'static {
     /// Names the protocol in plans and reports: lower case, without a hyphen.
@@ -69,6 +70,16 @@ pub trait Member: Sized + 'static {
     /// unknown, and puts another value.
     const DEDUPLICATES: bool = true;
 
+    /// Whether the protocol assumes connections like those of TCP. Each pair of members then has
+    /// one, which delivers in order, once, and without gaps. Whatever would lose a message breaks
+    /// it, and so does the end of a process. It is opened again as soon as possible. Both ends are
+    /// told through [`Member::connection`]. A message that is sent without a connection is lost.
+    const ORDERED: bool = false;
+
+    /// Whether it panics by design when its disk fails. A panic then counts as a returned error if
+    /// an injected fault failed a file operation in the same call. Any other still fails the run.
+    const PANICS_ON_IO_ERROR: bool = false;
+
     /// Starts the process with the current contents of its disk. The power may be cut during the
     /// start, at any file operation.
     ///
@@ -89,6 +100,17 @@ pub trait Member: Sized + 'static {
         input: Input<Self::Message>,
         out: &mut Out<Self::Message>,
     ) -> Result<(), Error>;
+
+    /// Tells an [`ORDERED`](Member::ORDERED) member about its connection to `peer`. A process
+    /// starts without connections, and gets the messages of each between `Opened` and `Broken`.
+    fn connection(
+        &mut self,
+        _peer: NodeId,
+        _change: Connection,
+        _out: &mut Out<Self::Message>,
+    ) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// Its role, its term, and how far its log is committed and applied.
     fn status(&self) -> Status;
@@ -169,12 +191,26 @@ pub enum Input<M> {
     Request(Request),
 }
 
+/// What has happened to a connection: see [`Member::ORDERED`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Connection {
+    Opened,
+    /// The last messages in either direction may be lost. The ends learn of it at different times.
+    Broken,
+}
+
 /// The outputs of a member: messages and answers to clients.
 #[derive(Debug)]
 pub struct Out<M>(pub(crate) Vec<Output<M>>);
 
 #[derive(Debug)]
 pub(crate) enum Output<M> {
+    /// The messages after this go into the connection with this number.
+    Uses {
+        to: NodeId,
+        connection: u64,
+    },
     Send {
         to: NodeId,
         message: M,

@@ -131,7 +131,8 @@ pub enum TraceEvent {
         claim: Claim,
     },
     /// Lost on the way: `loss`, `corrupt` (its checksum is wrong), `queue` (the link had too much
-    /// to carry), `partition`, `down`, or `old` (with `Safeguard::NoOldAnswers`).
+    /// to carry), `partition`, `down`, `disconnected` (with `Member::ORDERED`), or `old` (with
+    /// `Safeguard::NoOldAnswers`).
     Dropped {
         from: NodeId,
         to: NodeId,

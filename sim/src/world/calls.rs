@@ -3,10 +3,12 @@
 
 use std::mem;
 
+use afterimage_disk::__private::{INTERPOSER, has_failed_operation, take_escape};
 use afterimage_engine::{NodeId, Term};
 
 use super::process::{CallResult, Command};
 use super::{SimEvent, World};
+use crate::blame::AfterFault;
 use crate::check::available::Condition;
 use crate::disk::{OpKind, OpRecord};
 use crate::engine::{MACHINE_TASK, take_machine_us};
@@ -68,9 +70,30 @@ impl<M: Member> World<M> {
         machine.env.set_now(now_us, machine.clock_ahead_ms);
         let mut outcome = CallResult::default();
         watched(node, command.function(), || {
-            machine.process.call(command, &mut self.out, &mut outcome);
+            let call = || machine.process.call(command, &mut self.out, &mut outcome);
+            machine.scope.enter(call);
         });
+        if Self::is_foreign() {
+            self.assign_blame(node, &mut outcome);
+        }
         outcome
+    }
+
+    /// An injected error can't be recognized once it has become a panic, or an errno of
+    /// `afterimage-libc`. The disk's records of this call tell instead.
+    fn assign_blame(&mut self, node: NodeId, outcome: &mut CallResult<M>) {
+        if let Some(escape) = take_escape() {
+            self.recorder.fail(Some(node), format!("n{node}: {escape}"));
+        }
+        let text = match (&outcome.panic, &outcome.error) {
+            (Some(panic), _) if M::PANICS_ON_IO_ERROR => panic_in_words(panic),
+            (_, Some(error)) if INTERPOSER.get().is_some() => error.to_string(),
+            _ => return,
+        };
+        let disk = &self.machine(node).disk;
+        if has_failed_operation(disk) && !disk.crash_fired() {
+            (outcome.panic, outcome.error) = (None, Some(AfterFault(text).into()));
+        }
     }
 
     pub(super) fn handle(&mut self, node: NodeId, input: Input<M::Message>) {
@@ -188,6 +211,7 @@ impl<M: Member> World<M> {
         }
         for output in outputs.drain(..) {
             match output {
+                Output::Uses { to, connection } => self.use_connection((node, to), connection),
                 Output::Send { to, message } => self.send(node, to, message),
                 Output::Reply {
                     client,

@@ -120,7 +120,8 @@ impl<M: Member> World<M> {
                 continue;
             }
             let outcome = self.call(id, Command::Status);
-            let state = self.machine(id).process.digest();
+            let machine = self.machine(id);
+            let state = machine.scope.enter(|| machine.process.digest());
             let Some((status, state)) = outcome.status.zip(state) else {
                 continue;
             };

@@ -5,7 +5,7 @@ use afterimage_engine::{Host, NodeId};
 
 use super::calls::{ProcessEvent, WAKE_US};
 use super::machine::{Duty, ProcessState};
-use super::process::{CallResult, Command, Process};
+use super::process::{CallResult, Command};
 use super::{SimEvent, World};
 use crate::blame::{self, Blame};
 use crate::member::{Error, Member, Start};
@@ -13,6 +13,7 @@ use crate::panics;
 use crate::recovery_probe::RecoveryProbe;
 use crate::rng::hash;
 use crate::run_options::Safeguard;
+use crate::scope::DiskScope;
 use crate::trace::TraceEvent;
 use crate::watchdog::{Function, watched};
 
@@ -65,6 +66,7 @@ impl<M: Member> World<M> {
             fs: crate::mutants::wrap(machine.disk.boot(), mutant),
             env: machine.env.clone(),
         };
+        machine.scope = Self::scope_of(&host);
         let start = self.start_parameters(node, host);
         // Until the faults end, each boot arms the next power cut that the plan aims at a recovery.
         if !self.is_healed()
@@ -80,7 +82,12 @@ impl<M: Member> World<M> {
                 host,
                 ..start.clone()
             };
-            let reopen = || probe.reopen(&mut self.recorder, |host| M::recover(start_on(host)));
+            let recover = |host: Host| {
+                let scope = Self::scope_of(&host);
+                let recovery = scope.enter(|| M::recover(start_on(host)));
+                scope.around(recovery)
+            };
+            let reopen = || probe.reopen(&mut self.recorder, recover);
             match watched(node, Function::Open, || panics::caught(reopen)) {
                 Ok(reopened) => self.record(Some(node), reopened),
                 Err(panic) => return self.panicked(node, &panic),
@@ -90,7 +97,18 @@ impl<M: Member> World<M> {
         if let Some(panic) = outcome.panic {
             self.panicked(node, &panic);
         }
+        if let Some(error) = outcome.error {
+            return self.open_failed(node, &error);
+        }
         self.queue_for(node, WAKE_US, ProcessEvent::BootStep);
+    }
+
+    fn scope_of(host: &Host) -> DiskScope {
+        if Self::is_foreign() {
+            DiskScope::of(&host.fs)
+        } else {
+            DiskScope::default()
+        }
     }
 
     /// A spare, whose ID is above `cluster.nodes`, starts with no members: it joins later.
@@ -205,6 +223,11 @@ impl<M: Member> World<M> {
         machine.busy_until_us = 0;
         // Disconnect the disk first, so that the process's destructors can't write to it.
         machine.disk.kill();
-        machine.process = Process::Off;
+        machine.drop_process();
+        if M::ORDERED {
+            for peer in self.ids() {
+                self.disconnect((node, peer));
+            }
+        }
     }
 }

@@ -13,12 +13,15 @@ use crate::env::SimEnv;
 use crate::member::Status;
 use crate::plan::{CountFrom, Plan};
 use crate::rng::{Ratio, hash};
+use crate::scope::DiskScope;
 
 pub(super) struct Machine<M> {
     pub id: NodeId,
     pub disk: SimFs,
     pub env: Arc<SimEnv>,
     pub process: Process<M>,
+    /// That of the latest process.
+    pub scope: DiskScope,
     /// Counts the boots. Queued events of an earlier boot are ignored.
     pub incarnation: u64,
     /// For each other member, the incarnation that sent the last message received from it.
@@ -89,6 +92,7 @@ impl<M> Machine<M> {
             disk: plan.new_disk(id),
             env: Arc::new(SimEnv::new(hash(&[plan.seed, id.0]), "env")),
             process: Process::Off,
+            scope: DiskScope::default(),
             incarnation: 0,
             known_incarnations: BTreeMap::new(),
             state: ProcessState::Down,
@@ -116,6 +120,11 @@ impl<M> Machine<M> {
             cache_misled_open: false,
             settled: true,
         }
+    }
+
+    /// Destructors may close files.
+    pub fn drop_process(&mut self) {
+        self.scope.enter(|| self.process = Process::Off);
     }
 
     pub fn is_down(&self) -> bool {
@@ -156,6 +165,12 @@ impl<M> Machine<M> {
 
     pub fn leads(&self) -> bool {
         self.is_up() && self.status.leader
+    }
+}
+
+impl<M> Drop for Machine<M> {
+    fn drop(&mut self) {
+        self.drop_process();
     }
 }
 

@@ -5,13 +5,16 @@ use std::sync::Arc;
 
 use afterimage_engine::NodeId;
 
-use super::net::Link;
+use super::net::{Fate, Link};
 use super::{SimEvent, World};
 use crate::check::available::Condition;
 use crate::member::{Claim, Input, Member, Sent, Wire};
 use crate::run_options::Safeguard;
 use crate::trace::TraceEvent;
 use crate::walkthrough::events::About;
+
+/// Why a message is lost that has no connection, or whose connection broke.
+const DISCONNECTED: &str = "disconnected";
 
 /// A message on its way.
 #[derive(Debug)]
@@ -41,9 +44,13 @@ impl<M: Member> World<M> {
         self.recorder.annotate(About::Message(number));
         self.record(Some(from), TraceEvent::Sent(sent));
         // Also drawn if the link is cut, so that a cut does not change the fates of later messages.
-        let fate = self.net.send(self.now_us, (from, to), message.bytes());
+        let mut fate = self.net.send(self.now_us, (from, to), message.bytes());
         let is_cut = self.net.is_cut(from, to);
-        if is_cut || self.net.loses(from, to, kind) {
+        let is_lost = is_cut || self.net.loses(from, to, kind);
+        if M::ORDERED {
+            fate = self.fate_in_connection((from, to), fate, is_lost);
+        }
+        if is_lost {
             let why = if is_cut { "partition" } else { "loss" };
             self.record_drop(number, (from, to), kind, why);
             return;
@@ -52,7 +59,10 @@ impl<M: Member> World<M> {
             self.record_drop(number, (from, to), kind, why);
         }
         // Random faults delay the members through no fault of theirs, unlike an overloaded link.
-        let is_unlucky = fate.reordered || fate.dropped.is_some_and(|why| why != "queue");
+        let is_unlucky = fate.reordered
+            || fate
+                .dropped
+                .is_some_and(|why| why != "queue" && why != DISCONNECTED);
         if is_unlucky && !kind.starts_with("heartbeat") {
             let us = fate.delay_us.unwrap_or(super::timeout_us(&self.plan));
             for node in [from, to] {
@@ -83,11 +93,45 @@ impl<M: Member> World<M> {
                 from_incarnation,
                 to_incarnation,
             };
-            self.queue_in(delay, SimEvent::Deliver(mail));
+            if M::ORDERED {
+                self.send_in_order(delay, mail);
+            } else {
+                self.queue_in(delay, SimEvent::Deliver(mail));
+            }
         }
     }
 
-    pub(super) fn deliver(&mut self, mail: Mail<M::Message>) {
+    /// Breaks the connection if the message is lost. One that is held back delays those after it.
+    fn fate_in_connection(&mut self, link: Link, fate: Fate, is_lost: bool) -> Fate {
+        let mut plain = Fate::default();
+        if link.0 == link.1 {
+            plain.delay_us = Some(super::calls::WAKE_US);
+            return plain;
+        }
+        if !self.is_connected(link) {
+            plain.dropped = Some(DISCONNECTED);
+            return plain;
+        }
+        if is_lost || fate.dropped.is_some() {
+            self.disconnect(link);
+        }
+        Fate {
+            duplicate_us: None,
+            ..fate
+        }
+    }
+
+    pub(super) fn drop_disconnected(&mut self, mail: &Mail<M::Message>) {
+        self.record_drop(
+            mail.number,
+            (mail.from, mail.to),
+            mail.message.kind(),
+            DISCONNECTED,
+        );
+    }
+
+    /// Returns whether the message arrived.
+    pub(super) fn deliver(&mut self, mail: Mail<M::Message>) -> bool {
         let (from, to, message) = (mail.from, mail.to, mail.message);
         let kind = message.kind();
         let incarnation = self.machine(to).incarnation;
@@ -107,7 +151,7 @@ impl<M: Member> World<M> {
         };
         if let Some(why) = why {
             self.record_drop(mail.number, (from, to), kind, why);
-            return;
+            return false;
         }
         self.machine(to)
             .known_incarnations
@@ -118,6 +162,7 @@ impl<M: Member> World<M> {
         self.record(Some(to), TraceEvent::Delivered { from, kind, claim });
         let message = Arc::unwrap_or_clone(message);
         self.handle(to, Input::Message { from, message });
+        true
     }
 
     fn record_drop(&mut self, number: u64, link: Link, kind: &'static str, why: &'static str) {

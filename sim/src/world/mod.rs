@@ -11,6 +11,7 @@
 mod calls;
 pub(crate) mod capacity;
 mod clients;
+mod connections;
 mod converge;
 mod effects;
 mod health;
@@ -38,12 +39,13 @@ use afterimage_engine::{Event, Membership, NodeId};
 
 use self::calls::ProcessEvent;
 use self::clients::{Client, ClientEvent};
+use self::connections::Streams;
 pub(crate) use self::health::timeout_us;
 use self::losses::Backup;
 use self::machine::Machine;
 use self::mail::Mail;
 use self::nemesis::Followup;
-use self::net::SimNet;
+use self::net::{Link, SimNet};
 use self::op_stats::OpStats;
 use self::operator::PendingAsk;
 use self::queue::Queue;
@@ -67,6 +69,9 @@ const CLIENTS_START_US: u64 = 100_000;
 #[derive(Debug)]
 enum SimEvent<W> {
     Deliver(Mail<W>),
+    /// The next message or notice of a connection arrives.
+    Receive(Link),
+    Connect,
     Boot(NodeId),
     /// For one [`Machine::incarnation`] of this node. It is ignored if that process has ended.
     Process(NodeId, u64, ProcessEvent<W>),
@@ -91,6 +96,7 @@ impl<W> SimEvent<W> {
     fn machine(&self) -> Option<NodeId> {
         match self {
             SimEvent::Deliver(mail) => Some(mail.to),
+            SimEvent::Receive((_, to)) => Some(*to),
             // The call that made these outputs is over, so they leave without a further delay.
             SimEvent::Process(.., ProcessEvent::SendOutputs(_)) => None,
             SimEvent::Process(node, ..)
@@ -148,6 +154,7 @@ pub(super) struct World<M: Member> {
     now_us: u64,
     queue: Queue<SimEvent<M::Message>>,
     net: SimNet,
+    streams: Streams<M::Message>,
     /// The members at the beginning, then the spares: machines that can join later.
     machines: Vec<Machine<M>>,
     clients: Vec<Client>,
@@ -193,6 +200,7 @@ impl<M: Member> World<M> {
             net: SimNet::new(plan.seed, plan.net.clone()),
             machines: ids.map(|id| Machine::new(plan, id)).collect(),
             clients,
+            streams: Streams::new(),
             recorder: Recorder::new(options, Style::CLUSTER, checkers),
             invariant: M::invariant(),
             repair: None,
@@ -220,6 +228,9 @@ impl<M: Member> World<M> {
         for index in 0..world.clients.len() {
             let event = ClientEvent::Invoke;
             world.queue_in(CLIENTS_START_US, SimEvent::Client { index, event });
+        }
+        if M::ORDERED {
+            world.connect();
         }
         let heal_us = plan.cluster.duration_ms * 1000;
         world.queue.push(heal_us, SimEvent::Heal);
@@ -253,7 +264,9 @@ impl<M: Member> World<M> {
             return;
         }
         match event {
-            SimEvent::Deliver(mail) => self.deliver(mail),
+            SimEvent::Deliver(mail) => _ = self.deliver(mail),
+            SimEvent::Receive(link) => self.receive(link),
+            SimEvent::Connect => self.connect(),
             SimEvent::Boot(node) => self.boot(node),
             SimEvent::Process(node, incarnation, event) => {
                 let machine = self.machine(node);

@@ -4,9 +4,11 @@
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
-use afterimage_engine::Step;
+use afterimage_engine::{NodeId, Step};
 
-use crate::member::{Answer, Error, Input, Member, Operate, Out, Output, Start, Status};
+use crate::member::{
+    Answer, Connection, Error, Input, Member, Operate, Out, Output, Start, Status,
+};
 use crate::panics;
 use crate::trace::Contents;
 use crate::watchdog::Function;
@@ -19,6 +21,7 @@ pub(super) enum Command<M: Member> {
     /// One step of the open.
     BootStep,
     Handle(Input<M::Message>),
+    Connection(NodeId, Connection),
     /// One step of a background task.
     Step(usize),
     /// An operator's request: to change the membership, or to hand over the leadership.
@@ -35,6 +38,7 @@ impl<M: Member> Command<M> {
         match self {
             Command::Boot(_) | Command::BootStep => Function::Open,
             Command::Handle(_) => Function::Handle,
+            Command::Connection(..) => Function::Connection,
             Command::Step(_) => Function::Step,
             Command::Operate(_) => Function::Operate,
             Command::Inspect => Function::Contents,
@@ -120,6 +124,9 @@ impl<M: Member> Process<M> {
                 }
             }
             (Command::Handle(input), Process::Up(member)) => member.handle(input, out),
+            (Command::Connection(peer, change), Process::Up(member)) => {
+                member.connection(peer, change, out)
+            }
             (Command::Step(task), Process::Up(member)) => member
                 .step(task, out)
                 .map(|step| outcome.is_stalled = step == Step::Stalled),
