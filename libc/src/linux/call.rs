@@ -1,0 +1,224 @@
+//! A file call in the form of a system call, and the table of what each call's arguments are.
+#![allow(non_upper_case_globals, reason = "libc's names")]
+
+use std::ffi::CStr;
+use std::slice;
+
+use libc::*;
+
+use super::escape::{Answer, errno};
+
+/// Stands for a function of libc that is not simulated, and reads the path in its first argument.
+pub(super) const READS_PATH: c_long = -1;
+/// The same for one that creates something there.
+pub(super) const CREATES_PATH: c_long = -2;
+/// Not in the `libc` crate for every architecture.
+pub(super) const FADVISE: c_long = if cfg!(target_arch = "x86_64") {
+    221
+} else {
+    223
+};
+pub(super) const SENDFILE: c_long = if cfg!(target_arch = "x86_64") { 40 } else { 71 };
+const RENAMEAT: c_long = if cfg!(target_arch = "x86_64") {
+    264
+} else {
+    38
+};
+pub(super) const SYNC_FILE_RANGE: c_long = if cfg!(target_arch = "x86_64") {
+    277
+} else {
+    84
+};
+
+#[derive(Clone, Copy)]
+pub(super) struct Call {
+    /// The function, or else the system call.
+    pub name: &'static str,
+    pub number: c_long,
+    args: [usize; 6],
+}
+
+/// Which arguments name files.
+#[derive(Clone, Copy)]
+pub(super) enum Shape {
+    Descriptors(&'static [usize]),
+    /// Each path, after the descriptor of its directory if it has one.
+    Paths(&'static [(Option<usize>, usize)]),
+    /// None: the call can affect any file.
+    Global,
+}
+
+const FD: Shape = Shape::Descriptors(&[0]);
+const PATH: Shape = Shape::Paths(&[(None, 0)]);
+const AT: Shape = Shape::Paths(&[(Some(0), 1)]);
+
+macro_rules! table {
+    ($($shape:expr => $(#[$only:meta])? $($number:ident)*;)*) => {
+        /// The name and the shape of a system call that concerns files.
+        #[inline(always)]
+        pub(super) fn describe(number: c_long) -> Option<(&'static str, Shape)> {
+            $($(#[$only])? match number {
+                $($number => return Some((stringify!($number), $shape)),)*
+                _ => {}
+            };)*
+            None
+        }
+    };
+}
+
+table! {
+    FD => SYS_close SYS_read SYS_write SYS_pread64 SYS_pwrite64 SYS_readv SYS_writev SYS_preadv
+        SYS_pwritev SYS_preadv2 SYS_pwritev2 SYS_lseek SYS_fsync SYS_fdatasync SYS_syncfs
+        SYNC_FILE_RANGE SYS_ftruncate SYS_fallocate FADVISE SYS_readahead SYS_fstat SYS_fstatfs
+        SYS_fchmod SYS_fchown SYS_fchdir SYS_flock SYS_fcntl SYS_ioctl SYS_dup SYS_getdents64
+        SYS_fgetxattr SYS_fsetxattr SYS_flistxattr SYS_fremovexattr;
+    Shape::Descriptors(&[0, 1]) => SYS_dup3 SENDFILE;
+    Shape::Descriptors(&[0, 2]) => SYS_copy_file_range SYS_splice;
+    Shape::Descriptors(&[4]) => SYS_mmap;
+    AT => SYS_openat SYS_openat2 SYS_mkdirat SYS_mknodat SYS_unlinkat SYS_newfstatat SYS_statx
+        SYS_faccessat SYS_faccessat2 SYS_readlinkat SYS_fchmodat SYS_fchownat SYS_utimensat;
+    PATH => SYS_truncate SYS_statfs SYS_chdir SYS_getxattr SYS_setxattr READS_PATH CREATES_PATH;
+    Shape::Paths(&[(Some(0), 1), (Some(2), 3)]) => RENAMEAT SYS_renameat2 SYS_linkat;
+    Shape::Paths(&[(Some(1), 2)]) => SYS_symlinkat;
+    Shape::Global => SYS_sync SYS_io_uring_setup SYS_io_setup;
+    Shape::Descriptors(&[0, 1]) => #[cfg(target_arch = "x86_64")]
+        SYS_dup2;
+    // `Call::of_system` turns these into the ones above.
+    PATH => #[cfg(target_arch = "x86_64")]
+        SYS_open SYS_creat SYS_stat SYS_lstat SYS_access SYS_readlink SYS_mkdir SYS_rmdir
+        SYS_unlink SYS_rename SYS_link SYS_symlink SYS_chmod;
+}
+
+impl Call {
+    /// # Safety
+    ///
+    /// The pointers among the arguments must be null or valid for this system call, for as long as
+    /// the result is used.
+    #[inline(always)]
+    pub unsafe fn new(name: &'static str, number: c_long, given: &[usize]) -> Self {
+        let mut args = [0; 6];
+        args[..given.len()].copy_from_slice(given);
+        Call { name, number, args }
+    }
+
+    /// A system call in its most general form. `None` if it does not concern files.
+    ///
+    /// # Safety
+    ///
+    /// As for [`Call::new`].
+    #[inline]
+    pub unsafe fn of_system(number: c_long, args: [usize; 6]) -> Option<Self> {
+        let name = describe(number)
+            .filter(|_| number >= 0)?
+            .0
+            .trim_start_matches("SYS_");
+        // SAFETY: each form has the same pointers, with the same meaning.
+        let call = |number, args: &[usize]| Some(unsafe { Call::new(name, number, args) });
+        #[cfg(target_arch = "x86_64")]
+        {
+            let (cwd, [a, b, c, ..]) = (AT_FDCWD as usize, args);
+            match number {
+                SYS_open => return call(SYS_openat, &[cwd, a, b]),
+                SYS_creat => return call(SYS_openat, &[cwd, a, CREAT as usize]),
+                SYS_stat | SYS_lstat => return call(SYS_newfstatat, &[cwd, a, b]),
+                SYS_access => return call(SYS_faccessat, &[cwd, a, b]),
+                SYS_readlink => return call(SYS_readlinkat, &[cwd, a, b, c]),
+                SYS_mkdir => return call(SYS_mkdirat, &[cwd, a]),
+                SYS_rmdir => return call(SYS_unlinkat, &[cwd, a, AT_REMOVEDIR as usize]),
+                SYS_unlink => return call(SYS_unlinkat, &[cwd, a]),
+                SYS_rename => return call(SYS_renameat2, &[cwd, a, cwd, b]),
+                SYS_link => return call(SYS_linkat, &[cwd, a, cwd, b]),
+                SYS_symlink => return call(SYS_symlinkat, &[a, cwd, b]),
+                SYS_chmod => return call(SYS_fchmodat, &[cwd, a]),
+                _ => {}
+            }
+        }
+        match number {
+            RENAMEAT => call(SYS_renameat2, &args[..4]),
+            _ => call(number, &args),
+        }
+    }
+
+    /// Whether it can change a file or a directory entry.
+    #[inline(always)]
+    pub fn writes(&self) -> bool {
+        match self.number {
+            SYS_openat => self.int(2) & (O_ACCMODE | O_CREAT | O_TRUNC) != 0,
+            // SAFETY: `open_how` begins with the flags.
+            SYS_openat2 => unsafe { self.get::<c_int>(2) }
+                .is_ok_and(|flags| flags & (O_ACCMODE | O_CREAT | O_TRUNC) != 0),
+            SYS_mmap => self.int(2) & PROT_WRITE != 0 && self.int(3) & MAP_SHARED != 0,
+            SYS_write | SYS_pwrite64 | SYS_writev | SYS_pwritev | SYS_ftruncate | SYS_truncate
+            | SYS_fallocate | SYS_mkdirat | SYS_mknodat | SYS_unlinkat | SYS_renameat2
+            | SYS_linkat | SYS_symlinkat | CREATES_PATH => true,
+            _ => false,
+        }
+    }
+
+    #[inline(always)]
+    pub fn int(&self, index: usize) -> c_int {
+        self.args[index] as c_int
+    }
+
+    pub fn size(&self, index: usize) -> usize {
+        self.args[index]
+    }
+
+    /// An offset or a length, which must not be negative.
+    pub fn offset(&self, index: usize) -> Answer<u64> {
+        u64::try_from(self.args[index] as i64).or(errno(EINVAL))
+    }
+
+    /// The path at an index that the call's [`Shape`] lists. Null is empty.
+    pub fn path(&self, index: usize) -> &[u8] {
+        match self.args[index] {
+            0 => &[],
+            // SAFETY: it is a C string, by the contract of `new`.
+            path => unsafe { CStr::from_ptr(path as *const c_char) }.to_bytes(),
+        }
+    }
+
+    /// # Safety
+    ///
+    /// The system call reads a `T` at this argument.
+    pub unsafe fn get<T>(&self, index: usize) -> Answer<T> {
+        match self.args[index] {
+            0 => errno(EFAULT),
+            // SAFETY: the caller's promise, and that of `new`.
+            from => Ok(unsafe { (from as *const T).read_unaligned() }),
+        }
+    }
+
+    /// # Safety
+    ///
+    /// The system call writes a `T` at this argument.
+    pub unsafe fn put<T>(&self, index: usize, value: T) -> Answer {
+        match self.args[index] {
+            0 => return errno(EFAULT),
+            // SAFETY: the caller's promise, and that of `new`.
+            to => unsafe { (to as *mut T).write_unaligned(value) },
+        }
+        Ok(0)
+    }
+
+    /// The buffers of a read or a write, without the empty ones.
+    pub fn buffers(&self) -> Answer<Vec<iovec>> {
+        let (iov_base, iov_len) = (self.args[1] as *mut c_void, self.args[2]);
+        let mut buffers = match self.number {
+            SYS_read | SYS_write | SYS_pread64 | SYS_pwrite64 => vec![iovec { iov_base, iov_len }],
+            _ if !(0..=UIO_MAXIOV).contains(&self.int(2)) => return errno(EINVAL),
+            _ if self.int(2) == 0 => Vec::new(),
+            _ if iov_base.is_null() => return errno(EFAULT),
+            // SAFETY: the other reads and writes take an array and its length here.
+            _ => unsafe { slice::from_raw_parts(iov_base.cast(), self.int(2) as usize) }.to_vec(),
+        };
+        buffers.retain(|buffer| buffer.iov_len > 0);
+        if buffers.iter().any(|buffer| buffer.iov_base.is_null()) {
+            return errno(EFAULT);
+        }
+        Ok(buffers)
+    }
+}
+
+/// The flags that `creat` stands for.
+pub(super) const CREAT: c_int = O_CREAT | O_WRONLY | O_TRUNC;

@@ -1,0 +1,98 @@
+//! The descriptors of simulated files. Their numbers are above any that the kernel gives out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::c_int;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use afterimage_disk::__private::raw;
+use afterimage_disk::std_fs::{Disk, File};
+
+use super::lock;
+use super::mount::MountState;
+use super::record_locks::{Owner, RecordLocks};
+use super::status::Listing;
+
+pub(super) const NUMBERS: Range<c_int> = 0x4000_0000..0x7000_0000;
+
+static OPEN: Mutex<BTreeMap<c_int, Arc<Description>>> = Mutex::new(BTreeMap::new());
+
+/// An open file, which duplicated descriptors share.
+pub(super) struct Description {
+    pub mount: &'static MountState,
+    pub disk: Disk,
+    pub file: File,
+    pub opened_as: PathBuf,
+    pub flags: c_int,
+    pub inode: u64,
+    pub is_dir: bool,
+    pub listing: Mutex<Listing>,
+}
+
+/// What the kernel would keep for one process of a node.
+pub(super) struct ProcessState {
+    /// Unique, because SQLite shares its state between files with the same device and inode.
+    pub device: u32,
+    pub locks: Mutex<RecordLocks>,
+    /// The inodes with writes that no sync has followed.
+    pub unsynced: Mutex<BTreeSet<u64>>,
+}
+
+impl Default for ProcessState {
+    fn default() -> Self {
+        static DEVICES: AtomicU32 = AtomicU32::new(0);
+        ProcessState {
+            device: DEVICES.fetch_add(1, Relaxed),
+            locks: Mutex::default(),
+            unsynced: Mutex::default(),
+        }
+    }
+}
+
+impl Description {
+    pub fn process(&self) -> &ProcessState {
+        raw::attached(&self.disk)
+    }
+
+    pub fn as_owner(&self) -> Owner {
+        Owner::Description(std::ptr::from_ref(self).addr())
+    }
+}
+
+impl Drop for Description {
+    fn drop(&mut self) {
+        lock(&self.process().locks).release(self.inode, self.as_owner());
+    }
+}
+
+#[inline(always)]
+pub(super) fn is_simulated(fd: c_int) -> bool {
+    NUMBERS.contains(&fd)
+}
+
+pub(super) fn get(fd: c_int) -> Option<Arc<Description>> {
+    is_simulated(fd).then(|| lock(&OPEN).get(&fd).cloned())?
+}
+
+pub(super) fn add(description: Arc<Description>) -> usize {
+    // Numbers go round, so that a stale one does not name a file of another test.
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    let mut open = lock(&OPEN);
+    loop {
+        let fd = NUMBERS.start + (NEXT.fetch_add(1, Relaxed) % NUMBERS.len() as u32) as c_int;
+        if let std::collections::btree_map::Entry::Vacant(free) = open.entry(fd) {
+            free.insert(description);
+            return fd as usize;
+        }
+    }
+}
+
+pub(super) fn close(fd: c_int) {
+    let closed = lock(&OPEN).remove(&fd);
+    if let Some(open) = closed {
+        // As POSIX demands, even if the process has other descriptors of the file.
+        lock(&open.process().locks).release(open.inode, Owner::Process);
+    }
+}

@@ -1,0 +1,117 @@
+//! How a simulated call fails: with an errno, or as an *escape*, which also fails the test.
+
+use std::io::{self, ErrorKind};
+
+use afterimage_disk::__private::{Stacks, report_escape};
+use afterimage_disk::lines::safe_for_logs;
+use afterimage_disk::recording::Frame;
+use libc::*;
+
+use super::mount::MountState;
+
+pub(super) type Answer<T = usize> = Result<T, Refusal>;
+
+pub(super) enum Refusal {
+    Errno(c_int),
+    Escape(Escape),
+}
+
+pub(super) enum Escape {
+    RawSystemCall,
+    Thread,
+    NoNode,
+    Unmounted,
+    RealWrite,
+    Unsupported(String),
+}
+
+pub(super) fn errno<T>(errno: c_int) -> Answer<T> {
+    Err(Refusal::Errno(errno))
+}
+
+pub(super) fn unsupported<T>(what: &str) -> Answer<T> {
+    Err(Escape::Unsupported(what.to_owned()).into())
+}
+
+impl From<Escape> for Refusal {
+    fn from(escape: Escape) -> Self {
+        Refusal::Escape(escape)
+    }
+}
+
+impl From<io::Error> for Refusal {
+    fn from(error: io::Error) -> Self {
+        Refusal::Errno(match error.kind() {
+            _ if let Some(errno) = error.raw_os_error() => errno,
+            ErrorKind::NotFound => ENOENT,
+            ErrorKind::AlreadyExists => EEXIST,
+            ErrorKind::IsADirectory => EISDIR,
+            ErrorKind::NotADirectory => ENOTDIR,
+            ErrorKind::DirectoryNotEmpty => ENOTEMPTY,
+            ErrorKind::InvalidInput => EINVAL,
+            ErrorKind::InvalidFilename => ENAMETOOLONG,
+            ErrorKind::PermissionDenied => EPERM,
+            ErrorKind::ResourceBusy => EBUSY,
+            ErrorKind::WouldBlock => EWOULDBLOCK,
+            ErrorKind::FileTooLarge => EFBIG,
+            ErrorKind::StorageFull => ENOSPC,
+            ErrorKind::ReadOnlyFilesystem => EROFS,
+            ErrorKind::Deadlock => return Escape::Unsupported(WAIT_FOR_LOCK.into()).into(),
+            ErrorKind::Unsupported => return Escape::Unsupported(error.to_string()).into(),
+            // An injected error, an unreadable sector, or a process that has died.
+            _ => EIO,
+        })
+    }
+}
+
+pub(super) const WAIT_FOR_LOCK: &str = "waiting for a lock that the node holds itself";
+const RECORD: &str = "record the real program with `afterimage_recorder::Test`";
+
+impl Escape {
+    /// `call` is the function with its file.
+    pub fn report(&self, mount: &MountState, call: &str) {
+        let mut stacks = Stacks::default();
+        stacks.capture();
+        let frames = stacks.frames().concat();
+        let place = caller(&frames).map_or(String::new(), |place| format!(" at {place}"));
+        let text = safe_for_logs(&format!("not simulated: {call}{place}: {}", self.reason()));
+        report_escape(&text);
+        mount.add_escape(text);
+    }
+
+    fn reason(&self) -> String {
+        match self {
+            Escape::RawSystemCall => format!(
+                "a raw system call bypasses libc. For those of rustix, turn on its feature \
+                 `rustix/use-libc` in [dev-dependencies]; for others, {RECORD}"
+            ),
+            Escape::Thread => format!(
+                "the simulation does not order this thread. If a node starts it and waits for its \
+                 work, call `Mount::allow_threads`; otherwise {RECORD}"
+            ),
+            Escape::NoNode => "no node that can crash is running. Make the call in a closure of \
+                `Explore`, a method of a `Member`, a task of a madsim node, or a `HostDisk::host`"
+                .into(),
+            Escape::Unmounted => {
+                "the `Mount` was dropped. Keep it: `let _mount = mount(..)`".into()
+            }
+            Escape::RealWrite => "a node writes to the real disk, where no crash loses anything. \
+                Move the file below the mount, or exempt it with `Mount::allow_real`"
+                .into(),
+            Escape::Unsupported(what) => {
+                format!("the simulated disk does not support {what}. Avoid it, or {RECORD}")
+            }
+        }
+    }
+}
+
+/// The innermost line of the user's code. On a library's own thread, that of the library.
+pub(super) fn caller(frames: &[Frame]) -> Option<&str> {
+    let is_dependency = |frame: &&Frame| {
+        let package = frame.place.split('/').next().unwrap_or_default();
+        let name = package.rsplit_once('-').map(|(name, _version)| name);
+        name.is_some_and(|name| name != "backtrace" && !name.starts_with("afterimage"))
+    };
+    let own = frames.iter().find(|frame| !frame.library);
+    Some(&own.or_else(|| frames.iter().find(is_dependency))?.place)
+}

@@ -1,0 +1,139 @@
+//! The calls that take a descriptor.
+#![allow(non_upper_case_globals, reason = "libc's names")]
+
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::FileExt;
+use std::slice;
+use std::sync::Arc;
+
+use afterimage_disk::__private::raw;
+use libc::*;
+
+use super::call::{Call, FADVISE, SENDFILE, SYNC_FILE_RANGE};
+use super::descriptors::{self, Description};
+use super::escape::{Answer, errno, unsupported};
+use super::{lock, record_locks, sqlite, status};
+
+pub(super) fn carry_out(call: &Call, fd: c_int, open: &Arc<Description>) -> Answer {
+    let file = &open.file;
+    match call.number {
+        SYS_close => descriptors::close(fd),
+        SYS_dup => return Ok(descriptors::add(open.clone())),
+        SYS_fcntl => return control(call, open),
+        SYS_fstat | SYS_newfstatat | SYS_statx => {
+            return status::of_file(call, &open.disk, &file.metadata()?);
+        }
+        SYS_fstatfs => return status::of_disk(call, &open.disk),
+        _ if open.flags & O_PATH != 0 => return errno(EBADF),
+
+        SYS_read | SYS_readv => return read(call, open, None),
+        SYS_pread64 | SYS_preadv => return read(call, open, Some(call.offset(3)?)),
+        SYS_write | SYS_writev => return write(call, open, None),
+        SYS_pwrite64 | SYS_pwritev => return write(call, open, Some(call.offset(3)?)),
+        SYS_lseek => return seek(call, open),
+        SYS_getdents64 => return lock(&open.listing).read(call, open),
+        SYS_fsync | SYS_fdatasync => {
+            lock(&open.process().unsynced).remove(&open.inode);
+            match call.number {
+                SYS_fsync => file.sync_all()?,
+                _ => file.sync_data()?,
+            }
+        }
+        SYS_ftruncate => file.set_len(call.offset(1)?)?,
+        SYS_fallocate if call.offset(3)? == 0 => return errno(EINVAL),
+        SYS_fallocate if call.int(1) == 0 => raw::allocate(file, call.offset(2)?, call.offset(3)?)?,
+        SYS_flock => match (call.int(1) & !LOCK_NB, call.int(1) & LOCK_NB) {
+            (LOCK_UN, _) => file.unlock()?,
+            (LOCK_SH, 0) => file.lock_shared()?,
+            (LOCK_EX, 0) => file.lock()?,
+            (LOCK_SH, _) => file.try_lock_shared().map_err(io::Error::from)?,
+            (LOCK_EX, _) => file.try_lock().map_err(io::Error::from)?,
+            _ => return errno(EINVAL),
+        },
+        SYS_mmap if sqlite::is_wal_index(open) => return sqlite::map_wal_index(call),
+        SYS_mmap => return unsupported("memory maps"),
+        // They make nothing durable, and change nothing about what a crash leaves.
+        SYS_fchmod | SYS_fchown | SYS_utimensat | SYS_readahead | FADVISE | SYNC_FILE_RANGE => {}
+        // The answers of a filesystem that lacks these. Callers then read and write.
+        SYS_fallocate => return errno(EOPNOTSUPP),
+        SYS_copy_file_range => return errno(EXDEV),
+        SENDFILE | SYS_splice => return errno(EINVAL),
+        SYS_ioctl => return errno(ENOTTY),
+        _ => return unsupported("this call"),
+    }
+    Ok(0)
+}
+
+fn read(call: &Call, open: &Description, offset: Option<u64>) -> Answer {
+    let buffers = call.buffers()?;
+    let mut bytes = vec![0; buffers.iter().map(|buffer| buffer.iov_len).sum()];
+    let len = match offset {
+        Some(offset) => open.file.read_at(&mut bytes, offset)?,
+        None => (&open.file).read(&mut bytes)?,
+    };
+    let mut rest = &bytes[..len];
+    for buffer in buffers {
+        let part;
+        (part, rest) = rest.split_at(buffer.iov_len.min(rest.len()));
+        // SAFETY: a read may write to its buffers, and `part` fits.
+        unsafe { buffer.iov_base.copy_from(part.as_ptr().cast(), part.len()) };
+    }
+    Ok(len)
+}
+
+fn write(call: &Call, open: &Description, offset: Option<u64>) -> Answer {
+    let mut bytes = Vec::new();
+    for buffer in call.buffers()? {
+        // SAFETY: a write may read its buffers.
+        bytes.extend_from_slice(unsafe {
+            slice::from_raw_parts(buffer.iov_base.cast(), buffer.iov_len)
+        });
+    }
+    let unsynced = &open.process().unsynced;
+    // Linux syncs only the range. A sync of the whole file would hide the loss of the other writes.
+    if open.flags & O_DSYNC != 0 && lock(unsynced).contains(&open.inode) {
+        return unsupported("an `O_DSYNC` write to a file that has other unsynced writes");
+    }
+    let len = match offset {
+        Some(offset) => open.file.write_at(&bytes, offset)?,
+        None => (&open.file).write(&bytes)?,
+    };
+    match open.flags & O_SYNC {
+        _ if len == 0 => {}
+        O_SYNC => open.file.sync_all()?,
+        O_DSYNC => open.file.sync_data()?,
+        _ => _ = lock(unsynced).insert(open.inode),
+    }
+    Ok(len)
+}
+
+fn seek(call: &Call, open: &Description) -> Answer {
+    let by = call.size(1) as i64;
+    let to = match call.int(2) {
+        SEEK_SET => SeekFrom::Start(call.offset(1)?),
+        SEEK_CUR => SeekFrom::Current(by),
+        SEEK_END => SeekFrom::End(by),
+        // As on a filesystem that does not report holes.
+        SEEK_DATA | SEEK_HOLE if by as u64 >= open.file.metadata()?.len() => return errno(ENXIO),
+        SEEK_DATA => SeekFrom::Start(by as u64),
+        SEEK_HOLE => SeekFrom::End(0),
+        _ => return errno(EINVAL),
+    };
+    Ok((&open.file).seek(to)? as usize)
+}
+
+fn control(call: &Call, open: &Arc<Description>) -> Answer {
+    const ONLY_FOR_OPEN: c_int = O_CREAT | O_EXCL | O_TRUNC | O_NOCTTY | O_CLOEXEC;
+    match call.int(1) {
+        F_DUPFD | F_DUPFD_CLOEXEC => Ok(descriptors::add(open.clone())),
+        // No other program can inherit it.
+        F_GETFD => Ok(FD_CLOEXEC as usize),
+        F_SETFD => Ok(0),
+        F_GETFL => Ok((open.flags & !ONLY_FOR_OPEN) as usize),
+        F_SETFL if (call.int(2) ^ open.flags) & O_APPEND == 0 => Ok(0),
+        F_GETLK | F_SETLK | F_SETLKW | F_OFD_GETLK | F_OFD_SETLK | F_OFD_SETLKW => {
+            record_locks::control(call, open)
+        }
+        command => unsupported(&format!("command {command} of `fcntl`")),
+    }
+}

@@ -1,0 +1,264 @@
+//! libc's file functions. The linker prefers these definitions, also for shared libraries.
+//!
+//! Each has the safety contract of its namesake, and passes its arguments on unchanged or in the
+//! places that the system call has for them. That is why the `unsafe` blocks here are sound. On
+//! both architectures, a variadic argument arrives where a fixed one would.
+//!
+//! A function that takes only descriptors needs no hook, since `trap` gets its system call. The
+//! frequent ones have one because a trap is slow, and those that write because of real files.
+
+use std::ffi::{CStr, CString};
+use std::mem::transmute;
+use std::os::unix::ffi::OsStringExt;
+use std::ptr::null_mut;
+use std::sync::atomic::{AtomicPtr, Ordering::Relaxed};
+
+use libc::*;
+
+use super::call::{CREAT, CREATES_PATH, Call, READS_PATH};
+use super::mount::real_path;
+use super::node::Inheritance;
+use super::route::{Via, get_errno, route, set_errno};
+
+type Text = *const c_char;
+type Any = *mut c_void;
+const CWD: c_int = AT_FDCWD;
+
+/// Calls libc's own function.
+macro_rules! real {
+    ($name:ident($($arg:ident: $type:ty),*) -> $result:ty) => {{
+        static ADDRESS: AtomicPtr<c_void> = AtomicPtr::new(null_mut());
+        let mut address = ADDRESS.load(Relaxed);
+        if address.is_null() {
+            address = dlsym(RTLD_NEXT, concat!(stringify!($name), "\0").as_ptr().cast());
+            assert!(!address.is_null(), "afterimage-libc needs glibc 2.33 or later");
+            ADDRESS.store(address, Relaxed);
+        }
+        transmute::<Any, unsafe extern "C" fn($($type),*) -> $result>(address)($($arg),*)
+    }};
+}
+
+/// `names(arguments) -> result = the system call that it amounts to`. After `=>`: what becomes of
+/// a simulated call's result, which is -1 with errno set if it failed.
+macro_rules! hooks {
+    ($($($name:ident)|+ : $args:tt -> $result:ty = $number:ident $lowered:tt $(=> $then:expr)?;)*) => {
+        $(hooks!(@each [$($name)+] $args $result, $number $lowered [$($then)?]);)*
+    };
+    (@each [$($name:ident)+] $args:tt $result:ty, $number:ident $lowered:tt $then:tt) => {
+        $(hooks!(@one $name $args $result, $number $lowered $then);)+
+    };
+    (@one $name:ident ($($arg:ident: $type:ty),*) $result:ty, $number:ident ($($lowered:expr),*)
+        [$($then:expr)?]) => {
+        #[unsafe(no_mangle)]
+        #[allow(clippy::redundant_closure_call)]
+        unsafe extern "C" fn $name($($arg: $type),*) -> $result {
+            unsafe {
+                let call = Call::new(stringify!($name), $number, &[$($lowered as usize),*]);
+                match route(&call, Via::Libc) {
+                    Some(result) => $(($then))?(with_errno(result)) as $result,
+                    None => real!($name($($arg: $type),*) -> $result),
+                }
+            }
+        }
+    };
+}
+
+hooks! {
+    open | open64: (path: Text, flags: c_int, mode: mode_t) -> c_int = SYS_openat(CWD, path, flags);
+    __open_2 | __open64_2: (path: Text, flags: c_int) -> c_int = SYS_openat(CWD, path, flags);
+    openat | openat64: (dir: c_int, path: Text, flags: c_int, mode: mode_t) -> c_int
+        = SYS_openat(dir, path, flags);
+    __openat_2 | __openat64_2: (dir: c_int, path: Text, flags: c_int) -> c_int
+        = SYS_openat(dir, path, flags);
+    creat | creat64: (path: Text, mode: mode_t) -> c_int = SYS_openat(CWD, path, CREAT);
+    opendir: (path: Text) -> *mut DIR = SYS_openat(CWD, path, O_DIRECTORY)
+        => |fd| wrapped(fd, |fd| fdopendir(fd));
+    fopen | fopen64: (path: Text, mode: Text) -> *mut FILE = SYS_openat(CWD, path, flags_of(mode))
+        => |fd| wrapped(fd, |fd| stream(fd, mode));
+
+    stat | stat64 | lstat | lstat64: (path: Text, out: Any) -> c_int = SYS_newfstatat(CWD, path, out);
+    fstatat | fstatat64: (dir: c_int, path: Text, out: Any, flags: c_int) -> c_int
+        = SYS_newfstatat(dir, path, out);
+    statx: (dir: c_int, path: Text, flags: c_int, mask: c_uint, out: Any) -> c_int
+        = SYS_statx(dir, path, flags, mask, out);
+    statfs | statfs64: (path: Text, out: Any) -> c_int = SYS_statfs(path, out);
+    statvfs | statvfs64: (path: Text, out: Any) -> c_int = SYS_openat(CWD, path, O_PATH)
+        => |fd| if fd < 0 { -1 } else { fstatvfs(fd as c_int, out.cast()) | close(fd as c_int) };
+    access | eaccess | euidaccess: (path: Text, mode: c_int) -> c_int = SYS_faccessat(CWD, path, mode);
+    faccessat: (dir: c_int, path: Text, mode: c_int, flags: c_int) -> c_int
+        = SYS_faccessat(dir, path, mode);
+    readlink: (path: Text, out: Any, len: usize) -> isize = SYS_readlinkat(CWD, path);
+    readlinkat: (dir: c_int, path: Text, out: Any, len: usize) -> isize = SYS_readlinkat(dir, path);
+    __realpath_chk: (path: Text, out: *mut c_char, len: usize) -> *mut c_char
+        = SYS_faccessat(CWD, path) => |found| if found < 0 { null_mut() } else { plain(path, out) };
+
+    mkdir: (path: Text, mode: mode_t) -> c_int = SYS_mkdirat(CWD, path);
+    mkdirat: (dir: c_int, path: Text, mode: mode_t) -> c_int = SYS_mkdirat(dir, path);
+    rmdir: (path: Text) -> c_int = SYS_unlinkat(CWD, path, AT_REMOVEDIR);
+    unlink: (path: Text) -> c_int = SYS_unlinkat(CWD, path);
+    unlinkat: (dir: c_int, path: Text, flags: c_int) -> c_int = SYS_unlinkat(dir, path, flags);
+    remove: (path: Text) -> c_int = SYS_unlinkat(CWD, path)
+        => |result| if result < 0 && get_errno() == EISDIR { rmdir(path) } else { result as c_int };
+    rename: (from: Text, to: Text) -> c_int = SYS_renameat2(CWD, from, CWD, to);
+    renameat: (a: c_int, from: Text, b: c_int, to: Text) -> c_int = SYS_renameat2(a, from, b, to);
+    renameat2: (a: c_int, from: Text, b: c_int, to: Text, flags: c_uint) -> c_int
+        = SYS_renameat2(a, from, b, to, flags);
+    link: (from: Text, to: Text) -> c_int = SYS_linkat(CWD, from, CWD, to);
+    linkat: (a: c_int, from: Text, b: c_int, to: Text, flags: c_int) -> c_int
+        = SYS_linkat(a, from, b, to);
+    truncate | truncate64: (path: Text, len: i64) -> c_int = SYS_truncate(path, len);
+    chmod: (path: Text, mode: mode_t) -> c_int = SYS_fchmodat(CWD, path);
+    fchmodat: (dir: c_int, path: Text, mode: mode_t, flags: c_int) -> c_int = SYS_fchmodat(dir, path);
+    chown | lchown: (path: Text, user: uid_t, group: gid_t) -> c_int = SYS_fchownat(CWD, path);
+    utime | utimes: (path: Text, times: Any) -> c_int = SYS_utimensat(CWD, path);
+    utimensat: (dir: c_int, path: Text, times: Any, flags: c_int) -> c_int = SYS_utimensat(dir, path);
+
+    close: (fd: c_int) -> c_int = SYS_close(fd);
+    read: (fd: c_int, to: Any, len: usize) -> isize = SYS_read(fd, to, len);
+    write: (fd: c_int, from: Any, len: usize) -> isize = SYS_write(fd, from, len);
+    writev: (fd: c_int, from: Any, count: c_int) -> isize = SYS_writev(fd, from, count);
+    pread | pread64: (fd: c_int, to: Any, len: usize, at: i64) -> isize = SYS_pread64(fd, to, len, at);
+    pwrite | pwrite64: (fd: c_int, from: Any, len: usize, at: i64) -> isize
+        = SYS_pwrite64(fd, from, len, at);
+    pwritev | pwritev64: (fd: c_int, from: Any, count: c_int, at: i64) -> isize
+        = SYS_pwritev(fd, from, count, at);
+    lseek | lseek64: (fd: c_int, by: i64, whence: c_int) -> i64 = SYS_lseek(fd, by, whence);
+    fsync: (fd: c_int) -> c_int = SYS_fsync(fd);
+    fdatasync: (fd: c_int) -> c_int = SYS_fdatasync(fd);
+    ftruncate | ftruncate64: (fd: c_int, len: i64) -> c_int = SYS_ftruncate(fd, len);
+    fstat | fstat64: (fd: c_int, out: Any) -> c_int = SYS_fstat(fd, out);
+    fcntl | fcntl64: (fd: c_int, command: c_int, arg: usize) -> c_int = SYS_fcntl(fd, command, arg);
+    mmap | mmap64: (at: Any, len: usize, access: c_int, flags: c_int, fd: c_int, offset: i64) -> Any
+        = SYS_mmap(at, len, access, flags, fd);
+
+    // Not simulated. They have hooks in order to be reported.
+    sync: () -> () = SYS_sync() => |_| ();
+    chdir: (path: Text) -> c_int = SYS_chdir(path);
+    symlink: (target: Text, path: Text) -> c_int = SYS_symlinkat(target, CWD, path);
+    symlinkat: (target: Text, dir: c_int, path: Text) -> c_int = SYS_symlinkat(target, dir, path);
+    mkfifo: (path: Text, mode: mode_t) -> c_int = CREATES_PATH(path);
+    mkstemp | mkstemp64: (path: Text) -> c_int = CREATES_PATH(path);
+    mkostemp | mkostemp64 | mkstemps | mkstemps64: (path: Text, arg: c_int) -> c_int
+        = CREATES_PATH(path);
+    mkdtemp: (path: Text) -> Any = CREATES_PATH(path) => |_| null_mut::<c_void>();
+    scandir | scandir64: (path: Text, out: Any, filter: Any, order: Any) -> c_int = READS_PATH(path);
+    getxattr | lgetxattr: (path: Text, name: Text, out: Any, len: usize) -> isize = READS_PATH(path);
+    setxattr | lsetxattr: (path: Text, name: Text, from: Any, len: usize, flags: c_int) -> c_int
+        = CREATES_PATH(path);
+    inotify_add_watch: (fd: c_int, path: Text, mask: u32) -> c_int = READS_PATH(path);
+}
+
+fn with_errno(result: isize) -> isize {
+    if result < 0 {
+        set_errno(-result as c_int);
+    }
+    result.max(-1)
+}
+
+/// Hands a new descriptor to one of glibc's streams.
+unsafe fn wrapped<T>(fd: isize, wrap: impl FnOnce(c_int) -> *mut T) -> *mut T {
+    if fd < 0 {
+        return null_mut();
+    }
+    let stream = wrap(fd as c_int);
+    if stream.is_null() {
+        unsafe { close(fd as c_int) };
+    }
+    stream
+}
+
+unsafe fn stream(fd: c_int, mode: Text) -> *mut FILE {
+    unsafe {
+        // `fopen` does this, and `fdopen` does not.
+        let only_appends = flags_of(mode) & (O_APPEND | O_ACCMODE) == O_APPEND | O_WRONLY;
+        if only_appends && lseek(fd, 0, SEEK_END) < 0 {
+            return null_mut();
+        }
+        fdopen(fd, mode)
+    }
+}
+
+unsafe fn flags_of(mode: Text) -> c_int {
+    let letters = unsafe { CStr::from_ptr(mode) }.to_bytes().iter();
+    letters
+        .take_while(|letter| **letter != b',')
+        .fold(O_RDONLY, |flags, letter| match letter {
+            b'w' => CREAT,
+            b'a' => O_CREAT | O_WRONLY | O_APPEND,
+            b'+' => flags & !O_ACCMODE | O_RDWR,
+            b'x' => flags | O_EXCL,
+            _ => flags,
+        })
+}
+
+/// The result of `realpath` for a simulated path that exists. It has no symbolic links.
+unsafe fn plain(path: Text, out: *mut c_char) -> *mut c_char {
+    let path = real_path(CWD, unsafe { CStr::from_ptr(path) }.to_bytes());
+    let path = path.and_then(|path| CString::new(path.into_os_string().into_vec()).ok());
+    match path.filter(|path| path.count_bytes() < PATH_MAX as usize) {
+        Some(path) if out.is_null() => unsafe { strdup(path.as_ptr()) },
+        Some(path) => unsafe { strcpy(out, path.as_ptr()) },
+        None => {
+            set_errno(ENAMETOOLONG);
+            null_mut()
+        }
+    }
+}
+
+/// Not by `dlsym`, which may find an old version of it that refuses null.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn realpath(path: Text, out: *mut c_char) -> *mut c_char {
+    unsafe { __realpath_chk(path, out, PATH_MAX as usize) }
+}
+
+/// redb takes its locks this way. std's futexes pass through here too.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn syscall(
+    number: c_long,
+    a: usize,
+    b: usize,
+    c: usize,
+    d: usize,
+    e: usize,
+    f: usize,
+) -> c_long {
+    let args = [a, b, c, d, e, f];
+    match unsafe { Call::of_system(number, args) }.and_then(|call| route(&call, Via::Libc)) {
+        Some(result) => with_errno(result) as c_long,
+        None => unsafe { real_syscall(number, args) },
+    }
+}
+
+pub(super) unsafe fn real_syscall(number: c_long, [a, b, c, d, e, f]: [usize; 6]) -> c_long {
+    type Arg = usize;
+    unsafe {
+        real!(syscall(number: c_long, a: Arg, b: Arg, c: Arg, d: Arg, e: Arg, f: Arg) -> c_long)
+    }
+}
+
+/// `pthread_exit` unwinds through it.
+type Start = unsafe extern "C-unwind" fn(Any) -> Any;
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pthread_create(thread: Any, options: Any, start: Start, arg: Any) -> c_int {
+    unsafe extern "C-unwind" fn inherit(boxed: Any) -> Any {
+        // SAFETY: it is the box from below, which only this thread has.
+        let (inheritance, start, arg) =
+            *unsafe { Box::<(Inheritance, Start, Any)>::from_raw(boxed.cast()) };
+        inheritance.accept();
+        unsafe { start(arg) }
+    }
+    let create = |start: Start, arg: Any| unsafe {
+        real!(pthread_create(thread: Any, options: Any, start: Start, arg: Any) -> c_int)
+    };
+    let Some(inheritance) = Inheritance::of_this_thread() else {
+        return create(start, arg);
+    };
+    let boxed = Box::into_raw(Box::new((inheritance, start, arg)));
+    let error = create(inherit, boxed.cast());
+    if error != 0 {
+        // SAFETY: no thread has got it.
+        drop(unsafe { Box::from_raw(boxed) });
+    }
+    error
+}

@@ -1,0 +1,95 @@
+//! The calls that take paths, on the current disk of `std_fs`.
+#![allow(non_upper_case_globals, reason = "libc's names")]
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use afterimage_disk::__private::raw;
+use afterimage_disk::std_fs::{self as fs, File};
+use libc::*;
+
+use super::call::Call;
+use super::descriptors::{self, Description};
+use super::escape::{Answer, errno, unsupported};
+use super::mount::MountState;
+use super::status;
+
+pub(super) fn carry_out(call: &Call, mount: &'static MountState, paths: &[PathBuf]) -> Answer {
+    let path = &paths[0];
+    match call.number {
+        SYS_openat => return open(mount, path, call.int(2)),
+        SYS_newfstatat | SYS_statx => {
+            return status::of_file(call, &fs::current(), &fs::metadata(path)?);
+        }
+        SYS_statfs => {
+            fs::metadata(path)?;
+            return status::of_disk(call, &fs::current());
+        }
+        SYS_faccessat | SYS_faccessat2 => {
+            if fs::metadata(path)?.is_file() && call.int(2) & X_OK != 0 {
+                return errno(EACCES);
+            }
+        }
+        SYS_mkdirat => fs::create_dir(path)?,
+        SYS_unlinkat if call.int(2) & AT_REMOVEDIR == 0 => fs::remove_file(path)?,
+        SYS_unlinkat if path == Path::new(".") => return errno(EBUSY),
+        SYS_unlinkat => fs::remove_dir(path)?,
+        SYS_renameat2 => match call.int(4) as c_uint {
+            RENAME_NOREPLACE if fs::exists(path)? && fs::exists(&paths[1])? => {
+                return errno(EEXIST);
+            }
+            0 | RENAME_NOREPLACE => fs::rename(path, &paths[1])?,
+            _ => return unsupported("`RENAME_EXCHANGE` and `RENAME_WHITEOUT`"),
+        },
+        SYS_linkat => fs::hard_link(path, &paths[1])?,
+        SYS_readlinkat => _ = fs::read_link(path)?,
+        SYS_truncate => {
+            let len = call.offset(1)?;
+            File::options().write(true).open(path)?.set_len(len)?;
+        }
+        // They change nothing about what a crash leaves.
+        SYS_fchmodat | SYS_fchownat | SYS_utimensat => _ = fs::metadata(path)?,
+        SYS_symlinkat => return unsupported("symbolic links"),
+        _ => return unsupported("this call"),
+    }
+    Ok(0)
+}
+
+fn open(mount: &'static MountState, path: &Path, mut flags: c_int) -> Answer {
+    if flags & O_PATH != 0 {
+        flags &= O_PATH | O_DIRECTORY;
+    }
+    let has = |flag| flags & flag == flag;
+    if has(O_TMPFILE) {
+        // As on many real filesystems, so callers are prepared for it.
+        return errno(EOPNOTSUPP);
+    }
+    if has(O_DIRECTORY | O_CREAT) {
+        return errno(EINVAL);
+    }
+    if has(O_DIRECTORY) && !fs::metadata(path)?.is_dir() {
+        return errno(ENOTDIR);
+    }
+    let (reads, writes) = (flags & O_ACCMODE != O_WRONLY, flags & O_ACCMODE != O_RDONLY);
+    let mut options = File::options();
+    options
+        .read(reads)
+        .write(writes)
+        .append(writes && has(O_APPEND));
+    options
+        .truncate(has(O_TRUNC))
+        .create(has(O_CREAT))
+        .create_new(has(O_CREAT | O_EXCL));
+    let file = raw::open(fs::current(), &options, path)?;
+    let (inode, is_dir) = raw::identify(&file);
+    Ok(descriptors::add(Arc::new(Description {
+        mount,
+        disk: fs::current(),
+        file,
+        opened_as: path.to_owned(),
+        flags,
+        inode,
+        is_dir,
+        listing: Mutex::default(),
+    })))
+}

@@ -1,0 +1,260 @@
+//! Decides whether a call is real, simulated, or an escape. `None` passes it to the real libc, and
+//! `Some` is its result as the kernel would give it: a negative errno, or a value.
+#![allow(non_upper_case_globals, reason = "libc's names")]
+
+use std::cell::Cell;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use afterimage_disk::__private::raw;
+use afterimage_disk::{panics, std_fs};
+use libc::*;
+
+use super::call::{Call, Shape, describe};
+use super::descriptors::{self, Description, is_simulated};
+use super::escape::{Answer, Escape, Refusal, errno, unsupported};
+use super::mount::{self, MountState};
+use super::{files, node, paths};
+
+thread_local! {
+    static IS_OBSERVED: Cell<bool> = const { Cell::new(true) };
+}
+
+/// Who made a call.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Via {
+    Libc,
+    RawSystemCall,
+}
+
+pub(super) fn is_observed() -> bool {
+    IS_OBSERVED.get()
+}
+
+/// Runs our own code: its file calls are real, and leave the caller's errno alone.
+pub(super) fn unobserved<T>(work: impl FnOnce() -> T) -> T {
+    let (outer, errno) = (IS_OBSERVED.replace(false), get_errno());
+    let value = work();
+    IS_OBSERVED.set(outer);
+    set_errno(errno);
+    value
+}
+
+pub(super) fn get_errno() -> c_int {
+    // SAFETY: each thread has an errno.
+    unsafe { *__errno_location() }
+}
+
+pub(super) fn set_errno(errno: c_int) {
+    // SAFETY: each thread has an errno.
+    unsafe { *__errno_location() = errno };
+}
+
+#[inline(always)]
+pub(super) fn route(call: &Call, via: Via) -> Option<isize> {
+    match describe(call.number)?.1 {
+        Shape::Descriptors(indexes) => {
+            let mut fds = indexes.iter().map(|index| call.int(*index));
+            if let Some(fd) = fds.find(|fd| is_simulated(*fd)) {
+                return Some(on_descriptor(call, fd, via));
+            }
+            let fd = call.int(indexes[0]);
+            (fd > STDERR_FILENO && call.writes()).then(|| guard(call, fd, b""))?
+        }
+        Shape::Paths(indexes) => is_observed().then(|| on_paths(call, indexes, via))?,
+        Shape::Global => Some(answer(guarding()?, call, String::new, || {
+            unsupported("this call")
+        })),
+    }
+}
+
+fn on_descriptor(call: &Call, fd: c_int, via: Via) -> isize {
+    let Some(open) = descriptors::get(fd) else {
+        return -EBADF as isize;
+    };
+    answer(
+        open.mount,
+        call,
+        || shown(open.mount, &open.opened_as),
+        || {
+            // Any thread may drop a file, and std checks the descriptor first.
+            let closes =
+                call.number == SYS_close || call.number == SYS_fcntl && call.int(1) == F_GETFD;
+            if !closes {
+                admit(open.mount, via)?;
+                // If the caller is a destructor of a turmoil host, this cuts the power first.
+                node::host_disk();
+            }
+            files::carry_out(call, fd, &open)
+        },
+    )
+}
+
+/// A simulated path.
+struct Target {
+    mount: &'static MountState,
+    /// Where the path begins. `None`: at the root of the calling node's disk.
+    dir: Option<Arc<Description>>,
+    path: PathBuf,
+}
+
+impl Target {
+    fn of(dir: c_int, path: &[u8]) -> Option<Target> {
+        if !is_simulated(dir) || path.starts_with(b"/") {
+            let (mount, path) = mount::find(dir, path)?;
+            return Some(Target {
+                mount,
+                dir: None,
+                path,
+            });
+        }
+        let dir = descriptors::get(dir)?;
+        Some(Target {
+            mount: dir.mount,
+            dir: Some(dir),
+            path: OsStr::from_bytes(path).into(),
+        })
+    }
+
+    fn on_disk(&self) -> Answer<PathBuf> {
+        match &self.dir {
+            _ if self.path.to_str().is_none() => unsupported("names that are not UTF-8"),
+            None => Ok(self.path.clone()),
+            Some(_) if self.path.as_os_str().is_empty() => errno(ENOENT),
+            Some(dir) if !dir.is_dir => errno(ENOTDIR),
+            Some(dir) => {
+                raw::path_of(&dir.file).map_or(errno(ENOENT), |dir| Ok(dir.join(&self.path)))
+            }
+        }
+    }
+
+    fn shown(&self) -> String {
+        let dir = self
+            .dir
+            .as_ref()
+            .map_or(Path::new(""), |dir| &dir.opened_as);
+        shown(self.mount, &dir.join(&self.path))
+    }
+}
+
+fn on_paths(call: &Call, indexes: &[(Option<usize>, usize)], via: Via) -> Option<isize> {
+    let mut named = indexes
+        .iter()
+        .map(|(dir, path)| (dir.map_or(AT_FDCWD, |dir| call.int(dir)), call.path(*path)));
+    let mut targets = Vec::new();
+    for (dir, path) in named.clone() {
+        let takes_descriptor = matches!(call.number, SYS_newfstatat | SYS_statx | SYS_utimensat);
+        // The kernel must not see a closed one either: the filter would trap it again.
+        if is_simulated(dir)
+            && (path.is_empty() && takes_descriptor || descriptors::get(dir).is_none())
+        {
+            return Some(on_descriptor(call, dir, via));
+        }
+        targets.extend(Target::of(dir, path));
+    }
+    let Some(first) = targets.first() else {
+        if let Some(dir) = named.clone().find_map(|(dir, _)| descriptors::get(dir)) {
+            let refuse = || unsupported("a real path with a simulated directory");
+            return Some(answer(
+                dir.mount,
+                call,
+                || shown(dir.mount, &dir.opened_as),
+                refuse,
+            ));
+        }
+        return named.find_map(|(dir, path)| call.writes().then(|| guard(call, dir, path))?);
+    };
+    Some(answer(
+        first.mount,
+        call,
+        || first.shown(),
+        || {
+            admit(first.mount, via)?;
+            if targets.len() < indexes.len() {
+                return errno(EXDEV);
+            }
+            let of_dir = first.dir.as_ref().map(|dir| dir.disk.clone());
+            let of_node = node::disk();
+            let disk = of_dir.or(of_node).ok_or(Escape::NoNode)?;
+            let paths: Vec<PathBuf> = targets.iter().map(Target::on_disk).collect::<Answer<_>>()?;
+            std_fs::on(disk, || paths::carry_out(call, first.mount, &paths))
+        },
+    ))
+}
+
+fn admit(mount: &MountState, via: Via) -> Result<(), Escape> {
+    match via {
+        Via::RawSystemCall => Err(Escape::RawSystemCall),
+        Via::Libc => node::admit(mount),
+    }
+}
+
+/// The mount, if the caller is one of its nodes.
+fn guarding() -> Option<&'static MountState> {
+    mount::own().filter(|mount| mount.is_active() && is_observed() && unobserved(node::is_running))
+}
+
+/// Refuses a node's write to the real disk. An empty path stands for the descriptor itself.
+fn guard(call: &Call, dir: c_int, path: &[u8]) -> Option<isize> {
+    mount::own()?;
+    // Before the search for the node: a runtime writes to its eventfd while it holds its locks.
+    if path.is_empty() && !is_named_file(dir) {
+        return None;
+    }
+    let mount = guarding()?;
+    let path = mount::real_path(dir, path)?;
+    let changes_nothing = unobserved(|| match call.number {
+        SYS_mkdirat => path.exists(),
+        SYS_unlinkat => path.symlink_metadata().is_err(),
+        _ => false,
+    });
+    if changes_nothing || mount.allows_real(&path) {
+        return None;
+    }
+    Some(answer(
+        mount,
+        call,
+        || format!("{path:?}"),
+        || Err(Escape::RealWrite.into()),
+    ))
+}
+
+fn is_named_file(fd: c_int) -> bool {
+    // SAFETY: zeros are a valid `stat`, and `fstat` gets a pointer to one.
+    let status = unobserved(|| unsafe {
+        let mut status: stat = std::mem::zeroed();
+        fstat(fd, &raw mut status);
+        status
+    });
+    status.st_mode & S_IFMT == S_IFREG && status.st_nlink > 0
+}
+
+fn shown(mount: &MountState, path: &Path) -> String {
+    format!(
+        "{:?}",
+        mount.root.join(path).components().collect::<PathBuf>()
+    )
+}
+
+fn answer(
+    mount: &MountState,
+    call: &Call,
+    file: impl FnOnce() -> String,
+    work: impl FnOnce() -> Answer,
+) -> isize {
+    unobserved(|| {
+        // A panic must not unwind into C.
+        let result = panics::caught(work)
+            .unwrap_or_else(|panic| unsupported(&format!("this call ({panic})")));
+        match result {
+            Ok(value) => value as isize,
+            Err(Refusal::Errno(errno)) => -errno as isize,
+            Err(Refusal::Escape(escape)) => {
+                escape.report(mount, &format!("{}({})", call.name.to_lowercase(), file()));
+                -EOPNOTSUPP as isize
+            }
+        }
+    })
+}

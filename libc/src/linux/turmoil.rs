@@ -1,0 +1,238 @@
+//! Disks for turmoil's hosts. turmoil does not say which host runs, or that it crashes. But each
+//! start of a host has a tokio runtime of its own, and a crash shuts that down.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+
+use afterimage_disk::__private::Stacks;
+use afterimage_disk::disk::{CrashReport, Fates, Profile, SimFs};
+use afterimage_disk::lines::safe_for_logs;
+use afterimage_disk::rng::hash;
+use afterimage_disk::std_fs::Disk;
+use tokio::runtime::{Handle, Id};
+
+use super::escape::caller;
+use super::mount;
+use super::sqlite::Seeded;
+
+/// How many lost changes of a host a failing test prints.
+const LOSSES_SHOWN: usize = 10;
+
+thread_local! {
+    static HOSTS: RefCell<Vec<Weak<RefCell<Host>>>> = const { RefCell::new(Vec::new()) };
+    /// The process that died last. Its local tasks are dropped after its runtime.
+    static DEAD: RefCell<Option<Disk>> = const { RefCell::new(None) };
+}
+
+/// The disk of one turmoil host. `Sim::crash` and `Sim::bounce` cut its power.
+///
+/// ```ignore
+/// let _mount = afterimage_libc::mount("/sim");
+/// sim.host("db", HostDisk::new(seed).host(|| async { serve("/sim/db").await }));
+/// ```
+///
+/// If the test panics, the disk prints what its last power cuts lost.
+#[derive(Clone)]
+pub struct HostDisk(Rc<RefCell<Host>>);
+
+struct Host {
+    seed: u64,
+    fs: SimFs,
+    /// The latest process, and its runtime.
+    process: Option<(Id, Disk)>,
+    is_powered: bool,
+    stacks: Stacks,
+    /// The stack of the latest call, and that of each operation of this process.
+    calling: u32,
+    sites: BTreeMap<u64, u32>,
+    cuts: Vec<CrashReport>,
+    losses: Vec<(String, Option<u32>)>,
+    _seeded: Option<Seeded>,
+}
+
+impl HostDisk {
+    /// An empty disk. The seed decides what its power cuts lose, within all that POSIX permits.
+    ///
+    /// # Panics
+    ///
+    /// If this thread has no [`mount`](crate::mount).
+    #[track_caller]
+    pub fn new(seed: u64) -> Self {
+        HostDisk::with_profile(seed, Profile::default())
+    }
+
+    /// The same, with the rules of one filesystem.
+    #[track_caller]
+    pub fn with_profile(seed: u64, profile: Profile) -> Self {
+        assert!(
+            mount::own().is_some_and(mount::MountState::is_active),
+            "no path leads to this disk: begin with `let _mount = afterimage_libc::mount(..)`"
+        );
+        let fs = SimFs::with_profile(seed, profile);
+        fs.record_ops(true);
+        let host = Rc::new(RefCell::new(Host {
+            seed,
+            fs,
+            process: None,
+            is_powered: false,
+            stacks: Stacks::default(),
+            calling: 0,
+            sites: BTreeMap::new(),
+            cuts: Vec::new(),
+            losses: Vec::new(),
+            _seeded: Seeded::new(seed),
+        }));
+        HOSTS.with_borrow_mut(|hosts| {
+            hosts.retain(|host| host.strong_count() > 0);
+            hosts.push(Rc::downgrade(&host));
+        });
+        HostDisk(host)
+    }
+
+    /// Wraps the software for `Sim::host`. All its tasks use this disk.
+    ///
+    /// # Panics
+    ///
+    /// At its start, if another host is running on the disk.
+    pub fn host<F, S: Fn() -> F>(&self, software: S) -> impl Fn() -> F + use<F, S> {
+        let disk = self.clone();
+        move || {
+            let runtime = Handle::current().id();
+            disk.0.borrow_mut().boot(runtime);
+            let power = Power(runtime);
+            tokio::spawn(async move {
+                let _power = power;
+                std::future::pending::<()>().await;
+            });
+            software()
+        }
+    }
+
+    /// The disk itself: to look at its files, to arm I/O errors, or to limit its space.
+    pub fn fs(&self) -> SimFs {
+        self.0.borrow().fs.clone()
+    }
+
+    /// What each power cut so far kept and lost.
+    pub fn power_cuts(&self) -> Vec<CrashReport> {
+        self.0.borrow().cuts.clone()
+    }
+
+    /// Each lost change so far, with the source line of its operation.
+    pub fn losses(&self) -> Vec<String> {
+        self.0.borrow().losses()
+    }
+}
+
+impl Host {
+    fn boot(&mut self, runtime: Id) {
+        assert!(!self.is_powered, "each host needs a `HostDisk` of its own");
+        self.is_powered = true;
+        self.process = Some((runtime, self.fs.boot().into()));
+    }
+
+    fn attribute_operations(&mut self) {
+        let changes = self
+            .fs
+            .take_ops()
+            .into_iter()
+            .filter(|op| op.kind.mutates());
+        self.sites.extend(changes.map(|op| (op.n, self.calling)));
+    }
+
+    fn cut_power(&mut self) {
+        if !std::mem::take(&mut self.is_powered) {
+            return;
+        }
+        DEAD.set(self.process.clone().map(|(_, disk)| disk));
+        // The simulation is being dropped. A cut now has no part in the failure.
+        if std::thread::panicking() {
+            return self.fs.kill();
+        }
+        self.attribute_operations();
+        let (sites, nth) = (std::mem::take(&mut self.sites), self.cuts.len() as u64 + 1);
+        let report = self.fs.power_cut(&Fates::Random(hash(&[self.seed, nth])));
+        for (op, row) in afterimage_disk::__private::lost_rows(&report) {
+            let site = sites.get(&op.n.into()).copied();
+            self.losses.push((format!("power cut {nth}: {row}"), site));
+        }
+        self.cuts.push(report);
+    }
+
+    fn losses(&self) -> Vec<String> {
+        let stacks = self.stacks.clone().frames();
+        let lines = self.losses.iter().map(|(row, site)| {
+            let place = site.and_then(|site| caller(stacks.get(site as usize)?));
+            place.map_or_else(|| row.clone(), |place| format!("{row}  at {place}"))
+        });
+        lines.collect()
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        if std::thread::panicking() && !self.losses.is_empty() {
+            let (all, seed) = (self.losses(), self.seed);
+            let last = &all[all.len().saturating_sub(LOSSES_SHOWN)..];
+            let (count, rows) = (last.len(), safe_for_logs(&last.join("\n")));
+            eprintln!(
+                "the last {count} of {} losses of the disk with seed {seed}:\n{rows}",
+                all.len()
+            );
+        }
+        // `Sim` drops a host's software before its tasks.
+        if self.is_powered {
+            self.fs.kill();
+            DEAD.set(self.process.take().map(|(_, disk)| disk));
+        }
+    }
+}
+
+/// Dropped with the tasks of this runtime.
+struct Power(Id);
+
+impl Drop for Power {
+    fn drop(&mut self) {
+        if let Some(host) = host_of(self.0) {
+            host.borrow_mut().cut_power();
+        }
+    }
+}
+
+fn host_of(runtime: Id) -> Option<Rc<RefCell<Host>>> {
+    let runs = |host: &Rc<RefCell<Host>>| {
+        host.borrow()
+            .process
+            .as_ref()
+            .is_some_and(|(id, _)| *id == runtime)
+    };
+    HOSTS
+        .try_with(|hosts| hosts.borrow().iter().filter_map(Weak::upgrade).find(runs))
+        .ok()?
+}
+
+/// The disk of the calling host. Must precede each of its calls.
+pub(super) fn host_disk() -> Option<Disk> {
+    if HOSTS.try_with(|hosts| hosts.borrow().is_empty()).ok()? {
+        return None;
+    }
+    let runtime = Handle::try_current().ok();
+    let host = runtime.as_ref().and_then(|runtime| host_of(runtime.id()));
+    // A runtime drops its tasks in any order, and cancels new ones at once while it does.
+    let is_dying = match runtime {
+        Some(runtime) => runtime.spawn(async {}).is_finished(),
+        None => tokio::task::try_id().is_some(),
+    };
+    if is_dying {
+        if let Some(host) = host {
+            host.borrow_mut().cut_power();
+        }
+        return DEAD.with_borrow(Clone::clone);
+    }
+    let host = host?;
+    let mut host = host.borrow_mut();
+    host.attribute_operations();
+    host.calling = host.stacks.capture();
+    host.process.clone().map(|(_, disk)| disk)
+}

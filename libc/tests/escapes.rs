@@ -1,0 +1,164 @@
+//! A call that is not simulated fails the test, with its name, its line and the remedy.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::process::Command;
+use std::thread;
+
+use afterimage_disk::disk::SimFs;
+use afterimage_disk::explore::Explore;
+use afterimage_libc::{Mount, mount};
+
+use crate::on;
+
+/// The one escape so far was on the line before the caller's, and has these words.
+#[track_caller]
+fn assert_escape(mount: &Mount, words: &[&str]) {
+    let escapes = mount.take_escapes();
+    let place = format!("escapes.rs:{}", std::panic::Location::caller().line() - 1);
+    let has_all = |text: &String| text.contains(&place) && words.iter().all(|it| text.contains(it));
+    assert!(
+        matches!(&escapes[..], [text] if has_all(text)),
+        "{escapes:#?}"
+    );
+}
+
+#[test]
+fn a_raw_system_call_is_reported_unless_it_is_for_a_real_file() {
+    let (mount, real) = (mount("/sim"), tempfile::tempdir().unwrap());
+    on(&SimFs::new(1), || {
+        let file = File::create("/sim/a").unwrap();
+        rustix::fs::rename("/sim/a", "/sim/b").unwrap_err();
+        assert_escape(&mount, &["rename", "/sim/a", "rustix/use-libc"]);
+        rustix::fs::fsync(&file).unwrap_err();
+        assert_escape(&mount, &["fsync(\"/sim/a\")", "rustix/use-libc"]);
+        rustix::fs::mkdir(real.path().join("d"), 0o755.into()).unwrap_err();
+        assert_escape(&mount, &["mkdir", "real disk"]);
+        assert!(rustix::fs::stat("Cargo.toml").unwrap().st_size > 0);
+        assert_eq!(
+            rustix::fs::stat("missing").err(),
+            Some(rustix::io::Errno::NOENT)
+        );
+    });
+}
+
+#[test]
+fn what_the_disk_lacks_is_reported() {
+    let mount = mount("/sim");
+    on(&SimFs::new(1), || {
+        let mut file = File::create_new("/sim/a").unwrap();
+        let (fd, null) = (file.as_raw_fd(), std::ptr::null_mut());
+        // SAFETY: the kernel would choose a free address.
+        unsafe { libc::mmap(null, 1, libc::PROT_WRITE, libc::MAP_SHARED, fd, 0) };
+        assert_escape(&mount, &["mmap(\"/sim/a\")", "afterimage_recorder::Test"]);
+        // SAFETY: it takes no pointer. It has no hook either.
+        unsafe { libc::syncfs(fd) };
+        assert_escape(&mount, &["syncfs"]);
+        std::os::unix::fs::symlink("a", "/sim/b").unwrap_err();
+        assert_escape(&mount, &["symbolic links"]);
+        file.lock().unwrap();
+        File::open("/sim/a").unwrap().lock().unwrap_err();
+        assert_escape(&mount, &["flock", "waiting for a lock"]);
+
+        let mut synchronous = File::options()
+            .write(true)
+            .custom_flags(libc::O_DSYNC)
+            .open("/sim/a")
+            .unwrap();
+        file.write_all(b"x").unwrap();
+        synchronous.write_all(b"y").unwrap_err();
+        assert_escape(&mount, &["O_DSYNC"]);
+        file.sync_data().unwrap();
+        synchronous.write_all(b"y").unwrap();
+    });
+    File::open("/sim/a").unwrap_err();
+    assert_escape(&mount, &["no node"]);
+}
+
+#[test]
+fn a_nodes_write_to_the_real_disk_is_refused_unless_it_is_allowed() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, log] = ["data", "log"].map(|name| dir.path().join(name));
+    let mount = mount("/sim").allow_real(&log);
+    let mut opened_before = File::create(&data).unwrap();
+    opened_before.write_all(b"old").unwrap();
+    on(&SimFs::new(1), || {
+        fs::write(&data, "new").unwrap_err();
+        assert_escape(&mount, &["open", "data", "allow_real"]);
+        opened_before.write_all(b"new").unwrap_err();
+        assert_escape(&mount, &["write(", "data", "allow_real"]);
+        fs::remove_file(&data).unwrap_err();
+        assert_escape(&mount, &["unlink"]);
+        fs::create_dir_all(dir.path()).unwrap();
+        fs::write(&log, "line").unwrap();
+        fs::write("/dev/null", "line").unwrap();
+        assert_eq!(fs::read(&data).unwrap(), b"old");
+    });
+}
+
+#[test]
+fn a_nodes_thread_is_reported_unless_threads_are_allowed() {
+    fn elsewhere<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+        thread::scope(|scope| scope.spawn(work).join().unwrap())
+    }
+    let (mount, disk) = (mount("/sim"), SimFs::new(1));
+    on(&disk, || {
+        let file = File::create("/sim/a").unwrap();
+        elsewhere(|| fs::write("/sim/a", "x")).unwrap_err();
+        assert_escape(&mount, &["open", "allow_threads"]);
+        elsewhere(move || file.sync_all()).unwrap_err();
+        assert_escape(&mount, &["fsync", "allow_threads"]);
+    });
+    let _mount = mount.allow_threads();
+    on(&disk, || elsewhere(|| fs::write("/sim/a", "x"))).unwrap();
+    assert_eq!(disk.cached_files()["a"], b"x");
+}
+
+#[test]
+fn a_thread_that_is_older_than_the_mount_does_not_reach_the_real_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let pool = thread::spawn(move || fs::create_dir(receiver.recv().unwrap()));
+    let mount = mount(dir.path().join("sim"));
+    sender.send(dir.path().join("sim")).unwrap();
+    pool.join().unwrap().unwrap_err();
+    assert!(mount.take_escapes()[0].contains("does not order this thread"));
+}
+
+#[test]
+#[should_panic = "not simulated: symlink"]
+fn an_ignored_escape_fails_the_exploration_and_then_the_test() {
+    let _mount = mount("/sim");
+    let explored = Explore::new().run::<(), _, _>(
+        |_, _| {
+            let _ignored = std::os::unix::fs::symlink("a", "/sim/b");
+            Ok(fs::write("/sim/a", "x")?)
+        },
+        |_, _| Ok(()),
+    );
+    assert!(explored.failure.unwrap().what.contains("symbolic links"));
+}
+
+#[test]
+#[should_panic = "was created on the real disk"]
+fn a_child_process_runs_and_is_found_out_if_it_creates_the_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let _mount = mount(dir.path().join("sim"));
+    let mkdir = || Command::new("mkdir").arg(dir.path().join("sim")).output();
+    assert!(on(&SimFs::new(1), mkdir).unwrap().status.success());
+}
+
+#[test]
+fn a_mount_that_was_dropped_still_protects_the_real_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let _ = mount(dir.path().join("sim"));
+    on(&SimFs::new(1), || fs::create_dir(dir.path().join("sim"))).unwrap_err();
+}
+
+#[test]
+#[should_panic = "exists on the real disk"]
+fn a_real_directory_is_not_mounted() {
+    let _mount = mount("src");
+}

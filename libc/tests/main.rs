@@ -1,0 +1,13 @@
+//! The tests that need no other project's crate. Those that do are in `crates/`.
+#![allow(unsafe_code, clippy::disallowed_methods)]
+
+mod calls;
+mod escapes;
+mod same_as_kernel;
+
+use afterimage_disk::disk::SimFs;
+
+/// Runs `work` as a new process on the disk.
+fn on<T>(disk: &SimFs, work: impl FnOnce() -> T) -> T {
+    afterimage_disk::std_fs::on(disk.boot(), work)
+}
