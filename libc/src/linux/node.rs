@@ -17,7 +17,11 @@ thread_local! {
 
 /// Whether the caller is code under test.
 pub(super) fn is_running() -> bool {
-    IS_WORKER.get() || NODE_DISK.get().is_some() || try_current().or_else(host_disk).is_some()
+    #[cfg(feature = "turmoil")]
+    if super::turmoil::is_host() {
+        return true;
+    }
+    IS_WORKER.get() || NODE_DISK.get().is_some() || try_current().is_some()
 }
 
 /// Fails if this thread may not use the mount's files.

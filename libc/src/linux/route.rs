@@ -193,17 +193,15 @@ fn admit(mount: &MountState, via: Via) -> Result<(), Escape> {
 
 /// The mount, if the caller is one of its nodes.
 fn guarding() -> Option<&'static MountState> {
-    mount::own().filter(|mount| mount.is_active() && is_observed() && unobserved(node::is_running))
+    mount::own().filter(|mount| mount.is_active() && is_observed() && node::is_running())
 }
 
 /// Refuses a node's write to the real disk. An empty path stands for the descriptor itself.
 fn guard(call: &Call, dir: c_int, path: &[u8]) -> Option<isize> {
-    mount::own()?;
-    // Before the search for the node: a runtime writes to its eventfd while it holds its locks.
+    let mount = guarding()?;
     if path.is_empty() && !is_named_file(dir) {
         return None;
     }
-    let mount = guarding()?;
     let path = mount::real_path(dir, path)?;
     let changes_nothing = unobserved(|| match call.number {
         SYS_mkdirat => path.exists(),

@@ -212,6 +212,10 @@ fn host_of(runtime: Id) -> Option<Rc<RefCell<Host>>> {
         .ok()?
 }
 
+pub(super) fn is_host() -> bool {
+    Handle::try_current().is_ok_and(|runtime| host_of(runtime.id()).is_some())
+}
+
 /// The disk of the calling host. Must precede each of its calls.
 pub(super) fn host_disk() -> Option<Disk> {
     if HOSTS.try_with(|hosts| hosts.borrow().is_empty()).ok()? {
