@@ -27,7 +27,7 @@ thread_local! {
 
 /// The disk of one turmoil host. `Sim::crash` and `Sim::bounce` cut its power.
 ///
-/// ```ignore
+/// ```text
 /// let _mount = afterimage_libc::mount("/sim");
 /// sim.host("db", HostDisk::new(seed).host(|| async { serve("/sim/db").await }));
 /// ```
