@@ -15,6 +15,7 @@ mod diagnostic;
 pub mod disk;
 pub mod explain;
 pub mod explore;
+mod interposer;
 #[doc(hidden)]
 pub mod lines;
 pub mod litmus;
@@ -37,12 +38,21 @@ pub mod __private {
         Diagnostic, Emphasis, EvidenceLine, PLAIN, Paint, Topic, labelled, render_all, safe_line,
     };
     pub use crate::disk::entries::entries_at;
+    pub use crate::disk::error::has_failed_operation;
+    pub use crate::disk::report::lost_rows;
     pub use crate::explain::fixes::Fixes;
     pub use crate::explain::replacement::abandoned_rewrite;
     pub use crate::explain::text::replacement_of;
     pub use crate::explain::timeline::pending_before;
+    pub use crate::interposer::{INTERPOSER, Interposer, begin_run, report_escape, take_escape};
     pub use crate::recording::backed::verify_bytes;
     pub use crate::recording::origin::Origin;
+    pub use crate::recording::stacks::Stacks;
+
+    #[cfg(unix)]
+    pub mod raw {
+        pub use crate::std_fs::raw::*;
+    }
 }
 
 /// The filesystem that a store is written against.

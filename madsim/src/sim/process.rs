@@ -4,20 +4,23 @@
 use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, io};
 
 use afterimage_disk::disk::OpKind;
 use afterimage_disk::std_fs;
-use afterimage_fs::{File, Fs, Lock, SyncMode};
+use afterimage_fs::{File, Fs, Inode, Lock, SyncMode};
 use madsim::runtime::{Handle, NodeHandle};
 
-use super::machine::Machine;
+use super::current_node;
+use super::machine::{End, Machine};
 
 #[derive(Clone)]
 pub(super) struct Process {
     pub fs: Arc<dyn Fs>,
     /// The same disk for `std_fs`, which keeps the process's file locks in it.
     pub std: std_fs::Disk,
+    pub began: Duration,
     /// madsim's handle of the node, which is tied to this run of it.
     node: NodeHandle,
 }
@@ -25,6 +28,14 @@ pub(super) struct Process {
 impl Process {
     pub fn start(machine: Arc<Machine>, number: u64, inner: Arc<dyn Fs>) -> Self {
         let node = Handle::current().get_node(machine.node);
+        let began = machine.time.elapsed();
+        if !machine.is_supervisor() {
+            let watch = ExitWatch(machine.clone(), number);
+            madsim::task::spawn(async move {
+                let _watch = watch;
+                std::future::pending::<()>().await;
+            });
+        }
         let fs: Arc<dyn Fs> = Arc::new(Observed {
             machine,
             process: number,
@@ -33,17 +44,42 @@ impl Process {
         Process {
             std: fs.clone().into(),
             fs,
+            began,
             node: node.expect("nodes are never removed"),
         }
     }
 
-    /// Whether the node was restarted since this process began. madsim has no call for that, but
-    /// it counts a new task only if it belongs to the latest run of its node.
+    /// Whether the node was restarted since this process began.
     pub fn is_replaced(&self) -> bool {
-        let metrics = Handle::current().metrics();
-        let before = metrics.num_tasks();
-        self.node.spawn(async {});
-        metrics.num_tasks() == before
+        let latest = Handle::current().get_node(self.node.id());
+        latest.is_none_or(|latest| addresses(&latest) != addresses(&self.node))
+    }
+}
+
+/// What tells two runs of a node apart. madsim can't compare handles, and its only other evidence
+/// is to spawn a task and count them all, which changes the schedule.
+#[allow(unsafe_code)]
+fn addresses(node: &NodeHandle) -> [*const (); 2] {
+    const { assert!(size_of::<NodeHandle>() == size_of::<[*const (); 2]>()) };
+    // SAFETY: a handle is two `Arc`s, of the task queue and of the node's run, so all its bytes are
+    // initialized. The pointers are only compared.
+    unsafe { std::mem::transmute_copy(node) }
+}
+
+/// Dropped with the tasks of the process with this number. madsim tells no plugin of an exit.
+struct ExitWatch(Arc<Machine>, u64);
+
+impl Drop for ExitWatch {
+    fn drop(&mut self) {
+        let ExitWatch(machine, process) = self;
+        let is_running = || machine.state().is_current(*process);
+        // A paused task is dropped by its killer, who holds the lock that `notice_restart` needs.
+        if is_running() && current_node() == Some(machine.node) {
+            machine.notice_restart();
+            if is_running() {
+                machine.end_process(End::Exit);
+            }
+        }
     }
 }
 
@@ -76,6 +112,10 @@ impl<T> fmt::Debug for Observed<T> {
 }
 
 impl Fs for Observed<Arc<dyn Fs>> {
+    fn inode(&self, path: &Path) -> Option<Inode> {
+        self.inner.inode(path)
+    }
+
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
         Ok(self.file(self.operate(OpKind::Open, |fs| fs.open(path))?))
     }
@@ -123,6 +163,10 @@ impl Fs for Observed<Arc<dyn Fs>> {
 }
 
 impl File for Observed<Box<dyn File>> {
+    fn inode(&self) -> Option<Inode> {
+        self.inner.inode()
+    }
+
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         self.operate(OpKind::Read, |file| file.read_at(buf, offset))
     }
