@@ -106,4 +106,14 @@ pub enum LaterRule {
     OperatorsNeedNoSlot,
     /// A client does not wait for the handshake of one server alone.
     ClientsDialPastASilentServer,
+    /// A follower serves a linearizable read only once it has applied what the leader had committed.
+    FollowersCatchUpToRead,
+    /// A forwarded command that gets no answer is reported as unknown.
+    LostForwardsAreUnknown,
+    /// A cluster that is restored or recovered gets an ID of its own.
+    RestoredClustersAreNew,
+    /// A restored directory gets its name only once it is complete.
+    RestoresAreAtomic,
+    /// A backup is durable before it gets its name.
+    BackupsAreSynced,
 }

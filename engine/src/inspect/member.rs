@@ -4,7 +4,7 @@ use super::Inspector;
 use crate::error::{Error, Result};
 use crate::hard_state::HardStateFile;
 use crate::host::Env;
-use crate::ids::NodeId;
+use crate::ids::{Index, NodeId};
 use crate::job::run_now;
 use crate::repair::file::{self, MemberFile};
 use crate::repair::memory::{Memory, Promised};
@@ -20,6 +20,8 @@ pub struct Member {
     pub doubt: Option<Doubt>,
     /// Otherwise it has never met another member, and only an operator can repair it.
     pub has_peers: bool,
+    /// The last entry that it, or a peer that told it, knew to be committed. Its log may end before.
+    pub committed: Index,
 }
 
 impl Inspector {
@@ -34,6 +36,10 @@ impl Inspector {
             doubt: memory
                 .as_ref()
                 .map_or(Some(Doubt::Votes), |memory| memory.doubt),
+            committed: memory.as_ref().map_or(Index(0), |memory| {
+                let of_peers = memory.peers.values().map(|peer| peer.promised.committed);
+                of_peers.fold(memory.promised.committed, Index::max)
+            }),
             has_peers: memory.is_none_or(|memory| !memory.peers.is_empty()),
         }))
     }

@@ -16,6 +16,7 @@
 
 mod carry_out;
 mod chain;
+mod contents;
 mod dump;
 mod look;
 mod member;
@@ -29,6 +30,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
+pub use contents::Contents;
 pub use dump::Item;
 pub use look::{Decoded, SegmentFile, SegmentState};
 pub use member::Member;

@@ -15,7 +15,7 @@ use crate::store::{SnapshotSource, Store};
 use super::receive::Receiving;
 use super::replica::{Replica, Restore};
 use super::request::Reply;
-use super::{Node, StateMachine};
+use super::{Checkpoint, Node, StateMachine};
 
 /// A loan has room for so many answers at first. It may be given back long before its last entry.
 const APPLIED_RESERVED: usize = 256;
@@ -117,6 +117,17 @@ impl<S: StateMachine> Loan<S> {
                 self.error = Some(error);
                 false
             })
+    }
+
+    /// See [`Node::machine_mut`].
+    pub fn machine_mut(&mut self) -> &mut S {
+        self.assigned.replica.machine_mut()
+    }
+
+    /// `None` in the middle of a restore, and after an error.
+    pub fn checkpoint(&self) -> Option<Checkpoint> {
+        let is_restoring = matches!(self.purpose, Purpose::Restore(Some(_), _));
+        (self.error.is_none() && !is_restoring).then(|| self.assigned.replica.checkpoint())
     }
 
     fn try_step(&mut self) -> Result<bool> {

@@ -5,7 +5,7 @@
 use crate::error::Result;
 use crate::ids::{Index, NodeId, Term};
 use crate::membership::Membership;
-use crate::raft::{Change, MajorityAtRisk, Refused};
+use crate::raft::{Change, MajorityAtRisk, PeerProgress, Refused};
 
 use super::{Node, StateMachine};
 
@@ -26,6 +26,11 @@ impl<S: StateMachine> Node<S> {
     /// would accept the removal. A member that died within the last three heartbeats still counts.
     pub fn check_removal(&self, id: NodeId) -> Result<(), MajorityAtRisk> {
         self.raft.check_removal(id)
+    }
+
+    /// What this leader knows of another member. `None` unless it leads.
+    pub fn progress(&self, id: NodeId) -> Option<PeerProgress> {
+        self.raft.peer_progress(id)
     }
 
     /// Whether this node knows that it is no longer a member.

@@ -14,11 +14,12 @@ use crate::event::{Event, Role};
 use crate::host::Host;
 use crate::ids::{Index, NodeId, Term};
 use crate::job::{Job, Step};
-use crate::raft::{self, Body, InvalidMessage, Message, Raft};
+use crate::raft::{self, Body, InvalidMessage, Message, Raft, ReadState};
 use crate::store::{Options, Report, Store, Tasks, Upkeep};
 
 mod backlog;
 mod builder;
+mod checkpoint;
 mod clients;
 mod gather;
 mod handshake;
@@ -36,6 +37,7 @@ mod space;
 mod transfer;
 
 pub use self::builder::NodeBuilder;
+pub use self::checkpoint::Checkpoint;
 pub use self::lend::Loan;
 pub use self::machine::StateMachine;
 pub use self::receive::InstallLoan;
@@ -125,6 +127,8 @@ pub struct Node<S> {
     space: SpaceWatch,
     /// The current snapshot's last index.
     saved_index: Index,
+    /// The host wants a snapshot that covers this entry.
+    requested_index: Index,
     receiving: Receiving,
     /// For how long the host has had an `InstallLoan`.
     install_lent_ticks: Option<u64>,
@@ -173,6 +177,7 @@ impl<S: StateMachine> Node<S> {
             raft,
             repairer,
             saved_index,
+            requested_index: Index(0),
             replica: Lender::new(replica),
             backlog: Backlog::default(),
             in_flight: VecDeque::new(),
@@ -233,6 +238,25 @@ impl<S: StateMachine> Node<S> {
             self.request(request)?;
         }
         self.drain()
+    }
+
+    /// Answers a query from this node's own state, whether it leads or not, and asks no other
+    /// member. The answer reflects at least [`Node::applied_index`]. An error is fatal for this node.
+    pub fn read_applied(&mut self, request: Request) -> Result<()> {
+        if self.clients.has_room(request.body.len()) {
+            let (context, index) = (self.clients.next_context(), self.applied_index());
+            self.clients.asked(context, request);
+            self.clients.confirmed(ReadState { context, index });
+        } else {
+            self.outputs.push(Output::Reply {
+                client: request.client,
+                sequence: request.sequence,
+                reply: Reply::NotLeader {
+                    leader: self.leader(),
+                },
+            });
+        }
+        self.apply_committed()
     }
 
     /// Refuses a message that no correct member can have sent, and on which [`Node::handle`] might

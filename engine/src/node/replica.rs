@@ -8,6 +8,7 @@ use crate::event::Event;
 use crate::ids::{Index, Term};
 use crate::store::{SnapshotReader, SnapshotSource, Store};
 
+use super::checkpoint::Checkpoint;
 use super::machine::StateMachine;
 use super::request::Reply;
 use super::session::{Command, Decoder, Frozen, Limits, Seen, Sessions};
@@ -45,6 +46,26 @@ impl<S: StateMachine> Replica<S> {
 
     pub fn machine(&self) -> &S {
         &self.machine
+    }
+
+    pub fn machine_mut(&mut self) -> &mut S {
+        &mut self.machine
+    }
+
+    pub fn checkpoint(&self) -> Checkpoint {
+        let (mut frozen, mut sessions) = (self.sessions.freeze(), Vec::new());
+        frozen.read(&mut sessions, usize::MAX);
+        Checkpoint::new(self.applied_index, self.applied_term, sessions)
+    }
+
+    /// The state machine must be as of that entry. `None`: the table is invalid.
+    pub fn resume(&mut self, at: &Checkpoint) -> Option<()> {
+        let mut decoder = Decoder::new(self.sessions.limits());
+        decoder.push(&at.sessions).ok()?;
+        let sessions = decoder.finish().ok();
+        self.sessions = sessions.filter(|sessions| sessions.last_use() <= at.index)?;
+        (self.applied_index, self.applied_term) = (at.index, at.term);
+        Some(())
     }
 
     pub fn applied_index(&self) -> Index {
@@ -124,6 +145,13 @@ impl SnapshotSource for FrozenReplica {
             self.sessions = None;
         }
         true
+    }
+
+    fn try_read(&mut self, out: &mut Vec<u8>, max: usize) -> std::io::Result<bool> {
+        match self.sessions {
+            Some(_) => Ok(self.read(out, max)),
+            None => self.machine.try_read(out, max),
+        }
     }
 }
 

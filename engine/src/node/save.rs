@@ -2,6 +2,7 @@
 
 use crate::entry::SnapshotMeta;
 use crate::error::{Error, Result};
+use crate::ids::Index;
 use crate::job::{Job, Step};
 
 use super::receive::Receiving;
@@ -27,6 +28,17 @@ impl<S: StateMachine> Node<S> {
         self.space.save_begins();
         let meta = self.applied_meta();
         Some(self.store.save_snapshot(meta, self.replica.snapshot()))
+    }
+
+    /// Makes a snapshot due, unless the current one covers what is applied up to `index`. A save
+    /// that fails ends the request.
+    pub fn request_snapshot(&mut self, index: Index) {
+        self.requested_index = self.requested_index.max(index.min(self.applied_index()));
+    }
+
+    /// Whether such a request is open.
+    pub fn is_snapshot_requested(&self) -> bool {
+        self.requested_index > self.saved_index
     }
 
     pub(super) fn applied_meta(&self) -> SnapshotMeta {
@@ -60,6 +72,7 @@ impl<S: StateMachine> Node<S> {
             }
             // The previous snapshot is still there.
             Err(error) => {
+                self.requested_index = Index(0);
                 self.report_if_retryable(error)?;
                 Ok(Step::Stalled)
             }
@@ -78,7 +91,9 @@ impl<S: StateMachine> Node<S> {
             && matches!(self.receiving, Receiving::Nothing)
             && self.save_delay_ticks == 0
             && unsaved > 0
-            && (unsaved >= self.settings.config.snapshot_every || self.space.wants_snapshot())
+            && (unsaved >= self.settings.config.snapshot_every
+                || self.space.wants_snapshot()
+                || self.is_snapshot_requested())
     }
 
     pub(super) fn step_save(&mut self) -> Result<Step> {

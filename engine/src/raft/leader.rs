@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::change::Refused;
 use super::core::{NotLeader, Raft, State};
 use super::handover::Handover;
-use super::progress::Progress;
+use super::progress::{PeerProgress, Progress};
 use super::quorum;
 use super::reads::Reads;
 use super::serving::Pace;
@@ -64,6 +64,13 @@ impl State {
 }
 
 impl Raft {
+    pub(crate) fn peer_progress(&self, id: NodeId) -> Option<PeerProgress> {
+        let State::Leader(leader) = &self.state else {
+            return None;
+        };
+        leader.progress.get(&id).map(Progress::report)
+    }
+
     /// Proposes an entry, and returns its future position.
     ///
     /// [`Error::Misuse`] for a change of the membership: use `change_membership`.

@@ -32,6 +32,7 @@ pub use self::check::InvalidMessage;
 pub(crate) use self::check::malformed;
 pub use self::config::Config;
 pub use self::core::{NotLeader, Raft};
+pub use self::progress::PeerProgress;
 pub use self::serving::MajorityAtRisk;
 pub use message::{Body, Message};
 

@@ -9,6 +9,18 @@ use crate::entry::Entry;
 use crate::ids::Index;
 use crate::rule::rule;
 
+/// What a leader knows of another member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PeerProgress {
+    /// The last entry that is known to be durable there.
+    pub match_index: Index,
+    /// Since its last answer. `None` if it has not answered this leader.
+    pub silent_ticks: Option<u64>,
+    /// It lacks entries that the leader has purged.
+    pub needs_snapshot: bool,
+}
+
 #[derive(Debug)]
 pub(super) struct Progress {
     /// Up to here the member's log equals the leader's and is durable there.
@@ -25,7 +37,7 @@ pub(super) struct Progress {
     pub(super) fence: Option<Index>,
     /// Since this was created.
     ticks: u64,
-    heard_tick: u64,
+    heard_tick: Option<u64>,
     /// When the member last answered something other than a heartbeat.
     answered_tick: u64,
     /// When it last got further, in the log or in a snapshot.
@@ -91,7 +103,7 @@ impl Progress {
             is_counted: true,
             fence: None,
             ticks: 0,
-            heard_tick: 0,
+            heard_tick: None,
             answered_tick: 0,
             advanced_tick: 0,
             window,
@@ -99,9 +111,17 @@ impl Progress {
         }
     }
 
+    pub(super) fn report(&self) -> PeerProgress {
+        PeerProgress {
+            match_index: self.match_index,
+            silent_ticks: self.heard_tick.map(|_| self.silent_ticks()),
+            needs_snapshot: self.is_transfer(),
+        }
+    }
+
     pub(super) fn heard(&mut self) {
         self.was_heard = self.is_counted;
-        self.heard_tick = self.ticks;
+        self.heard_tick = Some(self.ticks);
     }
 
     /// The member has answered an `Append` or a piece of a snapshot.
@@ -110,7 +130,7 @@ impl Progress {
     }
 
     pub(super) fn silent_ticks(&self) -> u64 {
-        self.ticks - self.heard_tick
+        self.ticks - self.heard_tick.unwrap_or(0)
     }
 
     pub(super) fn unanswered_ticks(&self) -> u64 {

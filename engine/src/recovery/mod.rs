@@ -113,24 +113,33 @@ async fn find(
 
 /// What an open of these files would report, or why it would refuse. Changes nothing.
 pub(crate) async fn survey(dir: &Dir, names: &[String]) -> Result<Report> {
+    Ok(survey_files(dir, names).await?.0)
+}
+
+/// Also returns the snapshot, and the segments that count.
+pub(crate) async fn survey_files(
+    dir: &Dir,
+    names: &[String],
+) -> Result<(Report, Option<SnapshotReader>, Vec<SharedSegment>)> {
     let options = Options::default();
     let files = Pool::new(dir.clone(), options.open_files);
     let mut notes = Notes::default();
     let stored = scan::read_hard_state(dir, names, options.accept_bad_slot, &mut notes).await?;
     let Some(hard_state) = stored else {
-        return Ok(Report {
+        let report = Report {
             first_index: Index(1),
             ..Report::default()
-        });
+        };
+        return Ok((report, None, Vec::new()));
     };
     let found = scan_and_decide(&files, names.to_vec(), hard_state, &mut notes).await?;
     let mut report = notes.report;
     report.last_index = found.log.end.index.prev();
     report.first_index = found.log.first_index();
     report.hard_state = found.hard_state.current.hard_state;
-    report.snapshot = found.snapshot.map(|s| s.meta().clone());
+    report.snapshot = found.snapshot.as_ref().map(|s| s.meta().clone());
     report.garbage.extend_from_slice(&report.torn_segments);
-    Ok(report)
+    Ok((report, found.snapshot, found.log.live))
 }
 
 /// What was found in a directory, and which of it counts.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::dir::{EarlyWriteback, Handle};
 use crate::entry::SnapshotMeta;
-use crate::error::{Error, Result};
+use crate::error::{Error, Op, Result};
 use crate::fs::SyncMode;
 use crate::membership::encode_membership;
 use crate::shared::Shared;
@@ -22,6 +22,12 @@ const WRITE_BACK: u64 = 8 << 20;
 pub trait SnapshotSource: Send {
     /// Appends up to about `max` bytes to `out`. Returns `false` once everything was given.
     fn read(&mut self, out: &mut Vec<u8>, max: usize) -> bool;
+
+    /// What the store calls in place of `read`, for a source that can fail. After an error the
+    /// snapshot is not saved, and the one before it stays.
+    fn try_read(&mut self, out: &mut Vec<u8>, max: usize) -> io::Result<bool> {
+        Ok(self.read(out, max))
+    }
 }
 
 /// A state that is in memory as bytes.
@@ -117,7 +123,13 @@ impl SnapshotWriter {
     pub async fn pull(&mut self, source: &mut dyn SnapshotSource) -> Result<bool> {
         let before = self.pending.len();
         let room_in_chunk = self.room_in_chunk();
-        let more = source.read(&mut self.pending, room_in_chunk);
+        let more = source.try_read(&mut self.pending, room_in_chunk);
+        // Not `Op::Read`, which would count as damage of the directory.
+        let more = more.map_err(|source| Error::Io {
+            op: Op::Write,
+            path: snapshot::NAME.into(),
+            source: Arc::new(source),
+        })?;
         self.data_len += (self.pending.len() - before) as u64;
         while self.pending.len() as u64 >= self.chunks.chunk_bytes {
             // A source may give more than it was asked for.
