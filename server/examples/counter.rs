@@ -1,22 +1,19 @@
 //! A replicated counter.
 
-use std::io::Cursor;
-
 use afterimage_server::{Client, ClientConfig, Config, NodeId, Server};
-use afterimage_server::{Index, SnapshotSource, StateMachine};
+use afterimage_server::{InMemory, Index, State};
+use serde::{Deserialize, Serialize};
 
-#[derive(Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Counter {
     total: i64,
-    /// The pieces of a snapshot that is being loaded.
-    arriving: Vec<u8>,
 }
 
 fn decode(bytes: &[u8]) -> Option<i64> {
     str::from_utf8(bytes).ok()?.parse().ok()
 }
 
-impl StateMachine for Counter {
+impl State for Counter {
     fn apply(&mut self, _: Index, command: &[u8]) -> Vec<u8> {
         // Never panic here: the command is in the log, and would stop every node at every start.
         let Some(total) = decode(command).and_then(|n| self.total.checked_add(n)) else {
@@ -28,23 +25,6 @@ impl StateMachine for Counter {
 
     fn query(&self, _: &[u8]) -> Vec<u8> {
         self.total.to_string().into_bytes()
-    }
-
-    fn snapshot(&self) -> Box<dyn SnapshotSource> {
-        Box::new(Cursor::new(self.total.to_string().into_bytes()))
-    }
-
-    fn reset(&mut self) {
-        *self = Counter::default();
-    }
-
-    fn restore(&mut self, piece: &[u8]) {
-        self.arriving.extend_from_slice(piece);
-    }
-
-    fn restored(&mut self) -> Result<(), String> {
-        self.total = decode(&std::mem::take(&mut self.arriving)).ok_or("not a number")?;
-        Ok(())
     }
 }
 
@@ -59,7 +39,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         ["serve", id] => {
             let dir = format!("data-{id}");
             let config = Config::new("counter", NodeId(id.parse()?), dir, members);
-            let server = Server::start(config, Counter::default()).await?;
+            let server = Server::start(config, InMemory::<Counter>::default()).await?;
             return Ok(server.stopped().await?);
         }
         ["add", amount] => client.propose(amount).await?,

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::config::validate_address;
-use crate::wire::{self, Fields, WireError};
+use crate::wire::{self, Fields, Version, WireError};
 use crate::{Error, NodeId, REQUEST_BYTES_MAX, Status, rt};
 
 /// The engine's client ID for all reads, which have no session.
@@ -35,6 +35,25 @@ pub enum Call {
         #[serde(with = "serde_bytes")]
         body: Vec<u8>,
     },
+    // From version 4 on.
+    /// Asks the leader for an index that covers every command which was answered before.
+    ReadIndex,
+    /// Has any member apply its log up to such an index, which is the answer.
+    CatchUp,
+    /// A linearizable read at any member.
+    ReadHere(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// A read at any member that has applied this entry.
+    ReadAfter(u64, #[serde(with = "serde_bytes")] Vec<u8>),
+    StatusOf(u64),
+    /// Asks a member, or else this one, for a snapshot that covers an entry. 0 stands for the last
+    /// applied one. It is repeated for as long as the answer is `Saving`.
+    Snapshot {
+        node: Option<u64>,
+        covering: u64,
+    },
+    /// The answers to these two are the pieces of a backup file. An empty one ends it.
+    BeginBackup,
+    NextPiece,
 }
 
 impl Call {
@@ -63,9 +82,11 @@ impl Call {
     /// The user's bytes.
     pub fn body(&self) -> &[u8] {
         match self {
-            Call::Command { body, .. } | Call::CommandInSession { body, .. } | Call::Read(body) => {
-                body
-            }
+            Call::Command { body, .. }
+            | Call::CommandInSession { body, .. }
+            | Call::Read(body)
+            | Call::ReadHere(body)
+            | Call::ReadAfter(_, body) => body,
             _ => &[],
         }
     }
@@ -81,16 +102,73 @@ impl Call {
         matches!(self, Call::Command { .. }) || self.needs_sessions()
     }
 
+    pub fn is_read(&self) -> bool {
+        matches!(
+            self,
+            Call::Read(_) | Call::ReadHere(_) | Call::ReadAfter(..)
+        )
+    }
+
+    /// Whether it changes the members or the leader.
+    pub fn is_change(&self) -> bool {
+        matches!(
+            self,
+            Call::AddLearner(..) | Call::Promote(_) | Call::Remove(_) | Call::TransferLeadership(_)
+        )
+    }
+
+    /// Whether `Config::operators_only` applies to it.
+    pub fn is_privileged(&self) -> bool {
+        self.is_change()
+            || matches!(
+                self,
+                Call::Snapshot { .. } | Call::BeginBackup | Call::NextPiece
+            )
+    }
+
+    /// The first version of the wire format that has it.
+    pub fn version(&self) -> Version {
+        match self {
+            Call::Command { .. } | Call::Read(_) | Call::Status => Version::V1,
+            _ if self.is_change() => Version::V1,
+            _ if self.needs_sessions() => Version::V2,
+            _ => Version::V4,
+        }
+    }
+
     /// Whether it is served even if all slots for clients are taken.
     pub fn is_of_operator(&self) -> bool {
-        !self.is_command() && !matches!(self, Call::Read(_))
+        !self.is_command() && !self.is_read()
     }
 
     /// The error for a call that was sent and not answered.
     pub fn unanswered(&self) -> fn(String) -> Error {
+        if self.is_command() || self.is_change() {
+            Error::Unknown
+        } else {
+            Error::Unavailable
+        }
+    }
+}
+
+/// How new the answer to a read at any member must be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Freshness {
+    /// It reflects every command that was answered before. A follower asks the leader how far it
+    /// must apply its log for that.
+    Linearizable,
+    /// It reflects what that member has applied, and needs no leader. It may be arbitrarily old,
+    /// and older than the last answer.
+    Stale,
+}
+
+impl Freshness {
+    pub(crate) fn call(self, query: Vec<u8>) -> Call {
         match self {
-            Call::Read(_) | Call::Status => Error::Unavailable,
-            _ => Error::Unknown,
+            Freshness::Linearizable => Call::ReadHere(query),
+            // A server that has applied nothing may not even be a member.
+            Freshness::Stale => Call::ReadAfter(1, query),
         }
     }
 }
@@ -145,6 +223,12 @@ pub enum Answer {
     Expired,
     /// An earlier attempt has had the effect, and its answer is gone.
     Forgotten,
+    // From version 4 on.
+    /// No effect, and another server may do better.
+    Elsewhere(String),
+    Index(u64),
+    /// A snapshot that covers this entry is not saved yet.
+    Saving(u64),
 }
 
 impl Answer {
@@ -164,6 +248,12 @@ impl Answer {
         Ok(self)
     }
 
+    /// The error for an answer that is not the one which an operator's call expects.
+    pub fn into_error(self) -> Error {
+        let error = self.into_result(Error::Unavailable).err();
+        error.unwrap_or_else(|| Error::Unavailable("the answer is that of another call".to_owned()))
+    }
+
     /// The result of a call other than `Status`.
     pub fn into_result(self, unanswered: fn(String) -> Error) -> Result<Vec<u8>, Error> {
         Err(match self {
@@ -171,7 +261,7 @@ impl Answer {
             Answer::NotLeader(leader, _) => Error::NotLeader {
                 leader: leader.map(NodeId),
             },
-            Answer::Busy(why) => Error::Unavailable(why),
+            Answer::Busy(why) | Answer::Elsewhere(why) => Error::Unavailable(why),
             Answer::Refused(why) => Error::Refused(why),
             Answer::Unknown(why) => unanswered(why),
             Answer::TooLarge(bytes) => Error::AnswerTooLarge(bytes),
@@ -181,9 +271,11 @@ impl Answer {
             Answer::Forgotten => {
                 unanswered("the command took effect, but its answer is forgotten".to_owned())
             }
-            Answer::Status(_) | Answer::Registered | Answer::NoSessions => {
-                unanswered("the answer is that of another call".to_owned())
-            }
+            Answer::Status(_)
+            | Answer::Registered
+            | Answer::NoSessions
+            | Answer::Index(_)
+            | Answer::Saving(_) => unanswered("the answer is that of another call".to_owned()),
         })
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
+use crate::Index;
 use crate::buffers::{Buffers, Held, Ticket};
 use crate::call::{Answer, Call};
 use crate::machine::Outcome;
@@ -16,16 +17,19 @@ pub struct Caller {
     pub ticket: Option<Ticket>,
     /// The state machine's answer ends with an [`Outcome`].
     is_in_session: bool,
+    /// The answer, once the leadership is confirmed.
+    pub read_index: Option<Index>,
 }
 
 impl Caller {
     pub fn new(call: &Call, buffers: Option<&Arc<Buffers>>) -> (Self, oneshot::Receiver<Held>) {
         let (sender, receiver) = oneshot::channel();
-        let is_read = matches!(call, Call::Read(_));
+        let is_read = call.is_read();
         let caller = Caller {
             sender,
             buffers: buffers.cloned(),
             ticket: buffers.filter(|_| is_read).map(Buffers::begin_read),
+            read_index: None,
             is_in_session: call.needs_sessions(),
         };
         (caller, receiver)
@@ -40,7 +44,10 @@ impl Caller {
     pub fn send(self, answer: Answer) -> Result<(), Held> {
         let held = match (answer, self.ticket.as_ref().and_then(Ticket::take)) {
             (Answer::Done(_), Some(read)) => read,
-            (Answer::Done(body), None) => self.done(body),
+            (Answer::Done(body), None) => match self.read_index {
+                Some(index) => Held(Answer::Index(index.0), None),
+                None => self.done(body),
+            },
             (other, _) => Held(other, None),
         };
         self.sender.send(held)

@@ -18,6 +18,7 @@ pub(crate) const ELECTION_TICKS: u32 = 20;
 const HEARTBEAT_TICKS: u32 = 2;
 /// With the overhead of the smallest entries, a message of this much data still fits in a frame.
 const MESSAGE_DATA_BYTES_MAX: usize = 4 << 20;
+pub(crate) const SESSIONS_MAX: u64 = 1 << 16;
 const ADDRESS_BYTES_MAX: usize = 260;
 
 /// How connections are protected. All servers and clients of a cluster must agree on TLS.
@@ -59,6 +60,9 @@ pub struct Config {
     pub listen: Option<String>,
     /// Default: [`Security::Loopback`].
     pub security: Security,
+    /// Only a certificate with the DNS name `operator.CLUSTER` may change the members or the leader,
+    /// and take snapshots and backups. It needs TLS. Set it on every server. Default: `false`.
+    pub operators_only: bool,
     /// An election begins after one to two times this without a leader. Heartbeats are sent ten
     /// times as often. Default: 1 s.
     pub election_timeout: Duration,
@@ -68,6 +72,9 @@ pub struct Config {
     /// snapshot if that is more, and earlier if the disk is short of space. The entries that are
     /// kept before a snapshot have the same limits. Default: 256 MiB.
     pub snapshot_bytes: u64,
+    /// A [`DiskMachine`](crate::DiskMachine) commits after about this many commands, which a crash
+    /// makes it apply again. Default: 10,000.
+    pub commit_every: u64,
     /// Once the state machine has fallen behind by this many entries, the server takes further ones
     /// only as fast as it applies them. An entry counts once more for each 16 KiB. Default: 8,192.
     pub backlog_max: u64,
@@ -108,9 +115,11 @@ impl Config {
             may_found: true,
             listen: None,
             security: Security::default(),
+            operators_only: false,
             election_timeout: Duration::from_secs(1),
             snapshot_every: 100_000,
             snapshot_bytes: 256 << 20,
+            commit_every: 10_000,
             backlog_max: 8192,
             append_bytes_max: 1 << 20,
             clients_max: 1024,
@@ -121,7 +130,7 @@ impl Config {
             scrub_bytes_per_second: 8 << 20,
             damaged_bytes_max: RepairOptions::default().aside_bytes_max,
             observer: None,
-            sessions_max: 1 << 16,
+            sessions_max: SESSIONS_MAX,
             answers: Limits::DEFAULT,
         }
     }
@@ -135,6 +144,10 @@ impl Config {
             format!("`election_timeout` must be in {timeouts:?}")
         } else if self.append_bytes_max.max(self.store.chunk_bytes) > MESSAGE_DATA_BYTES_MAX {
             "`append_bytes_max` and `store.chunk_bytes` must not be above 4 MiB".to_owned()
+        } else if self.operators_only
+            && matches!(self.security, Security::Loopback | Security::Plaintext)
+        {
+            "`operators_only` needs TLS".to_owned()
         } else if self.snapshot_every == 0 {
             "`snapshot_every` must not be 0".to_owned()
         } else {
@@ -204,6 +217,8 @@ pub struct ClientConfig {
     /// How long to wait for one server's answer before trying the next. Within a call, it doubles
     /// for a server each time that it runs out. A slow handshake is not waited for. Default: 2 s.
     pub attempt_timeout: Duration,
+    /// The IDs in `members` only number the addresses.
+    pub(crate) is_balanced: bool,
 }
 
 impl ClientConfig {
@@ -218,6 +233,19 @@ impl ClientConfig {
             security: Security::default(),
             timeout: Duration::from_secs(10),
             attempt_timeout: Duration::from_secs(2),
+            is_balanced: false,
+        }
+    }
+
+    /// The default settings for addresses that lead to any member, such as that of a TCP load
+    /// balancer. The client connects to no others: the member that it reaches forwards its calls.
+    pub fn through(
+        cluster: impl Into<String>,
+        addresses: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Self {
+        ClientConfig {
+            is_balanced: true,
+            ..ClientConfig::new(cluster, (1..).map(NodeId).zip(addresses))
         }
     }
 
@@ -236,7 +264,7 @@ fn collect_members(
     owned.collect()
 }
 
-fn validate_cluster(name: &str, members: &BTreeMap<NodeId, String>) -> Result<(), Error> {
+pub(crate) fn validate_name(name: &str) -> Result<(), Error> {
     // It is a label of the DNS names in certificates.
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let is_label = name.len() <= 63 && name.chars().all(is_allowed) && !name.ends_with('-');
@@ -246,6 +274,11 @@ fn validate_cluster(name: &str, members: &BTreeMap<NodeId, String>) -> Result<()
              letter, and not end with `-`"
         )));
     }
+    Ok(())
+}
+
+fn validate_cluster(name: &str, members: &BTreeMap<NodeId, String>) -> Result<(), Error> {
+    validate_name(name)?;
     if members.is_empty() {
         return Err(Error::Config("`members` is empty".to_owned()));
     }

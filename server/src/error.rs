@@ -66,6 +66,17 @@ pub enum Error {
     /// again: it recovers what is durable.
     #[error(transparent)]
     Store(#[from] afterimage_engine::Error),
+    /// A call of the [`DiskMachine`](crate::DiskMachine) has failed, and so the server has stopped.
+    #[error("the state machine has failed: {0}")]
+    Machine(Arc<io::Error>),
+    /// The file is no backup, is damaged, or is of a newer version.
+    #[error("{} is not a usable backup: {why}", path.display())]
+    Backup {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        why: String,
+    },
     /// A thread of the server has panicked, for example in the state machine.
     #[error("a thread of the server panicked")]
     Panicked,

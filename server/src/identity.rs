@@ -24,8 +24,8 @@ pub const FORMAT: u8 = 2;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    cluster: String,
-    id: NodeId,
+    pub cluster: String,
+    pub id: NodeId,
     pub origin: Origin,
 }
 
@@ -45,6 +45,21 @@ impl Identity {
 
     pub fn founders(&self) -> Vec<NodeId> {
         self.origin.founders.iter().copied().map(NodeId).collect()
+    }
+
+    /// Whichever server's it is.
+    pub fn find(fs: &dyn Fs, dir: &Path) -> Result<Self, Error> {
+        let read = |name| {
+            let path = dir.join(name);
+            let bytes = fs
+                .read(&path)
+                .map_err(Error::io(format!("read {}", path.display())))?;
+            Identity::parse(&String::from_utf8_lossy(&bytes)).ok_or_else(|| Error::Identity {
+                dir: dir.to_owned(),
+                why: format!("its file `{name}` is damaged, or of a newer version"),
+            })
+        };
+        read(NAME).or_else(|first| read(COPY_NAME).or(Err(first)))
     }
 
     /// The directory's identity, if it has one. Fails if it is another server's.

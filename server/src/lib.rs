@@ -5,6 +5,9 @@
 // `workers` are four threads that share the `core`: the engine's node, and the calls that wait for
 // it. `rt` is the only module that differs under `--cfg madsim`.
 mod addresses;
+#[cfg(feature = "admin")]
+mod admin;
+mod backup;
 mod buffers;
 mod call;
 mod caller;
@@ -20,20 +23,26 @@ mod net;
 mod rt;
 mod server;
 mod status;
+mod telemetry;
 #[cfg(feature = "tls")]
 mod tls;
 mod wire;
 mod workers;
 
+#[cfg(feature = "admin")]
+pub use admin::Admin;
 pub use afterimage_engine as engine;
 pub use afterimage_engine::node::StateMachine;
 pub use afterimage_engine::store::SnapshotSource;
 pub use afterimage_engine::{Index, Membership, NodeId, Role, Term};
-pub use client::Client;
+pub use backup::{Backup, Survivor};
+pub use call::Freshness;
+pub use client::{Client, SharedClient};
 pub use config::{ClientConfig, Config, Observer, Security};
 pub use error::Error;
+pub use machine::{DiskMachine, InMemory, State};
 pub use server::Server;
-pub use status::{Metrics, Status};
+pub use status::{Leadership, MemberStatus, Metrics, Status};
 #[cfg(feature = "tls")]
 pub use tls::Tls;
 

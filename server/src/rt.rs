@@ -7,12 +7,15 @@ pub use platform::*;
 
 #[cfg(not(madsim))]
 mod platform {
+    use std::fs::{DirBuilder, OpenOptions};
     use std::io;
     use std::net::SocketAddr;
+    use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+    use std::path::Path;
     use std::sync::{Arc, Mutex};
 
     use afterimage_engine::Job;
-    use afterimage_engine::fs::{Fs, OsFs};
+    use afterimage_engine::fs::{File, Fs, OsFs, OsReadOnly};
     pub use tokio::net::{TcpListener, TcpStream, lookup_host};
     pub use tokio::task::{JoinHandle, spawn};
     pub use tokio::time::{Instant, sleep, timeout};
@@ -35,6 +38,33 @@ mod platform {
     pub async fn disk() -> Arc<dyn Fs> {
         Arc::new(OsFs)
     }
+
+    /// Also for files that this process may not write.
+    pub async fn read_only_disk() -> Arc<dyn Fs> {
+        Arc::new(OsReadOnly)
+    }
+
+    /// Comes before a store's open, which would create it for all to read. One that exists keeps
+    /// its permissions, and the open reports a missing parent.
+    pub fn create_private_dir(dir: &Path) -> io::Result<()> {
+        use io::ErrorKind::{AlreadyExists, NotFound};
+        match DirBuilder::new().mode(0o700).create(dir) {
+            Err(error) if matches!(error.kind(), AlreadyExists | NotFound) => Ok(()),
+            created => created,
+        }
+    }
+
+    pub fn create_private_file(fs: &dyn Fs, path: &Path) -> io::Result<Box<dyn File>> {
+        OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(path)?;
+        fs.open(path)
+    }
+
+    /// Whether code may start a thread and block on it.
+    pub const HAS_THREADS: bool = true;
 
     /// Runs `work` on a thread of its own, where it may block. It has no timers or sockets there.
     pub fn spawn_thread(
@@ -79,13 +109,26 @@ mod platform {
 
 #[cfg(madsim)]
 mod platform {
+    use std::path::Path;
     use std::sync::Arc;
 
-    pub use afterimage_madsim::{blocking, compute, disk};
+    use afterimage_engine::fs::{File, Fs};
+    pub use afterimage_madsim::{blocking, compute, disk, disk as read_only_disk};
     pub use madsim::net::{TcpListener, TcpStream, lookup_host};
     pub use madsim::task::{JoinHandle, spawn};
     pub use madsim::time::{Instant, sleep, timeout};
     use tokio::sync::Mutex;
+
+    pub const HAS_THREADS: bool = false;
+
+    // A simulated disk has no other users.
+    pub fn create_private_dir(_: &Path) -> std::io::Result<()> {
+        Ok(())
+    }
+
+    pub fn create_private_file(fs: &dyn Fs, path: &Path) -> std::io::Result<Box<dyn File>> {
+        fs.create_new(path)
+    }
 
     pub async fn listen(address: std::net::SocketAddr) -> std::io::Result<TcpListener> {
         TcpListener::bind(address).await

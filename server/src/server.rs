@@ -4,16 +4,23 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::addresses::Addresses;
-use crate::call::{Call, Session};
+use crate::backup::{BACKUPS_MAX, SNAPSHOT_POLL};
+use crate::call::{Answer, Call, Session};
 use crate::cluster::Cluster;
-use crate::net::{self, Links, Shared};
+use crate::machine::{OnDisk, User};
+use crate::net::{self, Lines, Links, Shared};
 use crate::rt::{self, TcpListener};
+use crate::status::Counters;
+use crate::telemetry::Telemetry;
 use crate::workers::{self, Inbox, Parts, Running};
-use crate::{Config, Error, NodeId, Security, StateMachine, Status, lock};
+use crate::{
+    Config, DiskMachine, Error, Freshness, Index, Leadership, NodeId, Security, StateMachine,
+    Status, lock,
+};
 
 /// A running member of a cluster. Clones share it, and it stops when the last one is dropped.
 ///
@@ -42,6 +49,18 @@ impl Server {
     /// Listens, recovers the directory and restores `machine`, which must be in its initial state.
     /// It already votes and reports its status during the restore. It does not wait for a leader.
     pub async fn start(config: Config, machine: impl StateMachine) -> Result<Self, Error> {
+        Server::start_on(Server::listen(&config).await?, config, machine).await
+    }
+
+    /// Like [`Server::start`], for a state machine with its own files. It goes on from the data that
+    /// `machine` has committed. Data without a checkpoint is removed.
+    pub async fn start_durable(config: Config, machine: impl DiskMachine) -> Result<Self, Error> {
+        let (listener, stop) = (Server::listen(&config).await?, CancellationToken::new());
+        let machine = User::OnDisk(OnDisk::new(machine, stop.clone()));
+        Server::launch(listener, config, machine, stop).await
+    }
+
+    async fn listen(config: &Config) -> Result<TcpListener, Error> {
         config.validate()?;
         let address = config
             .listen
@@ -51,7 +70,7 @@ impl Server {
         let resolved = rt::lookup_host(address.as_str()).await.map_err(failed())?;
         let resolved: Vec<SocketAddr> = resolved.collect();
         for candidate in &resolved {
-            check_listens_safely(&config, *candidate)?;
+            check_listens_safely(config, *candidate)?;
         }
         let mut listener = Err(std::io::Error::other("the name has no address"));
         for candidate in resolved {
@@ -60,7 +79,7 @@ impl Server {
                 break;
             }
         }
-        Server::start_on(listener.map_err(failed())?, config, machine).await
+        listener.map_err(failed())
     }
 
     /// Like [`Server::start`], with a socket that is already bound, for example to port 0. Give
@@ -71,28 +90,46 @@ impl Server {
         machine: impl StateMachine,
     ) -> Result<Self, Error> {
         config.validate()?;
+        let machine = User::Plain(Box::new(machine));
+        Server::launch(listener, config, machine, CancellationToken::new()).await
+    }
+
+    async fn launch(
+        listener: TcpListener,
+        config: Config,
+        machine: User,
+        stop: CancellationToken,
+    ) -> Result<Self, Error> {
         let local_addr = listener.local_addr().map_err(Error::io("listen"))?;
         check_listens_safely(&config, local_addr)?;
         let (inbox, queues) = Inbox::new();
         let (links, new_links) = Links::new();
-        let (probes, new_probes) = tokio::sync::mpsc::channel(1);
+        let (errands, new_errands) = mpsc::channel(net::CALLS_MAX);
+        let (announcer, leadership) = watch::channel(Leadership::default());
+        let telemetry = Telemetry::register(&config);
         let shared = Arc::new(Shared {
             addresses: Arc::new(Addresses::new(config.members.clone())),
             cluster: Arc::new(Cluster::new(config.id)),
+            lines: Lines::new(2 * config.election_timeout),
             config,
             buffers: Arc::default(),
-            counters: Arc::default(),
+            counters: Arc::new(Counters::register(&telemetry.labels)),
             inbox,
-            probes,
+            errands,
+            telemetry,
+            backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
+            applied: watch::Sender::default(),
+            leadership,
+            announcer: Mutex::new(Some(announcer)),
             warnings: Mutex::default(),
-            stop: CancellationToken::new(),
+            stop,
         });
         // From here on, so that the threads also end if this call is cancelled.
         let stop_on_drop = shared.stop.clone().drop_guard();
         let (restored, is_restored) = oneshot::channel();
         let parts = Parts {
             shared: shared.clone(),
-            machine: Box::new(machine),
+            machine,
             needs_snapshot: None,
             links,
             queues,
@@ -100,7 +137,7 @@ impl Server {
         };
         let threads = workers::open(parts).await?;
         let end = Arc::new(End::default());
-        let net = net::run(shared.clone(), listener, new_links, new_probes);
+        let net = net::run(shared.clone(), listener, new_links, new_errands);
         rt::spawn(supervise(shared.clone(), net, threads, end.clone()));
         let server = Server(Arc::new(Inner {
             shared,
@@ -136,6 +173,42 @@ impl Server {
     /// Queries the state machine. The answer reflects every command that was answered before.
     pub async fn read(&self, query: impl Into<Vec<u8>>) -> Result<Vec<u8>, Error> {
         self.call(Call::Read(query.into())).await
+    }
+
+    /// Queries this server's own state machine, whether it leads or not.
+    pub async fn read_local(
+        &self,
+        query: impl Into<Vec<u8>>,
+        freshness: Freshness,
+    ) -> Result<Vec<u8>, Error> {
+        self.call(freshness.call(query.into())).await
+    }
+
+    /// Saves a snapshot of all that this server has applied, and returns its last index.
+    pub async fn snapshot(&self) -> Result<Index, Error> {
+        let save = |shared: Arc<Shared>| async move {
+            let (node, mut covering) = (None, 0);
+            loop {
+                match shared
+                    .call(Call::Snapshot { node, covering }, None)
+                    .await?
+                    .0
+                {
+                    Answer::Saving(index) => covering = index,
+                    Answer::Index(index) => return Ok(Index(index)),
+                    other => return Err(other.into_error()),
+                }
+                rt::sleep(SNAPSHOT_POLL).await;
+            }
+        };
+        self.0.shared.on_runtime(save).await?
+    }
+
+    /// Follows who leads. The channel ends without a leader when the server stops. A leader that is
+    /// cut off learns only later that it was replaced, so this is no lock. Copy the value out: the
+    /// server waits while it is borrowed.
+    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.0.shared.leadership.clone()
     }
 
     /// See [`Client::add_learner`](crate::Client::add_learner).
@@ -239,6 +312,7 @@ fn supervise(
         if let Some(error) = &cause {
             tracing::error!(node = shared.config.id.0, "the server has stopped: {error}");
         }
+        shared.telemetry.publish_stop();
         end.result.get_or_init(|| cause.map_or(Ok(()), Err));
     }
 }

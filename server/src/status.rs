@@ -1,6 +1,7 @@
 //! What a server reports about itself.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, SystemTime};
 
 use afterimage_engine::repair::RepairStatus;
 use afterimage_engine::{Index, Membership, NodeId, Role, Term};
@@ -43,6 +44,43 @@ pub struct Status {
     pub repair: RepairStatus,
     /// Its counters.
     pub metrics: Metrics,
+    /// Every member, the leader included. Empty unless this server leads.
+    pub members: Vec<MemberStatus>,
+    /// When its TLS certificate expires, or an intermediate one before that.
+    pub certificate_expiry: Option<SystemTime>,
+}
+
+/// A member, as the leader sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberStatus {
+    /// The member. [`Status::membership`] says whether it votes.
+    pub id: NodeId,
+    /// Where the leader connects to it.
+    pub address: Option<String>,
+    /// The last entry that is known to be durable there. 0 until it has answered this leader.
+    pub match_index: Index,
+    /// The committed entries after that one.
+    pub lag: u64,
+    /// The time since its last answer, in steps of a twentieth of the election timeout. `None` if
+    /// it has not answered this leader.
+    pub last_contact: Option<Duration>,
+    /// It lacks entries that the leader has purged, and is sent a snapshot.
+    pub needs_snapshot: bool,
+    /// It may have lost votes or entries, and waits for the leader to make that good.
+    pub is_repairing: bool,
+}
+
+/// Who leads, as far as one server knows: see [`Server::leadership`](crate::Server::leadership).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Leadership {
+    /// A term has at most one leader, so it can serve as a fencing token.
+    pub term: Term,
+    /// The leader of that term, if known.
+    pub leader: Option<NodeId>,
+    /// Whether that is this server.
+    pub is_leader: bool,
 }
 
 macro_rules! metrics {
@@ -67,12 +105,22 @@ macro_rules! metrics {
             }
         }
 
-        #[derive(Debug, Default)]
+        #[derive(Debug)]
         pub(crate) struct Counters {
             $(pub $name: Counter,)*
         }
 
         impl Counters {
+            pub fn register(labels: &[metrics::Label]) -> Self {
+                Counters {
+                    $($name: {
+                        let name = concat!("afterimage_", stringify!($name), "_total");
+                        metrics::describe_counter!(name, $doc.trim());
+                        Counter(AtomicU64::new(0), metrics::counter!(name, labels.to_vec()))
+                    },)*
+                }
+            }
+
             pub fn read(&self) -> Metrics {
                 Metrics { $($name: self.$name.0.load(Relaxed),)* }
             }
@@ -116,11 +164,12 @@ metrics! {
     scrubbed_bytes,
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct Counter(AtomicU64);
+#[derive(Debug)]
+pub(crate) struct Counter(AtomicU64, metrics::Counter);
 
 impl Counter {
     pub fn add(&self, count: u64) {
         self.0.fetch_add(count, Relaxed);
+        self.1.increment(count);
     }
 }

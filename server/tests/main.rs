@@ -1,15 +1,19 @@
 //! The server on real tokio, sockets and files. A new file runs only once it is listed here.
 #![cfg(not(madsim))]
 
+mod backups;
 mod cluster;
 mod crowding;
 mod founding;
 mod golden;
+mod insight;
 mod logs;
+mod machines;
 mod processes;
 mod refusing;
 mod retrying;
 mod serving;
+mod sharing;
 mod slow_machine;
 mod starting;
 #[cfg(feature = "tls")]

@@ -1,36 +1,34 @@
-//! The state machine: a map of strings.
+//! The state: a map of strings in memory.
 
-use std::collections::BTreeMap;
-use std::io::Cursor;
+use std::sync::Arc;
 
-use afterimage_server::{Index, SnapshotSource, StateMachine};
+use afterimage_server::{Index, State};
+use serde::{Deserialize, Serialize};
 
-use crate::command::Command;
+use super::command::Command;
 
-#[derive(Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Kv {
-    map: BTreeMap<String, String>,
-    /// The pieces of a snapshot, until `restored` decodes them.
-    arriving: Vec<u8>,
+    /// A clone shares the nodes and the values, so a snapshot holds up no command.
+    map: imbl::OrdMap<Arc<str>, Arc<String>>,
 }
 
-impl StateMachine for Kv {
+impl State for Kv {
     fn apply(&mut self, _: Index, command: &[u8]) -> Vec<u8> {
-        let stored = match postcard::from_bytes(command) {
+        let len = match postcard::from_bytes(command) {
             Ok(Command::Put { key, value }) => {
-                let stored = self.map.entry(key.to_owned()).or_default();
-                value.clone_into(stored);
-                stored
+                self.map.insert(key.into(), Arc::new(value.to_owned()));
+                value.len()
             }
             Ok(Command::Append { key, value }) => {
-                let stored = self.map.entry(key.to_owned()).or_default();
+                let stored = Arc::make_mut(self.map.entry(key.into()).or_default());
                 stored.push_str(value);
-                stored
+                stored.len()
             }
             // The command is in the log: a panic here would stop every node, at every start.
             Err(_) => return b"not a command".to_vec(),
         };
-        stored.len().to_string().into_bytes()
+        len.to_string().into_bytes()
     }
 
     /// The request is a key, and the answer an `Option<String>`.
@@ -39,22 +37,8 @@ impl StateMachine for Kv {
         postcard::to_allocvec(&value).expect("strings can be encoded")
     }
 
-    fn snapshot(&self) -> Box<dyn SnapshotSource> {
-        let bytes = postcard::to_allocvec(&self.map).expect("strings can be encoded");
-        Box::new(Cursor::new(bytes))
-    }
-
-    fn reset(&mut self) {
-        *self = Kv::default();
-    }
-
-    fn restore(&mut self, piece: &[u8]) {
-        self.arriving.extend_from_slice(piece);
-    }
-
-    fn restored(&mut self) -> Result<(), String> {
-        let bytes = std::mem::take(&mut self.arriving);
-        self.map = postcard::from_bytes(&bytes).map_err(|error| error.to_string())?;
-        Ok(())
+    /// Version 0.1.0 of this example wrote its own snapshots.
+    fn migrate(snapshot: &[u8]) -> Result<Self, String> {
+        postcard::from_bytes(snapshot).map_err(|error| error.to_string())
     }
 }

@@ -5,16 +5,20 @@
 
 mod command;
 mod machine;
+mod on_redb;
 mod options;
 mod processes;
+mod prometheus;
+mod redb_file;
 
 use std::process::ExitCode;
 
 use afterimage_server::engine::repair::RepairStatus;
-use afterimage_server::{Client, ClientConfig, NodeId};
+use afterimage_server::{Client, NodeId};
+use clap::Parser;
 
 use crate::command::Command;
-use crate::options::{Options, USAGE};
+use crate::options::{Action, Options};
 
 const CLUSTER: &str = "kv";
 
@@ -32,40 +36,45 @@ async fn main() -> ExitCode {
 }
 
 async fn run() -> Result {
-    let args: Vec<_> = std::env::args_os().skip(1).collect();
-    let args: Option<Vec<&str>> = args.iter().map(|arg| arg.to_str()).collect();
-    let args = args.ok_or("an argument is not UTF-8")?;
-    let mut command = &args[..];
-    let options = Options::take(&mut command)?;
-    let client = || Client::new(ClientConfig::new(CLUSTER, options.members.clone()));
-    match *command {
-        ["cluster"] => processes::cluster(&options, &args[..args.len() - 1]).await?,
-        ["node", id] => {
-            let id = id.parse().map_err(|error| format!("node {id}: {error}"))?;
-            processes::node(&options, NodeId(id)).await?;
+    let options = match Options::try_parse() {
+        Err(help) if !help.use_stderr() => return Ok(help.print()?),
+        parsed => parsed?,
+    };
+    let client = || -> Result<_> { Ok(Client::new(options.client_config("client")?)?) };
+    match &options.action {
+        Action::Cluster => processes::cluster(&options).await?,
+        Action::Node { id, joins, metrics } => {
+            // Before the server starts, which registers its metrics.
+            if let Some(address) = metrics {
+                prometheus::serve(*address).await?;
+            }
+            processes::node(&options, NodeId(*id), *joins).await?;
         }
-        ["put", key, value] => {
+        Action::Put { key, value } => {
             let put = Command::Put { key, value };
             client()?.propose(put.encode()).await?;
         }
-        ["append", key, value] => {
+        Action::Append { key, value } => {
             let append = Command::Append { key, value };
             client()?.propose(append.encode()).await?;
         }
-        ["get", key] => {
-            let answer = client()?.read(key).await?;
+        Action::Get { key } => {
+            let answer = client()?.read(&**key).await?;
             let value: Option<&str> = postcard::from_bytes(&answer)?;
             println!("{}", value.ok_or(format!("{key} has no value"))?);
         }
-        ["status"] => status(client()?, &options).await,
-        ["--help" | "-h"] => println!("{USAGE}"),
-        _ => return Err(USAGE.into()),
+        Action::Status => status(client()?, &options).await,
+        Action::Admin(admin) => {
+            admin
+                .run(Some(options.client_config("operator")?), std::io::stdout())
+                .await?
+        }
     }
     Ok(())
 }
 
 async fn status(mut client: Client, options: &Options) {
-    for &(id, _) in &options.members {
+    for (id, _) in options.members() {
         match client.status(id).await {
             Ok(status) => {
                 println!(

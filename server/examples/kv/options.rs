@@ -1,80 +1,104 @@
 //! The command line: options, then a command.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use afterimage_server::NodeId;
+use afterimage_server::{Admin, ClientConfig, NodeId, Security, Tls};
+use clap::{Parser, Subcommand};
 
-use crate::Result;
+use crate::{CLUSTER, Result};
 
-pub const USAGE: &str = "\
-usage: kv [OPTIONS] COMMAND
-
-commands:
-  cluster            run all nodes, each in its own process, until Ctrl-C
-  node ID            run one node
-  put KEY VALUE      set a value
-  append KEY VALUE   add to the end of a value
-  get KEY            print a value
-  status             print each node's role and progress
-
-options:
-  --nodes LIST       the addresses of node 1, 2, ...
-                     [default: 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403]
-  --dir DIR          node ID keeps its data in DIR/ID [default: kv-data]
-  --election-ms N    the election timeout [default: 1000]
-  --small            use small segments and frequent snapshots
-  --supervised       stop the node when its standard input closes";
-
+/// A replicated key-value service and its client
+#[derive(Parser)]
+#[command(name = "kv", args_override_self = true)]
 pub struct Options {
-    pub members: Vec<(NodeId, String)>,
+    /// The addresses of node 1, 2, ...
+    #[arg(
+        long,
+        env = "KV_NODES",
+        value_name = "LIST",
+        default_value = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403"
+    )]
+    nodes: String,
+    /// Node ID keeps its data in DIR/ID
+    #[arg(long, default_value = "kv-data")]
     pub dir: PathBuf,
-    pub election_timeout: Duration,
-    pub is_small: bool,
-    pub is_supervised: bool,
+    /// The election timeout
+    #[arg(long, env = "KV_ELECTION_MS", value_name = "N", default_value = "1000")]
+    pub election_ms: u64,
+    /// Use TLS, with the files of `certificates.sh kv ID...`. Only the operator's may operate
+    #[arg(long, env = "KV_TLS", value_name = "DIR")]
+    pub tls: Option<PathBuf>,
+    /// Keep the map in redb, in DIR/ID-redb. All nodes must agree on this
+    #[arg(long)]
+    pub redb: bool,
+    /// Use small segments and frequent snapshots
+    #[arg(long)]
+    pub small: bool,
+    /// Stop the node when its standard input closes
+    #[arg(long)]
+    pub supervised: bool,
+    #[command(subcommand)]
+    pub action: Action,
+}
+
+#[derive(Subcommand)]
+pub enum Action {
+    /// Run all nodes, each in its own process, until Ctrl-C
+    Cluster,
+    /// Run one node
+    Node {
+        id: u64,
+        /// Found no cluster, and wait to be added
+        #[arg(long)]
+        joins: bool,
+        /// Serve metrics in Prometheus's format here
+        #[arg(long, value_name = "ADDRESS")]
+        metrics: Option<SocketAddr>,
+    },
+    /// Set a value
+    #[command(allow_hyphen_values = true, disable_help_flag = true)]
+    Put {
+        key: String,
+        value: String,
+    },
+    /// Add to the end of a value
+    #[command(allow_hyphen_values = true, disable_help_flag = true)]
+    Append {
+        key: String,
+        value: String,
+    },
+    /// Print a value
+    #[command(allow_hyphen_values = true, disable_help_flag = true)]
+    Get {
+        key: String,
+    },
+    /// Print each node's role and progress
+    Status,
+    Admin(Box<Admin>),
 }
 
 impl Options {
-    /// Takes the options from the front of `args`.
-    pub fn take(args: &mut &[&str]) -> Result<Self> {
-        let mut options = Options {
-            members: members("127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403"),
-            dir: "kv-data".into(),
-            election_timeout: Duration::from_secs(1),
-            is_small: false,
-            is_supervised: false,
-        };
-        loop {
-            let taken = match **args {
-                ["--nodes", list, ..] => {
-                    options.members = members(list);
-                    2
-                }
-                ["--dir", dir, ..] => {
-                    options.dir = dir.into();
-                    2
-                }
-                ["--election-ms", ms, ..] => {
-                    let parsed = ms.parse().map_err(|e| format!("--election-ms {ms}: {e}"))?;
-                    options.election_timeout = Duration::from_millis(parsed);
-                    2
-                }
-                ["--small", ..] => {
-                    options.is_small = true;
-                    1
-                }
-                ["--supervised", ..] => {
-                    options.is_supervised = true;
-                    1
-                }
-                _ => return Ok(options),
-            };
-            *args = &args[taken..];
-        }
+    pub fn members(&self) -> impl Iterator<Item = (NodeId, &str)> {
+        (1..).map(NodeId).zip(self.nodes.split(','))
     }
-}
 
-fn members(list: &str) -> Vec<(NodeId, String)> {
-    let addresses = list.split(',').map(str::to_owned);
-    (1..).map(NodeId).zip(addresses).collect()
+    /// With the certificate of this name.
+    pub fn security(&self, name: &str) -> Result<Security> {
+        let Some(dir) = &self.tls else {
+            return Ok(Security::Loopback);
+        };
+        let own = |extension| dir.join(name).with_extension(extension);
+        Ok(Security::Tls(Tls::from_files(
+            dir.join("authority.pem"),
+            own("pem"),
+            own("key"),
+        )?))
+    }
+
+    pub fn client_config(&self, name: &str) -> Result<ClientConfig> {
+        let mut config = ClientConfig::new(CLUSTER, self.members());
+        config.security = self.security(name)?;
+        Ok(config)
+    }
 }

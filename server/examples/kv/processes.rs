@@ -1,36 +1,54 @@
 //! The commands that keep running: one node, and a cluster of node processes.
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
 use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
 
-use afterimage_server::{Config, NodeId, Server};
+use afterimage_server::engine::fs::OsFs;
+use afterimage_server::{Config, InMemory, NodeId, Server};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 use crate::machine::Kv;
+use crate::on_redb::KvOnRedb;
 use crate::options::Options;
-use crate::{CLUSTER, Result};
+use crate::{CLUSTER, Result, redb_file};
 
-pub async fn node(options: &Options, id: NodeId) -> Result {
+pub async fn node(options: &Options, id: NodeId, joins: bool) -> Result {
     let mut interrupt = signal(SignalKind::interrupt())?;
     std::fs::create_dir_all(&options.dir).map_err(|e| format!("{}: {e}", options.dir.display()))?;
     let dir = options.dir.join(id.0.to_string());
-    let mut config = Config::new(CLUSTER, id, dir, options.members.clone());
-    config.election_timeout = options.election_timeout;
-    if options.is_small {
+    let mut config = Config::new(CLUSTER, id, dir, options.members());
+    config.election_timeout = Duration::from_millis(options.election_ms);
+    config.joins = joins;
+    config.security = options.security(&format!("node-{id}"))?;
+    config.operators_only = options.tls.is_some();
+    if options.small {
+        config.commit_every = 30;
         config.snapshot_every = 200;
         config.store.trailing_entries = 20;
         config.store.segment_bytes = 64 << 10;
         config.store.reserve_bytes = 1 << 20;
     }
-    let server = Server::start(config, Kv::default()).await?;
+    let server = if options.redb {
+        let dir = options.dir.join(format!("{id}-redb"));
+        DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+        let database =
+            redb_file::open(Arc::new(OsFs), &dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+        Server::start_durable(config, KvOnRedb::new(database)).await?
+    } else {
+        Server::start(config, InMemory::<Kv>::default()).await?
+    };
     let (address, process) = (server.local_addr(), std::process::id());
     println!("node {} listens on {address} (process {process})", id.0);
     tokio::select! {
         stopped = server.stopped() => return Ok(stopped?),
         _ = interrupt.recv() => {}
-        closed = input_closed(), if options.is_supervised => closed?,
+        closed = input_closed(), if options.supervised => closed?,
     }
     Ok(server.shutdown().await?)
 }
@@ -47,11 +65,11 @@ async fn input_closed() -> Result {
     Ok(())
 }
 
-/// Runs a process for each node, with `flags` as its options, and outlives them all.
-pub async fn cluster(options: &Options, flags: &[&str]) -> Result {
+/// Runs a process for each node, with the same options, and outlives them all.
+pub async fn cluster(options: &Options) -> Result {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut children = Vec::new();
-    let started = start_all(options, flags, &mut children).await;
+    let started = start_all(options, &mut children).await;
     if started.is_ok() {
         println!("the data is in {}; Ctrl-C stops", options.dir.display());
         interrupt.recv().await;
@@ -63,10 +81,12 @@ pub async fn cluster(options: &Options, flags: &[&str]) -> Result {
     started
 }
 
-async fn start_all(options: &Options, flags: &[&str], children: &mut Vec<Child>) -> Result {
-    for (NodeId(id), _) in &options.members {
+async fn start_all(options: &Options, children: &mut Vec<Child>) -> Result {
+    let mut flags = Vec::from_iter(std::env::args_os().skip(1));
+    flags.pop(); // The command.
+    for (NodeId(id), _) in options.members() {
         let mut child = Command::new(std::env::current_exe()?)
-            .args(flags)
+            .args(&flags)
             .args(["--supervised", "node", &id.to_string()])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -7,11 +7,11 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::net::{Stream, connect_client};
-use crate::wire::{Framed, WireError};
-use crate::{ClientConfig, NodeId, rt};
+use crate::net::Line;
+use crate::wire::WireError;
+use crate::{NodeId, rt};
 
-type Dialed = Result<Framed<Stream>, WireError>;
+pub type Dialed = Result<Line, WireError>;
 
 #[derive(Default)]
 pub struct Dials(BTreeMap<NodeId, Pin<Box<dyn Future<Output = Dialed> + Send>>>);
@@ -20,18 +20,14 @@ impl Dials {
     /// Returns `false` if that server is being connected to already.
     pub fn start(
         &mut self,
-        config: &ClientConfig,
-        (id, address): (NodeId, &str),
-        is_operator: bool,
+        id: NodeId,
+        connect: impl Future<Output = Dialed> + Send + 'static,
         limit: Duration,
     ) -> bool {
         if self.0.contains_key(&id) {
             return false;
         }
-        let (cluster, security) = (config.cluster.clone(), config.security.clone());
-        let address = address.to_owned();
         let dial = async move {
-            let connect = connect_client(&security, cluster, id, &address, is_operator);
             let result = rt::timeout(limit, connect).await;
             result.unwrap_or(Err(WireError::TimedOut("while connecting")))
         };

@@ -1,31 +1,37 @@
 //! A client that finds the leader and retries.
 
 mod dials;
+mod operator;
 mod session;
+mod shared;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use afterimage_engine::__private::LaterRule;
 
-use self::dials::Dials;
+pub use self::shared::SharedClient;
+
+use self::dials::{Dialed, Dials};
 use self::session::Sessions;
 use crate::addresses::PEERS_MAX;
 use crate::call::{Answer, Call, validate_body};
-use crate::net::{Stream, connect_client};
-use crate::wire::{self, Framed, Version, WireError};
-use crate::{ClientConfig, Error, NodeId, Status, lock, rt};
+use crate::net::{Dial, Line, Lines, Purpose};
+use crate::wire::{Version, WireError};
+use crate::{ClientConfig, Error, Freshness, NodeId, lock, rt};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
 const BACKOFF_MAX: Duration = Duration::from_millis(50);
 /// If a handshake takes this long, another server is connected to as well. It doubles each time.
 const HEDGE_MIN: Duration = Duration::from_millis(50);
+/// Behind a load balancer, one refusal may be that of a single member.
+const BALANCED_REFUSALS_MIN: usize = 8;
 
 const NO_ANSWER: WireError = WireError::TimedOut("waiting for an answer");
 
-/// One session with a cluster, over one connection. For concurrent calls, make several.
+/// One session with a cluster, over one connection. For concurrent calls, use a [`SharedClient`].
 ///
 /// A call is retried until [`ClientConfig::timeout`]. However often a command is sent, it takes
 /// effect at most once. A call may be cancelled: its outcome is then unknown.
@@ -39,7 +45,11 @@ pub struct Client {
     turn: NodeId,
     leader: Option<NodeId>,
     /// The lock only makes the client `Sync`, which madsim's streams are not.
-    connection: Mutex<Option<(NodeId, Framed<Stream>)>>,
+    connection: Mutex<Option<(NodeId, Line)>>,
+    /// The connections of a `SharedClient`.
+    lines: Option<Arc<Lines>>,
+    /// For `read_any`, which stays with a member of its own.
+    reader: Option<Box<Client>>,
     sessions: Sessions,
     /// The last command, while its outcome is unknown.
     unsettled: Option<Unsettled>,
@@ -62,15 +72,21 @@ struct Attempts {
     /// How long to wait for each server, where that is no longer `attempt_timeout`.
     patience: BTreeMap<NodeId, Duration>,
     problems: BTreeMap<NodeId, String>,
+    /// How often each server has refused for good. `None` once any has accepted a connection.
+    refusals: Option<BTreeMap<NodeId, usize>>,
 }
 
 impl Client {
     /// Checks the settings. It connects at the first call.
     pub fn new(config: ClientConfig) -> Result<Self, Error> {
         config.validate()?;
+        Ok(Client::on(config, None))
+    }
+
+    fn on(config: ClientConfig, lines: Option<Arc<Lines>>) -> Self {
         let members = config.members.clone();
         let first = *members.keys().next().expect("validated");
-        Ok(Client {
+        Client {
             target: first,
             turn: first,
             members,
@@ -79,7 +95,9 @@ impl Client {
             connection: Mutex::default(),
             sessions: Sessions::new(),
             unsettled: None,
-        })
+            lines,
+            reader: None,
+        }
     }
 
     /// Replicates a command, and returns the state machine's answer once it is durable on a quorum.
@@ -134,6 +152,23 @@ impl Client {
         self.call(Some(&Call::Read(query.into()))).await
     }
 
+    /// Like [`Client::read`], but any member answers, which spreads the load. A client picks one of
+    /// its `members` at random, and stays with it while it answers.
+    pub async fn read_any(
+        &mut self,
+        query: impl Into<Vec<u8>>,
+        freshness: Freshness,
+    ) -> Result<Vec<u8>, Error> {
+        let reader = self.reader.get_or_insert_with(|| {
+            let mut reader = Client::on(self.config.clone(), self.lines.clone());
+            for _ in 0..rt::random() % reader.members.len() as u64 {
+                reader.target = reader.member_after(reader.target);
+            }
+            Box::new(reader)
+        });
+        reader.call(Some(&freshness.call(query.into()))).await
+    }
+
     /// Adds a server that was started with [`Config::joins`](crate::Config::joins). It receives the
     /// log but does not vote. The cluster stores its `host:port`.
     ///
@@ -164,39 +199,28 @@ impl Client {
         self.call(Some(&call)).await.map(drop)
     }
 
-    /// Asks one server for its state and counters, once.
-    pub async fn status(&mut self, id: NodeId) -> Result<Status, Error> {
-        if !self.members.contains_key(&id) {
-            return Err(Error::Refused(format!("node {id} has no known address")));
-        }
-        let limit = self.config.attempt_timeout.min(self.config.timeout);
-        // The connection may have ended long ago, which says nothing about the server.
-        *lock(&self.connection) = None;
-        let (config, address) = (&self.config, &self.members[&id]);
-        let ask = async {
-            let cluster = config.cluster.clone();
-            let mut framed = connect_client(&config.security, cluster, id, address, true).await?;
-            exchange(&mut framed, &Call::Status).await
-        };
-        let why = match rt::timeout(limit, ask).await.unwrap_or(Err(NO_ANSWER)) {
-            Ok(Answer::Status(status)) => return Ok(*status),
-            Ok(Answer::Busy(why)) => why,
-            Ok(_) => "it is stopping, or has too many clients".to_owned(),
-            Err(failure) => failure.to_string(),
-        };
-        Err(Error::Unavailable(format!("node {id}: {why}")))
-    }
-
-    /// The server that has answered the last successful call.
+    /// The server that has answered the last successful call to the leader. `None` with
+    /// [`ClientConfig::through`].
     pub fn leader(&self) -> Option<NodeId> {
-        self.leader
+        self.leader.filter(|_| !self.config.is_balanced)
     }
 
     /// Makes this call, or without one sends the unsettled command.
     async fn call(&mut self, call: Option<&Call>) -> Result<Vec<u8>, Error> {
+        let unanswered = call.map_or(Error::Unknown as fn(String) -> Error, Call::unanswered);
+        self.persist(call, unanswered)
+            .await?
+            .into_result(unanswered)
+    }
+
+    /// Tries until an answer is final.
+    async fn persist(
+        &mut self,
+        call: Option<&Call>,
+        unanswered: fn(String) -> Error,
+    ) -> Result<Answer, Error> {
         call.map_or(Ok(()), Call::validate)
             .map_err(Error::Refused)?;
-        let unanswered = call.map_or(Error::Unknown as fn(String) -> Error, Call::unanswered);
         let command = self.unsettled.as_ref().filter(|_| call.is_none());
         let mut may_have_effect = command.is_some_and(|command| command.sent.is_some());
         let mut attempts = Attempts {
@@ -206,6 +230,7 @@ impl Client {
             hedge: HEDGE_MIN,
             patience: BTreeMap::new(),
             problems: BTreeMap::new(),
+            refusals: Some(BTreeMap::new()),
         };
         let mut backoff = BACKOFF_MIN;
         let mut may_follow_at_once = true;
@@ -213,9 +238,10 @@ impl Client {
             let left = self.time_left(attempts.began).unwrap_or_default();
             let patience = self.patience(&attempts, asked);
             let (mut was_sent, mut is_redirected) = (false, false);
+            attempts.note(asked, &connected);
             let result = match connected {
-                Ok(framed) => {
-                    let attempt = self.attempt(asked, framed, call, &mut was_sent);
+                Ok(line) => {
+                    let attempt = self.attempt(asked, line, call, &mut was_sent);
                     let result = rt::timeout(left.min(patience), attempt).await;
                     result.unwrap_or(Err(NO_ANSWER))
                 }
@@ -231,6 +257,10 @@ impl Client {
                     is_redirected = self.follow(leader, address);
                     Error::NotLeader { leader }.to_string()
                 }
+                Ok(Answer::Elsewhere(why)) => {
+                    self.follow(None, None);
+                    why
+                }
                 Ok(Answer::Busy(why)) => why,
                 Ok(Answer::Unknown(why)) => {
                     may_have_effect = true;
@@ -244,7 +274,7 @@ impl Client {
                     if let Some(command) = self.unsettled.as_mut().filter(|_| call.is_none()) {
                         command.is_lost = matches!(answer, Answer::Expired | Answer::Forgotten);
                     }
-                    return answer.into_result(unanswered);
+                    return Ok(answer);
                 }
                 Err(why) => {
                     may_have_effect |= was_sent;
@@ -260,6 +290,10 @@ impl Client {
                 }
             };
             attempts.problems.insert(asked, problem);
+            if !may_have_effect && attempts.are_hopeless(&self.config) {
+                let why = attempts.explain(&self.config);
+                return Err(Error::Refused(format!("no server can be used{why}")));
+            }
             if let Some(command) = &mut self.unsettled
                 && call.is_none()
                 && !may_have_effect
@@ -277,7 +311,7 @@ impl Client {
         let why = format!(
             "no answer in {:?}{}",
             self.config.timeout,
-            attempts.explain()
+            attempts.explain(&self.config)
         );
         Err(if may_have_effect {
             unanswered(why)
@@ -288,23 +322,15 @@ impl Client {
 
     /// Returns the connection to the target, or whichever is opened or fails first. `None` once the
     /// call's time is over.
-    async fn connect(
-        &mut self,
-        attempts: &mut Attempts,
-    ) -> Option<(NodeId, Result<Framed<Stream>, WireError>)> {
+    async fn connect(&mut self, attempts: &mut Attempts) -> Option<(NodeId, Dialed)> {
         self.time_left(attempts.began)?;
         // It is put back only after an answer, so a late answer never meets another call.
         let kept = lock(&self.connection).take();
-        if let Some((id, mut framed)) = kept.filter(|(id, _)| *id == self.target) {
-            // A command that is sent after the server has hung up would have an unknown outcome.
-            let has_ended = tokio::select! {
-                biased;
-                _ = framed.next_len() => true,
-                () = std::future::ready(()) => false,
-            };
-            if !has_ended {
-                return Some((id, Ok(framed)));
-            }
+        if let Some((id, mut line)) = kept
+            && id == self.target
+            && line.is_usable()
+        {
+            return Some((id, Ok(line)));
         }
         self.dial(attempts, self.target);
         loop {
@@ -329,11 +355,31 @@ impl Client {
     }
 
     fn dial(&self, attempts: &mut Attempts, id: NodeId) -> bool {
-        let (limit, is_operator) = (self.patience(attempts, id), attempts.is_of_operator);
-        let server = (id, &*self.members[&id]);
-        attempts
-            .dials
-            .start(&self.config, server, is_operator, limit)
+        let dial = self.dial_to(id, attempts.is_of_operator);
+        // An operator's own connection is served even if all slots are taken.
+        let lines = self.lines.clone().filter(|_| !attempts.is_of_operator);
+        let connect = async move {
+            match lines {
+                Some(lines) => lines.connect(dial).await,
+                None => dial.connect().await.map(Line::Own),
+            }
+        };
+        let limit = self.patience(attempts, id);
+        attempts.dials.start(id, connect, limit)
+    }
+
+    fn dial_to(&self, to: NodeId, is_operator: bool) -> Dial {
+        Dial {
+            security: self.config.security.clone(),
+            cluster: self.config.cluster.clone(),
+            to,
+            address: self.members[&to].clone(),
+            purpose: Purpose {
+                is_operator,
+                is_balanced: self.config.is_balanced,
+                ..Purpose::default()
+            },
+        }
     }
 
     fn patience(&self, attempts: &Attempts, id: NodeId) -> Duration {
@@ -349,6 +395,11 @@ impl Client {
     /// Chooses whom to ask after a server has said that it does not lead. Returns whether that is
     /// the leader that it has named.
     fn follow(&mut self, leader: Option<NodeId>, address: Option<String>) -> bool {
+        let leader = leader.filter(|_| !self.config.is_balanced);
+        // The load balancer may lead the next connection to another member.
+        if let Some((_, line)) = lock(&self.connection).take_if(|_| self.config.is_balanced) {
+            line.retire();
+        }
         if let (Some(leader), Some(address)) = (leader, address)
             && !self.config.members.contains_key(&leader)
         {
@@ -375,11 +426,16 @@ impl Client {
     async fn attempt(
         &mut self,
         to: NodeId,
-        mut framed: Framed<Stream>,
+        mut line: Line,
         call: Option<&Call>,
         was_sent: &mut bool,
     ) -> Result<Answer, WireError> {
+        let at_leader;
         let call = match (call, &mut self.unsettled) {
+            (Some(call), _) if call.is_read() && line.version() < Version::V4 => {
+                at_leader = Call::Read(call.body().to_vec());
+                Ok(&at_leader)
+            }
             (Some(call), _) => Ok(call),
             (
                 None,
@@ -388,50 +444,72 @@ impl Client {
                 }),
             ) => Ok(&*call),
             (None, Some(Unsettled { body, sent, .. })) => {
-                let named = self.sessions.name(&mut framed, body).await?;
+                let named = self.sessions.name(&mut line, body).await?;
                 named.map(|call| &*sent.insert(call))
             }
             (None, None) => unreachable!("`retry` has checked"),
         };
         let answer = match call {
-            Ok(call) if call.needs_sessions() && framed.version == Version::V1 => {
-                return Err(WireError::Refused(
-                    "it is too old to have sessions".to_owned(),
-                ));
-            }
             Ok(call) => {
+                line.check_has(call)?;
                 *was_sent = true;
-                exchange(&mut framed, call).await?
+                line.exchange(call).await?
             }
             Err(answer) => answer,
         };
         if answer == Answer::Expired {
             self.sessions.expire();
         }
-        *lock(&self.connection) = Some((to, framed));
+        *lock(&self.connection) = Some((to, line));
         Ok(answer)
     }
 }
 
 impl Attempts {
+    fn note(&mut self, id: NodeId, dialed: &Dialed) {
+        match (dialed, &mut self.refusals) {
+            (Ok(_), refusals) => *refusals = None,
+            (Err(WireError::Permanent(_)), Some(refusals)) => *refusals.entry(id).or_default() += 1,
+            _ => {}
+        }
+    }
+
+    /// Whether all servers were tried in vain, and most refuse for good. A few with bad certificates
+    /// must not fail a call that the others will serve when they are back.
+    fn are_hopeless(&self, config: &ClientConfig) -> bool {
+        let needed = if config.is_balanced {
+            BALANCED_REFUSALS_MIN
+        } else {
+            1
+        };
+        let refusing = self
+            .refusals
+            .iter()
+            .flatten()
+            .filter(|(_, count)| **count >= needed);
+        2 * refusing.count() > config.members.len()
+            && config
+                .members
+                .keys()
+                .all(|id| self.problems.contains_key(id))
+    }
+
     /// The last problem with each server.
-    fn explain(mut self) -> String {
+    fn explain(mut self, config: &ClientConfig) -> String {
         for id in self.dials.unfinished() {
             let problem = self.problems.entry(id);
             problem.or_insert_with(|| WireError::TimedOut("while connecting").to_string());
         }
         let each = self.problems.iter();
-        each.map(|(id, why)| format!("; node {id}: {why}"))
-            .collect()
+        each.map(|(id, why)| {
+            if config.is_balanced {
+                format!("; {}: {why}", config.members[id])
+            } else {
+                format!("; node {id}: {why}")
+            }
+        })
+        .collect()
     }
-}
-
-async fn exchange(framed: &mut Framed<Stream>, call: &Call) -> Result<Answer, WireError> {
-    framed.allow(wire::FRAME_BYTES_MAX);
-    framed.push(call);
-    framed.flush().await?;
-    let (answer, fields) = framed.receive::<Answer>().await?;
-    answer.complete(&fields)
 }
 
 impl fmt::Debug for Client {

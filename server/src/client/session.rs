@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::call::{Answer, Call, Session};
-use crate::net::Stream;
+use crate::net::Line;
 use crate::rt;
-use crate::wire::{Framed, Version, WireError};
+use crate::wire::{Version, WireError};
 
 /// A session that was idle for this long is renewed before its next command. Had it expired
 /// unnoticed, one lost answer would leave the outcome of that command unknown for good.
@@ -30,11 +30,11 @@ impl Sessions {
     /// that can't take commands now.
     pub async fn name(
         &mut self,
-        framed: &mut Framed<Stream>,
+        line: &mut Line,
         body: &[u8],
     ) -> Result<Result<Call, Answer>, WireError> {
         let body = body.to_vec();
-        while framed.version >= Version::V2 {
+        while line.version() >= Version::V2 {
             let (session, call) = match &mut self.registered {
                 Some((session, used)) if used.elapsed() < RENEW_AFTER => {
                     *used = rt::now();
@@ -48,13 +48,16 @@ impl Sessions {
                     (session, Call::Register(session.client))
                 }
             };
-            match super::exchange(framed, &call).await? {
+            match line.exchange(&call).await? {
                 Answer::Registered => self.registered = Some((session, rt::now())),
                 Answer::Expired => self.expire(),
                 Answer::NoSessions => break,
                 // Whatever became of the registration, the command was not sent.
                 Answer::Unknown(why) => return Ok(Err(Answer::Busy(why))),
-                answer @ (Answer::NotLeader(..) | Answer::Busy(_) | Answer::Refused(_)) => {
+                answer @ (Answer::NotLeader(..)
+                | Answer::Busy(_)
+                | Answer::Refused(_)
+                | Answer::Elsewhere(_)) => {
                     return Ok(Err(answer));
                 }
                 _ => return Err(WireError::Garbage("it answers another call".to_owned())),

@@ -2,6 +2,8 @@
 //! here waits, except for reads of the log and the snapshot.
 
 mod admin;
+mod local;
+mod report;
 mod upgrade;
 
 use std::collections::BTreeMap;
@@ -21,7 +23,7 @@ use crate::config::ELECTION_TICKS;
 use crate::machine::{self, Command, Machine};
 use crate::net::{Links, Shared};
 use crate::workers::Work;
-use crate::{Index, Membership, NodeId, Status};
+use crate::{Index, Membership, NodeId};
 
 pub struct Core {
     pub node: Node<Machine>,
@@ -41,6 +43,8 @@ pub struct Core {
     leading: Option<Term>,
     upgrade: Upgrade,
     ticks: u64,
+    /// Why a snapshot on demand has failed, until its caller asks again.
+    save_failure: Option<String>,
     /// As of the last tick.
     was_stalled: bool,
     was_removed: bool,
@@ -64,6 +68,7 @@ impl Core {
             leading: None,
             upgrade: Upgrade::default(),
             ticks: 0,
+            save_failure: None,
             was_stalled: false,
             was_removed: false,
         }
@@ -77,6 +82,10 @@ impl Core {
             Work::Tick(taken) => {
                 let _ = taken.send(());
                 self.tick()
+            }
+            Work::OpenSnapshot(to) => {
+                drop(to.send(self.node.store().open_snapshot()?));
+                Ok(())
             }
             Work::Wake => Ok(()),
         }
@@ -93,6 +102,9 @@ impl Core {
         }
         self.node.handle(Input::Tick)?;
         self.notice_changes();
+        if self.ticks % u64::from(ELECTION_TICKS / 4) == 1 {
+            self.shared.telemetry.publish(&self.status());
+        }
         Ok(())
     }
 
@@ -148,10 +160,19 @@ impl Core {
             Call::CommandInSession { session, body } => {
                 self.call_in_session(session, Command::InSession(session, &body), caller);
             }
-            Call::Read(body) => {
+            Call::Read(body) | Call::ReadHere(body) => {
                 self.read(machine::user_query(&body, caller.ticket.as_ref()), caller);
             }
-            Call::Status => drop(caller.send(Answer::Status(Box::new(self.status())))),
+            Call::ReadIndex | Call::CatchUp => self.read_index(caller)?,
+            Call::ReadAfter(index, query) => self.read_after(Index(index), &query, caller)?,
+            Call::Snapshot { covering, .. } => drop(caller.send(self.snapshot(Index(covering)))),
+            Call::BeginBackup | Call::NextPiece => {
+                let why = "a backup needs a connection of its own".to_owned();
+                drop(caller.send(Answer::Refused(why)));
+            }
+            Call::Status | Call::StatusOf(_) => {
+                drop(caller.send(Answer::Status(Box::new(self.status()))))
+            }
             Call::AddLearner(id, address) => self.add_learner(NodeId(id), address, caller)?,
             Call::Promote(id) => self.promote(NodeId(id), caller)?,
             Call::Remove(id) => self.remove(NodeId(id), caller)?,
@@ -187,6 +208,7 @@ impl Core {
             self.node.handle_requests(self.batch.drain(..))?;
         }
         self.send_envelopes();
+        self.announce();
         for output in self.node.outputs() {
             match output {
                 Output::Send(_) => unreachable!("a node that repairs itself sends envelopes"),
@@ -230,6 +252,7 @@ impl Core {
     ) -> Job<Result<()>> {
         let job = self.node.prepare_repair(cause, loan);
         self.send_envelopes();
+        self.announce();
         let pending = self.pending.drain(..).map(|(_, caller)| caller);
         for caller in pending.chain(std::mem::take(&mut self.waiting).into_values()) {
             let _ = caller.send(Answer::Unknown("the server repairs its disk".to_owned()));
@@ -250,7 +273,7 @@ impl Core {
         let answer = match reply {
             Reply::Done(answer) => {
                 match session.client {
-                    READ_CLIENT => counters.reads.add(1),
+                    READ_CLIENT => counters.reads.add(caller.read_index.is_none().into()),
                     _ => counters.commands.add(caller.is_applied(&answer).into()),
                 }
                 Answer::Done(answer)
@@ -267,27 +290,5 @@ impl Core {
     fn redirect(&self, leader: Option<NodeId>) -> Answer {
         let address = leader.and_then(|id| self.shared.addresses.get(id));
         Answer::NotLeader(leader.map(|id| id.0), address)
-    }
-
-    fn status(&self) -> Status {
-        let store = self.node.store().status();
-        Status {
-            id: self.shared.config.id,
-            role: self.node.role(),
-            term: self.node.term(),
-            leader: self.node.leader(),
-            membership: self.node.membership().clone(),
-            last_index: store.last_index,
-            commit_index: self.node.commit_index(),
-            applied_index: self.node.applied_index(),
-            snapshot_index: store.snapshot_index,
-            is_disk_full: store.is_stalled,
-            is_disk_stalled: self.node.is_disk_stalled(),
-            is_removed: self.node.is_removed(),
-            cluster_id: self.shared.cluster.id(),
-            has_sessions: self.shared.cluster.has_sessions(),
-            repair: self.node.repair_status(),
-            metrics: self.shared.counters.read(),
-        }
     }
 }

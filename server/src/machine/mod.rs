@@ -1,21 +1,27 @@
 //! The replicated state: the user's state machine, the addresses of the members that were added,
 //! and the registered sessions. `command` and `head` have its formats.
 
+mod checkpoint;
 mod command;
 mod head;
+mod in_memory;
+mod on_disk;
 mod sessions;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::io::Cursor;
+use std::io::{self, Cursor};
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use afterimage_engine::__private::LaterRule;
 
 pub use self::command::{Command, Outcome};
+pub use self::head::Head;
+pub use self::in_memory::{InMemory, State};
+pub use self::on_disk::{DiskMachine, OnDisk};
 
-use self::head::Head;
 use self::sessions::Sessions;
 use crate::addresses::Addresses;
 use crate::buffers::{Buffers, Ticket};
@@ -34,8 +40,33 @@ pub fn user_query(body: &[u8], ticket: Option<&Ticket>) -> Vec<u8> {
     }
 }
 
+pub enum User {
+    Plain(Box<dyn StateMachine>),
+    OnDisk(OnDisk),
+}
+
+impl Deref for User {
+    type Target = dyn StateMachine;
+
+    fn deref(&self) -> &Self::Target {
+        match self {
+            User::Plain(machine) => &**machine,
+            User::OnDisk(machine) => machine,
+        }
+    }
+}
+
+impl DerefMut for User {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        match self {
+            User::Plain(machine) => &mut **machine,
+            User::OnDisk(machine) => machine,
+        }
+    }
+}
+
 pub struct Machine {
-    user: Box<dyn StateMachine>,
+    user: User,
     /// The user's state machine has applied a command, or has restored a whole snapshot.
     pub has_state: bool,
     added: BTreeMap<u64, String>,
@@ -50,7 +81,7 @@ pub struct Machine {
 
 impl Machine {
     pub fn new(
-        user: Box<dyn StateMachine>,
+        user: User,
         addresses: Arc<Addresses>,
         cluster: Arc<Cluster>,
         buffers: Arc<Buffers>,
@@ -68,9 +99,25 @@ impl Machine {
     }
 
     /// For a node that is opened again. The pieces of an unfinished restore are discarded.
-    pub fn into_user(mut self) -> Box<dyn StateMachine> {
+    pub fn into_user(mut self) -> User {
         self.user.reset();
         self.user
+    }
+
+    fn to_head(&self) -> Head {
+        Head {
+            added: self.added.clone(),
+            upgraded: (self.upgraded.as_ref()).map(|(id, sessions)| (*id, sessions.stored())),
+        }
+    }
+
+    fn take_head(&mut self, head: Head) {
+        for (id, address) in head.added {
+            self.add(NodeId(id), address);
+        }
+        if let Some((cluster_id, sessions)) = head.upgraded {
+            self.upgrade(cluster_id, sessions.into());
+        }
     }
 
     fn add(&mut self, id: NodeId, address: String) {
@@ -136,12 +183,8 @@ impl StateMachine for Machine {
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
-        let head = Head {
-            added: self.added.clone(),
-            upgraded: (self.upgraded.as_ref()).map(|(id, sessions)| (*id, sessions.stored())),
-        };
         Box::new(Frozen {
-            head: Some(Cursor::new(head.encode())),
+            head: Some(Cursor::new(self.to_head().encode())),
             user: self.user.snapshot(),
         })
     }
@@ -166,12 +209,7 @@ impl StateMachine for Machine {
             Ok(None) => return self.head = Some(Ok(bytes)),
             Err(why) => return self.head = Some(Err(why)),
         };
-        for (id, address) in head.added {
-            self.add(NodeId(id), address);
-        }
-        if let Some((cluster_id, sessions)) = head.upgraded {
-            self.upgrade(cluster_id, sessions.into());
-        }
+        self.take_head(head);
         if !rest.is_empty() {
             self.user.restore(rest);
         }
@@ -202,4 +240,30 @@ impl SnapshotSource for Frozen {
         }
         true
     }
+
+    fn try_read(&mut self, out: &mut Vec<u8>, max: usize) -> io::Result<bool> {
+        match self.head {
+            Some(_) => Ok(self.read(out, max)),
+            None => self.user.try_read(out, max),
+        }
+    }
+}
+
+/// A snapshot that can fail, as the function that is its `try_read`.
+pub struct Fallible<F>(pub F);
+
+impl<F: FnMut(&mut Vec<u8>, usize) -> io::Result<bool> + Send> SnapshotSource for Fallible<F> {
+    fn read(&mut self, out: &mut Vec<u8>, max: usize) -> bool {
+        // Only a wrapper that does not pass on `try_read` gets here, and it would save half a state.
+        self.try_read(out, max).expect("the snapshot can't be read")
+    }
+
+    fn try_read(&mut self, out: &mut Vec<u8>, max: usize) -> io::Result<bool> {
+        (self.0)(out, max)
+    }
+}
+
+/// [`SnapshotSource::try_read`] for a reader.
+pub fn read_piece(from: &mut dyn io::Read, out: &mut Vec<u8>, max: usize) -> io::Result<bool> {
+    Ok(io::Read::read_to_end(&mut io::Read::take(from, max as u64), out)? == max)
 }

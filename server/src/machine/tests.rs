@@ -29,7 +29,7 @@ fn machine() -> Machine {
     let addresses = Arc::new(Addresses::new(BTreeMap::new()));
     let cluster = Arc::new(Cluster::new(NodeId(1)));
     Machine::new(
-        Box::new(Last::default()),
+        User::Plain(Box::new(Last::default())),
         addresses,
         cluster,
         Arc::default(),

@@ -1,16 +1,21 @@
-//! Serves the calls of one client, each after the answer to the one before.
+//! Serves the calls of one client: each after the answer to the one before, or many at once.
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::io;
 use std::time::Duration;
 
-use tokio::sync::SemaphorePermit;
+use futures_util::{TryStreamExt, stream};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
+use super::handshake::Access;
 use super::slots::{Slot, Slots, TOO_MANY_CLIENTS};
-use super::{Shared, Stream};
-use crate::buffers::{Held, Share};
+use super::{CALLS_MAX, Shared, Stream, forward};
+use crate::backup::Outgoing;
+use crate::buffers::Held;
 use crate::call::{Answer, Call};
-use crate::wire::{self, Framed, Version, WireError};
+use crate::wire::{self, Field, Fields, Framed, WireError};
 use crate::{Role, rt};
 
 /// A client's connection is closed if it takes longer to send a call, or to take an answer.
@@ -23,9 +28,10 @@ pub async fn serve(
     slots: &Slots,
     mut framed: Framed<Stream>,
     mut slot: Slot,
+    access: Access,
 ) -> Result<Infallible, WireError> {
     framed.allow(wire::CALL_BYTES_MAX);
-    let mut share = None;
+    let (mut share, mut backup) = (None, Outgoing::default());
     loop {
         let replaced = async {
             match slot {
@@ -33,15 +39,21 @@ pub async fn serve(
                 _ => pending().await,
             }
         };
-        let exchange = rt::timeout(IDLE, exchange(shared, &mut framed, share.take()));
-        let (call, _memory) = tokio::select! {
+        let exchange = unless_idle(async {
+            send(shared, &mut framed, share.is_some()).await?;
+            share = None;
+            receive(shared, &mut framed).await
+        });
+        let (call, _, _memory) = tokio::select! {
             biased;
-            call = exchange => call.map_err(|_| std::io::Error::other("the client is idle"))??,
+            call = exchange => call?,
             () = replaced => return Err(WireError::Refused(TOO_MANY_CLIENTS.to_owned())),
         };
         let answer = tokio::select! {
             biased;
-            held = answer(shared, slots, &mut slot, call) => held.map_err(|_| WireError::Closed)?,
+            held = answer(shared, slots, &mut slot, access, &mut backup, call) => {
+                held.map_err(|_| WireError::Closed)?
+            }
             // Notices a client that has given up, and frees its slot.
             next = framed.next_len() => {
                 next?;
@@ -53,10 +65,81 @@ pub async fn serve(
     }
 }
 
+pub async fn serve_shared(
+    shared: &Shared,
+    slots: &Slots,
+    mut framed: Framed<Stream>,
+    access: Access,
+) -> Result<Infallible, WireError> {
+    framed.allow(wire::CALL_BYTES_MAX);
+    let (reader, mut writer) = framed.split();
+    // A call holds its permits until its answer is sent. One call needs none of the common ones,
+    // so that clients which read no answers can't stop the others.
+    let (own, first) = (&Semaphore::new(CALLS_MAX), &Semaphore::new(1));
+    let (done, mut answers) = mpsc::unbounded_channel();
+    let calls = stream::try_unfold(reader, |mut reader| async move {
+        // A client that waits for an answer is not idle.
+        while own.available_permits() < CALLS_MAX {
+            if let Ok(next) = rt::timeout(IDLE, reader.next_len()).await {
+                next?;
+                break;
+            }
+        }
+        unless_idle(reader.next_len()).await?;
+        let own = own.acquire().await;
+        let common = tokio::select! {
+            biased;
+            permit = first.acquire() => permit,
+            permit = slots.shared_calls.acquire() => permit,
+        };
+        let call = unless_idle(receive(shared, &mut reader)).await?;
+        Ok(Some(((call, [own, common]), reader)))
+    });
+    let done = &done;
+    let serve =
+        calls.try_for_each_concurrent(None, |((call, fields, memory), permits)| async move {
+            let number: u64 = fields.get(Field::CallNumber)?;
+            let held = forward::route(shared, access, call)
+                .await
+                .map_err(|_| WireError::Closed)?;
+            drop(memory);
+            done.send((number, held, permits))
+                .map_err(|_| WireError::Closed)
+        });
+    let reply = async {
+        let mut batch = Vec::new();
+        while answers.recv_many(&mut batch, CALLS_MAX).await > 0 {
+            for (number, Held(answer, _), _) in &mut batch {
+                // The buffer takes its place in the memory.
+                let answer = std::mem::replace(answer, Answer::Done(Vec::new()));
+                writer.push_with(&answer, &answer.fields().with(Field::CallNumber, number));
+            }
+            let is_large = batch.iter().any(|(_, held, _)| held.1.is_some());
+            unless_idle(send(shared, &mut writer, is_large)).await?;
+            batch.clear();
+        }
+        Ok(())
+    };
+    let ended = tokio::select! {
+        biased;
+        ended = serve => ended,
+        ended = reply => ended,
+    };
+    ended.and(Err(WireError::Closed))
+}
+
+async fn unless_idle<T>(work: impl Future<Output = Result<T, WireError>>) -> Result<T, WireError> {
+    rt::timeout(IDLE, work)
+        .await
+        .map_err(|_| io::Error::other("the client is idle"))?
+}
+
 async fn answer(
     shared: &Shared,
     slots: &Slots,
     slot: &mut Slot,
+    access: Access,
+    backup: &mut Outgoing,
     call: Call,
 ) -> Result<Held, crate::Error> {
     let mut _guest_call = None;
@@ -70,7 +153,11 @@ async fn answer(
             }
         }
     }
-    shared.call(call, Some(&shared.buffers)).await
+    match call {
+        Call::BeginBackup if access.may_operate => Ok(Held(backup.begin(shared).await?, None)),
+        Call::NextPiece if access.may_operate => Ok(Held(backup.next().await, None)),
+        call => forward::route(shared, access, call).await,
+    }
 }
 
 /// A client stays with a server that is busy, so only the leader says that it is.
@@ -83,57 +170,58 @@ async fn turn_away(shared: &Shared) -> Result<Answer, crate::Error> {
     Ok(Answer::NotLeader(status.leader.map(|id| id.0), address))
 }
 
-/// Sends the last answer, which holds `share`, and reads the next call.
-async fn exchange<'a>(
-    shared: &'a Shared,
-    framed: &mut Framed<Stream>,
-    share: Option<Share>,
-) -> Result<(Call, Option<SemaphorePermit<'a>>), WireError> {
-    if share.is_some() {
-        while_moving(shared, framed, Transfer::Answer).await?;
+async fn send(
+    shared: &Shared,
+    framed: &mut Framed<impl AsyncWrite + Unpin>,
+    is_large: bool,
+) -> Result<(), WireError> {
+    if is_large {
+        let mut moved = framed.bytes_moved();
+        while !is_done_in_time(shared, framed.flush()).await? {
+            check_progress(shared, &mut moved, framed.bytes_moved())?;
+        }
     } else if framed.unflushed_bytes() > 0 {
         framed.flush().await?;
     }
     framed.shrink();
-    drop(share);
+    Ok(())
+}
+
+async fn receive<'a>(
+    shared: &'a Shared,
+    framed: &mut Framed<impl AsyncRead + Unpin>,
+) -> Result<(Call, Fields, Option<SemaphorePermit<'a>>), WireError> {
     let memory = shared.buffers.reserve_call(framed.next_len().await?).await;
-    if memory.is_some() {
-        while_moving(shared, framed, Transfer::Call).await?;
+    let mut moved = framed.bytes_moved();
+    while memory.is_some() && !is_done_in_time(shared, framed.fill()).await? {
+        check_progress(shared, &mut moved, framed.bytes_moved())?;
     }
-    let (call, _) = framed.receive::<Call>().await?;
-    if call.needs_sessions() && framed.version == Version::V1 {
-        let why = "version 1 has no such call".to_owned();
-        return Err(WireError::Garbage(why));
+    let (call, fields) = framed.receive::<Call>().await?;
+    if call.version() > framed.version {
+        return Err(WireError::Garbage(format!(
+            "version {} has no such call",
+            framed.version.0
+        )));
     }
-    Ok((call, memory))
+    Ok((call, fields, memory))
 }
 
-enum Transfer {
-    Call,
-    Answer,
-}
-
-/// Completes a large transfer, unless it stands still while others need its memory.
-async fn while_moving(
+async fn is_done_in_time(
     shared: &Shared,
-    framed: &mut Framed<Stream>,
-    transfer: Transfer,
-) -> Result<(), WireError> {
-    loop {
-        let before = framed.bytes_moved();
-        let rest = async {
-            match transfer {
-                Transfer::Call => framed.fill().await,
-                Transfer::Answer => framed.flush().await,
-            }
-        };
-        if let Ok(result) = rt::timeout(shared.config.election_timeout, rest).await {
-            return result;
-        }
-        if framed.bytes_moved() - before < PROGRESS_BYTES_MIN as u64 && shared.buffers.are_short() {
-            return Err(WireError::TimedOut(
-                "on a large call or answer, while memory is short",
-            ));
-        }
+    transfer: impl Future<Output = Result<(), WireError>>,
+) -> Result<bool, WireError> {
+    let result = rt::timeout(shared.config.election_timeout, transfer).await;
+    result.map_or(Ok(false), |result| result.map(|()| true))
+}
+
+/// Fails if a large transfer stands still while others need its memory.
+fn check_progress(shared: &Shared, before: &mut u64, now: u64) -> Result<(), WireError> {
+    if now - std::mem::replace(before, now) < PROGRESS_BYTES_MIN as u64
+        && shared.buffers.are_short()
+    {
+        return Err(WireError::TimedOut(
+            "on a large call or answer, while memory is short",
+        ));
     }
+    Ok(())
 }

@@ -1,24 +1,70 @@
 //! The beginning of a connection: TLS if it is configured, then who speaks to whom.
 
+use super::security::Proof;
 use super::slots::Party;
 use super::{Shared, Stream};
 use crate::cluster::Origin;
 use crate::config::validate_address;
 use crate::rt::TcpStream;
 use crate::wire::{self, Field, Fields, Framed, Hello, Version, Welcome, WireError};
-use crate::{Error, NodeId, Security};
+use crate::{NodeId, Security};
 
-pub async fn connect_client(
-    security: &Security,
-    cluster: String,
-    to: NodeId,
-    address: &str,
-    is_operator: bool,
-) -> Result<Framed<Stream>, WireError> {
-    let (to, from) = (to.0, None);
-    let fields = Fields::default().with(Field::IsOperator, &is_operator);
-    let (connected, _) = connect(security, address, &Hello { cluster, to, from }, &fields).await?;
-    connected
+/// What a client says about itself.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Purpose {
+    pub is_operator: bool,
+    pub is_shared: bool,
+    pub is_balanced: bool,
+    /// It is this server, with this cluster ID, and calls for its own clients.
+    pub member: Option<(NodeId, Option<u64>)>,
+}
+
+impl Purpose {
+    fn to_fields(self) -> Fields {
+        Fields::default()
+            .with(Field::IsOperator, &self.is_operator)
+            .with(Field::IsShared, &self.is_shared)
+            .with(Field::IsBalanced, &self.is_balanced)
+            .with(Field::Node, &self.member.map(|(id, _)| id.0))
+            .with(Field::ClusterId, &self.member.and_then(|(_, id)| id))
+    }
+
+    fn from_fields(fields: &Fields) -> Result<Self, WireError> {
+        let (node, cluster_id): (Option<u64>, _) =
+            (fields.get(Field::Node)?, fields.get(Field::ClusterId)?);
+        Ok(Purpose {
+            is_operator: fields.get(Field::IsOperator)?,
+            is_shared: fields.get(Field::IsShared)?,
+            is_balanced: fields.get(Field::IsBalanced)?,
+            member: node.map(|id| (NodeId(id), cluster_id)),
+        })
+    }
+}
+
+/// How a client is served.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Access {
+    pub purpose: Purpose,
+    pub may_operate: bool,
+}
+
+/// All that a client needs to connect to one server.
+pub struct Dial {
+    pub security: Security,
+    pub cluster: String,
+    pub to: NodeId,
+    pub address: String,
+    pub purpose: Purpose,
+}
+
+impl Dial {
+    pub async fn connect(&self) -> Result<Framed<Stream>, WireError> {
+        let (cluster, to, from) = (self.cluster.clone(), self.to.0, None);
+        let (hello, fields) = (Hello { cluster, to, from }, self.purpose.to_fields());
+        connect(&self.security, &self.address, &hello, &fields)
+            .await?
+            .0
+    }
 }
 
 /// Also returns what it has told the peer about this server.
@@ -51,17 +97,27 @@ async fn connect(
     fields: &Fields,
 ) -> Result<(Result<Framed<Stream>, WireError>, Fields), WireError> {
     let mut offered = Version::NEWEST;
+    let is_balanced: bool = fields.get(Field::IsBalanced)?;
+    let to = (!is_balanced).then_some(NodeId(hello.to));
     loop {
-        let mut framed = open(security, address, hello).await?;
+        let stream = TcpStream::connect(address).await?;
+        let (stream, proof) = security.connect(stream, &hello.cluster, to).await?;
+        let mut framed = Framed::new(stream);
         framed.version = offered;
         framed.push_with(&hello.framed(offered), fields);
-        framed.flush().await?;
+        // A server that has refused the certificate may have hung up already, and has said why.
+        let sent = framed.flush().await;
         let (welcome, fields) = match framed.read().await {
-            // A TLS record's first bytes are an enormous length.
             Err(WireError::Oversized(_)) => {
-                return Err(refused("it expects TLS, or is no such server"));
+                return Err(WireError::Permanent(if framed.has_tls_record() {
+                    "it expects TLS, and this side has none".to_owned()
+                } else {
+                    "it is no Afterimage server".to_owned()
+                }));
             }
-            frame => Welcome::decode(offered, &frame?)?,
+            #[cfg(feature = "tls")]
+            Err(WireError::Io(error)) => return Err(crate::tls::failed_handshake(error)),
+            frame => Welcome::decode(offered, &sent.and(frame)?)?,
         };
         framed.version = match welcome {
             Welcome::AcceptedV1 => Version::V1,
@@ -72,33 +128,26 @@ async fn connect(
                 continue;
             }
             Welcome::RefusedV1(why) | Welcome::Refused(why) => {
-                return Ok((Err(refused(&why)), fields));
+                let why = format!("refused: {}", why.escape_debug());
+                let refusal = if fields.get(Field::IsPermanent)? {
+                    WireError::Permanent(why)
+                } else {
+                    WireError::Refused(why)
+                };
+                return Ok((Err(refusal), fields));
             }
         };
+        if is_balanced {
+            let too_old = || WireError::Refused("it is too old to forward calls".to_owned());
+            let id = fields
+                .get::<Option<u64>>(Field::Node)?
+                .ok_or_else(too_old)?;
+            proof
+                .check_is_node(&hello.cluster, NodeId(id))
+                .map_err(WireError::Permanent)?;
+        }
         return Ok((Ok(framed), fields));
     }
-}
-
-fn refused(why: &str) -> WireError {
-    WireError::Refused(format!("refused: {}", why.escape_debug()))
-}
-
-#[cfg_attr(not(feature = "tls"), allow(unused_variables))]
-async fn open(
-    security: &Security,
-    address: &str,
-    hello: &Hello,
-) -> Result<Framed<Stream>, WireError> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    Ok(Framed::<Stream>::new(match security {
-        Security::Loopback | Security::Plaintext => Box::new(stream),
-        #[cfg(feature = "tls")]
-        Security::Tls(tls) => {
-            tls.connect(stream, &hello.cluster, NodeId(hello.to))
-                .await?
-        }
-    }))
 }
 
 /// Reads the other side's `Hello`, and sends it the verdict. `admit` may refuse too.
@@ -106,25 +155,33 @@ pub async fn accept<T>(
     shared: &Shared,
     stream: TcpStream,
     admit: impl FnOnce(Party) -> Result<T, String>,
-) -> Result<(Framed<Stream>, T), WireError> {
+) -> Result<(Framed<Stream>, T, Access), WireError> {
     let config = &shared.config;
-    stream.set_nodelay(true)?;
-    let (stream, check_is_node): (Stream, CheckIsNode<'_>) = match &config.security {
-        Security::Loopback | Security::Plaintext => (Box::new(stream), Box::new(|_| Ok(()))),
-        #[cfg(feature = "tls")]
-        Security::Tls(tls) => {
-            let (stream, certificate) = tls.accept(stream).await?;
-            let check = move |id| certificate.check_is_node(&config.cluster, id);
-            (stream, Box::new(check))
-        }
-    };
+    let (stream, proof) = config.security.accept(stream).await?;
     let mut framed = Framed::new(stream);
-    let frame = framed.read().await?;
-    let mut own = Fields::default();
-    let admitted = Hello::split_version(&frame).and_then(|(version, rest)| {
+    let frame = match framed.read().await {
+        // It gets an answer, because it could not tell a closed connection from a crash.
+        Err(WireError::Oversized(_)) if framed.has_tls_record() => Err(WireError::Permanent(
+            "it uses TLS, and this server has none".to_owned(),
+        )),
+        frame => Ok(frame?),
+    };
+    let (mut own, mut access) = (Fields::default(), Access::default());
+    let admitted = frame.and_then(|frame| {
+        let (version, rest) = Hello::split_version(&frame)?;
         framed.version = version;
         let (hello, fields) = version.decode::<Hello>(rest)?;
-        check_hello(shared, &hello, check_is_node).map_err(WireError::Refused)?;
+        let purpose = Purpose::from_fields(&fields)?;
+        check_hello(shared, &hello, purpose, &proof).map_err(WireError::Permanent)?;
+        // A member has checked the clients whose calls it forwards.
+        let may_operate = !config.operators_only
+            || purpose.member.is_some()
+            || proof.is_operator(&config.cluster);
+        access = Access {
+            purpose,
+            may_operate,
+        };
+        own = Fields::default().with(Field::Node, &purpose.is_balanced.then_some(config.id.0));
         let party = match hello.from {
             Some((peer, address)) => {
                 own = shared.cluster.origin().to_fields();
@@ -133,7 +190,8 @@ pub async fn accept<T>(
                 Party::Peer(NodeId(peer))
             }
             None if version == Version::V1 => Party::Undeclared,
-            None if fields.get(Field::IsOperator)? => Party::Operator,
+            None if purpose.member.is_some() => Party::Forwarder,
+            None if purpose.is_operator && !purpose.is_shared => Party::Operator,
             None => Party::Client,
         };
         admit(party).map_err(WireError::Refused)
@@ -142,27 +200,40 @@ pub async fn accept<T>(
         let why = error.to_string();
         why[..why.floor_char_boundary(wire::HELLO_BYTES_MAX / 2)].to_owned()
     });
+    let own = own.with(
+        Field::IsPermanent,
+        &matches!(admitted, Err(WireError::Permanent(_))),
+    );
     framed.push_with(&Welcome::new(framed.version, verdict), &own);
     let sent = framed.flush().await;
     let admitted = admitted?;
-    sent.map(|()| (framed, admitted))
+    sent.map(|()| (framed, admitted, access))
 }
-
-/// Fails unless the other side has proved that it is this node, or nothing needs proof.
-type CheckIsNode<'a> = Box<dyn FnOnce(NodeId) -> Result<(), String> + Send + 'a>;
 
 fn check_hello(
     shared: &Shared,
     hello: &Hello,
-    check_is_node: CheckIsNode<'_>,
+    purpose: Purpose,
+    proof: &Proof,
 ) -> Result<(), String> {
     let (cluster, id) = (&shared.config.cluster, shared.config.id);
     if hello.cluster != *cluster {
         let other = hello.cluster.escape_debug();
         return Err(format!("this is cluster `{cluster}`, not `{other}`"));
     }
-    if hello.to != id.0 {
+    if hello.to != id.0 && !purpose.is_balanced {
         return Err(format!("this is node {id}, not node {}", hello.to));
+    }
+    if let Some((member, cluster_id)) = purpose.member {
+        proof.check_is_node(cluster, member)?;
+        if cluster_id
+            .zip(shared.cluster.id())
+            .is_some_and(|(its, own)| its != own)
+        {
+            return Err(format!(
+                "node {member} is of another cluster with this name"
+            ));
+        }
     }
     let Some((peer, address)) = &hello.from else {
         return Ok(());
@@ -171,18 +242,6 @@ fn check_hello(
     if peer == id {
         return Err(format!("two servers have the ID {id}"));
     }
-    check_is_node(peer)?;
+    proof.check_is_node(cluster, peer)?;
     validate_address(address)
-}
-
-impl Security {
-    /// Fails if the peers would not accept this server as node `id`.
-    #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
-    pub(crate) fn check_identity(&self, cluster: &str, id: NodeId) -> Result<(), Error> {
-        match self {
-            Security::Loopback | Security::Plaintext => Ok(()),
-            #[cfg(feature = "tls")]
-            Security::Tls(tls) => tls.own().check_is_node(cluster, id).map_err(Error::Config),
-        }
-    }
 }

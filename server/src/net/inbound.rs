@@ -7,7 +7,7 @@ use std::sync::Arc;
 use afterimage_engine::Entry;
 use tracing::{debug, warn};
 
-use super::slots::{Slot, Slots};
+use super::slots::{Replaced, Slot, Slots};
 use super::{Shared, Stream, clients, handshake};
 use crate::cluster::Origin;
 use crate::machine::Command;
@@ -38,20 +38,37 @@ async fn converse(
 ) -> Result<Infallible, WireError> {
     let limit = HANDSHAKE_TIMEOUTS * shared.config.election_timeout;
     let accept = handshake::accept(shared, stream, |party| slots.admit(party));
-    let (framed, slot) = tokio::select! {
+    let (framed, slot, access) = tokio::select! {
         biased;
         _ = slots.begin_handshake() => Err(WireError::Refused("too many handshakes".to_owned())),
         accepted = rt::timeout(limit, accept) => {
             accepted.unwrap_or(Err(WireError::TimedOut("in the handshake")))
         }
     }?;
-    let Slot::Peer(peer, replaced) = slot else {
-        return clients::serve(shared, slots, framed, slot).await;
-    };
+    match slot {
+        Slot::Peer(peer, replaced) => until(replaced, serve_peer(shared, framed, peer)).await,
+        Slot::Forwarder(replaced) => {
+            until(
+                replaced,
+                clients::serve_shared(shared, slots, framed, access),
+            )
+            .await
+        }
+        _slot if access.purpose.is_shared => {
+            clients::serve_shared(shared, slots, framed, access).await
+        }
+        slot => clients::serve(shared, slots, framed, slot, access).await,
+    }
+}
+
+async fn until(
+    replaced: Replaced,
+    serve: impl Future<Output = Result<Infallible, WireError>>,
+) -> Result<Infallible, WireError> {
     tokio::select! {
         biased;
         _ = replaced => Err(WireError::Closed),
-        ended = serve_peer(shared, framed, peer) => ended,
+        ended = serve => ended,
     }
 }
 

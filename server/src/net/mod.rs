@@ -4,9 +4,12 @@
 //! is read in `inbound`.
 
 mod clients;
+mod forward;
 mod handshake;
 mod inbound;
+mod line;
 mod link;
+mod security;
 mod slots;
 mod throttle;
 mod vet;
@@ -14,14 +17,15 @@ mod vet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-pub use self::handshake::connect_client;
+pub use self::handshake::{Dial, Purpose};
+pub use self::line::{CALLS_MAX, Line, Lines};
 pub use self::link::{Links, NewLink};
-pub use self::vet::Probe;
 
 use self::slots::Slots;
 use self::throttle::Throttle;
@@ -31,9 +35,10 @@ use crate::call::{Answer, Call};
 use crate::cluster::{Cluster, Origin};
 use crate::rt::{self, Task, TcpListener};
 use crate::status::Counters;
+use crate::telemetry::Telemetry;
 use crate::wire::{Version, WireError};
 use crate::workers::{Inbox, Work};
-use crate::{Config, Error, NodeId, Status, lock};
+use crate::{Config, Error, Index, Leadership, NodeId, Status, lock};
 
 const THROTTLE_PERIOD: Duration = Duration::from_secs(10);
 
@@ -43,6 +48,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 /// TCP, with or without TLS.
 pub type Stream = Box<dyn Duplex>;
 
+pub type Errand = Box<dyn FnOnce(Arc<Shared>) -> BoxFuture<'static, ()> + Send>;
+
 /// What all parts of one server share.
 pub struct Shared {
     pub config: Config,
@@ -51,7 +58,16 @@ pub struct Shared {
     pub buffers: Arc<Buffers>,
     pub counters: Arc<Counters>,
     pub inbox: Inbox,
-    pub probes: mpsc::Sender<Probe>,
+    pub errands: mpsc::Sender<Errand>,
+    pub telemetry: Telemetry,
+    /// For the calls that this server forwards.
+    pub lines: Lines,
+    /// A permit for each backup that may be sent at once.
+    pub backups: Arc<Semaphore>,
+    pub applied: watch::Sender<Index>,
+    pub leadership: watch::Receiver<Leadership>,
+    /// `None` once the server stops, which closes the channel.
+    pub announcer: Mutex<Option<watch::Sender<Leadership>>>,
     pub warnings: Mutex<Throttle>,
     pub stop: CancellationToken,
 }
@@ -64,9 +80,68 @@ impl Shared {
             Ok(()) => vet::objection(self, &call).await?,
             Err(why) => Some(why),
         };
-        match objection {
-            Some(why) => Ok(Held(Answer::Refused(why), None)),
-            None => self.inbox.call(call, buffers).await,
+        if let Some(why) = objection {
+            return Ok(Held(Answer::Refused(why), None));
+        }
+        let (began, histogram) = (
+            rt::now(),
+            match call {
+                _ if call.is_command() => Some(&self.telemetry.command),
+                _ => call.is_read().then_some(&self.telemetry.read),
+            },
+        );
+        let call = match call {
+            Call::ReadHere(_) | Call::CatchUp if !self.is_leader() => {
+                let caught_up =
+                    self.on_runtime(|shared| async move { forward::catch_up(&shared).await });
+                match (caught_up.await?, call) {
+                    (Ok(index), Call::ReadHere(query)) => Call::ReadAfter(index, query),
+                    (result, _) => {
+                        return Ok(Held(
+                            result.map_or_else(Answer::Elsewhere, Answer::Index),
+                            None,
+                        ));
+                    }
+                }
+            }
+            call => call,
+        };
+        let held = self.inbox.call(call, buffers).await?;
+        if let (Some(histogram), Answer::Done(_)) = (histogram, &held.0) {
+            histogram.record(began.elapsed());
+        }
+        Ok(held)
+    }
+
+    /// A server's handle may be used outside the runtime, where it has no sockets and timers.
+    pub async fn on_runtime<F: Future<Output: Send> + Send + 'static>(
+        &self,
+        work: impl FnOnce(Arc<Shared>) -> F + Send + 'static,
+    ) -> Result<F::Output, Error> {
+        let (mut sender, result) = oneshot::channel();
+        let errand: Errand = Box::new(|shared| {
+            Box::pin(async move {
+                tokio::select! {
+                    biased;
+                    () = sender.closed() => {}
+                    output = work(shared) => drop(sender.send(output)),
+                }
+            })
+        });
+        self.errands
+            .send(errand)
+            .await
+            .map_err(|_| Error::Stopped)?;
+        result.await.map_err(|_| Error::Stopped)
+    }
+
+    fn is_leader(&self) -> bool {
+        self.leadership.borrow().is_leader
+    }
+
+    pub fn set_leadership(&self, now: Leadership) {
+        if let Some(announcer) = &*lock(&self.announcer) {
+            announcer.send_if_modified(|last| std::mem::replace(last, now) != now);
         }
     }
 
@@ -100,19 +175,24 @@ pub async fn run(
     shared: Arc<Shared>,
     listener: TcpListener,
     mut links: mpsc::Receiver<NewLink>,
-    mut probes: mpsc::Receiver<Probe>,
+    mut errands: mpsc::Receiver<Errand>,
 ) {
     let slots = Arc::new(Slots::new(shared.config.clients_max));
     let mut tasks = vec![
         Task::spawn(tick(shared.clone())),
         Task::spawn(report_suppressed(shared.clone())),
     ];
+    #[cfg(feature = "tls")]
+    if let crate::Security::Tls(tls) = &shared.config.security {
+        let period = 5 * shared.config.election_timeout;
+        tasks.push(Task::spawn(tls.clone().watch(shared.config.id, period)));
+    }
     loop {
         let task = tokio::select! {
             biased;
             () = shared.stop.cancelled() => break,
             Some(link) = links.recv() => Task::spawn(link::run(shared.clone(), link)),
-            Some(probe) = probes.recv() => Task::spawn(vet::probe(shared.clone(), probe)),
+            Some(errand) = errands.recv() => Task::spawn(errand(shared.clone())),
             accepted = listener.accept() => match accepted {
                 Ok((stream, from)) => {
                     Task::spawn(inbound::serve(shared.clone(), slots.clone(), stream, from))
@@ -133,9 +213,13 @@ pub async fn run(
         tasks.push(task);
     }
     drop(listener);
+    if let Some(announcer) = lock(&shared.announcer).take() {
+        announcer.send_modify(|last| (last.leader, last.is_leader) = (None, false));
+    }
     for task in tasks {
         task.cancel().await;
     }
+    shared.lines.close();
 }
 
 async fn report_suppressed(shared: Arc<Shared>) {

@@ -13,6 +13,7 @@ use crate::{NodeId, lock};
 const HANDSHAKES_MAX: usize = 256;
 /// The most guests of each kind that wait for their next call, and the most calls of guests.
 const GUESTS_MAX: usize = 64;
+const SHARED_CALLS_MAX: usize = 4096;
 
 pub const TOO_MANY_CLIENTS: &str = "too many clients";
 
@@ -41,6 +42,8 @@ impl Pool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Party {
     Peer(NodeId),
+    /// A member that calls for its own clients.
+    Forwarder,
     /// It has come for a command or a read.
     Client,
     /// It has come for the status or a change.
@@ -51,6 +54,7 @@ pub enum Party {
 
 pub enum Slot {
     Peer(NodeId, Replaced),
+    Forwarder(Replaced),
     Client {
         _permit: OwnedSemaphorePermit,
     },
@@ -60,11 +64,14 @@ pub enum Slot {
 
 pub struct Slots {
     handshakes: Pool,
+    forwarders: Pool,
     clients: Arc<Semaphore>,
     /// Apart, so that a crowd of old clients replaces no operator.
     operators: Pool,
     undeclared: Pool,
     guest_calls: Semaphore,
+    /// The calls of all shared connections, beyond the first of each.
+    pub shared_calls: Semaphore,
     peers: Mutex<BTreeMap<NodeId, oneshot::Sender<Infallible>>>,
 }
 
@@ -72,10 +79,12 @@ impl Slots {
     pub fn new(clients_max: usize) -> Self {
         Slots {
             handshakes: Pool::default(),
+            forwarders: Pool::default(),
             clients: Arc::new(Semaphore::new(clients_max.min(Semaphore::MAX_PERMITS))),
             operators: Pool::default(),
             undeclared: Pool::default(),
             guest_calls: Semaphore::new(GUESTS_MAX),
+            shared_calls: Semaphore::new(SHARED_CALLS_MAX),
             peers: Mutex::default(),
         }
     }
@@ -85,6 +94,9 @@ impl Slots {
     }
 
     pub fn admit(&self, party: Party) -> Result<Slot, String> {
+        if party == Party::Forwarder {
+            return Ok(Slot::Forwarder(self.forwarders.enter(PEERS_MAX)));
+        }
         let Party::Peer(peer) = party else {
             let may_be_guest = party != Party::Client && LaterRule::OperatorsNeedNoSlot.is_kept();
             let guest = may_be_guest.then_some(Slot::Guest(party));

@@ -3,28 +3,20 @@
 
 use std::sync::Arc;
 
-use tokio::sync::oneshot;
-
 use super::{Shared, handshake};
 use crate::call::Call;
 use crate::cluster::Peer;
 use crate::wire::WireError;
 use crate::{Error, NodeId, Role, rt};
 
-/// A handshake with a server that is to be added. A server's handle may be used outside the
-/// runtime, so it can't connect by itself.
-pub struct Probe {
-    id: NodeId,
-    address: String,
-    objection: oneshot::Sender<String>,
-}
-
-pub async fn probe(shared: Arc<Shared>, probe: Probe) {
-    let connect = handshake::connect_peer(&shared, probe.id, &probe.address);
+/// A handshake with a server that is to be added.
+async fn probe(shared: Arc<Shared>, id: NodeId, address: String) -> Option<String> {
+    let connect = handshake::connect_peer(&shared, id, &address);
     // A server may be added before it is started. If it then turns out wrong, its link says so.
     let limit = shared.config.election_timeout / 2;
-    if let Ok(Err(WireError::Incompatible(why))) = rt::timeout(limit, connect).await {
-        let _ = probe.objection.send(why);
+    match rt::timeout(limit, connect).await {
+        Ok(Err(WireError::Incompatible(why))) => Some(why),
+        _ => None,
     }
 }
 
@@ -41,15 +33,10 @@ pub async fn objection(shared: &Shared, call: &Call) -> Result<Option<String>, E
     }
     Ok(match call {
         Call::AddLearner(_, address) if !members.learners.contains(&id) => {
-            let (objection, answer) = oneshot::channel();
-            let probe = Probe {
-                id,
-                address: address.clone(),
-                objection,
-            };
-            let sent = shared.probes.send(probe).await;
-            sent.map_err(|_| Error::Stopped)?;
-            answer.await.ok()
+            let address = address.clone();
+            shared
+                .on_runtime(move |shared| probe(shared, id, address))
+                .await?
         }
         _ if shared.cluster.peer(id) == Some(Peer::Old) => shared.cluster.check_old(id).err(),
         _ => None,

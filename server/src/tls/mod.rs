@@ -1,100 +1,159 @@
 //! Mutual TLS. The certificate of node 3 of cluster `shop` must have the DNS name `node-3.shop`.
 
+mod causes;
+mod keys;
+
+use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
 
 use tokio_rustls::rustls::client::verify_server_name;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use tokio_rustls::rustls::{self, RootCertStore, version};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+use tokio_rustls::rustls::server::ParsedCertificate;
+use tracing::{error, info};
 
+pub use self::causes::failed_handshake;
+
+use self::keys::Keys;
 use crate::net::Stream;
-use crate::rt::TcpStream;
+use crate::rt::{self, TcpStream};
 use crate::wire::WireError;
-use crate::{Error, NodeId};
+use crate::workers::on_thread;
+use crate::{Error, NodeId, lock};
 
-/// The certificates of one server or client, for TLS 1.3.
+/// The certificates of one server or client, for TLS 1.3. Clones share them.
 ///
 /// Any certificate that the authority has signed may act as a client, which includes changing the
-/// members. To act as node 3 of cluster `shop`, it must have the DNS name `node-3.shop`, and be
-/// valid for both server and client authentication.
+/// members unless [`Config::operators_only`](crate::Config::operators_only) is set. To act as node 3
+/// of cluster `shop`, it must have the DNS name `node-3.shop`, and be valid for both server and
+/// client authentication.
 #[derive(Clone)]
-pub struct Tls {
-    acceptor: TlsAcceptor,
-    connector: TlsConnector,
-    own: Certificate,
+pub struct Tls(Arc<Mutex<Current>>);
+
+struct Current {
+    keys: Arc<Keys>,
+    files: Option<[PathBuf; 3]>,
+    /// The servers that use it, by cluster and ID.
+    nodes: BTreeSet<(String, NodeId)>,
 }
 
 impl Tls {
     /// Reads the certificates of the `authority` (several, while it is replaced), this party's own
     /// `certificate` followed by any intermediate ones, and its private `key`.
     pub fn from_pem(authority: &[u8], certificate: &[u8], key: &[u8]) -> Result<Self, Error> {
-        let mut roots = RootCertStore::empty();
-        for root in certificates(authority, "the authority")? {
-            roots.add(root).map_err(invalid("the authority"))?;
-        }
-        let roots = Arc::new(roots);
-        let chain = certificates(certificate, "the certificate")?;
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(invalid("the key"))?;
-        #[allow(
-            deprecated,
-            reason = "ring has no post-quantum key exchange, but builds quickly"
-        )]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
-        let verifier = verifier.build().map_err(invalid("the authority"))?;
-        let server = rustls::ServerConfig::builder_with_provider(provider.clone())
-            .with_protocol_versions(&[&version::TLS13])
-            .map_err(invalid("the version"))?
-            .with_client_cert_verifier(verifier)
-            .with_single_cert(chain.clone(), key.clone_key())
-            .map_err(invalid("the certificate and its key"))?;
-        let own = Certificate(chain[0].clone());
-        let mut client = rustls::ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&version::TLS13])
-            .map_err(invalid("the version"))?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(chain, key)
-            .map_err(invalid("the certificate and its key"))?;
-        // A resumed session would outlive its certificate.
-        client.resumption = rustls::client::Resumption::disabled();
-        let mut server = server;
-        server.send_tls13_tickets = 0;
-        Ok(Tls {
-            acceptor: Arc::new(server).into(),
-            connector: Arc::new(client).into(),
-            own,
-        })
+        Ok(Tls(Arc::new(Mutex::new(Current {
+            keys: Arc::new(Keys::parse(authority, certificate, key)?),
+            files: None,
+            nodes: BTreeSet::new(),
+        }))))
     }
 
-    pub(crate) fn own(&self) -> &Certificate {
-        &self.own
+    /// Like [`Tls::from_pem`]. A server reads the files again every five election timeouts. If they
+    /// have changed but can't be used, it logs an error and keeps what it has.
+    #[allow(clippy::disallowed_methods, reason = "certificates are real files")]
+    pub fn from_files(
+        authority: impl Into<PathBuf>,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+    ) -> Result<Self, Error> {
+        let files = [authority.into(), certificate.into(), key.into()];
+        let read = |path: &PathBuf| {
+            std::fs::read(path).map_err(Error::io(format!("read {}", path.display())))
+        };
+        let [authority, certificate, key] = files.each_ref().map(read);
+        let tls = Tls::from_pem(&authority?, &certificate?, &key?)?;
+        lock(&tls.0).files = Some(files);
+        Ok(tls)
+    }
+
+    /// Makes all clones use `new` for their next connections. It fails, and changes nothing, if a
+    /// server that uses this would not start with `new`.
+    pub fn replace(&self, new: &Tls) -> Result<(), Error> {
+        let keys = new.keys();
+        let files = lock(&new.0).files.clone();
+        let mut current = lock(&self.0);
+        for (cluster, id) in &current.nodes {
+            keys.check_as_node(cluster, *id)?;
+        }
+        (current.keys, current.files) = (keys, files);
+        Ok(())
+    }
+
+    pub(crate) fn expiry(&self) -> Option<SystemTime> {
+        self.keys().expiry
+    }
+
+    fn keys(&self) -> Arc<Keys> {
+        lock(&self.0).keys.clone()
+    }
+
+    pub(crate) fn serve_as(&self, cluster: &str, id: NodeId) -> Result<(), Error> {
+        let mut current = lock(&self.0);
+        current.keys.check_as_node(cluster, id)?;
+        current.nodes.insert((cluster.to_owned(), id));
+        Ok(())
+    }
+
+    pub(crate) async fn watch(self, id: NodeId, period: Duration) {
+        let mut last_failure = None;
+        loop {
+            rt::sleep(period).await;
+            let Some([authority, certificate, key]) = lock(&self.0).files.clone() else {
+                continue;
+            };
+            let before = self.keys();
+            let new = on_thread(|| Tls::from_files(authority, certificate, key)).await;
+            if !Arc::ptr_eq(&before, &self.keys()) {
+                continue; // `replace` was called meanwhile.
+            }
+            // Also if nothing has changed: the certificate may have expired.
+            let failure = new
+                .and_then(|new| self.replace(&new))
+                .err()
+                .map(|why| why.to_string());
+            if let Some(why) = failure.as_ref().filter(|_| failure != last_failure) {
+                error!(node = id.0, "the certificates are not reloaded: {why}");
+            } else if !before.has_certificates_of(&self.keys()) {
+                info!(node = id.0, "reloaded the certificates");
+            }
+            last_failure = failure;
+        }
     }
 
     pub(crate) async fn connect(
         &self,
         stream: TcpStream,
         cluster: &str,
-        to: NodeId,
-    ) -> Result<Stream, WireError> {
-        let name = node_name(cluster, to).map_err(WireError::Refused)?;
-        let stream = self.connector.connect(name, stream).await;
-        Ok(Box::new(stream.map_err(failed_handshake)?))
+        to: Option<NodeId>,
+    ) -> Result<(Stream, Certificate), WireError> {
+        let keys = self.keys();
+        let (connector, name) = match to {
+            Some(id) => (&keys.connector, node_name(cluster, id)),
+            None => (&keys.connector_to_any, cluster.to_owned()),
+        };
+        let name = server_name(name).map_err(WireError::Permanent)?;
+        let stream = connector
+            .connect(name, stream)
+            .await
+            .map_err(failed_handshake)?;
+        let certificate = Certificate::first_of(stream.get_ref().1.peer_certificates())?;
+        Ok((Box::new(stream), certificate))
     }
 
     pub(crate) async fn accept(
         &self,
         stream: TcpStream,
     ) -> Result<(Stream, Certificate), WireError> {
-        let stream = self.acceptor.accept(stream).await;
-        let stream = stream.map_err(failed_handshake)?;
-        let chain = stream.get_ref().1.peer_certificates();
-        let Some(certificate) = chain.and_then(<[_]>::first).cloned() else {
-            return Err(WireError::Refused("it has no certificate".to_owned()));
-        };
-        Ok((Box::new(stream), Certificate(certificate)))
+        let stream = self
+            .keys()
+            .acceptor
+            .accept(stream)
+            .await
+            .map_err(failed_handshake)?;
+        let certificate = Certificate::first_of(stream.get_ref().1.peer_certificates())?;
+        Ok((Box::new(stream), certificate))
     }
 }
 
@@ -104,39 +163,32 @@ impl fmt::Debug for Tls {
     }
 }
 
-#[derive(Clone)]
-pub(crate) struct Certificate(CertificateDer<'static>);
+pub struct Certificate(CertificateDer<'static>);
 
 impl Certificate {
+    fn first_of(chain: Option<&[CertificateDer<'static>]>) -> Result<Self, WireError> {
+        let first = chain.and_then(<[_]>::first).cloned().map(Certificate);
+        first.ok_or_else(|| WireError::Permanent("it has no certificate".to_owned()))
+    }
+
     /// Fails unless its owner may act as this node.
     pub fn check_is_node(&self, cluster: &str, id: NodeId) -> Result<(), String> {
-        let name = node_name(cluster, id)?;
-        ParsedCertificate::try_from(&self.0)
-            .and_then(|parsed| verify_server_name(&parsed, &name))
+        self.check_name(node_name(cluster, id))
             .map_err(|error| format!("the certificate is not that of node {id}: {error}"))
     }
+
+    pub fn check_name(&self, name: String) -> Result<(), String> {
+        let name = server_name(name)?;
+        ParsedCertificate::try_from(&self.0)
+            .and_then(|parsed| verify_server_name(&parsed, &name))
+            .map_err(|error| error.to_string())
+    }
 }
 
-fn node_name(cluster: &str, id: NodeId) -> Result<ServerName<'static>, String> {
-    let name = format!("node-{id}.{cluster}");
+fn node_name(cluster: &str, id: NodeId) -> String {
+    format!("node-{id}.{cluster}")
+}
+
+fn server_name(name: String) -> Result<ServerName<'static>, String> {
     ServerName::try_from(name.clone()).map_err(|error| format!("{name}: {error}"))
-}
-
-fn certificates(pem: &[u8], what: &'static str) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    match all.map_err(invalid(what))? {
-        all if all.is_empty() => Err(invalid(what)("no certificate in PEM format")),
-        all => Ok(all),
-    }
-}
-
-fn invalid<E: fmt::Display>(what: &'static str) -> impl FnOnce(E) -> Error {
-    move |error| Error::Config(format!("TLS: {what}: {error}"))
-}
-
-fn failed_handshake(error: std::io::Error) -> WireError {
-    match error.kind() {
-        std::io::ErrorKind::InvalidData => WireError::Refused(format!("TLS: {error}")),
-        _ => WireError::Io(error),
-    }
 }

@@ -32,6 +32,20 @@ pub enum Field {
     Attachment = 8,
     /// In a status.
     Repair = 9,
+    /// In a call and its answer, on a shared connection.
+    CallNumber = 10,
+    /// In a client's hello: its calls overlap.
+    IsShared = 11,
+    /// In a client's hello: any server will do, and is to forward the calls.
+    IsBalanced = 12,
+    /// In the welcome of such a client, and in the hello of a server that forwards.
+    Node = 13,
+    /// In a refusal: the same hello will always be refused.
+    IsPermanent = 14,
+    /// In a status.
+    Members = 15,
+    /// In a status.
+    CertificateExpiry = 16,
 }
 
 /// A frame can't make its reader remember more fields than this.

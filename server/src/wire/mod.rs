@@ -1,8 +1,8 @@
 //! The wire format: frames of a big-endian `u32` length and a value in postcard's encoding.
 //!
 //! The side that connects sends a [`Hello`], and gets a [`Welcome`]. Then a client sends calls,
-//! each after the answer to the one before. A peer sends messages, and gets empty frames as a sign
-//! of life.
+//! each after the answer to the one before, unless the connection is shared. A peer sends messages,
+//! and gets empty frames as a sign of life.
 //!
 //! The format grows in two ways. What an older reader may ignore is a [`Field`]. A new call, answer
 //! or message is a variant at the end of its enum and a new [`Version`], and is sent only on
@@ -48,6 +48,9 @@ pub enum WireError {
     Garbage(String),
     #[error("{0}")]
     Refused(String),
+    /// The settings or certificates of the two sides do not fit, so no retry will help.
+    #[error("{0}")]
+    Permanent(String),
     /// The peer is of another cluster, or too old for this one.
     #[error("{0}")]
     Incompatible(String),
@@ -61,7 +64,7 @@ impl From<postcard::Error> for WireError {
 
 /// A version of the wire format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Version(u8);
+pub struct Version(pub u8);
 
 impl Version {
     pub const V1: Version = Version(1);
@@ -69,7 +72,9 @@ impl Version {
     pub const V2: Version = Version(2);
     /// A peer's frame has a message or none, and an attachment for the repair of members.
     pub const V3: Version = Version(3);
-    pub const NEWEST: Version = Version::V3;
+    /// Adds shared and balanced connections, reads at followers, snapshots and backups.
+    pub const V4: Version = Version(4);
+    pub const NEWEST: Version = Version::V4;
 
     /// Reads a frame of this version.
     pub fn decode<'a, T: Deserialize<'a>>(self, frame: &'a [u8]) -> Result<(T, Fields), WireError> {
@@ -135,6 +140,11 @@ impl<S> Framed<S> {
         }
         let len = u32::try_from(self.output.len() - start - 4).unwrap_or(u32::MAX);
         self.output[start..start + 4].copy_from_slice(&len.to_be_bytes());
+    }
+
+    /// Whether the next bytes are a TLS handshake or alert, which look like an enormous length.
+    pub fn has_tls_record(&self) -> bool {
+        matches!(self.input[..], [0x15 | 0x16, 3, ..])
     }
 
     pub fn unflushed_bytes(&self) -> usize {

@@ -1,12 +1,14 @@
 //! A [`Status`] on the wire. The public type does not derive serde's traits, so that it can grow:
 //! what version 1 did not have is in the [`Fields`] of the answer.
 
+use std::time::Duration;
+
 use afterimage_engine::repair::RepairStatus;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::message::MembershipDef;
+use super::message::{IndexDef, MembershipDef};
 use super::{Field, Fields, WireError};
-use crate::{Index, Membership, Metrics, NodeId, Role, Status, Term};
+use crate::{Index, MemberStatus, Membership, Metrics, NodeId, Role, Status, Term};
 
 #[derive(Serialize, Deserialize)]
 struct Fixed {
@@ -33,6 +35,27 @@ enum RoleDef {
     Candidate,
     Leader,
 }
+
+#[derive(PartialEq, Serialize, Deserialize)]
+struct Member(#[serde(with = "MemberDef")] MemberStatus);
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "MemberStatus")]
+struct MemberDef {
+    #[serde(with = "NodeIdDef")]
+    id: NodeId,
+    address: Option<String>,
+    #[serde(with = "IndexDef")]
+    match_index: Index,
+    lag: u64,
+    last_contact: Option<Duration>,
+    needs_snapshot: bool,
+    is_repairing: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "NodeId")]
+struct NodeIdDef(u64);
 
 pub fn serialize<S: Serializer>(status: &Status, to: S) -> Result<S::Ok, S::Error> {
     let fixed = Fixed {
@@ -69,6 +92,8 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Box<Status>, D:
         cluster_id: None,
         has_sessions: false,
         repair: RepairStatus::default(),
+        members: Vec::new(),
+        certificate_expiry: None,
         metrics: Metrics::from_values(fixed.metrics),
     }))
 }
@@ -88,6 +113,11 @@ pub fn to_fields(status: &Status) -> Fields {
         .with(Field::IsRemoved, &status.is_removed)
         .with(Field::ClusterId, &status.cluster_id)
         .with(Field::HasSessions, &status.has_sessions)
+        .with(
+            Field::Members,
+            &Vec::from_iter(status.members.iter().cloned().map(Member)),
+        )
+        .with(Field::CertificateExpiry, &status.certificate_expiry)
 }
 
 pub fn complete(status: &mut Status, fields: &Fields) -> Result<(), WireError> {
@@ -95,6 +125,9 @@ pub fn complete(status: &mut Status, fields: &Fields) -> Result<(), WireError> {
     status.is_removed = fields.get(Field::IsRemoved)?;
     status.cluster_id = fields.get(Field::ClusterId)?;
     status.has_sessions = fields.get(Field::HasSessions)?;
+    let members: Vec<Member> = fields.get(Field::Members)?;
+    status.members = members.into_iter().map(|member| member.0).collect();
+    status.certificate_expiry = fields.get(Field::CertificateExpiry)?;
     if let bytes @ [_, ..] = fields.bytes(Field::Repair) {
         let garbage = || WireError::Garbage("the state of its repair is invalid".to_owned());
         status.repair = RepairStatus::from_bytes(bytes).ok_or_else(garbage)?;

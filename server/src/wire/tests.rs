@@ -152,6 +152,8 @@ fn answers() {
         cluster_id: None,
         has_sessions: false,
         repair: RepairStatus::default(),
+        members: Vec::new(),
+        certificate_expiry: None,
         metrics: Metrics {
             commands: 1,
             reads: 2,
@@ -191,7 +193,14 @@ fn answers() {
     }
     let of_a_later_version = [&golden_v2[..], &[99, 2, 7, 7]].concat();
     let (read, fields) = Version::V2.decode::<Answer>(&of_a_later_version).unwrap();
-    assert_eq!(read.complete(&fields).unwrap(), answer);
+    assert_eq!(read.clone().complete(&fields).unwrap(), answer);
+
+    let members = b"\x0f\x0e\x01\x02\x01\x03h:1\x07\x01\x01\x05\0\x01\0\x10\x03\x01\x09\0";
+    let answer = read.complete(&Fields::decode(members).unwrap()).unwrap();
+    assert_eq!(answer.fields().encode(Vec::new()), members);
+    let shown = "id: 2, address: Some(\"h:1\"), match_index: 7, lag: 1, last_contact: Some(5s), \
+                 needs_snapshot: true, is_repairing: false";
+    assert!(format!("{answer:?}").contains(shown), "{answer:?}");
 }
 
 #[test]
@@ -271,4 +280,20 @@ fn the_state_of_a_repair() {
     let golden = numbers(&[1, 0, 1, 3, 0, 1, 4, 5]);
     assert_eq!(repair.to_bytes(), golden);
     assert_eq!(RepairStatus::from_bytes(&golden), Some(repair));
+}
+
+#[test]
+fn calls_and_answers_of_version_4() {
+    check(Call::ReadIndex, &[10]);
+    check(Call::CatchUp, &[11]);
+    check(Call::ReadHere(vec![42]), &[12, 1, 42]);
+    check(Call::ReadAfter(7, vec![42]), &[13, 7, 1, 42]);
+    check(Call::StatusOf(7), &[14, 7]);
+    let (node, covering) = (Some(7), 8);
+    check(Call::Snapshot { node, covering }, &[15, 1, 7, 8]);
+    check(Call::BeginBackup, &[16]);
+    check(Call::NextPiece, &[17]);
+    check(Answer::Elsewhere("x".to_owned()), b"\x0b\x01x");
+    check(Answer::Index(7), &[12, 7]);
+    check(Answer::Saving(7), &[13, 7]);
 }

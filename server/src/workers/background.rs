@@ -30,13 +30,21 @@ pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
             .step(CommitHintWriter::has_work, CommitHintWriter::step)
             .await?;
         ran |= upkeep.step(Upkeep::has_work, Upkeep::step).await?;
-        if let Some(mut job) = save.take().or_else(|| lock(&workers.due.save).take()) {
+        let begin = || Some((lock(&workers.due.save).take()?, rt::now()));
+        if let Some((mut job, began)) = save.take().or_else(begin) {
             ran = true;
             match rt::blocking(move || job.step().ok_or(job)).await {
                 // The core may have met the consequence first, and then takes no result.
                 Ok(Err(cause)) if store.is_poisoned() => return Err(cause.into()),
-                Ok(result) => drop(workers.with_core(|core| core.node.end_save(result)).await?),
-                Err(unfinished) => save = Some(unfinished),
+                Ok(result) => {
+                    workers
+                        .shared
+                        .telemetry
+                        .snapshot_save
+                        .record(began.elapsed());
+                    workers.with_core(|core| core.end_save(result)).await?;
+                }
+                Err(unfinished) => save = Some((unfinished, began)),
             }
         }
         if workers.due.install.load(Relaxed) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use afterimage_engine::raft::Body;
 use afterimage_engine::repair::Envelope;
+use afterimage_engine::store::SnapshotReader;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::lanes::{Kind, Lanes};
@@ -22,6 +23,8 @@ pub enum Work {
     Message(Envelope, mpsc::Sender<String>),
     /// With the way to say that it was taken.
     Tick(oneshot::Sender<()>),
+    /// For a backup.
+    OpenSnapshot(oneshot::Sender<Option<SnapshotReader>>),
     /// Another thread has left work in the node or the store.
     Wake,
 }
@@ -35,7 +38,7 @@ impl Work {
         match self {
             Work::Call(call, _) => call.is_command(),
             Work::Message(envelope, _) => matches!(body(envelope), Some(Body::Append { .. })),
-            Work::Tick(_) | Work::Wake => false,
+            Work::Tick(_) | Work::OpenSnapshot(_) | Work::Wake => false,
         }
     }
 

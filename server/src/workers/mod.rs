@@ -65,6 +65,15 @@ impl<T: Send + 'static> Thread<T> {
     }
 }
 
+/// Runs file operations that belong to no running node, apart from the runtime.
+pub async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    Thread::spawn("raft-files", rt::blocking(work))?
+        .join()
+        .await
+}
+
 /// What the threads share.
 pub struct Workers {
     shared: Arc<Shared>,
@@ -210,6 +219,7 @@ impl Workers {
             let counters = &self.shared.counters;
             counters.log_syncs.add(1);
             counters.log_sync_us.add(began.elapsed().as_micros() as u64);
+            self.shared.telemetry.log_sync.record(began.elapsed());
             self.with_core(|core| core.node.handle_persisted()).await?;
         }
         if has_more {
@@ -282,6 +292,16 @@ impl Workers {
             if let Some(loan) = &mut loan {
                 let began = rt::now();
                 while rt::compute(|| loan.step()).await && began.elapsed() < LOAN_TIME {}
+                if loan
+                    .machine_mut()
+                    .is_commit_due(self.shared.config.commit_every)
+                    && let Some(checkpoint) = loan.checkpoint()
+                {
+                    rt::compute(|| loan.machine_mut().commit(checkpoint)).await;
+                }
+                // The loan has the answers. After a failure it is dropped, so nobody gets them.
+                loan.machine_mut().check()?;
+                self.shared.telemetry.machine.record(began.elapsed());
             } else if !is_running {
                 break;
             }

@@ -15,9 +15,9 @@ use super::{Queues, Running, Thread, Workers};
 use crate::core::Core;
 use crate::host::ServerEnv;
 use crate::identity::Identity;
-use crate::machine::{Command, Machine};
+use crate::machine::{Command, Machine, User};
 use crate::net::{Links, Shared};
-use crate::{Error, Index, NodeId, StateMachine, lock, rt};
+use crate::{Error, Index, NodeId, lock, rt};
 
 const SCAN_BYTES: usize = 1 << 20;
 
@@ -52,7 +52,7 @@ impl Starting {
 /// What a server keeps when its node is opened again.
 pub struct Parts {
     pub shared: Arc<Shared>,
-    pub machine: Box<dyn StateMachine>,
+    pub machine: User,
     /// The machine has had a state, which only a restore is sure to replace. Without a snapshot,
     /// the server stops with this damage, and its next start goes on with the repair.
     pub needs_snapshot: Option<afterimage_engine::Error>,
@@ -132,7 +132,7 @@ pub fn is_new(report: &Report) -> bool {
 fn open_node(
     shared: &Shared,
     fs: Arc<dyn Fs>,
-    machine: Box<dyn StateMachine>,
+    machine: User,
     needs_snapshot: Option<afterimage_engine::Error>,
 ) -> Result<(Node<Machine>, Identity), Error> {
     let (config, dir) = (&shared.config, &shared.config.dir);
@@ -150,7 +150,8 @@ fn open_node(
     let (addresses, cluster) = (shared.addresses.clone(), shared.cluster.clone());
     let mut machine = Machine::new(machine, addresses, cluster, shared.buffers.clone());
     machine.has_state = needs_snapshot.is_some();
-    let (node, report) = NodeBuilder::new(config.for_node(&identity.founders()))
+    rt::create_private_dir(dir).map_err(Error::io(format!("create {}", dir.display())))?;
+    let (mut node, report) = NodeBuilder::new(config.for_node(&identity.founders()))
         .keep_serving()
         .lend_machine(config.backlog_max)
         .follow_space(config.snapshot_bytes)
@@ -192,6 +193,8 @@ fn open_node(
     if report.last_index > Index(0) {
         shared.cluster.set_used();
     }
+    let founds_alone = report.last_index == Index(0) && identity.founders() == [config.id];
+    Machine::resume(&mut node, config, founds_alone)?;
     preallocate(&node)?;
     Ok((node, identity))
 }

@@ -51,7 +51,11 @@ async fn close(workers: Workers, cause: Option<Error>) -> Result<Option<Parts>, 
     }
     let damage = match cause {
         Some(Error::Store(error)) if error.is_damage() => error,
-        cause => return cause.map_or(Ok(None), Err),
+        Some(cause) => return Err(cause),
+        None => {
+            let committed = workers.core.compute(commit_machine).await;
+            return committed.ok_or(Error::Panicked)?.map(|()| None);
+        }
     };
     let Workers {
         shared,
@@ -80,6 +84,7 @@ async fn close(workers: Workers, cause: Option<Error>) -> Result<Option<Parts>, 
         );
     }
     let (machine, links) = core.into_parts().ok_or(damage.clone())?;
+    machine.check()?;
     queues.0.park_all();
     let restored = lock(&starting)
         .take()
@@ -92,6 +97,17 @@ async fn close(workers: Workers, cause: Option<Error>) -> Result<Option<Parts>, 
         queues,
         restored,
     }))
+}
+
+/// Spares a state machine with its own files any replay after a clean stop.
+fn commit_machine(core: &mut Core) -> Result<(), Error> {
+    let node = &mut core.node;
+    if node.machine().is_commit_due(1)
+        && let Some(checkpoint) = node.checkpoint()
+    {
+        node.machine_mut().commit(checkpoint);
+    }
+    node.machine().check()
 }
 
 async fn run<T: Send + 'static>(mut job: Job<T>) -> T {

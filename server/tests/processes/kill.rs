@@ -8,17 +8,15 @@ use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 
-use afterimage_server::{Client, ClientConfig, Error, NodeId, Role};
+use afterimage_server::{Client, ClientConfig, Error, Freshness, NodeId, Role, SharedClient};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::{Ports, example, patiently};
-
-#[path = "../../examples/kv/command.rs"]
-mod command;
+use super::{PATIENCE, Ports, example, patiently};
+use crate::machines::command;
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const WRITERS: u64 = 16;
@@ -28,12 +26,16 @@ struct Cluster {
     running: BTreeMap<NodeId, Child>,
     ports: Ports,
     dir: TempDir,
+    flags: &'static [&'static str],
 }
 
 impl Cluster {
+    fn client_config(&self) -> ClientConfig {
+        ClientConfig::new("kv", NODES.into_iter().zip(self.ports.addresses()))
+    }
+
     fn client(&self) -> Client {
-        let members = NODES.into_iter().zip(self.ports.addresses());
-        Client::new(ClientConfig::new("kv", members)).unwrap()
+        Client::new(self.client_config()).unwrap()
     }
 
     /// Starts those of the nodes that are down, and waits until they have recovered their logs.
@@ -44,6 +46,7 @@ impl Cluster {
             }
             let mut node = Command::new(example("kv"))
                 .args(["--nodes", &self.ports.list(), "--election-ms", "100"])
+                .args(self.flags)
                 .args(["--small", "--supervised", "node", &id.0.to_string()])
                 .current_dir(&self.dir)
                 .stdin(Stdio::piped())
@@ -81,7 +84,7 @@ struct History {
     /// By key.
     writes: BTreeMap<String, Vec<Write>>,
     count: u64,
-    /// The node that gave the last acknowledgement.
+    /// The node that gave the last acknowledgement, if its client knows that.
     leader: Option<NodeId>,
     is_over: bool,
 }
@@ -122,7 +125,7 @@ async fn write(writer: u64, mut client: Client, history: watch::Sender<History>)
 async fn progress(history: &watch::Sender<History>, more: u64) -> NodeId {
     let wanted = history.borrow().count + more;
     let mut changes = history.subscribe();
-    let reached = changes.wait_for(|history| history.count >= wanted);
+    let reached = changes.wait_for(|history| history.count >= wanted && history.leader.is_some());
     let history = patiently("acknowledgements", reached).await.unwrap();
     history.leader.unwrap()
 }
@@ -131,19 +134,16 @@ async fn steps_down(mut client: Client, id: NodeId) {
     while !matches!(client.status(id).await, Ok(status) if status.role != Role::Leader) {}
 }
 
-/// Only a leader answers reads, so this makes `id` the leader.
-async fn read_from(client: &mut Client, id: NodeId, key: &str) -> String {
-    loop {
-        // With so short an election timeout, a handover can fail or be undone.
-        if client.leader() != Some(id) {
-            client.transfer_leadership(id).await.ok();
-        }
-        let answer = client.read(key).await.unwrap();
-        if client.leader() == Some(id) {
-            let value: Option<String> = postcard::from_bytes(&answer).unwrap();
-            return value.unwrap_or_default();
-        }
-    }
+async fn read_from(cluster: &Cluster, id: NodeId, key: &str) -> String {
+    let mut config = cluster.client_config();
+    config.members.retain(|member, _| *member == id);
+    config.timeout = PATIENCE;
+    let answer = Client::new(config)
+        .unwrap()
+        .read_any(key, Freshness::Linearizable)
+        .await;
+    let value: Option<String> = postcard::from_bytes(&answer.unwrap()).unwrap();
+    value.unwrap_or_default()
 }
 
 fn check(id: NodeId, value: &str, writes: &[Write]) {
@@ -168,15 +168,35 @@ fn check(id: NodeId, value: &str, writes: &[Write]) {
 
 #[tokio::test]
 async fn every_acknowledged_write_is_applied_exactly_once() {
+    kill_under_load(&[]).await;
+}
+
+#[tokio::test]
+async fn that_holds_for_a_state_in_redb() {
+    kill_under_load(&["--redb"]).await;
+}
+
+async fn kill_under_load(flags: &'static [&'static str]) {
     let rounds: u64 = std::env::var("AFTERIMAGE_ROUNDS").map_or(5, |n| n.parse().unwrap());
     let mut cluster = Cluster {
         running: BTreeMap::new(),
         ports: Ports::reserve(),
         dir: tempfile::tempdir().unwrap(),
+        flags,
     };
     cluster.start(&NODES).await;
     let history = watch::Sender::new(History::default());
-    let writers = (0..WRITERS).map(|writer| write(writer, cluster.client(), history.clone()));
+    let [shared, balanced] = [
+        cluster.client_config(),
+        ClientConfig::through("kv", cluster.ports.addresses()),
+    ]
+    .map(|config| SharedClient::new(config).unwrap());
+    let client = |writer| match writer % 4 {
+        0 => shared.session(),
+        1 => balanced.session(),
+        _ => cluster.client(),
+    };
+    let writers = (0..WRITERS).map(|writer| write(writer, client(writer), history.clone()));
     let writers: JoinSet<()> = writers.collect();
 
     for round in 0..rounds {
@@ -210,7 +230,7 @@ async fn every_acknowledged_write_is_applied_exactly_once() {
     let mut client = cluster.client();
     for id in NODES {
         for (key, writes) in &writes {
-            let value = patiently("a handover", read_from(&mut client, id, key)).await;
+            let value = read_from(&cluster, id, key).await;
             check(id, &value, writes);
         }
         let snapshot_index = client.status(id).await.unwrap().snapshot_index;

@@ -10,6 +10,7 @@ mod disk;
 mod kill;
 mod kv;
 mod node;
+mod operating;
 mod repair;
 mod tutorial;
 

@@ -7,8 +7,8 @@ use super::{Ports, example, patiently};
 const PAGE: &str = include_str!("../../../docs/replicate.md");
 
 /// The lines of all code blocks with this info string.
-fn blocks(info: &str) -> Vec<&'static str> {
-    let blocks = PAGE.split("```").skip(1).step_by(2);
+pub fn blocks<'a>(page: &'a str, info: &str) -> Vec<&'a str> {
+    let blocks = page.split("```").skip(1).step_by(2);
     let bodies = blocks.filter_map(|block| block.strip_prefix(info)?.strip_prefix('\n'));
     bodies.flat_map(str::lines).collect()
 }
@@ -16,7 +16,7 @@ fn blocks(info: &str) -> Vec<&'static str> {
 #[test]
 fn the_page_shows_the_example() {
     let example: Vec<_> = include_str!("../../examples/counter.rs").lines().collect();
-    assert_eq!(blocks("rust src/main.rs"), example);
+    assert_eq!(blocks(PAGE, "rust src/main.rs"), example);
 }
 
 #[tokio::test]
@@ -28,7 +28,7 @@ async fn the_session_prints_what_the_page_shows() {
 
     let mut script = String::from("set -e; trap 'jobs -p | xargs -r kill -9' EXIT\n");
     let mut shown = String::new();
-    for line in blocks("console") {
+    for line in blocks(PAGE, "console") {
         match line.strip_prefix("$ ") {
             Some(command) if command.starts_with("export MEMBERS=") => {
                 script += &format!("export MEMBERS={}\n", ports.list());

@@ -1,0 +1,248 @@
+//! The operator's commands. They know nothing of the state machine.
+
+mod overview;
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use self::overview::Overview;
+use crate::{Backup, Client, ClientConfig, Error, NodeId, Survivor};
+
+/// Operate a cluster: status, members, snapshots, backups and recovery
+// To embed it, make it a variant of a `clap::Subcommand`. clap shows the line above as its help.
+#[derive(Debug, Clone, Args)]
+pub struct Admin {
+    /// The cluster's name
+    #[arg(long, global = true, env = "AFTERIMAGE_CLUSTER", value_name = "NAME")]
+    cluster: Option<String>,
+    /// HOST:PORT of members or of a load balancer. Servers of 0.1.0 need ID=HOST:PORT
+    #[arg(
+        long,
+        global = true,
+        env = "AFTERIMAGE_SERVERS",
+        value_name = "LIST",
+        value_delimiter = ','
+    )]
+    servers: Vec<String>,
+    /// For TLS: the authority's certificate
+    #[arg(
+        long,
+        global = true,
+        env = "AFTERIMAGE_TLS_AUTHORITY",
+        value_name = "FILE"
+    )]
+    tls_authority: Option<PathBuf>,
+    /// For TLS: your certificate
+    #[arg(
+        long,
+        global = true,
+        env = "AFTERIMAGE_TLS_CERTIFICATE",
+        value_name = "FILE"
+    )]
+    tls_certificate: Option<PathBuf>,
+    /// For TLS: your private key
+    #[arg(long, global = true, env = "AFTERIMAGE_TLS_KEY", value_name = "FILE")]
+    tls_key: Option<PathBuf>,
+    /// How long to retry a call, such as 90s or 5m [default: 10s]
+    #[arg(long, global = true, value_name = "TIME", value_parser = humantime::parse_duration)]
+    timeout: Option<Duration>,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+enum Action {
+    /// Show each member's role, progress and problems. Fails if none leads
+    Status {
+        /// Print JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// List or change the members
+    Members {
+        #[command(subcommand)]
+        change: Option<Change>,
+    },
+    /// Hand the leadership to a voter
+    Transfer { id: u64 },
+    /// Have a member save a snapshot now
+    Snapshot { id: u64 },
+    /// Write a backup of the running cluster to a new file
+    Backup { file: PathBuf },
+    /// Check a backup, offline
+    Verify { file: PathBuf },
+    /// Make the first member of a new cluster from a backup, offline
+    Restore {
+        file: PathBuf,
+        /// The member's ID
+        #[arg(long)]
+        id: u64,
+        /// The member's directory, which is created
+        #[arg(long, value_name = "DIR")]
+        to: PathBuf,
+        /// Give the new cluster another name than the backup has
+        #[arg(long, value_name = "NAME")]
+        rename: Option<String>,
+    },
+    /// After a majority is lost: show what a stopped survivor has, or make a new cluster from it
+    Recover {
+        /// The survivor's directory, which is not changed
+        survivor: PathBuf,
+        /// The survivor's new directory, which is created
+        #[arg(long, value_name = "DIR")]
+        to: Option<PathBuf>,
+        /// Agree that acknowledged commands may be lost
+        #[arg(long, requires = "to")]
+        accept_loss: bool,
+    },
+}
+
+#[derive(Debug, Clone, Subcommand)]
+enum Change {
+    /// Add a server that was started with `joins`, as a learner
+    Add { id: u64, address: String },
+    /// Make a learner a voter, once it has caught up
+    Promote { id: u64 },
+    /// Remove a voter or a learner
+    Remove { id: u64 },
+}
+
+impl Admin {
+    /// Runs the command, and prints its result to `out`. A service that has this as a variant of its
+    /// `clap::Subcommand` can pass its own settings as `defaults`, which the options override.
+    pub async fn run(
+        &self,
+        defaults: Option<ClientConfig>,
+        mut out: impl Write,
+    ) -> Result<(), Error> {
+        let mut print = |text: &str| writeln!(out, "{text}").map_err(Error::io("print"));
+        let config = || self.config(defaults.clone());
+        let client = || Client::new(config()?);
+        let founded = |id, dir: &PathBuf| {
+            format!(
+                "{} is node {id}, the only member of a new cluster",
+                dir.display()
+            )
+        };
+        let result = match &self.action {
+            Action::Status { json } => {
+                let overview = Overview::gather(config()?).await?;
+                print(&if *json {
+                    overview.json()
+                } else {
+                    overview.table()
+                })?;
+                return overview.check_has_leader();
+            }
+            Action::Members { change: None } => {
+                let overview = Overview::gather(config()?).await?;
+                print(&overview.members())?;
+                return overview.check_has_leader();
+            }
+            Action::Members {
+                change: Some(change),
+            } => change.make(client()?).await?,
+            Action::Transfer { id } => {
+                client()?.transfer_leadership(NodeId(*id)).await?;
+                format!("node {id} leads")
+            }
+            Action::Snapshot { id } => {
+                let index = client()?.snapshot(NodeId(*id)).await?;
+                format!("node {id} has a snapshot up to entry {index}")
+            }
+            Action::Backup { file } => format!("wrote {}", client()?.backup(file).await?),
+            Action::Verify { file } => format!("verified {}", Backup::verify(file).await?),
+            Action::Restore {
+                file,
+                id,
+                to,
+                rename,
+            } => {
+                let mut backup = Backup::verify(file).await?;
+                print(&format!("verified {backup}"))?;
+                backup.cluster = rename.clone().unwrap_or(backup.cluster);
+                backup.restore(NodeId(*id), to).await?;
+                founded(*id, to)
+            }
+            Action::Recover {
+                survivor,
+                to,
+                accept_loss,
+            } => {
+                let survivor = Survivor::examine(survivor).await?;
+                print(&survivor.to_string())?;
+                let (id, Some(to)) = (survivor.id.0, to) else {
+                    return print("nothing was changed; to recover, add --to DIR --accept-loss");
+                };
+                if !accept_loss {
+                    return Err(Error::Refused(
+                        "nothing was changed without --accept-loss".to_owned(),
+                    ));
+                }
+                survivor.recover_accepting_loss(to).await?;
+                founded(id, to)
+            }
+        };
+        print(&result)
+    }
+
+    fn config(&self, defaults: Option<ClientConfig>) -> Result<ClientConfig, Error> {
+        let invalid = |why: &str| Err(Error::Config(why.to_owned()));
+        let mut config = defaults.unwrap_or_else(|| ClientConfig::through("", [""; 0]));
+        config.cluster = self.cluster.clone().unwrap_or(config.cluster);
+        config.timeout = self.timeout.unwrap_or(config.timeout);
+        let servers = Vec::from_iter(
+            self.servers
+                .iter()
+                .map(|it| it.trim())
+                .filter(|it| !it.is_empty()),
+        );
+        if !servers.is_empty() {
+            config.is_balanced = !servers.iter().any(|server| server.contains('='));
+            let parse = |(number, server): (u64, &&str)| match server.split_once('=') {
+                Some((id, address)) => Some((NodeId(id.parse().ok()?), address.to_owned())),
+                None => config
+                    .is_balanced
+                    .then(|| (NodeId(number), (*server).to_owned())),
+            };
+            config.members = (1..).zip(&servers).filter_map(parse).collect();
+            if config.members.len() < servers.len() {
+                return invalid("in --servers, give each address an ID of its own, or none an ID");
+            }
+        }
+        if config.cluster.is_empty() || config.members.is_empty() {
+            return invalid("this command needs --cluster and --servers");
+        }
+        match (&self.tls_authority, &self.tls_certificate, &self.tls_key) {
+            (None, None, None) => {}
+            #[cfg(feature = "tls")]
+            (Some(authority), Some(certificate), Some(key)) => {
+                config.security =
+                    crate::Security::Tls(crate::Tls::from_files(authority, certificate, key)?);
+            }
+            _ if cfg!(feature = "tls") => {
+                return invalid("TLS needs --tls-authority, --tls-certificate and --tls-key");
+            }
+            _ => return invalid("this program was built without the feature `tls`"),
+        }
+        Ok(config)
+    }
+}
+
+impl Change {
+    async fn make(&self, mut client: Client) -> Result<String, Error> {
+        let (id, result, state) = match self {
+            Change::Add { id, address } => (
+                id,
+                client.add_learner(NodeId(*id), address).await,
+                "a member",
+            ),
+            Change::Promote { id } => (id, client.promote(NodeId(*id)).await, "a voter"),
+            Change::Remove { id } => (id, client.remove(NodeId(*id)).await, "no member"),
+        };
+        result.map(|()| format!("node {id} is {state}"))
+    }
+}

@@ -1,0 +1,242 @@
+//! Writes the directory of a new cluster's only member, with an old cluster's state.
+//!
+//! Indexes, commands and sessions stay. The old members, their addresses and the old ID are taken
+//! out of the snapshot and the entries, so that no server of the new cluster can learn them. The
+//! directory is built under another name, and one rename makes it count.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use afterimage_engine::__private::LaterRule;
+use afterimage_engine::fs::{Fs, Lock};
+use afterimage_engine::node::session::{self, Decoder, Limits};
+use afterimage_engine::raft::LogView;
+use afterimage_engine::store::{Batch, Options, Store, Writer};
+use afterimage_engine::{Entry, EntryKind, Env, Event, HardState, Host, SnapshotMeta, Step};
+
+use super::{beside, failed};
+use crate::call::ADDRESS_CLIENT;
+use crate::cluster::Origin;
+use crate::config::{SESSIONS_MAX, validate_name};
+use crate::identity::{FORMAT, Identity};
+use crate::machine::{Command, Head};
+use crate::{Error, Index, Membership, NodeId, Term, rt};
+
+/// Its lock keeps a second run from emptying the directory of the first.
+const CLAIM: &str = "FOUNDING";
+
+pub struct Founding {
+    fs: Arc<dyn Fs>,
+    dir: PathBuf,
+    parent: PathBuf,
+    identity: Identity,
+    cluster_id: u64,
+    has_sessions: bool,
+    store: Store,
+    writer: Writer,
+    _claim: Box<dyn Lock>,
+}
+
+impl Founding {
+    pub fn begin(
+        fs: Arc<dyn Fs>,
+        dir: &Path,
+        cluster: String,
+        id: NodeId,
+        old_id: Option<u64>,
+    ) -> Result<Self, Error> {
+        validate_name(&cluster)?;
+        match fs.list(dir) {
+            Ok(names) if !names.is_empty() => {
+                return Err(Error::Refused(format!("{} is not empty", dir.display())));
+            }
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                return Err(failed("list", dir)(error));
+            }
+            _ => {}
+        }
+        let is_atomic = LaterRule::RestoresAreAtomic.is_kept();
+        let (parent, partial) = beside(dir, if is_atomic { ".afterimage-partial" } else { "" })?;
+        let _claim = claim(&*fs, &partial).map_err(failed("set up", &partial))?;
+        let host = Host {
+            fs: fs.clone(),
+            env: Arc::new(Unobserved),
+        };
+        let options = Options {
+            reserve_bytes: 0,
+            ..Options::default()
+        };
+        let (store, _) = Store::open(host, &partial, options).run()?;
+        let cluster_id = old_id
+            .filter(|_| !LaterRule::RestoredClustersAreNew.is_kept())
+            .unwrap_or_else(rt::random);
+        let origin = Origin {
+            founders: vec![id.0],
+            cluster_id: Some(cluster_id),
+            format: FORMAT,
+        };
+        Ok(Founding {
+            fs,
+            dir: dir.to_owned(),
+            parent,
+            identity: Identity {
+                cluster,
+                id,
+                origin,
+            },
+            cluster_id,
+            has_sessions: false,
+            writer: store.writer(),
+            store,
+            _claim,
+        })
+    }
+
+    /// `next` gives the pieces of the old snapshot, and then empty ones.
+    pub fn install(
+        &mut self,
+        last_index: Index,
+        last_term: Term,
+        mut next: impl FnMut() -> Result<Vec<u8>, Error>,
+    ) -> Result<(), Error> {
+        let membership = Membership::of([self.identity.id]);
+        let mut install = self.store.install(SnapshotMeta {
+            last_index,
+            last_term,
+            membership,
+        });
+        let mut piece = self.rewrite_front(&mut next)?;
+        while !piece.is_empty() {
+            install.push(install.wanted(), piece, /* done */ false);
+            while install.step()? == Step::Ran {}
+            piece = next()?;
+        }
+        install.finish()?.run()?;
+        Ok(())
+    }
+
+    /// Reads up to the end of the head, and returns those pieces with the new cluster's.
+    fn rewrite_front(
+        &mut self,
+        next: &mut impl FnMut() -> Result<Vec<u8>, Error>,
+    ) -> Result<Vec<u8>, Error> {
+        let invalid =
+            |why: String| Error::Refused(format!("the snapshot is not a server's: {why}"));
+        let (mut decoder, mut sessions, mut after) =
+            (Decoder::new(Limits::DEFAULT), Vec::new(), Vec::new());
+        loop {
+            let piece = next()?;
+            if piece.is_empty() {
+                return Err(invalid("it is too short".to_owned()));
+            }
+            let rest = decoder.push(&piece).map_err(invalid)?;
+            sessions.extend_from_slice(&piece[..piece.len() - rest.len()]);
+            after.extend_from_slice(rest);
+            if let Some((mut head, rest)) = Head::split(&after).map_err(invalid)? {
+                head.added.clear();
+                if let Some((cluster_id, _)) = &mut head.upgraded {
+                    (*cluster_id, self.has_sessions) = (self.cluster_id, true);
+                }
+                return Ok([&sessions, &head.encode(), rest].concat());
+            }
+        }
+    }
+
+    pub fn append(&mut self, mut entries: Vec<Entry>) -> Result<(), Error> {
+        for entry in &mut entries {
+            match (entry.kind, Command::of_entry(entry)) {
+                (_, Some(Command::Upgrade { sessions_max, .. })) => {
+                    entry.data = self.upgrade(entry.index, sessions_max)
+                }
+                (EntryKind::Membership, _)
+                | (_, Some(Command::Address(..) | Command::ClusterId(_))) => {
+                    (entry.kind, entry.data) = (EntryKind::Blank, Arc::default());
+                }
+                _ => {}
+            }
+        }
+        self.write(entries.into())
+    }
+
+    fn upgrade(&mut self, index: Index, sessions_max: u64) -> Arc<[u8]> {
+        self.has_sessions = true;
+        let body = &Command::Upgrade {
+            cluster_id: self.cluster_id,
+            sessions_max,
+        }
+        .encode();
+        session::Command {
+            client: ADDRESS_CLIENT,
+            sequence: index.0,
+            body,
+        }
+        .encode()
+    }
+
+    fn write(&mut self, batch: Batch) -> Result<(), Error> {
+        let ticket = self.store.submit(batch)?;
+        while self.store.persisted() < ticket {
+            if self.writer.step()? != Step::Ran {
+                let why = std::io::Error::other("no space or no file descriptor is left");
+                return Err(failed("write", self.store.dir())(why));
+            }
+        }
+        Ok(())
+    }
+
+    /// `term` is the last that the old member knew.
+    pub fn finish(mut self, term: Term) -> Result<(), Error> {
+        let last = self.store.last_index();
+        let term = term.max(self.store.term(last)?);
+        let mut batch = Batch::from(HardState { term, vote: None });
+        // A server of 0.1.0 compares no IDs. With this entry it is refused from the first start on.
+        if !self.has_sessions {
+            let upgrade = self.upgrade(last.next(), SESSIONS_MAX);
+            batch
+                .entries
+                .push(Entry::command(last.next(), term, upgrade));
+        }
+        self.write(batch)?;
+        let (fs, partial) = (&*self.fs, self.store.dir());
+        self.identity
+            .create(fs, partial)
+            .and_then(|()| fs.sync_dir(partial))
+            .map_err(failed("write", partial))?;
+        let named = fs
+            .rename(partial, &self.dir)
+            .and_then(|()| fs.sync_dir(&self.parent));
+        named
+            .and_then(|()| fs.unlink(&self.dir.join(CLAIM)))
+            .map_err(failed("create", &self.dir))
+    }
+}
+
+/// Creates the directory, or empties what an interrupted run has left.
+fn claim(fs: &dyn Fs, partial: &Path) -> std::io::Result<Box<dyn Lock>> {
+    rt::create_private_dir(partial)?;
+    match fs.create_dir(partial) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
+        _ => {}
+    }
+    let claim = fs.lock(&partial.join(CLAIM))?;
+    for name in fs.list(partial)?.into_iter().filter(|name| name != CLAIM) {
+        fs.unlink(&partial.join(name))?;
+    }
+    Ok(claim)
+}
+
+struct Unobserved;
+
+impl Env for Unobserved {
+    fn now_ms(&self) -> i64 {
+        0
+    }
+    fn random(&self) -> u64 {
+        rt::random()
+    }
+    fn observe(&self, _: Event) {}
+    fn wants_entries(&self) -> bool {
+        false
+    }
+}

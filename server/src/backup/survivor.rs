@@ -1,0 +1,195 @@
+//! Recovery from the loss of a majority: what one member's directory has, and a new cluster from it.
+
+use std::fmt;
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use afterimage_engine::format::decode_membership;
+use afterimage_engine::inspect::{Contents, Inspector};
+use afterimage_engine::repair::Doubt;
+use afterimage_engine::store::SnapshotReader;
+use afterimage_engine::{Entry, EntryKind};
+
+use super::date;
+use super::file::PIECE_BYTES;
+use super::found::Founding;
+use crate::identity::Identity;
+use crate::workers::on_thread;
+use crate::{Error, Index, Membership, NodeId, Term, rt};
+
+/// The directory of a stopped member. It stays locked while this exists, and is never changed.
+/// `Display` says what a recovery from it keeps, and what may be lost.
+#[derive(Debug)]
+pub struct Survivor {
+    /// The member.
+    pub id: NodeId,
+    /// The newest membership in its log.
+    pub membership: Membership,
+    /// The term of its last entry. The best survivor has the highest, and then the highest index.
+    pub last_term: Term,
+    /// Its last entry. A command that is not in its log is lost, even if it was acknowledged.
+    pub last_index: Index,
+    /// When its last command was proposed, unless the snapshot covers that.
+    pub last_proposed_at: Option<SystemTime>,
+    /// The cluster had committed at least this many entries.
+    pub commit_index: Index,
+    /// What it had lost to damage, if its repair was not finished.
+    pub doubt: Option<Doubt>,
+    identity: Identity,
+    contents: Contents,
+    _lock: Inspector,
+}
+
+impl Survivor {
+    /// Reads and checks all that a recovery would keep. It fails if a server is using the directory,
+    /// or if that is damaged.
+    pub async fn examine(dir: impl AsRef<Path>) -> Result<Survivor, Error> {
+        let (fs, dir) = (rt::read_only_disk().await, dir.as_ref().to_owned());
+        on_thread(move || {
+            let inspector = Inspector::open(fs.clone(), &dir)?;
+            Survivor::read(inspector, Identity::find(&*fs, &dir)?)
+        })
+        .await
+    }
+
+    fn read(inspector: Inspector, identity: Identity) -> Result<Survivor, Error> {
+        let (contents, member) = (inspector.contents()?, inspector.member()?);
+        let report = &contents.report;
+        if report.last_index == Index(0) {
+            return Err(Error::Refused(format!(
+                "{} has no entries",
+                inspector.dir().display()
+            )));
+        }
+        let (mut membership, mut last_term) = (Membership::of(identity.founders()), Term(0));
+        let mut commit_index = report
+            .commit_hint
+            .max(member.as_ref().map_or(Index(0), |it| it.committed));
+        if let Some(snapshot) = &contents.snapshot {
+            let (meta, mut next) = (snapshot.meta(), pieces(snapshot));
+            (membership, last_term) = (meta.membership.clone(), meta.last_term);
+            commit_index = commit_index.max(meta.last_index);
+            while !next()?.is_empty() {}
+        }
+        let mut last_proposed_at = None;
+        visit_entries(&contents, |entries| {
+            for entry in entries {
+                last_term = entry.term;
+                if let Ok(ms @ 1..) = u64::try_from(entry.timestamp_ms) {
+                    last_proposed_at = UNIX_EPOCH.checked_add(Duration::from_millis(ms));
+                }
+                if entry.kind == EntryKind::Membership
+                    && let Some(changed) = decode_membership(&entry.data)
+                {
+                    membership = changed;
+                }
+            }
+            Ok(())
+        })?;
+        Ok(Survivor {
+            id: identity.id,
+            membership,
+            last_term,
+            last_index: report.last_index,
+            last_proposed_at,
+            commit_index,
+            doubt: member.and_then(|member| member.doubt),
+            identity,
+            contents,
+            _lock: inspector,
+        })
+    }
+
+    /// Creates `dir` with the survivor's snapshot and whole log, as
+    /// [`Backup::restore`](crate::Backup::restore) does. **Acknowledged commands may be lost.**
+    pub async fn recover_accepting_loss(self, dir: impl AsRef<Path>) -> Result<(), Error> {
+        let (fs, dir) = (rt::disk().await, dir.as_ref().to_owned());
+        on_thread(move || {
+            let Survivor {
+                identity,
+                contents,
+                _lock,
+                ..
+            } = self;
+            let old_id = identity.origin.cluster_id;
+            let mut founding = Founding::begin(fs, &dir, identity.cluster, identity.id, old_id)?;
+            if let Some(snapshot) = &contents.snapshot {
+                let meta = snapshot.meta();
+                founding.install(meta.last_index, meta.last_term, pieces(snapshot))?;
+            }
+            visit_entries(&contents, |entries| founding.append(entries))?;
+            founding.finish(contents.report.hard_state.term)
+        })
+        .await
+    }
+}
+
+fn pieces(snapshot: &SnapshotReader) -> impl FnMut() -> Result<Vec<u8>, Error> {
+    let mut offset = 0;
+    move || {
+        Ok(snapshot
+            .read(offset)
+            .inspect(|piece| offset += piece.len() as u64)?)
+    }
+}
+
+/// Those after the snapshot.
+fn visit_entries(
+    contents: &Contents,
+    mut visit: impl FnMut(Vec<Entry>) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let mut last = contents
+        .report
+        .snapshot
+        .as_ref()
+        .map_or(Index(0), |meta| meta.last_index);
+    while last < contents.report.last_index {
+        let entries = contents.entries(last.next(), PIECE_BYTES)?;
+        last = last + entries.len() as u64;
+        visit(entries)?;
+    }
+    Ok(())
+}
+
+impl fmt::Display for Survivor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Survivor {
+            id,
+            last_term,
+            last_index: last,
+            commit_index: commit,
+            ..
+        } = self;
+        let (cluster, voters) = (&self.identity.cluster, &self.membership.voters);
+        writeln!(
+            f,
+            "node {id} of cluster `{cluster}`, whose voters were {voters:?}"
+        )?;
+        write!(f, "kept: its log up to entry {last} of term {last_term}")?;
+        if let Some(time) = self.last_proposed_at {
+            write!(f, ", with commands until {}", date(time))?;
+        }
+        if commit > last {
+            write!(
+                f,
+                "\nlost: at least the committed entries {} to {commit}",
+                last.next()
+            )?;
+        }
+        write!(
+            f,
+            "\nmay be lost: every command that only other members had, even if it was acknowledged"
+        )?;
+        if commit < last {
+            let first = commit.next();
+            write!(
+                f,
+                "\ntake effect: the entries {first} to {last}, which may never have been committed"
+            )?;
+        }
+        if let Some(doubt) = self.doubt {
+            write!(f, "\nits repair was not finished: it {doubt}")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,85 @@
+//! What any member does with its own state: reads, and snapshots on demand.
+
+use afterimage_engine::Result;
+use afterimage_engine::node::{Request, RequestKind};
+use afterimage_engine::raft::LogView;
+
+use super::{Caller, Core};
+use crate::call::Answer;
+use crate::{Index, machine};
+
+impl Core {
+    /// The leader's part of a follower's read (Raft thesis, 6.4).
+    pub(super) fn read_index(&mut self, mut caller: Caller) -> Result<()> {
+        if self.node.is_leader() {
+            let (commit, store) = (self.node.commit_index(), self.node.store());
+            // Until it has committed an entry of its own, any entry of its log may be committed.
+            let is_own = store.term(commit)? == self.node.term();
+            caller.read_index = Some(if is_own { commit } else { store.last_index() });
+            self.read(Vec::new(), caller);
+        } else {
+            drop(caller.send(self.redirect(self.node.leader())));
+        }
+        Ok(())
+    }
+
+    pub(super) fn read_after(&mut self, index: Index, query: &[u8], caller: Caller) -> Result<()> {
+        if let Some(why) = self.why_not_at(index) {
+            drop(caller.send(Answer::Elsewhere(why)));
+            return Ok(());
+        }
+        let (name, body) = (
+            self.reads.advance(),
+            machine::user_query(query, caller.ticket.as_ref()),
+        );
+        self.waiting.insert(name, caller);
+        self.node.read_applied(Request {
+            client: name.client,
+            sequence: name.sequence,
+            kind: RequestKind::Query,
+            body,
+        })
+    }
+
+    fn why_not_at(&self, index: Index) -> Option<String> {
+        if self.node.is_removed() {
+            return Some("it was removed from the cluster".to_owned());
+        }
+        (self.node.applied_index() < index).then(|| format!("it has not applied entry {index}"))
+    }
+
+    pub(super) fn snapshot(&mut self, covering: Index) -> Answer {
+        let wanted = match covering {
+            Index(0) => self.node.applied_index().max(Index(1)),
+            index => index,
+        };
+        let saved = self.node.store().status().snapshot_index;
+        if saved >= wanted {
+            return Answer::Index(saved.0);
+        }
+        let stalled = || {
+            self.node
+                .is_disk_stalled()
+                .then(|| "its disk is full or hangs".to_owned())
+        };
+        if let Some(why) = self
+            .save_failure
+            .take()
+            .or_else(stalled)
+            .or_else(|| self.why_not_at(wanted))
+        {
+            return Answer::Elsewhere(format!("the snapshot is not saved: {why}"));
+        }
+        self.node.request_snapshot(wanted);
+        Answer::Saving(wanted.0)
+    }
+
+    pub fn end_save(&mut self, result: Result<bool>) -> Result<()> {
+        let failure = result
+            .as_ref()
+            .err()
+            .filter(|_| self.node.is_snapshot_requested());
+        self.save_failure = failure.map(ToString::to_string);
+        self.node.end_save(result).map(drop)
+    }
+}

@@ -1,0 +1,76 @@
+//! What the core tells about itself: the status, and the channels that follow its changes.
+
+use std::time::Duration;
+
+use super::Core;
+use crate::{Leadership, MemberStatus, NodeId, Status};
+
+impl Core {
+    pub(super) fn announce(&self) {
+        self.shared.set_leadership(Leadership {
+            term: self.node.term(),
+            leader: self.node.leader(),
+            is_leader: self.node.is_leader(),
+        });
+        let (sender, index) = (&self.shared.applied, self.node.applied_index());
+        sender.send_if_modified(|last| {
+            std::mem::replace(last, index) != index && sender.receiver_count() > 0
+        });
+    }
+
+    fn members(&self, in_doubt: &[NodeId]) -> Vec<MemberStatus> {
+        if !self.node.is_leader() {
+            return Vec::new();
+        }
+        let (members, config) = (self.node.membership(), &self.shared.config);
+        let describe = |&id: &NodeId| {
+            let progress = self.node.progress(id);
+            let (match_index, last_contact) = if id == config.id {
+                (self.node.store().durable_index(), Some(Duration::ZERO))
+            } else {
+                let time = |ticks: u64| config.tick() * ticks.try_into().unwrap_or(u32::MAX);
+                (progress?.match_index, progress?.silent_ticks.map(time))
+            };
+            Some(MemberStatus {
+                id,
+                address: self.shared.addresses.get(id),
+                match_index,
+                lag: self.node.commit_index().0.saturating_sub(match_index.0),
+                last_contact,
+                needs_snapshot: progress.is_some_and(|progress| progress.needs_snapshot),
+                is_repairing: in_doubt.contains(&id),
+            })
+        };
+        members
+            .voters
+            .iter()
+            .chain(&members.learners)
+            .filter_map(describe)
+            .collect()
+    }
+
+    pub(super) fn status(&self) -> Status {
+        let store = self.node.store().status();
+        let repair = self.node.repair_status();
+        Status {
+            id: self.shared.config.id,
+            role: self.node.role(),
+            term: self.node.term(),
+            leader: self.node.leader(),
+            membership: self.node.membership().clone(),
+            last_index: store.last_index,
+            commit_index: self.node.commit_index(),
+            applied_index: self.node.applied_index(),
+            snapshot_index: store.snapshot_index,
+            is_disk_full: store.is_stalled,
+            is_disk_stalled: self.node.is_disk_stalled(),
+            is_removed: self.node.is_removed(),
+            cluster_id: self.shared.cluster.id(),
+            has_sessions: self.shared.cluster.has_sessions(),
+            members: self.members(&repair.peers_in_doubt),
+            repair,
+            certificate_expiry: self.shared.config.security.expiry(),
+            metrics: self.shared.counters.read(),
+        }
+    }
+}

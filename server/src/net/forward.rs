@@ -1,0 +1,128 @@
+//! The calls for which a server asks another: those of a client behind a load balancer, and the
+//! linearizable reads of a follower. A call is forwarded at most once, so it never goes in circles.
+
+use afterimage_engine::__private::LaterRule;
+
+use super::handshake::{Access, Purpose};
+use super::{Dial, Line, Shared};
+use crate::buffers::Held;
+use crate::call::{Answer, Call};
+use crate::wire::WireError;
+use crate::{Error, Index, NodeId, rt};
+
+/// How many election timeouts a server waits for another's answer, and for its own state machine.
+const ANSWER_TIMEOUTS: u32 = 10;
+const CATCH_UP_TIMEOUTS: u32 = 2;
+
+/// Serves a client's call, here or at the member that it is for.
+pub async fn route(shared: &Shared, access: Access, call: Call) -> Result<Held, Error> {
+    if call.is_privileged() && !access.may_operate {
+        let why = format!(
+            "only a certificate for `operator.{}` may do this",
+            shared.config.cluster
+        );
+        return Ok(Held(Answer::Refused(why), None));
+    }
+    let forwards = access.purpose.is_balanced && call.validate().is_ok();
+    let is_for_leader = call.is_command() || call.is_change() || matches!(call, Call::Read(_));
+    // Boxed, or every call would move their large states.
+    let answer = match call {
+        Call::StatusOf(id) | Call::Snapshot { node: Some(id), .. }
+            if forwards && id != shared.config.id.0 =>
+        {
+            Box::pin(ask(shared, NodeId(id), &call)).await
+        }
+        _ if forwards && is_for_leader && !shared.is_leader() => {
+            Box::pin(ask_leader(shared, &call)).await
+        }
+        call => return shared.call(call, Some(&shared.buffers)).await,
+    };
+    Ok(match answer {
+        Answer::Done(body) => shared.buffers.hold_command_answer(body),
+        answer => Held(answer, None),
+    })
+}
+
+/// Waits until this follower has applied every command that was answered before. Returns an index
+/// that covers them, or why it can't.
+pub async fn catch_up(shared: &Shared) -> Result<u64, String> {
+    if !LaterRule::FollowersCatchUpToRead.is_kept() {
+        return Ok(1);
+    }
+    let index = match ask_leader(shared, &Call::ReadIndex).await {
+        Answer::Index(index) => index,
+        Answer::Elsewhere(why) | Answer::Unknown(why) | Answer::Busy(why) => return Err(why),
+        _ => return Err("the leader has changed".to_owned()),
+    };
+    let mut applied = shared.applied.subscribe();
+    let limit = CATCH_UP_TIMEOUTS * shared.config.election_timeout;
+    let reached = async {
+        applied
+            .wait_for(|applied| *applied >= Index(index))
+            .await
+            .is_ok()
+    };
+    match rt::timeout(limit, reached).await {
+        Ok(true) => Ok(index),
+        _ => Err(format!("it has not applied entry {index}")),
+    }
+}
+
+async fn ask_leader(shared: &Shared, call: &Call) -> Answer {
+    let mut leadership = shared.leadership.clone();
+    let Some(leader) = leadership.borrow_and_update().leader else {
+        return Answer::Elsewhere("it knows no leader".to_owned());
+    };
+    tokio::select! {
+        biased;
+        answer = ask(shared, leader, call) => answer,
+        _ = leadership.changed() => lost("the leader has changed".to_owned()),
+    }
+}
+
+async fn ask(shared: &Shared, to: NodeId, call: &Call) -> Answer {
+    let line = connect(shared, to).await;
+    let mut line = match line.and_then(|line| line.check_has(call).map(|()| line)) {
+        Ok(line) => line,
+        Err(why) => {
+            return Answer::Elsewhere(format!(
+                "node {} can't ask node {to}: {why}",
+                shared.config.id
+            ));
+        }
+    };
+    let limit = ANSWER_TIMEOUTS * shared.config.election_timeout;
+    match rt::timeout(limit, line.exchange(call)).await {
+        Ok(Ok(answer)) => answer,
+        Ok(Err(why)) => lost(format!("node {to} has not answered: {why}")),
+        Err(_) => lost(format!("node {to} has not answered in {limit:?}")),
+    }
+}
+
+fn lost(why: String) -> Answer {
+    if LaterRule::LostForwardsAreUnknown.is_kept() {
+        Answer::Unknown(why)
+    } else {
+        Answer::Elsewhere(why)
+    }
+}
+
+async fn connect(shared: &Shared, to: NodeId) -> Result<Line, WireError> {
+    if let Some(line) = shared.lines.get(to) {
+        return Ok(line);
+    }
+    let (config, address) = (&shared.config, shared.addresses.get(to));
+    let dial = Dial {
+        security: config.security.clone(),
+        cluster: config.cluster.clone(),
+        to,
+        address: address
+            .ok_or_else(|| WireError::Refused("its address is not known".to_owned()))?,
+        purpose: Purpose {
+            member: Some((config.id, shared.cluster.id())),
+            ..Purpose::default()
+        },
+    };
+    let connected = rt::timeout(2 * config.election_timeout, shared.lines.connect(dial)).await;
+    connected.unwrap_or(Err(WireError::TimedOut("while connecting")))
+}
