@@ -49,3 +49,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("{}", String::from_utf8(answer)?);
     Ok(())
 }
+
+#[cfg(madsim)]
+#[test]
+fn the_counter_survives_faults() {
+    use afterimage_server::simulation::{Simulation, Test};
+
+    Simulation::new(InMemory::<Counter>::default)
+        .commands(|dice| dice.pick(&["1", "7", "-3", "9223372036854775807", "many"]))
+        .queries(|_| "")
+        .with(Test::new().seeds(5))
+        .run();
+}

@@ -3,7 +3,7 @@
 
 // `server` is the handle, and starts two halves. `net` runs on the runtime and only moves bytes.
 // `workers` are four threads that share the `core`: the engine's node, and the calls that wait for
-// it. `rt` is the only module that differs under `--cfg madsim`.
+// it. `rt` is the only module that differs under `--cfg madsim`, which adds `simulation`.
 mod addresses;
 #[cfg(feature = "admin")]
 mod admin;
@@ -22,6 +22,8 @@ mod machine;
 mod net;
 mod rt;
 mod server;
+#[cfg(madsim)]
+pub mod simulation;
 mod status;
 mod telemetry;
 #[cfg(feature = "tls")]

@@ -180,13 +180,10 @@ impl fmt::Display for Survivor {
             f,
             "\nmay be lost: every command that only other members had, even if it was acknowledged"
         )?;
-        if commit < last {
-            let first = commit.next();
-            write!(
-                f,
-                "\ntake effect: the entries {first} to {last}, which may never have been committed"
-            )?;
-        }
+        write!(
+            f,
+            "\nmay take effect: commands in its log that were never acknowledged"
+        )?;
         if let Some(doubt) = self.doubt {
             write!(f, "\nits repair was not finished: it {doubt}")?;
         }

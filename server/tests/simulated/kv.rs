@@ -1,118 +1,100 @@
-//! The state machine of the campaign: strings by key.
-//!
-//! A command is `put KEY VALUE PADDING` or `append KEY VALUE PADDING`, and a query is a key. The
-//! padding makes entries span sectors, so that power cuts can tear them. `work MICROSECONDS NAME
-//! PADDING` only takes time.
+//! The service of the campaign: strings by key. A command is `put KEY VALUE` or `append KEY VALUE`,
+//! and a query is a key.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::io::Cursor;
-use std::sync::Arc;
-use std::time::Duration;
 
-use afterimage_madsim::spend;
-use afterimage_server::{Index, SnapshotSource, StateMachine};
+use afterimage_server::simulation::{self, Simulation};
+use afterimage_server::{Error, InMemory, Index, State};
+use afterimage_sim::linear::{self, Call, Done, History, Judgement, Model, Operation};
+use serde::{Deserialize, Serialize};
 
-use crate::monitor::{Monitor, Seen};
-use crate::resources::{Resources, SLOW_CALL, Slow};
+pub const KEYS: [&str; 3] = ["a", "b", "c"];
 
-/// Reading it is a slow call.
-pub const SLOW_KEY: &str = "slow";
-const APPLY_TIME: Duration = Duration::from_micros(200);
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Kv(BTreeMap<String, String>);
 
-pub struct Kv {
-    values: BTreeMap<String, String>,
-    restoring: Vec<u8>,
-    monitor: Arc<Monitor>,
-    resources: Resources,
-    has_saved: Cell<bool>,
+fn text(bytes: &[u8]) -> &str {
+    str::from_utf8(bytes).unwrap()
 }
 
-impl Kv {
-    pub fn new(monitor: Arc<Monitor>) -> Self {
-        Kv {
-            values: BTreeMap::new(),
-            restoring: Vec::new(),
-            monitor,
-            resources: Resources::default(),
-            has_saved: Cell::new(false),
-        }
-    }
-
-    pub fn with(self, resources: &Resources) -> Self {
-        let resources = resources.clone();
-        Kv { resources, ..self }
-    }
-
-    fn text(&self) -> String {
-        let lines = self
-            .values
-            .iter()
-            .map(|(key, value)| format!("{key} {value}\n"));
-        lines.collect()
-    }
+fn words(command: &[u8]) -> [&str; 3] {
+    Vec::from_iter(text(command).split(' ')).try_into().unwrap()
 }
 
-impl StateMachine for Kv {
-    fn apply(&mut self, index: Index, command: &[u8]) -> Vec<u8> {
-        let words: Vec<&str> = str::from_utf8(command).unwrap().splitn(4, ' ').collect();
-        let [verb, key, value, _] = words[..] else {
-            panic!("no client has sent {words:?}");
-        };
-        if self.resources.slow.is_some() {
-            spend(APPLY_TIME);
+impl State for Kv {
+    fn apply(&mut self, _: Index, command: &[u8]) -> Vec<u8> {
+        let [verb, key, value] = words(command);
+        let stored = self.0.entry(key.to_owned()).or_default();
+        if verb == "put" {
+            stored.clear();
         }
-        match verb {
-            "work" => spend(Duration::from_micros(key.parse().unwrap())),
-            "put" => drop(self.values.insert(key.to_owned(), value.to_owned())),
-            _ => self
-                .values
-                .entry(key.to_owned())
-                .or_default()
-                .push_str(value),
-        }
-        self.monitor.applied(index, value, self.text());
+        stored.push_str(value);
         value.into()
     }
+
     fn query(&self, key: &[u8]) -> Vec<u8> {
-        if key == SLOW_KEY.as_bytes() {
-            spend(SLOW_CALL);
-        }
-        let value = self.values.get(str::from_utf8(key).unwrap());
-        value.cloned().unwrap_or_default().into()
+        self.0.get(text(key)).cloned().unwrap_or_default().into()
     }
-    fn snapshot(&self) -> Box<dyn SnapshotSource> {
-        // Only the first: snapshots are so frequent here that no time would be left for calls.
-        if self.resources.slow == Some(Slow::Snapshot) && !self.has_saved.replace(true) {
-            spend(SLOW_CALL);
-            self.monitor.count(Seen::SlowSnapshot);
-        }
-        Box::new(Cursor::new(
-            "#".repeat(self.resources.ballast_bytes) + &self.text(),
-        ))
+}
+
+pub fn simulation() -> Simulation<InMemory<Kv>> {
+    Simulation::new(InMemory::default)
+        .commands(|dice| {
+            let verb = dice.pick(&["put", "append", "append"]);
+            format!("{verb} {} {},", dice.pick(&KEYS), dice.number())
+        })
+        .queries(|dice| dice.pick(&KEYS))
+        .check_history(check_against_a_model)
+}
+
+/// A second opinion, which knows nothing of the log.
+fn check_against_a_model(calls: &[simulation::Call]) {
+    let history = History {
+        model: Model::Kv,
+        operations: calls.iter().map(operation).collect(),
+        lines: calls.len() + calls.iter().flat_map(|call| &call.ended).count(),
+    };
+    match linear::check(&history) {
+        Judgement::Linearizable => {}
+        Judgement::Fails(explanation) => panic!("not linearizable: {explanation}"),
+        undecided => panic!("the history was not checked: {undecided:?}"),
     }
-    fn reset(&mut self) {
-        self.values.clear();
-        self.restoring.clear();
-    }
-    fn restore(&mut self, piece: &[u8]) {
-        self.restoring.extend(piece);
-    }
-    fn restored(&mut self) -> Result<(), String> {
-        if self.resources.slow == Some(Slow::Restore) {
-            spend(SLOW_CALL);
-            self.monitor.count(Seen::SlowRestore);
-        }
-        let text = String::from_utf8_lossy(&self.restoring);
-        let ballast = "#".repeat(self.resources.ballast_bytes);
-        for line in text
-            .strip_prefix(&ballast)
-            .ok_or("the ballast is damaged")?
-            .lines()
-        {
-            let (key, value) = line.split_once(' ').ok_or("a line without a value")?;
-            self.values.insert(key.to_owned(), value.to_owned());
-        }
-        Ok(())
+}
+
+fn operation(call: &simulation::Call) -> Operation {
+    let answer = call
+        .ended
+        .as_ref()
+        .and_then(|(_, result)| result.as_ref().ok());
+    let (key, kind) = match call.is_command.then(|| words(&call.request)) {
+        Some(["put", key, value]) => (
+            key,
+            Call::Write {
+                value: value.into(),
+            },
+        ),
+        Some([_, key, value]) => (
+            key,
+            Call::Append {
+                value: value.into(),
+            },
+        ),
+        None => (
+            text(&call.request),
+            Call::Read {
+                seen: answer.map(|answer| text(answer).into()),
+            },
+        ),
+    };
+    Operation {
+        process: call.client.clone(),
+        key: Some(key.to_owned()),
+        call: kind,
+        invoked: call.began,
+        ended: call.ended.as_ref().map(|(at, result)| match result {
+            Ok(_) => (*at, Done::Ok),
+            Err(Error::Unknown(_)) => (*at, Done::Info),
+            Err(_) => (*at, Done::Fail),
+        }),
     }
 }

@@ -1,65 +1,95 @@
 //! The unchanged server under madsim, on simulated disks: `cargo server-sim`.
 //!
-//! A run (`run`) starts 3 or 5 servers and a spare one (`world`), with finite `resources`. Clients
-//! (`workload`, `load`, `probes`) and an `operator` use them while faults strike (`nemesis`). It
-//! fails if Raft's invariants break (`monitor`), if healthy servers do not serve (`availability`),
-//! if the history is not linearizable, or if the cluster does not recover afterwards. Every
-//! eighth seed damages disks instead (`repair`).
+//! The campaign is the crate's `simulation` with the service in `kv`. It adds a check of the log's
+//! lines, and requires that every kind of fault and outcome was met.
 #![cfg(madsim)]
 
-mod availability;
+#[path = "../../examples/kv/command.rs"]
+mod command;
+#[path = "../../examples/counter.rs"]
+#[allow(dead_code, reason = "its test runs here, and its `main` does not")]
+mod counter;
 mod crowding;
-mod dice;
+mod disaster;
+mod durable;
 mod founding;
-mod health;
 mod kv;
-mod load;
 #[path = "../logs.rs"]
 mod logs;
-mod monitor;
-mod nemesis;
-mod operator;
-mod probes;
-mod relay;
-mod repair;
-mod resources;
-mod run;
+#[path = "../../examples/kv/on_redb.rs"]
+mod on_redb;
+#[path = "../../examples/kv/redb_file.rs"]
+mod redb_file;
 mod seeded_bugs;
+mod services;
 mod sessions;
 mod small;
-mod workload;
-mod world;
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::env;
 use std::ops::Range;
 use std::process::Command;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use afterimage_madsim::{Error, NodeDisk, Report, Test};
+use afterimage_server::simulation::__private::{
+    Coverage, ELECTION_TIMEOUT, Resources, Seen, Wanted, World, address, narrate, now, run, service,
+};
 use afterimage_server::{Client, ClientConfig, NodeId};
 use madsim::net::NetSim;
 
-use monitor::{Coverage, Seen};
-use run::Wanted;
 use seeded_bugs::Bug;
-use world::{ELECTION_TIMEOUT, World, address, now};
+
+/// How often a server may log the same line in a second.
+const REPEATS_MAX: u32 = 50;
+
+fn check_log() {
+    let repeats = RefCell::new(BTreeMap::new());
+    let has_damage = Resources::has_damage();
+    logs::capture(move |line| {
+        narrate(format_args!("{line}"));
+        let mut repeats = repeats.borrow_mut();
+        let count = repeats
+            .entry((now().as_secs(), line.to_owned()))
+            .or_insert(0);
+        *count += 1;
+        assert!(*count <= REPEATS_MAX, "the log is flooded: {line}");
+        // All parties are correct, so only a slow one may be turned away.
+        let is_refusal = line.starts_with("closed a connection") && !line.contains("timed out");
+        assert!(!is_refusal, "{line}");
+        // Otherwise a repair would hide a bug that loses or corrupts data.
+        let signs = ["is corrupt", "is kept as", "repairs itself from its peers"];
+        let is_repair = signs.iter().any(|sign| line.contains(sign));
+        assert!(has_damage || !is_repair, "a repair without damage: {line}");
+    });
+}
+
+/// For a scripted test.
+fn three_servers() -> Arc<World> {
+    World::start(service(&kv::simulation()), 3)
+}
+
+fn seeds(seeds: Range<u64>) -> Test {
+    Test::new()
+        .first_seed(seeds.start)
+        .seeds(seeds.end - seeds.start)
+}
 
 /// Runs the seeds, unless the `MADSIM_TEST_*` variables choose others, and adds up what they meet.
 fn simulate(
-    seeds: Range<u64>,
+    test: Test,
     bug: Option<&Bug>,
     is_wanted: Wanted<'_>,
     total: &mut Coverage,
 ) -> Result<Report, Error> {
     let total = Mutex::new(total);
-    let test = Test::new()
-        .first_seed(seeds.start)
-        .seeds(seeds.end - seeds.start);
     // `campaign` checks over all its seeds that the faults have fired.
     test.allow_unfired_faults().try_run(|| async {
         let _bug = bug.map(|bug| (bug.plant)());
-        let coverage = run::run(is_wanted).await;
+        check_log();
+        let coverage = run(service(&kv::simulation()), is_wanted).await;
         let mut total = total.lock().unwrap();
         for (seen, count) in coverage {
             *total.entry(seen).or_default() += count;
@@ -69,7 +99,7 @@ fn simulate(
 
 #[track_caller]
 fn pass(seeds: Range<u64>, total: &mut Coverage) -> Report {
-    simulate(seeds, seeded_bugs::chosen(), &|_| true, total)
+    simulate(self::seeds(seeds), seeded_bugs::chosen(), &|_| true, total)
         .unwrap_or_else(|error| panic!("{error}"))
 }
 
@@ -89,9 +119,13 @@ fn campaign() {
     let are_chosen = ["MADSIM_TEST_SEED", "MADSIM_TEST_NUM"].map(env::var_os) != [None, None];
     while !are_chosen && seeds < SEEDS_MAX && !missing(&coverage).is_empty() {
         let missing: Vec<Seen> = missing(&coverage).into_iter().copied().collect();
-        let may_help =
-            |resources: &resources::Resources| missing.iter().any(|seen| resources.allow(*seen));
-        match simulate(seeds..seeds + 1, None, &may_help, &mut coverage) {
+        let may_help = |resources: &Resources| missing.iter().any(|seen| resources.allow(*seen));
+        match simulate(
+            self::seeds(seeds..seeds + 1),
+            None,
+            &may_help,
+            &mut coverage,
+        ) {
             Ok(_) | Err(Error::DiskUnused) => seeds += 1,
             Err(error) => panic!("{error}"),
         }
@@ -124,7 +158,7 @@ fn another_process_gets_the_same_digest() {
 #[test]
 fn a_client_outlasts_a_leader_that_is_slower_than_one_attempt() {
     Test::new().seeds(1).run(|| async {
-        let world = World::start(3);
+        let world = three_servers();
         let latency = Duration::from_millis(20)..Duration::from_millis(21);
         NetSim::current().update_config(|net| net.send_latency = latency);
         let mut config =
@@ -144,18 +178,18 @@ fn a_client_outlasts_a_leader_that_is_slower_than_one_attempt() {
 #[test]
 fn a_leader_whose_disk_hangs_sends_all_its_callers_on() {
     Test::new().seeds(2).run(|| async {
-        let world = World::start(3);
+        let world = three_servers();
         let in_world = world.clone();
         let calls = async move {
             let (world, patience) = (in_world, 100 * ELECTION_TIMEOUT);
             let mut clients = [(); 4].map(|()| world.client_with(3, patience, patience));
             for (number, client) in clients.iter_mut().enumerate() {
-                client.propose(format!("put a {number} ")).await.unwrap();
+                client.propose(format!("work 0 {number} ")).await.unwrap();
             }
             NodeDisk::of(world.machine(clients[3].leader().unwrap())).hang();
             let (hung_at, mut calls) = (now(), Vec::new());
             for (number, mut client) in clients.into_iter().enumerate() {
-                let call = async move { client.propose(format!("put b late{number} ")).await };
+                let call = async move { client.propose(format!("work 0 late{number} ")).await };
                 calls.push(madsim::task::spawn(call));
                 madsim::time::sleep(ELECTION_TIMEOUT / 4).await;
             }
@@ -173,7 +207,7 @@ fn a_leader_whose_disk_hangs_sends_all_its_callers_on() {
 #[test]
 fn a_client_gets_past_a_server_that_names_a_former_leader() {
     Test::new().seeds(1).run(|| async {
-        let world = World::start(3);
+        let world = three_servers();
         let (former, learner) = (NodeId(3), NodeId(4));
         let in_world = world.clone();
         let calls = async move {
@@ -196,5 +230,41 @@ fn a_client_gets_past_a_server_that_names_a_former_leader() {
             .await
             .unwrap()
             .unwrap();
+    });
+}
+
+#[test]
+fn a_leader_shows_the_repair_of_a_wiped_member() {
+    Test::new().seeds(1).run(|| async {
+        let world = three_servers();
+        let machine = world.add_client_machine();
+        let calls = async move {
+            let (mut client, wiped) = (world.patient_client(), world.machine(NodeId(3)));
+            client.transfer_leadership(NodeId(1)).await.unwrap();
+            for number in 0..80 {
+                client
+                    .propose(format!("work 0 {number} {}", "#".repeat(500)))
+                    .await
+                    .unwrap();
+            }
+            NodeDisk::of(wiped).wipe();
+            madsim::runtime::Handle::current().restart(wiped);
+            let leader = world.handles.lock().unwrap()[&NodeId(1)].clone();
+            let (mut seen, began) = ([false; 2], now());
+            loop {
+                let member = leader.status().await.unwrap().members.remove(2);
+                let flags = [member.is_repairing, member.needs_snapshot];
+                if seen == [true; 2] && flags == [false; 2] && member.lag == 0 {
+                    return;
+                }
+                seen = [0, 1].map(|at| seen[at] || flags[at]);
+                assert!(
+                    now() < began + 20 * ELECTION_TIMEOUT,
+                    "{seen:?}, {member:?}"
+                );
+                madsim::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        machine.spawn(calls).await.unwrap();
     });
 }

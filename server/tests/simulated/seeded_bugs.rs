@@ -7,13 +7,13 @@ use afterimage_madsim::{Crash, Error, NodeDisk, Test};
 use afterimage_server::NodeId;
 use afterimage_server::engine::__private::LaterRule;
 use afterimage_server::engine::rule::{Broken, Rule};
+use afterimage_server::simulation::__private::{
+    CROWD, Coverage, ELECTION_TIMEOUT, Resources, SLOW_CALL,
+};
 use madsim::runtime::Handle;
 use madsim::time::{sleep, timeout};
 
-use crate::monitor::Coverage;
-use crate::resources::{CROWD, Resources, SLOW_CALL};
-use crate::simulate;
-use crate::world::{ELECTION_TIMEOUT, World};
+use crate::{seeds, simulate, three_servers};
 
 pub struct Bug {
     name: &'static str,
@@ -54,6 +54,8 @@ bugs! {
     LaterRule::RemovedMembersAreTold, 25, "is not told of its removal", quick;
     LaterRule::SnapshotsFollowFreeSpace, 207, "out of space", finite;
     LaterRule::TrailsFollowFreeSpace, 314, "out of space", finite;
+    LaterRule::FollowersCatchUpToRead, 0, "not linearizable", quick;
+    LaterRule::LostForwardsAreUnknown, 0, "", quick;
     LaterRule::DamagedTailsAreNotTorn, 69, "", damaged;
     LaterRule::DamagedFilesAreKept, 21, "no repair", damaged;
     LaterRule::LostEntriesStillCountInVotes, 85, "", damaged;
@@ -104,7 +106,7 @@ fn seeded_bugs_are_detected() {
         let Bug { name, seed, .. } = *bug;
         let run = |seed: u64, planted| {
             simulate(
-                seed..seed + 1,
+                seeds(seed..seed + 1).shrink_runs(0),
                 planted,
                 &bug.is_wanted,
                 &mut Coverage::default(),
@@ -128,14 +130,14 @@ fn seeded_bugs_are_detected() {
 #[test]
 fn a_server_whose_disk_hangs_in_an_install_reports_its_status() {
     async fn hang_in_an_install() {
-        let world = World::start(3);
+        let world = three_servers();
         let machine = world.add_client_machine();
         let calls = async move {
             let (mut client, behind) = (world.patient_client(), NodeId(3));
             let disk = NodeDisk::of(world.machine(behind));
             disk.kill(Crash::PowerCut);
             for number in 0..150 {
-                let command = format!("put a {number} {}", "#".repeat(500));
+                let command = format!("work 0 {number} {}", "#".repeat(500));
                 client.propose(command).await.unwrap();
             }
             Handle::current().restart(world.machine(behind));
@@ -151,7 +153,7 @@ fn a_server_whose_disk_hangs_in_an_install_reports_its_status() {
     }
     let test = || Test::new().seeds(4).allow_unfired_faults();
     test().run(hang_in_an_install);
-    let with_bug = test().try_run(|| async {
+    let with_bug = test().shrink_runs(0).try_run(|| async {
         let _bug = LaterRule::InstallsRunOutsideTheNode.broken();
         hang_in_an_install().await;
     });
@@ -163,7 +165,7 @@ fn a_server_whose_disk_hangs_in_an_install_reports_its_status() {
 #[test]
 fn followers_with_a_full_backlog_keep_their_leader() {
     async fn crowd_behind_a_slow_command() {
-        let world = World::start(3);
+        let world = three_servers();
         let machine = world.add_client_machine();
         sleep(12 * ELECTION_TIMEOUT).await;
         let calls = Vec::from_iter((0..CROWD).map(|number| {
@@ -193,7 +195,7 @@ fn followers_with_a_full_backlog_keep_their_leader() {
     }
     let test = || Test::new().seeds(12);
     test().run(crowd_behind_a_slow_command);
-    let with_bug = test().try_run(|| async {
+    let with_bug = test().shrink_runs(0).try_run(|| async {
         let _bug = LaterRule::BusyFollowersAnswer.broken();
         crowd_behind_a_slow_command().await;
     });

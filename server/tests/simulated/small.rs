@@ -150,6 +150,11 @@ fn simulate<F: Future<Output = Met>>(
     let total = Mutex::new(BTreeMap::new());
     let test = Test::new().first_seed(seeds.start);
     let test = test.seeds(seeds.end - seeds.start).allow_unfired_faults();
+    let test = if bug.is_some() {
+        test.shrink_runs(0)
+    } else {
+        test
+    };
     let report = test.try_run(|| async {
         let _bug = bug.map(LaterRule::broken);
         for met in run().await {

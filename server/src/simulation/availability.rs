@@ -19,15 +19,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use afterimage_madsim::NodeDisk;
-use afterimage_server::engine::Event;
-use afterimage_server::{Index, Membership, NodeId};
 use madsim::runtime::Handle;
 use madsim::time::sleep;
 
-use crate::health::{Ailment, Group, Health, is_majority};
-use crate::monitor::{Seen, State};
-use crate::resources::{Resources, SLOW_CALL};
-use crate::world::{ELECTION_TIMEOUT, World, now};
+use super::health::{Ailment, Group, Health, is_majority};
+use super::monitor::{Seen, State};
+use super::resources::{Resources, SLOW_CALL};
+use super::world::{ELECTION_TIMEOUT, World, now};
+use crate::engine::Event;
+use crate::{Index, Membership, NodeId};
 
 /// Enough to notice a fault, for several split votes, and for a client to try each server.
 const GRACE: Duration = ELECTION_TIMEOUT.saturating_mul(15);

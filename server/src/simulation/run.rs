@@ -1,60 +1,40 @@
 //! One run: the workload under faults, the recovery, and the checks at the end.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use std::{env, fmt};
 
-use afterimage_madsim::NodeDisk;
-use afterimage_server::{Index, Membership, NodeId};
-use afterimage_sim::linear::{self, Call, Done, Judgement};
+use afterimage_madsim::{NodeDisk, step};
 use madsim::task::{JoinHandle, spawn};
 use madsim::time::{sleep, timeout};
 
-use crate::availability::{self, Duty, fail};
-use crate::monitor::{Coverage, Seen};
-use crate::nemesis::Nemesis;
-use crate::resources::Resources;
-use crate::workload::{self, KEYS};
-use crate::world::{ELECTION_TIMEOUT, World, now, pick};
-use crate::{dice, load, logs, operator, probes, repair};
+use super::availability::{self, Duty, fail};
+use super::history::{self, Kind};
+use super::monitor::{Coverage, Seen};
+use super::nemesis::Nemesis;
+use super::resources::Resources;
+use super::service::Service;
+use super::world::{ELECTION_TIMEOUT, World, now, pick};
+use super::{dice, load, operator, probes, repair, workload};
+use crate::{Index, Membership, NodeId};
 
 pub type Wanted<'a> = &'a (dyn Fn(&Resources) -> bool + Sync);
 
 /// New faults and changes of the members come for this long.
 const FAULTS_LAST: Duration = Duration::from_secs(3);
 const RECOVERY_MAX: Duration = Duration::from_secs(6);
-/// How often a server may log the same line in a second.
-const REPEATS_MAX: u32 = 50;
 
 /// Does nothing unless the resources that the seed draws are wanted.
-pub async fn run(is_wanted: Wanted<'_>) -> Coverage {
+pub async fn run(service: Service, is_wanted: Wanted<'_>) -> Coverage {
     dice::seed();
-    let repeats = RefCell::new(BTreeMap::new());
-    let has_damage = Resources::has_damage();
-    logs::capture(move |line| {
-        narrate(format_args!("{line}"));
-        let mut repeats = repeats.borrow_mut();
-        let count = repeats
-            .entry((now().as_secs(), line.to_owned()))
-            .or_insert(0);
-        *count += 1;
-        assert!(*count <= REPEATS_MAX, "the log is flooded: {line}");
-        // All parties are correct, so only a slow one may be turned away.
-        let is_refusal = line.starts_with("closed a connection") && !line.contains("timed out");
-        assert!(!is_refusal, "{line}");
-        // Otherwise a repair would hide a bug that loses or corrupts data.
-        let signs = ["is corrupt", "is kept as", "repairs itself from its peers"];
-        let is_repair = signs.iter().any(|sign| line.contains(sign));
-        assert!(has_damage || !is_repair, "a repair without damage: {line}");
-    });
     let (founders, size) = pick(&[(3, Seen::ThreeServers), (5, Seen::FiveServers)]);
-    let resources = Resources::draw(founders);
+    let mut resources = Resources::draw(founders);
+    // Nothing says how much space its files need.
+    resources.disk_bytes.take_if(|_| service.is_durable);
     if !is_wanted(&resources) {
         return Coverage::default();
     }
-    let world = World::start_with(founders, resources);
+    let world = World::start_with(service, founders, resources);
     narrate(format_args!("{:?}", world.resources));
     world.monitor.count(size);
     let founders = Membership::of((1..=founders).map(NodeId));
@@ -85,7 +65,7 @@ pub async fn run(is_wanted: Wanted<'_>) -> Coverage {
     };
     let limit = RECOVERY_MAX + world.resources.catch_up_time();
     let recovered = timeout(limit, recovery).await;
-    check_history(&world).await;
+    history::check(&world).await;
     if recovered.is_err() {
         fail(
             &format!("no recovery in {limit:?}"),
@@ -103,8 +83,14 @@ fn start_clients(world: &Arc<World>) -> Vec<JoinHandle<()>> {
         tasks.push(world.add_client_machine().spawn(client));
     }
     let machine = world.add_probe_machine();
-    if pick(&[true, true, false]) && !world.resources.has_damage {
+    if pick(&[true, true, false])
+        && !world.resources.has_damage
+        && step("operator", "changes the members and the leader")
+    {
         tasks.push(machine.spawn(operator::run(world.clone(), FAULTS_LAST)));
+    }
+    if pick(&[true, false, false]) && step("backups", "and snapshots on demand") {
+        tasks.push(machine.spawn(operator::back_up(world.clone())));
     }
     for duty in [Duty::Write, Duty::Read] {
         tasks.push(machine.spawn(probes::call(world.clone(), duty)));
@@ -155,15 +141,14 @@ fn coverage(world: &World) -> Coverage {
     coverage
 }
 
-/// Writes, reads every key, and waits until every member has applied the write. If endless
+/// Writes, reads, and waits until every member has applied the write. If endless
 /// faults are left, those that they keep from the leader need not.
 async fn recover(world: Arc<World>, is_degraded: bool) {
     let mut client = world.client_with(world.founders + 1, 10 * RECOVERY_MAX, 2 * ELECTION_TIMEOUT);
-    let reads = KEYS.map(|key| ("get", key));
-    for (verb, key) in [("append", KEYS[0])].into_iter().chain(reads) {
-        let begun = world.history.begin("last client", verb, key);
+    for kind in [Kind::Command, Kind::Read, Kind::Read, Kind::Read] {
+        let begun = history::begin(&world, "last client", kind);
         let answer = workload::send(&mut client, &begun).await.unwrap();
-        workload::end(&world, &begun, Ok(answer));
+        history::end(&world, &begun, Ok(answer));
     }
     let goal = *world.monitor.state().writes.values().max().unwrap();
     'all: loop {
@@ -186,33 +171,16 @@ async fn recover(world: Arc<World>, is_degraded: bool) {
     }
 }
 
-async fn check_history(world: &World) {
-    let history = world.history.get().clone();
-    match linear::check(&history) {
-        Judgement::Linearizable => {}
-        Judgement::Fails(explanation) => panic!("not linearizable: {explanation}"),
-        undecided => panic!("the history was not checked: {undecided:?}"),
-    }
-    // A later put can hide such a write from every read.
-    for operation in &history.operations {
-        if let (Call::Write { value } | Call::Append { value }, Some((_, Done::Fail))) =
-            (&operation.call, operation.ended)
-        {
-            let has_effect = world.monitor.state().writes.contains_key(value);
-            assert!(!has_effect, "reported as without effect: {operation:?}");
-        }
-    }
-    // The digest covers the disks, and so now the history.
-    let text = format!("{:?}", history.operations);
-    afterimage_madsim::fs::write("history", text).await.unwrap();
+pub fn is_replay() -> bool {
+    static IS_REPLAY: LazyLock<bool> = LazyLock::new(|| {
+        env::var_os("MADSIM_TEST_SEED").is_some() && env::var_os("MADSIM_TEST_NUM").is_none()
+    });
+    *IS_REPLAY
 }
 
 /// Prints a line with the simulated time, if one seed is being replayed.
 pub fn narrate(line: fmt::Arguments<'_>) {
-    static IS_REPLAY: LazyLock<bool> = LazyLock::new(|| {
-        env::var_os("MADSIM_TEST_SEED").is_some() && env::var_os("MADSIM_TEST_NUM").is_none()
-    });
-    if *IS_REPLAY {
+    if is_replay() {
         eprintln!("{:>12.6?} {line}", now());
     }
 }

@@ -1,35 +1,40 @@
 //! The machines of a run, and the program that runs on each server's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use afterimage_madsim::NodeDisk;
-use afterimage_server::engine::store::Options;
-use afterimage_server::{Client, ClientConfig, Config, Error, NodeId, Security, Server, engine};
+use afterimage_madsim::{NodeDisk, blocking, disk};
 use madsim::rand::{Rng, thread_rng};
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::NodeId as Machine;
 use madsim::time::{TimeHandle, sleep};
 
-use crate::health::Ailment;
-use crate::kv::Kv;
-use crate::monitor::{Monitor, Seen};
-use crate::relay;
-use crate::resources::Resources;
-use crate::workload::{self, Recorder};
+use super::checked::{Checked, Infallible};
+use super::dice::{Dice, Stream};
+use super::health::Ailment;
+use super::monitor::{Monitor, Seen};
+use super::relay;
+use super::resources::Resources;
+use super::service::Service;
+use super::workload;
+use crate::engine::store::Options;
+use crate::{Client, ClientConfig, Config, Error, NodeId, Security, Server, engine};
 
 pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(200);
+const SAMPLE_QUERIES: u64 = 16;
 
 pub struct World {
     /// Servers 1 to this found the cluster, and the next one may join.
     pub founders: u64,
     pub resources: Resources,
     pub monitor: Arc<Monitor>,
-    pub history: Recorder,
+    pub service: Service,
+    /// Replicas are compared by their answers to these.
+    pub sample_queries: BTreeSet<Vec<u8>>,
     pub servers: Mutex<BTreeMap<NodeId, Machine>>,
     /// The clients' machines that partitions may cut off.
     pub clients: Mutex<Vec<Machine>>,
@@ -59,16 +64,19 @@ pub fn address(id: NodeId) -> String {
 }
 
 impl World {
-    pub fn start(founders: u64) -> Arc<World> {
-        World::start_with(founders, Resources::default())
+    pub fn start(service: Service, founders: u64) -> Arc<World> {
+        World::start_with(service, founders, Resources::default())
     }
 
-    pub fn start_with(founders: u64, resources: Resources) -> Arc<World> {
+    pub fn start_with(service: Service, founders: u64, resources: Resources) -> Arc<World> {
         let world = Arc::new(World {
             founders,
             resources,
             monitor: Arc::default(),
-            history: Recorder::default(),
+            sample_queries: (0..SAMPLE_QUERIES)
+                .map(|number| (service.queries)(&mut Dice::new(Stream::Queries, number)))
+                .collect(),
+            service,
             servers: Mutex::default(),
             clients: Mutex::default(),
             handles: Mutex::default(),
@@ -140,11 +148,20 @@ impl World {
         timeout: Duration,
         attempt_timeout: Duration,
     ) -> Client {
+        Client::new(self.client_config(servers, timeout, attempt_timeout)).unwrap()
+    }
+
+    pub fn client_config(
+        &self,
+        servers: u64,
+        timeout: Duration,
+        attempt_timeout: Duration,
+    ) -> ClientConfig {
         let members = (1..=servers).map(NodeId).map(|id| (id, address(id)));
         let mut config = ClientConfig::new("sim", members);
         config.timeout = timeout;
         config.attempt_timeout = attempt_timeout;
-        Client::new(config).unwrap()
+        config
     }
 
     /// Small limits, so that a short run rolls, purges and sends snapshots in many pieces.
@@ -155,6 +172,7 @@ impl World {
         config.security = Security::Plaintext;
         config.election_timeout = ELECTION_TIMEOUT;
         config.snapshot_every = pick(&[8, 20, 60]);
+        config.commit_every = config.snapshot_every / 4;
         config.backlog_max = pick(&[4, 30, 8192]);
         config.append_bytes_max = pick(&[1, 1000, 1 << 20]);
         config.store = Options {
@@ -168,6 +186,19 @@ impl World {
         };
         self.resources.adjust(&mut config);
         config
+    }
+}
+
+async fn start(world: &Arc<World>, config: Config) -> Result<Server, Error> {
+    let (in_world, name, fs) = (world.clone(), format!("node {}", config.id), disk().await);
+    let machine = blocking(move || Checked::open(&in_world, name, in_world.resources.clone(), fs));
+    let machine = machine
+        .await
+        .map_err(|error| Error::Machine(error.into()))?;
+    if world.service.is_durable {
+        Server::start_durable(config, machine).await
+    } else {
+        Server::start(config, Infallible(machine)).await
     }
 }
 
@@ -186,8 +217,7 @@ async fn serve(world: Arc<World>, mut config: Config) {
     }
     loop {
         config.observer = Some(monitor.observer(id));
-        let machine = Kv::new(monitor.clone()).with(&world.resources);
-        let error = match Server::start(config.clone(), machine).await {
+        let error = match start(&world, config.clone()).await {
             Ok(server) => {
                 world.handles.lock().unwrap().insert(id, server.clone());
                 let stopped = tokio::select! {
@@ -211,6 +241,8 @@ async fn serve(world: Arc<World>, mut config: Config) {
             // The injected error itself, and not only its consequence, `Poisoned`.
             None | Some(Error::Store(engine::Error::Io { .. })) => {}
             Some(Error::Io { what, .. }) if what.contains("identity") => {}
+            // `Checked` has seen the fault that explains it.
+            Some(Error::Machine(_)) => {}
             // It could not save its state before the repair.
             Some(Error::Store(error)) if error.is_damage() && world.resources.has_damage => {}
             Some(error) => panic!("node {id} has failed for good: {error}"),

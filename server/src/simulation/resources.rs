@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use afterimage_server::{Config, NodeId};
-
-use crate::monitor::Seen;
-use crate::relay::Link;
-use crate::world::{ELECTION_TIMEOUT, draw, pick};
+use super::monitor::Seen;
+use super::relay::Link;
+use super::world::{ELECTION_TIMEOUT, draw, pick};
+use crate::{Config, NodeId};
 
 /// How long one slow call of the state machine takes.
 pub const SLOW_CALL: Duration = ELECTION_TIMEOUT.saturating_mul(5);

@@ -3,19 +3,18 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use afterimage_madsim::{Crash, CrashPoint, DiskConfig, NodeDisk, stop_faults};
-use afterimage_server::NodeId;
+use afterimage_madsim::{Crash, CrashPoint, DiskConfig, NodeDisk, step, stop_faults};
 use madsim::net::NetSim;
 use madsim::runtime::Handle;
 use madsim::task::NodeId as Machine;
 use madsim::time::{sleep, timeout};
 
-use crate::availability;
-use crate::dice::{draw, pick, sleep_ms};
-use crate::health::Ailment;
-use crate::monitor::Seen;
-use crate::run::narrate;
-use crate::world::{ELECTION_TIMEOUT, World};
+use super::availability;
+use super::dice::{draw, pick, sleep_ms};
+use super::health::Ailment;
+use super::monitor::Seen;
+use super::world::{ELECTION_TIMEOUT, World};
+use crate::NodeId;
 
 /// A fault that is repaired within a few election timeouts.
 #[derive(Debug, Clone, Copy)]
@@ -213,9 +212,9 @@ impl<'a> Nemesis<'a> {
             ),
             (Endless::Dead, Seen::DeadForGood),
         ]);
-        narrate(format_args!(
-            "nemesis: {fault:?} at node {victim}, for good"
-        ));
+        if !step("lasting-fault", format_args!("{fault:?} at node {victim}")) {
+            return;
+        }
         self.world.monitor.count(seen);
         self.impose(victim, &fault);
         self.endless.lock().unwrap().push((victim, fault));
@@ -268,13 +267,18 @@ impl<'a> Nemesis<'a> {
         let victim = victim.unwrap_or(pick(victims));
         let machine = world.machine(victim);
         let disk = NodeDisk::of(machine);
-        narrate(format_args!("nemesis: {fault:?} at node {victim}"));
+        // Before the step, so that leaving it out changes no later fault.
+        let sides = self.sides(victim, victims);
+        let one_way = pick::<Cut>(&[|a, b| vec![(a, b)], |a, b| vec![(b, a)]]);
+        let duration = Duration::from_millis(match fault {
+            Fault::Shutdown => 0,
+            Fault::PowerCutOfAll => draw(1..50),
+            _ => draw(10..600),
+        });
         match fault {
-            Fault::Partition => self.partition(victim, victims, |a, b| vec![(a, b), (b, a)]),
-            Fault::OneWayPartition => {
-                let cuts: [Cut; 2] = [|a, b| vec![(a, b)], |a, b| vec![(b, a)]];
-                self.partition(victim, victims, pick(&cuts));
-            }
+            _ if !step("fault", format_args!("{fault:?} at node {victim}")) => {}
+            Fault::Partition => self.partition(sides, |a, b| vec![(a, b), (b, a)]),
+            Fault::OneWayPartition => self.partition(sides, one_way),
             Fault::Pause => {
                 Handle::current().pause(machine);
                 world
@@ -293,7 +297,6 @@ impl<'a> Nemesis<'a> {
                 if victims == world.ids() {
                     world.monitor.count(Seen::PowerCutOfAll);
                 }
-                return sleep_ms(1..50).await;
             }
             Fault::CrashInWrite => {
                 disk.crash_at(CrashPoint::Mid, "write");
@@ -310,18 +313,20 @@ impl<'a> Nemesis<'a> {
                     // The server's own program checks the result. A paused one gives none.
                     drop(timeout(ELECTION_TIMEOUT, server.shutdown()).await);
                 }
-                return;
             }
         }
-        sleep_ms(10..600).await;
+        sleep(duration).await;
     }
 
     /// Separates the victim, and some other victims and clients, from the rest.
-    fn partition(&self, victim: NodeId, victims: &[NodeId], cut: Cut) {
-        let (near, far): (Vec<_>, Vec<_>) = self.machines().into_iter().partition(|machine| {
+    fn sides(&self, victim: NodeId, victims: &[NodeId]) -> (Vec<Machine>, Vec<Machine>) {
+        self.machines().into_iter().partition(|machine| {
             let id = self.server_on(*machine);
             id == Some(victim) || (id.is_none_or(|id| victims.contains(&id)) && draw(0..5) == 0)
-        });
+        })
+    }
+
+    fn partition(&self, (near, far): (Vec<Machine>, Vec<Machine>), cut: Cut) {
         for &a in &near {
             for (from, to) in far.iter().flat_map(|&b| cut(a, b)) {
                 self.set_link(from, to, true);

@@ -3,18 +3,18 @@
 
 use std::ops::Range;
 
-use afterimage_madsim::{Crash, CrashPoint, Damage, DamageKind, FaultKind, NodeDisk};
-use afterimage_server::NodeId;
+use afterimage_madsim::{Crash, CrashPoint, Damage, DamageKind, FaultKind, NodeDisk, step};
 use madsim::net::NetSim;
 use madsim::runtime::Handle;
 use madsim::time::{sleep, timeout};
 
-use crate::availability::fail;
-use crate::dice::{draw, pick, sleep_ms};
-use crate::health::Ailment;
-use crate::monitor::Seen;
-use crate::run::narrate;
-use crate::world::{ELECTION_TIMEOUT, World};
+use super::availability::fail;
+use super::dice::{begin_episode, draw, pick, sleep_ms};
+use super::health::Ailment;
+use super::monitor::Seen;
+use super::run::narrate;
+use super::world::{ELECTION_TIMEOUT, World};
+use crate::NodeId;
 
 const REPAIR_TIMEOUTS_MAX: u32 = 40;
 /// A pause of the scrub, and a pass.
@@ -22,9 +22,13 @@ const SCRUB_TIMEOUTS: u32 = 12;
 
 pub async fn run(world: &World) {
     await_repair(world).await;
-    for _ in 0..2 {
+    for episode in 0..2 {
+        begin_episode(episode);
         sleep_ms(200..800).await;
         let victim = pick(&founders(world));
+        if !step("fault", "damage to the servers' files") {
+            continue;
+        }
         // Any leader may be deposed from here on.
         world
             .monitor
@@ -129,14 +133,14 @@ async fn harm(world: &World, id: NodeId) {
             }
         }
         Seen::WriteLost => {
-            disk.fail(FaultKind::Lost, "sync:log-*");
+            disk.fail(FaultKind::Lost, "sync:raft/log-*");
             sleep_ms(100..300).await;
         }
         _ => {
             let kinds = [DamageKind::Rot, DamageKind::Unreadable];
             disk.damage(&Damage {
                 kind: kinds[usize::from(seen == Seen::Unreadable)],
-                file: file.to_owned(),
+                file: format!("raft/{file}"),
                 sector: None,
                 bit: None,
             });

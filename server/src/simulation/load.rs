@@ -1,4 +1,4 @@
-//! Clients that use up the resources. Their commands change no key, so they are not in the history,
+//! Clients that use up the resources. Their commands do not reach the user's state machine,
 //! but the monitor still checks that each is applied once.
 
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use madsim::task::spawn;
 
-use crate::kv::SLOW_KEY;
-use crate::monitor::Seen;
-use crate::resources::{CROWD, SLOW_CALL, Slow};
-use crate::world::{World, now, pick, sleep_ms};
+use super::checked::SLOW_KEY;
+use super::monitor::Seen;
+use super::resources::{CROWD, SLOW_CALL, Slow};
+use super::world::{World, now, pick, sleep_ms};
 
 /// For how long finite disks are written to. They hold less than a second of this load, so no leader
 /// could keep the log for a member that receives a snapshot meanwhile.

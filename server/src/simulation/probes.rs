@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use afterimage_server::{Error, NodeId};
-
-use crate::availability::{self, Duty, Wait};
-use crate::monitor::Seen;
-use crate::workload::{self, KEYS};
-use crate::world::{ELECTION_TIMEOUT, World, now, pick, sleep_ms};
+use super::availability::{self, Duty, Wait};
+use super::history::{self, Kind};
+use super::monitor::Seen;
+use super::workload;
+use super::world::{ELECTION_TIMEOUT, World, now, pick, sleep_ms};
+use crate::{Error, NodeId, Role, Status};
 
 /// Records a duty as open, until it is dropped.
 pub struct Waiting<'a>(&'a World, Duty);
@@ -37,13 +37,20 @@ impl Drop for Waiting<'_> {
 }
 
 pub async fn call(world: Arc<World>, duty: Duty) {
-    let mut client = world.patient_client();
-    let verb = if duty == Duty::Read { "get" } else { "put" };
+    let config = world.client_config(
+        world.founders + 1,
+        10 * ELECTION_TIMEOUT,
+        2 * ELECTION_TIMEOUT,
+    );
+    let mut client = workload::any_clients(&world, config).remove(0);
+    let kind = if duty == Duty::Read {
+        pick(&[Kind::Read, Kind::Read, Kind::ReadAnywhere])
+    } else {
+        Kind::Command
+    };
     while !world.is_calm() {
         let waiting = Waiting::begin(&world, duty);
-        let begun = world
-            .history
-            .begin(&format!("{duty:?} probe"), verb, pick(&KEYS));
+        let begun = history::begin(&world, &format!("{duty:?} probe"), kind);
         let mut result = workload::send(&mut client, &begun).await;
         while let Err(error @ (Error::Unknown(_) | Error::Unavailable(_))) = &result
             && !world.is_calm()
@@ -58,7 +65,7 @@ pub async fn call(world: Arc<World>, duty: Duty) {
         if result.is_ok() {
             availability::count_if_degraded(&world);
         }
-        workload::end(&world, &begun, result);
+        history::end(&world, &begun, result);
         sleep_ms(50..250).await;
     }
 }
@@ -71,7 +78,7 @@ pub async fn ask_for_status(world: Arc<World>, id: NodeId) {
     );
     while !world.is_calm() {
         let waiting = Waiting::begin(&world, Duty::Status(id));
-        while let Err(error) = client.status(id).await {
+        while let Err(error) = client.status(id).await.map(|status| check_members(&status)) {
             if world.is_calm() {
                 return;
             }
@@ -82,4 +89,19 @@ pub async fn ask_for_status(world: Arc<World>, id: NodeId) {
         world.monitor.count(Seen::StatusDone);
         sleep_ms(100..200).await;
     }
+}
+
+fn check_members(status: &Status) {
+    let all = status
+        .membership
+        .voters
+        .iter()
+        .chain(&status.membership.learners);
+    let listed = status.members.iter().map(|member| &member.id);
+    let is_right = listed.eq(all.filter(|_| status.role == Role::Leader))
+        && status
+            .members
+            .iter()
+            .all(|member| member.match_index <= status.last_index);
+    assert!(is_right, "the members of a status are wrong: {status:?}");
 }

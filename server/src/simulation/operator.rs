@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use afterimage_server::{Client, Error, Membership, NodeId};
+use madsim::time::timeout;
 
-use crate::availability::{self, Duty};
-use crate::health::Ailment;
-use crate::monitor::Seen;
-use crate::probes::Waiting;
-use crate::world::{World, address, draw, now, pick, sleep_ms};
+use super::availability::{self, Duty};
+use super::health::Ailment;
+use super::monitor::Seen;
+use super::probes::Waiting;
+use super::world::{World, address, draw, now, pick, sleep_ms};
+use crate::{Client, Error, Membership, NodeId};
 
 pub async fn run(world: Arc<World>, until: Duration) {
     let mut client = world.client(world.founders + 1, Duration::from_millis(600));
@@ -20,6 +21,32 @@ pub async fn run(world: Arc<World>, until: Duration) {
         world.monitor.state().health.operated_at = Some(Duration::from_hours(1));
         operate(&world, &mut client).await;
         world.monitor.state().health.operated_at = Some(now());
+    }
+}
+
+/// Asks for snapshots and backups, which must have all that was answered before.
+pub async fn back_up(world: Arc<World>) {
+    let (mut client, limit) = (world.patient_client(), Duration::from_secs(1));
+    for number in 0..3 {
+        sleep_ms(0..1000).await;
+        if let Ok(Ok(_)) = timeout(limit, client.snapshot(pick(&world.ids()))).await {
+            world.monitor.count(Seen::SnapshotOnDemand);
+        }
+        let floor = world.monitor.state().history.floor;
+        match timeout(limit, client.backup(format!("backup-{number}"))).await {
+            Ok(Ok(backup)) => {
+                assert!(
+                    backup.index >= floor,
+                    "not linearizable: entry {floor} is not in {backup}"
+                );
+                world.monitor.count(Seen::BackupTaken);
+            }
+            Ok(Err(Error::Unavailable(_))) | Err(_) => {}
+            Ok(Err(error)) => panic!("a backup fails: {error}"),
+        }
+        if world.is_calm() {
+            return;
+        }
     }
 }
 

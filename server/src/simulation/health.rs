@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 use std::time::Duration;
 
-use afterimage_server::engine::{Event, Phase};
-use afterimage_server::{Index, Membership, NodeId, Role, Term};
-
-use crate::world::now;
+use super::world::now;
+use crate::engine::{Event, Phase};
+use crate::{Index, Membership, NodeId, Role, Term};
 
 /// A fault that lasts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

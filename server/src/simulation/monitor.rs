@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use afterimage_server::engine::{EntryId, Event};
-use afterimage_server::{Index, Membership, NodeId, Observer, Role, Term};
-
-use crate::availability::{self, Waits};
-use crate::health::Health;
+use super::availability::{self, Waits};
+use super::health::Health;
+use super::history::History;
+use super::replicas::Replicas;
+use crate::engine::{EntryId, Event};
+use crate::{Index, Membership, NodeId, Observer, Role, Term};
 
 macro_rules! seen {
     ($($name:ident,)*) => {
@@ -29,6 +30,13 @@ seen! {
     WriteDone,
     ReadDone,
     LocalCallDone,
+    ReadAnywhereDone,
+    StaleReadDone,
+    SharedClient,
+    BalancedClient,
+    StateChanged,
+    SnapshotOnDemand,
+    BackupTaken,
     WriteUnknown,
     WriteWithoutEffect,
     RetryDone,
@@ -94,13 +102,14 @@ pub struct State {
     pub leaders: BTreeMap<Term, NodeId>,
     /// The committed memberships.
     pub memberships: BTreeMap<Index, Membership>,
-    /// Where each write has taken effect, by its unique value.
+    /// Where each write has taken effect, by its unique name.
     pub writes: BTreeMap<String, Index>,
     pub health: Health,
     pub waits: Waits,
+    pub replicas: Replicas,
+    pub history: History,
     committed: BTreeMap<Index, Term>,
     entries: BTreeMap<Index, EntryId>,
-    states: BTreeMap<Index, String>,
 }
 
 impl State {
@@ -121,16 +130,14 @@ impl Monitor {
         *self.state().coverage.entry(seen).or_default() += 1;
     }
 
-    /// A state machine has applied the write of `value`, which has left it in `state`.
-    pub fn applied(&self, index: Index, value: &str, state: String) {
-        let all = &mut *self.state();
+    /// A state machine has applied the write of this name.
+    pub fn applied(&self, index: Index, name: &str) {
         agree(
             "indexes of the write",
-            &mut all.writes,
-            value.to_owned(),
+            &mut self.state().writes,
+            name.to_owned(),
             index,
         );
-        agree("states after entry", &mut all.states, index, state);
     }
 
     /// The observer for one start of a server.
