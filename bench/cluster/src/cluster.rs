@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-use afterimage_server::{ClientConfig, NodeId, Role};
+use afterimage_server::{ClientConfig, Freshness, NodeId, Role, SharedClient};
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 use tokio::time::{sleep, timeout};
@@ -28,12 +28,13 @@ pub enum System {
 #[derive(Clone, Copy)]
 pub struct Endpoint {
     system: System,
-    id: u64,
+    pub id: u64,
     address: SocketAddr,
 }
 
 pub enum Client {
     Afterimage(Box<afterimage_server::Client>),
+    Shared(SharedClient),
     Etcd(etcd::Client),
     OpenRaft(open_raft::Client),
 }
@@ -47,11 +48,16 @@ impl Endpoint {
         })
     }
 
+    pub fn config(self) -> ClientConfig {
+        ClientConfig::new("kv", [(NodeId(self.id), self.address.to_string())])
+    }
+
     async fn is_leader(self) -> Result<bool> {
         Ok(match self.connect().await? {
             Client::Afterimage(mut client) => {
                 client.status(NodeId(self.id)).await?.role == Role::Leader
             }
+            Client::Shared(_) => unreachable!("`connect` makes none"),
             Client::Etcd(mut client) => client.is_leader().await?,
             Client::OpenRaft(mut client) => client.leader().await? == Some(self.id),
         })
@@ -67,18 +73,28 @@ impl Client {
 
     /// Returns once the write is acknowledged.
     pub async fn put(&mut self, key: &str, value: &str) -> Result {
-        match self {
-            Client::Afterimage(client) => {
-                let put = command::Command::Put { key, value };
-                let answer = client.propose(put.encode()).await?;
-                if str::from_utf8(&answer)?.parse() != Ok(value.len()) {
-                    return Err(format!("an unexpected answer: {answer:?}").into());
-                }
-                Ok(())
-            }
-            Client::Etcd(client) => client.put(key, value).await,
-            Client::OpenRaft(client) => client.put(key, value).await,
+        let put = || command::Command::Put { key, value }.encode();
+        let answer = match self {
+            Client::Afterimage(client) => client.propose(put()).await?,
+            Client::Shared(client) => client.propose(put()).await?,
+            Client::Etcd(client) => return client.put(key, value).await,
+            Client::OpenRaft(client) => return client.put(key, value).await,
+        };
+        if str::from_utf8(&answer)?.parse() != Ok(value.len()) {
+            return Err(format!("an unexpected answer: {answer:?}").into());
         }
+        Ok(())
+    }
+
+    /// A linearizable read at the node that this client knows. Returns the length of the value.
+    pub async fn get(&mut self, key: &str) -> Result<Option<usize>> {
+        let answer = match self {
+            Client::Afterimage(client) => client.read_any(key, Freshness::Linearizable).await?,
+            Client::Shared(client) => client.read_any(key, Freshness::Linearizable).await?,
+            Client::Etcd(client) => return client.get(key).await,
+            Client::OpenRaft(_) => return Err("OpenRaft's reads are not measured".into()),
+        };
+        Ok(postcard::from_bytes::<Option<&str>>(&answer)?.map(str::len))
     }
 }
 
@@ -173,6 +189,18 @@ impl Cluster {
         self.children[at].wait()?;
         self.children[at] = self.commands[at].spawn()?;
         Ok(())
+    }
+
+    /// The most resident memory of a node since the last call, in MB.
+    pub fn take_peak_mb(&self, at: usize) -> Result<u64> {
+        let process = self.children[at].id();
+        let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
+        let kib = status
+            .split_whitespace()
+            .skip_while(|word| *word != "VmHWM:")
+            .nth(1);
+        std::fs::write(format!("/proc/{process}/clear_refs"), "5")?;
+        Ok(kib.ok_or("no VmHWM in /proc's status")?.parse::<u64>()? * 1024 / 1_000_000)
     }
 
     /// The CPU time of the three processes so far.

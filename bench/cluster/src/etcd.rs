@@ -1,4 +1,4 @@
-//! A client of etcd's gRPC API. Its two calls are encoded by hand, which needs no `protoc`.
+//! A client of etcd's gRPC API. Its three calls are encoded by hand, which needs no `protoc`.
 
 use std::net::SocketAddr;
 
@@ -35,6 +35,18 @@ impl Client {
         self.call("http://etcd/etcdserverpb.KV/Put", &request)
             .await
             .map(drop)
+    }
+
+    /// A linearizable read. Returns the length of the value.
+    pub async fn get(&mut self, key: &str) -> Result<Option<usize>> {
+        let mut request = Vec::new();
+        push_bytes(&mut request, 1, key.as_bytes());
+        let range = self
+            .call("http://etcd/etcdserverpb.KV/Range", &request)
+            .await?;
+        Ok(field(&range, 2)
+            .and_then(|pair| field(pair, 5))
+            .map(<[u8]>::len))
     }
 
     pub async fn is_leader(&mut self) -> Result<bool> {

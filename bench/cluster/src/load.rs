@@ -1,14 +1,15 @@
-//! One turn of each measurement: writes, the bare loop of syncs, and a failover.
+//! One turn of each measurement: calls, the bare loop of syncs, and a failover.
 
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use afterimage_server::SharedClient;
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
 
 use crate::Result;
-use crate::cluster::{Client, Cluster, PATIENCE, System, cpu_time};
+use crate::cluster::{Client, Cluster, NODES, PATIENCE, System, cpu_time};
 
 pub const KEYS: usize = 10_000;
 pub const KEY_BYTES: usize = 16;
@@ -18,29 +19,49 @@ const PROBE_EVERY: Duration = Duration::from_millis(10);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub struct Turn {
-    /// Of every acknowledged write.
+    /// Of every answered call.
     pub latencies: Vec<Duration>,
     pub took: Duration,
     pub nodes_cpu: Duration,
     pub generator_cpu: Duration,
 }
 
-/// Each client sends its next write to the leader when the last one is acknowledged. An error ends
-/// the benchmark, so no failed write is counted.
-pub async fn writes(
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Calls {
+    Writes,
+    /// Linearizable, at the leader
+    Reads,
+    /// Linearizable, at one follower
+    FollowerReads,
+}
+
+/// Each client makes its next call when the last one is answered. An error ends the benchmark, so
+/// no failed call is counted.
+pub async fn calls(
+    kind: Calls,
     cluster: &mut Cluster,
     clients: usize,
     shares_connection: bool,
     length: Duration,
 ) -> Result<Turn> {
     let leader = cluster.leader().await?;
-    let mut connected = Vec::new();
-    for _ in 0..clients {
+    let node = cluster.nodes[(leader + usize::from(kind == Calls::FollowerReads)) % NODES];
+    let (mut writer, mut connected) = (cluster.nodes[leader].connect().await?, Vec::new());
+    let shared = SharedClient::new(node.config())?;
+    for number in 0..clients {
         let mut client = match connected.first() {
             Some(Client::Etcd(first)) if shares_connection => Client::Etcd(first.clone()),
-            _ => cluster.nodes[leader].connect().await?,
+            _ if shares_connection && cluster.system == System::Afterimage => {
+                Client::Shared(shared.clone())
+            }
+            _ => node.connect().await?,
         };
-        client.put("connected", "").await?;
+        if kind == Calls::Writes {
+            client.put("connected", "").await?;
+        } else {
+            writer.put(&key(number), &"v".repeat(VALUE_BYTES)).await?;
+            client.get("connected").await?;
+        }
         connected.push(client);
     }
 
@@ -51,9 +72,14 @@ pub async fn writes(
         tasks.spawn(async move {
             let (value, mut latencies) = ("v".repeat(VALUE_BYTES), Vec::new());
             while began.elapsed() < length {
-                let key = format!("{:0KEY_BYTES$}", (first + latencies.len() * clients) % KEYS);
                 let sent = Instant::now();
-                client.put(&key, &value).await?;
+                if kind == Calls::Writes {
+                    client
+                        .put(&key((first + latencies.len() * clients) % KEYS), &value)
+                        .await?;
+                } else if client.get(&key(first)).await? != Some(VALUE_BYTES) {
+                    return Err("a read has missed its value".into());
+                }
                 latencies.push(sent.elapsed());
             }
             Ok(latencies)
@@ -67,6 +93,10 @@ pub async fn writes(
         nodes_cpu: cluster.cpu_time()? - nodes_cpu,
         generator_cpu: cpu_time(std::process::id())? - generator_cpu,
     })
+}
+
+pub fn key(number: usize) -> String {
+    format!("{number:0KEY_BYTES$}")
 }
 
 /// One write of a key and a value and one fdatasync at a time, over synced zeros.

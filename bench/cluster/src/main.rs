@@ -12,6 +12,7 @@ mod cluster;
 #[path = "../../../server/examples/kv/command.rs"]
 mod command;
 mod etcd;
+mod large;
 mod load;
 mod open_raft;
 mod report;
@@ -23,7 +24,7 @@ use std::time::Duration;
 use clap::{Parser, value_parser};
 
 use crate::cluster::{Cluster, System};
-use crate::load::{KEY_BYTES, KEYS, VALUE_BYTES};
+use crate::load::{Calls, KEY_BYTES, KEYS, VALUE_BYTES};
 use crate::report::Row;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -48,7 +49,17 @@ struct Settings {
     #[arg(long, value_name = "N,...", value_delimiter = ',', default_value = "1,64",
           value_parser = value_parser!(u16).range(1..=1000))]
     clients: Vec<u16>,
-    /// The rounds of writes for each number of clients, after one that is not measured
+    /// The calls to measure
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "writes,reads,follower-reads"
+    )]
+    calls: Vec<Calls>,
+    /// Also measure a snapshot and a backup of Afterimage with this much state on each node
+    #[arg(long, value_name = "N")]
+    state_mb: Option<usize>,
+    /// The rounds of calls for each number of clients, after one that is not measured
     #[arg(long, value_name = "N", default_value = "7")]
     rounds: usize,
     /// The length of one system's turn in a round
@@ -107,12 +118,18 @@ async fn run(settings: &Settings) -> Result {
         clusters.push(Cluster::start(system, settings).await?);
     }
     if settings.rounds > 0 {
-        for &clients in &settings.clients {
-            writes(&mut clusters, clients.into(), settings).await?;
+        for &kind in &settings.calls {
+            for &clients in &settings.clients {
+                calls(kind, &mut clusters, clients.into(), settings).await?;
+            }
         }
     }
     if settings.failovers > 0 {
         failovers(&mut clusters, settings).await?;
+    }
+    drop(clusters);
+    if let Some(state_mb) = settings.state_mb {
+        large::run(state_mb, settings).await?;
     }
     println!();
     print_load_average()
@@ -125,7 +142,12 @@ fn print_load_average() -> Result {
     Ok(())
 }
 
-async fn writes(clusters: &mut [Cluster], clients: usize, settings: &Settings) -> Result {
+async fn calls(
+    kind: Calls,
+    clusters: &mut [Cluster],
+    clients: usize,
+    settings: &Settings,
+) -> Result {
     let (mut contestants, mut rows) = (Vec::new(), Vec::new());
     let mut enter = |contestant, name| {
         contestants.push(contestant);
@@ -134,10 +156,13 @@ async fn writes(clusters: &mut [Cluster], clients: usize, settings: &Settings) -
     };
     enter(Contestant::BareLoop, "bare sync loop".to_owned());
     for (at, Cluster { system, .. }) in clusters.iter().enumerate() {
+        if *system == System::OpenRaft && kind != Calls::Writes {
+            continue;
+        }
         enter(Contestant::Cluster(at, false), format!("{system:?}"));
-        // gRPC can multiplex, which saves etcd system calls.
-        if *system == System::Etcd && clients > 1 {
-            let name = "Etcd, one connection".to_owned();
+        // Both can multiplex, which saves system calls.
+        if *system == System::Afterimage || (*system == System::Etcd && clients > 1) {
+            let name = format!("{system:?}, one connection");
             enter(Contestant::Cluster(at, true), name);
         }
     }
@@ -148,7 +173,7 @@ async fn writes(clusters: &mut [Cluster], clients: usize, settings: &Settings) -
             let turn = match contestants[at] {
                 Contestant::BareLoop => load::bare_syncs(&settings.dir, length / 4),
                 Contestant::Cluster(cluster, shares) => {
-                    load::writes(&mut clusters[cluster], clients, shares, length).await
+                    load::calls(kind, &mut clusters[cluster], clients, shares, length).await
                 }
             };
             let turn = turn.map_err(|error| format!("{}: {error}", rows[at].name))?;
@@ -159,7 +184,12 @@ async fn writes(clusters: &mut [Cluster], clients: usize, settings: &Settings) -
     }
     let count = |row: &&Row| -> usize { row.turns.iter().map(|turn| turn.latencies.len()).sum() };
     let etcd = rows.iter().filter(|row| row.name.starts_with("Etcd"));
-    report::print_writes(clients, &rows, etcd.max_by_key(count).unwrap_or(&rows[0]));
+    report::print_calls(
+        kind,
+        clients,
+        &rows,
+        etcd.max_by_key(count).unwrap_or(&rows[0]),
+    );
     Ok(())
 }
 

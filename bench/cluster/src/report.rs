@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::load::Turn;
+use crate::load::{Calls, Turn};
 
 /// A contestant's turn in each round.
 pub struct Row {
@@ -26,11 +26,14 @@ fn rate(turn: &Turn) -> f64 {
 }
 
 /// `base` is the row that the others are compared with, round by round.
-pub fn print_writes(clients: usize, rows: &[Row], base: &Row) {
-    println!("\n{clients} client(s); ratio: to \"{}\"", base.name);
+pub fn print_calls(kind: Calls, clients: usize, rows: &[Row], base: &Row) {
     println!(
-        "  {:<22}{:>9}{:>7}{:>15}{:>8}{:>8}{:>16}{:>11}",
-        "", "writes/s", "ratio", "min..max", "p50 ms", "p99 ms", "nodes µs/write", "generator"
+        "\n{kind:?}, {clients} client(s); ratio: to \"{}\"",
+        base.name
+    );
+    println!(
+        "  {:<27}{:>9}{:>7}{:>15}{:>8}{:>8}{:>16}{:>11}",
+        "", "calls/s", "ratio", "min..max", "p50 ms", "p99 ms", "nodes µs/call", "generator"
     );
     for Row { name, turns } in rows {
         let ratios = || {
@@ -42,7 +45,7 @@ pub fn print_writes(clients: usize, rows: &[Row], base: &Row) {
         let latencies = || turns.iter().flat_map(|turn| &turn.latencies).map(ms);
         let range = [0.0, 1.0].map(|q| format!("{:.2}", quantile(ratios(), q)));
         print!(
-            "  {name:<22}{:>9.0}{:>7.2}{:>15}{:>8.2}{:>8.2}",
+            "  {name:<27}{:>9.0}{:>7.2}{:>15}{:>8.2}{:>8.2}",
             quantile(turns.iter().map(rate), 0.5),
             quantile(ratios(), 0.5),
             range.join(".."),
