@@ -38,29 +38,29 @@ macro_rules! bugs {
 }
 
 bugs! {
-    Rule::FailedSyncsAreFinal, 731, "", quick;
-    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 202, "", quick;
-    Rule::CleaningWaitsForTheSnapshot, 610, "", quick;
-    Rule::OneVoteATerm, 168, "", quick;
-    Rule::FollowersAcknowledgeWhatIsDurable, 393, "", quick;
+    Rule::FailedSyncsAreFinal, 782, "", quick;
+    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 216, "", quick;
+    Rule::CleaningWaitsForTheSnapshot, 679, "", quick;
+    Rule::OneVoteATerm, 256, "", quick;
+    Rule::FollowersAcknowledgeWhatIsDurable, 395, "", quick;
     Rule::ReadsAskAQuorum, 748, "", quick;
-    Rule::InstallsBringTheirMembers, 20, "", quick;
+    Rule::InstallsBringTheirMembers, 41, "", quick;
     LaterRule::MachinesRunOutsideTheNode, 6, "does not report its status", slow;
-    LaterRule::StalledLeadersHandOver, 119, "the disk of leader", quick;
+    LaterRule::StalledLeadersHandOver, 142, "the disk of leader", quick;
     LaterRule::PiecesFollowTheLink, 1903, "unavailable", thin;
     LaterRule::LogsAreKeptForCatchingUp, 294, "does not catch up", thin;
     LaterRule::LearnersThatKeepUpArePromoted, 131, "is not promoted", distant;
-    LaterRule::ChangesKeepAWorkingMajority, 1076, "accepts the voters", quick;
-    LaterRule::RemovedMembersAreTold, 25, "is not told of its removal", quick;
-    LaterRule::SnapshotsFollowFreeSpace, 207, "out of space", finite;
+    LaterRule::ChangesKeepAWorkingMajority, 1111, "accepts the voters", quick;
+    LaterRule::RemovedMembersAreTold, 34, "is not told of its removal", quick;
+    LaterRule::SnapshotsFollowFreeSpace, 247, "out of space", finite;
     LaterRule::TrailsFollowFreeSpace, 314, "out of space", finite;
-    LaterRule::FollowersCatchUpToRead, 0, "not linearizable", quick;
-    LaterRule::LostForwardsAreUnknown, 0, "", quick;
+    LaterRule::FollowersCatchUpToRead, 1, "not linearizable", quick;
+    LaterRule::LostForwardsAreUnknown, 28, "", quick;
     LaterRule::DamagedTailsAreNotTorn, 69, "", damaged;
     LaterRule::DamagedFilesAreKept, 21, "no repair", damaged;
-    LaterRule::LostEntriesStillCountInVotes, 85, "", damaged;
-    LaterRule::ForgetfulMembersDoNotVote, 45, "", damaged;
-    LaterRule::PeersRememberIncarnations, 45, "", damaged;
+    LaterRule::LostEntriesStillCountInVotes, 229, "", damaged;
+    LaterRule::ForgetfulMembersDoNotVote, 61, "", damaged;
+    LaterRule::PeersRememberIncarnations, 61, "", damaged;
     LaterRule::EntriesAreGatheredWithoutALeader, 21, "no repair", damaged;
 }
 
