@@ -67,7 +67,7 @@ async fn run() -> Result {
         Action::Admin(admin) => {
             admin
                 .run(Some(options.client_config("operator")?), std::io::stdout())
-                .await?
+                .await?;
         }
     }
     Ok(())

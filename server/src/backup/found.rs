@@ -147,7 +147,7 @@ impl Founding {
         for entry in &mut entries {
             match (entry.kind, Command::of_entry(entry)) {
                 (_, Some(Command::Upgrade { sessions_max, .. })) => {
-                    entry.data = self.upgrade(entry.index, sessions_max)
+                    entry.data = self.upgrade(entry.index, sessions_max);
                 }
                 (EntryKind::Membership, _)
                 | (_, Some(Command::Address(..) | Command::ClusterId(_))) => {

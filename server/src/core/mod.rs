@@ -171,7 +171,7 @@ impl Core {
                 drop(caller.send(Answer::Refused(why)));
             }
             Call::Status | Call::StatusOf(_) => {
-                drop(caller.send(Answer::Status(Box::new(self.status()))))
+                drop(caller.send(Answer::Status(Box::new(self.status()))));
             }
             Call::AddLearner(id, address) => self.add_learner(NodeId(id), address, caller)?,
             Call::Promote(id) => self.promote(NodeId(id), caller)?,

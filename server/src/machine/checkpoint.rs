@@ -79,7 +79,7 @@ impl Machine {
             warn!(
                 node = config.id.0,
                 "the state machine's data will be built anew: {why}"
-            )
+            );
         };
         let Some((cluster_id, at, head)) = decode(&bytes) else {
             if applied > Index(0) || !bytes.is_empty() {

@@ -114,8 +114,8 @@ pub async fn serve_shared(
                 let answer = std::mem::replace(answer, Answer::Done(Vec::new()));
                 writer.push_with(&answer, &answer.fields().with(Field::CallNumber, number));
             }
-            let is_large = batch.iter().any(|(_, held, _)| held.1.is_some());
-            unless_idle(send(shared, &mut writer, is_large)).await?;
+            // Large answers may be queued behind these.
+            unless_idle(send(shared, &mut writer, /* is_large */ true)).await?;
             batch.clear();
         }
         Ok(())

@@ -39,7 +39,7 @@ impl State for Jobs {
                 self.deadline = SystemTime::now()
                     .duration_since(UNIX_EPOCH)
                     .unwrap()
-                    .as_millis()
+                    .as_millis();
             }
             "share" => *self.shared.lock().unwrap() += 1,
             "ticket" => {
