@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::addresses::Addresses;
@@ -118,7 +118,9 @@ impl Server {
             errands,
             telemetry,
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
-            applied: watch::Sender::default(),
+            applied: Mutex::default(),
+            applied_changed: Notify::new(),
+            leadership_changed: Notify::new(),
             leadership,
             announcer: Mutex::new(Some(announcer)),
             warnings: Mutex::default(),

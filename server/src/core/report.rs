@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Core;
-use crate::{Leadership, MemberStatus, NodeId, Status};
+use crate::{Leadership, MemberStatus, NodeId, Status, lock};
 
 impl Core {
     pub(super) fn announce(&self) {
@@ -12,10 +12,10 @@ impl Core {
             leader: self.node.leader(),
             is_leader: self.node.is_leader(),
         });
-        let (sender, index) = (&self.shared.applied, self.node.applied_index());
-        sender.send_if_modified(|last| {
-            std::mem::replace(last, index) != index && sender.receiver_count() > 0
-        });
+        let index = self.node.applied_index();
+        if std::mem::replace(&mut *lock(&self.shared.applied), index) != index {
+            self.shared.applied_changed.notify_waiters();
+        }
     }
 
     fn members(&self, in_doubt: &[NodeId]) -> Vec<MemberStatus> {

@@ -8,7 +8,7 @@ use super::{Dial, Line, Shared};
 use crate::buffers::Held;
 use crate::call::{Answer, Call};
 use crate::wire::WireError;
-use crate::{Error, Index, NodeId, rt};
+use crate::{Error, Index, NodeId, lock, rt};
 
 /// How many election timeouts a server waits for another's answer, and for its own state machine.
 const ANSWER_TIMEOUTS: u32 = 10;
@@ -54,29 +54,32 @@ pub async fn catch_up(shared: &Shared) -> Result<u64, String> {
         Answer::Elsewhere(why) | Answer::Unknown(why) | Answer::Busy(why) => return Err(why),
         _ => return Err("the leader has changed".to_owned()),
     };
-    let mut applied = shared.applied.subscribe();
     let limit = CATCH_UP_TIMEOUTS * shared.config.election_timeout;
     let reached = async {
-        applied
-            .wait_for(|applied| *applied >= Index(index))
-            .await
-            .is_ok()
+        loop {
+            // Before the look, so that no change is missed.
+            let changed = shared.applied_changed.notified();
+            if *lock(&shared.applied) >= Index(index) {
+                return;
+            }
+            changed.await;
+        }
     };
     match rt::timeout(limit, reached).await {
-        Ok(true) => Ok(index),
+        Ok(()) => Ok(index),
         _ => Err(format!("it has not applied entry {index}")),
     }
 }
 
 async fn ask_leader(shared: &Shared, call: &Call) -> Answer {
-    let mut leadership = shared.leadership.clone();
-    let Some(leader) = leadership.borrow_and_update().leader else {
+    let changed = shared.leadership_changed.notified();
+    let Some(leader) = shared.leadership.borrow().leader else {
         return Answer::Elsewhere("it knows no leader".to_owned());
     };
     tokio::select! {
         biased;
         answer = ask(shared, leader, call) => answer,
-        _ = leadership.changed() => lost("the leader has changed".to_owned()),
+        () = changed => lost("the leader has changed".to_owned()),
     }
 }
 

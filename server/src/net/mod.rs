@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -64,7 +64,11 @@ pub struct Shared {
     pub lines: Lines,
     /// A permit for each backup that may be sent at once.
     pub backups: Arc<Semaphore>,
-    pub applied: watch::Sender<Index>,
+    pub applied: Mutex<Index>,
+    /// The server itself waits on no `watch` channel: that wakes its tasks in an order which
+    /// madsim's seed does not decide.
+    pub applied_changed: Notify,
+    pub leadership_changed: Notify,
     pub leadership: watch::Receiver<Leadership>,
     /// `None` once the server stops, which closes the channel.
     pub announcer: Mutex<Option<watch::Sender<Leadership>>>,
@@ -140,8 +144,10 @@ impl Shared {
     }
 
     pub fn set_leadership(&self, now: Leadership) {
-        if let Some(announcer) = &*lock(&self.announcer) {
-            announcer.send_if_modified(|last| std::mem::replace(last, now) != now);
+        if let Some(announcer) = &*lock(&self.announcer)
+            && announcer.send_if_modified(|last| std::mem::replace(last, now) != now)
+        {
+            self.leadership_changed.notify_waiters();
         }
     }
 

@@ -79,7 +79,7 @@ fn seeded_bugs_are_detected() {
     small::detect(LaterRule::OperatorsNeedNoSlot, 2, "locked out", run);
     small::detect(
         LaterRule::ClientsDialPastASilentServer,
-        9,
+        11,
         "frozen member",
         run,
     );

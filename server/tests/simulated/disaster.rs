@@ -210,7 +210,7 @@ fn seeded_bugs_are_detected() {
         run,
     );
     small::detect(LaterRule::RestoresAreAtomic, 0, "it does not start", run);
-    small::detect(LaterRule::BackupsAreSynced, 0, "Backup {", run);
+    small::detect(LaterRule::BackupsAreSynced, 2, "Backup {", run);
 }
 
 #[test]

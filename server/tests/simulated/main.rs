@@ -154,6 +154,13 @@ fn another_process_gets_the_same_digest() {
     );
 }
 
+/// In these seeds several calls wait at a follower at once.
+#[test]
+fn a_second_run_in_the_same_process_is_the_same() {
+    let test = seeds(216..222).check_determinism();
+    simulate(test, None, &|_| true, &mut Coverage::default()).unwrap();
+}
+
 /// The campaign has found a client that gave up each attempt just before its answer, for ever.
 #[test]
 fn a_client_outlasts_a_leader_that_is_slower_than_one_attempt() {

@@ -38,27 +38,27 @@ macro_rules! bugs {
 }
 
 bugs! {
-    Rule::FailedSyncsAreFinal, 782, "", quick;
+    Rule::FailedSyncsAreFinal, 818, "", quick;
     Rule::SegmentsAreWrittenBeforeTheyAreNamed, 216, "", quick;
-    Rule::CleaningWaitsForTheSnapshot, 679, "", quick;
+    Rule::CleaningWaitsForTheSnapshot, 722, "", quick;
     Rule::OneVoteATerm, 256, "", quick;
     Rule::FollowersAcknowledgeWhatIsDurable, 395, "", quick;
-    Rule::ReadsAskAQuorum, 748, "", quick;
+    Rule::ReadsAskAQuorum, 756, "", quick;
     Rule::InstallsBringTheirMembers, 41, "", quick;
     LaterRule::MachinesRunOutsideTheNode, 6, "does not report its status", slow;
-    LaterRule::StalledLeadersHandOver, 142, "the disk of leader", quick;
-    LaterRule::PiecesFollowTheLink, 1903, "unavailable", thin;
+    LaterRule::StalledLeadersHandOver, 256, "the disk of leader", quick;
+    LaterRule::PiecesFollowTheLink, 2038, "unavailable", thin;
     LaterRule::LogsAreKeptForCatchingUp, 294, "does not catch up", thin;
-    LaterRule::LearnersThatKeepUpArePromoted, 131, "is not promoted", distant;
-    LaterRule::ChangesKeepAWorkingMajority, 1111, "accepts the voters", quick;
-    LaterRule::RemovedMembersAreTold, 34, "is not told of its removal", quick;
-    LaterRule::SnapshotsFollowFreeSpace, 247, "out of space", finite;
-    LaterRule::TrailsFollowFreeSpace, 314, "out of space", finite;
+    LaterRule::LearnersThatKeepUpArePromoted, 161, "is not promoted", distant;
+    LaterRule::ChangesKeepAWorkingMajority, 1255, "accepts the voters", quick;
+    LaterRule::RemovedMembersAreTold, 41, "is not told of its removal", quick;
+    LaterRule::SnapshotsFollowFreeSpace, 289, "out of space", finite;
+    LaterRule::TrailsFollowFreeSpace, 351, "out of space", finite;
     LaterRule::FollowersCatchUpToRead, 1, "not linearizable", quick;
-    LaterRule::LostForwardsAreUnknown, 28, "", quick;
-    LaterRule::DamagedTailsAreNotTorn, 69, "", damaged;
+    LaterRule::LostForwardsAreUnknown, 34, "", quick;
+    LaterRule::DamagedTailsAreNotTorn, 261, "", damaged;
     LaterRule::DamagedFilesAreKept, 21, "no repair", damaged;
-    LaterRule::LostEntriesStillCountInVotes, 229, "", damaged;
+    LaterRule::LostEntriesStillCountInVotes, 261, "", damaged;
     LaterRule::ForgetfulMembersDoNotVote, 61, "", damaged;
     LaterRule::PeersRememberIncarnations, 61, "", damaged;
     LaterRule::EntriesAreGatheredWithoutALeader, 21, "no repair", damaged;
