@@ -58,6 +58,45 @@ impl Machine {
         });
     }
 
+    /// Joins, and loses power at one of its next operations.
+    async fn join_and_crash(self, dir: &str, servers: &[u64]) {
+        self.serve(dir, &[]);
+        sleep(ELECTION_TIMEOUT).await;
+        // Often before it can store the cluster's ID.
+        self.disk().fail(FaultKind::Eio, "create:*identity.tmp");
+        self.disk()
+            .crash_at_nth(pick(&CrashPoint::ALL), "sync", draw(1..12));
+        client(servers)
+            .add_learner(NodeId(self.0), address(self.0))
+            .await
+            .unwrap();
+        sleep(2 * ELECTION_TIMEOUT).await;
+        self.reboot(Crash::PowerCut);
+    }
+
+    /// An old member comes back, and the operator tries to add it.
+    async fn come_back(self, heir: Machine, met: &mut Met) {
+        self.serve("old", &[]);
+        sleep(3 * ELECTION_TIMEOUT).await;
+        let status = client(&[self.0]).status(NodeId(self.0)).await.unwrap();
+        if status.last_index.0 > 0 {
+            met.extend(
+                status
+                    .cluster_id
+                    .is_none()
+                    .then_some("an old member without the ID"),
+            );
+            let rejoined = client(&[heir.0])
+                .add_learner(NodeId(self.0), address(self.0))
+                .await;
+            assert!(
+                matches!(rejoined, Err(Error::Refused(_))),
+                "an old member has joined"
+            );
+        }
+        self.reboot(Crash::PowerCut);
+    }
+
     fn has(self, prefix: &str) -> bool {
         self.disk()
             .files()
@@ -106,12 +145,13 @@ async fn add(servers: &[u64], id: u64) -> Result<(), Error> {
 }
 
 async fn scenario() -> Met {
-    let (machines, mut met) = ([1, 2, 3, 4, 5].map(Machine::new), Met::new());
-    let [one, two, joined, spare, vault] = machines;
+    let (machines, mut met) = ([1, 2, 3, 4, 5, 6].map(Machine::new), Met::new());
+    let [one, two, joined, spare, vault, late] = machines;
     one.serve("old", &[1, 2]);
     two.serve("old", &[1, 2]);
     joined.serve("old", &[]);
     add(&[1, 2], 3).await.unwrap();
+    late.join_and_crash("old", &[1, 2]).await;
     // What was acknowledged.
     let text = Arc::new(Mutex::new(String::new()));
     let written = text.clone();
@@ -170,13 +210,9 @@ async fn scenario() -> Met {
         "{kept} after {least}"
     );
 
-    joined.serve("old", &[]);
-    sleep(3 * ELECTION_TIMEOUT).await;
-    let rejoined = client(&[heir.0]).add_learner(NodeId(3), address(3)).await;
-    assert!(
-        matches!(rejoined, Err(Error::Refused(_))),
-        "an old member has joined"
-    );
+    joined.come_back(heir, &mut met).await;
+    late.come_back(heir, &mut met).await;
+    spare.join_and_crash("new", &[heir.0]).await;
     spare.serve("new", &[]);
     add(&[heir.0], spare.0).await.unwrap();
     client(&[heir.0]).propose("append a new").await.unwrap();
@@ -193,6 +229,7 @@ fn campaign() {
     let required = [
         "a restore",
         "a recovery",
+        "an old member without the ID",
         "a run to the end",
         "an I/O error",
         "a crash before the rename",
