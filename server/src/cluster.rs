@@ -3,6 +3,9 @@
 //! The founders tell clusters apart from the first start on. The ID also does if the same founders
 //! begin again on empty disks. A leader draws it and commits it (`core/upgrade.rs`). It is announced
 //! only once it is committed, so a server that has none yet may take it from any peer.
+//!
+//! A restored cluster has its ID from the start, and each member stores it before its first entry. So
+//! a log without an ID is that of another cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -13,7 +16,22 @@ use tokio::sync::Notify;
 
 use crate::addresses::PEERS_MAX;
 use crate::wire::{Field, Fields, WireError};
-use crate::{NodeId, lock};
+use crate::{NodeId, lock, rt};
+
+/// All these bits are set in the ID of a cluster that was made from a backup or a survivor.
+const RESTORED: u64 = 0xffff << 48;
+
+pub fn draw_id() -> u64 {
+    rt::random() >> 1
+}
+
+pub fn draw_restored_id() -> u64 {
+    rt::random() | RESTORED
+}
+
+fn is_restored(id: Option<u64>) -> bool {
+    id.is_some_and(|id| id & RESTORED == RESTORED)
+}
 
 /// What a server says about itself in a handshake, and again when it changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -77,6 +95,7 @@ pub struct Cluster {
     /// Why this server has had to stop.
     mismatch: Mutex<Option<String>>,
     is_used: AtomicBool,
+    has_stored_id: AtomicBool,
     needs_new_peers: AtomicBool,
     is_restoring: AtomicBool,
     has_sessions: AtomicBool,
@@ -92,6 +111,7 @@ impl Cluster {
             peers: Mutex::default(),
             mismatch: Mutex::default(),
             is_used: AtomicBool::new(false),
+            has_stored_id: AtomicBool::new(false),
             needs_new_peers: AtomicBool::new(false),
             is_restoring: AtomicBool::new(false),
             has_sessions: AtomicBool::new(false),
@@ -115,7 +135,20 @@ impl Cluster {
 
     /// Takes what the file `identity` durably says.
     pub fn set_stored(&self, origin: Origin) {
-        *lock(&self.own) = origin;
+        self.has_stored_id
+            .store(origin.cluster_id.is_some(), SeqCst);
+        let mut own = lock(&self.own);
+        // A repair opens the directory again, which may have been emptied.
+        let known = own.cluster_id.filter(|_| is_restored(own.cluster_id));
+        *own = Origin {
+            cluster_id: origin.cluster_id.or(known),
+            ..origin
+        };
+    }
+
+    /// Whether the ID must be stored before this server takes any message.
+    pub fn must_store_id(&self) -> bool {
+        !self.has_stored_id.load(SeqCst) && is_restored(self.id())
     }
 
     pub fn id(&self) -> Option<u64> {
@@ -145,6 +178,13 @@ impl Cluster {
                 lock(&self.mismatch).get_or_insert_with(|| why.clone());
             }
             return Err(format!("two clusters have one name: {why}"));
+        }
+        if is_restored(origin.cluster_id) && self.is_used() && self.id().is_none() {
+            return Err(format!(
+                "two clusters have one name: node {peer} is of a restored one, but node {} has the \
+                 log of another",
+                self.node
+            ));
         }
         if let Some(id) = origin.cluster_id {
             self.learn_id(id);

@@ -17,7 +17,7 @@ use afterimage_engine::{Entry, EntryKind, Env, Event, HardState, Host, SnapshotM
 
 use super::{beside, failed};
 use crate::call::ADDRESS_CLIENT;
-use crate::cluster::Origin;
+use crate::cluster::{Origin, draw_restored_id};
 use crate::config::{SESSIONS_MAX, validate_name};
 use crate::identity::{FORMAT, Identity};
 use crate::machine::{Command, Head};
@@ -70,7 +70,7 @@ impl Founding {
         let (store, _) = Store::open(host, &partial, options).run()?;
         let cluster_id = old_id
             .filter(|_| !LaterRule::RestoredClustersAreNew.is_kept())
-            .unwrap_or_else(rt::random);
+            .unwrap_or_else(draw_restored_id);
         let origin = Origin {
             founders: vec![id.0],
             cluster_id: Some(cluster_id),

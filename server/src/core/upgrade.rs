@@ -11,10 +11,9 @@ use tracing::info;
 
 use super::{Caller, Core};
 use crate::call::{ADDRESS_CLIENT, Answer, Session};
-use crate::cluster::Peer;
+use crate::cluster::{Peer, draw_id};
 use crate::identity::FORMAT;
 use crate::machine::Command;
-use crate::rt;
 
 /// What this server has done in the last term in which it led.
 #[derive(Default)]
@@ -58,7 +57,7 @@ impl Core {
             // Before the entry can reach a member that is added after it.
             cluster.set_needs_new_peers();
             self.upgrade.has_proposed_sessions = self.propose_own(Command::Upgrade {
-                cluster_id: known_id.unwrap_or_else(rt::random),
+                cluster_id: known_id.unwrap_or_else(draw_id),
                 sessions_max: self.shared.config.sessions_max,
             })?;
         } else if known_id.is_none() && peers.clone().all(|peer| peer != Some(Peer::Old)) {
@@ -67,7 +66,7 @@ impl Core {
             let is_being_founded = self.node.store().snapshot().is_none()
                 && is_ready(cluster.peer(self.shared.config.id));
             if is_being_founded || peers.clone().all(|peer| peer.is_some()) {
-                let id = rt::random();
+                let id = draw_id();
                 self.upgrade.proposed_id = self.propose_own(Command::ClusterId(id))?.then_some(id);
             }
         }

@@ -85,7 +85,11 @@ pub async fn connect_peer(
     if connected.is_ok() || other.is_some() {
         shared.meet(to, other.as_ref())?;
     }
-    Ok((connected?, own))
+    match connected {
+        // A mismatch that only the peer can see.
+        Err(WireError::Permanent(why)) if other.is_some() => Err(WireError::Incompatible(why)),
+        connected => Ok((connected?, own)),
+    }
 }
 
 /// Connects to the server that `hello` names, in the newest version that it speaks. Returns the
@@ -202,7 +206,10 @@ pub async fn accept<T>(
     });
     let own = own.with(
         Field::IsPermanent,
-        &matches!(admitted, Err(WireError::Permanent(_))),
+        &matches!(
+            admitted,
+            Err(WireError::Permanent(_) | WireError::Incompatible(_))
+        ),
     );
     framed.push_with(&Welcome::new(framed.version, verdict), &own);
     let sent = framed.flush().await;

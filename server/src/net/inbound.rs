@@ -93,6 +93,9 @@ async fn serve_peer(
             if let Some(origin) = Origin::from_fields(&fields)? {
                 shared.meet(peer, Some(&origin))?;
             }
+            while shared.cluster.must_store_id() {
+                rt::sleep(shared.config.tick()).await;
+            }
             notice_upgrade(shared, message.entries());
             let sent = shared.inbox.send(Work::Message(message, refuse.clone()));
             sent.await.map_err(|_| WireError::Closed)?;

@@ -12,8 +12,8 @@ use crate::identity::{FORMAT, Identity};
 use crate::net::Shared;
 use crate::{Error, rt};
 
-/// Writes the cluster's ID once it is known. Only a used directory is tied to it. `store` keeps
-/// the directory locked meanwhile.
+/// Writes the cluster's ID once it is known. Only a used directory is tied to it, unless the cluster
+/// is a restored one. `store` keeps the directory locked meanwhile.
 pub async fn store_id(
     shared: Arc<Shared>,
     stop: CancellationToken,
@@ -28,7 +28,10 @@ pub async fn store_id(
         .await)
         .is_some()
     {
-        let Some(id) = cluster.id().filter(|_| cluster.is_used()) else {
+        let Some(id) = cluster
+            .id()
+            .filter(|_| cluster.is_used() || cluster.must_store_id())
+        else {
             continue;
         };
         (identity.origin.cluster_id, identity.origin.format) = (Some(id), FORMAT);
