@@ -13,6 +13,7 @@ mod crowding;
 mod disaster;
 mod durable;
 mod founding;
+mod insight;
 mod kv;
 #[path = "../logs.rs"]
 mod logs;
