@@ -215,6 +215,8 @@ async fn a_failed_backup_leaves_no_file() {
     config.cluster = "other".to_owned();
     let mut client = afterimage_server::Client::new(config).unwrap();
     let result = client.backup(dir.path().join("backup")).await;
-    assert!(matches!(result, Err(Error::Refused(why)) if why.contains("this is cluster `test`")));
+    assert!(
+        matches!(result, Err(Error::Unavailable(why)) if why.contains("this is cluster `test`"))
+    );
     assert_eq!(files(dir.path()).len(), 0);
 }

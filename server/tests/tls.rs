@@ -279,7 +279,6 @@ async fn a_certificate_that_peers_would_refuse_is_refused_at_a_start_and_a_reloa
     assert!(status.certificate_expiry > Some(SystemTime::now()));
 }
 
-/// A client that ran into its timeout would get `Unavailable`.
 #[tokio::test]
 async fn a_permanent_refusal_is_not_retried() {
     require!(program("openssl"));
@@ -312,7 +311,8 @@ async fn a_permanent_refusal_is_not_retried() {
             config.security = security.clone();
             let error = Client::new(config).unwrap().propose("a").await.unwrap_err();
             assert!(
-                matches!(&error, Error::Refused(why) if why.contains(cause)),
+                matches!(&error, Error::Unavailable(why)
+                    if why.starts_with("no server can be used") && why.contains(cause)),
                 "{cause}: {error}"
             );
         }
@@ -324,7 +324,10 @@ async fn a_permanent_refusal_is_not_retried() {
     config.members.insert(ID, secure.address(ID));
     config.timeout = Duration::from_millis(300);
     let result = Client::new(config).unwrap().read("").await;
-    assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
+    assert!(
+        matches!(&result, Err(Error::Unavailable(why)) if why.starts_with("no answer in")),
+        "{result:?}"
+    );
 }
 
 #[tokio::test]

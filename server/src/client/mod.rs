@@ -292,7 +292,8 @@ impl Client {
             attempts.problems.insert(asked, problem);
             if !may_have_effect && attempts.are_hopeless(&self.config) {
                 let why = attempts.explain(&self.config);
-                return Err(Error::Refused(format!("no server can be used{why}")));
+                // Not `Refused`: a caller that repeats the call outlasts a server's bad certificate.
+                return Err(Error::Unavailable(format!("no server can be used{why}")));
             }
             if let Some(command) = &mut self.unsettled
                 && call.is_none()
