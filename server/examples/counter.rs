@@ -26,6 +26,12 @@ impl State for Counter {
     fn query(&self, _: &[u8]) -> Vec<u8> {
         self.total.to_string().into_bytes()
     }
+
+    /// Optional: reads snapshots in an earlier format, here the total as text.
+    fn migrate(snapshot: &[u8]) -> Result<Self, String> {
+        let total = decode(snapshot).ok_or("not a number")?;
+        Ok(Counter { total })
+    }
 }
 
 #[tokio::main(flavor = "current_thread")]

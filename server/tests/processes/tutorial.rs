@@ -1,8 +1,10 @@
 //! The tutorial's program is the example `counter`, and its shell session prints what the page shows.
 
+use afterimage_server::{Client, ClientConfig, Config, NodeId, Server};
 use tokio::process::Command;
 
 use super::{Ports, example, patiently};
+use crate::cluster::Chain;
 
 const PAGE: &str = include_str!("../../../docs/replicate.md");
 
@@ -45,4 +47,28 @@ async fn the_session_prints_what_the_page_shows() {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(String::from_utf8_lossy(&output.stdout), shown, "{errors}");
     assert!(output.status.success(), "{errors}");
+}
+
+/// The example of 0.1.0 saved its total as text, as `Chain` does with one command.
+#[tokio::test]
+async fn the_example_opens_a_snapshot_of_the_released_one() {
+    let (dir, ports) = (tempfile::tempdir().unwrap(), Ports::reserve());
+    let list = ports.list();
+    let address = list.split(',').next().unwrap();
+    let members = [(NodeId(1), address)];
+    let config = Config::new("counter", NodeId(1), dir.path().join("data-1"), members);
+    let server = Server::start(config, Chain::default()).await.unwrap();
+    let mut client = Client::new(ClientConfig::new("counter", members)).unwrap();
+    client.propose("-42").await.unwrap();
+    server.snapshot().await.unwrap();
+    server.shutdown().await.unwrap();
+
+    let mut counter = Command::new(example("counter"));
+    counter.args(["serve", "1"]).env("MEMBERS", address);
+    let _running = counter
+        .current_dir(&dir)
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    assert_eq!(client.propose("2").await.unwrap(), b"-40");
 }
