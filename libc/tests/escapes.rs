@@ -58,6 +58,10 @@ fn what_the_disk_lacks_is_reported() {
         assert_escape(&mount, &["syncfs"]);
         std::os::unix::fs::symlink("a", "/sim/b").unwrap_err();
         assert_escape(&mount, &["symbolic links"]);
+        let mut found = std::mem::MaybeUninit::zeroed();
+        // SAFETY: it gets a C string, and room for its result.
+        unsafe { libc::glob(c"/sim/*".as_ptr(), 0, None, found.as_mut_ptr()) };
+        assert_escape(&mount, &["glob(\"/sim/*\")"]);
         file.lock().unwrap();
         File::open("/sim/a").unwrap().lock().unwrap_err();
         assert_escape(&mount, &["flock", "waiting for a lock"]);
@@ -89,6 +93,8 @@ fn a_nodes_write_to_the_real_disk_is_refused_unless_it_is_allowed() {
         assert_escape(&mount, &["open", "data", "allow_real"]);
         opened_before.write_all(b"new").unwrap_err();
         assert_escape(&mount, &["write(", "data", "allow_real"]);
+        opened_before.sync_all().unwrap_err();
+        assert_escape(&mount, &["fsync(", "data", "allow_real"]);
         fs::remove_file(&data).unwrap_err();
         assert_escape(&mount, &["unlink"]);
         fs::create_dir_all(dir.path()).unwrap();
@@ -142,12 +148,26 @@ fn an_ignored_escape_fails_the_exploration_and_then_the_test() {
 }
 
 #[test]
+fn a_nodes_child_process_is_refused() {
+    let mount = mount("/sim");
+    on(&SimFs::new(1), || {
+        Command::new("true").status().unwrap_err();
+        assert_escape(&mount, &["posix_spawn", "child processes"]);
+        Command::new("true").env_clear().status().unwrap_err();
+        assert_escape(&mount, &["fork", "child processes"]);
+        // SAFETY: it gets a C string.
+        unsafe { libc::system(c"true".as_ptr()) };
+        assert_escape(&mount, &["system", "child processes"]);
+    });
+}
+
+#[test]
 #[should_panic = "was created on the real disk"]
-fn a_child_process_runs_and_is_found_out_if_it_creates_the_directory() {
+fn the_tests_child_process_runs_and_is_found_out_if_it_creates_the_directory() {
     let dir = tempfile::tempdir().unwrap();
     let _mount = mount(dir.path().join("sim"));
-    let mkdir = || Command::new("mkdir").arg(dir.path().join("sim")).output();
-    assert!(on(&SimFs::new(1), mkdir).unwrap().status.success());
+    let mkdir = Command::new("mkdir").arg(dir.path().join("sim")).output();
+    assert!(mkdir.unwrap().status.success());
 }
 
 #[test]

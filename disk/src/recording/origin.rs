@@ -69,7 +69,7 @@ fn is_launcher(file: &str) -> bool {
 
 /// Where in a program an operation came from.
 #[derive(Clone, Copy)]
-pub struct Origin<'a>(&'a [Frame]);
+pub struct Origin<'a>(pub &'a [Frame]);
 
 impl<'a> Origin<'a> {
     pub fn of(recording: &'a Recording, stack: Option<u32>) -> Self {

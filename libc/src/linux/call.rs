@@ -12,6 +12,8 @@ use super::escape::{Answer, errno};
 pub(super) const READS_PATH: c_long = -1;
 /// The same for one that creates something there.
 pub(super) const CREATES_PATH: c_long = -2;
+/// Stands for the functions that start a process, whose file calls would be real.
+pub(super) const STARTS_PROCESS: c_long = -3;
 /// Not in the `libc` crate for every architecture.
 pub(super) const FADVISE: c_long = if cfg!(target_arch = "x86_64") {
     221
@@ -80,7 +82,7 @@ table! {
     PATH => SYS_truncate SYS_statfs SYS_chdir SYS_getxattr SYS_setxattr READS_PATH CREATES_PATH;
     Shape::Paths(&[(Some(0), 1), (Some(2), 3)]) => RENAMEAT SYS_renameat2 SYS_linkat;
     Shape::Paths(&[(Some(1), 2)]) => SYS_symlinkat;
-    Shape::Global => SYS_sync SYS_io_uring_setup SYS_io_setup;
+    Shape::Global => SYS_sync SYS_io_uring_setup SYS_io_setup STARTS_PROCESS;
     Shape::Descriptors(&[0, 1]) => #[cfg(target_arch = "x86_64")]
         SYS_dup2;
     // `Call::of_system` turns these into the ones above.
@@ -151,6 +153,8 @@ impl Call {
             SYS_write | SYS_pwrite64 | SYS_writev | SYS_pwritev | SYS_ftruncate | SYS_truncate
             | SYS_fallocate | SYS_mkdirat | SYS_mknodat | SYS_unlinkat | SYS_renameat2
             | SYS_linkat | SYS_symlinkat | CREATES_PATH => true,
+            // It gives away a write that had no hook, such as that of a C stream.
+            SYS_fsync | SYS_fdatasync => true,
             _ => false,
         }
     }

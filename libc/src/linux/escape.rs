@@ -2,9 +2,8 @@
 
 use std::io::{self, ErrorKind};
 
-use afterimage_disk::__private::{Stacks, report_escape};
+use afterimage_disk::__private::{Origin, Stacks, report_escape};
 use afterimage_disk::lines::safe_for_logs;
-use afterimage_disk::recording::Frame;
 use libc::*;
 
 use super::mount::MountState;
@@ -73,7 +72,9 @@ impl Escape {
         let mut stacks = Stacks::default();
         stacks.capture();
         let frames = stacks.frames().concat();
-        let place = caller(&frames).map_or(String::new(), |place| format!(" at {place}"));
+        let place = Origin(&frames)
+            .place()
+            .map_or(String::new(), |place| format!(" at {place}"));
         let text = safe_for_logs(&format!("not simulated: {call}{place}: {}", self.reason()));
         report_escape(&text);
         mount.add_escape(text);
@@ -103,15 +104,4 @@ impl Escape {
             }
         }
     }
-}
-
-/// The innermost line of the user's code. On a library's own thread, that of the library.
-pub(super) fn caller(frames: &[Frame]) -> Option<&str> {
-    let is_dependency = |frame: &&Frame| {
-        let package = frame.place.split('/').next().unwrap_or_default();
-        let name = package.rsplit_once('-').map(|(name, _version)| name);
-        name.is_some_and(|name| name != "backtrace" && !name.starts_with("afterimage"))
-    };
-    let own = frames.iter().find(|frame| !frame.library);
-    Some(&own.or_else(|| frames.iter().find(is_dependency))?.place)
 }

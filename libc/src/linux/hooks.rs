@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicPtr, Ordering::Relaxed};
 
 use libc::*;
 
-use super::call::{CREAT, CREATES_PATH, Call, READS_PATH};
+use super::call::{CREAT, CREATES_PATH, Call, READS_PATH, STARTS_PROCESS};
 use super::mount::real_path;
 use super::node::Inheritance;
 use super::route::{Via, get_errno, route, set_errno};
@@ -146,6 +146,15 @@ hooks! {
     setxattr | lsetxattr: (path: Text, name: Text, from: Any, len: usize, flags: c_int) -> c_int
         = CREATES_PATH(path);
     inotify_add_watch: (fd: c_int, path: Text, mask: u32) -> c_int = READS_PATH(path);
+    glob | glob64: (path: Text, flags: c_int, on_error: Any, out: Any) -> c_int = READS_PATH(path)
+        => |_| GLOB_ABORTED;
+    ftw | ftw64: (path: Text, visit: Any, fds: c_int) -> c_int = READS_PATH(path);
+    nftw | nftw64: (path: Text, visit: Any, fds: c_int, flags: c_int) -> c_int = READS_PATH(path);
+    fork: () -> pid_t = STARTS_PROCESS();
+    system: (command: Text) -> c_int = STARTS_PROCESS();
+    popen: (command: Text, mode: Text) -> Any = STARTS_PROCESS() => |_| null_mut::<c_void>();
+    posix_spawn | posix_spawnp: (pid: Any, path: Text, files: Any, options: Any, args: Any, env: Any)
+        -> c_int = STARTS_PROCESS() => |_| get_errno();
 }
 
 fn with_errno(result: isize) -> isize {

@@ -12,7 +12,7 @@ use afterimage_disk::__private::raw;
 use afterimage_disk::{panics, std_fs};
 use libc::*;
 
-use super::call::{Call, Shape, describe};
+use super::call::{Call, STARTS_PROCESS, Shape, describe};
 use super::descriptors::{self, Description, is_simulated};
 use super::escape::{Answer, Escape, Refusal, errno, unsupported};
 use super::mount::{self, MountState};
@@ -65,7 +65,10 @@ pub(super) fn route(call: &Call, via: Via) -> Option<isize> {
         }
         Shape::Paths(indexes) => is_observed().then(|| on_paths(call, indexes, via))?,
         Shape::Global => Some(answer(guarding()?, call, String::new, || {
-            unsupported("this call")
+            unsupported(match call.number {
+                STARTS_PROCESS => "child processes",
+                _ => "this call",
+            })
         })),
     }
 }

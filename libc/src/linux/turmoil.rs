@@ -5,14 +5,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-use afterimage_disk::__private::Stacks;
+use afterimage_disk::__private::{Origin, Stacks};
 use afterimage_disk::disk::{CrashReport, Fates, Profile, SimFs};
 use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::rng::hash;
 use afterimage_disk::std_fs::Disk;
 use tokio::runtime::{Handle, Id};
 
-use super::escape::caller;
 use super::mount;
 use super::sqlite::Seeded;
 
@@ -163,7 +162,7 @@ impl Host {
     fn losses(&self) -> Vec<String> {
         let stacks = self.stacks.clone().frames();
         let lines = self.losses.iter().map(|(row, site)| {
-            let place = site.and_then(|site| caller(stacks.get(site as usize)?));
+            let place = site.and_then(|site| Origin(stacks.get(site as usize)?).place());
             place.map_or_else(|| row.clone(), |place| format!("{row}  at {place}"))
         });
         lines.collect()
