@@ -25,6 +25,7 @@ pub mod numbers;
 pub mod panics;
 #[doc(hidden)]
 pub mod parallel;
+mod real_io;
 pub mod recording;
 pub mod rng;
 pub mod shard;
@@ -45,6 +46,7 @@ pub mod __private {
     pub use crate::explain::text::replacement_of;
     pub use crate::explain::timeline::pending_before;
     pub use crate::interposer::{INTERPOSER, Interposer, begin_run, report_escape, take_escape};
+    pub use crate::real_io::watch_real_io;
     pub use crate::recording::backed::verify_bytes;
     pub use crate::recording::origin::Origin;
     pub use crate::recording::stacks::Stacks;

@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
+use std::io::{self, Write};
 use std::task::Poll;
 use std::time::Duration;
 use std::{env, mem, thread};
 
-use afterimage_disk::__private::{begin_run, take_escape};
+use afterimage_disk::__private::{INTERPOSER, begin_run, take_escape, watch_real_io};
 use afterimage_disk::panics::caught;
 use afterimage_disk::{parallel, rng};
 use madsim::runtime::{Builder, Runtime};
@@ -179,6 +180,7 @@ impl Test {
             stats: Stats::default(),
             digest: 0,
         };
+        let mut real_writes = 0;
         let mut expected = BTreeMap::<String, bool>::new();
         let mut seeds = (0..settings.count).map(|index| settings.seed.wrapping_add(index));
         let jobs = usize::from(settings.jobs.max(1));
@@ -199,12 +201,17 @@ impl Test {
                     let failure = self.failure(seed, run, shrink_runs, limit, &again);
                     return Err(Error::Failed(Box::new(failure)));
                 }
+                real_writes += run.real_writes;
                 report.stats = report.stats.plus(run.stats);
                 report.digest = rng::hash(&[report.digest, run.log.digest()]);
                 for (fault, has_fired) in run.log.expected {
                     *expected.entry(fault).or_default() |= has_fired;
                 }
             }
+        }
+        // A mount checks each write, and a replay prints its operations.
+        if real_writes > 0 && INTERPOSER.get().is_none() && !is_replay {
+            warn_of_real_writes(real_writes);
         }
         expected.retain(|_, has_fired| !*has_fired);
         if report.stats.operations == 0 {
@@ -303,7 +310,8 @@ impl Test {
         runtime.set_allow_system_thread(settings.allow_system_thread);
         let disks = Disks::install(seed, self.disks.clone(), log);
         runtime.add_simulator::<Plugin>();
-        let mut result = drive(&runtime, &disks, async { body().await });
+        let (mut result, real_io) =
+            watch_real_io(|| drive(&runtime, &disks, async { body().await }));
 
         let machines = disks.machines();
         let elapsed = machines[0].time.elapsed();
@@ -326,8 +334,24 @@ impl Test {
             stats,
             log,
             elapsed,
+            real_writes: real_io.writes,
         }
     }
+}
+
+/// Not a failure: without a mount, data can't be told from log messages.
+fn warn_of_real_writes(count: u64) {
+    let test = thread::current();
+    let text = format!(
+        "warning: {} made {count} writes outside the simulated disks. Unless they are log messages, \
+         that data is NOT TESTED: no power cut reaches it. `afterimage_libc::mount` simulates \
+         `std::fs` and C libraries, and names any other write.\n",
+        test.name().unwrap_or("the test"),
+    );
+    // Not `eprintln!`, which the harness hides if the test passes.
+    io::stderr()
+        .write_all(text.as_bytes())
+        .expect("write to standard error");
 }
 
 /// Runs the test's future to its end, or to the first panic that counts.
@@ -372,6 +396,7 @@ pub(super) struct Run {
     stats: Stats,
     pub log: Log,
     elapsed: Duration,
+    real_writes: u64,
 }
 
 impl Run {

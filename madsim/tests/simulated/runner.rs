@@ -114,6 +114,33 @@ fn the_printed_command_replays_the_shrunk_run() {
 }
 
 #[test]
+#[allow(clippy::disallowed_methods, reason = "it bypasses the simulated disk")]
+fn a_pass_says_that_real_files_were_not_tested() {
+    if let Some(real) = std::env::var_os("REAL_FILE") {
+        Test::new().seeds(3).run(|| async {
+            fs::write("simulated", "x").await.unwrap();
+            std::fs::write(&real, "x").unwrap();
+        });
+        return;
+    }
+    let (name, dir) = (
+        "runner::a_pass_says_that_real_files_were_not_tested",
+        tempfile::tempdir().unwrap(),
+    );
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", name])
+        .env("REAL_FILE", dir.path().join("real"))
+        .output()
+        .unwrap();
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && printed.contains("made 3 writes outside"),
+        "{output:?}"
+    );
+    assert_eq!(run_child(&[]).1, "");
+}
+
+#[test]
 fn a_list_of_faults_must_be_valid_and_have_its_seed() {
     for (variable, faults, error) in [
         ("MADSIM_TEST_NUM", "none", "belongs to one seed"),

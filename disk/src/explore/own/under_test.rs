@@ -17,6 +17,7 @@ use super::{Explore, Explored, Failure, explanation, vacuity};
 use crate::disk::{Fates, SimFs};
 use crate::explore::point::{CrashKind, Place, Point, RecoveryRun};
 use crate::explore::search::{Counts, SystemUnderTest, search};
+use crate::real_io::watch_real_io;
 use crate::rng::SimRng;
 
 pub(super) struct StoreUnderTest<'a> {
@@ -76,7 +77,7 @@ impl<'a> StoreUnderTest<'a> {
     /// For a pass, returns what has turned out to be untested.
     fn verdict(&self, counts: &mut Counts) -> Result<Vec<&'static str>, Failure> {
         let (workload, real_io) =
-            vacuity::watch(|| self.run_process(&self.new_disk(), Role::Workload, &[]));
+            watch_real_io(|| self.run_process(&self.new_disk(), Role::Workload, &[]));
         if let Some(what) = workload.violation() {
             let hint = vacuity::hint(&workload);
             return Err(Failure {

@@ -1,8 +1,6 @@
 //! Finds tests that cannot fail: the store is not on the simulated disk, or the check does not
 //! notice when that disk loses everything.
 
-use std::io::Read;
-
 use super::process::{self, ProcessRun};
 use super::under_test::StoreUnderTest;
 use super::{Failure, coverage};
@@ -10,49 +8,13 @@ use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
 use crate::explore::search::Counts;
 use crate::lines::wrapped;
 use crate::numbers::plural;
+use crate::real_io::{RealIo, watch_real_io};
 
 const NOT_SIMULATED: &str = "Only `afterimage_disk::std_fs` and the `Fs` that the closures are \
     given reach the simulated disk. If the store imports `std_fs` under `cfg(test)`, the test must \
     be in `src/`: for a test in `tests/`, the library is compiled without `cfg(test)`, and uses \
-    `std::fs`. There, select the import with a Cargo feature.";
-
-/// The `read` and `write` system calls of a thread. The simulated disk makes none.
-#[derive(Clone, Copy, Default)]
-pub(super) struct RealIo {
-    reads: u64,
-    writes: u64,
-}
-
-impl RealIo {
-    /// `None` where the kernel does not count them. This makes exactly one read itself.
-    #[allow(clippy::disallowed_methods, reason = "it looks for real I/O")]
-    fn of_this_thread() -> Option<Self> {
-        let mut bytes = [0; 512];
-        let mut file = std::fs::File::open("/proc/thread-self/io").ok()?;
-        let len = file.read(&mut bytes).ok()?;
-        let text = str::from_utf8(&bytes[..len]).ok()?;
-        let field = |name| {
-            let mut lines = text.lines();
-            lines.find_map(|line| line.strip_prefix(name)?.parse().ok())
-        };
-        Some(RealIo {
-            reads: field("syscr: ")?,
-            writes: field("syscw: ")?,
-        })
-    }
-}
-
-/// Runs `work`, and counts its real I/O on this thread.
-pub(super) fn watch<T>(work: impl FnOnce() -> T) -> (T, RealIo) {
-    let before = RealIo::of_this_thread();
-    let result = work();
-    let counts = before.zip(RealIo::of_this_thread());
-    let real_io = counts.map(|(before, after)| RealIo {
-        reads: after.reads.saturating_sub(before.reads + 1),
-        writes: after.writes.saturating_sub(before.writes),
-    });
-    (result, real_io.unwrap_or_default())
-}
+    `std::fs`. There, select the import with a Cargo feature. `afterimage_libc::mount` simulates \
+    `std::fs` itself.";
 
 /// What to add to the error of a workload that failed without any crash.
 pub(super) fn hint(workload: &ProcessRun) -> String {
@@ -82,7 +44,7 @@ pub(super) fn before_search(
     // What is read only once is the setup of a library, not the store's data.
     let reads = (0..2).all(|_| {
         let check = || process::check(under_test.store, &end.disk.fork(), end.promised);
-        watch(check).1.reads > 0
+        watch_real_io(check).1.reads > 0
     });
     if reads && of_workload.writes > 0 && is_strict(under_test) && !under_test.explore.allow_real_io
     {
