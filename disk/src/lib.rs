@@ -38,6 +38,7 @@ pub mod __private {
     pub use crate::diagnostic::{
         Diagnostic, Emphasis, EvidenceLine, PLAIN, Paint, Topic, labelled, render_all, safe_line,
     };
+    pub use crate::disk::callers::Callers;
     pub use crate::disk::entries::entries_at;
     pub use crate::disk::error::has_failed_operation;
     pub use crate::disk::report::lost_rows;

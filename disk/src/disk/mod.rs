@@ -29,6 +29,7 @@
 
 mod allocate;
 mod attributes;
+pub(crate) mod callers;
 mod commit;
 mod crash;
 mod crash_predictor;

@@ -220,7 +220,7 @@ impl State {
 
     fn record(&mut self, call: Call<'_>, file: Option<u64>, len: u64, outcome: OpOutcome) {
         if self.recording {
-            self.records.push(OpRecord {
+            let record = OpRecord {
                 n: u64::from(self.mutations),
                 kind: call.kind,
                 path: self.name_of(call.on).into_owned(),
@@ -229,7 +229,13 @@ impl State {
                 len,
                 outcome,
                 file: file.or_else(|| self.file_of(call.on)),
-            });
+            };
+            if let Some(callers) = &self.callers
+                && call.kind.mutates()
+            {
+                callers.capture(&record);
+            }
+            self.records.push(record);
         }
     }
 

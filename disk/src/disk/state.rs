@@ -10,6 +10,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use super::attributes::AttributeTable;
+use super::callers::Callers;
 use super::freed::FreedByVolume;
 use super::inode::Inode;
 use super::names::Namespace;
@@ -79,6 +80,7 @@ pub(super) struct State {
     pub locks: BTreeSet<u64>,
     /// Whether each operation is added to `records`.
     pub recording: bool,
+    pub callers: Option<Callers>,
     pub records: Vec<OpRecord>,
     /// Whether a copy of the disk is added to `captures` before each mutating operation.
     pub capturing: bool,
@@ -147,6 +149,7 @@ impl State {
             refusals_left: None,
             short_io: Ratio::default(),
             recording: false,
+            callers: None,
             records: Vec::new(),
             capturing: false,
             captures: Vec::new(),

@@ -105,6 +105,14 @@ fn sqlite_loses_a_commit_by_default() {
             .all(|it| line.contains(it))
     };
     assert!(failure.trace.lines().any(is_the_loss), "{failure}");
+    let mut source = include_str!("campaign.rs").lines();
+    let line = 1 + source.position(|it| it.contains("replace into")).unwrap();
+    assert!(
+        failure
+            .to_string()
+            .contains(&format!("--> tests/campaign.rs:{line}")),
+        "{failure}"
+    );
 }
 
 #[test]

@@ -24,6 +24,7 @@ pub struct Explained {
     /// `None` if the run did not fail.
     story: Option<Story>,
     pub(crate) hint: Option<&'static str>,
+    source_line: Option<String>,
     runner: Runner,
 }
 
@@ -37,11 +38,12 @@ impl Runner {
     pub fn explain_report(&self, report: RunReport, replay: String) -> Explained {
         let walkthrough = report.walkthrough.as_ref();
         let mut story = walkthrough.and_then(|walkthrough| walkthrough.story(&report));
-        let mut hint = None;
+        let (mut hint, mut source_line) = (None, None);
         if let (Some(walkthrough), Some(story)) = (walkthrough, &mut story) {
             let mut suspects = walkthrough.suspects(&report, story).into_iter();
             if let Some(cause) = suspects.find(|it| self.depends_on(&report, it.safeguard)) {
                 hint = Some(cause.hint);
+                source_line = cause.source_line(&walkthrough.callers);
                 cause.blame(story);
             }
         }
@@ -50,6 +52,7 @@ impl Runner {
             replay,
             story,
             hint,
+            source_line,
             runner: *self,
         }
     }
@@ -136,6 +139,7 @@ impl Explained {
             return Vec::new();
         };
         let mut lines = wrapped("", "", &finding);
+        lines.extend(self.source_line.clone());
         lines.push(String::new());
         lines.extend(self.story());
         lines.push(String::new());

@@ -3,6 +3,7 @@
 //! A *copy* is a clone of a node's disk on which `recovery_probe.rs` repeats a recovery. Its result
 //! is the event `Reopened`.
 
+use afterimage_disk::__private::Callers;
 use afterimage_engine::NodeId;
 
 use super::calls::Calls;
@@ -60,6 +61,8 @@ pub struct Walkthrough {
     pub(super) broken_at: Option<usize>,
     /// The members are those of a user's protocol, for which the engine's rules need not hold.
     pub(crate) is_foreign: bool,
+    /// Only for such members. They are no records, because they depend on the build.
+    pub(crate) callers: Vec<(NodeId, Callers)>,
     pub(super) calls: Calls,
     pub(crate) effects: StepEffects,
 }

@@ -35,6 +35,7 @@ use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::mem;
 
+use afterimage_disk::__private::Callers;
 use afterimage_engine::{Event, Membership, NodeId};
 
 use self::calls::ProcessEvent;
@@ -218,6 +219,11 @@ impl<M: Member> World<M> {
         };
         if let Some(walkthrough) = world.recorder.walkthrough() {
             walkthrough.is_foreign = Self::is_foreign();
+            for machine in world.machines.iter().filter(|_| Self::is_foreign()) {
+                walkthrough
+                    .callers
+                    .push((machine.id, Callers::of(&machine.disk)));
+            }
         }
         world.record(None, TraceEvent::Members(world.initial_members()));
         // Steps are queued before the boots, so that a step at time 0 precedes them.

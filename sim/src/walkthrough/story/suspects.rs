@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_disk::__private::Topic;
+use afterimage_disk::__private::{Callers, Topic};
 use afterimage_engine::NodeId;
 
 use super::Story;
@@ -27,9 +27,47 @@ pub(crate) struct Suspect {
     /// The manual's section on it. No change of the protocol was tried, so none is advised.
     topic: Topic,
     notes: Vec<Note>,
+    operation: Option<Operation>,
+}
+
+/// The file operation that was lost, or has failed.
+struct Operation {
+    node: NodeId,
+    record: OpRecord,
+    /// How many earlier processes of the node have made one with an equal record.
+    earlier: usize,
+}
+
+impl Operation {
+    fn new(run: &History, node: NodeId, at: EventIndex, record: &OpRecord) -> Self {
+        let before = run.operations(node, 0..at);
+        Operation {
+            node,
+            record: record.clone(),
+            earlier: before
+                .filter(|(at, op)| *op == record && !run.is_on_copy(*at))
+                .count(),
+        }
+    }
 }
 
 impl Suspect {
+    /// Where the member has made the operation. `None` in a build without line tables.
+    pub fn source_line(&self, callers: &[(NodeId, Callers)]) -> Option<String> {
+        let Operation {
+            node,
+            record,
+            earlier,
+        } = self.operation.as_ref()?;
+        let (_, callers) = callers.iter().find(|(id, _)| id == node)?;
+        let place = callers.place(record, *earlier)?;
+        Some(format!(
+            "  --> {place}: the {} of {}",
+            record.kind,
+            short(&record.path)
+        ))
+    }
+
     /// Makes this the cause in the story.
     pub fn blame(self, story: &mut Story) {
         story.reason = format!("{} See {}.", self.reason, self.topic);
@@ -97,6 +135,7 @@ fn trusted_cache(run: &History, node: NodeId) -> Option<Suspect> {
             hint: Safeguard::HonestCache.hint(),
             topic: Topic::FailedSyncs,
             notes: vec![Note::new(up_at, Tone::Mistake, text).related_to([failed_at])],
+            operation: Some(Operation::new(run, node, failed_at, op)),
         })
     })
 }
@@ -138,6 +177,7 @@ fn old_answer(run: &History, calls: &Calls, story: &Story) -> Option<Suspect> {
             ),
             hint: Safeguard::NoOldAnswers.hint(),
             topic: Topic::OldAnswers,
+            operation: None,
             notes: vec![
                 Note::new(asked_at, Tone::Plain, asks),
                 Note::new(answered_at, Tone::Plain, format!("n{other} sends {answer}.")),
@@ -217,6 +257,7 @@ fn early_output(run: &History, calls: &Calls, story: &Story) -> Option<Suspect> 
         hint,
         topic,
         notes: vec![Note::new(at, Tone::Mistake, early).related_to([changed_at])],
+        operation: Some(Operation::new(run, node, changed_at, op)),
     })
 }
 
