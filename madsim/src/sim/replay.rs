@@ -27,10 +27,11 @@ pub(super) fn command(seed: u64, plan: &Plan) -> String {
         "MADSIM_TEST_CONFIG",
         "MADSIM_TEST_TIME_LIMIT",
         "MADSIM_ALLOW_SYSTEM_THREAD",
-        "RUSTFLAGS",
     ] {
         words.extend(env::var(name).map(|value| format!("{name}={}", quoted(&value))));
     }
+    // Those of the build: without the cfg, the command would run no test, and pass.
+    words.extend(option_env!("RUSTFLAGS").map(|flags| format!("RUSTFLAGS={}", quoted(flags))));
     words.push(env::var("AFTERIMAGE_TEST_COMMAND").unwrap_or_else(|_| "cargo test".into()));
     words.extend(env::var("CARGO_PKG_NAME").map(|name| format!("-p {}", quoted(&name))));
     if let Some(test) = thread::current().name().filter(|name| *name != "main") {
