@@ -15,7 +15,7 @@ use afterimage_madsim::{NodeDisk, Stats, spend};
 use super::Fs;
 use super::dice::{Dice, Stream};
 use super::monitor::{Monitor, Seen};
-use super::replicas::{Readings, show};
+use super::replicas::{Reading, Readings, show};
 use super::resources::{Resources, SLOW_CALL, Slow};
 use super::service::{Subject, reader};
 use super::world::World;
@@ -155,12 +155,14 @@ impl Checked {
         let mut readings = Readings::from_iter(
             views
                 .into_iter()
-                .map(|view| ("the state".to_owned(), view.into())),
+                .map(|view| ("the state".to_owned(), Reading::View(view))),
         );
         for (what, query) in &self.queries {
-            readings.push((what.clone(), self.ask(query)?));
+            readings.push((what.clone(), Reading::Answer(self.ask(query)?)));
         }
-        readings.extend(answer.map(|answer| ("its answer".to_owned(), answer.to_vec())));
+        readings.extend(
+            answer.map(|answer| ("its answer".to_owned(), Reading::Answer(answer.to_vec()))),
+        );
         let compared = self
             .monitor
             .state()

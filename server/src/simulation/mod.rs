@@ -128,14 +128,14 @@ impl<M: 'static> Simulation<M> {
         self
     }
 
-    /// Also compares replicas by the `Debug` text of this, for state that no query shows.
-    pub fn compare<V: fmt::Debug>(
+    /// Also compares replicas by this value, for state that no query shows.
+    pub fn compare<V: PartialEq + fmt::Debug + Send + 'static>(
         mut self,
         view: impl Fn(&M) -> V + Send + Sync + 'static,
     ) -> Self {
         self.inspection
             .views
-            .push(Arc::new(move |machine| format!("{:?}", view(machine))));
+            .push(Arc::new(move |machine| Box::new(view(machine))));
         self
     }
 

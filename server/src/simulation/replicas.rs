@@ -1,14 +1,51 @@
 //! What the state machines of a run have answered and shown after each command. The first to get
 //! there sets the record, and all others must match it.
 
+use std::any::Any;
 use std::collections::BTreeMap;
+use std::fmt;
 
 use crate::Index;
 
 const SHOWN_BYTES_MAX: usize = 160;
 
 /// Each answer or view, after its description.
-pub type Readings = Vec<(String, Vec<u8>)>;
+pub type Readings = Vec<(String, Reading)>;
+
+/// A value of `Simulation::compare`. Equal ones may be printed differently, as hash maps are.
+pub trait View: Any + fmt::Debug + Send {
+    fn equals(&self, other: &dyn Any) -> bool;
+}
+
+impl<V: Any + fmt::Debug + Send + PartialEq> View for V {
+    fn equals(&self, other: &dyn Any) -> bool {
+        other.downcast_ref() == Some(self)
+    }
+}
+
+pub enum Reading {
+    Answer(Vec<u8>),
+    View(Box<dyn View>),
+}
+
+impl Reading {
+    fn bytes(&self) -> Vec<u8> {
+        match self {
+            Reading::Answer(bytes) => bytes.clone(),
+            Reading::View(view) => format!("{view:?}").into(),
+        }
+    }
+}
+
+impl PartialEq for Reading {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Reading::Answer(own), Reading::Answer(other)) => own == other,
+            (Reading::View(own), Reading::View(other)) => own.equals(&**other),
+            _ => false,
+        }
+    }
+}
 
 #[derive(Default)]
 pub struct Replicas {
@@ -32,7 +69,7 @@ impl Replicas {
         {
             None => Ok(()),
             Some(((what, old), (_, new))) => {
-                let [old, new] = contrast(old, new);
+                let [old, new] = contrast(&old.bytes(), &new.bytes());
                 Err(format!(
                     "{}: {what} is {old} on {first}, but {new} on {replica}",
                     self.place(at)
@@ -49,7 +86,10 @@ impl Replicas {
     }
 
     pub fn answer(&self, at: Index) -> Option<&[u8]> {
-        Some(&self.readings.get(&at)?.1.last()?.1)
+        match &self.readings.get(&at)?.1.last()?.1 {
+            Reading::Answer(bytes) => Some(bytes),
+            Reading::View(_) => None,
+        }
     }
 
     /// Otherwise the comparisons have shown nothing about the state.

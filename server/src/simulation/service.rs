@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::sync::Arc;
 
+use super::replicas::View;
 use super::{Call, Dice, Fs};
 use crate::{DiskMachine, Index, SnapshotSource, StateMachine};
 
@@ -23,7 +24,7 @@ pub struct Service {
 
 pub struct Inspection<M> {
     pub invariants: Vec<Check<M>>,
-    pub views: Vec<Check<M, String>>,
+    pub views: Vec<Check<M, Box<dyn View>>>,
 }
 
 impl<M> Clone for Inspection<M> {
@@ -36,7 +37,7 @@ impl<M> Clone for Inspection<M> {
 }
 
 impl<M> Inspection<M> {
-    fn run(&self, machine: &M) -> Vec<String> {
+    fn run(&self, machine: &M) -> Vec<Box<dyn View>> {
         for check in &self.invariants {
             check(machine);
         }
@@ -47,7 +48,7 @@ impl<M> Inspection<M> {
 pub trait Subject: Send {
     fn machine(&mut self) -> &mut dyn DiskMachine;
     /// Checks the invariants, and returns the views.
-    fn inspect(&self) -> Vec<String>;
+    fn inspect(&self) -> Vec<Box<dyn View>>;
 }
 
 pub fn durable<M: DiskMachine>(machine: M, inspection: Inspection<M>) -> Box<dyn Subject> {
@@ -58,7 +59,7 @@ impl<M: DiskMachine> Subject for (M, Inspection<M>) {
     fn machine(&mut self) -> &mut dyn DiskMachine {
         &mut self.0
     }
-    fn inspect(&self) -> Vec<String> {
+    fn inspect(&self) -> Vec<Box<dyn View>> {
         self.1.run(&self.0)
     }
 }
@@ -73,7 +74,7 @@ impl<M: StateMachine> Subject for Plain<M> {
     fn machine(&mut self) -> &mut dyn DiskMachine {
         self
     }
-    fn inspect(&self) -> Vec<String> {
+    fn inspect(&self) -> Vec<Box<dyn View>> {
         self.1.run(&self.0)
     }
 }

@@ -83,6 +83,7 @@ fn failure<M: 'static>(simulation: Simulation<M>, parts: &[&str]) -> Box<Failure
 fn a_correct_service_passes_with_large_commands_answers_and_states() {
     jobs("take")
         .commands(|dice| dice.pick(&["take", "add", &"#".repeat(20_000)]).to_owned())
+        .compare(|it| it.jobs.clone())
         .run();
 }
 
