@@ -68,7 +68,7 @@ impl Raft {
         let State::Leader(leader) = &self.state else {
             return None;
         };
-        leader.progress.get(&id).map(Progress::report)
+        Some(leader.progress.get(&id)?.report(self.keeps_up(id)))
     }
 
     /// Proposes an entry, and returns its future position.

@@ -19,6 +19,8 @@ pub struct PeerProgress {
     pub silent_ticks: Option<u64>,
     /// It lacks entries that the leader has purged.
     pub needs_snapshot: bool,
+    /// It answers, and is at most an election timeout behind.
+    pub keeps_up: bool,
 }
 
 #[derive(Debug)]
@@ -111,11 +113,12 @@ impl Progress {
         }
     }
 
-    pub(super) fn report(&self) -> PeerProgress {
+    pub(super) fn report(&self, keeps_up: bool) -> PeerProgress {
         PeerProgress {
             match_index: self.match_index,
             silent_ticks: self.heard_tick.map(|_| self.silent_ticks()),
             needs_snapshot: self.is_transfer(),
+            keeps_up,
         }
     }
 

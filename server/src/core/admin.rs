@@ -11,8 +11,19 @@ use crate::config::ELECTION_TICKS;
 use crate::machine::Command;
 
 pub enum Pending {
-    Change { index: Index, term: Term },
-    Transfer { to: NodeId, last_tick: u64 },
+    Change {
+        index: Index,
+        term: Term,
+    },
+    /// A transfer that has not begun, because it would stop the writes in vain.
+    Successor {
+        to: NodeId,
+        last_tick: u64,
+    },
+    Transfer {
+        to: NodeId,
+        last_tick: u64,
+    },
 }
 
 impl Core {
@@ -81,6 +92,32 @@ impl Core {
             self.confirm(caller);
             return Ok(());
         }
+        self.hand_over(to, self.ticks + u64::from(ELECTION_TICKS), caller)
+    }
+
+    /// Begins the transfers whose successor has caught up. Call it at each tick.
+    pub(super) fn retry_transfers(&mut self) -> Result<()> {
+        for (pending, caller) in std::mem::take(&mut self.pending) {
+            match pending {
+                Pending::Successor { to, last_tick } => self.hand_over(to, last_tick, caller)?,
+                other => self.pending.push((other, caller)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the successor until `last_tick`.
+    fn hand_over(&mut self, to: NodeId, last_tick: u64, caller: Caller) -> Result<()> {
+        let is_voter = self.node.membership().voters.contains(&to);
+        if is_voter && self.node.progress(to).is_some_and(|it| !it.keeps_up) {
+            if self.ticks < last_tick {
+                self.pending
+                    .push((Pending::Successor { to, last_tick }, caller));
+            } else {
+                drop(caller.send(self.refusal(Refused::NotCaughtUp(to))));
+            }
+            return Ok(());
+        }
         // The node gives up after one election timeout, and the election may take another.
         let last_tick = self.ticks + 2 * u64::from(ELECTION_TICKS);
         match self.node.transfer_leadership(to)? {
@@ -112,6 +149,7 @@ impl Core {
                     }
                 }
                 Pending::Change { .. } => Some(Err("the leader has stepped down")),
+                Pending::Successor { .. } => None,
                 Pending::Transfer { to, .. } if node.leader() == Some(to) => Some(Ok(())),
                 Pending::Transfer { last_tick, .. } => {
                     (self.ticks > last_tick).then_some(Err("the successor has not taken over"))
@@ -135,9 +173,17 @@ impl Core {
         members.voters.contains(&id) || members.learners.contains(&id)
     }
 
+    fn is_silent(&self, id: NodeId) -> bool {
+        let silent_ticks = self.node.progress(id).and_then(|it| it.silent_ticks);
+        silent_ticks.is_none_or(|ticks| ticks >= u64::from(ELECTION_TICKS))
+    }
+
     fn refusal(&self, refused: Refused) -> Answer {
         match refused {
             Refused::NotLeader(_) => self.redirect(self.node.leader()),
+            Refused::NotCaughtUp(id) if self.is_silent(id) => {
+                Answer::Busy(format!("member {id} does not answer"))
+            }
             Refused::HandingOver { .. }
             | Refused::ChangePending { .. }
             | Refused::CommitUnknown

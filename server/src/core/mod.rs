@@ -101,6 +101,7 @@ impl Core {
                 .retain(self.node.membership(), self.node.leader());
         }
         self.node.handle(Input::Tick)?;
+        self.retry_transfers()?;
         self.notice_changes();
         if self.ticks % u64::from(ELECTION_TICKS / 4) == 1 {
             self.shared.telemetry.publish(&self.status());
