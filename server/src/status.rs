@@ -48,6 +48,8 @@ pub struct Status {
     pub members: Vec<MemberStatus>,
     /// When its TLS certificate expires, or an intermediate one before that.
     pub certificate_expiry: Option<SystemTime>,
+    /// Why its TLS files can't be reloaded. It would not start with them.
+    pub certificate_error: Option<String>,
 }
 
 /// A member, as the leader sees it.

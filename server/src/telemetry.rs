@@ -13,7 +13,7 @@ use crate::{Config, MemberStatus, NodeId, Role, Status, lock};
 type Reading<T> = (&'static str, &'static str, fn(&T) -> f64);
 
 #[rustfmt::skip]
-const OF_SERVER: [Reading<Status>; 12] = [
+const OF_SERVER: [Reading<Status>; 13] = [
     ("is_leader", "1 while it leads.", |it| (it.role == Role::Leader).into()),
     ("has_leader", "1 while it knows a leader.", |it| it.leader.is_some().into()),
     ("term", "Its current term.", |it| it.term.0 as f64),
@@ -25,6 +25,9 @@ const OF_SERVER: [Reading<Status>; 12] = [
     ("is_disk_full", "1 while writes wait for space.", |it| it.is_disk_full.into()),
     ("is_disk_stalled", "1 while a write is overdue.", |it| it.is_disk_stalled.into()),
     ("is_repairing", "1 while it repairs itself.", |it| it.repair.doubt.is_some().into()),
+    ("has_certificate_error", "1 while its TLS files can't be reloaded.", |it| {
+        it.certificate_error.is_some().into()
+    }),
     ("certificate_expiry_seconds", "The Unix time at which its certificate expires.", |it| {
         let expiry = it.certificate_expiry.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
         expiry.map_or(f64::INFINITY, |at| at.as_secs_f64())

@@ -267,15 +267,19 @@ async fn a_certificate_that_peers_would_refuse_is_refused_at_a_start_and_a_reloa
         .until(ID, |_| log.lock().unwrap().contains("not reloaded"))
         .await;
     authority.client(&cluster).propose("a").await.unwrap();
+    let mut running = authority.client(&cluster);
+    let error = running.status(ID).await.unwrap().certificate_error;
+    assert!(error.unwrap().contains("lacks an intermediate"));
     // From now on, only the intermediate authority is trusted on both sides.
     authority.shell("cat intermediate.pem >> node-1.pem; cp intermediate.pem authority.pem");
     let soon = Some(SystemTime::now() + Duration::from_hours(5 * 24));
     cluster
         .until(ID, |status| status.certificate_expiry < soon)
         .await;
-    let mut config = cluster.client_config();
-    config.security = authority.security("node-1");
-    let status = Client::new(config).unwrap().status(ID).await.unwrap();
+    running.status(ID).await.unwrap_err();
+    authority.shell("cp node-1.key client.key; cp node-1.pem client.pem");
+    let status = running.status(ID).await.unwrap();
+    assert_eq!(status.certificate_error, None);
     assert!(status.certificate_expiry > Some(SystemTime::now()));
 }
 

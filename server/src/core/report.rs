@@ -70,6 +70,7 @@ impl Core {
             members: self.members(&repair.peers_in_doubt),
             repair,
             certificate_expiry: self.shared.config.security.expiry(),
+            certificate_error: self.shared.config.security.error(),
             metrics: self.shared.counters.read(),
         }
     }

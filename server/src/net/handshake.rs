@@ -59,6 +59,14 @@ pub struct Dial {
 
 impl Dial {
     pub async fn connect(&self) -> Result<Framed<Stream>, WireError> {
+        #[cfg(feature = "tls")]
+        if let Security::Tls(tls) = &self.security {
+            return tls.retry_renewed(|| self.connect_once()).await;
+        }
+        self.connect_once().await
+    }
+
+    async fn connect_once(&self) -> Result<Framed<Stream>, WireError> {
         let (cluster, to, from) = (self.cluster.clone(), self.to.0, None);
         let (hello, fields) = (Hello { cluster, to, from }, self.purpose.to_fields());
         connect(&self.security, &self.address, &hello, &fields)

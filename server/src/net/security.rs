@@ -75,6 +75,14 @@ impl Security {
         }
     }
 
+    pub(crate) fn error(&self) -> Option<String> {
+        match self {
+            Security::Loopback | Security::Plaintext => None,
+            #[cfg(feature = "tls")]
+            Security::Tls(tls) => tls.error(),
+        }
+    }
+
     pub(crate) fn expiry(&self) -> Option<SystemTime> {
         match self {
             Security::Loopback | Security::Plaintext => None,

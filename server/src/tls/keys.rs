@@ -59,6 +59,10 @@ impl Keys {
             .map_err(invalid("the version"))?
             .with_client_cert_verifier(of_clients.clone())
             .with_single_cert(chain.clone(), key.clone_key())
+            .map_err(|error| match error {
+                rustls::Error::InconsistentKeys(_) => "they do not belong together".to_owned(),
+                other => other.to_string(),
+            })
             .map_err(invalid("the certificate and its key"))?;
         let mut client = rustls::ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&version::TLS13])

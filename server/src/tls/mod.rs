@@ -35,6 +35,8 @@ pub struct Tls(Arc<Mutex<Current>>);
 struct Current {
     keys: Arc<Keys>,
     files: Option<[PathBuf; 3]>,
+    /// Why the files were not taken at the last reload.
+    error: Option<String>,
     /// The servers that use it, by cluster and ID.
     nodes: BTreeSet<(String, NodeId)>,
 }
@@ -46,12 +48,14 @@ impl Tls {
         Ok(Tls(Arc::new(Mutex::new(Current {
             keys: Arc::new(Keys::parse(authority, certificate, key)?),
             files: None,
+            error: None,
             nodes: BTreeSet::new(),
         }))))
     }
 
-    /// Like [`Tls::from_pem`]. A server reads the files again every five election timeouts. If they
-    /// have changed but can't be used, it logs an error and keeps what it has.
+    /// Like [`Tls::from_pem`]. A server reads the files again every five election timeouts, and a
+    /// client when a server refuses it. If they can't be used, either logs an error and keeps what it
+    /// has.
     #[allow(clippy::disallowed_methods, reason = "certificates are real files")]
     pub fn from_files(
         authority: impl Into<PathBuf>,
@@ -63,7 +67,11 @@ impl Tls {
             std::fs::read(path).map_err(Error::io(format!("read {}", path.display())))
         };
         let [authority, certificate, key] = files.each_ref().map(read);
-        let tls = Tls::from_pem(&authority?, &certificate?, &key?)?;
+        let tls =
+            Tls::from_pem(&authority?, &certificate?, &key?).map_err(|error| match error {
+                Error::Config(why) => Error::Config(format!("{why} (the files are {files:?})")),
+                other => other,
+            })?;
         lock(&tls.0).files = Some(files);
         Ok(tls)
     }
@@ -77,7 +85,7 @@ impl Tls {
         for (cluster, id) in &current.nodes {
             keys.check_as_node(cluster, *id)?;
         }
-        (current.keys, current.files) = (keys, files);
+        (current.keys, current.files, current.error) = (keys, files, None);
         Ok(())
     }
 
@@ -96,29 +104,51 @@ impl Tls {
         Ok(())
     }
 
+    pub(crate) fn error(&self) -> Option<String> {
+        lock(&self.0).error.clone()
+    }
+
     pub(crate) async fn watch(self, id: NodeId, period: Duration) {
-        let mut last_failure = None;
         loop {
             rt::sleep(period).await;
-            let Some([authority, certificate, key]) = lock(&self.0).files.clone() else {
-                continue;
-            };
-            let before = self.keys();
-            let new = on_thread(|| Tls::from_files(authority, certificate, key)).await;
-            if !Arc::ptr_eq(&before, &self.keys()) {
-                continue; // `replace` was called meanwhile.
+            self.reload(Some(id.0)).await;
+        }
+    }
+
+    /// Connects, and once more if that is refused and the files have other certificates by now.
+    pub(crate) async fn retry_renewed<T, F: Future<Output = Result<T, WireError>>>(
+        &self,
+        connect: impl Fn() -> F,
+    ) -> Result<T, WireError> {
+        let used = self.keys();
+        let refusal = match connect().await {
+            Err(refusal @ WireError::Permanent(_)) => refusal,
+            other => return other,
+        };
+        self.reload(None).await;
+        if used.has_certificates_of(&self.keys()) {
+            return Err(refusal);
+        }
+        connect().await
+    }
+
+    async fn reload(&self, node: Option<u64>) {
+        let Some([authority, certificate, key]) = lock(&self.0).files.clone() else {
+            return;
+        };
+        let before = self.keys();
+        let new = on_thread(|| Tls::from_files(authority, certificate, key)).await;
+        if !Arc::ptr_eq(&before, &self.keys()) {
+            return; // `replace` was called meanwhile.
+        }
+        // Also if nothing has changed: the certificate may have expired.
+        if let Err(why) = new.and_then(|new| self.replace(&new)) {
+            let last = lock(&self.0).error.replace(why.to_string());
+            if last != Some(why.to_string()) {
+                error!(node, "the certificates are not reloaded: {why}");
             }
-            // Also if nothing has changed: the certificate may have expired.
-            let failure = new
-                .and_then(|new| self.replace(&new))
-                .err()
-                .map(|why| why.to_string());
-            if let Some(why) = failure.as_ref().filter(|_| failure != last_failure) {
-                error!(node = id.0, "the certificates are not reloaded: {why}");
-            } else if !before.has_certificates_of(&self.keys()) {
-                info!(node = id.0, "reloaded the certificates");
-            }
-            last_failure = failure;
+        } else if !before.has_certificates_of(&self.keys()) {
+            info!(node, "reloaded the certificates");
         }
     }
 

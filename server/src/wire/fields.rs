@@ -46,6 +46,8 @@ pub enum Field {
     Members = 15,
     /// In a status.
     CertificateExpiry = 16,
+    /// In a status.
+    CertificateError = 17,
 }
 
 /// A frame can't make its reader remember more fields than this.

@@ -94,6 +94,7 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Box<Status>, D:
         repair: RepairStatus::default(),
         members: Vec::new(),
         certificate_expiry: None,
+        certificate_error: None,
         metrics: Metrics::from_values(fixed.metrics),
     }))
 }
@@ -118,6 +119,7 @@ pub fn to_fields(status: &Status) -> Fields {
             &Vec::from_iter(status.members.iter().cloned().map(Member)),
         )
         .with(Field::CertificateExpiry, &status.certificate_expiry)
+        .with(Field::CertificateError, &status.certificate_error)
 }
 
 pub fn complete(status: &mut Status, fields: &Fields) -> Result<(), WireError> {
@@ -128,6 +130,7 @@ pub fn complete(status: &mut Status, fields: &Fields) -> Result<(), WireError> {
     let members: Vec<Member> = fields.get(Field::Members)?;
     status.members = members.into_iter().map(|member| member.0).collect();
     status.certificate_expiry = fields.get(Field::CertificateExpiry)?;
+    status.certificate_error = fields.get(Field::CertificateError)?;
     if let bytes @ [_, ..] = fields.bytes(Field::Repair) {
         let garbage = || WireError::Garbage("the state of its repair is invalid".to_owned());
         status.repair = RepairStatus::from_bytes(bytes).ok_or_else(garbage)?;

@@ -154,6 +154,7 @@ fn answers() {
         repair: RepairStatus::default(),
         members: Vec::new(),
         certificate_expiry: None,
+        certificate_error: None,
         metrics: Metrics {
             commands: 1,
             reads: 2,
