@@ -7,10 +7,10 @@ pub use platform::*;
 
 #[cfg(not(madsim))]
 mod platform {
-    use std::fs::{DirBuilder, OpenOptions};
+    use std::fs::{DirBuilder, OpenOptions, Permissions, set_permissions};
     use std::io;
     use std::net::SocketAddr;
-    use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+    use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
     use std::path::Path;
     use std::sync::{Arc, Mutex};
 
@@ -44,14 +44,23 @@ mod platform {
         Arc::new(OsReadOnly)
     }
 
-    /// Comes before a store's open, which would create it for all to read. One that exists keeps
+    /// Comes before a store's open, which would create it for all to read. One that has files keeps
     /// its permissions, and the open reports a missing parent.
     pub fn create_private_dir(dir: &Path) -> io::Result<()> {
-        use io::ErrorKind::{AlreadyExists, NotFound};
         match DirBuilder::new().mode(0o700).create(dir) {
-            Err(error) if matches!(error.kind(), AlreadyExists | NotFound) => Ok(()),
-            created => created,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                let names = OsFs.list(dir);
+                if names.is_ok_and(|names| names.iter().all(|name| name == "lost+found"))
+                    // A mounted volume may belong to another user.
+                    && let Err(error) = set_permissions(dir, Permissions::from_mode(0o700))
+                {
+                    tracing::warn!("can't make {} private: {error}", dir.display());
+                }
+            }
+            created => created?,
         }
+        Ok(())
     }
 
     pub fn create_private_file(fs: &dyn Fs, path: &Path) -> io::Result<Box<dyn File>> {

@@ -220,3 +220,16 @@ async fn a_failed_backup_leaves_no_file() {
     );
     assert_eq!(files(dir.path()).len(), 0);
 }
+
+#[tokio::test]
+async fn an_empty_directory_is_made_private_and_a_used_one_is_not() {
+    let mut cluster = Cluster::stopped(1);
+    let dir = cluster.config(ID).dir;
+    fs::create_dir(&dir).unwrap();
+    for expected in [0o700, 0o755] {
+        fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)).unwrap();
+        cluster.start(cluster.config(ID)).await;
+        cluster.stop(ID).await;
+        assert_eq!(mode(&dir), expected);
+    }
+}
