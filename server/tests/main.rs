@@ -1,6 +1,7 @@
 //! The server on real tokio, sockets and files. A new file runs only once it is listed here.
 #![cfg(not(madsim))]
 
+mod admin;
 mod backups;
 mod cluster;
 mod crowding;

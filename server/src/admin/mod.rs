@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use self::overview::Overview;
+use self::overview::{Overview, ask_each};
 use crate::{Backup, Client, ClientConfig, Error, NodeId, Survivor};
 
 /// Operate a cluster: status, members, snapshots, backups and recovery
@@ -120,7 +120,11 @@ impl Admin {
     ) -> Result<(), Error> {
         let mut print = |text: &str| writeln!(out, "{text}").map_err(Error::io("print"));
         let config = || self.config(defaults.clone());
-        let client = || Client::new(config()?);
+        let client = || async {
+            let config = config()?;
+            ask_each(&config).await?;
+            Client::new(config)
+        };
         let founded = |id, dir: &PathBuf| {
             format!(
                 "{} is node {id}, the only member of a new cluster",
@@ -144,16 +148,16 @@ impl Admin {
             }
             Action::Members {
                 change: Some(change),
-            } => change.make(client()?).await?,
+            } => change.make(client().await?).await?,
             Action::Transfer { id } => {
-                client()?.transfer_leadership(NodeId(*id)).await?;
+                client().await?.transfer_leadership(NodeId(*id)).await?;
                 format!("node {id} leads")
             }
             Action::Snapshot { id } => {
-                let index = client()?.snapshot(NodeId(*id)).await?;
+                let index = client().await?.snapshot(NodeId(*id)).await?;
                 format!("node {id} has a snapshot up to entry {index}")
             }
-            Action::Backup { file } => format!("wrote {}", client()?.backup(file).await?),
+            Action::Backup { file } => format!("wrote {}", client().await?.backup(file).await?),
             Action::Verify { file } => format!("verified {}", Backup::verify(file).await?),
             Action::Restore {
                 file,
@@ -241,7 +245,15 @@ impl Change {
                 "a member",
             ),
             Change::Promote { id } => (id, client.promote(NodeId(*id)).await, "a voter"),
-            Change::Remove { id } => (id, client.remove(NodeId(*id)).await, "no member"),
+            Change::Remove { id } => {
+                // A mistyped ID succeeds too, and must not look like a removal.
+                let members = client.any_status().await?.membership;
+                let was_known = [members.voters, members.learners]
+                    .concat()
+                    .contains(&NodeId(*id));
+                let state = if was_known { "removed" } else { "no member" };
+                (id, client.remove(NodeId(*id)).await, state)
+            }
         };
         result.map(|()| format!("node {id} is {state}"))
     }

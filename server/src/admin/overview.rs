@@ -58,7 +58,10 @@ fn best(answers: &Answers) -> Option<&Status> {
 }
 
 /// Asks at each configured address, and keeps the settings that have led to each server.
-async fn ask_each(config: &ClientConfig) -> BTreeMap<NodeId, (Status, ClientConfig)> {
+/// Fails if they are of several clusters: a command would go to whichever answers first.
+pub async fn ask_each(
+    config: &ClientConfig,
+) -> Result<BTreeMap<NodeId, (Status, ClientConfig)>, Error> {
     let ask = |id: &NodeId| {
         let mut config = config.clone();
         config.members.retain(|other, _| other == id);
@@ -72,18 +75,33 @@ async fn ask_each(config: &ClientConfig) -> BTreeMap<NodeId, (Status, ClientConf
             Some((status.id, (status, config)))
         }
     };
-    join_all(config.members.keys().map(ask))
-        .await
-        .into_iter()
-        .flatten()
-        .collect()
+    let reached = join_all(config.members.keys().map(ask)).await;
+    let mut clusters = BTreeMap::<u64, Vec<&str>>::new();
+    for (_, (status, via)) in reached.iter().flatten() {
+        if let Some(id) = status.cluster_id {
+            clusters
+                .entry(id)
+                .or_default()
+                .extend(via.members.values().map(String::as_str));
+        }
+    }
+    if clusters.len() > 1 {
+        let each = clusters
+            .iter()
+            .map(|(id, at)| format!("; {id:016x} is at {}", at.join(",")));
+        return Err(Error::Refused(format!(
+            "the servers are of different clusters with one name{}",
+            String::from_iter(each)
+        )));
+    }
+    Ok(reached.into_iter().flatten().collect())
 }
 
 impl Overview {
     pub async fn gather(config: ClientConfig) -> Result<Self, Error> {
         // This one retries, and explains a refusal.
         let first = Client::new(config.clone())?.any_status().await?;
-        let reached = ask_each(&config).await;
+        let reached = ask_each(&config).await?;
         let mut answers = Answers::from([(first.id, Ok(first))]);
         answers.extend(
             reached
@@ -113,9 +131,13 @@ impl Overview {
             let asked = join_all(missing.iter().map(ask)).await;
             answers.extend(missing.into_iter().zip(asked));
         };
-        let rows = ids(&view)
-            .into_iter()
-            .map(|id| Row::new(id, &view, &answers[&id]));
+        let rows = ids(&view).into_iter().map(|id| {
+            // Only a leader reports addresses.
+            let asked_at = reached
+                .get(&id)
+                .and_then(|(_, via)| via.members.values().next());
+            Row::new(id, &view, &answers[&id], asked_at)
+        });
         Ok(Overview {
             cluster: config.cluster,
             cluster_id: view.cluster_id.map(|id| format!("{id:016x}")),
@@ -186,7 +208,12 @@ fn cell(value: Option<impl ToString>) -> String {
 }
 
 impl Row {
-    fn new(id: NodeId, view: &Status, answer: &Result<Status, Error>) -> Self {
+    fn new(
+        id: NodeId,
+        view: &Status,
+        answer: &Result<Status, Error>,
+        asked_at: Option<&String>,
+    ) -> Self {
         let (seen, own) = (
             view.members.iter().find(|member| member.id == id),
             answer.as_ref().ok(),
@@ -194,7 +221,10 @@ impl Row {
         let is_voter = view.membership.voters.contains(&id);
         Row {
             id: id.0,
-            address: seen.and_then(|it| it.address.clone()),
+            address: seen
+                .and_then(|it| it.address.as_ref())
+                .or(asked_at)
+                .cloned(),
             is_voter,
             role: match own.map(|it| it.role) {
                 None => "unknown",
@@ -247,6 +277,7 @@ fn problems(own: &Status, seen: Option<&MemberStatus>, view: &Status) -> Vec<Str
         .map(|(_, text)| text.to_owned());
     flags
         .chain((own.repair != RepairStatus::default()).then(|| own.repair.to_string()))
+        .chain(own.certificate_error.clone())
         .chain(expiry.map(|expiry| format!("its certificate is valid until {}", date(expiry))))
         .collect()
 }

@@ -58,6 +58,7 @@ impl Founding {
         }
         let is_atomic = LaterRule::RestoresAreAtomic.is_kept();
         let (parent, partial) = beside(dir, if is_atomic { ".afterimage-partial" } else { "" })?;
+        fs.list(&parent).map_err(failed("open", &parent))?;
         let _claim = claim(&*fs, &partial).map_err(failed("set up", &partial))?;
         let host = Host {
             fs: fs.clone(),

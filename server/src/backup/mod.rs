@@ -91,7 +91,7 @@ impl fmt::Display for Backup {
         let (path, time) = (self.path.display(), date(self.taken_at));
         write!(
             f,
-            "{path}: cluster `{cluster}` up to entry {index} of term {term}, {bytes} bytes, taken {time}"
+            "{path}: cluster `{cluster}` up to entry {index} of term {term}, {bytes} bytes of state, taken {time}"
         )
     }
 }

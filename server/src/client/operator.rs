@@ -49,8 +49,19 @@ impl Client {
     /// Has one server save a snapshot of all that it has applied, and returns its last index. This
     /// waits for as long as the server reports that it is saving.
     pub async fn snapshot(&mut self, id: NodeId) -> Result<Index, Error> {
-        let (mut line, _) = self.reach(id).await?;
-        save(&mut line, Some(id.0), 0, self.config.timeout).await
+        let mut others = 1..self.members.len();
+        loop {
+            let (mut line, _) = self.reach(id).await?;
+            match save(&mut line, Some(id.0), 0, self.config.timeout).await {
+                // The member that was to forward the call may be cut off.
+                Err(Error::Unavailable(_))
+                    if self.config.is_balanced && others.next().is_some() =>
+                {
+                    self.target = self.member_after(self.target);
+                }
+                result => return result,
+            }
+        }
     }
 
     /// Writes a backup with every command that was answered before. The first member that is up to
