@@ -17,7 +17,7 @@ mod platform {
     use afterimage_engine::Job;
     use afterimage_engine::fs::{File, Fs, OsFs, OsReadOnly};
     pub use tokio::net::{TcpListener, TcpStream, lookup_host};
-    pub use tokio::task::{JoinHandle, spawn};
+    pub use tokio::task::{JoinHandle, spawn, unconstrained, yield_now};
     pub use tokio::time::{Instant, sleep, timeout};
 
     /// The kernel drops the connections beyond its backlog, and their clients wait a second or more
@@ -124,11 +124,15 @@ mod platform {
     use afterimage_engine::fs::{File, Fs};
     pub use afterimage_madsim::{blocking, compute, disk, disk as read_only_disk};
     pub use madsim::net::{TcpListener, TcpStream, lookup_host};
-    pub use madsim::task::{JoinHandle, spawn};
+    pub use madsim::task::{JoinHandle, spawn, yield_now};
     pub use madsim::time::{Instant, sleep, timeout};
     use tokio::sync::Mutex;
 
     pub const HAS_THREADS: bool = false;
+
+    pub fn unconstrained<F>(work: F) -> F {
+        work
+    }
 
     // A simulated disk has no other users.
     pub fn create_private_dir(_: &Path) -> std::io::Result<()> {

@@ -122,7 +122,8 @@ pub async fn serve_shared(
     };
     let ended = tokio::select! {
         biased;
-        ended = serve => ended,
+        // tokio's budget would cut a batch of calls into pieces. `CALLS_MAX` bounds one poll.
+        ended = rt::unconstrained(serve) => ended,
         ended = reply => ended,
     };
     ended.and(Err(WireError::Closed))

@@ -8,10 +8,10 @@ use afterimage_engine::store::SnapshotReader;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::lanes::{Kind, Lanes};
-use crate::Error;
 use crate::buffers::{Buffers, Held};
 use crate::call::{Answer, Call};
 use crate::caller::Caller;
+use crate::{Error, rt};
 
 const QUEUE_MAX: usize = 1024;
 /// The most data in each queue, in bytes. It is above the largest frame.
@@ -78,6 +78,15 @@ impl Drop for Queues {
     }
 }
 
+/// Tells the threads of queued work when it is dropped, and so also if the sender is cancelled.
+struct Announcement<'a>(&'a Lanes, Kind);
+
+impl Drop for Announcement<'_> {
+    fn drop(&mut self) {
+        self.0.announce(self.1);
+    }
+}
+
 impl Inbox {
     pub fn new() -> (Inbox, Queues) {
         let channel = |kind| {
@@ -96,6 +105,10 @@ impl Inbox {
     }
 
     pub async fn send(&self, work: Work) -> Result<(), Error> {
+        self.enqueue(work).await.map(drop)
+    }
+
+    async fn enqueue(&self, work: Work) -> Result<Announcement<'_>, Error> {
         let to = if work.needs_sync() {
             &self.log
         } else {
@@ -104,14 +117,20 @@ impl Inbox {
         let bytes = work.bytes().min(QUEUE_BYTES_MAX) as u32;
         let share = to.bytes.clone().acquire_many_owned(bytes).await.ok();
         let sent = to.queue.send((work, share)).await;
-        self.lanes.announce(to.kind);
-        sent.map_err(|_| Error::Stopped)
+        sent.map_err(|_| Error::Stopped)?;
+        Ok(Announcement(&self.lanes, to.kind))
     }
 
     /// The error means that the call was not taken.
     pub async fn call(&self, call: Call, buffers: Option<&Arc<Buffers>>) -> Result<Held, Error> {
         let (caller, answer) = Caller::new(&call, buffers);
-        self.send(Work::Call(call, caller)).await?;
+        let announcement = self.enqueue(Work::Call(call, caller)).await?;
+        // The runtime first reads the other clients' calls that have arrived. A thread that was
+        // woken now would spend a sync, and a message to each follower, on this one alone.
+        if buffers.is_some() && self.lanes.is_parked(announcement.1) {
+            rt::yield_now().await;
+        }
+        drop(announcement);
         let stopped = |_| Held(Answer::Unknown("the server has stopped".to_owned()), None);
         Ok(answer.await.unwrap_or_else(stopped))
     }

@@ -64,6 +64,10 @@ impl Lanes {
         }
     }
 
+    pub fn is_parked(&self, lane: Kind) -> bool {
+        lock(&self.unserved).parked.contains(&lane)
+    }
+
     pub fn park(&self, lane: Kind) {
         let mut unserved = lock(&self.unserved);
         // Under the lock: work that comes later finds the lane parked.
