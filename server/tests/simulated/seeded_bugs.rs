@@ -39,26 +39,26 @@ macro_rules! bugs {
 
 bugs! {
     Rule::FailedSyncsAreFinal, 818, "", quick;
-    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 216, "", quick;
-    Rule::CleaningWaitsForTheSnapshot, 722, "", quick;
+    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 270, "", quick;
+    Rule::CleaningWaitsForTheSnapshot, 911, "", quick;
     Rule::OneVoteATerm, 256, "", quick;
     Rule::FollowersAcknowledgeWhatIsDurable, 395, "", quick;
-    Rule::ReadsAskAQuorum, 756, "", quick;
-    Rule::InstallsBringTheirMembers, 41, "", quick;
+    Rule::ReadsAskAQuorum, 930, "", quick;
+    Rule::InstallsBringTheirMembers, 51, "", quick;
     LaterRule::MachinesRunOutsideTheNode, 6, "does not report its status", slow;
-    LaterRule::StalledLeadersHandOver, 256, "the disk of leader", quick;
-    LaterRule::PiecesFollowTheLink, 2038, "unavailable", thin;
+    LaterRule::StalledLeadersHandOver, 392, "the disk of leader", quick;
+    LaterRule::PiecesFollowTheLink, 2123, "unavailable", thin;
     LaterRule::LogsAreKeptForCatchingUp, 294, "does not catch up", thin;
-    LaterRule::LearnersThatKeepUpArePromoted, 161, "is not promoted", distant;
-    LaterRule::ChangesKeepAWorkingMajority, 1255, "accepts the voters", quick;
-    LaterRule::RemovedMembersAreTold, 41, "is not told of its removal", quick;
+    LaterRule::LearnersThatKeepUpArePromoted, 250, "is not promoted", distant;
+    LaterRule::ChangesKeepAWorkingMajority, 1292, "accepts the voters", quick;
+    LaterRule::RemovedMembersAreTold, 80, "is not told of its removal", quick;
     LaterRule::SnapshotsFollowFreeSpace, 289, "out of space", finite;
     LaterRule::TrailsFollowFreeSpace, 351, "out of space", finite;
     LaterRule::FollowersCatchUpToRead, 1, "not linearizable", quick;
-    LaterRule::LostForwardsAreUnknown, 34, "", quick;
+    LaterRule::LostForwardsAreUnknown, 57, "", quick;
     LaterRule::DamagedTailsAreNotTorn, 261, "", damaged;
     LaterRule::DamagedFilesAreKept, 21, "no repair", damaged;
-    LaterRule::LostEntriesStillCountInVotes, 261, "", damaged;
+    LaterRule::LostEntriesStillCountInVotes, 381, "", damaged;
     LaterRule::ForgetfulMembersDoNotVote, 61, "", damaged;
     LaterRule::PeersRememberIncarnations, 61, "", damaged;
     LaterRule::EntriesAreGatheredWithoutALeader, 21, "no repair", damaged;
