@@ -166,8 +166,6 @@ impl fmt::Display for Failure {
             .shrunk
             .as_ref()
             .map_or(&self.message, |shrunk| &shrunk.message);
-        // A panic's first line ends in a colon, and its lines are joined with another.
-        let message = message.replacen(":: ", ": ", 1);
         let mut lines = vec![format!("seed {} failed: {message}", self.seed)];
         if self.events.is_empty() {
             lines.push("no crash or disk fault came before it".into());

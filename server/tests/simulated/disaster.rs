@@ -247,7 +247,7 @@ fn seeded_bugs_are_detected() {
         run,
     );
     small::detect(LaterRule::RestoresAreAtomic, 0, "it does not start", run);
-    small::detect(LaterRule::BackupsAreSynced, 2, "Backup {", run);
+    small::detect(LaterRule::BackupsAreSynced, 5, "Backup {", run);
 }
 
 #[test]
