@@ -141,15 +141,19 @@ impl Cluster {
 
     /// Waits until the server's status is as wanted.
     pub async fn until(&self, id: NodeId, is_wanted: impl Fn(&Status) -> bool) -> Status {
-        let poll = async {
-            loop {
-                let status = self.servers[&id].status().await.unwrap();
-                if is_wanted(&status) {
-                    return status;
-                }
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        tokio::time::timeout(PATIENCE, poll).await.expect("never")
+        until(&self.servers[&id], is_wanted).await
     }
+}
+
+pub async fn until(server: &Server, is_wanted: impl Fn(&Status) -> bool) -> Status {
+    let poll = async {
+        loop {
+            let status = server.status().await.unwrap();
+            if is_wanted(&status) {
+                return status;
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, poll).await.expect("never")
 }

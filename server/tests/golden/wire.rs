@@ -23,10 +23,13 @@ use afterimage_server::Server;
 
 use super::socket::{Socket, sized};
 use super::{config, copy, golden, nowhere, patiently};
-use crate::cluster::{Chain, Port};
+use crate::cluster::{Chain, Port, until};
 
 /// No timer fires, so the server sends only what the conversation causes.
 const NEVER: Duration = Duration::from_hours(1);
+
+/// A client's request for the status.
+const STATUS: [u8; 1] = [0x02];
 
 enum Part {
     Bytes(Vec<u8>),
@@ -107,7 +110,14 @@ async fn play(name: &str, parent: &Path, election_timeout: Duration) {
         }
         let socket = sockets.get_mut(who).unwrap();
         match verb {
-            ">" => socket.send(&bytes(parts)).await,
+            ">" => {
+                let frame = bytes(parts);
+                if frame == STATUS {
+                    // A change of the members is answered when it is committed, and applied later.
+                    until(&server, |it| it.applied_index == it.commit_index).await;
+                }
+                socket.send(&frame).await;
+            }
             "<" => {
                 let frame = match hello {
                     None => patiently(&place, socket.receive()).await.expect(&place),
