@@ -1,7 +1,10 @@
 //! Frames of wire version 1 on a plain socket, without any of the server's code.
 
+use std::time::Duration;
+
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
 
 const MAGIC: &[u8] = b"aftrimge";
 
@@ -43,6 +46,13 @@ impl Socket {
     pub async fn send(&mut self, frame: &[u8]) {
         let len = u32::try_from(frame.len()).unwrap().to_be_bytes();
         self.0.write_all(&[&len, frame].concat()).await.unwrap();
+    }
+
+    /// Sends signs of life, as a peer does on a server's link, until there is something to receive.
+    pub async fn keep_alive(&mut self, period: Duration) {
+        while timeout(period, self.0.peek(&mut [0])).await.is_err() {
+            self.send(&[]).await;
+        }
     }
 
     /// `None` once the server has closed the connection.

@@ -119,6 +119,9 @@ async fn play(name: &str, parent: &Path, election_timeout: Duration) {
                 socket.send(&frame).await;
             }
             "<" => {
+                if who == "link" && hello.is_none() {
+                    patiently(&place, socket.keep_alive(election_timeout / 2)).await;
+                }
                 let frame = match hello {
                     None => patiently(&place, socket.receive()).await.expect(&place),
                     Some(hello) => hello,
