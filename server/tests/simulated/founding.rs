@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use afterimage_madsim::{Crash, NodeDisk};
 use afterimage_server::engine::__private::LaterRule;
-use afterimage_server::{Config, Error};
+use afterimage_server::{Config, Error, NodeId};
+use futures_util::FutureExt;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::sleep;
 
@@ -197,4 +198,36 @@ fn seeded_bugs_are_detected() {
         "different clusters",
         run,
     );
+}
+
+#[test]
+fn a_call_that_is_overtaken_by_an_election_adds_no_server_of_another_cluster() {
+    async fn scenario() {
+        let ledger = Ledger::default();
+        ledger.start(1, || small::config(1, &[1, 2]));
+        ledger.start(2, || small::config(2, &[1, 2]));
+        ledger.start(3, || small::config(3, &[3]));
+        let mut client = small::client(&[1, 2], 50 * ELECTION_TIMEOUT, ELECTION_TIMEOUT);
+        client.transfer_leadership(NodeId(2)).await.unwrap();
+        let server = ledger.get().running[&1].clone();
+        let add = || server.add_learner(NodeId(3), small::address(3));
+
+        // The caller's thread is descheduled at the call's first wait.
+        let mut overtaken = Box::pin(add());
+        assert!((&mut overtaken).now_or_never().is_none());
+        sleep(2 * ELECTION_TIMEOUT).await;
+        client.transfer_leadership(NodeId(1)).await.unwrap();
+        client.propose("elected").await.unwrap();
+
+        let results = [overtaken.await, add().await];
+        ledger.close();
+        assert!(
+            matches!(
+                results,
+                [Err(Error::NotLeader { .. }), Err(Error::Refused(_))]
+            ),
+            "{results:?}"
+        );
+    }
+    crate::seeds(0..5).run(|| async { small::client_machine(1).spawn(scenario()).await.unwrap() });
 }
