@@ -70,7 +70,8 @@ async fn check_new_cluster(mut new: Cluster, old: &Cluster, commands: usize) {
     }
 
     let mut patient = new.config(ID);
-    patient.election_timeout *= 4;
+    // The leader waits half of this for the handshake.
+    patient.election_timeout *= 10;
     new.start(patient).await;
     let refusal = client
         .add_learner(OTHER, old.address(OTHER))

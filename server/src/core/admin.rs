@@ -180,7 +180,7 @@ impl Core {
 
     fn refusal(&self, refused: Refused) -> Answer {
         match refused {
-            Refused::NotLeader(_) => self.redirect(self.node.leader()),
+            Refused::NotLeader(_) => self.shared.redirect(self.node.leader()),
             Refused::NotCaughtUp(id) if self.is_silent(id) => {
                 Answer::Busy(format!("member {id} does not answer"))
             }

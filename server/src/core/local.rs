@@ -18,7 +18,7 @@ impl Core {
             caller.read_index = Some(if is_own { commit } else { store.last_index() });
             self.read(Vec::new(), caller);
         } else {
-            drop(caller.send(self.redirect(self.node.leader())));
+            drop(caller.send(self.shared.redirect(self.node.leader())));
         }
         Ok(())
     }

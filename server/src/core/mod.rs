@@ -282,14 +282,9 @@ impl Core {
             Reply::NotLeader { leader } if leader == Some(self.shared.config.id) => {
                 Answer::Busy("too many calls wait at the leader".to_owned())
             }
-            Reply::NotLeader { leader } => self.redirect(leader),
+            Reply::NotLeader { leader } => self.shared.redirect(leader),
             Reply::Unknown => Answer::Unknown("its entry was replaced or is outdated".to_owned()),
         };
         let _ = caller.send(answer);
-    }
-
-    fn redirect(&self, leader: Option<NodeId>) -> Answer {
-        let address = leader.and_then(|id| self.shared.addresses.get(id));
-        Answer::NotLeader(leader.map(|id| id.0), address)
     }
 }

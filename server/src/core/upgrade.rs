@@ -104,7 +104,7 @@ impl Core {
         {
             self.request(name, RequestKind::Command, command.encode(), caller);
         } else if !self.node.is_leader() {
-            drop(caller.send(self.redirect(self.node.leader())));
+            drop(caller.send(self.shared.redirect(self.node.leader())));
         } else if knows_its_log {
             // There are no sessions, unless another leader has replaced this one.
             self.read(Vec::new(), caller);

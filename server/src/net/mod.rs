@@ -82,10 +82,10 @@ impl Shared {
     pub async fn call(&self, call: Call, buffers: Option<&Arc<Buffers>>) -> Result<Held, Error> {
         let objection = match call.validate() {
             Ok(()) => vet::objection(self, &call).await?,
-            Err(why) => Some(why),
+            Err(why) => Some(Answer::Refused(why)),
         };
-        if let Some(why) = objection {
-            return Ok(Held(Answer::Refused(why), None));
+        if let Some(answer) = objection {
+            return Ok(Held(answer, None));
         }
         let (began, histogram) = (
             rt::now(),
@@ -137,6 +137,11 @@ impl Shared {
             .await
             .map_err(|_| Error::Stopped)?;
         result.await.map_err(|_| Error::Stopped)
+    }
+
+    pub fn redirect(&self, leader: Option<NodeId>) -> Answer {
+        let address = leader.and_then(|id| self.addresses.get(id));
+        Answer::NotLeader(leader.map(|id| id.0), address)
     }
 
     fn is_leader(&self) -> bool {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::{Shared, handshake};
-use crate::call::Call;
+use crate::call::{Answer, Call};
 use crate::cluster::Peer;
 use crate::wire::WireError;
 use crate::{Error, NodeId, Role, rt};
@@ -20,18 +20,22 @@ async fn probe(shared: Arc<Shared>, id: NodeId, address: String) -> Option<Strin
     }
 }
 
-/// Why the call must be refused, if it must.
-pub async fn objection(shared: &Shared, call: &Call) -> Result<Option<String>, Error> {
+/// The answer to a call that must not reach the core.
+pub async fn objection(shared: &Shared, call: &Call) -> Result<Option<Answer>, Error> {
     let (Call::AddLearner(id, _) | Call::Promote(id)) = call else {
         return Ok(None);
     };
     let (id, status) = (NodeId(*id), shared.status().await?);
+    // By the time that the core gets the call, it may lead, and would take it unchecked.
+    if status.role != Role::Leader {
+        return Ok(Some(shared.redirect(status.leader)));
+    }
     let members = &status.membership;
     // A leader whose own removal is not committed yet would connect to itself.
-    if status.role != Role::Leader || id == status.id || members.voters.contains(&id) {
+    if id == status.id || members.voters.contains(&id) {
         return Ok(None);
     }
-    Ok(match call {
+    let why = match call {
         Call::AddLearner(_, address) if !members.learners.contains(&id) => {
             let address = address.clone();
             shared
@@ -40,5 +44,6 @@ pub async fn objection(shared: &Shared, call: &Call) -> Result<Option<String>, E
         }
         _ if shared.cluster.peer(id) == Some(Peer::Old) => shared.cluster.check_old(id).err(),
         _ => None,
-    })
+    };
+    Ok(why.map(Answer::Refused))
 }
