@@ -41,7 +41,10 @@ fn install_hook() {
         std::panic::set_hook(Box::new(move |info| {
             let is_caught = MESSAGE.with_borrow_mut(|message| match message {
                 Some(message) => {
-                    *message = info.to_string().replace('\n', ": ");
+                    *message = info
+                        .to_string()
+                        .replacen(":\n", ": ", 1)
+                        .replace('\n', ": ");
                     true
                 }
                 None => false,
@@ -65,7 +68,9 @@ mod tests {
         });
         let message = outer.unwrap_err();
         assert!(
-            message.contains("panics.rs") && message.ends_with("outer"),
+            message.contains("panics.rs")
+                && message.ends_with(": outer")
+                && !message.contains("::"),
             "{message}"
         );
     }

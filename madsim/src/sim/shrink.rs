@@ -70,7 +70,10 @@ pub(super) fn fails_alike(a: &Run, b: &Run) -> bool {
 /// A panic's location, and its words before the first number or list. The location alone would
 /// confuse all errors that reach one `unwrap`.
 fn identity(panic: &str) -> (&str, &str) {
-    let (location, message) = panic.split_once(":: ").unwrap_or(("", panic));
+    let located = panic.strip_prefix("panicked at ");
+    let (location, message) = located
+        .and_then(|it| it.split_once(": "))
+        .unwrap_or(("", panic));
     let mut words = message.split(|c: char| c.is_ascii_digit() || c == '[');
     (location, words.next().unwrap_or_default())
 }

@@ -325,7 +325,7 @@ impl<M: Member> World<M> {
 /// `panicked at FILE:LINE:COLUMN: MESSAGE`. The place is unknown if the user has replaced the hook.
 pub(super) fn panic_in_words(message: &str) -> String {
     if message.starts_with("panicked at ") {
-        message.replacen(":: ", ": ", 1)
+        message.to_owned()
     } else {
         format!("panicked: {message}")
     }
