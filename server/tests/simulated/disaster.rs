@@ -299,3 +299,40 @@ fn a_survivor_that_can_not_finish_its_repair_says_what_is_lost() {
     }
     crate::seeds(0..3).run(|| async { small::client_machine(1).spawn(scenario()).await.unwrap() });
 }
+
+#[test]
+fn a_member_of_a_restored_cluster_takes_no_entry_before_it_has_stored_the_id() {
+    async fn scenario() {
+        let [heir, new] = [1, 2].map(Machine::new);
+        heir.serve("old", &[1]);
+        client(&[1]).propose("put a kept").await.unwrap();
+        heir.reboot(Crash::PowerCut);
+        let recover = heir.node().spawn(async {
+            let survivor = Survivor::examine("old").await?;
+            survivor.recover_accepting_loss("new").await
+        });
+        recover.await.unwrap().unwrap();
+        heir.serve("new", &[1]);
+        new.serve("new", &[]);
+        sleep(ELECTION_TIMEOUT).await;
+
+        for nth in 1..=20 {
+            new.disk()
+                .fail_nth(FaultKind::Eio, "create:*identity.tmp", nth);
+        }
+        client(&[1])
+            .add_learner(NodeId(2), address(2))
+            .await
+            .unwrap();
+        sleep(4 * ELECTION_TIMEOUT).await;
+        let status = client(&[2]).status(NodeId(2)).await.unwrap();
+        assert!(new.disk().stats().io_errors > 0);
+        assert_eq!(status.last_index.0, 0, "it has entries and no stored ID");
+
+        new.reboot(Crash::PowerCut);
+        new.serve("new", &[]);
+        add(&[1], 2).await.unwrap();
+        assert_eq!(read(2, Freshness::Linearizable).await, "kept");
+    }
+    crate::seeds(0..3).run(|| async { small::client_machine(1).spawn(scenario()).await.unwrap() });
+}
