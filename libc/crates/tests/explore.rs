@@ -117,10 +117,13 @@ fn redb_does_not_open_after_a_crash_during_its_creation() {
     );
 }
 
-/// Its worker has nothing to do in so short a run. Otherwise the mount would fail the test.
+/// So short a run needs no worker. Even an idle one may outlive the database and sync its journal,
+/// for which the mount fails the test.
 fn fjall(checked: Checked, mode: PersistMode) -> Explored {
     explore(ext4(), checked, || {
-        let db = fjall::Database::builder("/sim").worker_threads(1).open()?;
+        let db = fjall::Database::builder("/sim")
+            .worker_threads_unchecked(0)
+            .open()?;
         let keys = db.keyspace("k", fjall::KeyspaceCreateOptions::default)?;
         let found = keys
             .iter()
