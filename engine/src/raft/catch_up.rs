@@ -9,6 +9,7 @@ const PATIENCE_TIMEOUTS: u64 = 10;
 
 /// From the start of a snapshot's transfer until the member keeps up.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct CatchUp {
     began_tick: u64,
     advanced_tick: u64,

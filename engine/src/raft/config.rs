@@ -6,6 +6,7 @@ use crate::membership::Membership;
 
 /// The settings of one member. Times are in ticks: calls of `Raft::tick`.
 #[derive(Debug, Clone)]
+#[cfg_attr(test, derive(Hash))]
 pub struct Config {
     pub id: NodeId,
     /// The initial members, unless the snapshot or the log has a membership. Empty for a server

@@ -37,6 +37,7 @@ pub struct NotLeader {
 /// Members trust each other. The transport delivers a message whole or not at all, but it may
 /// lose, repeat, reorder and delay messages.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub struct Raft {
     pub(super) config: Config,
     pub(super) members: Members,
@@ -80,6 +81,7 @@ pub struct Raft {
 
 /// A node's role in its cluster, with the state that only this role needs.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) enum State {
     Follower,
     /// Asks whether it could win (Ongaro's thesis, 9.6). Both maps hold the votes: granted or not.
@@ -91,11 +93,12 @@ pub(super) enum State {
 /// Ticks since the last event that postpones an election; on a leader, since it last checked
 /// whether a quorum follows it.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Timer {
     pub(super) elapsed_ticks: u32,
     /// Drawn again with each reset, so that split votes don't repeat.
-    timeout_ticks: u32,
-    entropy: u64,
+    pub(super) timeout_ticks: u32,
+    pub(super) entropy: u64,
 }
 
 impl Raft {

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use crate::ids::Index;
 
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Durability {
     /// The number of the batch that the next `Ready` may carry. The first one is 1.
     next_seq: u64,
@@ -20,6 +21,7 @@ pub(super) struct Durability {
 
 /// A batch that is being written.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 struct Batch {
     seq: u64,
     /// The highest index of the *current* log that it will make durable.
@@ -41,6 +43,18 @@ impl Durability {
 
     pub(super) fn tick(&mut self) {
         self.ticks += 1;
+    }
+
+    /// See `untimed.rs`. The numbers begin again when no batch is in flight or due.
+    #[cfg(test)]
+    pub(super) fn forget_time(&mut self) {
+        self.ticks = 0;
+        for batch in &mut self.in_flight {
+            batch.submitted_tick = 0;
+        }
+        if self.in_flight.is_empty() && !self.hard_state_is_due() {
+            *self = Durability::new(self.durable_index);
+        }
     }
 
     /// For how long the oldest batch has been in flight.

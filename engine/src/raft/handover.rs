@@ -14,6 +14,7 @@ use crate::rule::rule;
 use crate::sometimes::sometimes;
 
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Handover {
     pub(super) to: NodeId,
     /// The handover is abandoned after an election timeout, because the target may be dead.

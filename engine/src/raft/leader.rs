@@ -23,6 +23,7 @@ use crate::sometimes::sometimes;
 
 /// The state that only a leader has. It is dropped when the leadership ends.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Leader {
     /// All members except the leader itself, and removed ones that are being told so.
     pub(super) progress: BTreeMap<NodeId, Progress>,

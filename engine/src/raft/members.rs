@@ -11,6 +11,7 @@ use crate::membership::{Membership, decode_membership};
 /// membership is in effect as soon as it is in the log, committed or not, until it is truncated
 /// (Raft thesis, 4.1).
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Members {
     /// Never empty. The first one is the snapshot's, or at index 0 the one that the member was
     /// configured with.

@@ -24,6 +24,8 @@ mod quorum;
 mod reads;
 mod serving;
 mod transfer;
+#[cfg(test)]
+mod untimed;
 mod view;
 mod window;
 
@@ -58,6 +60,7 @@ pub trait LogView {
 /// What the host must do now. Take it after every call of the core and handle
 /// it before the next call.
 #[derive(Debug, Default, PartialEq, Eq)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub struct Ready {
     /// Number of this batch, for [`Raft::persisted`]; increases by one for each
     /// `Ready` that has something to persist. `None` if there is nothing.
@@ -119,6 +122,7 @@ impl Ready {
 /// not, send the current one from offset 0. Do the same if `last_index` is 0, which no snapshot
 /// has: the core does not know yet which one is current.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 pub struct SnapshotRead {
     pub to: NodeId,
     pub term: Term,
@@ -132,6 +136,7 @@ pub struct SnapshotRead {
 /// [`Raft::snapshot_failed`]. Between the last piece (`done`) and its answer, the install may
 /// replace the log. So no `Ready` has entries during that time, but one may have a hard state.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 pub struct SnapshotPiece {
     pub from: NodeId,
     pub meta: SnapshotMeta,
@@ -142,6 +147,7 @@ pub struct SnapshotPiece {
 
 /// A read that may be served once `index` is applied. `context` is the id that the host gave it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 pub struct ReadState {
     pub context: u64,
     pub index: Index,

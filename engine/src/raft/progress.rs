@@ -24,6 +24,7 @@ pub struct PeerProgress {
 }
 
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Progress {
     /// Up to here the member's log equals the leader's and is durable there.
     match_index: Index,
@@ -51,6 +52,7 @@ pub(super) struct Progress {
 
 /// An `Append` that was not answered yet.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 struct Unanswered {
     last: Index,
     bytes: usize,
@@ -58,6 +60,7 @@ struct Unanswered {
 }
 
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 enum Mode {
     /// It is not known up to where the member's log equals the leader's. One `Append` is sent at
     /// a time. The next one follows when it is answered, or when the answer to a heartbeat shows
@@ -76,6 +79,7 @@ enum Mode {
 
 /// A snapshot that is being sent to a member, piece by piece.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 struct Transfer {
     /// The last index of the snapshot that the member last asked for, at `offset`. 0 until it has
     /// asked: then the current snapshot is sent.
@@ -402,6 +406,25 @@ impl Progress {
             Mode::Snapshot(transfer) => transfer.last_index,
             _ => self.match_index,
         })
+    }
+
+    /// See `untimed.rs`. `window` is a new one, and a piece is overdue after `retry_ticks`.
+    #[cfg(test)]
+    pub(super) fn forget_time(&mut self, window: Option<Window>, retry_ticks: u32) {
+        (self.ticks, self.answered_tick, self.advanced_tick) = (0, 0, 0);
+        (self.was_heard, self.heard_tick) = (false, None);
+        (self.window, self.catch_up) = (window, None);
+        match &mut self.mode {
+            Mode::Probe { .. } => {}
+            Mode::Replicate { inflight, .. } => {
+                for sent in inflight {
+                    sent.stamp = None;
+                }
+            }
+            Mode::Snapshot(transfer) => {
+                (transfer.waited_ticks, transfer.stamp) = (retry_ticks, None)
+            }
+        }
     }
 
     pub(super) fn tick(&mut self) {

@@ -9,6 +9,7 @@ use crate::ids::Index;
 
 /// The reads that wait at a leader. Each is identified by a *context*, an id chosen by the caller.
 #[derive(Debug, Default)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Reads {
     /// Reads that arrived before the leader committed an entry of its own term. Until then it
     /// does not know how far the log is committed.

@@ -26,12 +26,14 @@ const STUCK_TIMEOUTS: u64 = 4;
 
 /// What the rules need to know of the store.
 #[derive(Debug, Clone, Copy)]
+#[cfg_attr(test, derive(Hash))]
 pub(super) struct Serving {
     pub(super) chunk_bytes: usize,
 }
 
 /// What a leader remembers of its recent commits.
 #[derive(Debug, Default)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Pace {
     /// The commit index at each tick of the last election timeout, oldest first.
     commits: VecDeque<Index>,

@@ -12,6 +12,7 @@ use crate::sometimes::sometimes;
 
 /// A snapshot that this node is receiving.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Receiving {
     /// The leader that sends the pieces. Another leader's snapshot of the same index may have
     /// other bytes.
@@ -25,6 +26,7 @@ pub(super) struct Receiving {
 
 /// What the host is storing at the moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 enum Storing {
     Nothing,
     Piece,

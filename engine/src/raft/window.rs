@@ -17,6 +17,7 @@ const BYTES_MIN: usize = 256;
 const LATE_ROUNDS_MAX: u32 = 4;
 
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Window {
     bytes: usize,
     bytes_min: usize,
@@ -33,6 +34,7 @@ pub(super) struct Window {
 
 /// What was true when a message was sent.
 #[derive(Debug, Clone, Copy)]
+#[cfg_attr(test, derive(Hash))]
 pub(super) struct Stamp {
     tick: u64,
     generation: u64,
