@@ -10,7 +10,7 @@ use afterimage_engine::NodeId;
 use serde::{Serialize, Serializer};
 
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord, Pattern};
-use crate::plan::{Action, FullPlan, NODE, Step, StoreOp, Target};
+use crate::plan::{Action, FullPlan, Loss, NODE, Step, StoreOp, Target};
 use crate::report::RunReport;
 use crate::trace::{Record, TraceEvent};
 use crate::verdict::Verdict;
@@ -47,6 +47,10 @@ enum Reason {
     SpaceSufficed,
     #[error("the page cache did not differ from the disk")]
     CacheAgreed,
+    #[error("the member had no file that matches `{0}`")]
+    NoSuchFile(&'static str),
+    #[error("the member's log had none of the entries that `mask={0}` names")]
+    NoSuchEntries(u64),
     #[error("it dropped no message")]
     NothingDropped,
     #[error("it delayed nothing")]
@@ -125,6 +129,8 @@ pub(crate) struct StepEffects {
     triggers: Vec<Trigger>,
     /// The `full` step that is in force, in a plan for one store.
     store_full: Option<u32>,
+    /// A disk has lost data since the last step's note. A step's effects precede its note.
+    has_lost_data: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -225,6 +231,12 @@ impl StepEffects {
         match &record.event {
             TraceEvent::Step { id, note } => {
                 self.begun.entry(*id).or_default().note.clone_from(note);
+                if std::mem::take(&mut self.has_lost_data) {
+                    self.credit([*id]);
+                }
+            }
+            TraceEvent::Fault { kind } => {
+                self.has_lost_data |= Loss::ALL.iter().any(|loss| loss.observed() == *kind);
             }
             TraceEvent::Healed { core } => {
                 let is_left_out = |node| core.as_ref().is_some_and(|core| !core.contains(&node));
@@ -266,6 +278,11 @@ impl StepEffects {
         };
         if let Some(why) = note.strip_prefix("skip: ") {
             return Some(Reason::Skipped(why.to_owned()));
+        }
+        match step.action.loss() {
+            Some((Loss::Delete { file }, _)) => return Some(Reason::NoSuchFile(file)),
+            Some((Loss::RotEntries { mask, .. }, _)) => return Some(Reason::NoSuchEntries(mask)),
+            Some((Loss::Wipe | Loss::RollBack { .. }, _)) | None => {}
         }
         let unfired = |pattern: &Pattern, nth: u64| match *matches {
             0 => Reason::NoMatch(pattern.clone()),

@@ -170,12 +170,7 @@ fn losses_have_a_text_form_that_needs_version_2() {
     assert_eq!(text.parse::<FullPlan>().unwrap().to_string(), text);
     let refusal = |text: &str| text.parse::<FullPlan>().unwrap_err().to_string();
     assert!(refusal(&text.replace("plan 2", "plan 1")).contains("after the line `plan 2`"));
-    assert!(
-        text.parse::<Plan>()
-            .unwrap_err()
-            .to_string()
-            .contains("FullPlan")
-    );
-    let many = String::from_iter((6..30).map(|id| format!("s{id} wipe n1\n")));
-    assert!(refusal(&(text.to_owned() + &many)).contains("only 16 times"));
+    let many = String::from_iter((6..99).map(|id| format!("s{id} wipe n1 down=1\n")));
+    let text = text.to_owned() + &many;
+    assert_eq!(text.parse::<Plan>().unwrap().to_string(), text);
 }

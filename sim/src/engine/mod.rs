@@ -47,7 +47,6 @@ pub(crate) fn run(plan: &Plan, mut setup: NodeSetup, options: &RunOptions) -> Ru
     if options.mutant.map(MutantInfo::nodes) == Some(Nodes::Plain) {
         setup = NodeSetup {
             plain: true,
-            losses: setup.losses,
             ..NodeSetup::default()
         };
     }

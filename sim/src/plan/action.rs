@@ -55,6 +55,8 @@ pub enum Action {
     Evict { target: Target },
     /// A durable sector of the target goes bad. Details that the plan leaves open are chosen by
     /// hash(seed, step id), and recorded in the plan for replays.
+    ///
+    /// It also stands for `wipe`, `roll_back`, `delete` and `rot_entries`: see [`Action::name`].
     Damage { target: Target, damage: Damage },
     /// Disk operations of the target take `factor` times as long, for a while.
     Slow {
@@ -143,7 +145,9 @@ impl Action {
             Action::Slow { .. } => "disk-slow",
             Action::Jump { .. } => "clock-jump",
             Action::LoseDisk { .. } => "disk-lost",
-            Action::Damage { damage, .. } => damage.kind.observed(),
+            Action::Damage { damage, .. } => {
+                (self.loss()).map_or(damage.kind.observed(), |(loss, _)| loss.observed())
+            }
             Action::Ask { ask, .. } => ask.observed(),
             Action::Partition { .. } | Action::Kill { .. } | Action::Pause { .. } => self.name(),
         };

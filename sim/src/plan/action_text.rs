@@ -8,13 +8,16 @@ use super::fields::{Line, Visit};
 use super::problem::Problem;
 use super::store_op_text::check_entries;
 use super::words::{HOUR_MS, NTH_MAX, SPACE_BYTES_MAX, Word};
-use super::{Action, Ask, Cluster, MessageKind, Milestone, Side, StoreOp, Target};
+use super::{Action, Ask, Cluster, Loss, MessageKind, Milestone, Side, StoreOp, Target};
 use crate::disk::{CrashPoint, DamageKind, Pattern};
 
 impl Action {
     /// The action's name in text. Some names, such as `kill`, also exist for a single store. The
     /// plan's scenario decides which is meant.
     pub fn name(&self) -> &'static str {
+        if let Some((loss, _)) = self.loss() {
+            return loss.name();
+        }
         match self {
             Action::Partition { .. } => "partition",
             Action::Crash { .. } => "crash",
@@ -150,10 +153,20 @@ pub(super) fn cluster_actions() -> Vec<Action> {
     ]
 }
 
+/// Those that only a cluster of the engine has.
+pub(super) fn loss_actions() -> [Action; 4] {
+    Loss::ALL.map(|loss| loss.action(Target::Leader, /* down_ms */ 200))
+}
+
 impl Line for Action {
     fn visit(&mut self, v: &mut impl Visit) {
         if let Some(target) = self.target_mut() {
             v.word("target", target);
+        }
+        if let (Some(mut line), Some(target)) = (self.loss(), self.target()) {
+            line.visit(v);
+            *self = line.0.action(target, line.1);
+            return;
         }
         match self {
             Action::Partition {

@@ -108,6 +108,13 @@ impl Visit for Quantities {
             *value = N::try_from(lower).unwrap_or(*value);
         }
     }
+    fn bits(&mut self, _: &'static str, value: &mut u64) {
+        for bit in 0..u64::BITS {
+            if self.add(*value >> bit & 1, 0) == Some(0) {
+                *value &= !(1 << bit);
+            }
+        }
+    }
     fn flag(&mut self, _: &'static str, value: &mut bool) {
         if let Some(lower) = self.add(u64::from(*value), 0) {
             *value = lower > 0;

@@ -34,6 +34,10 @@ pub(super) trait Visit {
     fn option<T: Word>(&mut self, key: &'static str, value: &mut Option<T>) {}
     /// `key=7`. If it is left out, `value` keeps its default.
     fn number<N: Number>(&mut self, key: &'static str, value: &mut N, allowed: Bounds) {}
+    /// `key=5`, a set of bits.
+    fn bits(&mut self, key: &'static str, value: &mut u64) {
+        self.number(key, value, 0..=u64::MAX);
+    }
     /// `key=5..7`, both included. If it is left out, `min` and `max` keep their defaults.
     fn span(&mut self, key: &'static str, min: &mut u64, max: &mut u64, allowed: Bounds) {}
     /// A word without a value, which is present or not.

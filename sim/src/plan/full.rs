@@ -1,15 +1,15 @@
 //! The open form of a plan. [`Plan`] is released and exhaustive, so what plans have gained since
 //! then is in [`FullPlan`], of which a `Plan` is a view.
 
+use super::Plan;
 use super::fields::{Line, Visit};
 use super::words::HOUR_MS;
-use super::{Losses, Plan};
 
 /// All that a plan's text can say. Give it to [`Runner::for_plan`](crate::runner::Runner::for_plan).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FullPlan {
-    /// What version 1 of the text can say.
+    /// All but the section `node`.
     pub base: Plan,
     pub node: NodeSetup,
 }
@@ -36,8 +36,6 @@ pub struct NodeSetup {
     pub apply_us: u64,
     /// The commands are padded with zeros, which look like unwritten space.
     pub zeros: bool,
-    /// What `kill` steps take from the nodes' disks.
-    pub(crate) losses: Losses,
 }
 
 impl Default for NodeSetup {
@@ -48,7 +46,6 @@ impl Default for NodeSetup {
             backlog_max: 0,
             apply_us: 0,
             zeros: false,
-            losses: Losses::default(),
         }
     }
 }

@@ -1,13 +1,17 @@
-//! The steps that take data from a member that is down. [`Action`] is released and can't grow, so
-//! the base of a plan has each as a `kill`, and [`Losses`] says what else happens.
+//! The steps that stop a member and take data from its disk: `wipe`, `roll_back`, `delete` and
+//! `rot_entries`.
+//!
+//! [`Action`] is released and can get no variant. So each is an [`Action::Damage`] that has the
+//! step's text, such as `wipe down=200`, in place of a file's name. No name in a plan has a space.
+//! Only this file knows that: others use [`Loss::action`] and [`Action::loss`].
 
-use super::fields::{Line, Visit};
+use super::disk_fault_text::damage_in;
+use super::fields::{self, Line, Visit};
 use super::words::HOUR_MS;
-use super::{Action, Step};
+use super::{Action, Target};
+use crate::check::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
+use crate::disk::DamageKind;
 use crate::member::interned;
-
-/// A plan can have this many such steps, because `Runner` is released as `Copy`.
-pub(crate) const LOSSES_MAX: usize = 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Loss {
@@ -24,7 +28,7 @@ pub(crate) enum Loss {
 
 impl Loss {
     /// With the defaults of their keys.
-    pub(super) const ALL: [Loss; 4] = [
+    pub const ALL: [Loss; 4] = [
         Loss::Wipe,
         Loss::RollBack { by_ms: 1000 },
         Loss::Delete { file: "*" },
@@ -42,12 +46,43 @@ impl Loss {
             Loss::RotEntries { .. } => "rot_entries",
         }
     }
+
+    /// The kind of fault under which a run records its effect.
+    pub fn observed(self) -> &'static str {
+        match self {
+            Loss::Wipe => DISK_WIPED,
+            Loss::RollBack { .. } => DISK_ROLLED_BACK,
+            Loss::Delete { .. } => FILE_DELETED,
+            Loss::RotEntries { .. } => DamageKind::Rot.observed(),
+        }
+    }
+
+    /// The step in which `target` loses this, and starts again after `down_ms`.
+    pub fn action(self, target: Target, down_ms: u64) -> Action {
+        let fields = fields::print(&(self, down_ms)).join(" ");
+        let damage = damage_in(&format!("{} {fields}", self.name()), DamageKind::Rot);
+        Action::Damage { target, damage }
+    }
 }
 
-impl Line for (Action, Loss) {
+impl Action {
+    /// The arguments of [`Loss::action`], if the step is such a one.
+    pub(crate) fn loss(&self) -> Option<(Loss, u64)> {
+        let Action::Damage { damage, .. } = self else {
+            return None;
+        };
+        let (name, fields) = damage.file.split_once(' ')?;
+        let mut line = (Loss::ALL.into_iter().find(|it| it.name() == name)?, 0);
+        fields::read(&mut line, &Vec::from_iter(fields.split(' '))).ok()?;
+        Some(line)
+    }
+}
+
+/// With the time for which the member is down.
+impl Line for (Loss, u64) {
     fn visit(&mut self, v: &mut impl Visit) {
-        self.0.visit(v);
-        match &mut self.1 {
+        v.number("down", &mut self.1, 0..=HOUR_MS);
+        match &mut self.0 {
             Loss::Wipe => {}
             Loss::RollBack { by_ms } => v.number("by", by_ms, 0..=HOUR_MS),
             Loss::Delete { file } => {
@@ -56,26 +91,9 @@ impl Line for (Action, Loss) {
                 *file = interned(&text);
             }
             Loss::RotEntries { mask, headers } => {
-                v.number("mask", mask, 0..=u64::MAX);
+                v.bits("mask", mask);
                 v.flag("headers", headers);
             }
         }
-    }
-}
-
-/// By the IDs of their steps, which shrinking keeps.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Losses([Option<(u32, Loss)>; LOSSES_MAX]);
-
-impl Losses {
-    pub fn of(&self, step: &Step) -> Option<Loss> {
-        let (_, loss) = self.0.iter().flatten().find(|(id, _)| *id == step.id)?;
-        matches!(step.action, Action::Kill { .. }).then_some(*loss)
-    }
-
-    /// Returns false if there is no room.
-    pub fn add(&mut self, step_id: u32, loss: Loss) -> bool {
-        let free = self.0.iter_mut().find(|place| place.is_none());
-        free.map(|place| *place = Some((step_id, loss))).is_some()
     }
 }

@@ -35,7 +35,7 @@ pub use action::{Action, Ask, CountFrom, Side, Target};
 pub use full::{FullPlan, NodeSetup};
 #[doc(hidden)]
 pub use generate::{UnknownScenario, generate};
-pub(crate) use loss::{Loss, Losses};
+pub(crate) use loss::Loss;
 pub use milestone::{MessageKind, Milestone};
 #[doc(hidden)]
 pub use named::{NamedPlan, STORIES, WORKLOADS};

@@ -25,7 +25,7 @@
 //! `follower.0` and so on, at the moment when the step is carried out.
 //!
 //! `plan 2` adds the section `node`, such as `node backlog_max=16 apply_us=2000`, and the steps
-//! `wipe`, `roll_back`, `delete` and `rot_entries`. Only a [`FullPlan`] can have them.
+//! `wipe`, `roll_back`, `delete` and `rot_entries`. Only a [`FullPlan`] can have that section.
 //!
 //! A plan of the scenario `store` drives one store, step by step:
 //!
@@ -44,9 +44,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use super::action_text::cluster_actions;
+use super::action_text::{cluster_actions, loss_actions};
 use super::fields;
-use super::loss::{LOSSES_MAX, Loss};
 use super::problem::{PlanError, Problem, quote};
 use super::store_op_text::store_actions;
 use super::words::HOUR_MS;
@@ -67,7 +66,7 @@ impl fmt::Display for Plan {
 impl fmt::Display for FullPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let FullPlan { base, node } = self;
-        let has_losses = base.steps.iter().any(|step| node.losses.of(step).is_some());
+        let has_losses = base.steps.iter().any(|step| step.action.loss().is_some());
         let version = 1 + u8::from(has_losses || !fields::changed(node).is_empty());
         writeln!(f, "plan {version}")?;
         writeln!(f, "scenario {}", base.scenario)?;
@@ -77,11 +76,7 @@ impl fmt::Display for FullPlan {
         write_section(f, "net", &base.net)?;
         write_section(f, "disk", &base.disk)?;
         write_section(f, "workload", &base.workload)?;
-        for step in &base.steps {
-            write_step(f, step, node.losses.of(step))?;
-            writeln!(f)?;
-        }
-        Ok(())
+        base.steps.iter().try_for_each(|step| writeln!(f, "{step}"))
     }
 }
 
@@ -98,21 +93,14 @@ where
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_step(f, self, None)
+        write!(f, "s{}", self.id)?;
+        if self.at_ms > 0 {
+            write!(f, " @{}", self.at_ms)?;
+        }
+        write!(f, " {}", self.action.name())?;
+        let fields = fields::print(&self.action);
+        fields.iter().try_for_each(|field| write!(f, " {field}"))
     }
-}
-
-fn write_step(f: &mut fmt::Formatter<'_>, step: &Step, loss: Option<Loss>) -> fmt::Result {
-    write!(f, "s{}", step.id)?;
-    if step.at_ms > 0 {
-        write!(f, " @{}", step.at_ms)?;
-    }
-    let (name, fields) = match loss {
-        Some(loss) => (loss.name(), fields::print(&(step.action.clone(), loss))),
-        None => (step.action.name(), fields::print(&step.action)),
-    };
-    write!(f, " {name}")?;
-    fields.iter().try_for_each(|field| write!(f, " {field}"))
 }
 
 impl FromStr for Plan {
@@ -211,23 +199,34 @@ impl Parser {
             return Err(Problem::Duplicate { what });
         }
         if self.sections_read.contains("node") {
+            self.check_version_2("a section", "node")?;
             self.check_is_full("a section", "node")?;
         }
         Ok(())
     }
 
+    fn has_engine_nodes(&self) -> bool {
+        self.plan.scenario != STORE && protocol::custom().is_none()
+    }
+
     /// Refuses a line of version 2 that would have no effect, or that an older version would refuse.
-    fn check_is_full(&self, what: &str, name: &str) -> Result<(), Problem> {
-        let allowed = if self.plan.scenario == STORE || protocol::custom().is_some() {
+    fn check_version_2(&self, what: &str, name: &str) -> Result<(), Problem> {
+        let allowed = if !self.has_engine_nodes() {
             "only for a cluster of the engine"
-        } else if self.is_base_only {
-            "only in a `FullPlan`, for a cluster of the engine"
         } else if self.version < 2 {
             "only after the line `plan 2`"
         } else {
             return Ok(());
         };
         Err(Problem::invalid(what, name, allowed))
+    }
+
+    /// Refuses what a `Plan` would drop.
+    fn check_is_full(&self, what: &str, name: &str) -> Result<(), Problem> {
+        if self.is_base_only {
+            return Err(Problem::invalid(what, name, "only in a `FullPlan`"));
+        }
+        Ok(())
     }
 
     fn step(&mut self, first: &str, rest: &[&str]) -> Result<(), Problem> {
@@ -251,13 +250,11 @@ impl Parser {
         let Some((&name, fields)) = rest.split_first() else {
             return Err(Problem::Missing { what: "the action" });
         };
-        let action = if let Some(loss) = Loss::ALL.into_iter().find(|loss| loss.name() == name) {
-            self.loss(id, loss, fields)?
-        } else {
-            let mut action = default_action(name, on_store)?;
-            fields::read(&mut action, fields)?;
-            action
+        let mut action = match loss_actions().into_iter().find(|it| it.name() == name) {
+            Some(loss) => self.check_version_2("an action", name).map(|()| loss)?,
+            None => default_action(name, on_store)?,
         };
+        fields::read(&mut action, fields)?;
         action.check(&self.plan.cluster)?;
         if !self.step_ids.insert(id) {
             return Err(Problem::Duplicate {
@@ -266,18 +263,6 @@ impl Parser {
         }
         self.plan.steps.push(Step { id, at_ms, action });
         Ok(())
-    }
-
-    /// Returns the `kill` that stands for it in the base.
-    fn loss(&mut self, id: u32, loss: Loss, fields: &[&str]) -> Result<Action, Problem> {
-        self.check_is_full("an action", loss.name())?;
-        let mut line = (default_action("kill", /* on_store */ false)?, loss);
-        fields::read(&mut line, fields)?;
-        if !self.node.losses.add(id, line.1) {
-            let allowed = format!("only {LOSSES_MAX} times in a plan, together with its like");
-            return Err(Problem::invalid("an action", loss.name(), allowed));
-        }
-        Ok(line.0)
     }
 
     fn finish(self) -> Result<FullPlan, Problem> {
@@ -304,7 +289,7 @@ fn default_action(name: &str, on_store: bool) -> Result<Action, Problem> {
     };
     let mut names: Vec<&str> = known.iter().map(Action::name).collect();
     if !on_store && protocol::custom().is_none() {
-        names.extend(Loss::ALL.map(Loss::name));
+        names.extend(loss_actions().map(|action| action.name()));
     }
     let action = known.into_iter().find(|action| action.name() == name);
     action.ok_or_else(|| Problem::Unknown {

@@ -78,7 +78,7 @@ impl<M: Member> World<M> {
         let mut names = names(&disk);
         names.retain(|name| pattern.matches(OpKind::Unlink, name));
         let Some(name) = names.get(draw as usize % names.len().max(1)) else {
-            return "skip: nothing to delete".to_owned();
+            return format!("n{node}: it has no such file to lose");
         };
         // On a copy, which has none of the faults that are armed for the member.
         let disk = disk.fork();

@@ -92,17 +92,13 @@ impl<M: Member> World<M> {
     /// Carries out a step that aims at one member. Returns the step's note.
     fn apply_to_node(&mut self, node: NodeId, step_index: usize, action: Action) -> String {
         let step_id = self.plan.steps[step_index].id;
+        if let Some((loss, down_ms)) = action.loss() {
+            self.boot_in(node, down_ms * US_PER_MS);
+            return self.lose_data(step_index, node, loss);
+        }
         match action {
             Action::Crash { nth, during, .. } => self.crash(step_index, node, nth, during),
-            Action::Kill { down_ms, .. } => {
-                match self.setup.losses.of(&self.plan.steps[step_index]) {
-                    Some(loss) => {
-                        self.boot_in(node, down_ms * US_PER_MS);
-                        self.lose_data(step_index, node, loss)
-                    }
-                    None => self.kill(node, down_ms),
-                }
-            }
+            Action::Kill { down_ms, .. } => self.kill(node, down_ms),
             Action::Fail { trigger, .. } => {
                 self.machine(node).disk.arm_fail(trigger);
                 format!("n{node}: a file operation will fail")

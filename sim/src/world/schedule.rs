@@ -33,7 +33,7 @@ impl<M: Member> World<M> {
     pub(super) fn queue_steps(&mut self, from: usize) {
         for (step_index, step) in self.plan.steps.iter().enumerate().skip(from) {
             let time_us = step.at_ms * 1000 + self.schedule.waited_us;
-            if let Some(Loss::RollBack { by_ms }) = self.setup.losses.of(step) {
+            if let Some((Loss::RollBack { by_ms }, _)) = step.action.loss() {
                 let copy = SimEvent::Followup(Followup::BackUp { step_id: step.id });
                 let copy_us = time_us.saturating_sub(by_ms * 1000);
                 self.queue.push(copy_us.max(self.now_us), copy);

@@ -61,22 +61,19 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
         Kind::Membership => changes_members,
         _ => rng.chance(ratio(1, 4)),
     });
-    let mut node = NodeSetup {
+    let node = NodeSetup {
         backlog_max: *rng.pick(&[0, 16]),
         zeros: rng.chance(ratio(1, 2)),
         ..NodeSetup::default()
     };
     let mut ordeal = Ordeal {
         generator: FaultGenerator::new(rng, &cluster, Focus::None),
-        losses: Vec::new(),
     };
     (*ordeal.generator.rng.pick(ORDEALS))(&mut ordeal);
 
     let mut steps = faults::draw(seed, &cluster, &usual, ratio(1, 1), Focus::None);
-    let planned = ordeal.generator.planned.into_iter().enumerate();
-    for (id, (at, (at_ms, action))) in (steps.len() as u32 + 1..).zip(planned) {
-        let loss = ordeal.losses.iter().find(|(of, _)| *of == at);
-        if at_ms < DURATION_MS && loss.is_none_or(|(_, loss)| node.losses.add(id, *loss)) {
+    for (id, (at_ms, action)) in (steps.len() as u32 + 1..).zip(ordeal.generator.planned) {
+        if at_ms < DURATION_MS {
             steps.push(Step { id, at_ms, action });
         }
     }
@@ -95,8 +92,6 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
 
 struct Ordeal {
     generator: FaultGenerator,
-    /// Each with the place of its `kill` among the planned steps.
-    losses: Vec<(usize, Loss)>,
 }
 
 impl Ordeal {
@@ -291,8 +286,7 @@ impl Ordeal {
 
     fn lose(&mut self, at_ms: u64, target: Target, loss: Loss) -> u64 {
         let down_ms = self.rng().between(10, 300);
-        self.losses.push((self.generator.planned.len(), loss));
-        self.generator.push(at_ms, Action::Kill { target, down_ms });
+        self.generator.push(at_ms, loss.action(target, down_ms));
         down_ms
     }
 }

@@ -8,7 +8,7 @@ use super::history::{EventIndex, Events, History, power_cut};
 use super::note::{Note, Tone};
 use super::words::names;
 use crate::disk::{CrashReport, FaultKind, OpOutcome};
-use crate::plan::{Action, STORE, Side, Target};
+use crate::plan::{Action, Loss, STORE, Side, Target};
 use crate::trace::TraceEvent;
 use crate::trace::names::short;
 use crate::walkthrough::fate::Fate;
@@ -43,6 +43,25 @@ pub(super) fn step_notes(run: &History) -> Vec<Note> {
 
 fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
     let text = match step.action {
+        Action::Damage {
+            target: Target::Node(node),
+            ..
+        } => match step.action.loss() {
+            Some((Loss::Wipe, _)) => format!("n{node} is stopped, and its disk is wiped."),
+            Some((Loss::RollBack { by_ms }, _)) => {
+                let age = duration(by_ms);
+                format!("n{node} is stopped, and its disk is rolled back to a copy from {age} ago.")
+            }
+            // The note names the file or the entries that the run has chosen.
+            Some((Loss::Delete { .. } | Loss::RotEntries { .. }, _)) => {
+                let what = step
+                    .text
+                    .split_once(": ")
+                    .map_or(step.text, |(_, what)| what);
+                format!("n{node} is stopped, and {what}.")
+            }
+            None => format!("{}.", step.text),
+        },
         Action::Partition {
             side: Side::Nodes(nodes),
             one_way,
@@ -69,10 +88,6 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
         } => {
             let earlier = run.events_of(*node, 0..at);
             let killed_at = earlier.last_that(|event| matches!(event, TraceEvent::Killed));
-            // A step that also takes data away has that fault after the kill.
-            if at > 0 && matches!(run.event(at - 1), TraceEvent::Fault { .. }) {
-                return Some(Note::new(at, Tone::Fault, format!("{}.", step.text)));
-            }
             let text =
                 format!("n{node}'s process is killed. What it wrote stays in its system's cache.");
             return Some(Note::new(killed_at.unwrap_or(at), Tone::Fault, text).related_to([at]));
