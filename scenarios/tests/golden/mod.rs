@@ -1,4 +1,4 @@
-//! Tests against the files in `v1` and `v2`, which released programs wrote (see `write`). They must
+//! Tests against the files in `v1` to `v3`, which released programs wrote (see `write`). They must
 //! keep opening, and each report must keep its fields. Never change them to make a test pass.
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
@@ -16,7 +16,7 @@ use crate::machine::recorder;
 use crate::shell::Shell;
 
 /// The sets of golden files, oldest first.
-const SETS: [&str; 2] = ["v1", "v2"];
+const SETS: [&str; 3] = ["v1", "v2", "v3"];
 /// Objects whose keys depend on what a run happened to do.
 const MAPS: [&str; 5] = ["faults", "kinds", "reached", "sometimes", "watermarks"];
 /// Fields whose values scripts compare with a fixed word. Other texts may be reworded.
@@ -201,12 +201,18 @@ fn released_shard_reports_merge_to_the_same_values() {
 
 #[test]
 fn released_seed_files_and_plans_are_read_whole() {
-    for path in [files("seeds", "toml"), files("plans", "toml")].concat() {
+    let later = fs::read_dir(golden("v3/plans-2")).expect("a directory");
+    let later = later.map(|entry| entry.unwrap().path()).collect();
+    for path in [files("seeds", "toml"), files("plans", "toml"), later].concat() {
         let text = read(&path);
-        let file = SeedFile::parse(&text).expect("a seed file");
-        assert_eq!(file.to_string(), text);
+        let full: FullSeedFile = text.parse().expect("a seed file");
+        assert_eq!(full.to_string(), text);
         let bare = text.split("'''\n").nth(1).expect("a plan");
-        assert_eq!(bare.parse(), Ok(file.plan));
+        if bare.starts_with("plan 1\n") {
+            let file = SeedFile::parse(&text).expect("a seed file");
+            assert_eq!(file.to_string(), text);
+            assert_eq!(bare.parse(), Ok(file.plan));
+        }
     }
 }
 
