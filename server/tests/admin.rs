@@ -57,3 +57,14 @@ async fn a_status_without_a_leader_has_the_addresses_that_answer() {
     let row = format!("\n1   {}", cluster.address(ID));
     assert!(status == 1 && printed.contains(&row), "{printed}");
 }
+
+#[tokio::test]
+async fn the_status_keeps_its_released_fields() {
+    let cluster = Cluster::started(1).await;
+    cluster.client().propose("a").await.unwrap();
+    let (status, printed) = admin(&[cluster.address(ID)], "--timeout 1m status --json").await;
+    assert_eq!(status, 0, "{printed}");
+    for field in include_str!("golden/v3/status-fields.txt").split_whitespace() {
+        assert!(printed.contains(&format!("\"{field}\": ")), "{field}");
+    }
+}

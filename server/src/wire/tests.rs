@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 use afterimage_engine::raft::{Body, Message};
-use afterimage_engine::repair::{Doubt, RepairStatus};
+use afterimage_engine::repair::{Doubt, Envelope, RepairStatus};
 use afterimage_engine::{Entry, EntryKind, SnapshotMeta};
 use serde::de::DeserializeOwned;
 
@@ -269,6 +269,25 @@ fn envelopes_of_version_3() {
         };
         assert_eq!(sent(Version::V3)[4..], golden);
         assert_eq!(sent(Version::V2), to_older);
+    }
+}
+
+#[test]
+fn notes_of_version_3() {
+    let stamp = [7, 8, 3, 9, 5, 1, 1];
+    // An incarnation is a lineage, a number and a nonce. A remembered one has its promise after it.
+    let hello = [0, 6, 2, 7, 1, 5, 4, 8, 3, 9, 5, 0, 1];
+    let holdings = [2, 1, 1, 3, 9, 2, 4, 1, 3, 6, 9, 1, 1, 2];
+    let notes: [(&[u64], &str); 4] = [
+        (&hello, "hello"),
+        (&[1, 3, 9, 1], "clearance"),
+        (&holdings, "holdings"),
+        (&[4, 1, 6, 3, 2, 77, 8, 42], "fetched"),
+    ];
+    for (note, name) in notes {
+        let golden = numbers(&[&stamp, note].concat());
+        let envelope = Envelope::from_parts(NodeId(1), NodeId(2), None, &golden).expect(name);
+        assert_eq!((envelope.name(), envelope.attachment()), (name, golden));
     }
 }
 

@@ -155,12 +155,17 @@ async fn check(source: &Path) {
         }
     }
     pair.command(Command(7, 2, "!", "28")).await;
+    for server in &pair.servers {
+        assert_eq!(server.status().await.unwrap().metrics.repairs_begun, 0);
+    }
     pair.stop().await;
 }
 
 #[tokio::test]
 async fn released_directories_keep_their_state_sessions_and_members() {
-    check(&golden("")).await;
+    for set in ["v1", "v3"] {
+        check(&golden(set)).await;
+    }
 }
 
 #[tokio::test]
@@ -179,7 +184,7 @@ async fn new_directories_have_the_same_contents() {
 #[tokio::test]
 async fn a_released_directory_is_refused_to_another_server() {
     let (parent, port) = (tempfile::tempdir().unwrap(), Port::new());
-    copy(&golden("node-2"), &parent.path().join("node-1"));
+    copy(&golden("v1/node-2"), &parent.path().join("node-1"));
     let config = config(parent.path(), 1, &[port.address()]);
     let started = Server::start_on(port.listen(), config, Chain::default()).await;
     let why = started.unwrap_err().to_string();

@@ -20,6 +20,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use afterimage_server::Server;
+use tokio::net::TcpListener;
 
 use super::socket::{Socket, sized};
 use super::{config, copy, golden, nowhere, patiently};
@@ -90,6 +91,17 @@ async fn play(name: &str, parent: &Path, election_timeout: Duration) {
     let server = Server::start_on(own.listen(), config, Chain::default()).await;
     let server = server.unwrap();
 
+    converse(name, &server, &peer, &listener, election_timeout).await;
+    server.shutdown().await.unwrap();
+}
+
+async fn converse(
+    name: &str,
+    server: &Server,
+    peer: &Port,
+    listener: &TcpListener,
+    election_timeout: Duration,
+) {
     let conversation = std::fs::read_to_string(golden(name)).unwrap();
     let mut sockets = BTreeMap::new();
     let mut frames_received = 0;
@@ -102,11 +114,11 @@ async fn play(name: &str, parent: &Path, election_timeout: Duration) {
         let place = format!("{name}:{number}: {line}");
         let mut hello = None;
         if who == "link" && !sockets.contains_key(who) {
-            let (socket, frame) = patiently(&place, Socket::accept(&listener)).await;
+            let (socket, frame) = patiently(&place, Socket::accept(listener)).await;
             sockets.insert(who, socket);
             hello = Some(frame);
         } else if !sockets.contains_key(who) {
-            sockets.insert(who, Socket::connect(&own.address()).await);
+            sockets.insert(who, Socket::connect(&server.local_addr().to_string()).await);
         }
         let socket = sockets.get_mut(who).unwrap();
         match verb {
@@ -114,7 +126,7 @@ async fn play(name: &str, parent: &Path, election_timeout: Duration) {
                 let frame = bytes(parts);
                 if frame == STATUS {
                     // A change of the members is answered when it is committed, and applied later.
-                    until(&server, |it| it.applied_index == it.commit_index).await;
+                    until(server, |it| it.applied_index == it.commit_index).await;
                 }
                 socket.send(&frame).await;
             }
@@ -136,23 +148,40 @@ async fn play(name: &str, parent: &Path, election_timeout: Duration) {
         }
     }
     assert!(frames_received > 0, "{name} expects nothing");
-    server.shutdown().await.unwrap();
 }
 
 #[tokio::test]
 async fn a_follower_speaks_version_1() {
-    play("follower.txt", tempfile::tempdir().unwrap().path(), NEVER).await;
+    play(
+        "v1/follower.txt",
+        tempfile::tempdir().unwrap().path(),
+        NEVER,
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn a_leader_speaks_version_1() {
     let parent = tempfile::tempdir().unwrap();
-    copy(&golden("node-1"), &parent.path().join("node-1"));
-    play("leader.txt", parent.path(), NEVER).await;
+    copy(&golden("v1/node-1"), &parent.path().join("node-1"));
+    play("v1/leader.txt", parent.path(), NEVER).await;
 }
 
 #[tokio::test]
 async fn a_server_that_hears_nothing_speaks_version_1() {
     let parent = tempfile::tempdir().unwrap();
-    play("silence.txt", parent.path(), Duration::from_secs(3)).await;
+    play("v1/silence.txt", parent.path(), Duration::from_secs(3)).await;
+}
+
+#[tokio::test]
+async fn a_server_speaks_versions_2_to_4_with_its_clients() {
+    let (parent, own, peer) = (tempfile::tempdir().unwrap(), Port::new(), Port::new());
+    let mut config = config(parent.path(), 1, &[nowhere(1)]);
+    let timeout = Duration::from_millis(150);
+    config.election_timeout = timeout;
+    let server = Server::start_on(own.listen(), config, Chain::default()).await;
+    let server = server.unwrap();
+    until(&server, |status| status.has_sessions).await;
+    converse("v3/clients.txt", &server, &peer, &peer.listen(), timeout).await;
+    server.shutdown().await.unwrap();
 }
