@@ -1,9 +1,10 @@
-//! A cluster of the released server is upgraded node by node, under load from released and new
+//! A cluster of each released server is upgraded node by node, under load from released and new
 //! clients. The released code runs in processes (`build-released`), and today's in this one.
+#![allow(clippy::disallowed_methods, reason = "these tests change real files")]
 
 mod service;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -20,9 +21,12 @@ use crate::cluster::{PATIENCE, Port};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const SPARE: NodeId = NodeId(4);
+const FIRST: &str = "0.1.0";
+const SECOND: &str = "0.1.1";
 
-fn released_program() -> Result<PathBuf, &'static str> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/released/program");
+fn released_program(version: &str) -> Result<PathBuf, &'static str> {
+    let name = format!("../target/released/program-{version}");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(name);
     (path.exists().then_some(path)).ok_or("run server/tests/upgrade/build-released")
 }
 
@@ -35,8 +39,8 @@ async fn patiently<T>(what: &str, future: impl Future<Output = T>) -> T {
 struct Released(Child, Lines<BufReader<ChildStdout>>);
 
 impl Released {
-    fn spawn(site: &Site, args: &[&str]) -> Self {
-        let mut command = Command::new(released_program().unwrap());
+    fn spawn(version: &str, site: &Site, args: &[&str]) -> Self {
+        let mut command = Command::new(released_program(version).unwrap());
         command.arg(&site.dir).arg(site.addresses.join(","));
         command.args(args).kill_on_drop(true);
         let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
@@ -86,15 +90,51 @@ async fn write(mut old: Option<Released>, mut new: Client, history: watch::Sende
 }
 
 struct Mixed {
+    /// That of the old servers.
+    version: &'static str,
     site: Site,
+    _ports: [Port; 4],
     old: BTreeMap<NodeId, Released>,
     new: BTreeMap<NodeId, Server>,
+    /// The running servers that have started on an emptied directory.
+    wiped: BTreeSet<NodeId>,
     history: watch::Sender<History>,
+    writers: JoinSet<()>,
 }
 
 impl Mixed {
+    /// Three old servers, an old writer and a new one.
+    async fn start(version: &'static str, dir: &Path) -> Self {
+        let ports = [(); 4].map(|()| Port::new());
+        let mut cluster = Mixed {
+            version,
+            site: Site {
+                dir: dir.to_owned(),
+                addresses: ports.iter().map(Port::address).collect(),
+            },
+            _ports: ports,
+            old: BTreeMap::new(),
+            new: BTreeMap::new(),
+            wiped: BTreeSet::new(),
+            history: watch::Sender::default(),
+            writers: JoinSet::new(),
+        };
+        for id in NODES {
+            assert_eq!(cluster.start_old(id).await, "started");
+        }
+        for old in [None, Some(cluster.old_client())] {
+            let writer = write(old, cluster.site.client(), cluster.history.clone());
+            cluster.writers.spawn(writer);
+        }
+        cluster
+    }
+
+    fn old_client(&self) -> Released {
+        Released::spawn(self.version, &self.site, &["client"])
+    }
+
     async fn start_old(&mut self, id: NodeId) -> String {
-        let mut node = Released::spawn(&self.site, &["node", &id.to_string()]);
+        let mut node = Released::spawn(self.version, &self.site, &["node", &id.to_string()]);
         let line = node.line().await;
         self.old.insert(id, node);
         line
@@ -105,7 +145,26 @@ impl Mixed {
         self.new.insert(id, server.unwrap());
     }
 
+    async fn start_as(&mut self, id: NodeId, as_new: bool) {
+        if as_new {
+            self.start_new(id).await;
+        } else {
+            assert_eq!(self.start_old(id).await, "started");
+        }
+    }
+
+    /// Only a member that was wiped may have been in doubt, and only once.
+    async fn check_doubts(&self, id: NodeId) {
+        let status = self.until(id, |_| true).await;
+        let expected = u64::from(self.wiped.contains(&id));
+        assert_eq!(status.metrics.repairs_begun, expected, "node {id}");
+    }
+
     async fn stop(&mut self, id: NodeId) {
+        if NODES.contains(&id) {
+            self.check_doubts(id).await;
+        }
+        self.wiped.remove(&id);
         match self.old.remove(&id) {
             Some(mut old) => old.0.kill().await.unwrap(),
             None => self.new.remove(&id).unwrap().shutdown().await.unwrap(),
@@ -145,14 +204,24 @@ impl Mixed {
         self.progress(50).await;
         for server in self.new.values() {
             let status = server.status().await.unwrap();
-            assert!(!status.has_sessions && status.cluster_id.is_none());
+            let has_switched = status.has_sessions || status.cluster_id.is_some();
+            assert_eq!(has_switched, self.version != FIRST);
         }
-        if as_new {
-            self.start_new(id).await;
-        } else {
-            assert_eq!(self.start_old(id).await, "started");
-        }
+        self.start_as(id, as_new).await;
         (self.until(id, |status| status.metrics.snapshots_installed > 0)).await;
+        self.lead(id).await;
+    }
+
+    /// Starts `id` again on an empty directory, and waits until `leader` has repaired it.
+    async fn wipe(&mut self, id: NodeId, leader: NodeId) {
+        self.lead(leader).await;
+        let was_new = self.new.contains_key(&id);
+        self.stop(id).await;
+        let dir = self.site.config(id).dir;
+        std::fs::remove_dir_all(dir).unwrap();
+        self.start_as(id, was_new).await;
+        self.wiped.insert(id);
+        (self.until(id, |status| status.metrics.repairs_done > 0)).await;
         self.lead(id).await;
     }
 
@@ -189,26 +258,38 @@ impl Mixed {
         self.old.clear();
         self.start_new(NODES[0]).await;
     }
+
+    /// Ends the load. Each member must have each acknowledged write once.
+    async fn finish(mut self) {
+        let mut operator = self.old_client();
+        assert_eq!(operator.ask("transfer 2").await, "Ok(())");
+        assert_eq!(operator.ask("status 3").await, "Ok(3)");
+        self.progress(5).await;
+        self.history.send_modify(|history| history.is_over = true);
+        let writers = std::mem::take(&mut self.writers);
+        patiently("the last answers", writers.join_all()).await;
+
+        let tokens = self.history.send_replace(History::default()).tokens;
+        let mut expected = String::new();
+        for (end, token) in tokens {
+            expected += &token;
+            assert_eq!(expected.len(), end, "a write took effect twice, or never");
+        }
+        let mut client = self.site.client();
+        for id in NODES {
+            while client.leader() != Some(id) {
+                client.transfer_leadership(id).await.unwrap();
+                assert!(client.read("").await.unwrap() == expected.as_bytes());
+            }
+        }
+        for id in NODES {
+            self.check_doubts(id).await;
+        }
+    }
 }
 
 async fn upgrade(dir: &Path) {
-    let ports = [(); 4].map(|()| Port::new());
-    let mut cluster = Mixed {
-        site: Site {
-            dir: dir.to_owned(),
-            addresses: ports.iter().map(Port::address).collect(),
-        },
-        old: BTreeMap::new(),
-        new: BTreeMap::new(),
-        history: watch::Sender::default(),
-    };
-    for id in NODES {
-        assert_eq!(cluster.start_old(id).await, "started");
-    }
-    let olds = [None, Some(Released::spawn(&cluster.site, &["client"]))];
-    let writers = olds.map(|old| write(old, cluster.site.client(), cluster.history.clone()));
-    let writers = JoinSet::from_iter(writers);
-
+    let mut cluster = Mixed::start(FIRST, dir).await;
     let [one, two, three] = NODES;
     cluster.restart(one, two, true).await;
     cluster.restart(two, one, true).await;
@@ -228,40 +309,38 @@ async fn upgrade(dir: &Path) {
     assert!(ids[0].is_some() && ids.iter().all(|id| *id == ids[0]));
     cluster.progress(30).await;
     cluster.check_old_servers_stay_out().await;
+    cluster.finish().await;
+}
 
-    let mut operator = Released::spawn(&cluster.site, &["client"]);
-    assert_eq!(operator.ask("transfer 2").await, "Ok(())");
-    assert_eq!(operator.ask("status 3").await, "Ok(3)");
-    cluster.progress(5).await;
-    cluster
-        .history
-        .send_modify(|history| history.is_over = true);
-    patiently("the last answers", writers.join_all()).await;
-
-    let tokens = cluster.history.send_replace(History::default()).tokens;
-    let mut expected = String::new();
-    for (end, token) in tokens {
-        expected += &token;
-        assert_eq!(expected.len(), end, "a write took effect twice, or never");
-    }
-    let mut client = cluster.site.client();
+#[tokio::test]
+async fn a_cluster_that_repairs_itself_is_upgraded_and_repairs_wiped_members_meanwhile() {
+    require!(released_program(SECOND));
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Mixed::start(SECOND, dir.path()).await;
+    let [one, two, three] = NODES;
     for id in NODES {
-        while client.leader() != Some(id) {
-            client.transfer_leadership(id).await.unwrap();
-            assert!(client.read("").await.unwrap() == expected.as_bytes());
-        }
+        cluster.until(id, |status| status.has_sessions).await;
     }
+    cluster.restart(one, two, true).await;
+    // A new member among old ones, and then an old member among new ones.
+    cluster.wipe(one, two).await;
+    cluster.restart(two, one, true).await;
+    cluster.wipe(three, one).await;
+    cluster.restart(three, two, true).await;
+    // What the first open in the new version has stored must cause no doubt either.
+    cluster.restart(two, three, true).await;
+    cluster.finish().await;
 }
 
 #[tokio::test]
 async fn a_released_cluster_is_upgraded_under_load() {
-    require!(released_program());
+    require!(released_program(FIRST));
     upgrade(tempfile::tempdir().unwrap().path()).await;
 }
 
 #[tokio::test]
 async fn a_released_cluster_with_tls_is_upgraded_under_load() {
-    require!(released_program());
+    require!(released_program(FIRST));
     require!(program("openssl"));
     let dir = tempfile::tempdir().unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("certificates.sh");
