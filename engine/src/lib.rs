@@ -109,6 +109,7 @@ pub use membership::Membership;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::later_rule::LaterRule;
+    pub use crate::node::builder::ServerPreset;
 }
 
 /// The filesystem that the engine is written against.

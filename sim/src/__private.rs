@@ -2,9 +2,12 @@
 
 pub use crate::idle_steps::{IdleStep, idle_steps, is_hand_written, require_effects};
 use crate::mutants::MutantInfo;
+use crate::plan::FullPlan;
 
-/// What to run in place of `bug`, to get its nodes without the bug. `None`: those are the default.
-pub fn without_bug(bug: &MutantInfo) -> Option<&'static MutantInfo> {
-    let is_engine = crate::protocol::custom().is_none();
-    bug.nodes().without_bug().filter(|_| is_engine)
+/// The plan with the nodes that it has with `bug`, to be run without the bug. They differ from its
+/// own only before version 3 of the text.
+pub fn on_nodes_of(plan: &FullPlan, bug: &MutantInfo) -> FullPlan {
+    let mut plan = plan.clone();
+    plan.node = plan.node.for_run(&plan.base.scenario, Some(bug));
+    plan
 }

@@ -31,6 +31,29 @@ pub struct NodeBuilder {
     repair: Option<RepairOptions>,
 }
 
+/// The node that `afterimage-server` runs, and that the simulator therefore runs by default.
+///
+/// A new switch of [`NodeBuilder`] is turned on in [`ServerPreset::builder`]. If it has a setting,
+/// that is a field here, and neither of the two compiles without it.
+#[derive(Debug, Clone, Copy)]
+pub struct ServerPreset {
+    pub backlog_max: u64,
+    pub snapshot_bytes: u64,
+    pub repair: RepairOptions,
+    pub session_limits: Limits,
+}
+
+impl ServerPreset {
+    pub fn builder(self, config: NodeConfig) -> NodeBuilder {
+        NodeBuilder::new(config)
+            .keep_serving()
+            .lend_machine(self.backlog_max)
+            .follow_space(self.snapshot_bytes)
+            .repair_itself(self.repair)
+            .session_limits(self.session_limits)
+    }
+}
+
 impl NodeBuilder {
     /// The settings of [`Node::open`].
     pub fn new(config: NodeConfig) -> Self {

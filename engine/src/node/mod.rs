@@ -18,7 +18,7 @@ use crate::raft::{self, Body, InvalidMessage, Message, Raft, ReadState};
 use crate::store::{Options, Report, Store, Tasks, Upkeep};
 
 mod backlog;
-mod builder;
+pub(crate) mod builder;
 mod checkpoint;
 mod clients;
 mod gather;

@@ -6,8 +6,9 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{IdleStep, idle_steps, require_effects, without_bug};
+use afterimage_sim::__private::{IdleStep, idle_steps, on_nodes_of, require_effects};
 use afterimage_sim::mutants::{self, MutantInfo};
+use afterimage_sim::plan::FullPlan;
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::runner::{Runner, pool};
 use afterimage_sim::verdict::Verdict;
@@ -131,25 +132,27 @@ struct Missed {
 
 impl Case<'_> {
     fn run(&self) -> (Verdict, Vec<IdleStep>) {
-        let ran = self.run_with(self.mutant);
-        // The plan was shrunk on the nodes of its seeded bug. The default nodes have more rules and
-        // another timing, so its faults may miss them.
+        let plan = &self.file.file.plan;
+        let ran = self.run_plan(plan);
+        // A plan of version 1 or 2 was shrunk on the nodes of its seeded bug. Its own nodes have
+        // more rules and another timing, so its faults may miss them.
         let mut expected = self.file.file.expect.iter();
         let bug = expected.find_map(|it| mutants::find(it.mutant.as_deref()?));
-        match (self.mutant, self.expected, ran.0, bug.and_then(without_bug)) {
-            (None, Verdict::Pass, Verdict::Vacuous, Some(nodes)) => self.run_with(Some(nodes)),
+        match (self.mutant, self.expected, ran.0, bug) {
+            (None, Verdict::Pass, Verdict::Vacuous, Some(bug)) => {
+                self.run_plan(&on_nodes_of(plan, bug))
+            }
             _ => ran,
         }
     }
 
-    fn run_with(&self, mutant: Option<&'static MutantInfo>) -> (Verdict, Vec<IdleStep>) {
-        let mut options = RunOptions::with_mutant(mutant);
+    fn run_plan(&self, plan: &FullPlan) -> (Verdict, Vec<IdleStep>) {
+        let mut options = RunOptions::with_mutant(self.mutant);
         // Only a traced run knows its idle steps, and a run that fails has none.
         if !matches!(self.expected, Verdict::Fail(_)) {
             options = options.traced(Detail::Story);
         }
-        let plan = &self.file.file.plan;
-        let runner = Runner::new(mutant).for_plan(plan);
+        let runner = Runner::new(self.mutant).for_plan(plan);
         let mut report = runner.run_with(&plan.base, options);
         if self.file.is_hand_written {
             require_effects(&mut report);

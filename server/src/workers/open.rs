@@ -2,8 +2,9 @@
 
 use std::sync::{Arc, Mutex};
 
+use afterimage_engine::__private::ServerPreset;
 use afterimage_engine::fs::Fs;
-use afterimage_engine::node::{Node, NodeBuilder};
+use afterimage_engine::node::Node;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::Report;
 use afterimage_engine::{HardState, Host, Step};
@@ -151,12 +152,14 @@ fn open_node(
     let mut machine = Machine::new(machine, addresses, cluster, shared.buffers.clone());
     machine.has_state = needs_snapshot.is_some();
     rt::create_private_dir(dir).map_err(Error::io(format!("create {}", dir.display())))?;
-    let (mut node, report) = NodeBuilder::new(config.for_node(&identity.founders()))
-        .keep_serving()
-        .lend_machine(config.backlog_max)
-        .follow_space(config.snapshot_bytes)
-        .repair_itself(config.repair_options())
-        .session_limits(config.answers)
+    let preset = ServerPreset {
+        backlog_max: config.backlog_max,
+        snapshot_bytes: config.snapshot_bytes,
+        repair: config.repair_options(),
+        session_limits: config.answers,
+    };
+    let (mut node, report) = preset
+        .builder(config.for_node(&identity.founders()))
         .open(host(shared, fs.clone()), dir, machine)
         .run()?;
     if let (Some(damage), None) = (needs_snapshot, &report.snapshot) {

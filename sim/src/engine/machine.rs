@@ -1,6 +1,7 @@
 //! The key-value state machine, with calls that take simulated time.
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use afterimage_engine::Index;
@@ -25,6 +26,7 @@ pub(crate) fn take_machine_us() -> u64 {
 #[derive(Clone)]
 pub(super) struct TimedKv {
     kv: Arc<Mutex<Kv>>,
+    commands: Arc<AtomicU64>,
     apply_us: u64,
 }
 
@@ -32,12 +34,18 @@ impl TimedKv {
     pub fn new(apply_us: u64) -> Self {
         TimedKv {
             kv: Arc::new(Mutex::new(Kv::new())),
+            commands: Arc::default(),
             apply_us,
         }
     }
 
     pub fn kv(&self) -> MutexGuard<'_, Kv> {
         self.kv.lock().expect("a panic ends the run")
+    }
+
+    /// How many it has applied.
+    pub fn commands(&self) -> u64 {
+        self.commands.load(Relaxed)
     }
 
     fn spend(&self, commands: u64) {
@@ -48,6 +56,7 @@ impl TimedKv {
 impl StateMachine for TimedKv {
     fn apply(&mut self, index: Index, command: &[u8]) -> Vec<u8> {
         self.spend(1);
+        self.commands.fetch_add(1, Relaxed);
         self.kv().apply(index, command)
     }
     fn query(&self, request: &[u8]) -> Vec<u8> {

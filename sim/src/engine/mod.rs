@@ -1,6 +1,7 @@
 //! Adapts the engine's Raft `Node`, with a key-value state machine, to the trait `Member`, through
 //! which the simulated cluster drives any protocol.
 
+mod checkpoints;
 pub(crate) mod copies;
 mod machine;
 mod message;
@@ -10,8 +11,10 @@ use std::path::Path;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
+use afterimage_engine::__private::ServerPreset;
 use afterimage_engine::job::yield_now;
-use afterimage_engine::node::{self, Loan, Node, NodeBuilder, NodeConfig, Task};
+use afterimage_engine::node::session::Limits;
+use afterimage_engine::node::{self, InstallLoan, Loan, Node, NodeBuilder, NodeConfig, Task};
 use afterimage_engine::raft::{self, Change};
 use afterimage_engine::repair::{Doubt, Envelope, RepairOptions};
 use afterimage_engine::store::{Options, Store};
@@ -19,11 +22,11 @@ use afterimage_engine::{Host, Job, Membership, Step};
 
 pub(crate) use self::machine::take_machine_us;
 
+use self::checkpoints::Checkpoints;
 use self::machine::TimedKv;
 use crate::check::available::DEADLINE_TIMEOUTS;
 use crate::member::{Answer, Error, Input, Member, Operate, Out, Start, Status};
-use crate::mutants::{MutantInfo, Nodes};
-use crate::plan::{Cluster, Heal, NamedPlan, NodeSetup, Plan};
+use crate::plan::{Cluster, Heal, NodeKind, NodeSetup, Plan};
 use crate::report::RunReport;
 use crate::run_options::RunOptions;
 use crate::trace::{Complaint, Contents};
@@ -43,26 +46,15 @@ thread_local! {
 }
 
 /// Carries out a plan with the engine's nodes.
-pub(crate) fn run(plan: &Plan, mut setup: NodeSetup, options: &RunOptions) -> RunReport {
-    if options.mutant.map(MutantInfo::nodes) == Some(Nodes::Plain) {
-        setup = NodeSetup {
-            plain: true,
-            ..NodeSetup::default()
-        };
-    }
-    // Their steps wait for the messages of that protocol, and their traces pin it.
-    setup.plain |= NamedPlan::story(&plan.scenario).is_some();
+pub(crate) fn run(plan: &Plan, setup: NodeSetup, options: &RunOptions) -> RunReport {
+    let setup = setup.for_run(&plan.scenario, options.mutant);
     SETUP.set(setup);
+    checkpoints::clear();
     let deadline_us = DEADLINE_TIMEOUTS * world::timeout_us(plan);
     // `--unbounded` heals nobody, and checks safety alone.
     let must_serve = !setup.plain && plan.cluster.heal != Heal::Nobody;
     let deadline_us = must_serve.then_some(deadline_us);
-    world::run_nodes::<Engine>(plan, options, deadline_us, setup, repairs(options.mutant))
-}
-
-/// Whether the nodes of the run on this thread repair themselves.
-fn repairs(mutant: Option<&MutantInfo>) -> bool {
-    !SETUP.get().plain && mutant.is_none_or(|mutant| mutant.nodes() == Nodes::Repairing)
+    world::run_nodes::<Engine>(plan, options, deadline_us, setup, setup.repairs())
 }
 
 pub struct Engine {
@@ -70,6 +62,9 @@ pub struct Engine {
     machine: TimedKv,
     /// With the number of steps that it may still take.
     loan: Option<(Loan<TimedKv>, u32)>,
+    /// Its file operation has been run, and the time for that is passing.
+    install_loan: Option<InstallLoan>,
+    checkpoints: Checkpoints,
     /// What the open has read back, on a node that repairs itself.
     contents: Option<Contents>,
     /// The node has met this damage, and ends with it once the job is done.
@@ -83,6 +78,30 @@ impl Engine {
 
     pub(crate) fn knows_sender(&self, envelope: &Envelope) -> bool {
         self.closing.is_none() && self.node.knows_sender(envelope)
+    }
+
+    async fn open_node(start: Start) -> Result<Self, Error> {
+        let setup = SETUP.get();
+        let (machine, checkpoints) = (
+            TimedKv::new(setup.apply_us),
+            Checkpoints::new(start.id, setup),
+        );
+        let (node, _report) = builder(config(&start), setup)
+            .open(start.host, Path::new(DIR), machine.clone())
+            .await?;
+        let mut engine = Engine {
+            node,
+            machine,
+            loan: None,
+            install_loan: None,
+            checkpoints,
+            contents: None,
+            closing: None,
+        };
+        if setup.repairs() {
+            engine.read_back().await?;
+        }
+        Ok(engine)
     }
 
     /// The checkers need all that the store has. Damage found this way is met as any other.
@@ -108,6 +127,7 @@ impl Engine {
         let value = match result {
             Err(error) if error.is_damage() && self.contents.is_some() => {
                 let loan = self.loan.take().map(|(loan, _)| loan);
+                self.install_loan = None;
                 self.closing = Some((self.node.prepare_repair(&error, loan), error));
                 None
             }
@@ -128,6 +148,7 @@ impl Engine {
     /// The step's time passes after it, so a finished loan is given back only in the next one.
     fn step_machine(&mut self) -> afterimage_engine::Result<Step> {
         if let Some((loan, _)) = self.loan.take_if(|(_, steps)| *steps == 0) {
+            self.checkpoints.store_if_due(&loan, &self.machine);
             self.node.take_machine_back(loan)?;
             return Ok(Step::Ran);
         }
@@ -139,6 +160,27 @@ impl Engine {
         };
         *steps = if loan.step() { *steps - 1 } else { 0 };
         Ok(Step::Ran)
+    }
+
+    /// Like the state machine's loan, that of an install is given back only in the next step.
+    fn step_install(&mut self) -> afterimage_engine::Result<Step> {
+        if let Some(loan) = self.install_loan.take() {
+            self.node.take_install_back(loan)?;
+        } else if let Some(loan) = self.node.lend_install() {
+            self.install_loan.insert(loan).run();
+        } else {
+            return self.node.step(Task::Install);
+        }
+        Ok(Step::Ran)
+    }
+
+    /// The server would drop a message that the node refuses. Here no peer sends a bad one.
+    fn check_and_handle(&mut self, envelope: Envelope) -> afterimage_engine::Result<()> {
+        if let Err(why) = self.node.check_envelope(&envelope)? {
+            let (name, from) = (envelope.name(), envelope.sender());
+            panic!("it refuses the {name} of n{from}: {why}");
+        }
+        self.node.handle_envelope(envelope)
     }
 
     fn pass_on_outputs(&mut self, out: &mut Out<Envelope>) {
@@ -164,39 +206,16 @@ impl Member for Engine {
     const TASKS: usize = MACHINE_TASK + 1;
 
     async fn open(start: Start) -> Result<Self, Error> {
-        let mut builder = NodeBuilder::new(config(&start));
-        let setup = SETUP.get();
-        if !setup.plain {
-            builder = builder.keep_serving().follow_space(setup.snapshot_bytes);
-        }
-        if setup.backlog_max > 0 {
-            builder = builder.lend_machine(setup.backlog_max);
-        }
-        if repairs(start.mutant) {
-            builder = builder.repair_itself(RepairOptions::default());
-        }
-        let machine = TimedKv::new(setup.apply_us);
-        let (node, _report) = builder
-            .open(start.host, Path::new(DIR), machine.clone())
-            .await?;
-        let mut engine = Engine {
-            node,
-            machine,
-            loan: None,
-            contents: None,
-            closing: None,
-        };
-        if repairs(start.mutant) {
-            engine.read_back().await?;
-        }
+        let mut engine = Self::open_node(start).await?;
+        (engine.checkpoints).resume(&mut engine.node, &engine.machine)?;
         Ok(engine)
     }
 
     async fn recover(start: Start) -> Result<Contents, Error> {
-        if !repairs(start.mutant) {
+        if !SETUP.get().repairs() {
             return recover(start.host, store_options(&start.cluster)).await;
         }
-        let contents = Self::open(start).await?.contents;
+        let contents = Self::open_node(start).await?.contents;
         // No time passes on a copy of the disk.
         take_machine_us();
         Ok(contents.expect("the open has read them"))
@@ -206,6 +225,9 @@ impl Member for Engine {
         let handled = match input {
             _ if self.closing.is_some() => Ok(()),
             Input::Tick => self.node.handle(node::Input::Tick),
+            Input::Message { message, .. } if SETUP.get().is_server() => {
+                self.check_and_handle(message)
+            }
             Input::Message { message, .. } => self.node.handle_envelope(message),
             Input::Request(request) => self.node.handle(node::Input::Request(request)),
         };
@@ -229,6 +251,7 @@ impl Member for Engine {
     fn has_work(&self, task: usize) -> bool {
         match Task::ALL.get(task) {
             _ if self.closing.is_some() => task == 0,
+            Some(Task::Install) if self.install_loan.is_some() => true,
             Some(task) => self.node.has_work(*task),
             None => self.loan.is_some() || self.node.has_machine_work(),
         }
@@ -238,6 +261,7 @@ impl Member for Engine {
         let step = match Task::ALL.get(task) {
             _ if self.closing.is_some() && task == 0 => return self.step_closing(),
             _ if self.closing.is_some() => Ok(Step::Idle),
+            Some(Task::Install) if SETUP.get().is_server() => self.step_install(),
             Some(task) => self.node.step(*task),
             None => self.step_machine(),
         };
@@ -298,6 +322,34 @@ pub(crate) async fn recover(host: Host, options: Options) -> Result<Contents, Er
     // The caller can cut the power here, after the recovery and before everything is read.
     yield_now().await;
     Ok(Contents::read(&store)?)
+}
+
+fn builder(config: NodeConfig, setup: NodeSetup) -> NodeBuilder {
+    let repair = RepairOptions::default();
+    if setup.is_server() {
+        let preset = ServerPreset {
+            backlog_max: setup.backlog_max,
+            snapshot_bytes: setup.snapshot_bytes,
+            repair,
+            session_limits: Limits {
+                clients_max: setup.sessions_max as usize,
+                ..Limits::DEFAULT
+            },
+        };
+        return preset.builder(config);
+    }
+    // Plain nodes, and those of older plans. They get no further switch.
+    let mut builder = NodeBuilder::new(config);
+    if !setup.plain {
+        builder = builder.keep_serving().follow_space(setup.snapshot_bytes);
+    }
+    if setup.kind != NodeKind::Server && setup.backlog_max > 0 {
+        builder = builder.lend_machine(setup.backlog_max);
+    }
+    if setup.repairs() {
+        builder = builder.repair_itself(repair);
+    }
+    builder
 }
 
 fn config(start: &Start) -> NodeConfig {

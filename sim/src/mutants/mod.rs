@@ -16,7 +16,6 @@ use afterimage_engine::rule::{Broken, Rule};
 
 #[doc(hidden)]
 pub use self::impossible::Impossible;
-use crate::plan::generate::{REPAIR, SERVING};
 use crate::protocol;
 
 /// One planted bug.
@@ -122,41 +121,7 @@ pub fn find(name: &str) -> Option<&'static MutantInfo> {
     catalogue().find(|m| m.name == name)
 }
 
-/// Which of the engine's later rules the nodes of a run have. Seed files expect each bug to fail
-/// with the nodes of its time, and later rules would hide some of them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Nodes {
-    /// Those of `Node::open`.
-    Plain,
-    Serving,
-    Repairing,
-}
-
-impl Nodes {
-    /// A mutant with these nodes and no bug.
-    pub fn without_bug(self) -> Option<&'static MutantInfo> {
-        static PLAIN: MutantInfo = MutantInfo::of_member("", "");
-        static OF_SERVING: MutantInfo = MutantInfo {
-            scenario: SERVING,
-            ..PLAIN
-        };
-        match self {
-            Nodes::Plain => Some(&PLAIN),
-            Nodes::Serving => Some(&OF_SERVING),
-            Nodes::Repairing => None,
-        }
-    }
-}
-
 impl MutantInfo {
-    pub(crate) fn nodes(&self) -> Nodes {
-        match self.scenario {
-            SERVING => Nodes::Serving,
-            REPAIR => Nodes::Repairing,
-            _ => Nodes::Plain,
-        }
-    }
-
     /// A bug that a member of your own protocol plants in itself. `what` says in one line what is
     /// wrong.
     pub const fn of_member(name: &'static str, what: &'static str) -> Self {

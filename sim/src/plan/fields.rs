@@ -65,7 +65,11 @@ pub(super) fn print<L: Line + Clone>(line: &L) -> Vec<String> {
 /// The fields of `line` that differ from the defaults. They are compared as text, not by position,
 /// because an unset flag prints nothing. No flag may be set by default: a plan could not unset it.
 pub(super) fn changed<L: Line + Clone + Default>(line: &L) -> Vec<String> {
-    let defaults = print(&L::default());
+    changed_from(line, &L::default())
+}
+
+pub(super) fn changed_from<L: Line + Clone>(line: &L, defaults: &L) -> Vec<String> {
+    let defaults = print(defaults);
     let mut fields = print(line);
     fields.retain(|field| !defaults.contains(field));
     fields

@@ -1,9 +1,11 @@
 //! The open form of a plan. [`Plan`] is released and exhaustive, so what plans have gained since
 //! then is in [`FullPlan`], of which a `Plan` is a view.
 
-use super::Plan;
 use super::fields::{Line, Visit};
+use super::generate::{REPAIR, SERVING};
 use super::words::HOUR_MS;
+use super::{NamedPlan, Plan};
+use crate::mutants::MutantInfo;
 
 /// All that a plan's text can say. Give it to [`Runner::for_plan`](crate::runner::Runner::for_plan).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,31 +24,99 @@ impl From<Plan> for FullPlan {
 }
 
 /// The section `node`: the settings of the engine's `NodeBuilder`, and of its state machine.
+///
+/// [`NodeSetup::server`] has the defaults of version 3 of the text, and `default` those of versions
+/// 1 and 2, in which a seeded bug or a scripted scenario can change the nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeSetup {
     /// The nodes lack `keep_serving`, `follow_space` and `repair_itself`, and need not serve during
-    /// the faults.
+    /// the faults. From version 3 on, they have no other setting of `NodeBuilder` either.
     pub plain: bool,
     /// For `follow_space`.
     pub snapshot_bytes: u64,
-    /// Unless it is 0, the state machine runs beside the node, as in the server, with this backlog.
+    /// For `lend_machine`. Before version 3, 0 means that the state machine runs inside the node.
     pub backlog_max: u64,
     /// The time that the state machine takes for a command.
     pub apply_us: u64,
     /// The commands are padded with zeros, which look like unwritten space.
     pub zeros: bool,
+    /// For `session_limits`: the number of clients whose last answer is remembered.
+    pub(crate) sessions_max: u32,
+    /// Unless it is 0, the state machine stores its state after this many commands, and goes on
+    /// from there after a restart.
+    pub(crate) checkpoint_every: u64,
+    pub(crate) kind: NodeKind,
+}
+
+/// What the nodes are, unless they are `plain`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NodeKind {
+    /// Version 3: they are opened with the server's preset, and driven as the server does.
+    Server,
+    /// Versions 1 and 2: they have `keep_serving`, `follow_space` and `repair_itself`.
+    Repairing,
+    /// Those versions with a seeded bug of availability: they lack `repair_itself`.
+    Serving,
 }
 
 impl Default for NodeSetup {
     fn default() -> Self {
         NodeSetup {
+            backlog_max: 0,
+            kind: NodeKind::Repairing,
+            ..NodeSetup::server()
+        }
+    }
+}
+
+impl NodeSetup {
+    /// The nodes of `afterimage-server`, whatever the scenario and the seeded bug.
+    pub fn server() -> Self {
+        NodeSetup {
             plain: false,
             snapshot_bytes: 256 << 20,
-            backlog_max: 0,
+            backlog_max: 8192,
             apply_us: 0,
             zeros: false,
+            sessions_max: 1 << 16,
+            checkpoint_every: 0,
+            kind: NodeKind::Server,
         }
+    }
+
+    /// The section without any key, in the same version of the text.
+    pub(crate) fn defaults(&self) -> Self {
+        match self.kind {
+            NodeKind::Server => NodeSetup::server(),
+            NodeKind::Repairing | NodeKind::Serving => NodeSetup::default(),
+        }
+    }
+
+    /// The nodes on which a plan of this scenario runs with this bug. They stay the same without the
+    /// bug. Before version 3, a plan ran on the nodes that existed when its bug was first seeded.
+    pub(crate) fn for_run(mut self, scenario: &str, bug: Option<&MutantInfo>) -> Self {
+        if self.kind == NodeKind::Server {
+            return self;
+        }
+        match bug.map(|bug| bug.scenario) {
+            None | Some(REPAIR) => {}
+            Some(SERVING) => self.kind = NodeKind::Serving,
+            Some(_) => {
+                self = NodeSetup::default();
+                self.plain = true;
+            }
+        }
+        self.plain |= NamedPlan::story(scenario).is_some();
+        self
+    }
+
+    pub(crate) fn is_server(&self) -> bool {
+        !self.plain && self.kind == NodeKind::Server
+    }
+
+    pub(crate) fn repairs(&self) -> bool {
+        !self.plain && self.kind != NodeKind::Serving
     }
 }
 
@@ -57,5 +127,9 @@ impl Line for NodeSetup {
         v.number("backlog_max", &mut self.backlog_max, 0..=1 << 30);
         v.number("apply_us", &mut self.apply_us, 0..=1000 * HOUR_MS);
         v.flag("zeros", &mut self.zeros);
+        if self.kind == NodeKind::Server {
+            v.number("sessions_max", &mut self.sessions_max, 1..=1 << 30);
+            v.number("checkpoint_every", &mut self.checkpoint_every, 0..=1 << 30);
+        }
     }
 }

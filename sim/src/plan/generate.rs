@@ -35,7 +35,9 @@ pub use self::storm::STORM;
 
 use self::generator::Focus;
 use self::kind::Kind;
-use self::settings::{draw_cluster, draw_disk, draw_net, draw_workload, with_store_options};
+use self::settings::{
+    draw_cluster, draw_disk, draw_net, draw_node, draw_workload, with_store_options,
+};
 use super::{FullPlan, Heal, NamedPlan, Plan, STORE, STORIES, WORKLOADS};
 use crate::protocol::{Protocol, custom};
 use crate::rng::{Ratio, SimRng};
@@ -105,6 +107,10 @@ pub fn generate_full(
     if let Some(story) = NamedPlan::story(scenario).map(NamedPlan::plan) {
         return Ok(Plan { seed, ..story }.into());
     }
+    let with_nodes = |base| FullPlan {
+        base,
+        node: draw_node(seed),
+    };
     Ok(match scenario {
         STORE => store::draw(seed).into(),
         SWARM => FullPlan {
@@ -113,11 +119,11 @@ pub fn generate_full(
         },
         SERVING => serving::draw(seed, unbounded),
         REPAIR => repair::draw(seed, unbounded),
-        STORM => storm::draw(seed, unbounded).into(),
+        STORM => with_nodes(storm::draw(seed, unbounded)),
         _ => {
             let found = CLUSTERS.into_iter().find(|(name, ..)| *name == scenario);
             let (_, nodes, more_kinds) = found.ok_or_else(unknown)?;
-            draw_plan(scenario, seed, nodes, more_kinds, unbounded).into()
+            with_nodes(draw_plan(scenario, seed, nodes, more_kinds, unbounded))
         }
     })
 }

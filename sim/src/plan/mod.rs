@@ -32,6 +32,7 @@ mod words;
 mod tests;
 
 pub use action::{Action, Ask, CountFrom, Side, Target};
+pub(crate) use full::NodeKind;
 pub use full::{FullPlan, NodeSetup};
 #[doc(hidden)]
 pub use generate::{UnknownScenario, generate};
@@ -52,7 +53,7 @@ use crate::disk::{Fates, SimFs};
 use crate::rng::hash;
 
 /// The newest version of the text form. A plan is written in the oldest one that can say it.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 
 /// The scenario whose steps drive one store directly: all of them are
 /// [`Action::Store`], and no other scenario has such steps.

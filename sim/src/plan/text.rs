@@ -27,6 +27,9 @@
 //! `plan 2` adds the section `node`, such as `node backlog_max=16 apply_us=2000`, and the steps
 //! `wipe`, `roll_back`, `delete` and `rot_entries`. Only a [`FullPlan`] can have that section.
 //!
+//! In `plan 3`, the nodes are those of `afterimage-server` unless that section says otherwise. It
+//! always needs a [`FullPlan`].
+//!
 //! A plan of the scenario `store` drives one store, step by step:
 //!
 //! ```text
@@ -49,7 +52,7 @@ use super::fields;
 use super::problem::{PlanError, Problem, quote};
 use super::store_op_text::store_actions;
 use super::words::HOUR_MS;
-use super::{Action, Cluster, FullPlan, NodeSetup, Plan, STORE, Step, VERSION};
+use super::{Action, Cluster, FullPlan, NodeKind, NodeSetup, Plan, STORE, Step, VERSION};
 use crate::protocol;
 
 const SCENARIO_BYTES_MAX: usize = 64;
@@ -67,24 +70,25 @@ impl fmt::Display for FullPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let FullPlan { base, node } = self;
         let has_losses = base.steps.iter().any(|step| step.action.loss().is_some());
-        let version = 1 + u8::from(has_losses || !fields::changed(node).is_empty());
+        let node_fields = fields::changed_from(node, &node.defaults());
+        let version = match node.kind {
+            NodeKind::Server => 3,
+            _ if has_losses || !node_fields.is_empty() => 2,
+            _ => 1,
+        };
         writeln!(f, "plan {version}")?;
         writeln!(f, "scenario {}", base.scenario)?;
         writeln!(f, "seed {:#x}", base.seed)?;
-        write_section(f, "cluster", &base.cluster)?;
-        write_section(f, "node", node)?;
-        write_section(f, "net", &base.net)?;
-        write_section(f, "disk", &base.disk)?;
-        write_section(f, "workload", &base.workload)?;
+        write_section(f, "cluster", &fields::changed(&base.cluster))?;
+        write_section(f, "node", &node_fields)?;
+        write_section(f, "net", &fields::changed(&base.net))?;
+        write_section(f, "disk", &fields::changed(&base.disk))?;
+        write_section(f, "workload", &fields::changed(&base.workload))?;
         base.steps.iter().try_for_each(|step| writeln!(f, "{step}"))
     }
 }
 
-fn write_section<S>(f: &mut fmt::Formatter<'_>, name: &str, section: &S) -> fmt::Result
-where
-    S: fields::Line + Clone + Default,
-{
-    let changed = fields::changed(section);
+fn write_section(f: &mut fmt::Formatter<'_>, name: &str, changed: &[String]) -> fmt::Result {
     if changed.is_empty() {
         return Ok(());
     }
@@ -171,6 +175,9 @@ impl Parser {
         };
         if self.version == 0 {
             self.version = read_version(first, rest)?;
+            if self.version >= 3 {
+                self.node = NodeSetup::server();
+            }
             return Ok(());
         }
         match SECTIONS.into_iter().find(|section| *section == first) {
@@ -274,6 +281,12 @@ impl Parser {
         if !self.sections_read.contains("scenario") {
             let what = "section `scenario`";
             return Err(Problem::Missing { what });
+        }
+        if !self.has_engine_nodes() {
+            return Ok(self.plan.into());
+        }
+        if self.node.kind == NodeKind::Server {
+            self.check_is_full("the version", "3")?;
         }
         let (base, node) = (self.plan, self.node);
         Ok(FullPlan { base, node })

@@ -149,11 +149,10 @@ impl Explained {
     /// The document that `docs/events.md` describes.
     pub fn document(&self) -> Value {
         let mutant = self.runner.mutant;
-        let run = |plan: &Plan, options| self.runner.run_with(plan, options);
         let nothing = Default::default();
         let walkthrough = self.report.walkthrough.as_ref().unwrap_or(&nothing);
         let passing_run = match self.story {
-            Some(_) => PassingRun::nearest_by(&run, &self.report, mutant),
+            Some(_) => PassingRun::nearest_by(self.runner, &self.report, mutant),
             None => None,
         };
         let planted = mutant.map(|mutant| mutant.name);

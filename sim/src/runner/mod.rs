@@ -83,6 +83,12 @@ impl Runner {
         self
     }
 
+    /// Keeps the nodes that its seeded bug has, also in a run without the bug.
+    pub(crate) fn on_nodes_of_bug(mut self, scenario: &str) -> Self {
+        self.node = self.node.for_run(scenario, self.mutant);
+        self
+    }
+
     /// The whole plan that this runner carries out for `base`.
     pub fn full_plan(&self, base: &Plan) -> FullPlan {
         let (base, node) = (base.clone(), self.node);

@@ -5,21 +5,21 @@ use std::ops::ControlFlow;
 use super::{Runner, pool};
 use crate::check::available::is_unavailability;
 use crate::mutants::MutantInfo;
-use crate::plan::{NodeSetup, Plan};
+use crate::plan::Plan;
 use crate::report::RunReport;
 use crate::run_options::RunOptions;
 use crate::shrink::{Shrunk, Tried, shrink};
 use crate::verdict::Verdict;
 
 impl Runner {
-    /// Leaves out what [`Runner::for_plan`] has added, if the run fails without it as `smallest`
+    /// Resets the keys of the section `node`, if the run fails without them as `smallest`
     /// demands. Call this before that.
     pub fn simplest(
         self,
         failed: RunReport,
         others: &[(Option<&'static MutantInfo>, Verdict)],
     ) -> (Runner, RunReport) {
-        let node = NodeSetup::default();
+        let node = self.node.defaults();
         let bare = Runner { node, ..self };
         let goal = kind_of_failure(&failed);
         let report = (self.node != node).then(|| bare.fails_alike(&failed.resolved, goal, others));

@@ -7,7 +7,8 @@ use super::events::{TraceLine, Walkthrough};
 use crate::mutants::MutantInfo;
 use crate::plan::Plan;
 use crate::report::RunReport;
-use crate::run::{Detail, RunOptions, run_fresh};
+use crate::run::{Detail, RunOptions};
+use crate::runner::Runner;
 use crate::trace::TraceEvent;
 use crate::verdict::Verdict;
 
@@ -15,9 +16,6 @@ use crate::verdict::Verdict;
 const STEPS_MAX: usize = 8;
 /// How many events of the passing run are kept, from the first difference on.
 const EVENTS_KEPT: usize = 8;
-
-/// Carries out a plan on a thread of its own.
-type Run<'a> = &'a dyn Fn(&Plan, RunOptions) -> RunReport;
 
 /// A run that passes because one thing was left out.
 #[derive(Debug, Clone)]
@@ -34,31 +32,22 @@ impl PassingRun {
     /// Reruns the plan without the planted bug or, if there is none, without each step in turn.
     /// Returns the passing run that diverges last. `None` if none passes, or with too many steps.
     pub fn nearest(failed: &RunReport, mutant: Option<&'static MutantInfo>) -> Option<PassingRun> {
-        PassingRun::nearest_by(&run_fresh, failed, mutant)
+        PassingRun::nearest_by(Runner::new(mutant), failed, mutant)
     }
 
-    /// The same for the protocol that `run` simulates.
+    /// The same for the protocol and the nodes of `runner`.
     pub(crate) fn nearest_by(
-        run: Run,
+        runner: Runner,
         failed: &RunReport,
         mutant: Option<&'static MutantInfo>,
     ) -> Option<PassingRun> {
         let failing = failed.walkthrough.as_ref()?;
         let plan = &failed.resolved;
+        // Only the bug may differ between the two runs.
+        let runner = runner.on_nodes_of_bug(&plan.scenario);
         if let Some(mutant) = mutant {
             let without = format!("the bug `{}`", mutant.name);
-            // Only the bug may differ between the two runs.
-            let nodes = mutant.nodes().without_bug().filter(|_| !failing.is_foreign);
-            let run = |plan: &Plan, options| {
-                run(
-                    plan,
-                    RunOptions {
-                        mutant: nodes,
-                        ..options
-                    },
-                )
-            };
-            return PassingRun::run(&run, without, failing, plan);
+            return PassingRun::run(runner, without, failing, plan);
         }
         if plan.steps.len() > STEPS_MAX {
             return None;
@@ -66,7 +55,7 @@ impl PassingRun {
         let without_step = |at: usize| {
             let mut smaller = plan.clone();
             let step = smaller.steps.remove(at);
-            PassingRun::run(run, format!("the step `{step}`"), failing, &smaller)
+            PassingRun::run(runner, format!("the step `{step}`"), failing, &smaller)
         };
         (0..plan.steps.len())
             .filter_map(without_step)
@@ -74,12 +63,17 @@ impl PassingRun {
     }
 
     /// Runs `plan` without a planted bug. `None` if that fails, or does not differ from `failing`.
-    fn run(run: Run, without: String, failing: &Walkthrough, plan: &Plan) -> Option<PassingRun> {
+    fn run(
+        runner: Runner,
+        without: String,
+        failing: &Walkthrough,
+        plan: &Plan,
+    ) -> Option<PassingRun> {
         let options = RunOptions {
             trace: Some(Detail::Story),
             ..RunOptions::default()
         };
-        let passed = run(plan, options);
+        let passed = runner.run_with(plan, options);
         if matches!(passed.verdict, Verdict::Fail(_)) {
             return None;
         }

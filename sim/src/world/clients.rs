@@ -182,7 +182,10 @@ impl<M: Member> World<M> {
 
     fn retry(&mut self, index: usize) {
         let client = &mut self.clients[index];
-        if !M::DEDUPLICATES
+        // Members that remember too few clients may apply a repeated command again.
+        let may_be_forgotten =
+            self.setup.is_server() && self.setup.sessions_max < self.plan.workload.clients;
+        if (!M::DEDUPLICATES || may_be_forgotten)
             && let Some(request) = &client.outstanding
             && let Some(Operation::Put { key, .. }) = Operation::of(request)
         {

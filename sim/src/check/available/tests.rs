@@ -177,9 +177,12 @@ fn a_probe_that_waits_for_a_sync_is_not_sent_again() {
                     s1 @500 transfer n1\ns2 @1000 kill n3 down=1000\n\
                     s3 @2020 slow n3 factor=200 for=2000";
         // The times of the steps fit nodes that need no handshake after their start.
-        let nodes = crate::mutants::Nodes::Serving.without_bug();
-        let options = RunOptions::with_mutant(nodes).traced(Detail::Story);
-        let trace = crate::run::run(&plan.parse().unwrap(), &options)
+        let nodes = crate::plan::NodeSetup {
+            kind: crate::plan::NodeKind::Serving,
+            ..Default::default()
+        };
+        let options = RunOptions::default().traced(Detail::Story);
+        let trace = crate::run::run_with_nodes(&plan.parse().unwrap(), nodes, &options)
             .trace
             .unwrap();
         let mut sends = std::collections::BTreeMap::new();

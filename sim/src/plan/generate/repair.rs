@@ -7,7 +7,9 @@ use afterimage_engine::NodeId;
 use super::aims::{OPENING, aim};
 use super::generator::{FaultGenerator, Focus};
 use super::kind::{Kind, kinds};
-use super::settings::{draw_cluster, draw_disk, draw_net, draw_workload, with_store_options};
+use super::settings::{
+    draw_cluster, draw_disk, draw_net, draw_node, draw_workload, with_store_options,
+};
 use super::{faults, ratio};
 use crate::disk::{DamageKind, FaultKind, OpKind};
 use crate::plan::disk_fault_text::damage_in;
@@ -62,9 +64,9 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
         _ => rng.chance(ratio(1, 4)),
     });
     let node = NodeSetup {
-        backlog_max: *rng.pick(&[0, 16]),
+        backlog_max: *rng.pick(&[NodeSetup::server().backlog_max, 16]),
         zeros: rng.chance(ratio(1, 2)),
-        ..NodeSetup::default()
+        ..draw_node(seed)
     };
     let mut ordeal = Ordeal {
         generator: FaultGenerator::new(rng, &cluster, Focus::None),

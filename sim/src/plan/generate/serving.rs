@@ -6,7 +6,9 @@ use afterimage_engine::NodeId;
 
 use super::generator::{FaultGenerator, Focus};
 use super::kind::Kind;
-use super::settings::{draw_cluster, draw_disk, draw_net, draw_workload, with_store_options};
+use super::settings::{
+    draw_cluster, draw_disk, draw_net, draw_node, draw_workload, with_store_options,
+};
 use super::{faults, ratio, small_disks};
 use crate::plan::words::HOUR_MS;
 use crate::plan::{Action, Ask, Cluster, FullPlan, Heal, Net, NodeSetup, Plan, Target, Workload};
@@ -62,7 +64,7 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
     plan.steps = faults::numbered(generator.planned, plan.cluster.duration_ms);
     let mut node = NodeSetup {
         backlog_max: 16,
-        ..NodeSetup::default()
+        ..draw_node(seed)
     };
     if has_slow_machine {
         (node.backlog_max, node.apply_us) = (10_000, timeout_us(&plan) / 10);

@@ -2,7 +2,7 @@
 //! as `swarm.rs` start from these, and override some.
 
 use super::ratio;
-use crate::plan::{Cluster, Disk, Net, Workload};
+use crate::plan::{Cluster, Disk, Net, NodeSetup, Workload};
 use crate::rng::{Ratio, SimRng};
 
 pub(super) fn draw_cluster(rng: &mut SimRng, nodes: u32) -> Cluster {
@@ -34,6 +34,20 @@ pub(super) fn with_store_options(seed: u64, cluster: Cluster) -> Cluster {
         reserve_bytes: draw_sometimes(seed, "plan/reserve", &[1 << 15, 1 << 20]),
         ..cluster
     }
+}
+
+/// The server's nodes. In some seeds they reach limits that the defaults leave to a large cluster.
+pub(super) fn draw_node(seed: u64) -> NodeSetup {
+    let mut rng = SimRng::new(seed, "plan/node");
+    let mut node = NodeSetup::server();
+    if rng.chance(ratio(1, 4)) {
+        node.backlog_max = 16;
+    }
+    if rng.chance(ratio(1, 8)) {
+        node.sessions_max = rng.between(1, 4) as u32;
+    }
+    node.checkpoint_every = draw_sometimes(seed, "plan/checkpoint", &[1, 10, 50]);
+    node
 }
 
 /// One of `values` in a third of the seeds, else 0 (off). It has a random stream of its own, named

@@ -7,7 +7,7 @@ use afterimage_engine::NodeId;
 use super::generator::Focus;
 use super::kind::Kind;
 use super::settings::{
-    draw_cluster, draw_disk, draw_net, draw_workload, thousandths, with_store_options,
+    draw_cluster, draw_disk, draw_net, draw_node, draw_workload, thousandths, with_store_options,
 };
 use super::{SWARM, faults, ratio};
 use crate::plan::{Action, Cluster, Heal, Net, NodeSetup, Plan, Step, Target, Workload};
@@ -152,14 +152,17 @@ fn gap_and_focus(rng: &mut SimRng, nodes: u64) -> (Ratio, Focus) {
     (gap, focus)
 }
 
-/// Half of the seeds have nodes other than the usual ones.
+/// One seed in eight has plain nodes, and one saves snapshots by the size of the log.
 pub(super) fn node_setup(seed: u64) -> NodeSetup {
-    let mut node = NodeSetup::default();
     match seed % 8 {
-        1 => node.snapshot_bytes = 4096,
-        3 | 5 => node.backlog_max = 16,
-        7 => node.plain = true,
-        _ => {}
+        1 => NodeSetup {
+            snapshot_bytes: 4096,
+            ..draw_node(seed)
+        },
+        7 => NodeSetup {
+            plain: true,
+            ..NodeSetup::server()
+        },
+        _ => draw_node(seed),
     }
-    node
 }

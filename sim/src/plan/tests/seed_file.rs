@@ -58,8 +58,8 @@ fn refusals_of_seed_files() {
         "line 5: target is missing",
     );
     assert_refused(
-        &format!("{pass}plan = \"plan 3\""),
-        "line 3: plan version 3, this build knows up to 2",
+        &format!("{pass}plan = \"plan 4\""),
+        "line 3: plan version 4, this build knows up to 3",
     );
     assert_refused(
         "# a bare plan\nplan 1\nnet x=1",

@@ -180,7 +180,7 @@ fn the_defaults_of_version_1() {
 fn refusals_of_the_header() {
     check("", "line 1: expected `plan 1`, found nothing");
     check("\n# x\n", "line 2: expected `plan 1`, found nothing");
-    check("plan 3", "line 1: plan version 3, this build knows up to 2");
+    check("plan 4", "line 1: plan version 4, this build knows up to 3");
     check("plan 0", "line 1: expected `plan 1`, found `plan 0`");
     check(
         "plan one two",
