@@ -11,7 +11,7 @@ pub enum Status {
     Broken = 1,
     /// Wrong usage or unreadable input.
     Usage = 2,
-    /// Inconclusive, for example because a run was nondeterministic, or no fault had an effect.
+    /// Inconclusive, for example because a run was nondeterministic or outside the fault model.
     Unproven = 3,
     /// Ctrl-C.
     Interrupted = 130,

@@ -16,6 +16,7 @@ mod engine;
 mod env;
 #[doc(hidden)]
 pub mod explore;
+pub mod fault_model;
 mod idle_steps;
 pub mod kv;
 #[doc(hidden)]

@@ -7,6 +7,7 @@ use afterimage_engine::{Event, NodeId, Role};
 use crate::check::available::{Condition, Resources};
 use crate::check::{Checkers, ClusterModel};
 use crate::disk::OpOutcome;
+use crate::fault_model::{UNNOTICED_LOSS, UnnoticedLoss};
 use crate::idle_steps::StepEffects;
 use crate::plan::{Plan, STORE, Step};
 use crate::report::{Activity, RunReport};
@@ -30,8 +31,8 @@ pub(crate) struct Recorder {
     checkers: Checkers,
     /// A violation that was seen outside the checkers, such as a panic or an endless run.
     own_violation: Option<Violation>,
-    /// No protocol could have prevented a violation: see [`Recorder::excuse`].
-    is_excused: bool,
+    /// The violation is outside the fault model, for this reason.
+    outside: Option<UnnoticedLoss>,
     text: Option<String>,
     /// The events as data, to explain a failure.
     walkthrough: Option<Walkthrough>,
@@ -50,7 +51,7 @@ impl Recorder {
             watermarks: Watermarks::default(),
             checkers,
             own_violation: None,
-            is_excused: false,
+            outside: None,
             text: options.trace.is_some().then(String::new),
             walkthrough: options.trace.map(|_| Walkthrough::new(usual_style.time)),
             last_message_number: 0,
@@ -94,9 +95,22 @@ impl Recorder {
         self.checkers.need_not_converge();
     }
 
-    /// A violation does not fail this run, but is counted as the fault `unnoticed-loss`.
-    pub fn excuse(&mut self) {
-        self.is_excused = true;
+    pub fn set_repaired(&mut self, id: NodeId, is_repaired: bool) {
+        self.checkers.set_repaired(id, is_repaired);
+    }
+
+    /// No protocol could have prevented the checkers' violation. `how` it came about is added to it.
+    pub fn leave_fault_model(&mut self, cause: UnnoticedLoss, how: &str) {
+        self.own_violation = self.checkers.violation().map(|violation| Violation {
+            detail: format!("{}; {how}", violation.detail),
+            ..violation.clone()
+        });
+        self.outside = Some(cause);
+    }
+
+    /// Whether there is a violation that the checkers of the records have not found.
+    pub fn is_overruled(&self) -> bool {
+        self.own_violation.is_some()
     }
 
     /// Passes a condition to the checkers. Returns whether it shows the run's first violation.
@@ -232,11 +246,12 @@ impl Recorder {
     /// Ends the run. `resolved` is the plan with the run's choices filled in, for a replay. Without
     /// a violation, the verdict is `Vacuous` if no fault had an effect.
     pub fn into_report(mut self, resolved: Plan, fs_ops: u64, simulated_us: u64) -> RunReport {
-        let mut violation = self.own_violation.or(self.checkers.finish());
-        if violation.take_if(|_| self.is_excused).is_some() {
-            self.faults.push(("unnoticed-loss", 1));
+        let violation = self.own_violation.or(self.checkers.finish());
+        if let Some(cause) = self.outside {
+            self.faults.extend([(UNNOTICED_LOSS, 1), (cause.name(), 1)]);
         }
         let verdict = match &violation {
+            Some(_) if self.outside.is_some() => Verdict::Vacuous,
             Some(violation) => Verdict::Fail(violation.invariant),
             None if self.faults.is_empty() => Verdict::Vacuous,
             None => Verdict::Pass,

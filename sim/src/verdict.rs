@@ -110,7 +110,8 @@ impl FromStr for Invariant {
 pub enum Verdict {
     Pass,
     Fail(Invariant),
-    /// No planned fault had an effect, so the run tested nothing.
+    /// The run tested nothing: no planned fault had an effect, or the run is
+    /// [outside the fault model](crate::fault_model::UnnoticedLoss).
     Vacuous,
     /// A second run of the same plan gave another result.
     Nondeterministic,

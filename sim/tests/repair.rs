@@ -2,21 +2,26 @@
 
 use std::collections::BTreeSet;
 
+use afterimage_sim::fault_model::{UnnoticedLoss, WaitCause};
 use afterimage_sim::plan::{FullPlan, Plan};
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::runner::Runner;
 use afterimage_sim::verdict::Verdict;
 
-fn run(text: &str, is_traced: bool) -> RunReport {
+fn try_run(text: &str, is_traced: bool) -> RunReport {
     let plan: FullPlan = text.parse().unwrap();
     let options = RunOptions {
         trace: is_traced.then_some(Detail::Story),
         ..RunOptions::default()
     };
-    let report = Runner::new(None)
+    Runner::new(None)
         .for_plan(&plan)
-        .run_with(&plan.base, options);
+        .run_with(&plan.base, options)
+}
+
+fn run(text: &str, is_traced: bool) -> RunReport {
+    let report = try_run(text, is_traced);
     assert_eq!(
         report.verdict,
         Verdict::Pass,
@@ -27,7 +32,7 @@ fn run(text: &str, is_traced: bool) -> RunReport {
 }
 
 fn waits(report: &RunReport) -> bool {
-    report.faults.contains_key("waits-for-repair")
+    report.waited().is_some()
 }
 
 /// Three members have the committed commands 2 to 5. Four bits of `case` for each member say which
@@ -132,7 +137,7 @@ fn two_wiped_members_of_three_do_not_found_the_cluster_again() {
     let plan = "plan 2\nscenario repair\ncluster duration_ms=2000 converge_ms=4000\n\
         s1 @1000 wipe n1\ns2 @1000 wipe n2\n";
     let report = run(plan, true);
-    assert!(waits(&report) && !report.faults.contains_key("unnoticed-loss"));
+    assert_eq!(report.waited(), Some(WaitCause::VotesForgotten));
     let trace = report.trace.unwrap();
     assert!(
         trace.contains("member 1 may have forgotten its votes"),
@@ -142,13 +147,18 @@ fn two_wiped_members_of_three_do_not_found_the_cluster_again() {
 
 /// The limit that `docs/repair.md` states.
 #[test]
-fn a_rollback_that_no_peer_in_reach_remembers_is_excused() {
+fn a_rollback_that_no_peer_in_reach_remembers_is_outside_the_fault_model() {
     let plan = "plan 2\nscenario repair\ncluster duration_ms=5000\n\
         s1 await n1 until=up\ns2 @500 transfer n1\ns3 @1000 partition n3 for=1000\n\
         s4 @2000 partition n1 for=2000\ns5 @2000 roll_back n2 by=500\n";
-    assert!(run(plan, false).faults.contains_key("unnoticed-loss"));
-    let wiped = plan.replace("roll_back n2 by=500", "wipe n2");
-    assert!(!run(&wiped, false).faults.contains_key("unnoticed-loss"));
+    let report = try_run(plan, false);
+    assert_eq!(
+        report.outside_fault_model(),
+        Some(UnnoticedLoss::WitnessesAway)
+    );
+    assert_eq!(report.verdict, Verdict::Vacuous);
+    assert!(report.detail().contains("n2 has lost the entries after"));
+    run(&plan.replace("roll_back n2 by=500", "wipe n2"), false);
 }
 
 /// n3 has only followed, and lacks the last entries.
@@ -158,7 +168,6 @@ fn a_follower_notices_the_rollback_of_another() {
         s1 await n1 until=up\ns2 @500 transfer n1\ns3 @4000 partition n3 for=1000\n\
         s4 @5000 partition n1 for=2000\ns5 @5000 roll_back n2 by=3500\n";
     let report = run(plan, true);
-    assert!(!report.faults.contains_key("unnoticed-loss"));
     assert!(report.trace.unwrap().contains("member 3 remembers more"));
 }
 

@@ -28,6 +28,14 @@ impl Junit {
     pub fn add(&mut self, run: &SeedRun, shown: &str) {
         let status = match run.verdict() {
             Verdict::Pass => TestCaseStatus::success(),
+            _ if let Some(cause) = run.outside_fault_model() => {
+                let mut status = TestCaseStatus::skipped();
+                status
+                    .set_type(run.report.verdict_name())
+                    .set_message(format!("outside the fault model: {cause}"))
+                    .set_description(run.report.detail());
+                status
+            }
             verdict => {
                 let kind = match verdict {
                     Verdict::Fail(_) => NonSuccessKind::Failure,

@@ -7,6 +7,7 @@ mod failure;
 mod github;
 mod junit;
 pub mod labels;
+pub mod outside;
 pub mod report;
 pub mod run;
 mod summary;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use afterimage_disk::numbers::plural;
 use afterimage_disk::shard::Shard;
 use afterimage_sim::report::Activity;
 use afterimage_sim::verdict::Verdict;
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::SeedRun;
 use super::failure::Failure;
 use super::labels::{Name, Reached, Unreached};
+use super::outside::{self, OutsideRun};
 use crate::json::{self, Number};
 use crate::status::Status;
 
@@ -46,13 +48,18 @@ pub struct ShardRuns {
 #[derive(Default, Serialize, Deserialize)]
 pub struct Totals {
     /// The runs of all scenarios: `passed` + the number of `failures` + `vacuous` +
-    /// `nondeterministic`.
+    /// `nondeterministic` + the number `outside_fault_model`.
     pub seeds: u64,
     pub passed: u64,
     pub failures: Vec<Failure>,
     /// Runs in which no planned fault had an effect.
     pub vacuous: u64,
     pub nondeterministic: u64,
+    #[serde(default)]
+    pub outside_fault_model: Vec<OutsideRun>,
+    /// The runs among `passed` whose cluster had to wait for an operator, by cause.
+    #[serde(default)]
+    pub waited: Counts,
     pub simulated_s: f64,
     pub wall_s: f64,
     #[serde(flatten)]
@@ -89,10 +96,14 @@ impl Totals {
             let effect = had_effect.into();
             (kind.into(), Planned { on: 1, effect })
         });
+        let (has_passed, outside) = (run.verdict() == Verdict::Pass, run.outside_fault_model());
+        let waited = report.waited().filter(|_| has_passed);
         Totals {
             seeds: 1,
-            passed: (run.verdict() == Verdict::Pass).into(),
-            vacuous: (run.verdict() == Verdict::Vacuous).into(),
+            passed: has_passed.into(),
+            vacuous: (run.verdict() == Verdict::Vacuous && outside.is_none()).into(),
+            outside_fault_model: Vec::from_iter(outside.map(|cause| OutsideRun::of(run, cause))),
+            waited: Counts::from_iter(waited.map(|cause| (cause.name().into(), 1))),
             nondeterministic: (run.verdict() == Verdict::Nondeterministic).into(),
             simulated_s: json::us_to_seconds(report.simulated_us),
             activity: report.activity,
@@ -114,6 +125,10 @@ impl Totals {
         self.failures.extend(other.failures);
         self.vacuous += other.vacuous;
         self.nondeterministic += other.nondeterministic;
+        self.outside_fault_model.extend(other.outside_fault_model);
+        for (cause, count) in other.waited {
+            *self.waited.entry(cause).or_default() += count;
+        }
         self.activity += other.activity;
         for (kind, count) in other.faults {
             *self.faults.entry(kind).or_default() += count;
@@ -138,14 +153,32 @@ impl Totals {
 
     /// Whether the counts of the verdicts add up to `seeds`.
     pub fn is_consistent(&self) -> bool {
-        let unproven = self.vacuous + self.nondeterministic;
+        let unproven = self.vacuous + self.nondeterministic + self.outside_fault_model.len() as u64;
         self.passed + unproven + self.failures.len() as u64 == self.seeds
     }
 
+    /// The number of runs that ended waiting, as a sentence.
+    pub fn waited_in_words(&self) -> Option<String> {
+        let count = self.waited.values().sum();
+        (count > 0).then(|| {
+            format!(
+                "in {} that passed, the cluster had to wait for an operator",
+                plural(count, "run")
+            )
+        })
+    }
+}
+
+impl CampaignReport {
     pub fn status(&self) -> Status {
-        if !self.failures.is_empty() {
+        let totals = &self.totals;
+        if !totals.failures.is_empty() {
             Status::Broken
-        } else if self.passed < self.seeds || self.seeds == 0 || !self.missed.is_empty() {
+        } else if totals.passed == 0
+            || totals.vacuous + totals.nondeterministic > 0
+            || !totals.missed.is_empty()
+            || outside::excess(self).is_some()
+        {
             Status::Unproven
         } else {
             Status::Ok

@@ -14,6 +14,7 @@ use super::failure::Failure;
 use super::github;
 use super::junit::Junit;
 use super::labels::{self, Reached};
+use super::outside;
 use super::report::{CampaignReport, ShardRuns, Totals};
 use super::summary;
 use super::{Campaign, SeedRun};
@@ -58,6 +59,7 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
     let mut totals = Totals::default();
     // The scenario, verdict and text of each run that did not pass.
     let mut not_passed = Vec::new();
+    let mut first_outside = None;
     let mut run_digests = Vec::new();
     let mut digest = CampaignDigest::default();
     // The labels of the rare situations that each scenario has reached.
@@ -85,6 +87,9 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
         }
         progress.advance(|| failures_so_far(&totals));
         let failed = matches!(run.verdict(), Verdict::Fail(_));
+        if run.outside_fault_model().is_some() {
+            first_outside.get_or_insert(run);
+        }
         Ok(if failed && !args.keep_going {
             ControlFlow::Break(())
         } else {
@@ -114,13 +119,21 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
         }),
     };
     summary::print(&mut out, &campaign, &report, args.stats)?;
+    if let Some(first) = first_outside {
+        let replay = command_for_seed(&campaign, &first);
+        let page = outside::write_page(&args.out, &first, replay.clone(), &report)?;
+        writeln!(
+            out,
+            "\nThe first run outside the fault model:\n  report    {page}\n  replay    {replay}"
+        )?;
+    }
     print_failures(&mut out, &not_passed, args.keep_going)?;
     github::notify(&mut out, not_passed.iter().map(|(.., text)| text.as_str()))?;
     json::write(json, &report)?;
     if let Some(junit) = junit {
         junit.write(wall)?;
     }
-    Ok(report.totals.status())
+    Ok(report.status())
 }
 
 /// Prints the first failure of each kind (scenario and verdict) in full. `listed`: each failure was
@@ -169,7 +182,7 @@ fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> String {
 }
 
 /// Counts a run, and keeps the plan of a failing one. Returns the text to print, which is empty for
-/// a pass.
+/// a pass, and for a run outside the fault model.
 fn record_run(
     campaign: &Campaign,
     args: &RunArgs,
@@ -183,6 +196,7 @@ fn record_run(
     let command = command_for_seed(campaign, run);
     let mut text = match verdict {
         Verdict::Pass => return Ok(String::new()),
+        _ if run.outside_fault_model().is_some() => return Ok(String::new()),
         Verdict::Fail(invariant) => {
             let same_kind =
                 |other: &Failure| other.scenario == scenario && other.invariant == invariant.name();

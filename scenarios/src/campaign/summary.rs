@@ -12,6 +12,7 @@ use anstyle::Style;
 
 use super::Campaign;
 use super::labels::Name;
+use super::outside;
 use super::report::{CampaignReport, Counts, Planned, Totals};
 use crate::out::style::{RED, YELLOW, styled};
 
@@ -57,6 +58,9 @@ pub fn print(
     // Colour codes count towards the width of 10, so callers pad a coloured name themselves.
     let mut row = |name: &str, text: &str| writeln!(out, "  {name:<10}{text}");
     row("verdicts", &verdicts(totals))?;
+    if let Some(waited) = totals.waited_in_words() {
+        row("waited", &waited)?;
+    }
     // A single store has no clock, no network and no clients.
     if totals.simulated_us() > 0 {
         row("time", &ratio(totals.simulated_us(), wall))?;
@@ -82,17 +86,22 @@ pub fn print(
     for missed in &totals.missed {
         row(&format!("{RED}missed{RED:#}    "), &missed.to_string())?;
     }
+    if let Some(excess) = outside::excess(report) {
+        row(&format!("{RED}too many{RED:#}  "), &excess)?;
+    }
     row("digest", &report.digest)?;
     out.flush()
 }
 
 /// The row that says how much a pass proves: how many of the known, plantable bugs a campaign of
-/// this size finds. `None` unless all runs passed on posix-worst, where that was measured.
+/// this size finds. `None` unless the campaign passed on posix-worst, where that was measured.
 fn detection_power(campaign: &Campaign, totals: &Totals) -> Option<String> {
     if campaign.mutant.is_some() || campaign.profile != Profile::POSIX_WORST {
         return None;
     }
-    if totals.seeds == 0 || totals.passed < totals.seeds {
+    if totals.passed == 0
+        || totals.passed + (totals.outside_fault_model.len() as u64) < totals.seeds
+    {
         return None;
     }
     let seeds_each = totals.seeds / campaign.scenarios.len() as u64;
@@ -115,6 +124,15 @@ fn print_stats(
     row: &mut impl FnMut(&str, &str) -> io::Result<()>,
     totals: &Totals,
 ) -> io::Result<()> {
+    let mut outside = Counts::new();
+    for run in &totals.outside_fault_model {
+        *outside.entry(run.cause.clone()).or_default() += 1;
+    }
+    for (name, causes) in [("outside", &outside), ("waits", &totals.waited)] {
+        if !causes.is_empty() {
+            row(name, &counts(causes, |_| true))?;
+        }
+    }
     row("faults", &counts(&totals.faults, |_| true))?;
     row("covered", &counts(&totals.sometimes, |n| n > 0))?;
     let never: Vec<String> = totals
@@ -136,11 +154,12 @@ fn verdicts(totals: &Totals) -> String {
         n => styled(style, &format!("{} {what}", grouped(n))),
     };
     format!(
-        "{} passed, {}, {}, {}",
+        "{} passed, {}, {}, {}{}",
         grouped(totals.passed),
         bad(totals.failures.len() as u64, RED, "failed"),
         bad(totals.vacuous, YELLOW, "vacuous"),
         bad(totals.nondeterministic, YELLOW, "nondeterministic"),
+        outside::count(&totals.outside_fault_model),
     )
 }
 

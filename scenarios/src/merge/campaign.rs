@@ -12,7 +12,7 @@ use super::{ANOTHER_SEARCH, Report, Shards};
 use crate::campaign::digest::CampaignDigest;
 use crate::campaign::labels::unreached;
 use crate::campaign::report::CampaignReport;
-use crate::campaign::scenario_and_seed;
+use crate::campaign::{outside, scenario_and_seed};
 use crate::cli::MergeArgs;
 use crate::error::Error;
 use crate::json::hex;
@@ -65,8 +65,14 @@ impl Report for CampaignReport {
         self.digest = hex(digest.value());
         let reached = self.shard.take().and_then(|all| all.reached);
         self.totals.missed = unreached(&reached.unwrap_or_default(), self.totals.seeds);
+        // In the order of a campaign that was not split.
+        let (scenarios, first_seed) = (&self.scenarios, self.first_seed.0);
+        self.totals.outside_fault_model.sort_by_key(|run| {
+            let turn = scenarios.iter().position(|name| *name == run.scenario);
+            (run.seed.0.wrapping_sub(first_seed), turn)
+        });
         print(self, shards, out)?;
-        Ok(self.totals.status())
+        Ok(self.status())
     }
 }
 
@@ -79,14 +85,21 @@ fn print(report: &CampaignReport, shards: &Shards, out: &mut Out) -> Result<(), 
     let totals = &report.totals;
     writeln!(
         out,
-        "{}: {}, {} passed, {} failed, {} vacuous, {} nondeterministic",
+        "{}: {}, {} passed, {} failed, {} vacuous, {} nondeterministic{}",
         plural(shards.given.len() as u64, "shard"),
         plural(totals.seeds, "seed"),
         grouped(totals.passed),
         grouped(totals.failures.len() as u64),
         grouped(totals.vacuous),
-        grouped(totals.nondeterministic)
+        grouped(totals.nondeterministic),
+        outside::count(&totals.outside_fault_model)
     )?;
+    if let Some(waited) = totals.waited_in_words() {
+        writeln!(out, "  waited    {waited}")?;
+    }
+    if let Some(excess) = outside::excess(report) {
+        writeln!(out, "  too many  {excess}")?;
+    }
     writeln!(out, "  digest    {}", report.digest)?;
     if let Some(absent) = shards.absent() {
         writeln!(out, "  absent    {absent}")?;

@@ -70,10 +70,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         sink.write(history.to_string().as_bytes())?;
     }
 
-    let invariant = match report.verdict {
-        Verdict::Fail(invariant) => Some(invariant),
-        _ => None,
-    };
+    let invariant = report.violation.as_ref().map(|found| found.invariant);
     // Save a failing plan that has no file yet. `report.resolved` is the plan as it actually ran.
     let (command, file) = if loaded.file.is_none() && invariant.is_some() {
         let path = Path::new(DEFAULT_DIR).join(seed::file::name(&report.resolved, mutant));
@@ -121,7 +118,9 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     let json_report = JsonReport {
         scenario: &report.resolved.scenario,
         seed: loaded.seed,
-        verdict: report.verdict.to_string(),
+        verdict: report.verdict_name(),
+        outside_fault_model: report.outside_fault_model().map(|cause| cause.name()),
+        waited: report.waited().map(|cause| cause.name()),
         invariant: invariant.map(Invariant::name),
         digest: hex(report.digest),
         events: report.events,
@@ -141,6 +140,8 @@ struct JsonReport<'a> {
     scenario: &'a str,
     seed: Seed,
     verdict: String,
+    outside_fault_model: Option<&'static str>,
+    waited: Option<&'static str>,
     invariant: Option<&'static str>,
     digest: String,
     events: u64,
@@ -248,7 +249,7 @@ fn print(
         Verdict::Vacuous | Verdict::Nondeterministic => YELLOW,
     };
     let (scenario, seed) = (&report.resolved.scenario, report.resolved.seed);
-    let verdict = styled(style, &report.verdict.to_string());
+    let verdict = styled(style, &report.verdict_name());
     let idle = idle_steps(report);
     let caveat = match &idle[..] {
         [] => String::new(),
@@ -267,6 +268,16 @@ fn print(
     }
     if let Some(violation) = &report.violation {
         writeln!(out, "  observed  {}", violation.detail)?;
+        if let Some(cause) = report.outside_fault_model() {
+            let rule = violation.invariant;
+            writeln!(
+                out,
+                "  reason    {rule} is violated outside the fault model: {cause}"
+            )?;
+        }
+    }
+    if let Some(cause) = report.waited() {
+        writeln!(out, "  waited    for an operator: {cause}")?;
     }
     if let Some(expected) = expected.filter(|expected| *expected != report.verdict) {
         writeln!(out, "  expected  {expected}, according to the file")?;

@@ -55,7 +55,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     let Verdict::Fail(invariant) = failed.verdict else {
         let how = match failed.verdict {
             Verdict::Pass => "the run passes".to_owned(),
-            other => format!("the run is {other}"),
+            _ => format!("the run is {}", failed.verdict_name()),
         };
         return Err(Error::Other(format!("{how}: nothing to keep")));
     };

@@ -105,7 +105,7 @@ fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, RunReport), 
         suspects.extend(expected.iter().filter(fails).map(|(mutant, _)| *mutant));
     }
     let runner = Runner::new(None).for_plan(&loaded.plan);
-    let mut last_verdict = Verdict::Pass;
+    let mut how = String::new();
     for mutant in suspects {
         let report = runner.run_with(&loaded.plan.base, RunOptions::with_mutant(mutant));
         if let Verdict::Fail(invariant) = report.verdict {
@@ -120,16 +120,15 @@ fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, RunReport), 
             };
             return Ok((goal, report));
         }
-        last_verdict = report.verdict;
+        how = match report.verdict {
+            Verdict::Pass => "passes".to_owned(),
+            _ => format!("is {}", report.verdict_name()),
+        };
     }
     let (scenario, seed) = (&loaded.plan.base.scenario, loaded.plan.base.seed);
     let with = asked.map_or(String::new(), |mutant| {
         format!(" with seeded bug {}", mutant.name)
     });
-    let how = match last_verdict {
-        Verdict::Pass => "passes".to_owned(),
-        other => format!("is {other}"),
-    };
     Err(Error::NothingToShrink(format!(
         "{scenario} {seed:#x}{with} {how}"
     )))

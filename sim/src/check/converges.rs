@@ -12,8 +12,8 @@ use crate::trace::{Record, TraceEvent};
 /// Applies only to runs whose faults ended (`Healed`), and to the nodes that are members at the
 /// end. If the faults end only for some members, the *core*, then only those must converge.
 ///
-/// A node is *healthy* if its disk was never damaged. Other nodes need not converge. Without a
-/// quorum of healthy nodes a committed entry may be gone, so no node has to.
+/// A node is *healthy* if its disk was never damaged, or is repaired. Other nodes need not converge.
+/// Without a quorum of healthy nodes a committed entry may be gone, so no node has to.
 #[derive(Default, Clone)]
 pub struct Converges {
     /// The protocol has no leader, and its members need not end in the same state.

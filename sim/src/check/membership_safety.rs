@@ -12,7 +12,7 @@ use afterimage_engine::{
 };
 
 use super::model::is_majority;
-use super::{CheckResult, Checker, ClusterModel, DiskDamage, NodeModel, broken};
+use super::{CheckResult, Checker, ClusterModel, NodeModel, broken};
 use crate::trace::TraceEvent;
 use crate::trace::names::node_names;
 
@@ -220,10 +220,9 @@ fn check_commit(model: &ClusterModel, node: &NodeModel, index: Index) -> CheckRe
     };
     let entry = node.store.entry(index);
     let has = |id: NodeId| {
-        let other = model.node(id);
-        let store = &other.store;
+        let store = &model.node(id).store;
         let same = store.snapshot_index() >= index || store.entry(index) == entry;
-        other.disk_damage != DiskDamage::None || (store.durable_index() >= index && same)
+        !model.is_healthy(id) || (store.durable_index() >= index && same)
     };
     if is_majority(membership, has) {
         return Ok(());

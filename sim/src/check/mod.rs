@@ -228,6 +228,16 @@ impl Checkers {
         self.of_stores.corruption_reported.forget(id);
     }
 
+    /// The node is healthy again, or has a new doubt. Checksums must still reveal any damage that is
+    /// left where no data is.
+    pub(crate) fn set_repaired(&mut self, id: NodeId, is_repaired: bool) {
+        let node = self.model.nodes.entry(id).or_default();
+        node.is_repaired = is_repaired;
+        if is_repaired {
+            node.disk_damage = node.disk_damage.min(DiskDamage::Detectable);
+        }
+    }
+
     /// Too little has survived: see `repair`.
     pub(crate) fn need_not_converge(&mut self) {
         if let Some(of_cluster) = &mut self.of_cluster {

@@ -49,6 +49,8 @@ pub struct NodeModel {
     /// Its membership before the restart. `is_quorum` counts it, because the node may find it in
     /// its log again. Cleared when the node reports a membership, or has lost the entry.
     membership_before_boot: Option<(Index, Membership)>,
+    /// It has repaired all damage so far.
+    pub(super) is_repaired: bool,
 }
 
 /// How badly a node's disk is damaged, from the least to the worst.
@@ -127,9 +129,16 @@ impl ClusterModel {
         membership.is_some_and(|(_, membership)| takes_part(membership, other))
     }
 
-    /// Whether the node's disk never went bad.
+    /// Whether the node is the only voter in the membership that it uses.
+    pub(crate) fn is_only_voter(&self, id: NodeId) -> bool {
+        let membership = self.node(id).membership.as_ref();
+        membership.is_some_and(|(_, membership)| membership.voters == [id])
+    }
+
+    /// Whether the node's disk never went bad, or is repaired.
     pub fn is_healthy(&self, id: NodeId) -> bool {
-        self.node(id).disk_damage == DiskDamage::None
+        let node = self.node(id);
+        node.disk_damage == DiskDamage::None || node.is_repaired
     }
 
     /// Whether the nodes with undamaged disks, without `except`, are a quorum. If not, the only
@@ -167,7 +176,9 @@ impl ClusterModel {
         }
         let Some(id) = record.node else { return };
         let node = self.nodes.entry(id).or_default();
-        node.disk_damage = node.disk_damage.max(DiskDamage::of(&record.event));
+        let damage = DiskDamage::of(&record.event);
+        node.disk_damage = node.disk_damage.max(damage);
+        node.is_repaired &= damage == DiskDamage::None;
         match &record.event {
             TraceEvent::Boot { .. } => node.boot(id, self.founders.as_ref()),
             TraceEvent::Up(contents) => {

@@ -17,7 +17,7 @@ impl Checker for RecoveryAvailable {
             // Bad disks are judged by `corruption-reported`.
             TraceEvent::OpenFailed { error, excused, .. }
             | TraceEvent::Died { error, excused, .. }
-                if !excused && model.is_healthy(id) =>
+                if !excused && model.node(id).disk_damage == super::DiskDamage::None =>
             {
                 broken(error.to_string())
             }

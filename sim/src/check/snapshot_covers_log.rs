@@ -14,7 +14,11 @@ impl Checker for SnapshotCoversLog {
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         match what.contents() {
             // Corruption on a disk that a fault has damaged is left to `corruption-reported`.
-            Some(contents) if !contents.corrupt || model.is_healthy(id) => check(contents),
+            Some(contents)
+                if !contents.corrupt || model.node(id).disk_damage == super::DiskDamage::None =>
+            {
+                check(contents)
+            }
             _ => Ok(()),
         }
     }

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use super::{Runner, pool};
+use crate::fault_model::UnnoticedLoss;
 use crate::plan::{FullPlan, Plan};
 use crate::report::RunReport;
 use crate::run_options::Detail;
@@ -39,6 +40,12 @@ impl SeedRun {
             _ if self.difference.is_some() => Verdict::Nondeterministic,
             verdict => verdict,
         }
+    }
+
+    /// See [`RunReport::outside_fault_model`]. A second run that differed takes precedence.
+    pub fn outside_fault_model(&self) -> Option<UnnoticedLoss> {
+        let cause = self.report.outside_fault_model();
+        cause.filter(|_| self.difference.is_none())
     }
 
     /// False if the watchdog had to give the run up: each repetition would take as long.

@@ -62,7 +62,9 @@ impl Walkthrough {
             "run": {
                 "scenario": report.resolved.scenario,
                 "seed": format!("{:#x}", report.resolved.seed),
-                "verdict": report.verdict.to_string(),
+                "verdict": report.verdict_name(),
+                "outside_fault_model": report.outside_fault_model().map(|cause| cause.to_string()),
+                "waited": report.waited().map(|cause| cause.to_string()),
                 "idle_steps": idle,
                 "invariant": violation.map(|found| found.invariant.name()),
                 "promise": violation.map(promise),

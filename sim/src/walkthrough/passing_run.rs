@@ -10,7 +10,6 @@ use crate::report::RunReport;
 use crate::run::{Detail, RunOptions};
 use crate::runner::Runner;
 use crate::trace::TraceEvent;
-use crate::verdict::Verdict;
 
 /// A plan with more steps was probably not shrunk, so leaving one out explains little.
 const STEPS_MAX: usize = 8;
@@ -74,7 +73,7 @@ impl PassingRun {
             ..RunOptions::default()
         };
         let passed = runner.run_with(plan, options);
-        if matches!(passed.verdict, Verdict::Fail(_)) {
+        if passed.violation.is_some() {
             return None;
         }
         // The steps themselves do not count as a difference: one of them was left out.

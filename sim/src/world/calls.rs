@@ -42,9 +42,7 @@ impl<M: Member> World<M> {
             ProcessEvent::Tick => {
                 let tick_us = self.machine(node).tick_us;
                 self.queue_for(node, tick_us, ProcessEvent::Tick);
-                if let Some(check) = &mut self.repair {
-                    check.ticks(node);
-                }
+                self.judge_tick(node);
                 self.handle(node, Input::Tick);
             }
             ProcessEvent::BootStep => self.boot_step(node),

@@ -5,7 +5,7 @@
 //! other members keep their faults, and the core must converge without them.
 //!
 //! `recorder.model()` is what the checkers know from the trace. Its `members` is the newest
-//! committed membership. A member is *healthy* if its disk was never damaged or lost.
+//! committed membership. A member is *healthy* if its disk was never damaged, or is repaired.
 
 use std::collections::BTreeSet;
 
@@ -18,6 +18,7 @@ use super::own_rules::ask;
 use super::process::Command;
 use super::{SimEvent, World};
 use crate::disk::Fates;
+use crate::fault_model::WAITS_FOR_REPAIR;
 use crate::member::{Member, Status};
 use crate::plan::Heal;
 use crate::rng::hash;
@@ -97,15 +98,25 @@ impl<M: Member> World<M> {
         }
         // `None` tells the checkers that it has not converged in time.
         let within_us = has_converged.then_some(since_us);
-        let can_recover = self.can_recover();
-        if !has_converged && can_recover == Some(false) {
-            self.recorder.fault("waits-for-repair");
+        if has_converged {
+            // The checker compares their final states too.
+            for id in self.ids() {
+                if self.must_repair(id) && self.recorder.model().is_member(id) {
+                    self.count_as_repaired(id);
+                }
+            }
+        } else if let Some(cause) = self.wait_cause() {
+            self.recorder.fault(WAITS_FOR_REPAIR);
+            self.recorder.fault(cause.name());
             self.is_finished = true;
             return self.recorder.need_not_converge();
         }
         self.record(None, TraceEvent::Converged { within_us });
         // The checker decides whether the cluster had to converge, but does not know what is missing.
-        let demanded = can_recover.map(|_| Violation::new(Invariant::Converges, ""));
+        let demanded = self
+            .repair
+            .as_ref()
+            .map(|_| Violation::new(Invariant::Converges, ""));
         if let (Some(unmet), Some(violation)) =
             (unmet, self.recorder.violation().cloned().or(demanded))
         {

@@ -111,6 +111,8 @@ impl<M: Member> World<M> {
             .is_some_and(|it| it.doubt(machine.id).is_some())
         {
             Some("is being repaired")
+        } else if !self.recorder.model().is_healthy(machine.id) {
+            Some("has a damaged disk")
         } else {
             machine
                 .disk

@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use afterimage_engine::repair::Position;
 use afterimage_engine::{Index, NodeId};
 
 use super::World;
-use crate::check::repair::Held;
+use super::machine::Duty;
+use crate::check::repair::{Held, RepairCheck};
 use crate::check::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
 use crate::disk::{Damage, DamageKind, Fates, OpKind, Pattern, SimFs};
 use crate::engine::DIR;
@@ -151,23 +153,20 @@ impl<M: Member> World<M> {
     }
 
     fn held(&self) -> Held {
-        let mut held = Held::default();
-        let Some(check) = &self.repair else {
-            return held;
-        };
-        for machine in &self.machines {
-            let covered = self
-                .recorder
-                .model()
-                .node(machine.id)
-                .store
-                .snapshot_index();
-            if !check
-                .survivors
-                .bad_snapshots
-                .contains(&(machine.id, covered))
+        let check = self.repair.as_ref();
+        check.map_or_else(Held::default, |check| self.held_with(check))
+    }
+
+    /// What the members have. A machine that is no member is not asked for its entries.
+    pub(super) fn held_with(&self, check: &RepairCheck) -> Held {
+        let (mut held, model) = (Held::default(), self.recorder.model());
+        let machines = self.machines.iter();
+        for machine in machines.filter(|it| it.duty == Duty::Active && model.is_member(it.id)) {
+            if let Some(snapshot) = model.node(machine.id).store.snapshot()
+                && !(check.survivors.bad_snapshots).contains(&(machine.id, snapshot.last_index))
             {
-                held.covered = held.covered.max(covered);
+                let end = Position::new(snapshot.last_term, snapshot.last_index);
+                held.covered = held.covered.max(end);
             }
             held.entries
                 .extend(copies(&machine.disk).iter().map(|copy| copy.position));
@@ -184,9 +183,9 @@ impl<M: Member> World<M> {
         }
         let after = self.held();
         if let Some(check) = &mut self.repair {
-            check.survivors.compare(before, &after, in_memory);
+            check.survivors.compare(before, &after, (node, in_memory));
             if !is_identified {
-                check.survivors.lose_identities(node);
+                check.survivors.without_identities.insert(node);
             }
         }
     }

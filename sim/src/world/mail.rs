@@ -8,6 +8,7 @@ use afterimage_engine::NodeId;
 use super::net::{Fate, Link};
 use super::{SimEvent, World};
 use crate::check::available::Condition;
+use crate::check::repair::Word;
 use crate::member::{Claim, Input, Member, Sent, Wire};
 use crate::run_options::Safeguard;
 use crate::trace::TraceEvent;
@@ -28,6 +29,8 @@ pub(super) struct Mail<W> {
     from_incarnation: u64,
     /// The receiver's incarnation, as far as the sender knew it.
     to_incarnation: Option<u64>,
+    /// What the sender had voted for and acknowledged by then.
+    word: Word,
 }
 
 impl<M: Member> World<M> {
@@ -81,6 +84,7 @@ impl<M: Member> World<M> {
         let Some(delay) = fate.delay_us else {
             return; // dropped
         };
+        let word = self.judge_send((from, to), delay);
         let sender = self.machine(from);
         let from_incarnation = sender.incarnation;
         let to_incarnation = sender.known_incarnations.get(&to).copied();
@@ -92,6 +96,7 @@ impl<M: Member> World<M> {
                 number,
                 from_incarnation,
                 to_incarnation,
+                word,
             };
             if M::ORDERED {
                 self.send_in_order(delay, mail);
@@ -157,7 +162,7 @@ impl<M: Member> World<M> {
             .known_incarnations
             .insert(from, mail.from_incarnation);
         let claim = self.claim(from, to, &message);
-        let claim = self.judge_delivery((from, to), mail.from_incarnation, &message, claim);
+        let claim = self.judge_delivery((from, to), mail.word, &message, claim);
         self.recorder.annotate(About::Message(mail.number));
         self.record(Some(to), TraceEvent::Delivered { from, kind, claim });
         let message = Arc::unwrap_or_clone(message);

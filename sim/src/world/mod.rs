@@ -244,8 +244,21 @@ impl<M: Member> World<M> {
     }
 
     fn run(&mut self) {
+        self.run_while(|world| !world.is_finished && world.recorder.violation().is_none());
+        let violation = self
+            .recorder
+            .violation()
+            .filter(|_| !self.recorder.is_overruled());
+        let excuse = (self.repair.as_ref().zip(violation))
+            .and_then(|(check, violation)| check.excuse(violation, self.recorder.model()));
+        if let Some(act) = excuse.cloned() {
+            self.recorder.leave_fault_model(act.cause, &act.what);
+        }
+    }
+
+    fn run_while(&mut self, goes_on: impl Fn(&Self) -> bool) {
         let mut count = 0;
-        while !self.is_finished && self.recorder.violation().is_none() {
+        while goes_on(self) {
             let Some((time_us, event)) = self.queue.pop() else {
                 unreachable!("the queue has at least the end of the faults, or the next check");
             };
@@ -381,9 +394,6 @@ impl<M: Member> World<M> {
 
     fn report(mut self) -> RunReport {
         if let Some(check) = &self.repair {
-            if check.has_unnoticed_loss {
-                self.recorder.excuse();
-            }
             for _ in 0..check.doubts_without_damage {
                 self.recorder.fault("doubt-without-damage");
             }

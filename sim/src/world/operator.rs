@@ -6,7 +6,7 @@
 //! again until a leader answers that the change has already been made.
 //!
 //! To keep a quorum it consults `recorder.model()`, the checkers' view of all nodes. There,
-//! `members` is the newest committed membership, and *healthy* means that a disk never went bad.
+//! `members` is the newest committed membership, and *healthy* means that a disk has no damage.
 //! `walkthrough/story/faults.rs` parses the notes, so it depends on their wording.
 
 use afterimage_engine::NodeId;
@@ -134,7 +134,10 @@ impl<M: Member> World<M> {
         let operate = match pending.ask {
             Ask::AddLearner => Operate::Change(Change::AddLearner(node)),
             Ask::Promote if !self.recorder.model().is_healthy(node) => {
-                return Attempt::Over("given up: a bad disk".to_owned());
+                return match self.repair {
+                    Some(_) => Attempt::Failed, // Until it has repaired itself.
+                    None => Attempt::Over("given up: a bad disk".to_owned()),
+                };
             }
             Ask::Promote => Operate::Change(Change::Promote(node)),
             Ask::Remove if !self.may_remove(node) => {

@@ -2,28 +2,40 @@
 //! of a run that they are repaired.
 
 use std::any::Any;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
 use afterimage_engine::raft::Body;
-use afterimage_engine::repair::{Envelope, Position};
+use afterimage_engine::repair::{Doubt, Envelope, Position};
 use afterimage_engine::{Host, NodeId};
 
-use super::World;
 use super::machine::{Duty, Machine};
 use super::process::Process;
+use super::{World, timeout_us};
 use crate::check::DiskDamage;
-use crate::check::repair::RepairCheck;
-use crate::engine::{Engine, store_options, unreadable_file};
+use crate::check::repair::{RepairCheck, Word};
+use crate::disk::SimFs;
+use crate::engine::{Engine, recover, store_options, unreadable_file};
 use crate::env::SimEnv;
+use crate::fault_model::WaitCause;
 use crate::member::{Claim, Member};
 use crate::trace::Contents;
 use crate::verdict::{Invariant, Violation};
+
+/// A handshake takes three messages, which must fit into less than half an election timeout.
+const LATE_PER_TIMEOUT: u64 = 10;
 
 fn engine<M: Member>(machine: &Machine<M>) -> Option<&Engine> {
     match &machine.process {
         Process::Up(member) => (&**member as &dyn Any).downcast_ref(),
         _ => None,
     }
+}
+
+fn host_on(copy: &SimFs) -> Host {
+    let (fs, env) = (copy.boot(), Arc::new(SimEnv::new(0, "scrub")));
+    Host { fs, env }
 }
 
 impl<M: Member> World<M> {
@@ -41,8 +53,6 @@ impl<M: Member> World<M> {
                 Violation::new(Invariant::CorruptionReported, format!("n{node}: {why}"));
             violation.about.node = Some(node);
             self.recorder.violate(violation);
-            // Without the check, no loss can excuse this violation.
-            return None;
         }
         self.repair = Some(check);
         judged.ok()
@@ -51,11 +61,18 @@ impl<M: Member> World<M> {
     pub(super) fn judge_open(&mut self, node: NodeId, contents: &Contents) {
         let doubt = engine(self.machine(node)).and_then(Engine::doubt);
         let has_lost = self.judge_repair(Some(node), |check, world| {
+            if check.loses_writes(node) {
+                check.count_unwritten(node, &world.held_with(check), world.recorder.model());
+            }
             check.opened(node, doubt, contents, world.recorder.model())
         });
         if has_lost == Some(true) {
             self.recorder.begin_store_anew(node, contents);
         }
+        if doubt.is_some() {
+            self.recorder.set_repaired(node, false);
+        }
+        self.judge_reach(node);
     }
 
     pub(super) fn judge_doubt(&mut self, node: NodeId) {
@@ -66,8 +83,58 @@ impl<M: Member> World<M> {
             .is_some_and(|check| check.doubt(node) != doubt)
         {
             self.judge_repair(Some(node), |check, _| check.says(node, doubt));
+            self.recorder.set_repaired(node, false);
             self.report_faults();
         }
+    }
+
+    #[inline]
+    pub(super) fn judge_tick(&mut self, node: NodeId) {
+        let Some(check) = &mut self.repair else {
+            return;
+        };
+        let ticks = check.ticks(node);
+        self.judge_reach(node);
+        if ticks.is_multiple_of(self.plan.cluster.election_ticks.into())
+            && self.is_whole_again(node)
+        {
+            self.count_as_repaired(node);
+        }
+    }
+
+    fn judge_reach(&mut self, node: NodeId) {
+        if !self
+            .repair
+            .as_ref()
+            .is_some_and(|it| it.awaits_witnesses(node))
+        {
+            return;
+        }
+        self.judge_repair(Some(node), |check, world| {
+            check.keep_in_reach(node, |peer| world.is_in_reach(node, peer));
+            Ok(())
+        });
+    }
+
+    fn is_in_reach(&self, node: NodeId, peer: NodeId) -> bool {
+        let (machine, model) = (&self.machines[peer.0 as usize - 1], self.recorder.model());
+        machine.is_up()
+            && machine.paused_until_us.max(machine.busy_until_us) <= self.now_us
+            && !self.net.is_cut(node, peer)
+            && !self.net.is_cut(peer, node)
+            && (model.lists_as_member(peer, node) || model.lists_as_member(node, peer))
+    }
+
+    /// What a message that `from` sends now could tell its receiver.
+    #[inline]
+    pub(super) fn judge_send(&mut self, (from, to): (NodeId, NodeId), delay_us: u64) -> Word {
+        let Some(check) = &mut self.repair else {
+            return Word::default();
+        };
+        if delay_us > timeout_us(&self.plan) / LATE_PER_TIMEOUT {
+            check.disturbs(from, to);
+        }
+        check.word(from)
     }
 
     /// The claim of a message as its receiver takes it: one of another incarnation counts for
@@ -75,7 +142,7 @@ impl<M: Member> World<M> {
     pub(super) fn judge_delivery(
         &mut self,
         (from, to): (NodeId, NodeId),
-        sent_in: u64,
+        word: Word,
         message: &M::Message,
         claim: Claim,
     ) -> Claim {
@@ -86,30 +153,57 @@ impl<M: Member> World<M> {
         if !receiver.knows_sender(envelope) {
             return Claim::Nothing;
         }
-        let sender = self.machine(from);
-        let is_present = sender.incarnation == sent_in && sender.is_up();
-        if let Some(message) = envelope.message() {
-            let last = match message.body {
-                Body::Vote {
-                    last_index,
-                    last_term,
-                    ..
-                } => Some(Position::new(last_term, last_index)),
-                _ => None,
-            };
-            let sender = is_present.then_some((from, claim));
-            self.judge_repair(Some(to), |check, _| check.hears(to, sender, last));
-        }
+        let last = envelope.message().and_then(|message| match message.body {
+            Body::Vote {
+                last_index,
+                last_term,
+                ..
+            } => Some(Position::new(last_term, last_index)),
+            _ => None,
+        });
+        self.judge_repair(Some(to), |check, _| check.hears(to, from, word, last));
         claim
     }
 
-    /// Whether the member has a damaged disk, and must repair it.
+    /// Whether the member has had a damaged disk, and must repair it.
     pub(super) fn must_repair(&self, id: NodeId) -> bool {
         let damage = self.recorder.model().node(id).disk_damage;
         self.repair.is_some()
-            && self.core.is_none()
+            && self.is_in_core(id)
             && matches!(damage, DiskDamage::Detectable | DiskDamage::Silent)
             && self.machines[id.0 as usize - 1].duty == Duty::Active
+    }
+
+    /// Whether a member that counts as damaged has made good all that it lost, and has no damage left
+    /// in its log, its snapshot or its hard state.
+    fn is_whole_again(&self, id: NodeId) -> bool {
+        let model = self.recorder.model();
+        let is_settled = |check: &RepairCheck| check.has_made_good(id, self.active(), model);
+        if model.is_healthy(id) || !self.repair.as_deref().is_some_and(is_settled) {
+            return false;
+        }
+        let copy = self.machines[id.0 as usize - 1].disk.fork();
+        let hides_damage = copy.evict();
+        if hides_damage {
+            return false;
+        }
+        let mut reading = pin!(recover(host_on(&copy), store_options(&self.plan.cluster)));
+        let read = loop {
+            let mut context = Context::from_waker(Waker::noop());
+            if let Poll::Ready(read) = reading.as_mut().poll(&mut context) {
+                break read;
+            }
+        };
+        read.is_ok_and(|contents| RepairCheck::is_complete(&contents, &model.node(id).store))
+    }
+
+    pub(super) fn count_as_repaired(&mut self, id: NodeId) {
+        if let Some(check) = &mut self.repair {
+            check.is_repaired(id);
+        }
+        self.recorder.set_repaired(id, true);
+        // The availability check begins to count now.
+        self.report_faults();
     }
 
     /// The error says what is left to do.
@@ -121,30 +215,39 @@ impl<M: Member> World<M> {
         if !self.must_repair(id) {
             return Ok(());
         }
-        let disk = machine.disk.fork();
-        disk.evict();
-        let (fs, env) = (disk.boot(), Arc::new(SimEnv::new(0, "scrub")));
-        match unreadable_file(Host { fs, env }, store_options(&self.plan.cluster)) {
+        let copy = machine.disk.fork();
+        copy.evict();
+        match unreadable_file(host_on(&copy), store_options(&self.plan.cluster)) {
             Some(why) => Err(format!("n{id} has not found its damage: {why}")),
             None => Ok(()),
         }
     }
 
-    /// Whether enough has survived that the cluster must converge. `None`: the members do not
-    /// repair themselves.
-    pub(super) fn can_recover(&self) -> Option<bool> {
+    /// Why too little has survived for the cluster to converge, if that is so.
+    pub(super) fn wait_cause(&self) -> Option<WaitCause> {
         let (check, model) = (self.repair.as_ref()?, self.recorder.model());
         let is_there = |id: NodeId| {
-            self.is_in_core(id) && self.machines[id.0 as usize - 1].duty == Duty::Active
+            let machine = &self.machines[id.0 as usize - 1];
+            // Without a peer, a founder refuses a damaged directory.
+            let refuses = machine.failed_opens > 0 && self.plan.cluster.nodes == 1 && id.0 == 1;
+            self.is_in_core(id)
+                && machine.duty == Duty::Active
+                && !(refuses && self.must_repair(id))
         };
-        if self.plan.cluster.nodes == 1 && !model.is_healthy(NodeId(1)) {
-            return Some(false); // It may have no peer, and then refuses to open.
+        let is_gone = |id: &NodeId| model.is_member(*id) && !is_there(*id);
+        let survivors = &check.survivors;
+        if model.is_quorum(|id| is_there(id) && check.doubt(id).is_none()) {
+            None
+        } else if self.ids().iter().any(is_gone) {
+            Some(WaitCause::MemberGone)
+        } else if survivors.lack_an_entry(&self.held_with(check)) {
+            Some(WaitCause::NoIntactCopy)
+        } else if model.is_quorum(|id| !survivors.without_identities.contains(&id)) {
+            None
+        } else if model.is_quorum(|id| check.doubt(id) != Some(Doubt::Votes)) {
+            Some(WaitCause::LogEndsUnknown)
+        } else {
+            Some(WaitCause::VotesForgotten)
         }
-        let is_sound = |id| is_there(id) && check.doubt(id).is_none();
-        let are_all_there = self
-            .ids()
-            .into_iter()
-            .all(|id| is_there(id) || !model.is_member(id));
-        Some(model.is_quorum(is_sound) || (are_all_there && check.survivors.are_enough(model)))
     }
 }

@@ -5,11 +5,13 @@
 //! - Here: each loss is covered by a doubt, and there is no doubt without a fault.
 //! - `word`: what a member in doubt may vote for, and when it counts again.
 //! - `witness`: which peer remembers more of a member than its disk does.
+//! - `unnoticed`: a loss that the member does not know of, and what it does without the lost data.
 //! - `telling`: each voter gets the chance to be such a witness.
 //! - `survivors`: whether enough is left for the cluster to recover.
 
 mod survivors;
 mod telling;
+mod unnoticed;
 mod witness;
 mod word;
 
@@ -20,7 +22,10 @@ use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
 
 pub(crate) use self::survivors::{Held, Survivors};
 use self::telling::Telling;
-use self::witness::{Gap, Witnesses};
+pub(crate) use self::unnoticed::Act;
+use self::unnoticed::Gap;
+use self::witness::Witnesses;
+pub(crate) use self::witness::Word;
 use super::{ClusterModel, DiskDamage, StoreModel, acked_durable};
 use crate::disk::{OpKind, OpOutcome, OpRecord};
 use crate::member::Claim;
@@ -46,8 +51,12 @@ pub(crate) struct RepairCheck {
     has_ambiguous_tails: bool,
     timeout_ticks: u64,
     pub doubts_without_damage: u64,
-    /// A member has acted on a disk that lost data, and no peer that it heard remembered more.
-    pub has_unnoticed_loss: bool,
+    /// Each term with the member that has won it.
+    leaders: BTreeSet<(Term, NodeId)>,
+    /// By the term and the member that they support.
+    acts: BTreeMap<(Term, NodeId), Act>,
+    /// The last committed entry.
+    committed: Position,
 }
 
 #[derive(Default)]
@@ -62,10 +71,15 @@ struct MemberModel {
     incarnation: u64,
     /// Its next open may find a loss that the disk can't show. The disk knows this incarnation.
     silently_back_to: Option<u64>,
-    /// A loss that it does not know of.
-    gap: Option<Gap>,
-    /// One that it has learned of in this incarnation, perhaps not durably.
-    noticed: Option<Gap>,
+    /// Its disk has dropped a write, and has not been found complete since.
+    loses_writes: bool,
+    /// The losses that it does not know of.
+    gaps: Vec<Gap>,
+    /// Those that it has learned of in this incarnation, perhaps not durably.
+    noticed: Vec<Gap>,
+    /// Of this incarnation, and of all earlier ones.
+    word: Word,
+    earlier_word: Word,
     /// It has forgotten its votes, and no entry after these is committed yet.
     barred: Option<Ends>,
     /// The end of the log of the candidate that asked last.
@@ -79,15 +93,17 @@ struct MemberModel {
 
 impl MemberModel {
     fn boot(&mut self, incarnation: u64) {
-        let noticed = self.noticed.take();
+        let noticed = std::mem::take(&mut self.noticed);
         if self.barred.take().is_some() {
-            self.gap = self.gap.or(noticed);
+            self.gaps.extend(noticed);
         } else if self.doubt == Some(Doubt::Votes) {
             // The end of its doubt may have just become durable.
             self.lost = None;
         }
         (self.incarnation, self.doubt) = (incarnation, None);
         self.telling = Telling::default();
+        self.earlier_word.raise(std::mem::take(&mut self.word));
+        self.word.incarnation = incarnation;
     }
 }
 
@@ -113,14 +129,61 @@ impl RepairCheck {
         self.members.get(&id)?.doubt
     }
 
-    pub fn ticks(&mut self, id: NodeId) {
-        self.member(id).telling.ticks += 1;
+    /// Returns the number of its ticks since its start.
+    pub fn ticks(&mut self, id: NodeId) -> u64 {
+        let telling = &mut self.member(id).telling;
+        telling.ticks += 1;
+        telling.ticks
+    }
+
+    pub fn word(&self, id: NodeId) -> Word {
+        self.members.get(&id).map(|it| it.word).unwrap_or_default()
+    }
+
+    pub fn loses_writes(&self, id: NodeId) -> bool {
+        self.members.get(&id).is_some_and(|it| it.loses_writes)
+    }
+
+    /// Call this before `opened`, for a member that `loses_writes`.
+    pub fn count_unwritten(&mut self, id: NodeId, held: &Held, model: &ClusterModel) {
+        let had = durable_position(&model.node(id).store);
+        self.survivors.lose_unwritten(had, held);
+    }
+
+    /// Whether the member has all that it ever lost again, and none of `peers` can put it in doubt.
+    pub fn has_made_good(
+        &self,
+        id: NodeId,
+        mut peers: impl Iterator<Item = NodeId>,
+        model: &ClusterModel,
+    ) -> bool {
+        let store = &model.node(id).store;
+        let is_made_good =
+            |gap: &Gap| gap.is_made_good(store.hard_state().term, durable_position(store));
+        let member = self.members.get(&id);
+        member.is_some_and(|it| it.doubt.is_none() && it.gaps.iter().all(is_made_good))
+            && !peers.any(|peer| self.is_witness(peer, id))
+    }
+
+    /// Whether a disk with these contents has all that the store has acknowledged.
+    pub fn is_complete(contents: &Contents, store: &StoreModel) -> bool {
+        contents.unreadable.is_none() && acked_durable::check(store, contents).is_ok()
+    }
+
+    /// From now on, the member's earlier damage excuses nothing.
+    pub fn is_repaired(&mut self, id: NodeId) {
+        let member = self.member(id);
+        (member.lost, member.loses_writes) = (None, false);
+        member.gaps.clear();
+        self.survivors.without_identities.remove(&id);
     }
 
     /// The member's disk was replaced by the one of this incarnation; 0: by an empty one.
     pub fn goes_back(&mut self, id: NodeId, incarnation: u64) {
         let member = self.member(id);
-        (member.silently_back_to, member.gap, member.noticed) = (Some(incarnation), None, None);
+        member.silently_back_to = Some(incarnation);
+        member.gaps.retain(|gap| gap.resumed <= incarnation);
+        member.noticed.clear();
         // The copy may have all earlier damage again.
         if incarnation > 0 {
             member.faults += member.faults.saturating_sub(1);
@@ -147,6 +210,7 @@ impl RepairCheck {
         model: &ClusterModel,
     ) -> Judged<bool> {
         let (store, damage) = (&model.node(id).store, model.node(id).disk_damage);
+        let peers = BTreeSet::from_iter(self.members.keys().copied());
         let member = self.members.entry(id).or_default();
         let last = contents
             .entries
@@ -168,19 +232,30 @@ impl RepairCheck {
             return self.says(id, doubt).map(|()| false);
         }
         member.lost = member.lost.max(lost);
-        if member.lost > doubt
-            && member.gap.is_none()
-            && back_to.is_none()
-            && !self.witnesses.loses_writes(id)
-        {
+        let is_silent = back_to.is_some() || (member.loses_writes && lost > doubt);
+        let is_unnoticed = !member.gaps.is_empty() && lost <= doubt;
+        if member.lost > doubt && !is_silent && !is_unnoticed {
             let lost = member.lost.expect("it is the greater one");
             let says = doubt.map_or("nothing".to_owned(), |it| format!("only that it {it}"));
             return Err(format!("it {lost}, and says {says}"));
         }
-        if member.lost > doubt || back_to.is_some() {
-            let known = back_to.unwrap_or(member.incarnation - 1);
-            let promised = Position::new(contents.hard_state.term, contents.last_index);
-            member.gap = Gap::widened(member.gap, known, member.incarnation, promised, doubt);
+        if is_silent {
+            let bound = match doubt {
+                Some(Doubt::Entries(bound)) => Some(bound),
+                _ => None,
+            };
+            member.gaps.push(Gap {
+                known: back_to.unwrap_or(member.incarnation - 1),
+                resumed: member.incarnation,
+                term: contents.hard_state.term,
+                end: found.max(bound).unwrap_or_default(),
+                said: member.earlier_word,
+                in_reach: BTreeSet::new(),
+                has_met_witness: false,
+            });
+        }
+        for gap in &mut member.gaps {
+            gap.in_reach.clone_from(&peers);
         }
         if let Some(entry) = contents.entries.iter().find(|e| !self.appended.contains(e)) {
             let (term, index) = (entry.term, entry.index);
@@ -202,7 +277,7 @@ impl RepairCheck {
             Some(_) if member.repairs < member.faults || before.is_some() => {}
             Some(_) if self.has_ambiguous_tails => {
                 self.doubts_without_damage += 1;
-                self.survivors.lose_unknown_entries();
+                self.survivors.without_identities.insert(id);
             }
             Some(doubt) => {
                 return Err(format!(
@@ -211,7 +286,8 @@ impl RepairCheck {
             }
         }
         if doubt == Some(Doubt::Votes) {
-            (member.noticed, member.barred) = (member.gap.take(), Some(self.ends.clone()));
+            member.noticed = std::mem::take(&mut member.gaps);
+            member.barred = Some(self.ends.clone());
         } else if member.barred.is_some() {
             return Err("it counts again before a new entry was committed without it".to_owned());
         } else if before == Some(Doubt::Votes) {
@@ -223,41 +299,59 @@ impl RepairCheck {
     /// `model` is the state before the record.
     #[inline]
     pub fn record(&mut self, record: &Record, model: &ClusterModel) -> Judged {
+        if let TraceEvent::Dropped { from, to, .. } = record.event {
+            self.disturbs(from, to);
+        }
         let Some(id) = record.node else { return Ok(()) };
         if DiskDamage::of(&record.event) != DiskDamage::None {
             self.member(id).faults += 1;
-            let loses_writes = matches!(record.event, TraceEvent::Disk(_));
-            self.witnesses.damaged(id, loses_writes);
-            if loses_writes {
-                self.survivors.lose_unknown_entries();
+            self.witnesses.damaged(id);
+            if let TraceEvent::Disk(_) = record.event {
+                self.member(id).loses_writes = true;
+                self.survivors.without_identities.insert(id);
             }
         }
         if let TraceEvent::Sent(sent) = &record.event {
             self.member(id).telling.sends_to(sent.to);
+            self.sends(id, sent.to, sent.claim, model)?;
         }
         match &record.event {
             TraceEvent::Boot { incarnation } => {
                 self.review(id, model);
                 self.member(id).boot(*incarnation);
-                self.witnesses.boots(id);
             }
-            TraceEvent::Killed
-            | TraceEvent::PowerCut(_)
-            | TraceEvent::Died { corrupt: false, .. } => {
-                self.survivors.lose_memory();
+            TraceEvent::Died { corrupt: true, .. } => self.stops(id),
+            TraceEvent::Killed | TraceEvent::PowerCut(_) | TraceEvent::Died { .. } => {
+                self.stops(id);
+                self.survivors.lose_memory(id);
             }
+            TraceEvent::Fault { kind: "pause" } => self.is_out_of_reach(id),
             TraceEvent::Disk(op) => self.file_operation(id, op),
             TraceEvent::Engine(Event::Appended { entries }) => {
+                let index = entries.first().map_or(Index(0), |first| first.index.prev());
+                let term = model.node(id).store.term(index);
+                let mut before = Position::new(term.unwrap_or_default(), index);
                 for entry in entries {
+                    self.survivors.appends(entry.term, before);
+                    before = Position::new(entry.term, entry.index);
                     let end = self.ends.entry(entry.term).or_default();
                     *end = entry.index.max(*end);
                     self.member(id).telling.appends(entry.index);
                 }
                 self.appended.extend(entries);
             }
-            TraceEvent::Engine(Event::RoleChanged { .. }) => self.member(id).telling.changes_role(),
-            TraceEvent::Engine(Event::Voted { candidate, .. }) => {
-                return self.votes(id, *candidate, model);
+            TraceEvent::Engine(
+                Event::SnapshotSaved { meta } | Event::SnapshotInstalled { meta, .. },
+            ) => {
+                self.survivors.saves_snapshot(id, meta.last_index);
+            }
+            TraceEvent::Engine(Event::RoleChanged { .. }) => {
+                self.member(id).telling.changes_role();
+                self.leaders
+                    .extend(record.event.leads().map(|term| (term, id)));
+            }
+            TraceEvent::Engine(Event::Voted { term, candidate }) => {
+                return self.votes(id, (*term, *candidate), model);
             }
             TraceEvent::Engine(Event::Committed { index, .. }) => {
                 return self.commits(id, *index, model);
@@ -265,8 +359,6 @@ impl RepairCheck {
             TraceEvent::Sent(sent) if let Claim::Accepts(_, index) = sent.claim => {
                 let member = self.members.entry(id).or_default();
                 member.rejections = 0;
-                self.has_unnoticed_loss |=
-                    member.gap.is_some() && member.lost == Some(Doubt::Votes);
                 if let Some((_, members)) = &model.node(id).membership {
                     return member
                         .telling
@@ -288,6 +380,17 @@ impl RepairCheck {
         Ok(())
     }
 
+    fn stops(&mut self, id: NodeId) {
+        self.witnesses.stops(id);
+        self.is_out_of_reach(id);
+    }
+
+    fn is_out_of_reach(&mut self, id: NodeId) {
+        for other in Vec::from_iter(self.members.keys().copied()) {
+            self.disturbs(id, other);
+        }
+    }
+
     fn file_operation(&mut self, id: NodeId, op: &OpRecord) {
         match (op.kind, op.outcome) {
             (OpKind::Rename, _) => self.member(id).saves = 0,
@@ -295,27 +398,22 @@ impl RepairCheck {
                 self.member(id).saves += 1;
                 self.witnesses.saves(id);
             }
-            (_, OpOutcome::Injected(_)) => self.survivors.lose_memory(),
+            (_, OpOutcome::Injected(_)) => self.survivors.lose_memory(id),
             _ => {}
         }
     }
 
-    /// `to` takes a message of Raft. `sent` is `None` if its sender has stopped since. `last`: if it
-    /// asks for a vote, the end of the candidate's log.
+    /// `to` takes a message. `last`: if it asks for a vote, the end of the candidate's log.
     pub fn hears(
         &mut self,
         to: NodeId,
-        sent: Option<(NodeId, Claim)>,
+        from: NodeId,
+        word: Word,
         last: Option<Position>,
     ) -> Judged {
         if let Some(last) = last {
             self.member(to).candidate = last;
         }
-        let Some((from, claim)) = sent else {
-            return Ok(());
-        };
-        let sender = self.members.entry(from).or_default();
-        self.witnesses
-            .hears(to, from, sender.incarnation, sender.gap, claim)
+        self.takes_word(to, from, word)
     }
 }

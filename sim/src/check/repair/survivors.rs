@@ -1,61 +1,155 @@
 //! Decides whether a cluster must recover although no majority of its members is sound. It must if
 //! the faults have left a copy of each entry, and a majority knows which entries it has lost.
+//!
+//! Only what a fault destroys counts as lost, never what a member deletes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_engine::repair::Position;
-use afterimage_engine::{Index, NodeId};
+use afterimage_engine::{Index, NodeId, Term};
 
-use crate::check::ClusterModel;
-
-/// What all disks together have intact.
+/// What the members' disks together have intact.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
     /// The end of the newest snapshot.
-    pub covered: Index,
+    pub covered: Position,
     pub entries: BTreeSet<Position>,
+}
+
+impl Held {
+    fn has(&self, entry: &Position) -> bool {
+        entry.index <= self.covered.index || self.entries.contains(entry)
+    }
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Survivors {
-    has_lost_entries: bool,
-    /// Some entries are left only in the state machine of a running member.
-    needs_memory: bool,
+    /// For each term, the entry before its first one. So all logs form a tree.
+    forks: BTreeMap<Term, Position>,
+    /// The entries whose last copy a fault has destroyed.
+    lost: BTreeSet<Position>,
+    /// Those that are left only in the state machine of a running member, by that member.
+    in_memory: BTreeMap<NodeId, BTreeSet<Position>>,
     /// The members that can't be expected to know where their logs ended.
-    without_identities: BTreeSet<NodeId>,
+    pub without_identities: BTreeSet<NodeId>,
     /// Snapshots that are damaged or gone, by their member and their end.
     pub bad_snapshots: BTreeSet<(NodeId, Index)>,
 }
 
 impl Survivors {
-    /// Takes the state before and after a fault. The member that it has hit has applied up to
-    /// `in_memory`.
-    pub fn compare(&mut self, before: &Held, after: &Held, in_memory: Index) {
-        let gone = before.entries.difference(&after.entries).map(|at| at.index);
-        let indexes = BTreeSet::from_iter(after.entries.iter().map(|at| at.index));
-        let uncovered = (after.covered.0 + 1..=before.covered.0).map(Index);
-        let last = gone
-            .chain(uncovered.filter(|it| !indexes.contains(it)))
-            .max();
-        if let Some(last) = last.filter(|last| *last > after.covered) {
-            self.has_lost_entries |= last > in_memory;
-            self.needs_memory = true;
+    pub(super) fn appends(&mut self, term: Term, before: Position) {
+        if before.term < term {
+            self.forks.entry(term).or_insert(before);
         }
     }
 
-    pub fn lose_identities(&mut self, id: NodeId) {
-        self.without_identities.insert(id);
+    /// The log that ends at `last`, from its end to its start.
+    fn log_up_to(&self, last: Position) -> impl Iterator<Item = Position> {
+        let before = |entry: &Position| match self.forks.get(&entry.term) {
+            Some(fork) if fork.index.next() == entry.index => Some(*fork),
+            _ => Some(Position::new(
+                entry.term,
+                Index(entry.index.0.checked_sub(1)?),
+            )),
+        };
+        std::iter::successors(Some(last), before).take_while(|entry| entry.index > Index(0))
     }
 
-    pub(super) fn lose_unknown_entries(&mut self) {
-        self.has_lost_entries = true;
+    /// Takes the state before and after a fault. The member that it has hit has applied up to
+    /// `applied`.
+    pub fn compare(&mut self, before: &Held, after: &Held, (id, applied): (NodeId, Index)) {
+        self.lost.retain(|entry| !before.has(entry));
+        let had = self
+            .log_up_to(before.covered)
+            .chain(before.entries.iter().copied());
+        let (in_memory, lost): (Vec<_>, Vec<_>) = had
+            .filter(|entry| !after.has(entry))
+            .partition(|entry| entry.index <= applied);
+        self.lost.extend(lost);
+        self.in_memory.entry(id).or_default().extend(in_memory);
     }
 
-    pub(super) fn lose_memory(&mut self) {
-        self.has_lost_entries |= self.needs_memory;
+    /// A disk has dropped writes, and its log should reach `had`. These entries were never on it, so
+    /// `compare` has not missed them.
+    pub(super) fn lose_unwritten(&mut self, had: Position, held: &Held) {
+        let lost = Vec::from_iter(self.log_up_to(had).filter(|entry| !held.has(entry)));
+        self.lost.extend(lost);
     }
 
-    pub fn are_enough(&self, model: &ClusterModel) -> bool {
-        !self.has_lost_entries && model.is_quorum(|id| !self.without_identities.contains(&id))
+    pub(super) fn saves_snapshot(&mut self, id: NodeId, last: Index) {
+        self.bad_snapshots.remove(&(id, last));
+        for entries in self.in_memory.values_mut() {
+            entries.retain(|entry| entry.index > last);
+        }
+    }
+
+    pub(super) fn lose_memory(&mut self, id: NodeId) {
+        self.lost
+            .extend(self.in_memory.remove(&id).unwrap_or_default());
+    }
+
+    /// Whether the highest log lacks an entry. A lost entry of a lower branch blocks no election.
+    pub fn lack_an_entry(&self, held: &Held) -> bool {
+        let lost = BTreeSet::from_iter(self.lost.iter().filter(|entry| !held.has(entry)));
+        let ends = [lost.last().copied(), held.entries.last()];
+        let highest = ends
+            .into_iter()
+            .flatten()
+            .fold(held.covered, |a, b| a.max(*b));
+        self.log_up_to(highest).any(|entry| lost.contains(&entry))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at((term, index): (u64, u64)) -> Position {
+        Position::new(Term(term), Index(index))
+    }
+
+    fn held(covered: (u64, u64), entries: &[(u64, u64)]) -> Held {
+        Held {
+            covered: at(covered),
+            entries: entries.iter().copied().map(at).collect(),
+        }
+    }
+
+    /// Term 2 begins after 1/2, so 1/3 is a dead tail.
+    fn after_fault(after: &Held, applied: u64) -> Survivors {
+        let mut survivors = Survivors::default();
+        survivors.appends(Term(1), at((0, 0)));
+        survivors.appends(Term(2), at((1, 2)));
+        let before = held((1, 2), &[(1, 3), (2, 3), (2, 4)]);
+        survivors.compare(&before, after, (NodeId(1), Index(applied)));
+        survivors
+    }
+
+    #[test]
+    fn only_an_entry_of_the_highest_log_can_be_missing() {
+        for (after, is_missing) in [
+            (held((1, 2), &[(2, 3), (2, 4)]), false),
+            (held((1, 2), &[(1, 3), (2, 4)]), true),
+            (held((1, 2), &[(1, 3), (2, 3)]), true),
+            (held((0, 0), &[(1, 2), (2, 3), (2, 4)]), true),
+            (held((0, 0), &[(1, 1), (1, 2), (2, 3), (2, 4)]), false),
+        ] {
+            assert_eq!(
+                after_fault(&after, 0).lack_an_entry(&after),
+                is_missing,
+                "{after:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_applied_entry_is_lost_with_the_process_that_has_applied_it() {
+        let after = held((0, 0), &[(2, 3), (2, 4)]);
+        let mut survivors = after_fault(&after, 2);
+        survivors.lose_memory(NodeId(2));
+        assert!(!survivors.lack_an_entry(&after));
+        survivors.lose_memory(NodeId(1));
+        assert!(survivors.lack_an_entry(&after));
+        assert!(!survivors.lack_an_entry(&held((2, 3), &[(2, 4)])));
     }
 }

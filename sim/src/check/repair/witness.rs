@@ -1,72 +1,46 @@
-//! A wipe, a rollback or a lost write can be noticed only by a peer that remembers more. This tracks
-//! the least that each member must remember of the others.
+//! A wipe, a rollback or a lost write can be noticed only by a peer that was told more: a *witness*.
+//! This tracks the least that each member must remember of the others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use afterimage_engine::repair::{Doubt, Position};
-use afterimage_engine::{Index, NodeId};
-
-use super::Judged;
-use crate::member::Claim;
+use afterimage_engine::repair::Position;
+use afterimage_engine::{NodeId, Term};
 
 /// One save may be running and one queued, each with an older memory.
 pub(super) const SAVES_UNTIL_DURABLE: u32 = 3;
 
-/// What a member's disk lacks, although the member does not know.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Gap {
-    /// The last incarnation before the loss that the disk knows, and the first one after it.
-    known: u64,
-    resumed: u64,
-    /// The most that it can have promised, by its disk.
-    promised: Position,
+/// What one incarnation has told its peers so far. Each later message could repeat it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Word {
+    pub(super) incarnation: u64,
+    /// The highest term in which it has voted or acknowledged.
+    pub(super) term: Term,
+    /// The highest entry that it has acknowledged, or has counted itself for as a leader.
+    pub(super) entry: Position,
 }
 
-impl Gap {
-    pub fn widened(
-        earlier: Option<Gap>,
-        known: u64,
-        resumed: u64,
-        mut promised: Position,
-        doubt: Option<Doubt>,
-    ) -> Option<Gap> {
-        match doubt {
-            Some(Doubt::Entries(bound)) => promised.index = promised.index.max(bound.index),
-            Some(_) => return None,
-            None => {}
-        }
-        let gap = Gap {
-            known,
-            resumed,
-            promised,
-        };
-        // The disk knows the incarnations between two gaps, so only one can be described.
-        Some(
-            earlier
-                .filter(|it| it.resumed <= known)
-                .map_or(gap, |it| Gap { promised, ..it }),
-        )
+impl Word {
+    pub(super) fn raise(&mut self, other: Word) {
+        self.incarnation = self.incarnation.max(other.incarnation);
+        self.term = self.term.max(other.term);
+        self.entry = self.entry.max(other.entry);
     }
 }
 
-/// A peer's incarnation, and the highest term and index that it has promised.
-type Memory = BTreeMap<NodeId, (u64, Position)>;
+/// For each peer, the word of the last incarnation that was heard.
+type Memory = BTreeMap<NodeId, Word>;
 
 #[derive(Default)]
 pub(super) struct Witnesses {
     /// The present memory, and the one at each of the last saves. The last is durable.
     memories: BTreeMap<NodeId, [Memory; 1 + SAVES_UNTIL_DURABLE as usize]>,
-    loses_writes: BTreeSet<NodeId>,
+    /// By speaker and incarnation: all that any member was told, whether or not it still knows.
+    ever_told: BTreeMap<(NodeId, u64), Word>,
 }
 
 impl Witnesses {
-    pub fn loses_writes(&self, id: NodeId) -> bool {
-        self.loses_writes.contains(&id)
-    }
-
-    pub fn damaged(&mut self, id: NodeId, loses_writes: bool) {
+    pub fn damaged(&mut self, id: NodeId) {
         self.memories.remove(&id);
-        self.loses_writes.extend(loses_writes.then_some(id));
     }
 
     pub fn saves(&mut self, id: NodeId) {
@@ -75,36 +49,31 @@ impl Witnesses {
         memories[0] = memories[1].clone();
     }
 
-    pub fn boots(&mut self, id: NodeId) {
+    pub fn stops(&mut self, id: NodeId) {
         let [newer @ .., durable] = self.memories.entry(id).or_default();
         newer.fill(durable.clone());
     }
 
-    pub fn hears(
-        &mut self,
-        to: NodeId,
-        from: NodeId,
-        incarnation: u64,
-        gap: Option<Gap>,
-        claim: Claim,
-    ) -> Judged {
+    /// Returns the earlier word that `to` gives up for it, if this is one of a new incarnation.
+    pub fn hears(&mut self, to: NodeId, from: NodeId, word: Word) -> Option<Word> {
+        let told = self.ever_told.entry((from, word.incarnation));
+        told.or_default().raise(word);
         let memory = &mut self.memories.entry(to).or_default()[0];
-        let (then, promised) = memory.entry(from).or_default();
-        if *then != incarnation {
-            if let Some(gap) = gap.filter(|gap| gap.resumed == incarnation)
-                && (*then > gap.known || *promised > gap.promised)
-            {
-                return Err(format!(
-                    "it remembers more of n{from} than that member's disk has, and takes its word"
-                ));
-            }
-            (*then, *promised) = (incarnation, Position::default());
+        let known = memory.entry(from).or_insert(word);
+        if known.incarnation == word.incarnation {
+            known.raise(word);
         }
-        match claim {
-            Claim::Accepts(term, index) => *promised = Position::new(term, index).max(*promised),
-            Claim::Votes(term, _) => *promised = Position::new(term, Index(0)).max(*promised),
-            _ => {}
-        }
-        Ok(())
+        (known.incarnation < word.incarnation).then(|| std::mem::replace(known, word))
+    }
+
+    /// Each member that remembers a word of `id`, and that word.
+    pub fn of(&self, id: NodeId) -> impl Iterator<Item = (NodeId, Word)> {
+        let memories = self.memories.iter();
+        memories.filter_map(move |(witness, memories)| Some((*witness, *memories[0].get(&id)?)))
+    }
+
+    pub fn ever_told(&self, id: NodeId) -> impl Iterator<Item = Word> {
+        let words = self.ever_told.range((id, 0)..=(id, u64::MAX));
+        words.map(|(_, word)| *word)
     }
 }

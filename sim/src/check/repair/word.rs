@@ -1,12 +1,13 @@
 //! A member's word does not count for what it may have forgotten. This checks each vote and each
 //! commit, because few wrong ones go on to lose an entry.
 
-use afterimage_engine::repair::Doubt;
-use afterimage_engine::{Index, NodeId};
+use afterimage_engine::repair::{Doubt, Position};
+use afterimage_engine::{Index, NodeId, Term};
 
 use super::{Judged, RepairCheck, durable_position};
 use crate::check::ClusterModel;
 use crate::check::model::is_majority;
+use crate::member::Claim;
 
 impl RepairCheck {
     /// Forgets a loss of entries that is made good. Call this before the loss is used.
@@ -14,22 +15,63 @@ impl RepairCheck {
         let member = self.member(id);
         let has = Doubt::Entries(durable_position(&model.node(id).store));
         // A leader may also tell it that the lost entries were never committed.
-        let is_settled = member.doubt.is_none() && member.gap.is_none();
+        let is_settled = member.doubt.is_none() && member.gaps.is_empty();
         member.lost.take_if(|lost| *lost <= has || is_settled);
     }
 
-    pub(super) fn votes(&mut self, id: NodeId, candidate: NodeId, model: &ClusterModel) -> Judged {
+    #[inline]
+    pub(super) fn sends(
+        &mut self,
+        id: NodeId,
+        to: NodeId,
+        claim: Claim,
+        model: &ClusterModel,
+    ) -> Judged {
+        if let Claim::Votes(term, _) | Claim::Accepts(term, _) = claim {
+            let word = &mut self.member(id).word;
+            word.term = word.term.max(term);
+        }
+        if let Claim::Accepts(_, index) = claim {
+            self.acknowledges(id, index, model);
+        }
+        match claim {
+            Claim::Accepts(term, _) | Claim::Answers(term) => {
+                self.may_act_by_answer(id, (term, to), model)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn acknowledges(&mut self, id: NodeId, index: Index, model: &ClusterModel) {
+        if let Some(term) = model.node(id).store.term(index) {
+            let word = &mut self.member(id).word;
+            word.entry = word.entry.max(Position::new(term, index));
+            word.term = word.term.max(term);
+        }
+    }
+
+    pub(super) fn votes(
+        &mut self,
+        id: NodeId,
+        (term, candidate): (Term, NodeId),
+        model: &ClusterModel,
+    ) -> Judged {
         self.review(id, model);
         let member = self.member(id);
-        let last = member.candidate;
+        let store = &model.node(id).store;
+        let last = if candidate == id {
+            let index = store.last_index().max(store.snapshot_index());
+            Position::new(store.term(index).unwrap_or_default(), index)
+        } else {
+            member.candidate
+        };
         if member.barred.is_some() {
             return Err(format!(
                 "it votes for n{candidate}, and may have forgotten a vote"
             ));
         }
-        if member.gap.is_some() {
-            self.has_unnoticed_loss |= member.lost.is_some();
-        } else if let Some(Doubt::Entries(lost)) = member.lost
+        let is_unnoticed = !member.gaps.is_empty() && member.lost > member.doubt;
+        if let Some(Doubt::Entries(lost)) = member.lost.filter(|_| !is_unnoticed)
             && model.committed.get(lost.index).map(|it| it.entry.term) == Some(lost.term)
             && candidate != id
             && last < lost
@@ -38,7 +80,7 @@ impl RepairCheck {
                 "it has lost the committed {lost}, and votes for n{candidate}, whose log ends with {last}"
             ));
         }
-        Ok(())
+        self.may_act_by_vote(id, (term, candidate), last, model)
     }
 
     pub(super) fn commits(&mut self, id: NodeId, index: Index, model: &ClusterModel) -> Judged {
@@ -47,6 +89,8 @@ impl RepairCheck {
         let (Some(term), Some((_, membership))) = (node.leader_term, &node.membership) else {
             return Ok(());
         };
+        self.committed = self.committed.max(Position::new(term, index));
+        self.acknowledges(id, index.min(node.store.durable_index()), model);
         let mut unbarred = Vec::new();
         for (other, member) in &mut self.members {
             let is_new = |ends: &mut super::Ends| ends.get(&term) < Some(&index);

@@ -685,6 +685,9 @@ function header() {
   $('#title').append(...prose(found), make('span', {}, ...prose(why || '')));
   $('#run').textContent = `${run.scenario}, seed ${run.seed}` + (run.planted ? `, with seeded bug ${run.planted}` : '');
   if (run.invariant) fact('Invariant', `${run.promise} `, make('b', {}, `${run.invariant} violated`));
+  if (run.outside_fault_model) fact('Verdict', `Outside the fault model: ${run.outside_fault_model}.`);
+  if (run.waited) fact('Waited', `The cluster waited for an operator: ${run.waited}.`);
+  if (run.campaign) fact('Campaign', run.campaign);
   if (run.fix) fact('Fix', run.fix);
   fact('Replay', commandBox(run.replay));
   if (run.beside) beside(run.beside);

@@ -1,0 +1,91 @@
+//! The runs of a campaign that are outside the fault model (`docs/fault-model.md`). They have a
+//! violation that no protocol could have prevented, so they neither pass nor fail.
+
+use std::path::Path;
+
+use afterimage_disk::numbers::{grouped, plural};
+use afterimage_sim::fault_model::UnnoticedLoss;
+use serde::{Deserialize, Serialize};
+
+use super::SeedRun;
+use super::labels::Name;
+use super::report::CampaignReport;
+use crate::error::Error;
+use crate::files;
+use crate::json::Number;
+
+/// A campaign is inconclusive if more than this share of a scenario's seeds is outside the fault
+/// model. The number is rounded up, so that a single seed does not decide a small campaign.
+const PERCENT_MAX: u64 = 5;
+
+/// One such run, as the JSON report has it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OutsideRun {
+    pub seed: Number,
+    pub scenario: Name,
+    invariant: Option<Name>,
+    detail: String,
+    pub cause: Name,
+}
+
+impl OutsideRun {
+    pub fn of(run: &SeedRun, cause: UnnoticedLoss) -> Self {
+        let violation = run.report.violation.as_ref();
+        OutsideRun {
+            seed: Number(run.seed),
+            scenario: run.scenario.into(),
+            invariant: violation.map(|it| it.invariant.name().into()),
+            detail: run.report.detail().to_owned(),
+            cause: cause.name().into(),
+        }
+    }
+}
+
+/// The end of the line of verdicts.
+pub fn count(runs: &[OutsideRun]) -> String {
+    match runs.len() as u64 {
+        0 => String::new(),
+        count => format!(", {} outside the fault model", grouped(count)),
+    }
+}
+
+/// Says which scenario has too many such runs, if one has.
+pub fn excess(report: &CampaignReport) -> Option<String> {
+    let totals = &report.totals;
+    let seeds_each = totals.seeds.div_ceil(report.scenarios.len().max(1) as u64);
+    let allowed = (seeds_each * PERCENT_MAX).div_ceil(100);
+    report.scenarios.iter().find_map(|scenario| {
+        let runs = totals.outside_fault_model.iter();
+        let count = runs.filter(|run| run.scenario == *scenario).count() as u64;
+        (count > allowed).then(|| {
+            format!(
+                "{count} seeds of {scenario} are outside the fault model, more than {PERCENT_MAX}%"
+            )
+        })
+    })
+}
+
+/// Writes the HTML report of the `first` such run, with the campaign's count. Returns its path.
+pub fn write_page(
+    dir: &Path,
+    first: &SeedRun,
+    replay: String,
+    report: &CampaignReport,
+) -> Result<String, Error> {
+    let explained = first.runner.explain(&first.report.resolved, replay);
+    let mut document = explained.document();
+    let totals = &report.totals;
+    document["run"]["campaign"] = format!(
+        "{}{}. This is the first of them.",
+        plural(totals.seeds, "seed"),
+        count(&totals.outside_fault_model)
+    )
+    .into();
+    let name = format!(
+        "{}-{:#x}-outside-fault-model.html",
+        first.scenario, first.seed
+    );
+    let path = dir.join(name);
+    files::write(&path, &explained.html(&document))?;
+    Ok(path.display().to_string())
+}
