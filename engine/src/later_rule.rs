@@ -88,12 +88,26 @@ pub enum LaterRule {
     MembersScrub,
     /// A peer remembers that a member was in doubt, and up to where it was repaired.
     PeersRememberRepairs,
-    /// A follower tells the other followers what it has acknowledged.
+    /// A member sends each peer something twice per election timeout, and so its promises.
     FollowersTellEachOther,
     /// One flipped bit in the header of a segment or a snapshot is corrected.
     HeadersAreCorrected,
     /// The hard state and the file `member` are read in the background.
     VotesAreScrubbed,
+    /// Only entries of the promised term keep a promise.
+    PromisesNameTheirTerm,
+    /// A promise must have been kept at each open since, and not only at the last one.
+    OpensAreRemembered,
+    /// A member that starts takes no message before its peers have had time to show a rollback.
+    StartsWaitForPeers,
+    /// A sole voter that finds its disk rolled back never follows its old cluster.
+    SoleVotersStopWhenRolledBack,
+    /// Members without a leader take snapshots from each other too.
+    SnapshotsAreGatheredWithoutALeader,
+    /// A dead tail is replaced by older entries that lead to a newer one.
+    DeadTailsAreGivenUp,
+    /// A member that accepts a loss first hears all members, and takes the best log.
+    TheBestLogWinsAfterALoss,
 
     // --- the server's network and sessions
     /// A command is refused if its session has expired, or has had it before.

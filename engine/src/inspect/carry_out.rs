@@ -92,6 +92,9 @@ impl Inspector {
             let loses_vote = |action: &Action| matches!(action, Action::RewriteSlot { .. });
             self.record_doubt(repair.actions.iter().any(loses_vote))?;
         }
+        if let Some(loss) = &repair.loss {
+            self.keep_for_peers(loss.from)?;
+        }
         for action in &repair.actions {
             match action {
                 Action::RewriteSlot { .. } => {

@@ -6,9 +6,10 @@ use crate::hard_state::HardStateFile;
 use crate::host::Env;
 use crate::ids::{Index, NodeId};
 use crate::job::run_now;
+use crate::log::segment;
 use crate::repair::file::{self, MemberFile};
 use crate::repair::memory::{Memory, Promised};
-use crate::repair::{Doubt, Position};
+use crate::repair::{Doubt, Outlook, Position, aside};
 
 /// What the file `member` says.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,12 +17,18 @@ use crate::repair::{Doubt, Position};
 pub struct Member {
     /// `None` if the file is damaged.
     pub id: Option<NodeId>,
-    /// What it may have forgotten, as far as it has found that out.
+    /// What it may have forgotten, as far as it has found that out. `None` once the loss is accepted.
     pub doubt: Option<Doubt>,
     /// Otherwise it has never met another member, and only an operator can repair it.
     pub has_peers: bool,
     /// The last entry that it, or a peer that told it, knew to be committed. Its log may end before.
     pub committed: Index,
+    /// What its cluster would keep, as of the last time that it waited and heard all members.
+    pub outlook: Option<Outlook>,
+    /// [`Inspector::accept_loss`] was called, and the member has yet to hear all others.
+    pub accepts_loss: bool,
+    /// It opens no more: see [`Error::is_divergence`].
+    pub is_diverged: bool,
 }
 
 impl Inspector {
@@ -33,13 +40,13 @@ impl Inspector {
     pub fn member(&self) -> Result<Option<Member>> {
         Ok(self.read_member()?.map(|(_, memory)| Member {
             id: memory.as_ref().map(|memory| memory.id),
-            doubt: memory
-                .as_ref()
-                .map_or(Some(Doubt::Votes), |memory| memory.doubt),
-            committed: memory.as_ref().map_or(Index(0), |memory| {
-                let of_peers = memory.peers.values().map(|peer| peer.promised.committed);
-                of_peers.fold(memory.promised.committed, Index::max)
+            doubt: memory.as_ref().map_or(Some(Doubt::Votes), |memory| {
+                memory.doubt.filter(|_| !memory.accepts_loss)
             }),
+            committed: memory.as_ref().map_or(Index(0), Memory::committed_anywhere),
+            outlook: memory.as_ref().and_then(|memory| memory.outlook),
+            accepts_loss: memory.as_ref().is_some_and(|memory| memory.accepts_loss),
+            is_diverged: memory.as_ref().is_some_and(|memory| memory.is_diverged),
             has_peers: memory.is_none_or(|memory| !memory.peers.is_empty()),
         }))
     }
@@ -67,27 +74,51 @@ impl Inspector {
         run_now(file.write(&self.dir, &memory))
     }
 
+    /// Before a repair by hand ends a member's log: its intact entries from `from` on may be the
+    /// cluster's only copies, so their segments get a second name among the files set aside.
+    pub(super) fn keep_for_peers(&self, from: Index) -> Result<()> {
+        let Some((_, Some(memory))) = self.read_member()? else {
+            return Ok(());
+        };
+        let base_of = |name: &String| segment::parse_name(name).map(|(base, _)| base);
+        let bases = self.names.iter().filter_map(base_of);
+        let first = bases.filter(|base| *base <= from).max().unwrap_or_default();
+        for name in self.names.iter().filter(|it| base_of(it) >= Some(first)) {
+            let kept_as = aside::name_for(name, memory.number, false);
+            if !memory.peers.is_empty() && !self.has(&kept_as) {
+                run_now(self.dir.link(name, &kept_as))?;
+            }
+        }
+        run_now(self.dir.sync())
+    }
+
     fn end_of_term(&self) -> Result<Position> {
         let (hard_state, _) = run_now(HardStateFile::open(&self.dir))?;
         Ok(Position::open_ended(hard_state.current.hard_state.term))
     }
 
-    /// Ends the member's doubt, so that it votes by the log that it has. **Acknowledged entries may
-    /// be lost.** This is for a cluster that waits for entries of which no copy is left.
+    /// Lets the member give up what no member has. **Acknowledged entries may be lost:**
+    /// [`Member::outlook`] says which. This is for a cluster that waits for good.
+    ///
+    /// Its doubt ends once it runs, hears all members, and has the best log that they can put
+    /// together. If that is shorter than the outlook, it waits for another call of this.
     ///
     /// The inspector must come from [`Inspector::open_to_repair`].
     ///
     /// # Errors
     ///
-    /// [`Error::Misuse`] unless the file `member` is there and intact; [`Error::Io`].
-    pub fn accept_loss(&self, env: &dyn Env) -> Result<()> {
+    /// [`Error::Misuse`] unless the file `member` is there and intact; [`Error::Io`], also for a
+    /// [divergence](Error::is_divergence).
+    pub fn accept_loss(&self, _env: &dyn Env) -> Result<()> {
         let Some((mut file, Some(mut memory))) = self.read_member()? else {
             return Err(Error::Misuse(
                 "the file `member` is missing or damaged: start the member once",
             ));
         };
-        memory.forgive(self.end_of_term()?, env.random());
-        (memory.doubt, memory.promised, memory.generation) = (None, Promised::default(), 0);
+        if memory.is_diverged {
+            return Err(Error::divergence(self.dir.path()));
+        }
+        memory.accepts_loss = memory.doubt.is_some();
         run_now(file.write(&self.dir, &memory))
     }
 }

@@ -10,11 +10,9 @@ use crate::raft::Raft;
 use crate::recovery::{Role, mark_suspect};
 use crate::repair::RepairOptions;
 use crate::repair::aside::Aside;
-use crate::repair::memory::Promised;
 use crate::rule::rule;
 use crate::store::{Report, Store};
 
-use super::repair::Repairer;
 use super::replica::{Replica, Restore};
 use super::session::Limits;
 use super::{Node, NodeConfig, StateMachine};
@@ -28,7 +26,7 @@ pub struct NodeBuilder {
     pub(super) keeps_serving: bool,
     snapshot_bytes: Option<u64>,
     session_limits: Limits,
-    repair: Option<RepairOptions>,
+    pub(super) repair: Option<RepairOptions>,
 }
 
 /// The node that `afterimage-server` runs, and that the simulator therefore runs by default.
@@ -149,11 +147,11 @@ impl NodeBuilder {
                     raft => break (store, report, raft?),
                 }
             };
-            let repairer = match self.repair {
-                Some(options) => Some(Box::new(repairer(options, &store, &report).await?)),
-                None => None,
+            let aside = match store.saved_doubt() {
+                Some(_) => Aside::read(&store.directory()).await?,
+                None => Aside::default(),
             };
-            let node = Node::start(host, self, store, raft, repairer, replica)?;
+            let node = Node::start(host, self, store, raft, aside, replica)?;
             Ok((node, report))
         })
     }
@@ -184,14 +182,4 @@ impl NodeBuilder {
         }
         Ok(raft)
     }
-}
-
-async fn repairer(options: RepairOptions, store: &Store, report: &Report) -> Result<Repairer> {
-    let memory = store.saved_memory();
-    let aside = match memory.doubt {
-        Some(_) => Aside::read(&store.directory()).await?,
-        None => Aside::default(),
-    };
-    let at_open = Promised::at_most(report.hard_state.term, report.last_index, memory.doubt);
-    Ok(Repairer::new(options, memory, at_open, aside))
 }

@@ -15,14 +15,13 @@ use crate::host::Host;
 use crate::ids::{Index, NodeId, Term};
 use crate::job::{Job, Step};
 use crate::raft::{self, Body, InvalidMessage, Message, Raft, ReadState};
+use crate::repair::aside::Aside;
 use crate::store::{Options, Report, Store, Tasks, Upkeep};
 
 mod backlog;
 pub(crate) mod builder;
 mod checkpoint;
 mod clients;
-mod gather;
-mod handshake;
 mod lend;
 mod machine;
 mod members;
@@ -159,7 +158,7 @@ impl<S: StateMachine> Node<S> {
         settings: NodeBuilder,
         store: Store,
         mut raft: Raft,
-        repairer: Option<Box<Repairer>>,
+        aside: Aside,
         replica: Replica<S>,
     ) -> Result<Self> {
         let saved_index = store.status().snapshot_index;
@@ -171,6 +170,7 @@ impl<S: StateMachine> Node<S> {
         if settings.keeps_serving {
             raft.keep_serving(settings.config.store.chunk_bytes);
         }
+        let repairer = Repairer::start(&settings, aside, &mut raft, &store, &host)?;
         let mut node = Node {
             tasks: store.tasks(),
             upkeep: store.upkeep(),
@@ -194,7 +194,7 @@ impl<S: StateMachine> Node<S> {
             host,
             store,
         };
-        node.begin_repairing();
+        node.pass_on_repairs()?;
         node.drain()?;
         Ok(node)
     }

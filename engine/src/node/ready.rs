@@ -9,6 +9,7 @@ use crate::error::Result;
 use crate::event::Event;
 use crate::ids::Index;
 use crate::raft::{LogView, Message, Ready};
+use crate::repair::protocol::Protocol;
 use crate::store::{Batch, Ticket};
 
 use super::receive::Receiving;
@@ -162,7 +163,7 @@ impl<S: StateMachine> Node<S> {
             }
             self.raft.persisted(batch.seq, &self.store)?;
             self.drain()?;
-            if self.in_flight.is_empty() && self.fetch()? {
+            if self.in_flight.is_empty() && self.ask_protocol(Protocol::fetch)? {
                 self.drain()?;
             }
         }

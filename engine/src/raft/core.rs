@@ -63,8 +63,10 @@ pub struct Raft {
     /// Both only on a node that repairs itself: see `doubt.rs`.
     pub(super) doubt: Option<Doubt>,
     pub(super) links_terms: bool,
-    /// See [`Raft::withhold_vote`].
+    /// See [`Raft::begin_incarnation`].
     pub(super) withheld_term: Option<Term>,
+    /// From here on, the log's entries are known to be of this term.
+    pub(super) term_from: Option<Index>,
     /// The content of the next `Ready`.
     pub(super) pending: Box<Ready>,
     /// An empty `Ready`, to replace `pending` with.
@@ -148,6 +150,7 @@ impl Raft {
             doubt: None,
             links_terms: false,
             withheld_term: None,
+            term_from: None,
             pending: Box::default(),
             spare: None,
             held: Vec::new(),
@@ -395,6 +398,7 @@ impl Raft {
         self.durability.hard_state_changed();
         // Beyond the commit index, no entry is known to match the new leader's log yet.
         self.verified_index = Index(0);
+        self.term_from = None;
         // Count the committed entries as acknowledged: the new leader has them anyway.
         self.acked_index = self.acknowledgeable_index();
     }
@@ -429,6 +433,10 @@ impl Raft {
                 self.members.truncate_suffix(first.index);
             }
             self.fresh.retain(|entry| entry.index < first.index);
+        }
+        if self.term_from.is_none() {
+            let of_term = entries.iter().find(|entry| entry.term == self.term());
+            self.term_from = of_term.map(|entry| entry.index);
         }
         self.fresh.extend_from_slice(entries);
         self.members.appended(entries)?;

@@ -9,11 +9,11 @@
 //! win any more. From then on, that entry is its bound.
 
 use super::core::{Raft, State};
-use super::{Body, LogView, quorum};
+use super::{Body, LogView, Message, quorum};
 use crate::entry::{Entry, EntryKind};
 use crate::error::Result;
 use crate::event::Why;
-use crate::ids::{Index, NodeId};
+use crate::ids::{Index, NodeId, Term};
 use crate::repair::memory::Promised;
 use crate::repair::{Doubt, Position};
 use crate::rule::rule;
@@ -30,10 +30,27 @@ impl Raft {
         }
     }
 
-    /// Gives no new vote in the present term. Peers remember a member's term and not its vote, so
+    /// For a member that repairs itself, whose log ends at `last`.
+    ///
+    /// It gives no new vote in the present term. Peers remember a member's term and not its vote, so
     /// none would notice that a disk has gone back to between the two.
-    pub(crate) fn withhold_vote(&mut self) {
+    pub(crate) fn begin_incarnation(&mut self, last: Position, doubt: Option<Doubt>) {
+        self.raise_doubt(doubt);
         self.withheld_term = rule!(ForgetfulMembersDoNotVote).then_some(self.term());
+        self.term_from = (last.term == self.term()).then_some(last.index);
+    }
+
+    /// An operator has accepted the loss.
+    pub(crate) fn give_up_doubt(&mut self) {
+        self.doubt = None;
+    }
+
+    pub(crate) fn enter_term_after(&mut self, term: Term) {
+        self.become_follower(term.next(), None, None);
+    }
+
+    pub(crate) fn is_majority(&self, belongs: impl Fn(NodeId) -> bool) -> bool {
+        quorum::holds_for_majority(self.membership(), belongs)
     }
 
     /// Whether a log that ends at `last` has all that this member may have forgotten.
@@ -75,19 +92,37 @@ impl Raft {
         let durable = self.durable_index();
         let promised = Promised {
             term: self.term(),
-            // No other leader of this term can replace these entries.
-            index: if self.is_leader() {
-                durable
-            } else {
-                self.matched_index().min(durable)
-            },
+            index: self.if_of_this_term(durable),
             committed: self.commit_index.min(durable),
         };
         (self.durability.hard_state_waits_for().is_none()).then_some(promised)
     }
 
+    /// What a message of this member promises.
+    pub(crate) fn promised_by(&self, message: &Message) -> Promised {
+        let index = match message.body {
+            _ if message.term != self.term() => return Promised::default(),
+            Body::AppendAccepted { match_index } => self.if_of_this_term(match_index),
+            Body::Vote { .. } | Body::VoteReply { granted: true } => Index(0),
+            _ => return Promised::default(),
+        };
+        Promised {
+            term: message.term,
+            index,
+            committed: Index(0),
+        }
+    }
+
+    /// `index`, or else 0. Only an entry of this term can't be replaced in it, and only its
+    /// acknowledgement can commit anything.
+    fn if_of_this_term(&self, index: Index) -> Index {
+        let is_of_this_term = self.term_from.is_some_and(|from| from <= index);
+        if is_of_this_term { index } else { Index(0) }
+    }
+
     /// A new incarnation of the member may have less than the last one has acknowledged.
     pub(crate) fn member_restarted(&mut self, id: NodeId, log: &dyn LogView) {
+        self.sender_restarted(id);
         let progress = self.new_progress(self.view(log).last_index().next());
         if let State::Leader(leader) = &mut self.state
             && let Some(known) = leader.progress.get_mut(&id)
@@ -165,19 +200,17 @@ impl Raft {
         self.append_own(EntryKind::Blank, data.into(), 0, log)
     }
 
-    /// Whether entries from `first` on may be taken from a member that does not lead.
-    pub(crate) fn may_adopt(&self, first: Index, log: &dyn LogView) -> bool {
+    /// Whether entries or a snapshot may be taken from a member that does not lead.
+    pub(crate) fn may_adopt(&self, log: &dyn LogView) -> bool {
         !self.is_in_lease()
             && !self.is_finishing_install()
             && self.durable_index() == self.view(log).last_index()
-            && first > self.matched_index()
     }
 
-    /// Appends entries that continue a part of the log, and raise its last position. That is as safe
-    /// as if their leader's message had come earlier.
-    pub(crate) fn adopt(&mut self, entries: &[Entry], log: &dyn LogView) -> Result<()> {
-        let terms = entries.iter().map(|entry| entry.term);
-        self.become_follower(terms.fold(self.term(), Ord::max), None, None);
+    /// Appends entries that the leader of `term` had, after a part of this log. That is as safe as if
+    /// its message had come earlier.
+    pub(crate) fn adopt(&mut self, term: Term, entries: &[Entry], log: &dyn LogView) -> Result<()> {
+        self.become_follower(term.max(self.term()), None, None);
         self.append(entries, log)
     }
 

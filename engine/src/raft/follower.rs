@@ -126,7 +126,7 @@ impl Raft {
 
     /// The log is known to equal the leader's up to here: an `Append` of this term proved it
     /// (`verified_index`), or it is committed.
-    pub(super) fn matched_index(&self) -> Index {
+    pub(crate) fn matched_index(&self) -> Index {
         self.verified_index.max(self.commit_index)
     }
 

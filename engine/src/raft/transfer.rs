@@ -7,6 +7,7 @@ use super::{Body, LogView, SnapshotPiece};
 use crate::entry::SnapshotMeta;
 use crate::error::Result;
 use crate::ids::{Index, NodeId, Term};
+use crate::repair::envelope::Piece;
 use crate::rule::rule;
 use crate::sometimes::sometimes;
 
@@ -53,7 +54,7 @@ impl Raft {
     ) -> Result<()> {
         self.follow(from);
         // One piece at a time. The leader sends ignored pieces again.
-        if matches!(&self.receiving, Some(receiving) if receiving.storing != Storing::Nothing) {
+        if self.is_storing_piece() {
             return Ok(());
         }
         if self.commit_if_in_log(&meta, log)? {
@@ -61,6 +62,81 @@ impl Raft {
             self.acknowledge(from);
             return Ok(());
         }
+        let piece = SnapshotPiece {
+            from,
+            meta,
+            offset,
+            data,
+            done,
+        };
+        if !self.receive_piece(piece)
+            && let Some((_, last_index, offset)) = self.wanted_piece()
+            && rule!(FollowersSayWhereATransferGoesOn)
+        {
+            self.send(from, Body::SnapshotWanted { last_index, offset });
+        }
+        Ok(())
+    }
+
+    /// Takes a piece from a member that does not lead. Returns whether it was the next one.
+    pub(crate) fn adopt_piece(
+        &mut self,
+        from: NodeId,
+        piece: Piece,
+        log: &dyn LogView,
+    ) -> Result<bool> {
+        let Piece { meta, .. } = &piece;
+        let has_last = || self.view(log).term_if_present(meta.last_index);
+        if self.is_storing_piece()
+            || meta.last_index <= self.matched_index()
+            || has_last()? == Some(meta.last_term)
+        {
+            return Ok(false);
+        }
+        // A request for a snapshot that its holder has replaced gets the start of the new one.
+        self.receiving.take_if(|known| known.meta != *meta);
+        self.become_follower(piece.term.max(self.term()), None, None);
+        Ok(self.receive_piece(SnapshotPiece {
+            from,
+            meta: piece.meta,
+            offset: piece.offset,
+            data: piece.data.to_vec(),
+            done: piece.done,
+        }))
+    }
+
+    pub(crate) fn is_storing_piece(&self) -> bool {
+        matches!(&self.receiving, Some(receiving) if receiving.storing != Storing::Nothing)
+    }
+
+    /// The sender, the snapshot's last index and the offset, if a transfer can go on now.
+    #[inline]
+    pub(crate) fn wanted_piece(&self) -> Option<(NodeId, Index, u64)> {
+        let receiving = self.receiving.as_ref()?;
+        (receiving.storing == Storing::Nothing && receiving.term == self.term()).then_some((
+            receiving.from,
+            receiving.meta.last_index,
+            receiving.wanted,
+        ))
+    }
+
+    /// The member may have saved the same snapshot again, with other bytes. Without a leader, no new
+    /// term shows that.
+    pub(super) fn sender_restarted(&mut self, id: NodeId) {
+        if let Some(receiving) = self.receiving.as_mut().filter(|it| it.from == id) {
+            receiving.term = Term(0);
+        }
+    }
+
+    /// Hands the piece to the host if it is the next one, and returns whether it is.
+    fn receive_piece(&mut self, piece: SnapshotPiece) -> bool {
+        let SnapshotPiece {
+            from,
+            meta,
+            offset,
+            data,
+            done,
+        } = piece;
         let term = self.term();
         let kept = self.receiving.take().filter(|receiving| {
             // With another leader or a newer snapshot, the transfer begins again.
@@ -79,11 +155,7 @@ impl Raft {
         if (receiving.meta.last_index, receiving.wanted) != (last_index, offset) {
             // A late piece, or the leader assumes that this node has more than it has.
             sometimes!(PieceOutOfOrder);
-            let (last_index, offset) = (receiving.meta.last_index, receiving.wanted);
-            if rule!(FollowersSayWhereATransferGoesOn) {
-                self.send(from, Body::SnapshotWanted { last_index, offset });
-            }
-            return Ok(());
+            return false;
         }
         receiving.storing = if done {
             Storing::LastPiece
@@ -98,7 +170,7 @@ impl Raft {
             data,
             done,
         });
-        Ok(())
+        true
     }
 
     /// The host has stored this snapshot up to `offset` (bytes). Asks for the next piece.
@@ -148,6 +220,9 @@ impl Raft {
             );
         }
         self.durability.snapshot_installed(last, kept_suffix);
+        if meta.last_term == self.term() {
+            self.term_from.get_or_insert(last);
+        }
         let membership = if rule!(InstallsBringTheirMembers) {
             meta.membership.clone()
         } else {

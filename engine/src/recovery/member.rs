@@ -9,9 +9,8 @@ use crate::hard_state;
 use crate::host::Host;
 use crate::ids::{Index, NodeId, Term};
 use crate::repair::file::{self, MemberFile};
-use crate::repair::memory::{Memory, Promised};
+use crate::repair::memory::{Extent, Memory};
 use crate::repair::{Doubt, Position, aside};
-use crate::rule::rule;
 
 /// The member for which a store is opened.
 #[derive(Debug, Clone, Copy)]
@@ -49,32 +48,22 @@ impl Member {
         Ok(Member { file, memory })
     }
 
-    /// What must have been lost, if the files end at `last`, in this term and this generation.
-    pub fn shortfall(&self, term: Term, last: Position, generation: u64) -> Option<Doubt> {
-        let Memory {
-            promised, doubt, ..
-        } = self.memory;
-        if term < promised.term.max(last.term) && rule!(LostVotesAreDoubted) {
-            return Some(Doubt::Votes);
-        }
-        let is_short = promised.exceeds(Promised::at_most(term, last.index, doubt))
-            || generation < self.memory.generation;
-        (is_short && rule!(MembersRememberTheirLog))
-            .then_some(Doubt::Entries(Position::open_ended(term)))
-    }
-
     fn is_consistent_with(&self, found: &Survey) -> bool {
         let term = found.hard_state.current.hard_state.term;
-        let last = Position::new(found.log.end.prev_term, found.log.end.index.prev());
-        self.shortfall(term, last, found.generation).is_none()
+        let shortfall = self.memory.shortfall(term, end_of(found), found.generation);
+        shortfall.is_none()
     }
+}
+
+fn end_of(found: &Survey) -> Position {
+    Position::new(found.log.end.prev_term, found.log.end.index.prev())
 }
 
 /// Whatever else opens the store would take a shortened log for the member's whole one.
 pub(super) async fn refuse_if_in_doubt(dir: &Dir, names: &[String]) -> Result<()> {
     if names.iter().any(|name| name == file::NAME)
         && let (_, memory) = MemberFile::read(dir).await?
-        && memory.is_none_or(|memory| memory.doubt.is_some())
+        && memory.is_none_or(|memory| memory.doubt.is_some() && !memory.accepts_loss)
     {
         return Err(crate::Error::Misuse(
             "it belongs to a cluster's member whose repair is not finished: open it as that member",
@@ -92,6 +81,9 @@ pub(super) async fn find_or_salvage(
 ) -> Result<(Survey, Notes, Member)> {
     let dir = files.dir();
     let mut member = Member::read(host, dir, &names, id).await?;
+    if member.memory.is_diverged {
+        return Err(crate::Error::divergence(dir.path()));
+    }
     let had_file = names.iter().any(|name| name == file::NAME);
     let is_suspect = names.iter().any(|name| name == file::SUSPECT);
     let is_alone = began_alone && member.memory.peers.is_empty() && member.memory.doubt.is_none();
@@ -121,6 +113,7 @@ pub(super) async fn find_or_salvage(
     }
     member.file.log_id = slot.log_id;
     memory.generation = found.log.live.last().map_or(0, |s| s.header.generation);
-    memory.begin_incarnation(host.env.random());
+    let disk = Extent::new(slot.hard_state.term, end_of(&found), memory.doubt);
+    memory.begin_incarnation(host.env.random(), disk);
     Ok((found, notes, member))
 }

@@ -99,7 +99,9 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
         member.memory.doubt,
         (claim > kept_end).then_some(Doubt::Entries(claim)),
         (!has_votes && rule!(LostVotesAreDoubted)).then_some(Doubt::Votes),
-        member.shortfall(term, claim.max(kept_end), generation),
+        member
+            .memory
+            .shortfall(term, claim.max(kept_end), generation),
     ];
 
     // The reserve is among these, and its space may be needed now.

@@ -1,13 +1,14 @@
 //! What members that repair themselves send each other: the open form of Raft's [`Message`].
 
 use std::fmt;
+use std::sync::Arc;
 
 use super::memory::{Incarnation, Peer, Promised};
 use super::wire::Wire;
 use super::{Holdings, Position};
-use crate::entry::Entry;
-use crate::ids::NodeId;
-use crate::raft::Message;
+use crate::entry::{Entry, SnapshotMeta};
+use crate::ids::{Index, NodeId, Term};
+use crate::raft::{Body, Message};
 
 /// A message of Raft or of the repair, with the incarnations of its sender and its receiver.
 ///
@@ -62,6 +63,24 @@ pub(crate) enum Note {
     /// Asks for this entry, and those of its term after it.
     Fetch(Position),
     Entries(Vec<Entry>),
+    /// Asks for a piece of the snapshot that ends here. It goes only to a member that has offered a
+    /// snapshot, and so to no version that lacks these two.
+    FetchPiece {
+        last_index: Index,
+        offset: u64,
+    },
+    Piece(Piece),
+}
+
+/// A piece of a snapshot, from a member that does not lead.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Piece {
+    /// The snapshot was committed in this term or before.
+    pub term: Term,
+    pub meta: SnapshotMeta,
+    pub offset: u64,
+    pub data: Arc<[u8]>,
+    pub done: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -117,11 +136,56 @@ impl Envelope {
         }
     }
 
+    /// The message in which a leader would send the same entries or piece, to check their form. The
+    /// error says why no member can have sent this.
+    pub(crate) fn note_as_message(&self) -> Result<Option<Message>, &'static str> {
+        let (term, body) = match self.note() {
+            Some(Note::Holdings(held)) if !held.is_possible() => {
+                return Err("its spans are impossible");
+            }
+            Some(Note::Entries(entries)) => {
+                let ends = entries.first().zip(entries.last());
+                let is_valid = |(first, last): &(&Entry, &Entry)| {
+                    first.term == last.term && first.index > Index(0)
+                };
+                let (first, _) =
+                    (ends.filter(is_valid)).ok_or("the entries are not those of one term")?;
+                let prev_index = first.index.prev();
+                let body = Body::Append {
+                    prev_index,
+                    prev_term: if prev_index == Index(0) {
+                        Term(0)
+                    } else {
+                        first.term
+                    },
+                    commit: Index(0),
+                    entries: entries.clone(),
+                };
+                (first.term, body)
+            }
+            Some(Note::Piece(piece)) => {
+                let body = Body::Snapshot {
+                    meta: piece.meta.clone(),
+                    offset: piece.offset,
+                    data: Vec::new(),
+                    done: piece.done,
+                };
+                (piece.term, body)
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(Message {
+            from: self.from,
+            to: self.to,
+            term,
+            body,
+        }))
+    }
+
     /// The entries that it carries, from a leader or for a repair.
     pub fn entries(&self) -> &[Entry] {
         match (self.message().map(|message| &message.body), self.note()) {
-            (Some(crate::raft::Body::Append { entries, .. }), _)
-            | (_, Some(Note::Entries(entries))) => entries,
+            (Some(Body::Append { entries, .. }), _) | (_, Some(Note::Entries(entries))) => entries,
             _ => &[],
         }
     }
@@ -178,6 +242,8 @@ impl Envelope {
                 Note::Holdings(_) => "holdings",
                 Note::Fetch(_) => "fetch",
                 Note::Entries(_) => "fetched",
+                Note::FetchPiece { .. } => "fetch-piece",
+                Note::Piece(_) => "fetched-piece",
             },
         }
     }
@@ -193,6 +259,8 @@ impl fmt::Display for Envelope {
             Some(Note::Clearance { last: at, .. } | Note::Fetch(at)) => write!(f, " {at}"),
             Some(Note::Holdings(holdings)) => write!(f, ": {holdings}"),
             Some(Note::Entries(entries)) => write!(f, " {} entries", entries.len()),
+            Some(Note::FetchPiece { last_index, offset }) => write!(f, " {last_index} @{offset}"),
+            Some(Note::Piece(it)) => write!(f, " {} @{}", it.meta.last_index, it.offset),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
+use super::holdings::Salvage;
 use super::wire::Wire;
 use super::{Doubt, Holdings};
 use crate::ids::{Index, NodeId};
@@ -34,6 +35,15 @@ pub enum RepairEvent {
         first: Index,
         last: Index,
     },
+    /// Without a leader, the last piece of a snapshot up to `last` was taken from a peer.
+    #[non_exhaustive]
+    FetchedSnapshot { from: NodeId, last: Index },
+    /// This member was its cluster's only voter, and a peer remembers more of it than its disk has.
+    /// It stops: see [`Error::is_divergence`](crate::Error::is_divergence).
+    #[non_exhaustive]
+    Diverged { noticed_by: NodeId },
+    /// As an operator has agreed, this member gives up what no member has.
+    LossAccepted(Outlook),
     /// There is no leader, and no entry can be fetched. Reported again whenever the status changes.
     Waiting(RepairStatus),
     /// The doubt has ended: this is a full member again.
@@ -73,9 +83,45 @@ impl fmt::Display for RepairEvent {
             RepairEvent::Fetched { from, first, last } => {
                 write!(f, "took the entries {first} to {last} from member {from}")
             }
+            RepairEvent::FetchedSnapshot { from, last } => {
+                write!(f, "took the snapshot up to entry {last} from member {from}")
+            }
+            RepairEvent::Diverged { noticed_by } => write!(
+                f,
+                "the directory was wiped or rolled back, since member {noticed_by} remembers more \
+                 of it: this member may have led alone since, and stops"
+            ),
+            RepairEvent::LossAccepted(outlook) => {
+                write!(f, "the loss is accepted: the cluster {outlook}")
+            }
             RepairEvent::Waiting(status) => write!(f, "the cluster waits for a repair: {status}"),
             RepairEvent::Repaired => f.write_str("this member is repaired, and counts again"),
             RepairEvent::Scrubbed { bytes } => write!(f, "scrubbed {bytes} bytes"),
+        }
+    }
+}
+
+/// What is left to a waiting cluster if an operator accepts the loss.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Outlook {
+    /// The end of the best log that all members together have.
+    pub kept: Index,
+    /// The last entry of which a member has any trace. There may have been later ones.
+    pub known: Index,
+}
+
+/// The end of a sentence about the cluster.
+impl fmt::Display for Outlook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Outlook { kept, known } = *self;
+        write!(f, "keeps its log up to entry {kept}, and ")?;
+        if known <= kept {
+            f.write_str("has no trace of a later one")
+        } else if known == kept.next() {
+            write!(f, "loses entry {known}")
+        } else {
+            write!(f, "loses the entries {} to {known}", kept.next())
         }
     }
 }
@@ -121,6 +167,9 @@ impl fmt::Display for RepairStatus {
         }
         for (id, holdings) in &self.holdings {
             parts.push(format!("member {id} {holdings}"));
+        }
+        if let Some(best) = Salvage::of(&self.holdings).filter(|_| self.holdings.len() > 1) {
+            parts.push(format!("together they have a log up to {}", best.end.index));
         }
         if self.holdings.is_empty() {
             parts.extend(self.doubt.map(|doubt| format!("this member {doubt}")));

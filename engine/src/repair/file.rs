@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use super::memory::{Memory, Peer};
+use super::memory::{Memory, OPENS, Peer};
 use super::survey::read_tolerantly;
 use super::wire::Wire;
 use crate::bytes::{SECTOR, Sector, VERSION_MEMBER, fields, seal};
@@ -131,6 +131,11 @@ fn encode_own(memory: &Memory) -> Vec<u8> {
     memory.is_upgrading.put(&mut out);
     memory.doubt.put(&mut out);
     memory.forgiven.put(&mut out);
+    // Older versions leave zeros from here on, which are the defaults.
+    memory.is_diverged.put(&mut out);
+    memory.accepts_loss.put(&mut out);
+    memory.outlook.put(&mut out);
+    memory.opens.put(&mut out);
     out
 }
 
@@ -146,6 +151,10 @@ fn decode_own(mut body: &[u8]) -> Option<Memory> {
         is_upgrading: Wire::take(bytes)?,
         doubt: Wire::take(bytes)?,
         forgiven: Wire::take(bytes)?,
+        is_diverged: Wire::take(bytes)?,
+        accepts_loss: Wire::take(bytes)?,
+        outlook: Wire::take(bytes)?,
+        opens: Vec::take(bytes).filter(|opens| opens.len() <= OPENS)?,
         peers: BTreeMap::new(),
     })
 }

@@ -1,5 +1,5 @@
 //! Which entries each member has, and from that which ones a member can add to its log. There is no
-//! I/O here; `node/gather.rs` fetches them.
+//! I/O here; `protocol/gather.rs` fetches them.
 //!
 //! All logs of a cluster form a tree: the entries of one term are one branch, which begins after one
 //! entry of an earlier term. So a position has only one log that ends there.
@@ -8,10 +8,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::{Doubt, Position};
-use crate::ids::{Index, NodeId, Term};
+use crate::error::Result;
+use crate::ids::{Index, NUMBER_MAX, NodeId, Term};
+use crate::raft::LogView;
+use crate::rule::rule;
 
-/// A member reports at most this many spans. Later ones follow as its log grows.
-pub(crate) const SPANS_MAX: usize = 512;
+/// A member reports at most this many spans, with its snapshot. Later ones follow as its log grows.
+const SPANS_MAX: usize = 512;
 
 /// Successive entries of one term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -57,6 +60,81 @@ pub struct Holdings {
     pub last_index: Index,
     /// The entries of its log after the snapshot, and then those in the files set aside.
     pub spans: Vec<Span>,
+    /// `None` without a snapshot, and from a version that sends none without a leader.
+    pub(crate) snapshot_term: Option<Term>,
+    pub(crate) offers_snapshot: bool,
+}
+
+impl Holdings {
+    pub(crate) fn new(
+        doubt: Option<Doubt>,
+        ends: &Ends,
+        aside: Vec<Span>,
+        offers_snapshot: bool,
+    ) -> Self {
+        let snapshot = ends.snapshot;
+        let (mut prev, mut spans) = (snapshot, Vec::new());
+        for (&term, &last) in ends.terms.iter().filter(|(_, it)| **it > snapshot.index) {
+            spans.push(Span {
+                term,
+                first: prev.index.next(),
+                last,
+                is_intact: true,
+                prev_term: Some(prev.term),
+            });
+            prev = Position::new(term, last);
+        }
+        let is_new = |span: &Span| span.last > snapshot.index && !ends.has(span.end());
+        for span in aside.into_iter().filter(is_new) {
+            if !spans.last_mut().is_some_and(|last| last.absorb(&span)) {
+                spans.push(span);
+            }
+        }
+        spans.truncate(SPANS_MAX - 1);
+        let has_snapshot = snapshot.index > Index(0);
+        Holdings {
+            doubt,
+            snapshot_index: snapshot.index,
+            last_index: prev.index,
+            spans,
+            snapshot_term: has_snapshot.then_some(snapshot.term),
+            offers_snapshot: has_snapshot && offers_snapshot,
+        }
+    }
+
+    pub(crate) fn is_possible(&self) -> bool {
+        let is_index = |index: Index| index.0 <= NUMBER_MAX;
+        let is_span = |it: &Span| Index(0) < it.first && it.first <= it.last && is_index(it.last);
+        self.spans.len() <= SPANS_MAX
+            && is_index(self.last_index.max(self.snapshot_index))
+            && self.spans.iter().all(is_span)
+    }
+
+    /// The end of its snapshot, or the start of the log. `None` if its term is not known.
+    fn snapshot(&self) -> Option<Position> {
+        let of_none = (self.snapshot_index == Index(0)).then_some(Term(0));
+        Some(Position::new(
+            self.snapshot_term.or(of_none)?,
+            self.snapshot_index,
+        ))
+    }
+
+    pub(crate) fn offered_snapshot(&self) -> Option<Position> {
+        self.snapshot().filter(|_| self.offers_snapshot)
+    }
+
+    /// Its log's entry at `index`, or the snapshot's end if that is later.
+    pub(crate) fn position_at(&self, index: Index) -> Option<Position> {
+        if index <= self.snapshot_index {
+            return self.snapshot();
+        }
+        let has_it = |span: &&Span| (span.first..=span.last).contains(&index);
+        Some(Position::new(self.spans.iter().find(has_it)?.term, index))
+    }
+
+    pub(crate) fn end(&self) -> Option<Position> {
+        self.position_at(self.last_index)
+    }
 }
 
 impl fmt::Display for Holdings {
@@ -64,7 +142,11 @@ impl fmt::Display for Holdings {
         if let Some(doubt) = self.doubt {
             write!(f, "{doubt}, and ")?;
         }
-        write!(f, "has a log up to {}", self.last_index)?;
+        f.write_str("has ")?;
+        if self.snapshot_index > Index(0) {
+            write!(f, "a snapshot up to {}, ", self.snapshot_index)?;
+        }
+        write!(f, "a log up to {}", self.last_index)?;
         let is_beyond = |span: &&Span| span.is_intact && span.last > self.last_index;
         for (n, span) in self.spans.iter().filter(is_beyond).enumerate() {
             let word = if n == 0 { " and the entries" } else { "," };
@@ -74,40 +156,91 @@ impl fmt::Display for Holdings {
     }
 }
 
+/// The shape of one member's log.
+#[derive(Debug, Clone)]
+pub(crate) struct Ends {
+    snapshot: Position,
+    /// The last index of each term, from the snapshot's end on.
+    terms: BTreeMap<Term, Index>,
+}
+
+impl Ends {
+    fn of_snapshot(snapshot: Position) -> Self {
+        let terms = BTreeMap::from([(snapshot.term, snapshot.index)]);
+        Ends { snapshot, terms }
+    }
+
+    pub fn read(snapshot: Position, log: &dyn LogView) -> Result<Self> {
+        let mut ends = Ends::of_snapshot(snapshot);
+        let (mut first, last) = (snapshot.index.next(), log.last_index());
+        while first <= last {
+            let term = log.term(first)?;
+            let (mut low, mut high) = (first, last);
+            while low < high {
+                let middle = low + (high - low).div_ceil(2);
+                if log.term(middle)? == term {
+                    low = middle;
+                } else {
+                    high = middle.prev();
+                }
+            }
+            ends.terms.insert(term, low);
+            first = low.next();
+        }
+        Ok(ends)
+    }
+
+    fn has(&self, at: Position) -> bool {
+        self.terms.get(&at.term) >= Some(&at.index)
+    }
+
+    fn last(&self) -> Position {
+        let last = self.terms.last_key_value();
+        last.map_or(self.snapshot, |(term, index)| Position::new(*term, *index))
+    }
+}
+
 /// The next entries to fetch: those of one term, from `first` up to the index `last`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Wanted {
     pub first: Position,
     pub last: Index,
+    /// They lead to an entry of this term, so its leader had them.
+    pub target_term: Term,
 }
 
 /// The first step towards the highest position that the log can reach with the entries in `spans`.
-/// `ends` has the last index of each term in the log, and begins with the snapshot's end.
-pub(crate) fn next_wanted(ends: &BTreeMap<Term, Index>, spans: &[Span]) -> Option<Wanted> {
-    let (&last_term, &last_index) = ends.last_key_value()?;
-    let last = Position::new(last_term, last_index);
-    let mut targets: Vec<Position> = spans.iter().map(Span::end).collect();
+/// It keeps the entries up to `settled`.
+///
+/// That step may replace a dead tail by entries of an older term. The leader of `target_term` would
+/// do the same: it lacks the tail, which was therefore not committed in the tail's own term.
+pub(crate) fn next_wanted(ends: &Ends, settled: Index, spans: &[Span]) -> Option<Wanted> {
+    best_route(ends, settled, spans).pop()
+}
+
+/// Newest first, and empty if the log can get no higher.
+fn best_route(ends: &Ends, settled: Index, spans: &[Span]) -> Vec<Wanted> {
+    let last = ends.last();
+    let mut targets = Vec::from_iter(spans.iter().map(Span::end).filter(|end| *end > last));
     targets.sort_unstable_by(|a, b| b.cmp(a));
     targets.dedup();
-    targets.into_iter().find_map(|target| {
-        let route = route(ends, spans, target)?;
-        // The position must rise with each step: the member's votes rely on what it has now.
-        let first = *route.last().filter(|step| step.first > last)?;
-        let is_possible = route.iter().all(|step| is_held(step, spans));
-        is_possible.then_some(first)
-    })
+    let is_possible = |route: &Vec<Wanted>| {
+        route.iter().all(|step| {
+            step.first.index > settled
+                && is_held(step, spans)
+                && (step.first > last || rule!(DeadTailsAreGivenUp))
+        })
+    };
+    let mut routes = targets.into_iter().filter_map(|it| route(ends, spans, it));
+    routes.find(is_possible).unwrap_or_default()
 }
 
 /// What the log lacks to end at `target`, newest first. `None` if that is not known.
-fn route(
-    ends: &BTreeMap<Term, Index>,
-    spans: &[Span],
-    mut target: Position,
-) -> Option<Vec<Wanted>> {
-    let mut route = Vec::new();
+fn route(ends: &Ends, spans: &[Span], mut target: Position) -> Option<Vec<Wanted>> {
+    let (mut route, target_term) = (Vec::new(), target.term);
     loop {
         let Position { term, index: last } = target;
-        let prev = match ends.get(&term) {
+        let prev = match ends.terms.get(&term) {
             Some(&end) if end >= last => return Some(route),
             Some(&end) => Position::new(term, end),
             None => spans.iter().find_map(|span| {
@@ -119,8 +252,55 @@ fn route(
         route.push(Wanted {
             first: Position::new(term, prev.index.next()),
             last,
+            target_term,
         });
         target = prev;
+    }
+}
+
+/// The newest snapshot on offer, unless the log has its entries.
+pub(crate) fn wanted_snapshot(
+    ends: &Ends,
+    settled: Index,
+    all: &BTreeMap<NodeId, Holdings>,
+) -> Option<Position> {
+    let offered = all.values().filter_map(Holdings::offered_snapshot);
+    let newest = offered.max_by_key(|end| end.index);
+    newest.filter(|end| end.index > settled && !ends.has(*end))
+}
+
+/// The best log that the members can put together: the newest snapshot, and what continues it.
+#[derive(Debug)]
+pub(crate) struct Salvage {
+    pub end: Position,
+    snapshot: Position,
+    route: Vec<Wanted>,
+}
+
+impl Salvage {
+    /// `None` if a member of an older version has the newest snapshot.
+    pub fn of(all: &BTreeMap<NodeId, Holdings>) -> Option<Self> {
+        let newest = all
+            .values()
+            .max_by_key(|it| (it.snapshot_index, it.snapshot_term));
+        let snapshot = newest?.snapshot()?;
+        let spans = Vec::from_iter(all.values().flat_map(|held| &held.spans).copied());
+        let route = best_route(&Ends::of_snapshot(snapshot), snapshot.index, &spans);
+        let end = route
+            .first()
+            .map(|it| Position::new(it.first.term, it.last));
+        Some(Salvage {
+            end: end.unwrap_or(snapshot),
+            snapshot,
+            route,
+        })
+    }
+
+    /// `at` must be committed, so that the snapshot has it if it has its index.
+    pub fn has(&self, at: Position) -> bool {
+        let has_it =
+            |step: &Wanted| step.first <= at && at <= Position::new(step.first.term, step.last);
+        at.index <= self.snapshot.index || self.route.iter().any(has_it)
     }
 }
 
@@ -135,20 +315,41 @@ fn is_held(wanted: &Wanted, spans: &[Span]) -> bool {
     false
 }
 
+/// The last positions that members are known to have had beyond `end`.
+fn lost_ends(all: &BTreeMap<NodeId, Holdings>, end: Position) -> impl Iterator<Item = Position> {
+    let lost_upto = |holdings: &Holdings| match holdings.doubt? {
+        Doubt::Entries(bound) if !bound.is_open_ended() => Some(bound),
+        _ => holdings.spans.iter().map(Span::end).max(),
+    };
+    let lost = all.values().filter_map(lost_upto);
+    lost.filter(move |lost| *lost > end)
+}
+
+/// The last index of which the members have any trace, if the best log ends at `end`.
+pub(crate) fn known_upto(all: &BTreeMap<NodeId, Holdings>, end: Position) -> Index {
+    let lost = lost_ends(all, end).map(|lost| lost.index);
+    lost.fold(end.index, Index::max)
+}
+
 /// The ranges of indexes that a member is known to have lost, and that no member has.
 pub(crate) fn missing(all: &BTreeMap<NodeId, Holdings>) -> Vec<(Index, Index)> {
-    let lost_upto = |holdings: &Holdings| match holdings.doubt? {
-        Doubt::Entries(bound) if !bound.is_open_ended() => Some(bound.index),
-        _ => holdings.spans.iter().map(|span| span.last).max(),
+    let longest = all.values().map(|held| held.last_index).max();
+    let longest = Position::new(Term(0), longest.unwrap_or_default());
+    let best = Salvage::of(all).map_or(longest, |best| best.end);
+    let lost = || lost_ends(all, best).map(|lost| lost.index);
+    let Some(end) = lost().max() else {
+        return Vec::new();
     };
-    let end = all.values().filter_map(lost_upto).max().unwrap_or_default();
-    let logs = all.values().map(|holdings| holdings.last_index);
-    let mut next = logs.max().unwrap_or_default().next();
-    let spans = all.values().flat_map(|holdings| &holdings.spans);
-    let mut intact: Vec<&Span> = spans.filter(|span| span.is_intact).collect();
-    intact.sort_unstable_by_key(|span| span.first);
-    let mut missing = Vec::new();
-    for span in intact {
+    let spans = all.values().flat_map(|held| &held.spans);
+    let mut beyond = Vec::from_iter(spans.filter(|span| span.end() > best));
+    beyond.sort_unstable_by_key(|span| span.first);
+    // The best log may end in a dead tail, which has other entries at the lost indexes.
+    let of_later_terms = beyond
+        .iter()
+        .filter(|span| best.term > Term(0) && span.term > best.term);
+    let firsts = of_later_terms.map(|span| span.first).chain(lost());
+    let (mut next, mut missing) = (firsts.fold(best.index.next(), Index::min), Vec::new());
+    for span in beyond.into_iter().filter(|span| span.is_intact) {
         if next < span.first && next <= end {
             missing.push((next, span.first.prev().min(end)));
         }
@@ -172,10 +373,91 @@ mod tests {
         }
     }
 
-    /// For a log of the entries 1 to 10 of term 1: the term and the index that are fetched first.
+    fn log(terms: &[(u64, u64)]) -> Ends {
+        let mut ends = Ends::of_snapshot(Position::default());
+        (ends.terms).extend(terms.iter().map(|(term, last)| (Term(*term), Index(*last))));
+        ends
+    }
+
+    /// The term and the index that are fetched first.
+    fn first_step(log: &Ends, settled: u64, spans: &[Span]) -> Option<(u64, u64)> {
+        next_wanted(log, Index(settled), spans).map(|w| (w.first.term.0, w.first.index.0))
+    }
+
+    /// For a log of the entries 1 to 10 of term 1.
     fn wanted(spans: &[Span]) -> Option<(u64, u64)> {
-        let ends = BTreeMap::from([(Term(0), Index(0)), (Term(1), Index(10))]);
-        next_wanted(&ends, spans).map(|w| (w.first.term.0, w.first.index.0))
+        first_step(&log(&[(1, 10)]), 0, spans)
+    }
+
+    fn at(term: u64, index: u64) -> Position {
+        Position::new(Term(term), Index(index))
+    }
+
+    fn cluster(members: &[(Option<Doubt>, &Ends, &[Span])]) -> BTreeMap<NodeId, Holdings> {
+        let held = |(doubt, ends, aside): &(_, &Ends, &[Span])| {
+            Holdings::new(*doubt, ends, aside.to_vec(), true)
+        };
+        (1..).map(NodeId).zip(members.iter().map(held)).collect()
+    }
+
+    #[test]
+    fn a_dead_tail_gives_way_only_to_a_branch_that_ends_higher() {
+        let dead = log(&[(1, 10), (3, 20)]);
+        let (low, high) = (span(2, 9, 11, Some(1)), span(4, 12, 12, Some(2)));
+        assert_eq!(first_step(&dead, 0, &[low]), None);
+        assert_eq!(first_step(&dead, 0, &[low, high]), Some((2, 9)));
+        let step = next_wanted(&dead, Index(0), &[low, high]);
+        assert_eq!(step.map(|step| step.target_term), Some(Term(4)));
+    }
+
+    #[test]
+    fn a_branch_that_contradicts_what_is_settled_hides_no_other() {
+        let (dead, next) = (span(3, 8, 20, Some(1)), span(1, 11, 12, None));
+        assert_eq!(first_step(&log(&[(1, 10)]), 7, &[dead, next]), Some((3, 8)));
+        assert_eq!(
+            first_step(&log(&[(1, 10)]), 8, &[dead, next]),
+            Some((1, 11))
+        );
+    }
+
+    #[test]
+    fn a_snapshot_is_wanted_unless_the_log_has_its_last_entry() {
+        let all = cluster(&[(None, &Ends::of_snapshot(at(2, 12)), &[])]);
+        for (terms, settled, is_wanted) in [
+            (&[(1, 10)][..], 10, true),
+            (&[(1, 10), (3, 20)], 10, true),
+            (&[(1, 10), (2, 12)], 0, false),
+            (&[(3, 20)], 20, false),
+        ] {
+            let wanted = wanted_snapshot(&log(terms), Index(settled), &all);
+            assert_eq!(wanted, is_wanted.then_some(at(2, 12)), "{terms:?}");
+        }
+    }
+
+    #[test]
+    fn the_best_log_continues_the_newest_snapshot() {
+        let all = cluster(&[
+            (None, &Ends::of_snapshot(at(2, 12)), &[]),
+            (None, &log(&[(1, 10), (3, 20)]), &[]),
+            (
+                None,
+                &log(&[]),
+                &[span(2, 11, 14, None), span(2, 16, 17, None)],
+            ),
+        ]);
+        let best = Salvage::of(&all).unwrap();
+        assert_eq!(best.end, at(2, 14));
+        assert!(best.has(at(1, 10)) && best.has(at(2, 14)) && !best.has(at(3, 14)));
+    }
+
+    #[test]
+    fn a_dead_tail_does_not_stand_in_for_lost_entries() {
+        let lost = Some(Doubt::Entries(at(3, 14)));
+        let all = cluster(&[
+            (None, &log(&[(1, 10), (2, 50)]), &[]),
+            (lost, &log(&[(1, 10)]), &[span(3, 12, 13, None)]),
+        ]);
+        assert_eq!(missing(&all), [(Index(14), Index(14))]);
     }
 
     #[test]

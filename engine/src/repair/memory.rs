@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use super::{Doubt, Position};
+use super::{Doubt, Outlook, Position};
 use crate::ids::{Index, NodeId, Term};
 use crate::rule::rule;
 
 /// A member knows the nonces of this many of its last incarnations.
 pub(crate) const HISTORY: usize = 16;
+/// It knows what its disk had at the open of this many.
+pub(crate) const OPENS: usize = 8;
 
 /// One run of a member, from an open to its end.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -27,32 +29,16 @@ pub(crate) struct Incarnation {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Promised {
     pub term: Term,
-    /// The log reaches this index as long as the term lasts.
+    /// The log has the entry of this index and this term as long as the term lasts; 0: none. A
+    /// version without `Memory::opens` may name an entry of an older term.
     pub index: Index,
     /// The log reaches this index for ever.
     pub committed: Index,
 }
 
 impl Promised {
-    /// The most that a member with this disk and this doubt can have promised.
-    pub fn at_most(term: Term, last_index: Index, doubt: Option<Doubt>) -> Self {
-        let index = match doubt {
-            Some(Doubt::Entries(bound)) => last_index.max(bound.index),
-            _ => last_index,
-        };
-        Promised {
-            term,
-            index,
-            committed: index,
-        }
-    }
-
     fn position(self) -> Position {
         Position::new(self.term, self.index)
-    }
-
-    pub fn exceeds(self, other: Promised) -> bool {
-        self.position() > other.position() || self.committed > other.committed
     }
 
     pub fn raise_to(&mut self, other: Promised) {
@@ -65,6 +51,45 @@ impl Promised {
     }
 }
 
+/// How far a disk reaches, with the entries that its doubt stands in for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct Extent {
+    /// Its term, and its last entry of that term; index 0 if it has none.
+    promised: Position,
+    /// Its last index of any term.
+    last_index: Index,
+}
+
+impl Extent {
+    /// For a disk in this term, whose log ends at `last`.
+    pub fn new(term: Term, last: Position, doubt: Option<Doubt>) -> Self {
+        let bound = match doubt {
+            Some(Doubt::Entries(bound)) => bound,
+            _ => last,
+        };
+        let (end, last_index) = (last.max(bound), last.index.max(bound.index));
+        let index = match end {
+            _ if !rule!(PromisesNameTheirTerm) => last_index,
+            _ if end.term == term => end.index,
+            // A tail of an older term, however long, has none of this term's entries.
+            _ => Index(0),
+        };
+        Extent {
+            promised: Position::new(term, index),
+            last_index,
+        }
+    }
+
+    /// `names_its_term`: the promised index is known to be that of an entry of the promised term.
+    fn keeps(self, promised: Promised, names_its_term: bool) -> bool {
+        let mut has = self.promised;
+        if !names_its_term {
+            has.index = self.last_index;
+        }
+        promised.position() <= has && promised.committed <= self.last_index
+    }
+}
+
 /// What a member remembers of a peer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Peer {
@@ -73,7 +98,7 @@ pub(crate) struct Peer {
 }
 
 /// The content of the file `member`.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Memory {
     pub id: NodeId,
     pub lineage: u64,
@@ -89,6 +114,15 @@ pub(crate) struct Memory {
     pub generation: u64,
     /// The directory is from an older version, to which the member may still have to go back.
     pub is_upgrading: bool,
+    /// It may have committed entries alone that its cluster never had, and opens no more.
+    pub is_diverged: bool,
+    /// An operator has agreed to give up what no member has, within `outlook`.
+    pub accepts_loss: bool,
+    /// From the last time that the cluster waited, and this member heard all others.
+    pub outlook: Option<Outlook>,
+    /// The most that the disk can have promised at each of the last opens, this one's last. A later
+    /// term would hide what an earlier open lacked.
+    pub opens: Vec<Position>,
     pub peers: BTreeMap<NodeId, Peer>,
 }
 
@@ -102,7 +136,11 @@ impl Memory {
         }
     }
 
-    pub fn begin_incarnation(&mut self, random: u64) {
+    pub fn begin_incarnation(&mut self, random: u64, disk: Extent) {
+        if self.opens.len() == OPENS {
+            self.opens.remove(0);
+        }
+        self.opens.push(disk.promised);
         self.number += 1;
         self.nonces[self.number as usize % HISTORY] = random.max(1);
     }
@@ -120,6 +158,7 @@ impl Memory {
     /// again. The new lineage tells those incarnations from later ones.
     pub fn forgive(&mut self, upto: Position, lineage: u64) {
         (self.forgiven, self.lineage) = (Some(upto), lineage);
+        self.opens.fill(Position::open_ended(Term(u64::MAX)));
     }
 
     /// What peers are to remember. It reaches the last repair, so that the disk of an earlier repair
@@ -138,31 +177,110 @@ impl Memory {
         promised
     }
 
-    /// Whether a peer remembers more of this member than its disk had at the open.
-    pub fn has_forgotten(&self, remembered: &Peer, at_open: Promised) -> bool {
+    /// The last entry that this member, or a peer that told it, knew to be committed.
+    pub fn committed_anywhere(&self) -> Index {
+        let of_peers = self.peers.values().map(|peer| peer.promised.committed);
+        of_peers.fold(self.promised.committed, Index::max)
+    }
+
+    /// What must have been lost, if the files end at `last`, in this term and this generation.
+    pub fn shortfall(&self, term: Term, last: Position, generation: u64) -> Option<Doubt> {
+        if term < self.promised.term.max(last.term) && rule!(LostVotesAreDoubted) {
+            return Some(Doubt::Votes);
+        }
+        let disk = Extent::new(term, last, self.doubt);
+        let is_short =
+            !disk.keeps(self.promised, !self.opens.is_empty()) || generation < self.generation;
+        (is_short && rule!(MembersRememberTheirLog))
+            .then_some(Doubt::Entries(Position::open_ended(term)))
+    }
+
+    /// Whether a peer remembers more of this member than its disk has had since.
+    pub fn has_forgotten(&self, remembered: &Peer, at_open: Extent) -> bool {
         let Peer {
             incarnation: then,
             promised,
         } = remembered;
-        if then.nonce == self.incarnation().nonce {
-            return false;
-        }
-        let is_forgiven =
-            self.forgiven >= Some(promised.position()) && rule!(RepairedMembersStayRepaired);
         let is_own_lineage = then.lineage == self.lineage;
-        let is_long_ago = self.number.saturating_sub(then.number) >= HISTORY as u64;
-        let is_known = self.nonces.contains(&then.nonce);
-        // The peer has given up its earlier memory for this one. Only the disk on which that
-        // incarnation was repaired, and so got a new lineage, makes up for it.
-        if then.doubts_votes && (is_own_lineage || !is_known) && rule!(PeersRememberRepairs) {
-            return true;
-        }
-        if is_known || (is_own_lineage && is_long_ago) {
-            promised.exceeds(at_open) && !is_forgiven && rule!(PeersRememberPromises)
-        } else {
-            (is_own_lineage || !is_forgiven) && rule!(PeersRememberIncarnations)
+        let age = self.number.saturating_sub(then.number);
+        let is_known =
+            self.nonces.contains(&then.nonce) || (is_own_lineage && age >= HISTORY as u64);
+        let case = [
+            then.nonce == self.incarnation().nonce,
+            is_known,
+            then.doubts_votes && rule!(PeersRememberRepairs),
+            is_own_lineage,
+            self.forgiven >= Some(promised.position()) && rule!(RepairedMembersStayRepaired),
+            self.has_kept(*promised, age, at_open),
+        ];
+        let row = FINDINGS.iter().find(|(row, _)| is_match(row, case));
+        match row.expect("each case has a row").1 {
+            Finding::Nothing => false,
+            Finding::LostRepair => true,
+            Finding::BrokenPromise => rule!(PeersRememberPromises),
+            Finding::LostIncarnation => rule!(PeersRememberIncarnations),
         }
     }
+
+    /// Whether each open since an incarnation has found its promise. That one was `age` opens ago.
+    fn has_kept(&self, promised: Promised, age: u64, at_open: Extent) -> bool {
+        let age = usize::try_from(age).unwrap_or(usize::MAX);
+        let is_recent = age < self.opens.len();
+        let since = &self.opens[self.opens.len().saturating_sub(age)..];
+        let has_it = |open: &Position| {
+            promised.term < open.term
+                || (promised.term == open.term && (!is_recent || promised.index <= open.index))
+        };
+        // A sole voter raises its term at each start, until no open here shows the loss. One that
+        // has met a peer so long ago would know that peer.
+        let is_stranger = age >= OPENS && self.opens.len() == OPENS && self.peers.is_empty();
+        at_open.keeps(promised, is_recent)
+            && ((since.iter().all(has_it) && !is_stranger) || !rule!(OpensAreRemembered))
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Finding {
+    Nothing,
+    /// The peer gave up its earlier memory for that of an incarnation in doubt. Only the disk on
+    /// which that one was repaired, and so got a new lineage, makes up for it.
+    LostRepair,
+    BrokenPromise,
+    LostIncarnation,
+}
+
+const YES: Option<bool> = Some(true);
+const NO: Option<bool> = Some(false);
+const ANY: Option<bool> = None;
+
+/// What follows from a peer's memory. The columns say whether the incarnation that it remembers:
+///
+/// 1. is the present one,
+/// 2. is in this disk's history,
+/// 3. doubted its votes,
+/// 4. is of the present lineage, so that no repair has ended since,
+/// 5. promised no more than a repair has made good,
+/// 6. promised no more than each open since has found.
+#[rustfmt::skip]
+const FINDINGS: [([Option<bool>; 6], Finding); 12] = [
+    // present known doubted lineage forgiven kept
+    ([YES,     ANY,  ANY,    ANY,    ANY,     ANY], Finding::Nothing),
+    ([NO,      NO,   YES,    ANY,    ANY,     ANY], Finding::LostRepair),
+    ([NO,      NO,   NO,     YES,    ANY,     ANY], Finding::LostIncarnation),
+    ([NO,      NO,   NO,     NO,     NO,      ANY], Finding::LostIncarnation),
+    ([NO,      NO,   NO,     NO,     YES,     ANY], Finding::Nothing),
+    ([NO,      YES,  YES,    YES,    ANY,     ANY], Finding::LostRepair),
+    ([NO,      YES,  YES,    NO,     YES,     ANY], Finding::Nothing),
+    ([NO,      YES,  YES,    NO,     NO,      YES], Finding::Nothing),
+    ([NO,      YES,  YES,    NO,     NO,      NO ], Finding::BrokenPromise),
+    ([NO,      YES,  NO,     ANY,    YES,     ANY], Finding::Nothing),
+    ([NO,      YES,  NO,     ANY,    NO,      YES], Finding::Nothing),
+    ([NO,      YES,  NO,     ANY,    NO,      NO ], Finding::BrokenPromise),
+];
+
+fn is_match(row: &[Option<bool>; 6], case: [bool; 6]) -> bool {
+    let mut cells = row.iter().zip(case);
+    cells.all(|(cell, fact)| cell.is_none_or(|wanted| wanted == fact))
 }
 
 #[cfg(test)]
@@ -177,8 +295,27 @@ mod tests {
         }
     }
 
-    fn opened(mut memory: Memory, nonce: u64) -> Memory {
-        memory.begin_incarnation(nonce);
+    fn at(term: u64, index: u64) -> Position {
+        Position::new(Term(term), Index(index))
+    }
+
+    /// In term 3, with a log up to entry 10 of that term.
+    fn found() -> Extent {
+        Extent::new(Term(3), at(3, 10), None)
+    }
+
+    fn opened(memory: Memory, nonce: u64) -> Memory {
+        opened_on(memory, nonce, found())
+    }
+
+    fn opened_on(mut memory: Memory, nonce: u64, disk: Extent) -> Memory {
+        memory.begin_incarnation(nonce, disk);
+        memory
+    }
+
+    fn with_a_peer() -> Memory {
+        let mut memory = Memory::new(NodeId(1), 7, None);
+        memory.peers.insert(NodeId(2), Peer::default());
         memory
     }
 
@@ -191,7 +328,7 @@ mod tests {
 
     #[test]
     fn only_a_lost_incarnation_or_a_broken_promise_counts_as_forgotten() {
-        let first = opened(Memory::new(NodeId(1), 7, None), 101);
+        let first = opened(with_a_peer(), 101);
         let second = opened(first.clone(), 102);
         let restored = opened(first.clone(), 103);
         let wiped = opened(Memory::new(NodeId(1), 8, None), 104);
@@ -208,8 +345,62 @@ mod tests {
             (&restored, met(&second, nothing), true),
             (&wiped, met(&first, nothing), true),
         ] {
-            let found = now.has_forgotten(&remembered, disk);
-            assert_eq!(found, is_forgotten, "{remembered:?}");
+            let is_found = now.has_forgotten(&remembered, found());
+            assert_eq!(is_found, is_forgotten, "{remembered:?}");
+        }
+    }
+
+    #[test]
+    fn each_case_has_exactly_one_finding() {
+        for bits in 0..1 << 6 {
+            let case = std::array::from_fn(|column| bits >> column & 1 == 1);
+            let rows = FINDINGS.iter().filter(|(row, _)| is_match(row, case));
+            assert_eq!(rows.count(), 1, "{case:?}");
+        }
+    }
+
+    #[test]
+    fn entries_of_an_older_term_keep_no_promise_of_this_one() {
+        let first = opened(with_a_peer(), 101);
+        let entries = |term, index| Some(Doubt::Entries(at(term, index)));
+        for (last, doubt, is_forgotten) in [
+            (at(2, 50), None, true),
+            (at(2, 5), entries(2, 50), true),
+            (at(2, 5), entries(2, u64::MAX), true),
+            (at(2, 50), entries(3, 9), true),
+            (at(2, 50), entries(3, 10), false),
+            (at(2, 5), entries(3, u64::MAX), false),
+        ] {
+            let disk = Extent::new(Term(3), last, doubt);
+            let second = opened_on(first.clone(), 102, disk);
+            let remembered = met(&first, promised(3, 10, 4));
+            let is_found = second.has_forgotten(&remembered, disk);
+            assert_eq!(is_found, is_forgotten, "{last:?} {doubt:?}");
+        }
+    }
+
+    #[test]
+    fn an_older_version_may_have_promised_an_entry_of_an_older_term() {
+        let mut old = opened(with_a_peer(), 101);
+        (old.opens, old.promised) = (Vec::new(), promised(3, 10, 10));
+        assert_eq!(old.shortfall(Term(3), at(2, 10), 0), None);
+        let disk = Extent::new(Term(3), at(2, 10), None);
+        let mut new = old.clone();
+        for nonce in 200..220 {
+            new = opened_on(new, nonce, disk);
+            assert!(!new.has_forgotten(&met(&old, old.promised), disk));
+            assert!(new.has_forgotten(&met(&old, promised(3, 11, 10)), disk));
+        }
+    }
+
+    #[test]
+    fn restarts_in_later_terms_hide_no_rollback_of_a_sole_voter() {
+        let copy = opened(Memory::new(NodeId(1), 7, None), 101);
+        let mut now = copy.clone();
+        for term in 3..40 {
+            let disk = Extent::new(Term(term), at(term, term + 7), None);
+            now = opened_on(now, 200 + term, disk);
+            assert!(now.has_forgotten(&met(&copy, promised(3, 11, 0)), disk));
         }
     }
 
@@ -220,7 +411,7 @@ mod tests {
         repaired.forgive(Position::new(Term(3), Index(10)), 9);
         let later = opened(repaired.clone(), 103);
         let restored = opened(repaired.clone(), 104);
-        let disk = promised(3, 10, 10);
+        let disk = found();
         assert!(!later.has_forgotten(&met(&lost, promised(3, 9, 9)), disk));
         assert!(later.has_forgotten(&met(&lost, promised(4, 0, 0)), disk));
         assert!(restored.has_forgotten(&met(&later, promised(3, 0, 0)), disk));
@@ -230,7 +421,7 @@ mod tests {
     fn a_repair_does_not_cover_a_later_wipe() {
         let mut backup = opened(Memory::new(NodeId(1), 7, None), 101);
         backup.forgive(Position::new(Term(3), Index(10)), 8);
-        let (restored, disk) = (opened(backup, 104), promised(3, 10, 10));
+        let (restored, disk) = (opened(backup, 104), found());
         let unaware = opened(Memory::new(NodeId(1), 9, None), 102);
         let mut wiped = unaware.clone();
         wiped.doubt = Some(Doubt::Votes);

@@ -5,10 +5,10 @@
 //! | step | where |
 //! |---|---|
 //! | find damage | any read; `tasks/upkeep.rs` scrubs; `recovery/member.rs` at an open |
-//! | notice a wipe or a rollback | `memory.rs`, with the handshake in `node/handshake.rs` |
+//! | notice a wipe or a rollback | `memory.rs`, with the handshake in `protocol/` |
 //! | set the damage aside, and record a [`Doubt`] | `recovery/salvage.rs`, `survey.rs`, `aside.rs` |
-//! | vote as if nothing were lost, and end the doubt | `raft/doubt.rs` |
-//! | gather entries without a leader | `node/gather.rs`, `holdings.rs` |
+//! | vote as if nothing were lost, and end the doubt | `raft/doubt.rs`, `protocol/` |
+//! | gather entries and snapshots without a leader | `protocol/`, `holdings.rs` |
 
 pub(crate) mod aside;
 mod doubt;
@@ -17,12 +17,13 @@ mod event;
 pub(crate) mod file;
 pub(crate) mod holdings;
 pub(crate) mod memory;
+pub(crate) mod protocol;
 pub(crate) mod survey;
 mod wire;
 
 pub use self::doubt::{Doubt, Position};
 pub use self::envelope::Envelope;
-pub use self::event::{RepairEvent, RepairStatus};
+pub use self::event::{Outlook, RepairEvent, RepairStatus};
 pub use self::holdings::{Holdings, Span};
 
 use crate::error::{Corruption, Error, Op};
@@ -47,7 +48,34 @@ impl Default for RepairOptions {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this member was the only voter when its directory was wiped or rolled back, so it may have \
+     committed entries that its peers never had. Move the directory away, and start the member as \
+     one that joins: its peers then repair it"
+)]
+struct Divergence;
+
 impl Error {
+    /// `Error` is released, and has no variant for this.
+    pub(crate) fn divergence(dir: &std::path::Path) -> Self {
+        Error::Io {
+            op: Op::Open,
+            path: dir.to_owned(),
+            source: std::io::Error::other(Divergence).into(),
+        }
+    }
+
+    /// Whether a member has stopped for good, because its state may differ from its cluster's. Its
+    /// directory opens no more. Under its old ID it can join again, with an empty directory and an
+    /// empty membership.
+    pub fn is_divergence(&self) -> bool {
+        let Error::Io { source, .. } = self else {
+            return false;
+        };
+        source.get_ref().is_some_and(|it| it.is::<Divergence>())
+    }
+
     /// Whether a file is corrupt, unreadable or missing, so that a member can
     /// [repair](crate::node::Node::prepare_repair) it. A file of another log or of another state
     /// machine is an operator's mistake, and no damage.

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::envelope::{Hello, Note, Recall, Stamp};
+use super::envelope::{Hello, Note, Piece, Recall, Stamp};
 use super::memory::{HISTORY, Incarnation, Peer, Promised};
-use super::{Doubt, Holdings, Position, RepairStatus, Span};
-use crate::entry::{Entry, EntryKind};
+use super::{Doubt, Holdings, Outlook, Position, RepairStatus, Span};
+use crate::entry::{Entry, EntryKind, SnapshotMeta};
 use crate::ids::{Index, NUMBER_MAX, NodeId, Term};
+use crate::membership::Membership;
 
 pub(crate) trait Wire: Sized {
     fn put(&self, out: &mut Vec<u8>);
@@ -84,9 +85,42 @@ wire_fields! {
     Stamp { from, to, promised, recall, needs_clearance }
     Hello { incarnation, remembered, checked, wants_reply }
     Span { term, first, last, is_intact, prev_term }
-    Holdings { doubt, snapshot_index, last_index, spans }
+    Outlook { kept, known }
+    Membership { voters, learners }
+    SnapshotMeta { last_index, last_term, membership }
+    Piece { term, meta, offset, data, done }
     RepairStatus { doubt, peers_in_doubt, holdings, missing }
     Entry { index, term, kind, timestamp_ms, data }
+}
+
+/// The snapshot comes first among the spans, as a damaged one from index 0 on, which older versions
+/// pass over. It has a `prev_term` if the snapshot is on offer.
+impl Wire for Holdings {
+    fn put(&self, out: &mut Vec<u8>) {
+        let snapshot = self.snapshot_term.map(|term| Span {
+            term,
+            first: Index(0),
+            last: self.snapshot_index,
+            is_intact: false,
+            prev_term: self.offers_snapshot.then_some(term),
+        });
+        let spans = Vec::from_iter(snapshot.into_iter().chain(self.spans.iter().copied()));
+        ((self.doubt, self.snapshot_index), (self.last_index, spans)).put(out);
+    }
+    fn take(bytes: &mut &[u8]) -> Option<Self> {
+        let ((doubt, snapshot_index), last_index) = Wire::take(bytes)?;
+        let mut spans = Vec::<Span>::take(bytes)?;
+        let has_snapshot = spans.first().is_some_and(|span| span.first == Index(0));
+        let snapshot = has_snapshot.then(|| spans.remove(0));
+        Some(Holdings {
+            doubt,
+            snapshot_index,
+            last_index,
+            spans,
+            snapshot_term: snapshot.map(|span| span.term),
+            offers_snapshot: snapshot.is_some_and(|span| span.prev_term.is_some()),
+        })
+    }
 }
 
 /// The flag is the number's highest bit, so that eight peers fit into a sector.
@@ -180,6 +214,8 @@ impl Wire for Note {
             Note::Holdings(holdings) => variant(2, holdings, out),
             Note::Fetch(first) => variant(3, first, out),
             Note::Entries(entries) => variant(4, entries, out),
+            Note::FetchPiece { last_index, offset } => variant(5, &(*last_index, *offset), out),
+            Note::Piece(piece) => variant(6, piece, out),
         }
     }
     fn take(bytes: &mut &[u8]) -> Option<Self> {
@@ -192,6 +228,11 @@ impl Wire for Note {
             2 => Note::Holdings(Wire::take(bytes)?),
             3 => Note::Fetch(Wire::take(bytes)?),
             4 => Note::Entries(Wire::take(bytes)?),
+            5 => Note::FetchPiece {
+                last_index: Wire::take(bytes)?,
+                offset: Wire::take(bytes)?,
+            },
+            6 => Note::Piece(Wire::take(bytes)?),
             _ => return None,
         })
     }

@@ -96,8 +96,8 @@ pub struct LogRepairArgs {
     /// Back up the directory to DIR.before-repair, then repair it
     #[arg(long)]
     pub yes: bool,
-    /// For a cluster's member: give up what it has lost, so that it votes again without its peers'
-    /// help. Acknowledged writes may be lost
+    /// For a cluster's member: give up what no member has, so that it votes again once all of them
+    /// are up. Acknowledged writes may be lost: without --yes, this shows which
     #[arg(long)]
     pub accept_loss: bool,
 }

@@ -13,7 +13,7 @@ use afterimage_engine::inspect::{Action, Inspector, Loss, Repair};
 use afterimage_engine::threads::SystemEnv;
 use serde::Serialize;
 
-use super::verify::{self, Findings, ProblemItem, VerifyReport};
+use super::verify::{self, Findings, OutlookItem, ProblemItem, VerifyReport};
 use crate::cli::LogRepairArgs;
 use crate::error::Error;
 use crate::json::{self, Number};
@@ -30,6 +30,7 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
     let verified = Findings::of(&inspector)?;
     let repair = inspector.propose()?;
     let ends_doubt = args.accept_loss
+        && !verified.is_diverged()
         && (verified.doubt().is_some() || (verified.has_peers() && !repair.actions.is_empty()));
     let needed = !repair.actions.is_empty() || ends_doubt;
     let is_carried_out = args.yes && needed && repair.is_possible();
@@ -75,6 +76,7 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
             .map(|it| ProblemItem::new(it, &verified))
             .collect(),
         backup: backup.map(|path| path.to_string_lossy().into_owned()),
+        outlook: verified.outlook().map(Into::into),
         after: after
             .as_ref()
             .map(|after| VerifyReport::new(inspector.dir(), after)),
@@ -84,7 +86,7 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
     let is_clean = after
         .as_ref()
         .map_or(verified.is_clean(), Findings::has_clean_files);
-    Ok(Status::broken_if(!is_clean))
+    Ok(Status::broken_if(!is_clean || verified.is_diverged()))
 }
 
 /// The backup is next to the directory, so that it is on the same disk.
@@ -97,19 +99,24 @@ fn backup_of(dir: &Path) -> PathBuf {
 }
 
 fn print_for_member(out: &mut Out, findings: &Findings, ends_doubt: bool) -> Result<(), Error> {
-    let lines: &[&str] = if ends_doubt {
-        &[
-            "gives up  all entries after the end of this log, although they may have been",
-            "          acknowledged: the member votes again by what it has",
-        ]
-    } else if findings.has_peers() && !findings.is_clean() {
-        &[
+    let lines: &[&str] = match findings.outlook() {
+        _ if findings.is_diverged() => &[],
+        // `verify::print` has shown the outlook.
+        Some(_) if ends_doubt => &[
+            "gives up  what the cluster has lost, although it may have been acknowledged, and",
+            "          never more than is shown above. Start ALL members: the best log then wins",
+        ],
+        None if ends_doubt => &[
+            "gives up  all entries that no member has, although they may have been acknowledged.",
+            "          WHICH ONES IS NOT KNOWN YET: to see that first, let all members run together",
+            "          for a few seconds. Either way the cluster waits until all of them are up",
+        ],
+        _ if findings.has_peers() && !findings.is_clean() => &[
             "safer     start the member instead: it keeps every intact entry for its peers.",
             "          If the cluster then waits for entries of which no copy is left,",
             "          --accept-loss gives them up",
-        ]
-    } else {
-        &[]
+        ],
+        _ => &[],
     };
     for line in lines {
         writeln!(out, "  {line}")?;
@@ -210,6 +217,9 @@ struct RepairReport {
     /// The problems that the repair does not remove.
     unmended: Vec<ProblemItem>,
     backup: Option<String>,
+    /// What the member's cluster keeps if the loss is accepted, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    outlook: Option<OutlookItem>,
     /// The result of a verify after the repair.
     after: Option<VerifyReport>,
 }

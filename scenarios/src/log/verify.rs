@@ -6,7 +6,7 @@ use std::path::Path;
 use afterimage_disk::numbers::plural;
 use afterimage_engine::Corruption;
 use afterimage_engine::inspect::{Effect, Inspector, Member, Problem, ProblemKind, Verified};
-use afterimage_engine::repair::Doubt;
+use afterimage_engine::repair::{Doubt, Outlook};
 use serde::Serialize;
 
 use crate::cli::LogArgs;
@@ -29,6 +29,9 @@ pub fn verify(args: &LogArgs) -> Result<Status, Error> {
 const MEMBER_REMEDY: &str = "start the member: it sets the damage aside, and gets the rest from its \
                              peers. Restore no backup, and remove no file";
 
+const DIVERGED_REMEDY: &str = "it may have committed entries that its peers never had. Move the \
+                               directory away, and start the member as one that joins";
+
 pub struct Findings {
     verified: Verified,
     member: Option<Member>,
@@ -44,6 +47,16 @@ impl Findings {
 
     pub fn doubt(&self) -> Option<Doubt> {
         self.member.as_ref()?.doubt
+    }
+
+    pub fn outlook(&self) -> Option<Outlook> {
+        self.member.as_ref()?.outlook
+    }
+
+    pub fn is_diverged(&self) -> bool {
+        self.member
+            .as_ref()
+            .is_some_and(|member| member.is_diverged)
     }
 
     pub fn has_peers(&self) -> bool {
@@ -113,6 +126,18 @@ pub fn print(out: &mut Out, dir: &Path, findings: &Findings) -> Result<(), Error
             .doubt
             .map_or(String::new(), |it| format!(", which {it}"));
         writeln!(out, "  member    {id} of a cluster{doubt}")?;
+        if let Some(outlook) = member.outlook {
+            writeln!(out, "  cluster   with the loss accepted, it {outlook}")?;
+        }
+        if member.accepts_loss {
+            writeln!(
+                out,
+                "  accepted  the member votes again once it hears all others"
+            )?;
+        }
+        if member.is_diverged {
+            writeln!(out, "  diverged  {DIVERGED_REMEDY}")?;
+        }
     }
     for problem in &verified.problems {
         print_problem(out, problem, findings)?;
@@ -171,6 +196,26 @@ struct MemberItem {
     id: Option<Number>,
     /// What it may have forgotten.
     doubt: Option<String>,
+    outlook: Option<OutlookItem>,
+    accepts_loss: bool,
+    diverged: bool,
+}
+
+#[derive(Serialize)]
+pub struct OutlookItem {
+    /// The end of the best log that all members together have.
+    kept_index: Number,
+    /// The last entry of which a member has any trace.
+    known_index: Number,
+}
+
+impl From<Outlook> for OutlookItem {
+    fn from(outlook: Outlook) -> Self {
+        OutlookItem {
+            kept_index: Number(outlook.kept.0),
+            known_index: Number(outlook.known.0),
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -198,6 +243,9 @@ impl VerifyReport {
             member: findings.member.as_ref().map(|member| MemberItem {
                 id: member.id.map(|id| Number(id.0)),
                 doubt: member.doubt.map(|doubt| doubt.to_string()),
+                outlook: member.outlook.map(Into::into),
+                accepts_loss: member.accepts_loss,
+                diverged: member.is_diverged,
             }),
             clean: findings.is_clean(),
             opens: report.is_some(),

@@ -295,6 +295,62 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
             58,
         ),
     ),
+    (
+        LaterRule::PromisesNameTheirTerm,
+        in_repair(
+            "rollback-behind-dead-tail",
+            "a long tail of an older term is taken for the entries that a member has acknowledged",
+            0,
+        ),
+    ),
+    (
+        LaterRule::OpensAreRemembered,
+        in_repair(
+            "rollback-behind-restart",
+            "a restart in a later term hides a rollback from a peer that was away",
+            0,
+        ),
+    ),
+    (
+        LaterRule::StartsWaitForPeers,
+        in_repair(
+            "acts-before-witness",
+            "a member that went back in time votes before a peer in reach has told it so",
+            0,
+        ),
+    ),
+    (
+        LaterRule::SoleVotersStopWhenRolledBack,
+        in_repair(
+            "diverged-founder-rejoins",
+            "a sole founder that went back in time and led alone rejoins with its own state",
+            0,
+        ),
+    ),
+    (
+        LaterRule::SnapshotsAreGatheredWithoutALeader,
+        in_repair(
+            "only-leaders-send-snapshots",
+            "the cluster waits forever, although one member has an intact snapshot",
+            0,
+        ),
+    ),
+    (
+        LaterRule::DeadTailsAreGivenUp,
+        in_repair(
+            "dead-tail-blocks-fetch",
+            "without a leader, a member keeps a dead tail and can't fetch the entries that it needs",
+            0,
+        ),
+    ),
+    (
+        LaterRule::TheBestLogWinsAfterALoss,
+        in_repair(
+            "first-starter-wins-after-loss",
+            "after an accepted loss the first majority to start decides, and the best log is overwritten",
+            0,
+        ),
+    ),
 ];
 
 const fn in_serving(name: &'static str, what: &'static str, seeds: u64) -> MutantInfo {

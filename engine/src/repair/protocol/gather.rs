@@ -1,0 +1,317 @@
+//! Gathers entries and snapshots while there is no leader. If each member has lost some, none can be
+//! elected, although together they have them all.
+//!
+//! As long as one of them is in doubt, the members tell each other their [`Holdings`]. Each then
+//! extends its log as far as it can (`holdings.rs`), until one is long enough to win.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Context, Protocol};
+use crate::entry::{Entry, fitting};
+use crate::error::{Error, Result};
+use crate::ids::{Index, NodeId, Term};
+use crate::raft::{Body, Message, Raft, SnapshotRead};
+use crate::repair::envelope::{Note, Piece, Recall};
+use crate::repair::holdings::{Ends, Wanted, next_wanted, wanted_snapshot};
+use crate::repair::{Doubt, Holdings, Position, RepairEvent, RepairStatus};
+use crate::rule::rule;
+
+// In election timeouts.
+/// After this long, a peer's holdings no longer count.
+const HEARD_TIMEOUTS: u64 = 3;
+/// A snapshot may be large, so an ordinary election gets this long to make it unnecessary.
+const SNAPSHOT_TIMEOUTS: u64 = 2;
+/// Waiting is reported once nothing has been fetched for this long.
+const PATIENCE_TIMEOUTS: u64 = 4;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Gather {
+    /// This member's too. Empty unless entries are being gathered.
+    pub holdings: BTreeMap<NodeId, Holdings>,
+    heard_ticks: BTreeMap<NodeId, u64>,
+    /// What was asked for, and when.
+    asked: Option<(Asked, u64)>,
+    /// Each attempt goes to the next holder.
+    attempts: usize,
+    advanced_tick: u64,
+    reported: Option<RepairStatus>,
+    /// This member's term is newer than those that these members had: see `loss.rs`.
+    pub outranked: Option<BTreeSet<NodeId>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Asked {
+    Entries(Position),
+    Piece(NodeId),
+}
+
+impl Gather {
+    /// The peer's new incarnation may have less.
+    pub fn forget(&mut self, id: NodeId) {
+        self.holdings.remove(&id);
+    }
+}
+
+/// `None` if a snapshot was saved on another thread meanwhile. The next attempt sees it.
+fn term_ends(cx: &Context<'_>) -> Result<Option<Ends>> {
+    match Ends::read(cx.disk.snapshot_end(), cx.log) {
+        Err(Error::Purged { .. }) => Ok(None),
+        ends => ends.map(Some),
+    }
+}
+
+impl Protocol {
+    pub(super) fn tick_gather(&mut self, cx: &mut Context<'_>) -> Result<()> {
+        let (own, now, timeout) = (self.memory.id, self.ticks, self.timeout_ticks);
+        let gather = &mut self.gather;
+        (gather.heard_ticks).retain(|_, tick| now - *tick < HEARD_TIMEOUTS * timeout);
+        (gather.holdings).retain(|id, _| *id == own || gather.heard_ticks.contains_key(id));
+        let is_in_doubt = |(id, held): (&NodeId, &Holdings)| *id != own && held.doubt.is_some();
+        let has_doubt = cx.raft.doubt().is_some() || gather.holdings.iter().any(is_in_doubt);
+        if cx.raft.is_in_lease() || !has_doubt {
+            *gather = Gather {
+                advanced_tick: now,
+                ..Gather::default()
+            };
+            return Ok(());
+        }
+        gather.asked.take_if(|(_, tick)| now - *tick >= timeout);
+        if gather.holdings.contains_key(&own) && !now.is_multiple_of(timeout.div_ceil(2)) {
+            return Ok(());
+        }
+        let Some(ends) = term_ends(cx)? else {
+            return Ok(());
+        };
+        let offers_snapshot = self.term_for_snapshot(cx.raft).is_some();
+        let aside = cx.disk.spans_aside();
+        let holdings = Holdings::new(cx.raft.doubt(), &ends, aside, offers_snapshot);
+        self.gather.holdings.insert(own, holdings.clone());
+        // This log may lack the entry that has added a peer.
+        let mut peers = self.peers(cx.raft);
+        peers.extend(self.gather.heard_ticks.keys());
+        for to in peers {
+            self.send_note(to, Note::Holdings(holdings.clone()), cx.raft);
+        }
+        self.review_loss(cx);
+        if now - self.gather.advanced_tick >= PATIENCE_TIMEOUTS * timeout {
+            let status = self.status(cx.raft, cx.raft.doubt().max(cx.disk.saved_doubt()));
+            if self.gather.reported.replace(status.clone()).as_ref() != Some(&status) {
+                self.outputs.events.push(RepairEvent::Waiting(status));
+            }
+        }
+        self.fetch(cx).map(drop)
+    }
+
+    pub(super) fn take_holdings(
+        &mut self,
+        from: NodeId,
+        holdings: Holdings,
+        cx: &mut Context<'_>,
+    ) -> Result<()> {
+        if cx.raft.is_in_lease() {
+            return Ok(());
+        }
+        self.gather.heard_ticks.insert(from, self.ticks);
+        if self.gather.holdings.insert(from, holdings.clone()) != Some(holdings) {
+            self.fetch(cx)?;
+        }
+        Ok(())
+    }
+
+    fn wanted(&self, ends: &Ends, raft: &Raft) -> Option<Wanted> {
+        let all = self.gather.holdings.values();
+        let spans = Vec::from_iter(all.flat_map(|held| &held.spans).copied());
+        next_wanted(ends, raft.matched_index(), &spans)
+    }
+
+    /// Asks for the next entries or piece, unless some are on their way to this member or to its
+    /// disk. Returns whether it has. The host calls this when all batches have become durable.
+    pub fn fetch(&mut self, cx: &mut Context<'_>) -> Result<bool> {
+        let may_fetch = !self.gather.holdings.is_empty()
+            && self.gather.asked.is_none()
+            // It could not be elected with them.
+            && (cx.raft.doubt() != Some(Doubt::Votes) || self.memory.accepts_loss)
+            && cx.raft.may_adopt(cx.log)
+            && rule!(EntriesAreGatheredWithoutALeader);
+        let Some(ends) = (if may_fetch { term_ends(cx)? } else { None }) else {
+            return Ok(false);
+        };
+        if let Some(Wanted { first, .. }) = self.wanted(&ends, cx.raft) {
+            let holder = self.next_holder(|held| held.spans.iter().any(|span| span.has(first)));
+            self.gather.asked = Some((Asked::Entries(first), self.ticks));
+            if holder == self.memory.id {
+                let entries = self.read_entries(first, cx)?;
+                self.take_entries(holder, entries, cx)?;
+            } else {
+                self.send_note(holder, Note::Fetch(first), cx.raft);
+            }
+            return Ok(true);
+        }
+        if self.ask_for_next_piece(cx) {
+            return Ok(true);
+        }
+        let is_overdue =
+            self.ticks - self.gather.advanced_tick >= SNAPSHOT_TIMEOUTS * self.timeout_ticks;
+        let wanted = wanted_snapshot(&ends, cx.raft.matched_index(), &self.gather.holdings);
+        let Some(end) = wanted.filter(|_| is_overdue && !cx.raft.is_storing_piece()) else {
+            return Ok(false);
+        };
+        let holder = self.next_holder(|held| held.offered_snapshot() == Some(end));
+        self.ask_for_piece(holder, end.index, 0, cx.raft);
+        Ok(true)
+    }
+
+    /// This member if it is a holder, and else each of them in turn.
+    fn next_holder(&mut self, has_it: impl Fn(&Holdings) -> bool) -> NodeId {
+        let holders = self.gather.holdings.iter().filter(|(_, held)| has_it(held));
+        let holders = Vec::from_iter(holders.map(|(id, _)| *id));
+        if holders.contains(&self.memory.id) {
+            return self.memory.id;
+        }
+        self.gather.attempts += 1;
+        holders[self.gather.attempts % holders.len()]
+    }
+
+    /// Entries of one term from `first` on, from the log or the files set aside.
+    pub(super) fn read_entries(&self, first: Position, cx: &Context<'_>) -> Result<Vec<Entry>> {
+        let mut entries = match cx.log.entries(first.index, self.fetch_bytes_max) {
+            Err(Error::Purged { .. } | Error::Unavailable { .. }) => Vec::new(),
+            entries => entries?,
+        };
+        if entries.first().map(Position::of) != Some(first) {
+            entries = cx.disk.entries_aside(first)?;
+        }
+        let of_term = entries.iter().take_while(|entry| entry.term == first.term);
+        Ok(fitting(of_term, self.fetch_bytes_max))
+    }
+
+    pub(super) fn take_entries(
+        &mut self,
+        from: NodeId,
+        mut entries: Vec<Entry>,
+        cx: &mut Context<'_>,
+    ) -> Result<()> {
+        let Some(first) = entries.first().map(Position::of) else {
+            return Ok(());
+        };
+        if !self.take_asked(Asked::Entries(first)) || !cx.raft.may_adopt(cx.log) {
+            return Ok(());
+        }
+        // Again, because the log may have changed since the request.
+        let wanted = term_ends(cx)?.and_then(|ends| self.wanted(&ends, cx.raft));
+        let Some(wanted) = wanted.filter(|wanted| wanted.first == first) else {
+            return Ok(());
+        };
+        entries.retain(|entry| entry.index <= wanted.last);
+        cx.raft.adopt(wanted.target_term, &entries, cx.log)?;
+        self.gather.advanced_tick = self.ticks;
+        let (first, last) = (first.index, first.index + (entries.len() as u64 - 1));
+        (self.outputs.events).push(RepairEvent::Fetched { from, first, last });
+        Ok(())
+    }
+
+    /// Whether this is the answer to the last request.
+    fn take_asked(&mut self, answered: Asked) -> bool {
+        let asked = &mut self.gather.asked;
+        asked.take_if(|(asked, _)| *asked == answered).is_some()
+    }
+
+    /// A term at least as new as the one in which this member's snapshot was committed. Its receiver
+    /// must enter that term: it takes what is committed to match any leader's log, and the leader of
+    /// an older term may have other entries there.
+    fn term_for_snapshot(&self, raft: &Raft) -> Option<Term> {
+        if !rule!(SnapshotsAreGatheredWithoutALeader) {
+            return None;
+        }
+        if raft.doubt() != Some(Doubt::Votes) || self.gather.outranked.is_some() {
+            return Some(raft.term());
+        }
+        // A majority was in that term, and has answered this incarnation only afterwards.
+        let knows_term = |id: NodeId| {
+            let session = self.sessions.get(&id);
+            session.is_some_and(|it| it.is_confirmed && it.recall != Recall::Lost)
+        };
+        let terms = self.memory.peers.values().map(|peer| peer.promised.term);
+        (raft.is_majority(knows_term)).then(|| terms.fold(raft.term(), Term::max))
+    }
+
+    /// Goes on with the snapshot that a peer without the lead is sending. Returns whether it has.
+    #[inline]
+    pub(super) fn ask_for_next_piece(&mut self, cx: &Context<'_>) -> bool {
+        let is_offered = |(from, ..): &(NodeId, Index, u64)| {
+            let held = self.gather.holdings.get(from);
+            self.gather.asked.is_none() && held.is_some_and(|it| it.offered_snapshot().is_some())
+        };
+        let Some((from, last_index, offset)) = cx.raft.wanted_piece().filter(is_offered) else {
+            return false;
+        };
+        self.ask_for_piece(from, last_index, offset, cx.raft);
+        true
+    }
+
+    fn ask_for_piece(&mut self, holder: NodeId, last_index: Index, offset: u64, raft: &Raft) {
+        self.gather.asked = Some((Asked::Piece(holder), self.ticks));
+        self.send_note(holder, Note::FetchPiece { last_index, offset }, raft);
+    }
+
+    pub(super) fn read_piece(
+        &mut self,
+        to: NodeId,
+        last_index: Index,
+        offset: u64,
+        cx: &Context<'_>,
+    ) {
+        if let Some(term) = self.term_for_snapshot(cx.raft)
+            && cx.disk.snapshot_end().index > Index(0)
+            && !cx.raft.is_leader()
+        {
+            self.outputs.snapshot_reads.push(SnapshotRead {
+                to,
+                term,
+                last_index,
+                offset,
+            });
+        }
+    }
+
+    /// Sends what the host has read for one of the `snapshot_reads`. As a message of Raft, it would
+    /// make its receiver follow this member.
+    pub fn send_piece(&mut self, read: Message, raft: &Raft) {
+        let Body::Snapshot {
+            meta,
+            offset,
+            data,
+            done,
+        } = read.body
+        else {
+            unreachable!("a read of the snapshot gives a piece");
+        };
+        let piece = Piece {
+            term: read.term,
+            meta,
+            offset,
+            data: data.into(),
+            done,
+        };
+        self.send_note(read.to, Note::Piece(piece), raft);
+    }
+
+    pub(super) fn take_piece(
+        &mut self,
+        from: NodeId,
+        piece: Piece,
+        cx: &mut Context<'_>,
+    ) -> Result<()> {
+        if !self.take_asked(Asked::Piece(from)) || !cx.raft.may_adopt(cx.log) {
+            return Ok(());
+        }
+        let (last, is_last) = (piece.meta.last_index, piece.done);
+        if cx.raft.adopt_piece(from, piece, cx.log)? {
+            self.gather.advanced_tick = self.ticks;
+            if is_last {
+                (self.outputs.events).push(RepairEvent::FetchedSnapshot { from, last });
+            }
+        }
+        Ok(())
+    }
+}

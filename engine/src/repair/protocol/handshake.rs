@@ -1,0 +1,274 @@
+//! The handshake between two incarnations, by which a member notices that its disk was wiped or has
+//! gone back in time.
+//!
+//! A member *admits* a peer's new incarnation once that peer has compared the member's memory of it
+//! with its own disk. Any other message counts only if its sender and its receiver have admitted
+//! each other, so nothing of an earlier incarnation is taken for the present one's.
+
+use super::{Context, Protocol};
+use crate::error::Result;
+use crate::ids::{Index, NodeId};
+use crate::raft::{Body, Message, Raft};
+use crate::repair::envelope::{Content, Hello, Note, Recall, Stamp};
+use crate::repair::memory::{Incarnation, Peer};
+use crate::repair::{Doubt, Envelope, RepairEvent};
+use crate::rule::rule;
+
+/// A handshake takes two from each side. The limit ends one that can't be completed yet.
+const HELLOS_PER_TICK: u32 = 4;
+
+/// What this incarnation knows of a peer's, beyond its `Memory`.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Session {
+    /// The peer has admitted this incarnation.
+    pub is_confirmed: bool,
+    pub recall: Recall,
+    pub needs_clearance: bool,
+    hellos: u32,
+    /// When the peer gets a hello, unless another message goes to it first.
+    greet_tick: u64,
+}
+
+impl Protocol {
+    fn admitted(&self, id: NodeId) -> u64 {
+        let peer = self.memory.peers.get(&id);
+        peer.map_or(0, |peer| peer.incarnation.nonce)
+    }
+
+    fn is_in_session(&self, from: NodeId, stamp: &Stamp) -> bool {
+        stamp.to == self.memory.incarnation().nonce && stamp.from == self.admitted(from)
+    }
+
+    pub(super) fn is_confirmed(&self, id: NodeId) -> bool {
+        self.sessions.get(&id).is_some_and(|it| it.is_confirmed)
+    }
+
+    /// Whether a peer other than `except` may yet show that this disk has gone back in time. The
+    /// member's own election timer runs at least as long.
+    fn awaits_witness(&self, except: NodeId, raft: &Raft) -> bool {
+        self.is_starting
+            && self.ticks < self.timeout_ticks
+            && rule!(StartsWaitForPeers)
+            && (self.peers(raft).iter()).any(|id| *id != except && !self.is_confirmed(*id))
+    }
+
+    /// Whether the envelope's content counts. Any other only takes part in a handshake.
+    pub fn accepts(&self, envelope: &Envelope, raft: &Raft) -> bool {
+        match &envelope.stamp {
+            _ if self.memory.is_diverged => false,
+            Some(stamp) => {
+                self.is_in_session(envelope.from, stamp)
+                    && !self.awaits_witness(envelope.from, raft)
+            }
+            // An older leader would count the answers of a member that has forgotten its votes.
+            None => raft.doubt() != Some(Doubt::Votes),
+        }
+    }
+
+    /// Returns the message that the core is to take, if there is one.
+    pub fn receive(&mut self, envelope: Envelope, cx: &mut Context<'_>) -> Result<Option<Message>> {
+        let (from, own) = (envelope.from, self.memory.id);
+        if envelope.to != own || from == own || self.memory.is_diverged {
+            return Ok(None);
+        }
+        let Some(stamp) = envelope.stamp else {
+            let is_accepted = self.accepts(&envelope, cx.raft);
+            return Ok(envelope.into_message().filter(|_| is_accepted));
+        };
+        let hello = match envelope.note() {
+            Some(Note::Hello(hello)) => Some(*hello),
+            _ => None,
+        };
+        if let Some(hello) = &hello {
+            self.compare(from, hello, cx);
+            if self.memory.is_diverged {
+                return Ok(None);
+            }
+            self.admit(from, hello, &stamp, cx);
+        }
+        let is_in_session = self.is_in_session(from, &stamp);
+        if is_in_session {
+            self.hear(from, &stamp, cx.raft);
+        }
+        if !is_in_session || hello.is_some_and(|hello| hello.wants_reply) {
+            let compared = hello.and_then(|hello| hello.remembered);
+            self.greet(from, compared, !is_in_session, cx);
+        }
+        if !self.accepts(&envelope, cx.raft) {
+            return Ok(None);
+        }
+        self.is_starting = false;
+        match envelope.content {
+            Content::Raft(message) => {
+                if matches!(message.body, Body::HeartbeatReply { .. }) {
+                    self.offer_clearance(from, cx)?;
+                }
+                Ok(Some(message))
+            }
+            Content::Repair(note) => self.take_note(from, *note, cx).map(|()| None),
+        }
+    }
+
+    /// Compares what a peer remembers of this member with its disk.
+    fn compare(&mut self, from: NodeId, hello: &Hello, cx: &mut Context<'_>) {
+        let has_forgotten = |it: Peer| self.memory.has_forgotten(&it, self.at_open);
+        // One repair makes up for all earlier incarnations.
+        if self.recall != Recall::Kept || !hello.remembered.is_some_and(has_forgotten) {
+            return;
+        }
+        // It needs no peer to commit, so its log may have entries that the cluster never had. No
+        // leader would replace them: they are committed here, and may even have the right term.
+        let may_have_led_alone = cx.raft.membership().voters == [self.memory.id]
+            && cx.raft.doubt().is_none()
+            && cx.log.last_index() > Index(0);
+        self.memory.is_diverged = may_have_led_alone && rule!(SoleVotersStopWhenRolledBack);
+        (self.recall, self.has_clearance, self.is_repairing) = (Recall::Lost, false, true);
+        cx.raft.raise_doubt(Some(Doubt::Votes));
+        self.outputs.events.push(if self.memory.is_diverged {
+            RepairEvent::Diverged { noticed_by: from }
+        } else {
+            RepairEvent::InDoubt {
+                doubt: Doubt::Votes,
+                noticed_by: Some(from),
+            }
+        });
+    }
+
+    fn admit(&mut self, from: NodeId, hello: &Hello, stamp: &Stamp, cx: &mut Context<'_>) {
+        let known = self.memory.peers.get(&from).copied();
+        let mut peer = Peer {
+            incarnation: hello.incarnation,
+            promised: stamp.promised,
+        };
+        match known {
+            // Its lineage changes with a repair, and a hello from before that may come late.
+            Some(known) if known.incarnation.nonce == peer.incarnation.nonce => {
+                peer.promised.raise_to(known.promised);
+                let session = self.sessions.get(&from);
+                if session.is_some_and(|session| stamp.recall < session.recall) {
+                    peer.incarnation = known.incarnation;
+                }
+            }
+            // A late hello of an earlier incarnation has not seen what is remembered now.
+            _ if known.is_some() && hello.checked != known => return,
+            _ => {
+                self.sessions.insert(from, Session::default());
+                self.is_save_due = true;
+                self.gather.forget(from);
+                cx.raft.member_restarted(from, cx.log);
+            }
+        }
+        self.memory.peers.insert(from, peer);
+    }
+
+    fn hear(&mut self, from: NodeId, stamp: &Stamp, raft: &mut Raft) {
+        if let Some(peer) = self.memory.peers.get_mut(&from) {
+            peer.promised.raise_to(stamp.promised);
+        }
+        let session = self.sessions.entry(from).or_default();
+        session.is_confirmed = true;
+        if stamp.recall >= session.recall {
+            if stamp.needs_clearance && !session.needs_clearance {
+                (self.outputs.events).push(RepairEvent::PeerInDoubt { id: from });
+            }
+            (session.recall, session.needs_clearance) = (stamp.recall, stamp.needs_clearance);
+        }
+        raft.count_member(from, session.recall != Recall::Lost);
+    }
+
+    /// `compared`: what the peer has just said that it remembers.
+    pub(super) fn greet(
+        &mut self,
+        to: NodeId,
+        compared: Option<Peer>,
+        wants_reply: bool,
+        cx: &Context<'_>,
+    ) {
+        let session = self.sessions.entry(to).or_default();
+        session.hellos += 1;
+        if session.hellos > HELLOS_PER_TICK {
+            return;
+        }
+        let hello = Hello {
+            incarnation: Incarnation {
+                // The memory follows only in `review`.
+                doubts_votes: self.recall == Recall::Lost,
+                ..self.memory.incarnation()
+            },
+            remembered: self.memory.peers.get(&to).copied(),
+            // The peer then forgets what it remembers, so this member must not.
+            checked: compared.filter(|_| cx.raft.doubt() <= cx.disk.saved_doubt()),
+            wants_reply,
+        };
+        self.send_note(to, Note::Hello(hello), cx.raft);
+    }
+
+    /// Each peer gets a message at least twice per election timeout. Raft's followers do not talk to
+    /// each other, yet one may be the only witness of a rollback: it must hear the member's promises
+    /// before, and reach the member afterwards, which may no longer know that peer.
+    pub(super) fn tick_sessions(&mut self, cx: &Context<'_>) {
+        for session in self.sessions.values_mut() {
+            session.hellos = 0;
+        }
+        self.note_commits(cx.raft);
+        let tells = !cx.raft.is_removed() && rule!(FollowersTellEachOther);
+        for id in self.peers(cx.raft) {
+            let session = self.sessions.entry(id).or_default();
+            if self.ticks >= session.greet_tick && (tells || !session.is_confirmed) {
+                let wants_reply = !session.is_confirmed;
+                self.greet(id, None, wants_reply, cx);
+            }
+        }
+    }
+
+    /// A peer's promise of an entry ends with its term, unless the entry is committed. The peer
+    /// may never learn that it is.
+    fn note_commits(&mut self, raft: &Raft) {
+        let is_in_term = |peer: &&mut Peer| peer.promised.term == raft.term();
+        // A forgotten term may be older than the commit.
+        if raft.doubt() != Some(Doubt::Votes) {
+            for Peer { promised, .. } in self.memory.peers.values_mut().filter(is_in_term) {
+                let committed = promised.index.min(raft.commit_index());
+                promised.committed = promised.committed.max(committed);
+            }
+        }
+    }
+
+    /// Sends a message of the core.
+    pub fn send(&mut self, message: Message, raft: &Raft) {
+        self.post(message.to, Content::Raft(message), raft);
+    }
+
+    pub(super) fn send_note(&mut self, to: NodeId, note: Note, raft: &Raft) {
+        self.post(to, Content::Repair(Box::new(note)), raft);
+    }
+
+    fn post(&mut self, to: NodeId, content: Content, raft: &Raft) {
+        if let Some(promised) = raft.promised() {
+            self.memory.promised = promised;
+        }
+        // A message that has waited for a sync leaves before the core has heard of that sync.
+        if let Content::Raft(message) = &content {
+            self.memory.promised.raise_to(raft.promised_by(message));
+        }
+        let is_hello = matches!(&content, Content::Repair(it) if matches!(**it, Note::Hello(_)));
+        if let Some(session) = self.sessions.get_mut(&to)
+            && (session.is_confirmed || is_hello)
+        {
+            session.greet_tick = self.ticks + (self.timeout_ticks / 2).max(1);
+        }
+        let stamp = Stamp {
+            from: self.memory.incarnation().nonce,
+            to: self.admitted(to),
+            promised: self.memory.announced(),
+            recall: self.recall,
+            needs_clearance: raft.doubt().is_some() && !self.has_clearance,
+        };
+        self.outputs.envelopes.push(Envelope {
+            from: self.memory.id,
+            to,
+            stamp: Some(stamp),
+            content,
+        });
+    }
+}

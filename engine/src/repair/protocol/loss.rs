@@ -1,0 +1,92 @@
+//! Ends a doubt that no copy can end, once an operator has accepted the loss.
+//!
+//! The member does not simply vote by what it has: the first majority to start would then decide
+//! what survives. It waits until it hears all members, and has the best log that they can put
+//! together. Then it refuses, as any voter does, each candidate with less.
+
+use std::collections::BTreeMap;
+
+use super::{Context, Protocol};
+use crate::ids::{Index, NodeId, Term};
+use crate::raft::Raft;
+use crate::repair::holdings::{Salvage, known_upto};
+use crate::repair::{Holdings, Outlook, Position, RepairEvent};
+use crate::rule::rule;
+
+impl Protocol {
+    /// Called with fresh holdings of this member.
+    pub(super) fn review_loss(&mut self, cx: &mut Context<'_>) {
+        if cx.raft.doubt().is_none() {
+            return;
+        }
+        let (own, mut all) = (self.memory.id, self.gather.holdings.clone());
+        let is_hasty = self.memory.accepts_loss && !rule!(TheBestLogWinsAfterALoss);
+        all.retain(|id, _| *id == own || !is_hasty);
+        let Some(best) = Salvage::of(&all) else {
+            return;
+        };
+        if !is_hasty && !self.hears_all(best.end.index, cx.raft) {
+            return;
+        }
+        let outlook = Outlook {
+            kept: best.end.index,
+            known: known_upto(&all, best.end).max(self.memory.committed_anywhere()),
+        };
+        // The operator has agreed to what was shown, and must agree again to more.
+        if (self.memory.outlook).is_some_and(|shown| outlook.kept < shown.kept) && !is_hasty {
+            self.memory.accepts_loss = false;
+        }
+        if !self.memory.accepts_loss {
+            self.is_save_due |= self.memory.outlook.replace(outlook) != Some(outlook);
+            return;
+        }
+        let has_best = all[&own].end() == Some(best.end) && cx.raft.may_adopt(cx.log);
+        if self.outrank(&all, cx.raft) && has_best && self.suits_all(&best, &all) {
+            let term = cx.raft.term();
+            cx.raft.give_up_doubt();
+            self.gather.outranked = None;
+            self.forgive(Position::open_ended(Term(term.0 - 1)), cx);
+            self.outputs.events.push(RepairEvent::LossAccepted(outlook));
+        }
+    }
+
+    /// Whether the holdings of all members are known. This log may have lost the entries that added
+    /// some, so a peer that had more than `best` counts too.
+    fn hears_all(&self, best: Index, raft: &Raft) -> bool {
+        let mut awaited = self.members(raft);
+        for (id, peer) in &self.memory.peers {
+            let had = peer.promised.index.max(peer.promised.committed);
+            awaited.extend((had > best).then_some(*id));
+        }
+        let is_heard = |id: &NodeId| self.gather.holdings.contains_key(id);
+        awaited.iter().all(is_heard)
+    }
+
+    /// Enters a term after those of all members, in which no forgotten vote can have been given.
+    /// Returns whether that is durable.
+    fn outrank(&mut self, all: &BTreeMap<NodeId, Holdings>, raft: &mut Raft) -> bool {
+        // A joiner without a log does not know whom it has yet to hear.
+        if raft.membership().voters.is_empty() {
+            return false;
+        }
+        let outranked = self.gather.outranked.get_or_insert_default();
+        if all.keys().all(|id| outranked.contains(id)) {
+            return raft.promised().is_some();
+        }
+        outranked.extend(all.keys());
+        let terms = self.memory.peers.values().map(|peer| peer.promised.term);
+        raft.enter_term_after(terms.fold(raft.term(), Term::max));
+        false
+    }
+
+    /// Whether no member would win against the best log, or has committed another entry than it.
+    /// Only a deposed leader's entries can do that, after the loss of all that came after them.
+    fn suits_all(&self, best: &Salvage, all: &BTreeMap<NodeId, Holdings>) -> bool {
+        all.iter().all(|(id, held)| {
+            let promised = self.memory.peers.get(id).map(|peer| peer.promised);
+            let committed = promised.unwrap_or(self.memory.promised).committed;
+            let committed = held.position_at(committed.min(held.last_index));
+            held.end().is_some_and(|end| end <= best.end) && committed.is_none_or(|it| best.has(it))
+        })
+    }
+}

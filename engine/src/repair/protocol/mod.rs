@@ -1,0 +1,244 @@
+//! The repair protocol of one member, without I/O: envelopes and ticks in, decisions out. It sits
+//! between the network and [`Raft`], and its host (`node/repair.rs`) carries out its [`Outputs`].
+//!
+//! | part | decides |
+//! |---|---|
+//! | `handshake` | whose messages count, and whether this disk has gone back in time |
+//! | `clearance` | when a doubt ends under a leader |
+//! | `gather` | what to fetch while there is no leader |
+//! | `loss` | what the cluster would lose, and when a doubt ends that an operator has given up |
+
+mod clearance;
+mod gather;
+mod handshake;
+mod loss;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use self::gather::Gather;
+use self::handshake::Session;
+use super::envelope::{Note, Recall};
+use super::file::PEERS_MAX;
+use super::memory::{Extent, Memory};
+use super::{Doubt, Envelope, Position, RepairEvent, RepairStatus, Span};
+use crate::entry::Entry;
+use crate::error::Result;
+use crate::ids::NodeId;
+use crate::raft::{Config, LogView, Raft, SnapshotRead};
+
+const FETCH_BYTES_MAX: usize = 256 << 10;
+
+/// What the protocol reads of a member's disk, besides its log.
+pub(crate) trait Disk {
+    fn snapshot_end(&self) -> Position;
+    /// What the file `member` durably says.
+    fn saved_doubt(&self) -> Option<Doubt>;
+    /// The entries in the files that were set aside.
+    fn spans_aside(&self) -> Vec<Span>;
+    /// Some of those, of one term, from `first` on.
+    fn entries_aside(&self, first: Position) -> Result<Vec<Entry>>;
+}
+
+/// The rest of the member. The host must handle the core's `Ready` after each call with this.
+pub(crate) struct Context<'a> {
+    pub raft: &'a mut Raft,
+    pub log: &'a dyn LogView,
+    pub disk: &'a dyn Disk,
+    pub random: &'a dyn Fn() -> u64,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Outputs {
+    pub envelopes: Vec<Envelope>,
+    pub events: Vec<RepairEvent>,
+    /// To be read as for a leader, and passed to [`Protocol::send_piece`].
+    pub snapshot_reads: Vec<SnapshotRead>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Protocol {
+    pub outputs: Outputs,
+    memory: Memory,
+    /// The disk that the open found.
+    at_open: Extent,
+    recall: Recall,
+    /// A leader has set the bound of the doubt.
+    has_clearance: bool,
+    /// The memory has changed in a way that should not wait for the next periodic save.
+    is_save_due: bool,
+    /// A doubt was reported, and its end was not.
+    is_repairing: bool,
+    /// It still waits for peers that may know of a rollback.
+    is_starting: bool,
+    sessions: BTreeMap<NodeId, Session>,
+    gather: Gather,
+    ticks: u64,
+    timeout_ticks: u64,
+    fetch_bytes_max: usize,
+}
+
+impl Protocol {
+    /// `memory` has begun this incarnation, durably.
+    pub fn start(config: &Config, memory: Memory, cx: &mut Context<'_>) -> Result<Self> {
+        let last = cx.log.last_index();
+        let last = Position::new(cx.log.term(last)?, last);
+        let has_votes = memory.doubt != Some(Doubt::Votes);
+        let mut protocol = Protocol {
+            outputs: Outputs::default(),
+            at_open: Extent::new(cx.raft.term(), last, memory.doubt),
+            recall: if has_votes {
+                Recall::Kept
+            } else {
+                Recall::Lost
+            },
+            has_clearance: false,
+            is_save_due: false,
+            is_repairing: memory.doubt.is_some(),
+            is_starting: true,
+            sessions: BTreeMap::new(),
+            gather: Gather::default(),
+            ticks: 0,
+            timeout_ticks: config.election_ticks.into(),
+            fetch_bytes_max: config.append_bytes_max.min(FETCH_BYTES_MAX),
+            memory,
+        };
+        let doubt = protocol.memory.doubt;
+        cx.raft.begin_incarnation(last, doubt);
+        let noticed_by = None;
+        let event = doubt.map(|doubt| RepairEvent::InDoubt { doubt, noticed_by });
+        protocol.outputs.events.extend(event);
+        protocol.finish_upgrade(cx.raft);
+        protocol.tick_sessions(cx);
+        Ok(protocol)
+    }
+
+    pub fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    pub fn is_repairing(&self) -> bool {
+        self.is_repairing
+    }
+
+    pub fn ticks(&self) -> u64 {
+        self.ticks
+    }
+
+    /// Call this after the core's tick.
+    pub fn tick(&mut self, cx: &mut Context<'_>) -> Result<()> {
+        self.ticks += 1;
+        if self.memory.is_diverged {
+            return Ok(());
+        }
+        if self.is_repairing && cx.raft.doubt().max(cx.disk.saved_doubt()).is_none() {
+            self.is_repairing = false;
+            self.outputs.events.push(RepairEvent::Repaired);
+        }
+        if self.ticks.is_multiple_of(self.timeout_ticks) {
+            self.is_save_due = true;
+            self.finish_upgrade(cx.raft);
+        }
+        self.tick_gather(cx)?;
+        self.tick_sessions(cx);
+        Ok(())
+    }
+
+    /// The log has a new last segment, whose loss the member is to notice.
+    pub fn set_generation(&mut self, generation: u64) {
+        self.is_save_due |= generation > self.memory.generation;
+        self.memory.generation = generation;
+    }
+
+    /// Call this whenever the core has nothing more to do. Returns the memory if it is to be saved.
+    #[inline]
+    pub fn review(&mut self, cx: &mut Context<'_>) -> Result<Option<&Memory>> {
+        cx.raft.review_doubt(cx.log)?;
+        self.ask_for_next_piece(cx);
+        let doubt = cx.raft.doubt();
+        if !std::mem::take(&mut self.is_save_due) && self.memory.doubt == doubt {
+            return Ok(None);
+        }
+        let memory = &mut self.memory;
+        memory.doubt = doubt;
+        if doubt.is_none() {
+            (memory.outlook, memory.accepts_loss) = (None, false);
+        }
+        memory.promised = cx.raft.promised().unwrap_or(memory.promised);
+        if memory.peers.len() > PEERS_MAX {
+            let members = cx.raft.membership();
+            let is_member =
+                |id: &NodeId| members.voters.contains(id) || members.learners.contains(id);
+            let leader = cx.raft.leader();
+            memory
+                .peers
+                .retain(|id, _| is_member(id) || leader == Some(*id));
+            self.sessions.retain(|id, _| memory.peers.contains_key(id));
+        }
+        Ok(Some(&self.memory))
+    }
+
+    /// `doubt`: the greater of the core's and the saved one.
+    pub fn status(&self, raft: &Raft, doubt: Option<Doubt>) -> RepairStatus {
+        // Only a leader is sure to hear when a peer's doubt ends.
+        let is_in_doubt = |(id, session): (&NodeId, &Session)| {
+            (session.needs_clearance && raft.is_leader()).then_some(*id)
+        };
+        let holdings = self.gather.holdings.clone();
+        RepairStatus {
+            doubt,
+            peers_in_doubt: self.sessions.iter().filter_map(is_in_doubt).collect(),
+            missing: super::holdings::missing(&holdings),
+            holdings,
+        }
+    }
+
+    /// The other voters and learners.
+    fn members(&self, raft: &Raft) -> BTreeSet<NodeId> {
+        let members = raft.membership();
+        let all = members.voters.iter().chain(&members.learners).copied();
+        all.filter(|id| *id != self.memory.id).collect()
+    }
+
+    /// The other members. One that has lost its snapshot may know them only from its memory.
+    fn peers(&self, raft: &Raft) -> BTreeSet<NodeId> {
+        let mut ids = self.members(raft);
+        if self.is_repairing {
+            ids.extend(self.memory.peers.keys());
+        }
+        ids
+    }
+
+    /// Uses the new format once every member has it, and so none will go back to an older version.
+    fn finish_upgrade(&mut self, raft: &mut Raft) {
+        let has_met = |id: &NodeId| self.memory.peers.contains_key(id);
+        let has_met_all =
+            !raft.membership().voters.is_empty() && self.peers(raft).iter().all(has_met);
+        self.memory.is_upgrading &= !has_met_all;
+        if !self.memory.is_upgrading {
+            raft.link_terms();
+        }
+    }
+
+    fn take_note(&mut self, from: NodeId, note: Note, cx: &mut Context<'_>) -> Result<()> {
+        match note {
+            Note::Hello(_) => {}
+            Note::Clearance {
+                last,
+                restores_vote,
+            } => self.take_clearance(from, last, restores_vote, cx),
+            Note::Holdings(holdings) => self.take_holdings(from, holdings, cx)?,
+            Note::Fetch(first) => {
+                let entries = self.read_entries(first, cx)?;
+                if !entries.is_empty() {
+                    self.send_note(from, Note::Entries(entries), cx.raft);
+                }
+            }
+            Note::Entries(entries) => self.take_entries(from, entries, cx)?,
+            Note::FetchPiece { last_index, offset } => {
+                self.read_piece(from, last_index, offset, cx)
+            }
+            Note::Piece(piece) => self.take_piece(from, piece, cx)?,
+        }
+        Ok(())
+    }
+}
