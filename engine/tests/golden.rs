@@ -26,7 +26,7 @@ use afterimage_engine::{
 use afterimage_testing::{StoreExt, files_in, finish, seal, segments};
 
 /// The directories, each with the version of the format that its files need.
-const DIRECTORIES: [(u32, &str); 12] = [
+const DIRECTORIES: [(u32, &str); 13] = [
     (1, "empty"),
     (1, "segments"),
     (1, "truncated"),
@@ -39,6 +39,7 @@ const DIRECTORIES: [(u32, &str); 12] = [
     (2, "unsynced"),
     (2, "unsynced-torn"),
     (3, "member"),
+    (3, "member-with-opens"),
 ];
 
 const HARD_STATE: &str = "hardstate";
@@ -117,7 +118,7 @@ fn listing(dir: &Path) -> String {
 
 /// Produces the golden directory `name` in `dir`, with the current code.
 fn write(name: &str, dir: &Path) {
-    if name == "member" {
+    if name == "member-with-opens" {
         return crate::repair::write_member(dir);
     }
     let (store, _) = open(dir).unwrap();
@@ -253,7 +254,11 @@ fn stable_lines(listing: &str) -> Vec<&str> {
 
 #[test]
 fn this_version_still_writes_what_its_directories_hold() {
-    for (version, name) in DIRECTORIES {
+    // Its file `member` has zeros where this version lists the last opens.
+    for (version, name) in DIRECTORIES
+        .into_iter()
+        .filter(|(_, name)| *name != "member")
+    {
         let dir = tempfile::tempdir().unwrap();
         write(name, dir.path());
         let path = version_dir(version).join(format!("{name}.txt"));

@@ -2,218 +2,23 @@
 
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
+mod cluster;
+mod founder;
+mod leaderless;
+
 use std::fs;
-use std::io::Cursor;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::path::Path;
+use std::sync::Arc;
 
 use afterimage_engine::fs::OsFs;
-use afterimage_engine::host::CountingEnv;
 use afterimage_engine::inspect::Inspector;
-use afterimage_engine::node::{
-    Input, Node, NodeBuilder, NodeConfig, Request, RequestKind, StateMachine, Task,
-};
-use afterimage_engine::repair::{Doubt, Envelope, RepairEvent, RepairOptions};
-use afterimage_engine::store::{Options, SnapshotSource, Store};
-use afterimage_engine::{Env, Error, Event, Host, Index, Membership, NodeId, Term, raft};
+use afterimage_engine::node::Task;
+use afterimage_engine::repair::{Doubt, RepairEvent, RepairOptions};
+use afterimage_engine::store::{Options, Store};
+use afterimage_engine::{Error, Index, NodeId, Term, raft};
 use afterimage_testing::{files_in, segments};
 
-struct Stateless;
-
-impl StateMachine for Stateless {
-    fn apply(&mut self, _: Index, _: &[u8]) -> Vec<u8> {
-        Vec::new()
-    }
-    fn query(&self, _: &[u8]) -> Vec<u8> {
-        Vec::new()
-    }
-    fn snapshot(&self) -> Box<dyn SnapshotSource> {
-        Box::new(Cursor::new(Vec::new()))
-    }
-    fn reset(&mut self) {}
-    fn restore(&mut self, _: &[u8]) {}
-    fn restored(&mut self) -> Result<(), String> {
-        Ok(())
-    }
-}
-
-#[derive(Default)]
-struct Watching(CountingEnv, Mutex<Vec<RepairEvent>>);
-
-impl Env for Watching {
-    fn now_ms(&self) -> i64 {
-        1_700_000_000_000
-    }
-    fn random(&self) -> u64 {
-        self.0.random().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 8
-    }
-    fn observe(&self, _: Event) {}
-    fn observe_repair(&self, event: RepairEvent) {
-        self.1.lock().unwrap().push(event);
-    }
-}
-
-/// Members in the directories `1`, `2` and so on. Messages arrive at once, by way of their bytes.
-struct Cluster {
-    dir: tempfile::TempDir,
-    env: Arc<Watching>,
-    /// `None`: the nodes do not repair themselves.
-    options: Option<RepairOptions>,
-    nodes: Vec<Option<Node<Stateless>>>,
-    /// No message gets from the first member to the second.
-    cut: Option<(NodeId, NodeId)>,
-}
-
-impl Cluster {
-    fn new(size: u64, options: Option<RepairOptions>) -> Self {
-        Cluster::with_cut(size, options, None)
-    }
-
-    /// The cut begins after the handshakes.
-    fn with_cut(size: u64, options: Option<RepairOptions>, cut: Option<(NodeId, NodeId)>) -> Self {
-        let mut cluster = Cluster {
-            cut: None,
-            dir: tempfile::tempdir().unwrap(),
-            env: Arc::default(),
-            options,
-            nodes: (0..size).map(|_| None).collect(),
-        };
-        (1..=size).for_each(|id| cluster.open(id).unwrap());
-        cluster.ticks(1);
-        cluster.cut = cut;
-        cluster.ticks(49);
-        cluster.propose(&[0; 1200]);
-        cluster.propose(b"the last command");
-        cluster
-    }
-
-    fn host(&self) -> Host {
-        let (fs, env) = (Arc::new(OsFs), self.env.clone());
-        Host { fs, env }
-    }
-
-    fn path(&self, id: u64) -> PathBuf {
-        self.dir.path().join(id.to_string())
-    }
-
-    fn close(&mut self, id: u64) -> PathBuf {
-        self.nodes[id as usize - 1] = None;
-        self.path(id)
-    }
-
-    fn node(&self, id: u64) -> &Node<Stateless> {
-        self.nodes[id as usize - 1].as_ref().unwrap()
-    }
-
-    fn open(&mut self, id: u64) -> Result<(), Error> {
-        let mut builder = NodeBuilder::new(NodeConfig {
-            raft: raft::Config {
-                id: NodeId(id),
-                membership: Membership::of((1..=self.nodes.len() as u64).map(NodeId)),
-                election_ticks: 10,
-                ..raft::Config::default()
-            },
-            store: Options {
-                segment_bytes: 2048,
-                reserve_bytes: 0,
-                ..Options::default()
-            },
-            snapshot_every: 1000,
-        });
-        if let Some(options) = self.options {
-            builder = builder.repair_itself(options);
-        }
-        let dir = self.close(id);
-        self.nodes[id as usize - 1] = Some(builder.open(self.host(), &dir, Stateless).run()?.0);
-        Ok(())
-    }
-
-    fn settle(&mut self) {
-        loop {
-            let mut mail = Vec::new();
-            for node in self.nodes.iter_mut().flatten() {
-                while let Some(task) = Task::ALL.into_iter().find(|task| node.has_work(*task)) {
-                    node.step(task).unwrap();
-                }
-                mail.extend(node.drain_envelopes());
-                mail.extend(
-                    node.outputs()
-                        .into_iter()
-                        .filter_map(|output| match output {
-                            afterimage_engine::node::Output::Send(message) => Some(message.into()),
-                            afterimage_engine::node::Output::Reply { .. } => None,
-                        }),
-                );
-            }
-            if mail.is_empty() {
-                return;
-            }
-            for sent in mail {
-                let (from, to, bytes) = (sent.sender(), sent.receiver(), sent.attachment());
-                let parts = |bytes| Envelope::from_parts(from, to, sent.message().cloned(), bytes);
-                assert_eq!(parts(&bytes).as_ref(), Some(&sent));
-                assert!((1..bytes.len()).all(|len| parts(&bytes[..len]).is_none()));
-                if let Some(node) = &mut self.nodes[to.0 as usize - 1]
-                    && self.cut != Some((from, to))
-                {
-                    node.check_envelope(&sent).unwrap().unwrap();
-                    node.handle_envelope(sent).unwrap();
-                }
-            }
-        }
-    }
-
-    fn ticks(&mut self, count: u32) {
-        for _ in 0..count {
-            for node in self.nodes.iter_mut().flatten() {
-                node.handle(Input::Tick).unwrap();
-            }
-            self.settle();
-        }
-    }
-
-    fn propose(&mut self, body: &[u8]) {
-        let leader = self
-            .nodes
-            .iter_mut()
-            .flatten()
-            .find(|it| it.is_leader())
-            .unwrap();
-        let request = Request {
-            client: 1,
-            sequence: leader.store().status().last_index.0,
-            kind: RequestKind::Command,
-            body: body.to_vec(),
-        };
-        leader.handle(Input::Request(request)).unwrap();
-        self.ticks(10);
-    }
-
-    /// Closes the member, and flips a bit in its last entry.
-    fn damage(&mut self, id: u64) -> PathBuf {
-        let dir = self.close(id);
-        let found = segments(&dir).into_iter().rev().find_map(|path| {
-            let bytes = fs::read(&path).unwrap();
-            let at = bytes.windows(8).position(|it| it == b"the last")?;
-            Some((path, bytes, at))
-        });
-        let (path, mut bytes, at) = found.unwrap();
-        bytes[at] ^= 1;
-        fs::write(path, bytes).unwrap();
-        dir
-    }
-
-    fn take_events(&self) -> Vec<RepairEvent> {
-        std::mem::take(&mut self.env.1.lock().unwrap())
-    }
-}
-
-fn copy_files(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for file in files_in(from).iter().filter(|file| !file.ends_with("LOCK")) {
-        fs::copy(file, to.join(file.file_name().unwrap())).unwrap();
-    }
-}
+use self::cluster::{Cluster, copy_files};
 
 /// For `golden.rs`: a member with a command of zeros, which knows the promises of one of its peers.
 pub fn write_member(dir: &Path) {
