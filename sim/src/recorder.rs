@@ -2,7 +2,7 @@
 //! digest (a hash of the run), the checkers, the counters and the trace. At the end it makes the
 //! report. It is unrelated to the crate `afterimage-recorder`, which records real programs.
 
-use afterimage_engine::{Event, NodeId, Role};
+use afterimage_engine::{Event, Index, NodeId, Role};
 
 use crate::check::available::{Condition, Resources};
 use crate::check::{Checkers, ClusterModel};
@@ -99,6 +99,10 @@ impl Recorder {
         self.checkers.set_repaired(id, is_repaired);
     }
 
+    pub fn give_up_entries(&mut self, first: Index) {
+        self.checkers.give_up_entries(first);
+    }
+
     /// No protocol could have prevented the checkers' violation. `how` it came about is added to it.
     pub fn leave_fault_model(&mut self, cause: UnnoticedLoss, how: &str) {
         self.own_violation = self.checkers.violation().map(|violation| Violation {
@@ -111,6 +115,14 @@ impl Recorder {
     /// Whether there is a violation that the checkers of the records have not found.
     pub fn is_overruled(&self) -> bool {
         self.own_violation.is_some()
+    }
+
+    /// Like [`Recorder::violate`], some time after a checker's violation.
+    pub fn overrule(&mut self, violation: Violation) {
+        if let (Some(walkthrough), None) = (&mut self.walkthrough, &self.own_violation) {
+            walkthrough.broken_at = walkthrough.events.len().checked_sub(1);
+        }
+        self.violate(violation);
     }
 
     /// Passes a condition to the checkers. Returns whether it shows the run's first violation.

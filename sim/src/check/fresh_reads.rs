@@ -21,6 +21,8 @@ pub struct FreshReads {
     values: BTreeMap<u64, u64>,
     /// For each key, the newest version in any answer so far.
     newest: BTreeMap<u32, u64>,
+    /// An operator has given up acknowledged writes, so later answers can't be checked.
+    pub(super) is_over: bool,
 }
 
 #[derive(Clone)]
@@ -45,6 +47,7 @@ struct Put {
 impl Checker for FreshReads {
     fn record(&mut self, record: &Record, _: &ClusterModel) -> CheckResult {
         match &record.event {
+            _ if self.is_over => Ok(()),
             TraceEvent::Invoke {
                 client,
                 sequence,

@@ -12,11 +12,15 @@ use super::{CheckResult, Checker, ClusterModel, broken};
 #[derive(Clone, Default)]
 pub struct Linearizable {
     history: History,
+    /// An operator has given up acknowledged writes, so the history ends here.
+    pub(super) is_over: bool,
 }
 
 impl Checker for Linearizable {
     fn record(&mut self, record: &Record, _: &ClusterModel) -> CheckResult {
-        self.history.record(record);
+        if !self.is_over {
+            self.history.record(record);
+        }
         Ok(())
     }
 

@@ -40,7 +40,7 @@ pub(crate) use model::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
 pub use span::Span;
 pub use store_model::{Snapshot, StoreModel};
 
-use afterimage_engine::{Event, NodeId};
+use afterimage_engine::{Event, Index, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
 use self::available::{Availability, Condition, Resources};
@@ -235,6 +235,16 @@ impl Checkers {
         node.is_repaired = is_repaired;
         if is_repaired {
             node.disk_damage = node.disk_damage.min(DiskDamage::Detectable);
+        }
+    }
+
+    /// An operator has given up the committed entries from this one on.
+    pub(crate) fn give_up_entries(&mut self, first: Index) {
+        self.model.committed.cut_from(first);
+        if let Some(of_cluster) = &mut self.of_cluster {
+            of_cluster.state_machine_safety.give_up(first);
+            of_cluster.fresh_reads.is_over = true;
+            of_cluster.linearizable.is_over = true;
         }
     }
 

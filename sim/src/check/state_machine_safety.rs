@@ -36,6 +36,11 @@ impl Checker for StateMachineSafety {
 }
 
 impl StateMachineSafety {
+    pub(super) fn give_up(&mut self, first: Index) {
+        self.applied.split_off(&first);
+        self.snapshots.split_off(&first);
+    }
+
     fn check_event(&mut self, id: NodeId, model: &ClusterModel, event: &Event) -> CheckResult {
         let node = || model.node(id);
         match event {

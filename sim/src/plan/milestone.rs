@@ -80,6 +80,7 @@ pub struct MessageKind(&'static str);
 
 impl MessageKind {
     pub(super) const APPEND: MessageKind = MessageKind("append");
+    pub(super) const PRE_VOTE: MessageKind = MessageKind("pre-vote");
     pub(crate) const ANY: MessageKind = MessageKind("*");
 
     /// Whether a message with this name is of this kind.

@@ -58,7 +58,7 @@ pub struct Walkthrough {
     /// The events on the latest copy, held back until its `Reopened` record arrives.
     copy: Vec<TraceEvent>,
     /// The event that broke a rule.
-    pub(super) broken_at: Option<usize>,
+    pub(crate) broken_at: Option<usize>,
     /// The members are those of a user's protocol, for which the engine's rules need not hold.
     pub(crate) is_foreign: bool,
     /// Only for such members. They are no records, because they depend on the build.

@@ -18,7 +18,7 @@ use super::own_rules::ask;
 use super::process::Command;
 use super::{SimEvent, World};
 use crate::disk::Fates;
-use crate::fault_model::WAITS_FOR_REPAIR;
+use crate::fault_model::{WAITS_FOR_REPAIR, WaitCause};
 use crate::member::{Member, Status};
 use crate::plan::Heal;
 use crate::rng::hash;
@@ -75,13 +75,17 @@ impl<M: Member> World<M> {
             }
         }
         self.record(None, TraceEvent::Healed { core });
-        // One more client writes, to show that the cluster makes progress.
+        self.write_once_more();
+        self.queue_in(CHECK_EVERY_US, SimEvent::CheckConverged);
+    }
+
+    /// One more client writes, to show that the cluster makes progress.
+    pub(super) fn write_once_more(&mut self) {
         let (id, is_reader) = (self.clients.len() as u64 + 1, false);
         let mut client = Client::new(self.plan.seed, id, is_reader);
         let (operation, padding) = (client.put(/* key */ 0), 0);
         self.clients.push(client);
         self.invoke(self.clients.len() - 1, operation, padding);
-        self.queue_in(CHECK_EVERY_US, SimEvent::CheckConverged);
     }
 
     /// Ends the run if the cluster has converged or the time is over, and looks again later if not.
@@ -108,6 +112,9 @@ impl<M: Member> World<M> {
         } else if let Some(cause) = self.wait_cause() {
             self.recorder.fault(WAITS_FOR_REPAIR);
             self.recorder.fault(cause.name());
+            if cause != WaitCause::MemberGone && self.accept_loss() {
+                return;
+            }
             self.is_finished = true;
             return self.recorder.need_not_converge();
         }

@@ -115,7 +115,9 @@ impl<M: Member> World<M> {
     fn start_parameters(&self, id: NodeId, host: Host) -> Start {
         Start {
             id,
-            members: if id.0 <= u64::from(self.plan.cluster.nodes) {
+            members: if id.0 <= u64::from(self.plan.cluster.nodes)
+                && !self.machines[id.0 as usize - 1].joins
+            {
                 self.initial_members().voters
             } else {
                 Vec::new()
@@ -188,6 +190,9 @@ impl<M: Member> World<M> {
     /// Ends the process. It is started again later, unless it can't repair its damaged files.
     fn open_failed(&mut self, node: NodeId, error: &Error) {
         self.take_records(node);
+        if self.replace_founder(node, error) {
+            return;
+        }
         let blame = match Blame::of(&**error) {
             // Not the member's fault: it may have read cached data that was then evicted unwritten.
             Blame::Member if self.machine(node).cache_misled_open => Blame::Fault,
@@ -206,6 +211,9 @@ impl<M: Member> World<M> {
     /// The process ended by itself, for example after a failed sync or a failed read. The disk's
     /// cache survives, and the process is started again.
     pub(super) fn died(&mut self, node: NodeId, error: &Error) {
+        if self.replace_founder(node, error) {
+            return;
+        }
         self.end_process(node, blame::died(&**error));
         self.boot_in(node, RESTART_US);
     }

@@ -57,11 +57,18 @@ impl<M: Member> World<M> {
         }
     }
 
-    fn replace_disk(&mut self, node: NodeId, (disk, known): (SimFs, u64), kind: &'static str) {
+    pub(super) fn replace_disk(
+        &mut self,
+        node: NodeId,
+        (disk, known): (SimFs, u64),
+        kind: &'static str,
+    ) {
         let (before, short) = (self.held(), self.plan.disk.short);
         disk.power_cut(&Fates::KeepAll);
         disk.record_ops(true);
-        disk.short_io(short);
+        if !self.is_healed() {
+            disk.short_io(short);
+        }
         let machine = self.machine(node);
         (machine.disk, machine.armed_crash) = (disk, None);
         self.record(Some(node), TraceEvent::Fault { kind });

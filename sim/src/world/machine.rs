@@ -29,6 +29,8 @@ pub(super) struct Machine<M> {
     pub known_incarnations: BTreeMap<NodeId, u64>,
     pub state: ProcessState,
     pub duty: Duty,
+    /// It was a founder, and now starts without members, like a spare.
+    pub joins: bool,
     pub status: Status,
     /// Whether `Member::contents` returns a log, which the Raft checkers need.
     pub shows_log: bool,
@@ -101,6 +103,7 @@ impl<M> Machine<M> {
             } else {
                 Duty::Spare
             },
+            joins: false,
             status: Status::default(),
             shows_log: false,
             task_queued: Default::default(),

@@ -43,6 +43,7 @@ impl<M: Member> World<M> {
             message: message.clone(),
             claim: self.claim(from, to, &message),
         };
+        self.founder_sends(from, sent.claim);
         let number = self.recorder.next_message_number();
         self.recorder.annotate(About::Message(number));
         self.record(Some(from), TraceEvent::Sent(sent));

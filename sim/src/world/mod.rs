@@ -14,6 +14,7 @@ mod clients;
 mod connections;
 mod converge;
 mod effects;
+mod founder;
 mod health;
 mod lifecycle;
 mod losses;
@@ -28,6 +29,7 @@ mod partitions;
 mod power_cuts;
 mod process;
 mod queue;
+mod remedies;
 mod repair;
 mod schedule;
 
@@ -41,6 +43,7 @@ use afterimage_engine::{Event, Membership, NodeId};
 use self::calls::ProcessEvent;
 use self::clients::{Client, ClientEvent};
 use self::connections::Streams;
+use self::founder::LoneFounder;
 pub(crate) use self::health::timeout_us;
 use self::losses::Backup;
 use self::machine::Machine;
@@ -163,6 +166,8 @@ pub(super) struct World<M: Member> {
     invariant: Option<InvariantCheck<M>>,
     /// Only for members that repair themselves.
     repair: Option<Box<RepairCheck>>,
+    /// Only after the run has left the fault model.
+    lone_founder: Option<LoneFounder>,
     /// By the ID of their step.
     backups: BTreeMap<u32, Backup>,
     fs_ops: u64,
@@ -205,6 +210,7 @@ impl<M: Member> World<M> {
             recorder: Recorder::new(options, Style::CLUSTER, checkers),
             invariant: M::invariant(),
             repair: None,
+            lone_founder: None,
             backups: BTreeMap::new(),
             fs_ops: 0,
             op_stats: OpStats::default(),
@@ -251,7 +257,9 @@ impl<M: Member> World<M> {
             .filter(|_| !self.recorder.is_overruled());
         let excuse = (self.repair.as_ref().zip(violation))
             .and_then(|(check, violation)| check.excuse(violation, self.recorder.model()));
-        if let Some(act) = excuse.cloned() {
+        if let Some(act) = excuse.cloned()
+            && self.watch_lone_founder(&act)
+        {
             self.recorder.leave_fault_model(act.cause, &act.what);
         }
     }
@@ -307,6 +315,7 @@ impl<M: Member> World<M> {
             SimEvent::Heal if self.is_healed() => {}
             SimEvent::Heal => self.end_faults(),
             SimEvent::CheckAvailable => self.check_available(),
+            SimEvent::CheckConverged if self.lone_founder.is_some() => {}
             SimEvent::CheckConverged => self.check_converged(),
         }
     }

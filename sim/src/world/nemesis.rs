@@ -15,6 +15,7 @@ use super::machine::Duty;
 use super::{SimEvent, World};
 use crate::disk::Damage;
 use crate::member::Member;
+use crate::plan::generate::REPAIR;
 use crate::plan::{Action, CountFrom, Heal, Target};
 use crate::trace::TraceEvent;
 
@@ -251,8 +252,9 @@ impl<M: Member> World<M> {
     /// The note of a step that must not damage this member's disk.
     pub(super) fn refuse_damage(&self, node: NodeId) -> Option<String> {
         // A cluster that must converge needs a quorum of good disks. The plan leaves one if the
-        // members are fixed. With spares they change, so it is checked here.
-        let must_converge = self.plan.cluster.heal != Heal::Nobody;
+        // members are fixed. With spares they change, so it is checked here. The scenario `repair`
+        // is about the clusters that have none.
+        let must_converge = self.plan.cluster.heal != Heal::Nobody && self.plan.scenario != REPAIR;
         let members_change = self.plan.cluster.spares > 0;
         let is_healthy = self.recorder.model().is_healthy(node);
         (must_converge && members_change && is_healthy && !self.may_lose(node))

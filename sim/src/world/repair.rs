@@ -82,7 +82,9 @@ impl<M: Member> World<M> {
             .as_ref()
             .is_some_and(|check| check.doubt(node) != doubt)
         {
-            self.judge_repair(Some(node), |check, _| check.says(node, doubt));
+            self.judge_repair(Some(node), |check, world| {
+                check.learns(node, doubt, world.recorder.model())
+            });
             self.recorder.set_repaired(node, false);
             self.report_faults();
         }
@@ -153,6 +155,7 @@ impl<M: Member> World<M> {
         if !receiver.knows_sender(envelope) {
             return Claim::Nothing;
         }
+        self.founder_is_heard(from);
         let last = envelope.message().and_then(|message| match message.body {
             Body::Vote {
                 last_index,
@@ -225,11 +228,12 @@ impl<M: Member> World<M> {
 
     /// Why too little has survived for the cluster to converge, if that is so.
     pub(super) fn wait_cause(&self) -> Option<WaitCause> {
-        let (check, model) = (self.repair.as_ref()?, self.recorder.model());
+        let check = self.repair.as_ref().filter(|it| !it.is_loss_accepted)?;
+        let model = self.recorder.model();
         let is_there = |id: NodeId| {
             let machine = &self.machines[id.0 as usize - 1];
             // Without a peer, a founder refuses a damaged directory.
-            let refuses = machine.failed_opens > 0 && self.plan.cluster.nodes == 1 && id.0 == 1;
+            let refuses = machine.failed_opens > 0 && model.is_quorum(|voter| voter == id);
             self.is_in_core(id)
                 && machine.duty == Duty::Active
                 && !(refuses && self.must_repair(id))

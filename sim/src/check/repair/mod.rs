@@ -57,6 +57,8 @@ pub(crate) struct RepairCheck {
     acts: BTreeMap<(Term, NodeId), Act>,
     /// The last committed entry.
     committed: Position,
+    /// An operator has given up what is lost, so a doubt may end without being made good.
+    pub is_loss_accepted: bool,
 }
 
 #[derive(Default)]
@@ -73,6 +75,8 @@ struct MemberModel {
     silently_back_to: Option<u64>,
     /// Its disk has dropped a write, and has not been found complete since.
     loses_writes: bool,
+    has_gone_back: bool,
+    may_have_led_alone: bool,
     /// The losses that it does not know of.
     gaps: Vec<Gap>,
     /// Those that it has learned of in this incarnation, perhaps not durably.
@@ -178,6 +182,23 @@ impl RepairCheck {
         self.survivors.without_identities.remove(&id);
     }
 
+    /// The first committed entry that no member has. All are up, and have had time to find a damaged
+    /// snapshot.
+    pub fn first_lost(&self, mut held: Held, model: &ClusterModel) -> Option<Index> {
+        let members = model.nodes.iter().filter(|(id, _)| model.is_member(**id));
+        let covered = members.map(|(_, node)| node.store.snapshot_index());
+        held.covered.index = covered.fold(held.covered.index, Index::max);
+        self.survivors.first_missing(self.committed, &held)
+    }
+
+    pub fn accept_loss(&mut self) {
+        self.is_loss_accepted = true;
+        for member in self.members.values_mut() {
+            (member.lost, member.barred) = (None, None);
+            member.gaps.clear();
+        }
+    }
+
     /// The member's disk was replaced by the one of this incarnation; 0: by an empty one.
     pub fn goes_back(&mut self, id: NodeId, incarnation: u64) {
         let member = self.member(id);
@@ -239,6 +260,7 @@ impl RepairCheck {
             let says = doubt.map_or("nothing".to_owned(), |it| format!("only that it {it}"));
             return Err(format!("it {lost}, and says {says}"));
         }
+        member.has_gone_back |= is_silent;
         if is_silent {
             let bound = match doubt {
                 Some(Doubt::Entries(bound)) => Some(bound),
@@ -267,8 +289,7 @@ impl RepairCheck {
         Ok(damage != DiskDamage::None && (has_less || back_to.is_some()))
     }
 
-    /// Takes the doubt of a member that is up, after each of its calls.
-    pub fn says(&mut self, id: NodeId, doubt: Option<Doubt>) -> Judged {
+    fn says(&mut self, id: NodeId, doubt: Option<Doubt>) -> Judged {
         let member = self.members.entry(id).or_default();
         let before = std::mem::replace(&mut member.doubt, doubt);
         match doubt {
@@ -285,7 +306,7 @@ impl RepairCheck {
                 ));
             }
         }
-        if doubt == Some(Doubt::Votes) {
+        if doubt == Some(Doubt::Votes) && !self.is_loss_accepted {
             member.noticed = std::mem::take(&mut member.gaps);
             member.barred = Some(self.ends.clone());
         } else if member.barred.is_some() {

@@ -88,6 +88,11 @@ impl Survivors {
             .extend(self.in_memory.remove(&id).unwrap_or_default());
     }
 
+    pub(super) fn first_missing(&self, last: Position, held: &Held) -> Option<Index> {
+        let missing = self.log_up_to(last).filter(|entry| !held.has(entry));
+        missing.last().map(|entry| entry.index)
+    }
+
     /// Whether the highest log lacks an entry. A lost entry of a lower branch blocks no election.
     pub fn lack_an_entry(&self, held: &Held) -> bool {
         let lost = BTreeSet::from_iter(self.lost.iter().filter(|entry| !held.has(entry)));

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_engine::repair::Position;
+use afterimage_engine::repair::{Doubt, Position};
 use afterimage_engine::{NodeId, Term};
 
 use super::witness::Word;
@@ -72,6 +72,7 @@ impl Gap {
 /// A member has supported a leader or a candidate that it would have refused without its loss.
 #[derive(Debug, Clone)]
 pub(crate) struct Act {
+    pub member: NodeId,
     pub cause: UnnoticedLoss,
     /// What was lost, and what the member did.
     pub what: String,
@@ -189,6 +190,7 @@ impl RepairCheck {
                 UnnoticedLoss::NobodyTold
             };
             let act = Act {
+                member: id,
                 cause,
                 what: format!("n{id} {what}"),
                 last_term: term.max(gap.said.term),
@@ -208,6 +210,26 @@ impl RepairCheck {
         };
         let (_, act) = self.acts.iter().rev().find(explains)?;
         CONSEQUENCES.contains(&violation.invariant).then_some(act)
+    }
+
+    /// Whether the member's disk has ever lost data without a trace.
+    pub fn has_gone_back(&self, id: NodeId) -> bool {
+        self.members.get(&id).is_some_and(|it| it.has_gone_back)
+    }
+
+    /// Whether it was the only voter that it knew when it learned of that.
+    pub fn may_have_led_alone(&self, id: NodeId) -> bool {
+        self.members
+            .get(&id)
+            .is_some_and(|it| it.may_have_led_alone)
+    }
+
+    /// The member's doubt changes while it runs.
+    pub fn learns(&mut self, id: NodeId, doubt: Option<Doubt>, model: &ClusterModel) -> Judged {
+        let member = self.member(id);
+        member.may_have_led_alone |=
+            doubt == Some(Doubt::Votes) && member.has_gone_back && model.is_only_voter(id);
+        self.says(id, doubt)
     }
 
     /// Whether `peer` remembers something that the member's disk lacks.

@@ -2,6 +2,8 @@
 //! some of the usual faults. Each seed has one *ordeal*. None is held back for being too hard:
 //! `check/repair` works out whether the cluster can recover.
 
+use std::collections::BTreeSet;
+
 use afterimage_engine::NodeId;
 
 use super::aims::{OPENING, aim};
@@ -14,7 +16,7 @@ use super::{faults, ratio};
 use crate::disk::{DamageKind, FaultKind, OpKind};
 use crate::plan::disk_fault_text::damage_in;
 use crate::plan::{Action, Cluster, CountFrom, FullPlan, Heal, Loss, NodeSetup, Plan};
-use crate::plan::{Side, Step, Target};
+use crate::plan::{Ask, MessageKind, Side, Step, Target, Workload};
 use crate::rng::SimRng;
 
 pub(crate) const REPAIR: &str = "repair";
@@ -44,6 +46,11 @@ const ORDEALS: &[fn(&mut Ordeal)] = &[
     Ordeal::power_cuts,
     Ordeal::headers,
     Ordeal::backup_after_a_wipe,
+    Ordeal::dead_tail,
+    Ordeal::dead_tail_of_a_later_term,
+    Ordeal::restart_before_the_witness,
+    Ordeal::one_snapshot_left,
+    Ordeal::majority_wiped,
 ];
 
 /// `unbounded`: the cluster need not converge at the end.
@@ -51,14 +58,25 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
     let stream = |concern: &str| SimRng::new(seed, &format!("repair/{concern}"));
     let mut rng = stream("ordeal");
     let nodes = *rng.pick(&[2, 3, 3, 3, 3, 3, 3, 4, 5, 5]);
-    let changes_members = rng.chance(ratio(1, 8));
-    let cluster = Cluster {
+    let changes_members = rng.chance(ratio(1, 4));
+    let grown = Cluster {
         spares: if changes_members { 2 } else { 0 },
         duration_ms: DURATION_MS,
         heal: if unbounded { Heal::Nobody } else { Heal::All },
         ..with_store_options(seed, draw_cluster(&mut stream("cluster"), nodes))
     };
-    let mut usual = kinds(seed, nodes, &Kind::MEMBERSHIP[..2]);
+    let has_sole_founder = rng.chance(ratio(1, 5));
+    let founders = if has_sole_founder { 1 } else { nodes };
+    let cluster = Cluster {
+        nodes: founders,
+        spares: grown.spares + nodes - founders,
+        ..grown.clone()
+    };
+    let mut usual = kinds(
+        seed,
+        nodes,
+        &[&Kind::MEMBERSHIP[..2], &Kind::EXTRA].concat(),
+    );
     usual.retain(|kind| match kind {
         Kind::Membership => changes_members,
         _ => rng.chance(ratio(1, 4)),
@@ -69,11 +87,20 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
         ..draw_node(seed)
     };
     let mut ordeal = Ordeal {
-        generator: FaultGenerator::new(rng, &cluster, Focus::None),
+        generator: FaultGenerator::new(rng, &grown, Focus::None),
+        workload: draw_workload(&mut stream("workload")),
+        timeout_ms: u64::from(cluster.tick_ms * cluster.election_ticks),
     };
-    (*ordeal.generator.rng.pick(ORDEALS))(&mut ordeal);
+    if has_sole_founder {
+        ordeal.grow();
+    }
+    if has_sole_founder && ordeal.rng().chance(ratio(1, 2)) {
+        ordeal.founder_goes_back();
+    } else {
+        (*ordeal.rng().pick(ORDEALS))(&mut ordeal);
+    }
 
-    let mut steps = faults::draw(seed, &cluster, &usual, ratio(1, 1), Focus::None);
+    let mut steps = faults::draw(seed, &grown, &usual, ratio(1, 1), Focus::None);
     for (id, (at_ms, action)) in (steps.len() as u32 + 1..).zip(ordeal.generator.planned) {
         if at_ms < DURATION_MS {
             steps.push(Step { id, at_ms, action });
@@ -86,7 +113,7 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
         cluster,
         net: draw_net(&mut stream("net")),
         disk: draw_disk(seed, &mut stream("disk")),
-        workload: draw_workload(&mut stream("workload")),
+        workload: ordeal.workload,
         steps,
     };
     FullPlan { base, node }
@@ -94,6 +121,9 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
 
 struct Ordeal {
     generator: FaultGenerator,
+    workload: Workload,
+    /// The shortest election timeout.
+    timeout_ms: u64,
 }
 
 impl Ordeal {
@@ -104,6 +134,162 @@ impl Ordeal {
     fn members(&self) -> Vec<Target> {
         let ids = 1..=self.generator.nodes;
         ids.map(|id| Target::Node(NodeId(id))).collect()
+    }
+
+    /// One member, which is made the leader, and the others in a random order.
+    fn leader_and_others(&mut self, at_ms: u64) -> (NodeId, Vec<NodeId>) {
+        let mut others = Vec::from_iter((1..=self.generator.nodes).map(NodeId));
+        self.rng().shuffle(&mut others);
+        let leader = others.remove(0);
+        self.ask(at_ms, Ask::Transfer, leader, 500);
+        (leader, others)
+    }
+
+    fn ask(&mut self, at_ms: u64, ask: Ask, id: NodeId, for_ms: u64) {
+        let (target, stop) = (Target::Node(id), false);
+        self.generator.push(
+            at_ms,
+            Action::Ask {
+                ask,
+                target,
+                stop,
+                for_ms,
+            },
+        );
+    }
+
+    fn lose_messages(
+        &mut self,
+        at_ms: u64,
+        (from, to): (&[NodeId], &[NodeId]),
+        kind: MessageKind,
+        for_ms: u64,
+    ) {
+        let side =
+            |ids: &[NodeId]| Side::Nodes(Vec::from_iter(BTreeSet::from_iter(ids.iter().copied())));
+        if !from.is_empty() && !to.is_empty() {
+            let (from, to) = (side(from), Some(side(to)));
+            self.generator.push(
+                at_ms,
+                Action::Lose {
+                    from,
+                    to,
+                    kind,
+                    for_ms,
+                },
+            );
+        }
+    }
+
+    /// The sole founder adds the others. The last one may stay a learner.
+    fn grow(&mut self) {
+        let mut at_ms = 2 * self.timeout_ms;
+        for id in 2..=self.generator.nodes {
+            at_ms += self.rng().between(20, 200);
+            self.ask(at_ms, Ask::AddLearner, NodeId(id), DURATION_MS);
+            if id < self.generator.nodes || self.rng().chance(ratio(3, 4)) {
+                self.ask(at_ms + 100, Ask::Promote, NodeId(id), DURATION_MS);
+            }
+        }
+    }
+
+    /// The founder's disk goes back to when it was alone, or was adding the others.
+    fn founder_goes_back(&mut self) {
+        let at_ms = self.rng().between(2500, 7000);
+        let copied_ms = 2 * self.timeout_ms + self.rng().below(200);
+        let by_ms = at_ms - *self.rng().pick(&[copied_ms, copied_ms, copied_ms * 2]);
+        let loss = *self.rng().pick(&[
+            Loss::Wipe,
+            Loss::RollBack { by_ms },
+            Loss::RollBack { by_ms },
+        ]);
+        self.lose(at_ms, Target::Node(NodeId(1)), loss);
+        // It then leads alone, which is outside the fault model, and must stop afterwards.
+        if self.rng().chance(ratio(1, 12)) {
+            self.generator
+                .cut_off(at_ms, Side::Nodes(vec![NodeId(1)]), false, 1500);
+        }
+    }
+
+    /// A deposed leader enters the next term with a long tail that is never committed. Then it goes
+    /// back to that state, or all members are damaged while it still has the tail.
+    fn dead_tail(&mut self) {
+        // Each attempt of a client adds to the tail, and few new entries follow it.
+        (self.workload.timeout_ms, self.workload.think_ms_max) = (20, 400);
+        let (deposed, others) = self.leader_and_others(1500);
+        let (timeout_ms, at_ms, append) = (self.timeout_ms, 2200, MessageKind::APPEND);
+        self.lose_messages(at_ms, (&[deposed], &others), append, 6 * timeout_ms);
+        self.lose_messages(at_ms, (&others, &[deposed]), append, 8 * timeout_ms);
+        let (copied_ms, target) = (at_ms + 8 * timeout_ms - 1, Target::Node(deposed));
+        if self.rng().chance(ratio(2, 3)) {
+            let by_ms = self.rng().between(timeout_ms / 2, 2 * timeout_ms);
+            self.lose(copied_ms + by_ms, target, Loss::RollBack { by_ms });
+        } else {
+            for target in self.members() {
+                self.harm(copied_ms, target);
+            }
+        }
+    }
+
+    /// Figure 8 of the Raft paper: a rival's entry has a later term than the committed one at its
+    /// index. The members that lose the committed entries can fetch only the rival's at first.
+    fn dead_tail_of_a_later_term(&mut self) {
+        (self.workload.clients, self.workload.think_ms_max) = (2, 200);
+        let (leader, others) = self.leader_and_others(1500);
+        let (rival, rest) = others.split_at(1);
+        let (at_ms, phase_ms, all) = (2200, 5 * self.timeout_ms, [&others[..], &[leader]].concat());
+        self.generator.cut_off(at_ms, Side::Nodes(vec![leader]), false, phase_ms);
+        self.lose_messages(at_ms, (rival, rest), MessageKind::APPEND, phase_ms);
+        self.lose_messages(at_ms, (rest, &all), MessageKind::PRE_VOTE, 2 * phase_ms);
+        self.generator.cut_off(at_ms + phase_ms, Side::Nodes(rival.to_vec()), false, phase_ms);
+        let at_ms = at_ms + 2 * phase_ms;
+        let loses_vote = Loss::Delete { file: "hardstate" }.action(Target::Node(leader), phase_ms);
+        self.generator.push(at_ms, loses_vote);
+        for &id in rest {
+            let (mask, headers) = (u64::from(u32::MAX), false);
+            self.lose(at_ms, Target::Node(id), Loss::RotEntries { mask, headers });
+        }
+    }
+
+    /// Only the leader knows what a member has lost, and comes back after that member has entered a
+    /// newer term and restarted.
+    fn restart_before_the_witness(&mut self) {
+        let (leader, others) = self.leader_and_others(1500);
+        let (target, at_ms) = (Target::Node(others[0]), 3000);
+        self.lose_messages(2200, (&others[..1], &others[1..]), MessageKind::ANY, 800);
+        let away_ms = 1000 + 8 * self.timeout_ms;
+        self.generator
+            .cut_off(at_ms, Side::Nodes(vec![leader]), false, away_ms);
+        let by_ms = self.rng().between(100, 750);
+        self.lose(at_ms, target, Loss::RollBack { by_ms });
+        for _ in 0..self.rng().between(1, 3) {
+            let (at_ms, down_ms) = (at_ms + away_ms - self.rng().between(50, 500), 10);
+            self.generator.push(at_ms, Action::Kill { target, down_ms });
+        }
+    }
+
+    /// The only intact snapshot is that of a member which can't be elected.
+    fn one_snapshot_left(&mut self) {
+        let (mut members, at_ms) = (self.members(), self.rng().between(4000, 8500));
+        self.rng().shuffle(&mut members);
+        self.lose(at_ms, members[0], Loss::Delete { file: "hardstate" });
+        for &target in &members[1..] {
+            self.generator.cut_power(at_ms, target, 100);
+            let damage = damage_in("snapshot", DamageKind::Rot);
+            self.generator
+                .push(at_ms + 1, Action::Damage { target, damage });
+        }
+    }
+
+    /// The cluster waits for an operator, although one member has all entries.
+    fn majority_wiped(&mut self) {
+        let (mut members, at_ms) = (self.members(), self.rng().between(2000, 8000));
+        self.rng().shuffle(&mut members);
+        for &target in &members[..members.len().div_ceil(2)] {
+            let by_ms = self.rng().between(500, 2000);
+            let loss = *self.rng().pick(&[Loss::Wipe, Loss::RollBack { by_ms }]);
+            self.lose(at_ms, target, loss);
+        }
     }
 
     fn one_after_another(&mut self) {

@@ -1,0 +1,111 @@
+//! What the simulated operator does when members can't repair themselves, as `docs/repair.md` says.
+//! It replaces the disk of a founder that has stopped, and accepts a loss for a cluster that waits.
+
+use std::path::Path;
+
+use afterimage_engine::inspect::Inspector;
+use afterimage_engine::{Error as EngineError, NodeId};
+
+use super::{SimEvent, World, timeout_us};
+use crate::blame::Blame;
+use crate::check::DISK_WIPED;
+use crate::disk::Fates;
+use crate::engine::DIR;
+use crate::member::{Error, Member};
+use crate::rng::hash;
+use crate::trace::{Complaint, TraceEvent};
+use crate::verdict::{Invariant, Violation};
+
+const REPLACE_US: u64 = 200_000;
+/// The time between two starts after an accepted loss is enough for an election, or far too short.
+const START_GAP_TIMEOUTS_MAX: u64 = 8;
+
+impl<M: Member> World<M> {
+    /// Starts a sole voter whose disk went back again, as a joiner with an empty disk, if it has
+    /// stopped for that. Returns whether it has. For any other member, the error fails the run.
+    pub(super) fn replace_founder(&mut self, node: NodeId, error: &Error) -> bool {
+        let Some(check) = &self.repair else {
+            return false;
+        };
+        let has_diverged = error.downcast_ref().is_some_and(EngineError::is_divergence);
+        // It refuses damage on a copy from before it had a peer.
+        let has_outgrown_disk = Blame::of(&**error) == Blame::Corruption
+            && !self.machines[node.0 as usize - 1].is_up()
+            && self.plan.cluster.nodes == 1
+            && node == NodeId(1)
+            && check.has_gone_back(node)
+            && self.recorder.model().is_quorum(|id| id != node);
+        if !(has_diverged && check.may_have_led_alone(node) || has_outgrown_disk) {
+            return false;
+        }
+        let stopped = TraceEvent::Died {
+            error: Complaint::of(&**error),
+            excused: true,
+            corrupt: false,
+        };
+        self.end_process(node, stopped);
+        self.recorder.fault("founder-replaced");
+        self.replace_disk(node, (self.plan.new_disk(node), 0), DISK_WIPED);
+        self.machine(node).joins = true;
+        self.lone_founder.take_if(|founder| founder.id == node);
+        self.boot_in(node, REPLACE_US);
+        true
+    }
+
+    /// Stops all members, accepts the loss on each, and starts them one by one. The cluster must then
+    /// converge, with each committed entry before the first that has no copy. Returns false if the
+    /// remedy does not apply.
+    pub(super) fn accept_loss(&mut self) -> bool {
+        let (Some(check), None) = (&self.repair, &self.core) else {
+            return false;
+        };
+        let model = self.recorder.model();
+        let first_lost = check.first_lost(self.held_with(check), model);
+        // The checkers can't take a committed change of the membership back.
+        let changed_at = model.members.as_ref().map(|(index, _)| *index);
+        if first_lost.is_some() && first_lost <= changed_at {
+            return false;
+        }
+        let mut members = Vec::from_iter(self.active());
+        for &id in &members {
+            if !self.machine(id).is_down() {
+                self.end_process(id, TraceEvent::Killed);
+            }
+            let machine = self.machine(id);
+            machine.disk.power_cut(&Fates::KeepAll);
+            let accepted = Inspector::open_to_repair(machine.disk.boot(), Path::new(DIR))
+                .and_then(|inspector| inspector.accept_loss(&*machine.env));
+            self.take_records(id);
+            if let Err(error) = accepted {
+                let detail = format!("n{id} does not accept the loss: {error}");
+                self.recorder
+                    .violate(Violation::new(Invariant::Converges, detail));
+            }
+        }
+        self.record(
+            None,
+            TraceEvent::Fault {
+                kind: "loss-accepted",
+            },
+        );
+        if let Some(first) = first_lost {
+            self.recorder.give_up_entries(first);
+        }
+        if let Some(check) = &mut self.repair {
+            check.accept_loss();
+        }
+        let seed = self.plan.seed;
+        let draw =
+            |id: NodeId, nth: u64| hash(&[seed, id.0, u64::from_le_bytes(*b"consent\0"), nth]);
+        members.sort_by_key(|id| draw(*id, 0));
+        let mut after_us = 0;
+        for id in members {
+            after_us += draw(id, 1) % (START_GAP_TIMEOUTS_MAX * timeout_us(&self.plan));
+            self.boot_in(id, after_us);
+        }
+        self.healed_us = Some(self.now_us + after_us);
+        self.write_once_more();
+        self.queue_in(after_us, SimEvent::CheckConverged);
+        true
+    }
+}
