@@ -3,6 +3,7 @@
 
 mod cli;
 mod docs;
+mod fault_model;
 mod golden;
 mod idle_steps;
 mod input;

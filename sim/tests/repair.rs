@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use afterimage_sim::fault_model::{UnnoticedLoss, WaitCause};
+use afterimage_sim::mutants;
 use afterimage_sim::plan::{FullPlan, Plan};
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::runner::Runner;
-use afterimage_sim::verdict::Verdict;
+use afterimage_sim::verdict::{Invariant, Verdict};
 
 fn try_run(text: &str, is_traced: bool) -> RunReport {
     let plan: FullPlan = text.parse().unwrap();
@@ -29,6 +30,14 @@ fn run(text: &str, is_traced: bool) -> RunReport {
         report.violation
     );
     report
+}
+
+fn run_with_bug(text: &str, bug: &str) -> RunReport {
+    let (plan, bug): (FullPlan, _) = (text.parse().unwrap(), mutants::find(bug).unwrap());
+    let options = RunOptions::with_mutant(Some(bug));
+    Runner::new(None)
+        .for_plan(&plan)
+        .run_with(&plan.base, options)
 }
 
 fn waits(report: &RunReport) -> bool {
@@ -92,6 +101,7 @@ fn one_intact_copy_of_each_entry_is_enough() {
         counts[usize::from(waits(&report))] += 1;
         let Some(trace) = &report.trace else { continue };
         let (_, after) = trace.split_once("a bit flips").unwrap();
+        let (after, _) = after.split_once("loss-accepted").unwrap();
         assert!(!after.contains("leader term="), "case {case:03x}: {after}");
         for node in [" n1 ", " n2 ", " n3 "] {
             assert_eq!(named_as_lost(after, node), lost, "case {case:03x},{node}");
@@ -138,6 +148,7 @@ fn two_wiped_members_of_three_do_not_found_the_cluster_again() {
         s1 @1000 wipe n1\ns2 @1000 wipe n2\n";
     let report = run(plan, true);
     assert_eq!(report.waited(), Some(WaitCause::VotesForgotten));
+    assert_eq!(report.faults["loss-accepted"], 1);
     let trace = report.trace.unwrap();
     assert!(
         trace.contains("member 1 may have forgotten its votes"),
@@ -159,6 +170,58 @@ fn a_rollback_that_no_peer_in_reach_remembers_is_outside_the_fault_model() {
     assert_eq!(report.verdict, Verdict::Vacuous);
     assert!(report.detail().contains("n2 has lost the entries after"));
     run(&plan.replace("roll_back n2 by=500", "wipe n2"), false);
+}
+
+const FOUNDED_ALONE: &str = "plan 3\nscenario repair\ncluster nodes=1 spares=2 duration_ms=3000\n\
+    s1 @600 add_learner n2\ns2 @700 promote n2\ns3 @800 add_learner n3\ns4 @900 promote n3\n\
+    s5 @1200 transfer n2\ns6 @2000 roll_back n1 by=1450\n";
+
+#[test]
+fn a_founder_that_goes_back_stops_and_joins_again() {
+    let report = run(FOUNDED_ALONE, false);
+    assert_eq!(report.faults["founder-replaced"], 1);
+}
+
+#[test]
+fn a_founder_that_has_led_alone_must_stop_when_its_peers_are_back() {
+    let plan = format!("{FOUNDED_ALONE}s7 @2000 partition n1 for=900\n");
+    let report = try_run(&plan, false);
+    assert_eq!(
+        report.outside_fault_model(),
+        Some(UnnoticedLoss::FounderAlone)
+    );
+    assert_eq!(report.faults["founder-replaced"], 1);
+
+    let report = run_with_bug(&plan, "diverged-founder-rejoins");
+    assert_eq!(report.verdict, Verdict::Fail(Invariant::StateMachineSafety));
+    assert!(
+        report.detail().contains("has led alone"),
+        "{}",
+        report.detail()
+    );
+}
+
+/// The second loss of a disk needs n3 as a healthy voter.
+#[test]
+fn a_repaired_learner_is_promoted_and_counts_as_healthy() {
+    let plan = "plan 3\nscenario membership-5\ncluster nodes=2 spares=1 duration_ms=4000\n\
+        s1 @500 add_learner n3\ns2 @1000 wipe n3 down=10\ns3 @1001 promote n3 for=2000\n\
+        s4 @3000 lose_disk n1\n";
+    let report = run(plan, false);
+    for fault in ["disk-wiped", "member-promote", "disk-lost"] {
+        assert!(report.faults.contains_key(fault), "{fault}");
+    }
+}
+
+#[test]
+fn a_lost_write_does_not_excuse_a_cluster_that_has_all_entries() {
+    let plan = "plan 3\nscenario repair\ncluster duration_ms=3100 snapshot_every=10000 converge_ms=3000\n\
+        s1 @900 fail n1 op=sync:log-* fault=lost\ns2 @1000 crash n1 down=10\n\
+        s3 @3000 rot_entries n1 mask=4\ns4 @3000 rot_entries n2 mask=8\ns5 @3000 rot_entries n3 mask=16\n";
+    let report = run(plan, false);
+    assert!(report.faults.contains_key("lost-write") && !waits(&report));
+    let report = run_with_bug(plan, "only-leaders-repair");
+    assert_eq!(report.verdict, Verdict::Fail(Invariant::Converges));
 }
 
 /// n3 has only followed, and lacks the last entries.

@@ -71,8 +71,9 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     }
 
     let invariant = report.violation.as_ref().map(|found| found.invariant);
+    let has_failed = matches!(report.verdict, Verdict::Fail(_));
     // Save a failing plan that has no file yet. `report.resolved` is the plan as it actually ran.
-    let (command, file) = if loaded.file.is_none() && invariant.is_some() {
+    let (command, file) = if loaded.file.is_none() && has_failed {
         let path = Path::new(DEFAULT_DIR).join(seed::file::name(&report.resolved, mutant));
         files::write(&path, &seed::file::of_failure(&runner, &report, mutant))?;
         // The file includes the disk profile, so the command needs no `--profile`.
@@ -103,7 +104,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     }
     if invariant.is_some() {
         writeln!(out, "  replay    {}", run.replay)?;
-        if loaded.file.is_some() {
+        if loaded.file.is_some() && has_failed {
             // The file is local, so also print a command that works on any machine.
             writeln!(
                 out,
@@ -279,7 +280,9 @@ fn print(
     if let Some(cause) = report.waited() {
         writeln!(out, "  waited    for an operator: {cause}")?;
     }
-    if let Some(expected) = expected.filter(|expected| *expected != report.verdict) {
+    if let Some(expected) =
+        expected.filter(|expected| expected.to_string() != report.verdict_name())
+    {
         writeln!(out, "  expected  {expected}, according to the file")?;
     }
     writeln!(

@@ -126,8 +126,7 @@ pub fn of_failure(
 ) -> FullSeedFile {
     let Plan { scenario, seed, .. } = &failed.resolved;
     let (verdict, detail) = (failed.verdict, failed.detail());
-    let name = failed.verdict_name();
-    let about = one_line(&format!("{scenario}, seed {seed:#x}: {name}: {detail}"));
+    let about = one_line(&format!("{scenario}, seed {seed:#x}: {verdict}: {detail}"));
     let mutant = mutant.map(|mutant| mutant.name.to_owned());
     let plan = runner.full_plan(&failed.resolved);
     FullSeedFile::new(about, vec![Expectation { mutant, verdict }], plan)

@@ -9,6 +9,7 @@ use afterimage_disk::numbers::plural;
 use afterimage_sim::__private::{IdleStep, idle_steps, on_nodes_of, require_effects};
 use afterimage_sim::mutants::{self, MutantInfo};
 use afterimage_sim::plan::FullPlan;
+use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::runner::{Runner, pool};
 use afterimage_sim::verdict::Verdict;
@@ -64,7 +65,7 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
         |number, (got, idle_steps)| {
             let case = &cases[number as usize];
             idle.extend(idle_steps.into_iter().map(|step| case.idle(step)));
-            if got != case.expected {
+            if got != case.expected.to_string() {
                 missed.push(case.missed(got));
             }
             progress.advance(|| format!(", {} failed", report.failures.len() + missed.len()));
@@ -131,22 +132,25 @@ struct Missed {
 }
 
 impl Case<'_> {
-    fn run(&self) -> (Verdict, Vec<IdleStep>) {
+    /// Returns the name of the verdict, so that a run outside the fault model meets no expectation.
+    fn run(&self) -> (String, Vec<IdleStep>) {
         let plan = &self.file.file.plan;
         let ran = self.run_plan(plan);
         // A plan of version 1 or 2 was shrunk on the nodes of its seeded bug. Its own nodes have
         // more rules and another timing, so its faults may miss them.
         let mut expected = self.file.file.expect.iter();
         let bug = expected.find_map(|it| mutants::find(it.mutant.as_deref()?));
-        match (self.mutant, self.expected, ran.0, bug) {
-            (None, Verdict::Pass, Verdict::Vacuous, Some(bug)) => {
+        let is_vacuous = ran.verdict == Verdict::Vacuous && ran.violation.is_none();
+        let report = match (self.mutant, self.expected, bug) {
+            (None, Verdict::Pass, Some(bug)) if is_vacuous => {
                 self.run_plan(&on_nodes_of(plan, bug))
             }
             _ => ran,
-        }
+        };
+        (report.verdict_name(), idle_steps(&report))
     }
 
-    fn run_plan(&self, plan: &FullPlan) -> (Verdict, Vec<IdleStep>) {
+    fn run_plan(&self, plan: &FullPlan) -> RunReport {
         let mut options = RunOptions::with_mutant(self.mutant);
         // Only a traced run knows its idle steps, and a run that fails has none.
         if !matches!(self.expected, Verdict::Fail(_)) {
@@ -157,7 +161,7 @@ impl Case<'_> {
         if self.file.is_hand_written {
             require_effects(&mut report);
         }
-        (report.verdict, idle_steps(&report))
+        report
     }
 
     fn idle(&self, step: IdleStep) -> IdleStepOfFile {
@@ -168,12 +172,12 @@ impl Case<'_> {
         }
     }
 
-    fn missed(&self, got: Verdict) -> Missed {
+    fn missed(&self, got: String) -> Missed {
         Missed {
             file: self.path.to_string_lossy().into_owned(),
             mutant: self.mutant.map(|mutant| mutant.name.to_owned()),
             expected: self.expected.to_string(),
-            got: got.to_string(),
+            got,
         }
     }
 }

@@ -238,10 +238,16 @@ impl Ordeal {
         let (leader, others) = self.leader_and_others(1500);
         let (rival, rest) = others.split_at(1);
         let (at_ms, phase_ms, all) = (2200, 5 * self.timeout_ms, [&others[..], &[leader]].concat());
-        self.generator.cut_off(at_ms, Side::Nodes(vec![leader]), false, phase_ms);
+        self.generator
+            .cut_off(at_ms, Side::Nodes(vec![leader]), false, phase_ms);
         self.lose_messages(at_ms, (rival, rest), MessageKind::APPEND, phase_ms);
         self.lose_messages(at_ms, (rest, &all), MessageKind::PRE_VOTE, 2 * phase_ms);
-        self.generator.cut_off(at_ms + phase_ms, Side::Nodes(rival.to_vec()), false, phase_ms);
+        self.generator.cut_off(
+            at_ms + phase_ms,
+            Side::Nodes(rival.to_vec()),
+            false,
+            phase_ms,
+        );
         let at_ms = at_ms + 2 * phase_ms;
         let loses_vote = Loss::Delete { file: "hardstate" }.action(Target::Node(leader), phase_ms);
         self.generator.push(at_ms, loses_vote);

@@ -1,0 +1,94 @@
+//! How the commands report a run outside the fault model, and one that waits for an operator.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::shell::{Shell, same_fields};
+
+/// n2 goes back while the only other member with its last entries is cut off.
+const UNNOTICED: &str = "plan 3\nscenario repair\ncluster duration_ms=5000\n\
+    s1 @500 transfer n1\ns2 @1000 partition n3 for=1000\n\
+    s3 @2000 partition n1 for=2000\ns4 @2000 roll_back n2 by=500\n";
+
+/// The first of three seeds of `repair`, of which one is outside the fault model. If the generator
+/// changes, `cargo sim run --scenario repair` names such a seed.
+const FIRST_SEED: u64 = 1;
+
+#[test]
+fn a_replay_is_inconclusive_and_meets_no_expectation() {
+    let shell = Shell::new();
+    fs::create_dir(shell.path("seeds")).expect("a directory");
+    shell.put("seeds/unnoticed.plan", UNNOTICED);
+    let report = shell.json("replay seeds/unnoticed.plan", 3);
+    assert_eq!(report["verdict"], "outside-fault-model");
+    assert_eq!(report["outside_fault_model"], "witnesses-away");
+    assert_eq!(report["invariant"], "leader-completeness");
+    let refusal = shell.run("shrink seeds/unnoticed.plan");
+    assert!(String::from_utf8_lossy(&refusal.stderr).contains("is outside-fault-model"));
+
+    let expects = "about = \"\"\nexpect = [{ verdict = \"vacuous\" }]";
+    shell.put(
+        "seeds/vacuous.toml",
+        &format!("{expects}\nplan = '''\n{UNNOTICED}'''"),
+    );
+    let report = shell.json("regress", 1);
+    for at in [0, 1] {
+        assert_eq!(report["failures"][at]["got"], "outside-fault-model");
+    }
+}
+
+#[test]
+fn a_replay_says_why_the_cluster_waited() {
+    let shell = Shell::new();
+    let plan = "plan 3\nscenario repair\ncluster duration_ms=1100 converge_ms=3000\n\
+        s1 @1000 wipe n1\ns2 @1000 wipe n2\n";
+    shell.put("wiped.plan", plan);
+    assert_eq!(
+        shell.json("replay ./wiped.plan", 0)["waited"],
+        "votes-forgotten"
+    );
+}
+
+#[test]
+fn a_campaign_counts_such_runs_and_tolerates_a_few() {
+    let shell = Shell::new();
+    let run = format!("run --scenario repair --first-seed {FIRST_SEED} --seeds 3");
+    let text = shell.text(&format!("{run} --json all.json --junit all.xml"), 0);
+    let verdicts = "2 passed, 0 failed, 0 vacuous, 0 nondeterministic, 1 outside the fault model";
+    assert!(text.contains(verdicts), "{text}");
+    assert!(
+        shell
+            .read("all.xml")
+            .contains("<skipped message=\"outside the fault model: ")
+    );
+    let page = text
+        .lines()
+        .find_map(|line| line.strip_prefix("  report    "));
+    assert!(
+        shell
+            .read(page.expect("a report"))
+            .contains("outside-fault-model</title>")
+    );
+
+    let parse = |name| serde_json::from_str::<Value>(&shell.read(name)).expect("JSON");
+    for shard in 0..2 {
+        shell.run(&format!("{run} --shard {shard}/2 --json {shard}.json"));
+    }
+    let text = shell.text("merge 0.json 1.json --json merged.json", 0);
+    assert!(text.contains(verdicts), "{text}");
+    let (all, merged) = (parse("all.json"), parse("merged.json"));
+    same_fields(&all, &merged, "passed vacuous outside_fault_model waited");
+
+    // One more such run in place of a pass.
+    let mut shard = parse("0.json");
+    let runs = shard["outside_fault_model"].as_array_mut().expect("a list");
+    runs.push(all["outside_fault_model"][0].clone());
+    shard["passed"] = json!(shard["passed"].as_u64().expect("a count") - 1);
+    shell.put("0.json", &shard.to_string());
+    let text = shell.text("merge 0.json 1.json", 3);
+    assert!(
+        text.contains("2 seeds of repair are outside the fault model, more than 5%"),
+        "{text}"
+    );
+}
