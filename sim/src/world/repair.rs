@@ -95,7 +95,7 @@ impl<M: Member> World<M> {
         let Some(check) = &mut self.repair else {
             return;
         };
-        let ticks = check.ticks(node);
+        let ticks = check.ticks(node, self.recorder.model());
         self.judge_reach(node);
         if ticks.is_multiple_of(self.plan.cluster.election_ticks.into())
             && self.is_whole_again(node)

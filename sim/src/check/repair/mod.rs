@@ -134,8 +134,11 @@ impl RepairCheck {
     }
 
     /// Returns the number of its ticks since its start.
-    pub fn ticks(&mut self, id: NodeId) -> u64 {
+    pub fn ticks(&mut self, id: NodeId, model: &ClusterModel) -> u64 {
         let telling = &mut self.member(id).telling;
+        if !model.is_member(id) {
+            telling.is_removed();
+        }
         telling.ticks += 1;
         telling.ticks
     }

@@ -36,6 +36,11 @@ impl Telling {
         self.appended = None;
     }
 
+    /// A server that is no member owes nobody a message.
+    pub fn is_removed(&mut self) {
+        self.untold_since.clear();
+    }
+
     pub fn sends_to(&mut self, id: NodeId) {
         self.told.insert(id);
         self.untold_since.remove(&id);
