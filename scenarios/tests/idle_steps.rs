@@ -99,6 +99,20 @@ fn an_idle_step_makes_a_written_cluster_plan_vacuous() {
 }
 
 #[test]
+fn a_loss_is_idle_if_there_is_nothing_to_lose() {
+    let start = CLUSTER.replace("plan 1", "plan 3") + "s3 @200 delete n1 file=hardstate\n";
+    for (step, reason) in [
+        ("s2 @1000 delete n2 file=lgo-*", "the member had no file"),
+        (
+            "s2 @1000 rot_entries n2 mask=0",
+            "the member's log had none",
+        ),
+    ] {
+        assert_idle(&start, step, 3, reason);
+    }
+}
+
+#[test]
 fn an_idle_step_makes_a_written_store_plan_vacuous() {
     for (step, reason) in [
         ("s2 crash op=sync:lgo-*", "skipped: no such operation"),

@@ -2,6 +2,7 @@
 
 pub use crate::idle_steps::{IdleStep, idle_steps, is_hand_written, require_effects};
 use crate::mutants::MutantInfo;
+pub use crate::mutants::masked::why_masked;
 use crate::plan::FullPlan;
 
 /// The plan with the nodes that it has with `bug`, to be run without the bug. They differ from its

@@ -1,13 +1,16 @@
 //! Tests the stories: plans for a cluster that are written by hand (`plans/stories`).
 //!
 //! With each of `SEEDS`, a story must pass, and its trace must have the expected lines in order
-//! (`n1` is a node, `s5` a step of the plan). A shortened trace of seed 1 is an insta snapshot.
-//! Each story must also fail with the planted bug (*mutant*) that it was written for.
+//! (`n1` is a node, `s5` a step of the plan). It must also fail with the planted bug (*mutant*) that
+//! it was written for. All this holds on the server's nodes and on plain ones. Where those take
+//! another course, they have a plan of their own in `plain_stories`. A shortened trace of seed 1 on
+//! plain nodes is an insta snapshot.
 
 use afterimage_sim::mutants;
-use afterimage_sim::plan::NamedPlan;
+use afterimage_sim::plan::{FullPlan, NamedPlan};
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions, run_fresh};
+use afterimage_sim::runner::Runner;
 use afterimage_sim::verdict::Verdict;
 
 /// The seed varies the latencies and the clients' operations, not the plan's steps.
@@ -31,31 +34,61 @@ fn words(line: &str) -> String {
     words.filter(is_no_op_number).collect::<Vec<_>>().join(" ")
 }
 
-fn run(name: &str, seed: u64, mutant: Option<&str>) -> RunReport {
-    let mut plan = NamedPlan::story(name).expect("a story").plan();
-    assert_eq!(plan.scenario, name);
-    plan.seed = seed;
+fn on_servers(name: &str) -> FullPlan {
+    let plan = NamedPlan::story(name).expect("a story").full_plan();
+    assert_eq!(plan.node, afterimage_sim::plan::NodeSetup::server());
+    assert_eq!(plan.base.scenario, name);
+    plan
+}
+
+fn on_plain_nodes(name: &str) -> FullPlan {
+    let own = match name {
+        "corrupt-follower" => include_str!("plain_stories/corrupt-follower.plan"),
+        "leader-disk-full" => include_str!("plain_stories/leader-disk-full.plan"),
+        "missed-purge" => include_str!("plain_stories/missed-purge.plan"),
+        "save-during-transfer" => include_str!("plain_stories/save-during-transfer.plan"),
+        _ => {
+            let mut plan = on_servers(name);
+            plan.node.plain = true;
+            return plan;
+        }
+    };
+    own.parse().expect("a plan")
+}
+
+fn run(plan: &FullPlan, seed: u64, mutant: Option<&str>) -> RunReport {
+    let mut base = plan.base.clone();
+    base.seed = seed;
     let mutant = mutant.map(|name| mutants::find(name).expect("a mutant"));
     let options = RunOptions::with_mutant(mutant).traced(Detail::Story);
-    run_fresh(&plan, options)
+    Runner::new(None).for_plan(plan).run_with(&base, options)
+}
+
+#[track_caller]
+fn check_course(plan: &FullPlan, expected: &[Expected]) {
+    for seed in SEEDS {
+        let report = run(plan, seed, None);
+        let trace = report.trace.as_deref().expect("asked for");
+        let violation = &report.violation;
+        assert_eq!(report.verdict, Verdict::Pass, "{plan}{seed}: {violation:?}");
+        check_order(trace, expected).unwrap_or_else(|what| panic!("{plan}seed {seed}: {what}"));
+    }
+}
+
+/// For a story that takes the same course on both kinds of nodes.
+#[track_caller]
+fn check(name: &str, expected: &[Expected], members: &[&str], files: Option<&str>) {
+    check_course(&on_servers(name), expected);
+    check_plain(name, expected, members, files);
 }
 
 /// Runs the story `name` and checks its trace. The insta snapshot shows only these `members`, and
 /// file operations only if a fault hit them or their line contains `files`.
 #[track_caller]
-fn check(name: &str, expected: &[Expected], members: &[&str], files: Option<&str>) {
-    for seed in SEEDS {
-        let report = run(name, seed, None);
-        let trace = report.trace.as_deref().expect("asked for");
-        assert_eq!(
-            report.verdict,
-            Verdict::Pass,
-            "{name} {seed}: {:?}",
-            report.violation
-        );
-        check_order(trace, expected).unwrap_or_else(|what| panic!("{name}, seed {seed}: {what}"));
-    }
-    let report = run(name, 1, None);
+fn check_plain(name: &str, expected: &[Expected], members: &[&str], files: Option<&str>) {
+    let plan = on_plain_nodes(name);
+    check_course(&plan, expected);
+    let report = run(&plan, 1, None);
     let again = run_fresh(&report.resolved, RunOptions::default());
     assert_eq!(again.digest, report.digest, "{name} replays differently");
     let trace = shorten(&report.trace.expect("asked for"), members, files);
@@ -215,7 +248,8 @@ fn missed_purge() {
         Then("n3 installed"),
         Then("n3 commit"),
     ];
-    check("missed-purge", &expected, &["n3"], Some("snapshot"));
+    check_plain("missed-purge", &expected, &["n3"], Some("snapshot"));
+    check_course(&on_servers("missed-purge"), &expected);
 }
 
 #[test]
@@ -236,12 +270,26 @@ fn leader_crash_before_sync() {
         Then("n3 commit"),
         Then("n2 truncated"),
     ];
-    check(
+    check_plain(
         "leader-crash-before-sync",
         &expected,
         &["n1", "n2", "n3"],
         Some("log-"),
     );
+    // A member first allocates space, so its write comes only after the follower's answer.
+    let expected = [
+        Then("step s6 n1: power cut armed"),
+        Not("n1 commit"),
+        Then("n1 receive n2 append-accepted"),
+        Not("n1 commit"),
+        Then("n1 write log-"),
+        Not("n1 commit"),
+        Then("n1 sync log-1.1 CRASH before"),
+        Then("n3 role leader term=2"),
+        Then("n3 commit"),
+        Then("n2 truncated"),
+    ];
+    check_course(&on_servers("leader-crash-before-sync"), &expected);
 }
 
 #[test]
@@ -260,12 +308,26 @@ fn save_during_transfer() {
         Then("n1 send n3 snapshot term=1"),
         Then("n3 installed snapshot=1/"),
     ];
-    check(
+    check_plain(
         "save-during-transfer",
         &expected,
         &["n1", "n3"],
         Some("snapshot"),
     );
+    let expected = [
+        Then("n1 saved snapshot=1/2"),
+        Then("step s7"),
+        // The log is kept for the transfer, until that seems hopeless.
+        Then("n1 saved"),
+        Not("n1 purged"),
+        Then("n1 saved"),
+        Not("n3 installed"),
+        Then("n1 purged"),
+        Then("n3 installed snapshot=1/2"),
+        Then("n1 send n3 snapshot term=1"),
+        Then("n3 installed snapshot=1/"),
+    ];
+    check_course(&on_servers("save-during-transfer"), &expected);
 }
 
 #[test]
@@ -341,7 +403,32 @@ fn corrupt_follower() {
         Not("n3 up"),
         Then("converged after"),
     ];
-    check("corrupt-follower", &expected, &["n3"], None);
+    check_plain("corrupt-follower", &expected, &["n3"], None);
+    let expected = [
+        Then("step s6 n3: a bit flips"),
+        Then("n3 decide this member may have lost entries"),
+        Not("n2 role leader"),
+        Not("n3 role leader"),
+        Then("step s11"),
+        Then("n3 commit"),
+        Then("converged after"),
+    ];
+    check_course(&on_servers("corrupt-follower"), &expected);
+}
+
+#[test]
+fn abandoned_snapshot() {
+    let expected = [
+        Then("step s9 n3: 0 bytes left"),
+        Then("n3 send n1 snapshot-wanted"),
+        Not("n3 installed"),
+        Then("n2 role leader term=2"),
+        Not("n3 installed"),
+        Then("n3 durable"),
+        Then("converged after"),
+    ];
+    check_course(&on_servers("abandoned-snapshot"), &expected);
+    check_course(&on_plain_nodes("abandoned-snapshot"), &expected);
 }
 
 #[cfg(feature = "mutants")]
@@ -350,7 +437,7 @@ fn each_kills_its_mutant() {
     use afterimage_sim::verdict::Invariant::{self, *};
     // Recovery is also tried on a copy of the disk, so either rule may catch the bug first.
     const RECOVERY: &[Invariant] = &[RecoveryAvailable, RecoveryIdempotent];
-    let written_for: [(&str, &str, &[Invariant]); 9] = [
+    let written_for: [(&str, &str, &[Invariant]); 10] = [
         ("figure-8", "commit-old-term", &[LeaderCompleteness]),
         (
             "deposed-leader",
@@ -376,20 +463,39 @@ fn each_kills_its_mutant() {
             &[CorruptionReported],
         ),
         ("late-answer", "old-answer-counts", &[StateMachineSafety]),
+        (
+            "abandoned-snapshot",
+            "abandoned-snapshot-kept",
+            &[Converges],
+        ),
     ];
     let names: Vec<&str> = written_for.iter().map(|(story, ..)| *story).collect();
     for story in afterimage_sim::plan::STORIES {
         assert!(names.contains(&story.name), "{} has no mutant", story.name);
     }
-    for (story, mutant, invariants) in written_for {
+    let check = |plan: FullPlan, mutant, invariants: &[Invariant]| {
         for seed in SEEDS {
-            let report = run(story, seed, Some(mutant));
+            let report = run(&plan, seed, Some(mutant));
             let fails = matches!(report.verdict, Verdict::Fail(rule) if invariants.contains(&rule));
-            assert!(
-                fails,
-                "{story} with {mutant}, seed {seed}: {:?}",
-                report.violation
-            );
+            let violation = report.violation;
+            assert!(fails, "{plan}with {mutant}, seed {seed}: {violation:?}");
         }
+    };
+    for (story, mutant, invariants) in written_for {
+        check(on_plain_nodes(story), mutant, invariants);
+        let (mutant, invariants): (_, &[_]) = match story {
+            // A member takes no flipped bit for a torn write, so it needs no proof of durability.
+            "corrupt-follower" => (
+                "votes-by-shortened-log",
+                &[CorruptionReported, LeaderCompleteness],
+            ),
+            // A member starts in spite of the damage, and may then be in doubt without a cause.
+            "crash-in-install" | "leader-disk-full" => (
+                mutant,
+                &[CorruptionReported, AckedDurable, RecoveryIdempotent],
+            ),
+            _ => (mutant, invariants),
+        };
+        check(on_servers(story), mutant, invariants);
     }
 }

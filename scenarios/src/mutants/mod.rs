@@ -7,6 +7,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use afterimage_disk::numbers::{grouped, plural, seconds};
+use afterimage_sim::__private::why_masked;
 use afterimage_sim::mutants::{MutantInfo, catalogue, impossible};
 use afterimage_sim::verdict::Invariant;
 use serde::Serialize;
@@ -110,6 +111,8 @@ struct MutantReport {
     /// The causes, if the bug was caught by exploring.
     causes: Vec<Cause>,
     wall_s: f64,
+    /// Why the bug is harmless on the server's nodes, if it is.
+    masked: Option<&'static str>,
     /// Why this design cannot have the bug.
     impossible: Option<&'static str>,
 }
@@ -135,6 +138,7 @@ impl MutantReport {
             by_explore: by_explore.map(Invariant::name),
             causes: explored.map_or(Vec::new(), |explored| explored.causes),
             wall_s: json::seconds(wall),
+            masked: why_masked(mutant),
             impossible: None,
         }
     }
@@ -160,6 +164,13 @@ impl MutantReport {
             seconds(Duration::from_secs_f64(self.wall_s)),
             self.source
         )?;
+        if let Some(why) = self.masked {
+            writeln!(
+                out,
+                "{:<name_width$}  masked on the server's nodes: {why}",
+                ""
+            )?;
+        }
         for missing in self.causes.iter().flat_map(|cause| &cause.missing) {
             writeln!(out, "{:<name_width$}  missing: fsync {missing}", "")?;
         }

@@ -233,6 +233,14 @@ fn a_plan_of_version_2_is_read_whole() {
     assert_eq!(file.to_string(), text);
 }
 
+#[test]
+fn a_plan_of_version_3_is_read_whole() {
+    let text = read(&golden("plan-3.toml"));
+    let file: FullSeedFile = text.parse().expect("a seed file");
+    assert_eq!(file.plan.base.steps[0].action.name(), "wipe");
+    assert_eq!(file.to_string(), text);
+}
+
 /// Reports name their recording by its fingerprint, and `merge` compares it.
 #[test]
 fn released_recordings_keep_their_fingerprints() {

@@ -5,6 +5,8 @@ mod checkpoints;
 pub(crate) mod copies;
 mod machine;
 mod message;
+#[cfg(test)]
+mod tests;
 
 use std::cell::Cell;
 use std::path::Path;

@@ -10,15 +10,18 @@ use afterimage_engine::rule::Rule;
 
 use super::{FsBug, MutantInfo, OperatorBug, Plant};
 use crate::plan::STORE;
+use crate::plan::generate::SWARM;
 
 // The scenarios in which the bugs show.
 
-/// For rules of Raft, and for bugs that show only if one append overtakes another, or if a leader
-/// dies while it sends a snapshot to a full disk.
+/// For rules of Raft, and for bugs that show only if one append overtakes another.
 const RAFT_3: &str = "raft-3";
 /// For a bug that shows only if a node leads for a second time, and then gets an answer to what it
 /// sent the first time. Seeds of other scenarios hardly ever have that.
 const LATE_ANSWER: &str = "late-answer";
+/// For a bug that shows only if a leader dies while it sends a snapshot to a full disk. That is one
+/// generated seed in thousands.
+const ABANDONED_SNAPSHOT: &str = "abandoned-snapshot";
 /// For bugs that need a change of the members.
 const MEMBERSHIP_5: &str = "membership-5";
 
@@ -261,8 +264,8 @@ pub(super) const PLANTED: &[MutantInfo] = &[
                space",
         cause: " snapshot",
         plant: Plant::Rule(Rule::AbandonedSnapshotsAreDropped),
-        scenario: RAFT_3,
-        seeds: 3652,
+        scenario: ABANDONED_SNAPSHOT,
+        seeds: 1,
     },
     MutantInfo {
         name: "purge-ignores-durable",
@@ -291,8 +294,8 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         what: "the commit hint runs ahead of what is durable in the local log",
         cause: "write commit",
         plant: Plant::Rule(Rule::HintsAreDurable),
-        scenario: RAFT_3,
-        seeds: 2,
+        scenario: STORE,
+        seeds: 0,
     },
     MutantInfo {
         name: "hole-after-failed-write",
@@ -575,7 +578,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "vote n",
         plant: Plant::Rule(Rule::OneVoteATerm),
         scenario: RAFT_3,
-        seeds: 2,
+        seeds: 1,
     },
     MutantInfo {
         name: "hard-state-not-synced",
@@ -675,7 +678,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "commit",
         plant: Plant::Rule(Rule::OldTermsAreNotCommittedByCounting),
         scenario: RAFT_3,
-        seeds: 1,
+        seeds: 2,
     },
     MutantInfo {
         name: "commit-past-append",
@@ -685,7 +688,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "commit",
         plant: Plant::Rule(Rule::FollowersCommitWhatWasCompared),
         scenario: RAFT_3,
-        seeds: 1,
+        seeds: 6,
     },
     MutantInfo {
         name: "read-without-quorum",
@@ -824,8 +827,8 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         what: "a member that lost its disk comes back under its old name, empty",
         cause: "up",
         plant: Plant::Operator(OperatorBug::ReusesIdentity),
-        scenario: MEMBERSHIP_5,
-        seeds: 1,
+        scenario: SWARM,
+        seeds: 23,
     },
     MutantInfo {
         name: "cleaner-ignores-readers",

@@ -8,6 +8,7 @@ mod catalogue;
 mod fs;
 mod impossible;
 mod later;
+pub(crate) mod masked;
 
 use std::sync::Arc;
 

@@ -104,8 +104,9 @@ pub fn generate_full(
     if let Some(workload) = NamedPlan::workload(scenario) {
         return Ok(workload::draw(workload, seed).into());
     }
-    if let Some(story) = NamedPlan::story(scenario).map(NamedPlan::plan) {
-        return Ok(Plan { seed, ..story }.into());
+    if let Some(mut story) = NamedPlan::story(scenario).map(NamedPlan::full_plan) {
+        story.base.seed = seed;
+        return Ok(story);
     }
     let with_nodes = |base| FullPlan {
         base,

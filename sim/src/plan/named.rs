@@ -3,7 +3,7 @@
 
 use afterimage_disk::explore::Level;
 
-use super::Plan;
+use super::{FullPlan, Plan};
 
 #[derive(Debug, Clone, Copy)]
 pub struct NamedPlan {
@@ -35,6 +35,7 @@ pub const STORIES: &[NamedPlan] = named_plans![in "stories":
     "leader-disk-full",
     "corrupt-follower",
     "late-answer",
+    "abandoned-snapshot",
 ];
 
 /// The plans for one store that `afterimage explore` crashes at every file operation, in the order
@@ -73,8 +74,13 @@ impl NamedPlan {
         WORKLOADS.iter().find(|workload| workload.name == name)
     }
 
-    /// Parses the text. It is built in, so a syntax error is a bug and panics.
+    /// The base of [`NamedPlan::full_plan`]. Run by itself, that of a story has plain nodes.
     pub fn plan(&self) -> Plan {
+        self.full_plan().base
+    }
+
+    /// Parses the text. It is built in, so a syntax error is a bug and panics.
+    pub fn full_plan(&self) -> FullPlan {
         match self.text.parse() {
             Ok(plan) => plan,
             Err(e) => unreachable!("{}: {e}", self.name),

@@ -139,7 +139,7 @@ impl<M: Member> World<M> {
                 self.jump_clock(node, if back { -(by_ms as i64) } else { by_ms as i64 })
             }
             Action::Ask { ask, .. } => self.begin_ask(step_index, ask, node),
-            Action::LoseDisk { .. } => self.lose_disk(node),
+            Action::LoseDisk { .. } => self.lose_disk(step_index, node),
             Action::Partition { .. }
             | Action::Lose { .. }
             | Action::Mend { .. }

@@ -20,7 +20,7 @@ use crate::check::DISK_LOST;
 use crate::check::available::Condition;
 use crate::member::{Member, Operate};
 use crate::mutants::{OperatorBug, Plant};
-use crate::plan::{Action, Ask};
+use crate::plan::{Action, Ask, Loss};
 use crate::rng::hash;
 use crate::trace::TraceEvent;
 
@@ -204,18 +204,23 @@ impl<M: Member> World<M> {
 
     /// Takes the node's disk away. The node must never come back under its id, because it has
     /// forgotten what it acknowledged and voted.
-    pub(super) fn lose_disk(&mut self, node: NodeId) -> String {
+    pub(super) fn lose_disk(&mut self, step_index: usize, node: NodeId) -> String {
         if self.machine(node).duty != Duty::Active {
             return format!("skip: n{node} does not run");
         }
         if !self.may_lose(node) {
             return format!("skip: {TOO_FEW} without n{node}");
         }
+        let plant = self.options.mutant.map(|mutant| mutant.plant);
+        let is_reused = matches!(plant, Some(Plant::Operator(OperatorBug::ReusesIdentity)));
+        if is_reused && self.setup.repairs() {
+            self.boot_in(node, REPLACED_US);
+            return self.lose_data(step_index, node, Loss::Wipe);
+        }
         self.end_process(node, TraceEvent::Killed);
         self.machine(node).duty = Duty::Retired;
         self.record(Some(node), TraceEvent::Fault { kind: DISK_LOST });
-        let plant = self.options.mutant.map(|mutant| mutant.plant);
-        if let Some(Plant::Operator(OperatorBug::ReusesIdentity)) = plant {
+        if is_reused {
             let disk = self.plan.new_disk(node);
             let machine = self.machine(node);
             machine.duty = Duty::Active;

@@ -360,3 +360,19 @@ fn the_section_node_needs_version_2_and_a_cluster_of_the_engine() {
     let base_only = text.parse::<Plan>().unwrap_err().to_string();
     assert!(base_only.contains("only in a `FullPlan`"), "{base_only}");
 }
+
+#[test]
+fn version_3_has_the_nodes_of_the_server() {
+    use crate::plan::{FullPlan, NodeSetup};
+    let text = "plan 3\nscenario raft-3\nseed 0x0\n";
+    let plan: FullPlan = text.parse().unwrap();
+    assert_eq!((plan.node, &*plan.to_string()), (NodeSetup::server(), text));
+
+    // A `Plan` would run on other nodes.
+    let base_only = text.parse::<Plan>().unwrap_err().to_string();
+    assert!(base_only.contains("only in a `FullPlan`"), "{base_only}");
+    let older = "plan 2\nscenario raft-3\nnode sessions_max=1".parse::<FullPlan>();
+    assert!(older.unwrap_err().to_string().contains("unknown key"));
+    let store: Plan = "plan 3\nscenario store".parse().unwrap();
+    assert_eq!(store.to_string(), "plan 1\nscenario store\nseed 0x0\n");
+}

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{BROKEN, report, shrunk};
-use crate::plan::{Plan, StoreOp};
+use crate::plan::{Loss, Plan, StoreOp};
 use crate::shrink::{StopReason, Tried, shrink};
 use crate::verdict::Verdict;
 
@@ -58,6 +58,27 @@ fn the_steps_that_are_needed_remain_in_their_simplest_form() {
          workload clients=1\n\
          s2 partition n1 for=0\n\
          s3 crash n2 op=write:log-* nth=0 point=before down=0 keep=none\n",
+    );
+}
+
+#[test]
+fn the_numbers_of_a_loss_shrink() {
+    let text = "plan 2\nscenario repair\ncluster nodes=1\ns1 @100 wipe n1\n\
+                s2 @200 roll_back n1 by=1000\n\
+                s3 @300 rot_entries n1 mask=18446744073709551615 headers\n";
+    let fails = |plan: &Plan| {
+        let losses = Vec::from_iter(plan.steps.iter().filter_map(|step| step.action.loss()));
+        matches!(
+            losses[..],
+            [.., (Loss::RollBack { by_ms: 20.. }, _), (Loss::RotEntries { mask, .. }, _)]
+                if mask & 0b1010 == 0b1010
+        )
+    };
+    check(
+        &text.parse().unwrap(),
+        fails,
+        "plan 2\nscenario repair\nseed 0x0\ncluster nodes=1 duration_ms=0\nworkload clients=0\n\
+         s2 roll_back n1 down=0 by=20\ns3 rot_entries n1 down=0 mask=10\n",
     );
 }
 
