@@ -58,6 +58,8 @@ pub enum LaterRule {
     MembersAppendIntoAllocatedSpace,
     /// The header of a damaged record still tells its index and term.
     DamagedEntriesKeepTheirIdentity,
+    /// A salvage makes its doubt durable before it moves a file.
+    DoubtsAreRecordedFirst,
     /// The intact records of a damaged file stay available.
     DamagedFilesAreKept,
     /// A member whose hard state is damaged doubts its votes.

@@ -110,6 +110,7 @@ pub use membership::Membership;
 pub mod __private {
     pub use crate::later_rule::LaterRule;
     pub use crate::node::builder::ServerPreset;
+    pub use crate::store::lone_member::MemberStore;
 }
 
 /// The filesystem that the engine is written against.

@@ -9,7 +9,7 @@ use crate::check::{Checkers, ClusterModel};
 use crate::disk::OpOutcome;
 use crate::fault_model::{UNNOTICED_LOSS, UnnoticedLoss};
 use crate::idle_steps::StepEffects;
-use crate::plan::{Plan, STORE, Step};
+use crate::plan::{Plan, Step};
 use crate::report::{Activity, RunReport};
 use crate::run_options::{Detail, RunOptions};
 use crate::trace::text::line;
@@ -268,7 +268,7 @@ impl Recorder {
             None if self.faults.is_empty() => Verdict::Vacuous,
             None => Verdict::Pass,
         };
-        let is_single_store = resolved.scenario == STORE;
+        let is_single_store = resolved.is_for_a_store();
         let faults = self.faults.into_iter().collect();
         RunReport {
             verdict,

@@ -4,7 +4,7 @@
 use std::sync::OnceLock;
 
 use crate::member::Member;
-use crate::plan::{NodeSetup, Plan, STORE};
+use crate::plan::{NodeSetup, Plan};
 use crate::protocol::Protocol;
 use crate::report::RunReport;
 pub use crate::run_options::{Detail, RunOptions, Safeguard};
@@ -42,7 +42,7 @@ pub fn run(plan: &Plan, options: &RunOptions) -> RunReport {
 pub(crate) fn run_with_nodes(plan: &Plan, node: NodeSetup, options: &RunOptions) -> RunReport {
     if let Some(run) = CUSTOM_RUN.get() {
         run(plan, options)
-    } else if plan.scenario == STORE {
+    } else if plan.is_for_a_store() {
         crate::single::run(plan, options)
     } else {
         crate::engine::run(plan, node, options)

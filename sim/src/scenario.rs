@@ -11,7 +11,7 @@ use afterimage_engine::sometimes::Spot;
 
 use crate::member::interned;
 use crate::plan::generate::{REPAIR, SERVING, STORM, SWARM};
-use crate::plan::{STORE, STORIES, WORKLOADS};
+use crate::plan::{MEMBER_STORE, STORE, STORIES, WORKLOADS};
 use crate::protocol;
 use crate::trace::sometimes::LABELS;
 
@@ -141,6 +141,11 @@ pub static SCENARIOS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
             STORE,
             "one store without a cluster: appends, truncations and snapshots, with power cuts in any of them",
             by_default,
+        ),
+        scenario(
+            MEMBER_STORE,
+            "the same on the store of a cluster's member, which salvages a damaged directory",
+            on_request,
         ),
     ];
     let by_hand = STORIES.iter().chain(WORKLOADS);

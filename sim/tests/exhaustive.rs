@@ -1,12 +1,21 @@
 //! Cuts the power twice in a row at every file operation of every workload, with torn writes: over
 //! a million states. `explore.rs` has the same with one crash. Run `cargo test --test exhaustive`.
 use afterimage_sim::explore::{Bounds, Level, explore};
-use afterimage_sim::plan::WORKLOADS;
+use afterimage_sim::plan::{NamedPlan, Plan, WORKLOADS};
 
 #[test]
-fn the_engine_survives_every_crash_of_every_workload() {
+fn the_engine_survives_every_crash_of_a_members_store() {
+    survives_every_crash(|workload| Some(workload.plan()));
+}
+
+#[test]
+fn the_engine_survives_every_crash_of_a_plain_store() {
+    survives_every_crash(NamedPlan::plain_plan);
+}
+
+fn survives_every_crash(plan_of: fn(&NamedPlan) -> Option<Plan>) {
     let mut totals = [0; 4];
-    for scenario in WORKLOADS {
+    for (scenario, plan) in WORKLOADS.iter().filter_map(|it| Some((it, plan_of(it)?))) {
         let bounds = Bounds {
             level: Level::Torn.min(scenario.level_max()),
             depth: 2,
@@ -14,7 +23,7 @@ fn the_engine_survives_every_crash_of_every_workload() {
             violations: 1,
             ..Bounds::default()
         };
-        let explored = explore(&scenario.plan(), None, bounds, &mut |_| true);
+        let explored = explore(&plan, None, bounds, &mut |_| true);
         let (name, counts) = (scenario.name, explored.counts);
         if let Some(found) = explored.violations.first() {
             let at = found.crash_point();

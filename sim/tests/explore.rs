@@ -4,8 +4,8 @@
 use afterimage_sim::explore::{Bounds, Explored, Level, explore};
 use afterimage_sim::mutants;
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
-use afterimage_sim::plan::{NamedPlan, WORKLOADS};
-use afterimage_sim::run::RunOptions;
+use afterimage_sim::plan::{MEMBER_STORE, NamedPlan, Plan, WORKLOADS, generate};
+use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::single;
 use afterimage_sim::verdict::Verdict;
 
@@ -28,7 +28,11 @@ fn describe(explored: &Explored) -> String {
 /// keeps `just cargo-mutants` fast.
 #[test]
 fn the_engine_survives_one_crash_of_every_workload() {
-    for scenario in WORKLOADS {
+    let both_stores = |it: &'static NamedPlan| {
+        let plans = [Some(it.plan()), it.plain_plan()].into_iter().flatten();
+        plans.map(move |plan| (it, plan))
+    };
+    for (scenario, plan) in WORKLOADS.iter().flat_map(both_stores) {
         let bounds = Bounds {
             level: Level::Torn.min(scenario.level_max()),
             depth: 1,
@@ -36,7 +40,7 @@ fn the_engine_survives_one_crash_of_every_workload() {
             violations: 1,
             ..Bounds::default()
         };
-        let explored = explore(&scenario.plan(), None, bounds, &mut |_| true);
+        let explored = explore(&plan, None, bounds, &mut |_| true);
         let (name, counts) = (scenario.name, explored.counts);
         assert!(
             explored.violations.is_empty(),
@@ -50,18 +54,28 @@ fn the_engine_survives_one_crash_of_every_workload() {
     }
 }
 
+/// Like [`finds_in`], on a plain store.
+#[track_caller]
+fn finds(scenario: &str, mutant: &str, depth: u32, invariant: &str) {
+    let plan = workload(scenario).plain_plan().expect("it has no damage");
+    finds_in(&plan, mutant, depth, invariant);
+}
+
+fn workload(name: &str) -> &'static NamedPlan {
+    NamedPlan::workload(name).expect("a workload")
+}
+
 /// Asserts that `mutant` breaks `invariant` within `depth` crashes in a row, and that a replay of
 /// the resulting plan does, too.
 #[track_caller]
-fn finds(scenario: &str, mutant: &str, depth: u32, invariant: &str) {
+fn finds_in(plan: &Plan, mutant: &str, depth: u32, invariant: &str) {
     let mutant = mutants::find(mutant).expect("a mutant");
     let bounds = Bounds {
         depth,
         violations: 1,
         ..Bounds::default()
     };
-    let plan = NamedPlan::workload(scenario).expect("a scenario").plan();
-    let explored = explore(&plan, Some(mutant), bounds, &mut |_| true);
+    let explored = explore(plan, Some(mutant), bounds, &mut |_| true);
     let found = explored.violations.first().expect("it is found");
     let verdict = Verdict::Fail(found.violation.invariant);
     assert_eq!(verdict.to_string(), format!("fail({invariant})"));
@@ -132,6 +146,83 @@ fn an_old_log_that_outlives_an_install_is_found() {
 #[test]
 fn a_recovery_that_trusts_the_cache_is_found() {
     finds("append", "recover-without-copy", 2, "acked-durable");
+}
+
+/// A fault that misses its place would leave these workloads with nothing to explore.
+#[test]
+fn the_workloads_with_damage_lose_what_they_say() {
+    let expected: [(&str, &[&str]); 3] = [
+        (
+            "salvage",
+            &[
+                "saved",
+                "died",
+                "-> damaged-",
+                "-> displaced-",
+                "last=2 snapshot=1/2",
+            ],
+        ),
+        (
+            "salvage-snapshot",
+            &[
+                "snapshot -> damaged-",
+                "-> displaced-",
+                "last=0 snapshot=none",
+            ],
+        ),
+        (
+            "salvage-votes",
+            &[
+                "member.tmp -> member",
+                "died",
+                "vote=n2 log=",
+                "hardstate -> damaged-",
+            ],
+        ),
+    ];
+    for (name, parts) in expected {
+        let mut options = RunOptions::default();
+        options.trace = Some(Detail::Everything);
+        let report = single::run(&workload(name).plan(), &options);
+        let trace = report.trace.expect("a trace");
+        let mut rest = trace.split_once("bit-rot").expect(&trace).1;
+        for part in parts {
+            rest = rest
+                .split_once(part)
+                .unwrap_or_else(|| panic!("no `{part}`:\n{trace}"))
+                .1;
+        }
+        assert_eq!(report.verdict, Verdict::Pass, "{trace}");
+    }
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn a_salvage_that_forgets_or_destroys_is_found() {
+    for (name, mutant) in [
+        ("salvage", "moved-before-doubted"),
+        ("salvage-snapshot", "moved-before-doubted"),
+        ("salvage-votes", "moved-before-doubted"),
+        ("salvage", "damaged-file-deleted"),
+        ("salvage-votes", "damaged-vote-ignored"),
+        ("append", "torn-tail-doubted"),
+    ] {
+        finds_in(&workload(name).plan(), mutant, 1, "corruption-reported");
+    }
+}
+
+#[test]
+fn a_members_store_survives_generated_faults() {
+    let mut salvages = 0;
+    for seed in 1..=100 {
+        let plan = generate(MEMBER_STORE, seed).expect("a scenario");
+        let mut options = RunOptions::default();
+        options.trace = Some(Detail::Everything);
+        let report = single::run(&plan, &options);
+        assert_eq!(report.violation, None, "seed {seed}");
+        salvages += u32::from(report.trace.expect("a trace").contains("-> damaged-"));
+    }
+    assert!(salvages >= 10, "{salvages}");
 }
 
 #[test]

@@ -8,8 +8,11 @@ use afterimage_sim::plan::WORKLOADS;
 #[test]
 fn nothing_is_missing_in_the_engine() {
     let (mutant, jobs) = (None, 1);
-    for scenario in WORKLOADS {
-        let plan = scenario.plan();
+    // A recording can't express damage, so the workloads that have any are left to `explore.rs`.
+    let plans = WORKLOADS
+        .iter()
+        .filter_map(|it| Some([(it, it.plain_plan()?), (it, it.plan())]));
+    for (scenario, plan) in plans.flatten() {
         let (recording, explained) = explained(&plan, mutant, Level::Prefixes, jobs).unwrap();
         let findings = &explained.findings;
         let report = Report {
@@ -34,7 +37,8 @@ fn a_planted_bug_that_leaves_out_a_sync_is_explained_with_that_sync() {
     #[track_caller]
     fn check(mutant: &str, workload: &str, missing: &str) {
         let planted = mutants::find(mutant).expect("a mutant");
-        let plan = NamedPlan::workload(workload).expect("a workload").plan();
+        let plan = NamedPlan::workload(workload).and_then(NamedPlan::plain_plan);
+        let plan = plan.expect("a workload");
         let bounds = Bounds {
             violations: 1,
             ..Bounds::default()

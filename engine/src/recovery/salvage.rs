@@ -113,7 +113,9 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
     memory.doubt = doubts.into_iter().flatten().max();
     (memory.promised, memory.generation) = (Promised::default(), 0);
     member.file.log_id = log_id;
-    member.file.write(dir, memory).await?;
+    if rule!(DoubtsAreRecordedFirst) {
+        member.file.write(dir, memory).await?;
+    }
     dir.unlink(commit_hint::NAME).await?;
 
     let mover = Mover {

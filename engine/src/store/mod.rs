@@ -5,6 +5,7 @@
 //! [`Store::persisted`] reports which batches are durable. A store starts no threads: its *host*
 //! (`Threads`, or your own loop) must step the writer and the other [`Tasks`].
 
+pub(crate) mod lone_member;
 mod member;
 mod read;
 mod reader;

@@ -82,6 +82,9 @@ pub struct ExploreArgs {
     /// It is run with --faults, or without a check
     #[arg(long)]
     pub trust_recording: bool,
+    /// Open the workloads' store with `Store::open`, and not as a cluster's member does
+    #[arg(long)]
+    pub plain: bool,
     #[command(flatten)]
     pub planted: MutantOption,
     /// Directory for the plans that reproduce a workload's violations

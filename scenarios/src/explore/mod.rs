@@ -13,7 +13,7 @@ use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
 use afterimage_sim::explore::{self, Bounds, Counterexample, Level};
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
-use afterimage_sim::plan::{NamedPlan, WORKLOADS};
+use afterimage_sim::plan::{NamedPlan, Plan, WORKLOADS};
 use afterimage_sim::verdict::Verdict;
 
 use self::report::{Violation, WorkloadReport, print_total, status};
@@ -74,7 +74,31 @@ fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
     if args.planted.mutant.is_some() {
         return Err("seeded bugs do not apply to a recording: remove --mutant".to_owned());
     }
+    if args.plain {
+        return Err("--plain is for the built-in workloads".to_owned());
+    }
     Ok(Some(Path::new(file)))
+}
+
+fn chosen_workloads(args: &ExploreArgs) -> Result<Vec<(&'static NamedPlan, Plan)>, String> {
+    let mut chosen = Vec::new();
+    for workload in WORKLOADS {
+        let is_named = args.scenarios.iter().any(|name| name == workload.name);
+        let plan = if args.plain {
+            workload.plain_plan()
+        } else {
+            Some(workload.plan())
+        };
+        match plan {
+            Some(plan) if is_named || args.scenarios.is_empty() => chosen.push((workload, plan)),
+            None if is_named => {
+                let name = workload.name;
+                return Err(format!("`{name}` needs a member's store: remove --plain"));
+            }
+            _ => {}
+        }
+    }
+    Ok(chosen)
 }
 
 fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
@@ -84,16 +108,13 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
     let mutant = args.planted.mutant;
     let profile = search.profile.unwrap_or_default();
     let level = search.level.unwrap_or(Level::Torn);
-    let chosen: Vec<&NamedPlan> = WORKLOADS
-        .iter()
-        .filter(|s| args.scenarios.is_empty() || args.scenarios.iter().any(|n| n == s.name))
-        .collect();
-    let width = chosen.iter().map(|s| s.name.len()).max().unwrap_or(0);
+    let chosen = chosen_workloads(args).map_err(Error::Other)?;
+    let width = chosen.iter().map(|(s, _)| s.name.len()).max().unwrap_or(0);
 
     let mut reports: Vec<WorkloadReport> = Vec::new();
     let mut progress = Progress::new("recoveries", None);
     let clock = Stopwatch::start();
-    for scenario in chosen {
+    for (scenario, mut plan) in chosen {
         if interrupt::requested() {
             break;
         }
@@ -106,7 +127,6 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
         };
         let started = Stopwatch::start();
         let earlier_recoveries: u64 = reports.iter().map(|workload| workload.recoveries).sum();
-        let mut plan = scenario.plan();
         plan.disk.profile = profile;
         let explored = explore::explore(&plan, mutant, bounds, &mut |counts| {
             let name = scenario.name;

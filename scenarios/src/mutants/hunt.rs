@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use afterimage_disk::shard::Shard;
 use afterimage_sim::explore::{Bounds, Counterexample, Level, explained, explore};
 use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::plan::{STORE, WORKLOADS};
+use afterimage_sim::plan::{NamedPlan, STORE, WORKLOADS};
 use afterimage_sim::run::SCENARIOS;
 use afterimage_sim::verdict::{Invariant, Verdict};
 
@@ -34,18 +34,23 @@ pub struct Hunt {
     pub causes: Vec<Cause>,
 }
 
-/// Tries all workloads with one crash, then with two in a row, until a rule breaks. `None` for a
-/// bug that shows only in a cluster.
+/// Tries all workloads with one crash, then with two in a row, until a rule breaks: on a member's
+/// store, and then on a plain one. `None` for a bug that shows only in a cluster.
 pub fn by_exploring(
     args: &MutantsArgs,
     mutant: &'static MutantInfo,
 ) -> Result<Option<Hunt>, Error> {
-    if mutant.scenario != STORE {
+    if mutant.scenario != STORE && NamedPlan::workload(mutant.scenario).is_none() {
         return Ok(None);
     }
     let mut hunt = Hunt::default();
+    let of_members = WORKLOADS.iter().map(|it| (it, it.plan()));
+    let plain = WORKLOADS
+        .iter()
+        .filter_map(|it| Some((it, it.plain_plan()?)));
+    let plans = Vec::from_iter(of_members.chain(plain));
     for depth in 1..=DEPTH {
-        for scenario in WORKLOADS {
+        for (scenario, mut plan) in plans.clone() {
             let bounds = Bounds {
                 level: Level::Torn.min(scenario.level_max()),
                 depth,
@@ -54,7 +59,6 @@ pub fn by_exploring(
                 ..Bounds::default()
             };
             let keep_going = &mut |_: &_| !interrupt::requested();
-            let mut plan = scenario.plan();
             plan.disk.profile = args.profile.unwrap_or_default();
             let explored = explore(&plan, Some(mutant), bounds, keep_going);
             hunt.tried += explored.counts.states;

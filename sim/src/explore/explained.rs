@@ -89,7 +89,11 @@ impl<'a> Promises<'a> {
                 continues: false,
             }));
             let previous = promised.len().saturating_sub(1);
-            let now = Promised::new(checkpoint.checkers, /* appended */ Arc::default());
+            let now = Promised::new(
+                checkpoint.checkers,
+                checkpoint.ledger,
+                /* appended */ Arc::default(),
+            );
             // Equal promises share an index, so that the search checks each disk state only once.
             let last_fingerprint = promised.last().map(|last| last.fingerprint);
             if last_fingerprint != Some(now.fingerprint) {

@@ -44,7 +44,7 @@ pub struct Counterexample {
     /// The verdict of a replay of `plan`. It should name the same invariant as `violation`.
     pub replayed: Verdict,
     /// The plan without its last crash, to be [`explained()`]. `None` if the power was also cut
-    /// before that crash, because a recording does not contain what an earlier cut left.
+    /// before that crash, or the disk is damaged: a recording does not contain what those leave.
     pub plan_before_crash: Option<Plan>,
 }
 
@@ -105,7 +105,7 @@ pub fn explore(
     bounds: Bounds,
     watch: &mut dyn FnMut(&Counts) -> bool,
 ) -> Explored {
-    assert_eq!(workload.scenario, crate::plan::STORE, "not for one store");
+    assert!(workload.is_for_a_store(), "not for one store");
     let options = RunOptions::with_mutant(mutant);
     let (checkpoints, report) = single::checkpoints(workload, &options);
     if let Some(violation) = &report.violation {
@@ -157,7 +157,7 @@ fn crash_points(checkpoints: Vec<single::Checkpoint>) -> Vec<Point<Promised>> {
         };
         // The checkers have seen every acknowledgement so far, so their state is the promises. The
         // empty list says that no recovery has appended an entry yet.
-        let promised = Promised::new(checkpoint.checkers, Arc::default());
+        let promised = Promised::new(checkpoint.checkers, checkpoint.ledger, Arc::default());
         points.push(promised.into_point(place, checkpoint.disk));
     }
     points
@@ -179,6 +179,7 @@ fn counterexample(
         && before
             .iter()
             .all(|(_, crash_kind)| *crash_kind == CrashKind::Kill)
+        && !workload.damages_its_store()
     {
         plan_before_crash = Some(replay::plan_of(workload, before, &appended[..before.len()]));
     }

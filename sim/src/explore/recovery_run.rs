@@ -3,26 +3,26 @@
 //!
 //! The run also collects its own crash points, so that the search can crash the recovery too.
 
-use std::path::Path;
+use std::hash::Hash;
 use std::sync::Arc;
 
 use afterimage_engine::fs::Fs;
 use afterimage_engine::store::{Batch, Options, Store, Ticket};
 use afterimage_engine::{Error, Host, Index, Step, Term};
+use xxhash_rust::xxh3::Xxh3;
 
 use super::StoreUnderTest;
 use crate::blame::{self, Blame};
 use crate::check::Checkers;
 use crate::disk::{CrashReport, SimFs};
 use crate::driver::{Driver, Task};
-use crate::engine::DIR;
 use crate::env::SimEnv;
 use crate::explore::{CrashKind, Place, Point, RecoveryRun};
 use crate::mutants::wrap;
 use crate::panics;
 use crate::plan::{NODE, StoreEntry};
 use crate::rng::hash;
-use crate::single::{STEPS_MAX, entry};
+use crate::single::{Ledger, STEPS_MAX, entry, open_store, opens_alike, term_to_enter};
 use crate::trace::{Contents, Record, TraceEvent};
 use crate::verdict::{Invariant, Violation};
 
@@ -38,6 +38,8 @@ pub(super) const APPEND: usize = 1;
 #[derive(Clone)]
 pub(super) struct Promised {
     pub checkers: Arc<Checkers>,
+    /// That of a member's store.
+    pub ledger: Option<Ledger>,
     /// A hash of the promises.
     pub fingerprint: u64,
     pub appended: Appended,
@@ -48,9 +50,16 @@ pub(super) struct Promised {
 pub(super) type Appended = Arc<Vec<Option<StoreEntry>>>;
 
 impl Promised {
-    pub fn new(checkers: Checkers, appended: Appended) -> Self {
+    pub fn new(checkers: Checkers, ledger: Option<Ledger>, appended: Appended) -> Self {
+        let mut fingerprint = checkers.fingerprint();
+        if let Some(ledger) = &ledger {
+            let mut hasher = Xxh3::new();
+            (fingerprint, ledger).hash(&mut hasher);
+            fingerprint = hasher.digest();
+        }
         Promised {
-            fingerprint: checkers.fingerprint(),
+            fingerprint,
+            ledger,
             checkers: Arc::new(checkers),
             appended,
         }
@@ -91,6 +100,7 @@ pub(super) fn recover(
         disk,
         env: Arc::new(SimEnv::new(draw, /* rng_stream */ "life")),
         checkers: (*promised.checkers).clone(),
+        ledger: promised.ledger.clone(),
         points: Vec::new(),
         part: OPEN,
         nth: 0,
@@ -113,6 +123,7 @@ struct Run<'a> {
     disk: &'a SimFs,
     env: Arc<SimEnv>,
     checkers: Checkers,
+    ledger: Option<Ledger>,
     points: Vec<Point<Promised>>,
     /// `OPEN` or `APPEND`.
     part: usize,
@@ -165,7 +176,7 @@ impl Run<'_> {
         crash_kind: &CrashKind,
     ) -> Checked<(Store, Contents)> {
         let env = self.env.clone();
-        let mut job = Store::open(Host { fs, env }, Path::new(DIR), options);
+        let mut job = open_store(Host { fs, env }, options, self.ledger.as_ref());
         let opened = (0..STEPS_MAX).find_map(|_| job.step());
         let store = match opened.ok_or_else(|| hang("the open never ends"))? {
             Ok((store, _)) => store,
@@ -178,16 +189,22 @@ impl Run<'_> {
         // The open's events are dropped: the checkers judge it by `Up`, the contents that it found.
         self.env.take_events();
         // A crash during the open comes before `Up`, so its points need the checkers from before.
-        let before_open = self.with_points.then(|| self.checkers.clone());
+        let before_open = (self.with_points).then(|| (self.checkers.clone(), self.ledger.clone()));
+        if let Some(ledger) = &mut self.ledger {
+            let acked = &self.checkers.model().node(NODE).store;
+            if ledger.opened(&store, &contents, acked, self.disk)? {
+                self.checkers.begin_store_anew(NODE, &contents);
+            }
+        }
         self.record(TraceEvent::Up(contents.clone()))?;
-        if let Some(mut checkers) = before_open {
+        if let Some((mut checkers, ledger)) = before_open {
             // `Reopened`: if the power is cut during this open, the next must find these contents.
             // Not after a kill: this open saw unsynced data, which such a cut may still lose.
-            if matches!(crash_kind, CrashKind::Cut(_)) {
+            if matches!(crash_kind, CrashKind::Cut(_)) && opens_alike(&store) {
                 let contents = Ok(contents.clone());
                 checkers.record(&record_of(TraceEvent::Reopened { contents }));
             }
-            self.take_points(&Promised::new(checkers, self.appended.clone()));
+            self.take_points(&Promised::new(checkers, ledger, self.appended.clone()));
         }
         Ok((store, contents))
     }
@@ -207,7 +224,10 @@ impl Run<'_> {
             *own = Some(next);
         }
         let mut promised = self.promised();
-        let batch = Batch::from(vec![entry(&next)]);
+        let batch = Batch {
+            hard_state: (self.ledger.as_ref()).and_then(|_| term_to_enter(store, next.term)),
+            entries: vec![entry(&next)],
+        };
         let ticket = store
             .submit(batch)
             .map_err(|e| failed("appending to it", &e))?;
@@ -241,8 +261,13 @@ impl Run<'_> {
 
     /// What is promised by now, if crash points are wanted.
     fn promised(&self) -> Option<Promised> {
-        self.with_points
-            .then(|| Promised::new(self.checkers.clone(), self.appended.clone()))
+        self.with_points.then(|| {
+            Promised::new(
+                self.checkers.clone(),
+                self.ledger.clone(),
+                self.appended.clone(),
+            )
+        })
     }
 
     /// Adds a crash point for each file operation since the last call.

@@ -351,6 +351,17 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
             0,
         ),
     ),
+    (
+        LaterRule::DoubtsAreRecordedFirst,
+        MutantInfo {
+            scenario: "salvage",
+            ..in_repair(
+                "moved-before-doubted",
+                "a salvage moves the damaged files before its doubt is durable",
+                0,
+            )
+        },
+    ),
 ];
 
 const fn in_serving(name: &'static str, what: &'static str, seeds: u64) -> MutantInfo {

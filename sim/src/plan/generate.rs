@@ -38,7 +38,7 @@ use self::kind::Kind;
 use self::settings::{
     draw_cluster, draw_disk, draw_net, draw_node, draw_workload, with_store_options,
 };
-use super::{FullPlan, Heal, NamedPlan, Plan, STORE, STORIES, WORKLOADS};
+use super::{FullPlan, Heal, MEMBER_STORE, NamedPlan, Plan, STORE, STORIES, WORKLOADS};
 use crate::protocol::{Protocol, custom};
 use crate::rng::{Ratio, SimRng};
 
@@ -65,7 +65,7 @@ fn known_names() -> String {
         return format!("{}-3, and other numbers of members", protocol.name);
     }
     let mut names = CLUSTERS.map(|(name, ..)| name).to_vec();
-    names.extend([SWARM, SERVING, REPAIR, STORM, STORE]);
+    names.extend([SWARM, SERVING, REPAIR, STORM, STORE, MEMBER_STORE]);
     let by_hand = STORIES.iter().chain(WORKLOADS);
     names.extend(by_hand.map(|plan| plan.name));
     names.join(", ")
@@ -114,6 +114,7 @@ pub fn generate_full(
     };
     Ok(match scenario {
         STORE => store::draw(seed).into(),
+        MEMBER_STORE => store::draw_for_a_member(seed).into(),
         SWARM => FullPlan {
             base: swarm::draw(seed, unbounded),
             node: swarm::node_setup(seed),

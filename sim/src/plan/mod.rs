@@ -56,9 +56,12 @@ use crate::rng::hash;
 const VERSION: u32 = 3;
 
 /// The scenario whose steps drive one store directly: all of them are
-/// [`Action::Store`], and no other scenario has such steps.
+/// [`Action::Store`], and no cluster has such steps.
 #[doc(hidden)]
 pub const STORE: &str = "store";
+/// Like [`STORE`], but the store is opened as that of a cluster's member that repairs itself.
+#[doc(hidden)]
+pub const MEMBER_STORE: &str = "member-store";
 /// The node to which the events of that scenario belong.
 pub(crate) const NODE: NodeId = NodeId(1);
 
@@ -78,6 +81,15 @@ pub struct Plan {
 }
 
 impl Plan {
+    pub(crate) fn damages_its_store(&self) -> bool {
+        self.store_ops().any(|op| matches!(op, StoreOp::Damage(_)))
+    }
+
+    /// Whether its steps drive one store, without a cluster.
+    pub(crate) fn is_for_a_store(&self) -> bool {
+        self.scenario == STORE || self.scenario == MEMBER_STORE
+    }
+
     /// The empty disk of a node.
     pub(crate) fn new_disk(&self, node: NodeId) -> SimFs {
         let disk = SimFs::with_profile(hash(&[self.seed, node.0]), self.disk.profile);

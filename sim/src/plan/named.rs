@@ -3,7 +3,7 @@
 
 use afterimage_disk::explore::Level;
 
-use super::{FullPlan, Plan};
+use super::{FullPlan, Plan, STORE};
 
 #[derive(Debug, Clone, Copy)]
 pub struct NamedPlan {
@@ -63,6 +63,9 @@ pub const WORKLOADS: &[NamedPlan] = named_plans![in "workloads":
     "reuse",
     "standard",
     "replica-life",
+    "salvage",
+    "salvage-snapshot",
+    "salvage-votes",
 ];
 
 impl NamedPlan {
@@ -85,6 +88,13 @@ impl NamedPlan {
             Ok(plan) => plan,
             Err(e) => unreachable!("{}: {e}", self.name),
         }
+    }
+
+    /// A workload's plan for the store of `Store::open`. `None` if it damages the disk, after which
+    /// only a member's store opens.
+    pub fn plain_plan(&self) -> Option<Plan> {
+        let (plan, scenario) = (self.plan(), STORE.to_owned());
+        (!plan.damages_its_store()).then_some(Plan { scenario, ..plan })
     }
 
     /// What it is about: the comment at the beginning of its text.

@@ -213,7 +213,7 @@ impl Parser {
     }
 
     fn has_engine_nodes(&self) -> bool {
-        self.plan.scenario != STORE && protocol::custom().is_none()
+        !self.plan.is_for_a_store() && protocol::custom().is_none()
     }
 
     /// Refuses a line of version 2 that would have no effect, or that an older version would refuse.
@@ -249,7 +249,7 @@ impl Parser {
             let what = "`scenario`, which comes before the first step,";
             return Err(Problem::Missing { what });
         }
-        let on_store = self.plan.scenario == STORE;
+        let on_store = self.plan.is_for_a_store();
         let (at_ms, rest) = match rest.split_first() {
             Some((token, rest)) if token.starts_with('@') => (read_time(token, on_store)?, rest),
             _ => (0, rest),

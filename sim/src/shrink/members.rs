@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::NodeId;
 
-use crate::plan::{Action, Plan, STORE, Side, Step, Target};
+use crate::plan::{Action, Plan, Side, Step, Target};
 use crate::report::RunReport;
 
 /// The candidate plans, in order: only the member that the steps name most often, only the top two,
 /// and so on; then all but one member; then all but one spare.
 pub(super) fn fewer(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
-    if plan.scenario == STORE {
+    if plan.is_for_a_store() {
         return Vec::new();
     }
     let members: Vec<NodeId> = (1..=u64::from(plan.cluster.nodes)).map(NodeId).collect();

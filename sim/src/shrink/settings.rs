@@ -2,7 +2,7 @@
 //! returns simpler *candidates* for the plan of a failed run, which the shrinker then runs.
 
 use super::candidate::{edited, lower_values};
-use crate::plan::{Plan, STORE};
+use crate::plan::Plan;
 use crate::report::RunReport;
 
 /// Candidates that reset all settings, then one section, then one setting. Other strategies lower
@@ -25,7 +25,7 @@ pub(super) fn fewer_clients(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let (clients, readers) = (plan.workload.clients, plan.workload.readers);
     let mut candidates = Vec::new();
-    if plan.scenario == STORE {
+    if plan.is_for_a_store() {
         return candidates;
     }
     for n in lower_values(clients.into(), 0) {

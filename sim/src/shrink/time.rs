@@ -2,7 +2,7 @@
 //! (`duration_ms`). `failed.simulated_us` is the time of the violation. Store plans have no times.
 
 use super::candidate::edited;
-use crate::plan::{Plan, STORE};
+use crate::plan::Plan;
 use crate::report::RunReport;
 
 /// When a step is removed, the same failure may come later. `with_slack` leaves time for that.
@@ -15,7 +15,7 @@ const GAP_MS_MIN: u64 = 20;
 /// also has a shorter fault phase.
 pub(super) fn without_unreached_steps(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
-    if plan.scenario == STORE {
+    if plan.is_for_a_store() {
         return Vec::new();
     }
     let mut shorter = with_slack(failed);
@@ -32,7 +32,7 @@ pub(super) fn without_unreached_steps(failed: &RunReport) -> Vec<Plan> {
 /// The plan with a fault phase that ends well after the violation. `steps.rs` starts from it.
 pub(super) fn with_slack(failed: &RunReport) -> Plan {
     let mut plan = failed.resolved.clone();
-    if plan.scenario != STORE {
+    if !plan.is_for_a_store() {
         plan.cluster.duration_ms = failed.simulated_us / 1000 * SLACK_FACTOR + SLACK_MS;
     }
     plan
@@ -67,7 +67,7 @@ fn earlier(plan: &Plan, position: usize, less_ms: u64) -> Plan {
 /// Candidates whose fault phase ends right after the violation, or is halved.
 pub(super) fn shorter(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
-    if plan.scenario == STORE {
+    if plan.is_for_a_store() {
         return Vec::new();
     }
     let right_after = failed.simulated_us / 1000 + 1;

@@ -3,7 +3,7 @@
 
 use afterimage_engine::Event;
 
-use super::{Single, TapeState};
+use super::{Ledger, Single, TapeState};
 use crate::check::Checkers;
 use crate::disk::{Capture, SimFs};
 use crate::plan::Plan;
@@ -20,6 +20,7 @@ pub(crate) struct Checkpoint {
     pub disk: SimFs,
     /// A copy of the checkers, which know what has been promised so far.
     pub checkers: Checkers,
+    pub ledger: Option<Ledger>,
     /// The promises since the previous checkpoint, in words. Filled by `recorded_checkpoints`.
     pub promises: Vec<String>,
 }
@@ -58,6 +59,7 @@ impl Single {
             capture: None,
             disk: self.disk.fork(),
             checkers: self.recorder.checkers().clone(),
+            ledger: self.ledger.clone(),
             promises: std::mem::take(&mut self.promises),
         });
         checkpoints
@@ -74,6 +76,7 @@ impl Single {
                 disk: capture.disk.clone(),
                 capture: Some(capture),
                 checkers: self.recorder.checkers().clone(),
+                ledger: self.ledger.clone(),
                 promises: std::mem::take(&mut self.promises),
             });
         }

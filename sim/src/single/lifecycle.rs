@@ -1,20 +1,18 @@
 //! Opens the store in a run without a cluster (`Single`), and ends its process: by a power cut, a
 //! kill or an error. A cut or kill is *armed* while it waits for a later file operation.
 
-use std::path::Path;
-
-use afterimage_engine::store::Store;
+use afterimage_engine::job::yield_now;
 use afterimage_engine::{Error, Host, Job};
 
 use super::open_store::OpenStore;
-use super::{DIR, STEPS_MAX, Single, store_options};
+use super::{STEPS_MAX, Single, open_store, opens_alike, store_options};
 use crate::blame::{self, Blame};
 use crate::disk::{OpRecord, Pattern};
-use crate::engine::recover;
 use crate::recovery_probe::RecoveryProbe;
 use crate::rng::hash;
 use crate::run_options::Detail;
 use crate::trace::{Contents, TraceEvent};
+use crate::verdict::{Invariant, Violation};
 
 /// A kill that comes after a certain file operation.
 pub(super) struct ArmedKill {
@@ -73,7 +71,9 @@ impl Single {
             env: self.env.clone(),
         };
         self.record(TraceEvent::Boot { incarnation });
-        let Some(opened) = self.run_job(Store::open(host, Path::new(DIR), options.clone())) else {
+        let ledger = self.ledger.clone();
+        let open = |host| open_store(host, options.clone(), ledger.as_ref());
+        let Some(opened) = self.run_job(open(host)) else {
             return;
         };
         let (store, hint) = match opened {
@@ -85,6 +85,10 @@ impl Single {
                     ));
                 }
                 self.record(blame::open_failed(&e, Blame::of(&e)));
+                if ledger.is_some() && Blame::of(&e) == Blame::Corruption {
+                    let detail = format!("a member refuses its directory: {e}");
+                    self.violate(Violation::new(Invariant::RecoveryAvailable, detail));
+                }
                 self.disk.kill();
                 return;
             }
@@ -95,9 +99,18 @@ impl Single {
             self.expectation_failed(format!("the commit hint is {hint}, it was told {told}"));
         }
         let contents = Contents::read(&store);
+        if let Ok(contents) = &contents {
+            self.check_salvage(&store, contents);
+        }
+        let opens_alike = opens_alike(&store);
         self.up = Some(OpenStore::new(store, hint));
-        if self.record_contents(contents, TraceEvent::Up) {
-            let reopened = probe.reopen(&mut self.recorder, |host| recover(host, options.clone()));
+        if self.record_contents(contents, TraceEvent::Up) && opens_alike {
+            let reopened = probe.reopen(&mut self.recorder, async |host| {
+                let (store, _) = open(host).await?;
+                // The probe can cut the power here, before everything is read.
+                yield_now().await;
+                Ok(Contents::read(&store)?)
+            });
             self.record(reopened);
         }
     }
@@ -124,7 +137,7 @@ impl Single {
     }
 
     /// Runs a job to its end; `None` if the power was cut or the process was killed.
-    fn run_job<T>(&mut self, mut job: Job<T>) -> Option<T> {
+    pub(super) fn run_job<T>(&mut self, mut job: Job<T>) -> Option<T> {
         for _ in 0..STEPS_MAX {
             let result = job.step();
             self.take_records();
@@ -138,7 +151,7 @@ impl Single {
                 return result;
             }
         }
-        self.fail("the open never ends".to_owned());
+        self.fail("an open or a job never ends".to_owned());
         None
     }
 
@@ -168,7 +181,9 @@ impl Single {
     }
 
     pub(super) fn died(&mut self, error: &Error) {
-        self.end_process(blame::died(error));
+        if self.prepare_repair(error) {
+            self.end_process(blame::died(error));
+        }
     }
 
     fn end_process(&mut self, why: TraceEvent) {

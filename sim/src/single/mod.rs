@@ -1,5 +1,5 @@
-//! Runs the plan of the scenario `store`: one store on a simulated disk, without a cluster and
-//! without time.
+//! Runs the plan of the scenario `store` or `member-store`: one store on a simulated disk, without
+//! a cluster and without time.
 //!
 //! Each step of such a plan is an operation of the store (append, save a snapshot, ...) or a fault.
 //! The store works only during steps, so that the plan decides the order of its file operations.
@@ -7,7 +7,9 @@
 mod checkpoint;
 mod data;
 mod expectations;
+mod ledger;
 mod lifecycle;
+mod member;
 mod open_store;
 mod operate;
 mod tasks;
@@ -25,7 +27,7 @@ use crate::disk::{CrashTrigger, SimFs};
 use crate::engine::{self, DIR};
 use crate::env::SimEnv;
 use crate::panics;
-use crate::plan::{Action, NODE, Plan, StoreOp};
+use crate::plan::{Action, MEMBER_STORE, NODE, Plan, StoreOp};
 use crate::recorder::Recorder;
 use crate::recording::Tape;
 use crate::report::RunReport;
@@ -33,7 +35,9 @@ use crate::run_options::RunOptions;
 use crate::trace::{Record, Style, TraceEvent};
 pub(crate) use checkpoint::{Checkpoint, checkpoints, recorded_checkpoints};
 pub(crate) use data::entry;
+pub(crate) use ledger::Ledger;
 use lifecycle::ArmedKill;
+pub(crate) use member::{open_store, opens_alike, term_to_enter};
 use open_store::OpenStore;
 
 /// A task that still has work after this many steps is in an endless loop.
@@ -78,6 +82,8 @@ struct Single {
     incarnation: u64,
     /// `None` while the process is down.
     up: Option<OpenStore>,
+    /// `None`: the store is a plain one, and no member's.
+    ledger: Option<Ledger>,
     /// The highest committed index that the store was told. Its commit hint must not be higher.
     committed: Index,
     /// The disk has no pending writes: it is new, or the power was cut since the last open. Only
@@ -131,6 +137,7 @@ impl Single {
             env: Arc::new(SimEnv::new(plan.seed, "env")),
             incarnation: 0,
             up: None,
+            ledger: (plan.scenario == MEMBER_STORE).then(Ledger::default),
             committed: Index(0),
             settled: true,
             found_disk_full: false,

@@ -73,6 +73,7 @@ impl Single {
             StoreOp::Wait => {
                 let has_cleaned = self.require_up()?.background.contains(&Task::Cleaner);
                 self.finish_background();
+                self.remember();
                 if has_cleaned {
                     self.expect_clean();
                 }
@@ -124,6 +125,10 @@ impl Single {
         let last = entries.last().map(|e| e.index);
         let entries: Vec<_> = entries.iter().map(entry).collect();
         self.require_replaceable(from)?;
+        let hard_state = entries.last().and_then(|e| self.term_to_enter(e.term));
+        if unsynced && let Some(hard_state) = hard_state {
+            self.hard_state(hard_state)?;
+        }
         self.submit(|store| {
             if unsynced {
                 return Ok(Expected {
@@ -134,7 +139,10 @@ impl Single {
             }
             Ok(Expected {
                 first: Some(from),
-                persisted: store.submit(Batch::from(entries))?,
+                persisted: store.submit(Batch {
+                    hard_state,
+                    entries,
+                })?,
                 durable: last,
                 ..Expected::default()
             })
@@ -162,6 +170,10 @@ impl Single {
         let id = self.step_id;
         let draw = self.plan.draw_for(step_index);
         let damage = self.disk.damage(damage, draw).ok_or("nothing to damage")?;
+        if let Some(ledger) = &mut self.ledger {
+            let acked = &self.recorder.model().node(NODE).store;
+            ledger.damage(&damage.file, acked, &self.disk);
+        }
         let kind = damage.kind.observed();
         self.record(TraceEvent::Fault { kind });
         let note = damage.to_string();
@@ -187,6 +199,10 @@ impl Single {
         let up = self.require_no_install()?;
         if from <= up.applied {
             return Err("it was applied");
+        }
+        let replaces = from <= up.store().last_index();
+        if let Some(ledger) = self.ledger.as_mut().filter(|_| replaces) {
+            ledger.replace_from(from);
         }
         Ok(())
     }
@@ -283,11 +299,15 @@ impl Single {
         up.store().hint_commit(upto);
         up.applied = up.applied.max(upto);
         self.committed = self.committed.max(upto);
+        self.remember();
         self.run_to_end(Task::CommitHintWriter);
         Ok(())
     }
 
     fn start_install(&mut self, last: Index, term: Term, bytes: u64) -> StepResult {
+        if let Some(hard_state) = self.term_to_enter(term) {
+            self.hard_state(hard_state)?;
+        }
         let up = self.require_no_install()?;
         if up.is_stalled() {
             return Err("batches wait for space");
@@ -300,13 +320,21 @@ impl Single {
         let (data, trace_event) = snapshot(last, term, bytes);
         install.push(0, data, /* done */ true);
         up.driver.install = Some(install);
+        let discards_log = self.recorder.model().node(NODE).store.term(last) != Some(term);
+        if let Some(ledger) = self.ledger.as_mut().filter(|_| discards_log) {
+            ledger.replace_from(Index(0));
+        }
         self.record(trace_event);
         Ok(())
     }
 
     /// Reads everything back, and lets the checkers judge it.
     fn check(&mut self) -> StepResult {
-        let store = self.require_up()?.store();
+        self.require_up()?;
+        self.scrub();
+        let Some(store) = self.up.as_ref().map(OpenStore::store) else {
+            return Ok(());
+        };
         let contents = Contents::read(store).and_then(|mut contents| {
             contents.compare_in_pieces(store, READ_BYTES)?;
             Ok(contents)

@@ -9,7 +9,7 @@ use self::work::StoreGenerator;
 use super::aims::RECOVERY;
 use super::ratio;
 use super::settings::{draw_cluster, draw_disk, draw_sometimes};
-use crate::plan::{Cluster, Disk, Plan, STORE, StoreOp};
+use crate::plan::{Cluster, Disk, MEMBER_STORE, Plan, STORE, StoreOp};
 use crate::rng::SimRng;
 
 /// Every plan ends by checking all acknowledged data: after a restart, and after a power cut.
@@ -57,6 +57,16 @@ pub(super) fn draw(seed: u64) -> Plan {
     };
     let steps = draw_steps(&plan, unsynced_bytes.is_some());
     plan.with_store_ops(steps)
+}
+
+/// The same plan, without the writes that the disk loses silently. Only a peer can notice those, so
+/// the scenario `repair` has them.
+pub(super) fn draw_for_a_member(seed: u64) -> Plan {
+    let (plan, scenario) = (draw(seed), MEMBER_STORE.to_owned());
+    let is_silent = |op: &StoreOp| matches!(op, StoreOp::Fail(it) if it.fault.is_latent());
+    let ops = plan.store_ops().filter(|op| !is_silent(op));
+    let ops = Vec::from_iter(ops.cloned());
+    Plan { scenario, ..plan }.with_store_ops(ops)
 }
 
 /// The steps for the settings of `plan`. `unsynced`: not every append is synced.

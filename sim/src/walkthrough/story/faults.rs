@@ -8,7 +8,7 @@ use super::history::{EventIndex, Events, History, power_cut};
 use super::note::{Note, Tone};
 use super::words::names;
 use crate::disk::{CrashReport, FaultKind, OpOutcome};
-use crate::plan::{Action, Loss, STORE, Side, Target};
+use crate::plan::{Action, Loss, Side, Target};
 use crate::trace::TraceEvent;
 use crate::trace::names::short;
 use crate::walkthrough::fate::Fate;
@@ -167,7 +167,7 @@ pub(super) fn io_error_note(run: &History, node: NodeId, step_at: EventIndex) ->
         "fails"
     };
     let mut text = format!("A {} of `{}` {result}", op.kind, short(&op.path));
-    if run.plan.scenario != STORE {
+    if !run.plan.is_for_a_store() {
         text += &format!(" on n{node}");
     }
     let dies = !is_silent

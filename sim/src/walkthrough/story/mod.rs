@@ -44,7 +44,7 @@ use self::history::{EventIndex, History};
 use self::words::{capital, ordinal};
 use super::Walkthrough;
 use crate::check::available::is_unavailability;
-use crate::plan::{Plan, STORE};
+use crate::plan::Plan;
 use crate::trace::TraceEvent;
 use crate::trace::names::EntryName;
 use crate::verdict::{Invariant, Violation};
@@ -121,7 +121,7 @@ pub(super) fn tell(
         // First, so that a note about the same event replaces it.
         explanation.notes.splice(0..0, outside::background(run));
     }
-    let is_single_store = plan.scenario == STORE;
+    let is_single_store = plan.is_for_a_store();
     let mut faults = if is_single_store {
         store::step_notes(run)
     } else {

@@ -1,0 +1,65 @@
+//! Does with a member's store what its node does, for the simulation of one store without a node.
+
+use std::path::Path;
+
+use super::{Options, Report, SnapshotSource, Store};
+use crate::entry::SnapshotMeta;
+use crate::error::{Error, Result};
+use crate::host::Host;
+use crate::ids::{Index, NodeId};
+use crate::job::Job;
+use crate::recovery::Role;
+use crate::repair::Doubt;
+use crate::repair::memory::Memory;
+
+/// The store of a node with `repair_itself` and `follow_space`.
+pub struct MemberStore<'a>(pub &'a Store);
+
+impl MemberStore<'_> {
+    pub async fn open(
+        host: Host,
+        dir: &Path,
+        options: Options,
+        id: NodeId,
+        snapshot_bytes: u64,
+    ) -> Result<(Store, Report)> {
+        let began_alone = false;
+        let role = Some(Role { id, began_alone });
+        let (store, report) = Store::open_as(host, dir, options, role).await?;
+        store.follow_space(snapshot_bytes).await;
+        Ok((store, report))
+    }
+
+    pub fn doubt(&self) -> Option<Doubt> {
+        self.0.saved_doubt()
+    }
+
+    /// Gives the upkeep the file `member` to save. All that the store was given must be durable.
+    pub fn remember(&self, committed: Index) {
+        self.0.save_memory(&self.memory(committed));
+    }
+
+    fn memory(&self, committed: Index) -> Memory {
+        let mut memory = self.0.saved_memory();
+        memory.promised.term = self.0.hard_state().term;
+        memory.promised.committed = committed.min(self.0.durable_index());
+        memory.generation = self.0.last_generation();
+        memory
+    }
+
+    /// Lets the upkeep read this much. Returns the number of its complete passes so far.
+    pub fn scrub(&self, bytes: u64) -> u64 {
+        self.0.allow_scrub(bytes);
+        self.0.scrub_passes()
+    }
+
+    /// See `Node::prepare_repair`.
+    pub fn prepare_repair(
+        &self,
+        cause: Error,
+        committed: Index,
+        state: Option<(SnapshotMeta, Box<dyn SnapshotSource>)>,
+    ) -> Job<Result<()>> {
+        (self.0).prepare_repair(cause, Some(self.memory(committed)), state)
+    }
+}

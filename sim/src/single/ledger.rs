@@ -1,0 +1,142 @@
+//! Checks what a member's open makes of its disk, under the rule `corruption-reported`:
+//!
+//! - It is in doubt only after damage, and its doubt covers all that it has lost.
+//! - No acknowledged entry or snapshot that the damage has spared leaves the disk.
+//!
+//! What was lost follows from the acknowledgements, and what was spared from the disk's bytes
+//! (`engine/copies.rs`). Nothing here asks the engine's repair, except for the doubt itself.
+
+use std::collections::BTreeSet;
+
+use afterimage_engine::__private::MemberStore;
+use afterimage_engine::repair::{Doubt, Position};
+use afterimage_engine::store::Store;
+use afterimage_engine::{EntryId, Index};
+
+use crate::check::StoreModel;
+use crate::disk::SimFs;
+use crate::engine::copies::{copies, names};
+use crate::trace::Contents;
+use crate::verdict::{Invariant, Violation};
+
+/// What the damage to a member's disk has taken, and what it has left.
+#[derive(Debug, Clone, Default, Hash)]
+pub(crate) struct Ledger {
+    was_damaged: bool,
+    /// The damaged files that were still in use at the last open. Only they can explain a new loss.
+    damaged: BTreeSet<String>,
+    /// The acknowledged entries that had an intact copy after the last damage.
+    spared: BTreeSet<Position>,
+    /// The member had acknowledged entries up to here, and has lost some of them.
+    lost_upto: Option<Position>,
+    has_lost_votes: bool,
+}
+
+fn position(entry: &EntryId) -> Position {
+    Position::new(entry.term, entry.index)
+}
+
+impl Ledger {
+    pub fn has_damage(&self) -> bool {
+        !self.damaged.is_empty()
+    }
+
+    /// A fault has damaged the file at `path`.
+    pub fn damage(&mut self, path: &str, acked: &StoreModel, disk: &SimFs) {
+        self.was_damaged = true;
+        let name = path.rsplit('/').next().unwrap_or(path);
+        self.damaged.insert(name.to_owned());
+        let is_acked = |at: &Position| {
+            at.index <= acked.durable_index() && acked.term(at.index) == Some(at.term)
+        };
+        let mut intact = BTreeSet::from_iter(copies(disk).iter().map(|copy| copy.position));
+        intact.retain(|at| is_acked(at) || self.spared.contains(at));
+        self.spared = intact;
+    }
+
+    /// The plan replaces the log from here on.
+    pub fn replace_from(&mut self, from: Index) {
+        self.spared.retain(|at| at.index < from);
+    }
+
+    /// Returns whether the member has rightly come up with less than it had acknowledged, so that
+    /// the other checkers must begin anew with these `contents`.
+    pub fn opened(
+        &mut self,
+        store: &Store,
+        contents: &Contents,
+        acked: &StoreModel,
+        disk: &SimFs,
+    ) -> Result<bool, Violation> {
+        self.check(MemberStore(store).doubt(), contents, acked, disk)
+            .map_err(|detail| Violation::new(Invariant::CorruptionReported, detail))
+    }
+
+    fn check(
+        &mut self,
+        doubt: Option<Doubt>,
+        contents: &Contents,
+        acked: &StoreModel,
+        disk: &SimFs,
+    ) -> Result<bool, String> {
+        if !self.was_damaged {
+            let unexplained = |doubt| format!("it says that it {doubt}, and nothing was damaged");
+            return doubt.map_or(Ok(false), |doubt| Err(unexplained(doubt)));
+        }
+        let has_less = self.has_damage() && self.note_losses(contents, acked)?;
+        let says = doubt.map_or("nothing".to_owned(), |it| format!("only that it {it}"));
+        match (doubt, self.lost_upto) {
+            (Some(Doubt::Votes), _) => {}
+            _ if self.has_lost_votes => {
+                return Err(format!("it has lost its term or its vote, and says {says}"));
+            }
+            (Some(Doubt::Entries(bound)), Some(lost)) if bound >= lost => {}
+            (_, Some(lost)) => return Err(format!("it has lost {lost}, and says {says}")),
+            (_, None) => {}
+        }
+        let intact = BTreeSet::from_iter(copies(disk).iter().map(|copy| copy.position));
+        // The cleaner may have purged what a snapshot covers.
+        let covered = contents.snapshot_index().max(acked.snapshot_index());
+        self.spared.retain(|at| at.index > covered);
+        if let Some(gone) = self.spared.difference(&intact).next() {
+            return Err(format!("{gone} was intact, and is in no file any more"));
+        }
+        let names = names(disk);
+        self.damaged.retain(|name| names.contains(name));
+        Ok(has_less)
+    }
+
+    /// Returns whether `contents` lack anything.
+    fn note_losses(&mut self, contents: &Contents, acked: &StoreModel) -> Result<bool, String> {
+        let (had, has) = (acked.hard_state(), contents.hard_state);
+        let lacks_votes =
+            has.term < had.term || (has.term == had.term && had.vote.is_some() && has != had);
+        self.has_lost_votes |= lacks_votes;
+
+        let lacks_snapshot = contents.snapshot_index() < acked.snapshot_index();
+        if lacks_snapshot && !self.damaged.contains("snapshot") {
+            return Err("its snapshot was intact, and is gone".to_owned());
+        }
+        let durable = acked.durable_index();
+        let lacks_entries = contents.last_index < durable && !acked.discarded_by(contents);
+        if lacks_entries {
+            let term = acked.term(durable).expect("it was acknowledged");
+            self.lost_upto = self.lost_upto.max(Some(Position::new(term, durable)));
+        }
+        // A new hard state has the term of the last entry, which may never have been stored alone.
+        let has_less = lacks_votes || lacks_snapshot || lacks_entries || !acked.was_given(has);
+        // The other checkers will not compare these entries with the earlier ones.
+        let logs = acked.possible_logs();
+        let was_appended = |entry: &&EntryId| {
+            (logs.iter())
+                .any(|log| entry.index < log.first() || log.get(entry.index) == Some(entry))
+        };
+        match contents.entries.iter().find(|entry| !was_appended(entry)) {
+            Some(entry) if has_less => Err(format!("{} was not in its log", position(entry))),
+            _ if has_less && !acked.was_given(has) && !self.damaged.contains("hardstate") => {
+                Err(format!("term {} was never stored", has.term))
+            }
+            _ => Ok(has_less),
+        }
+    }
+}
