@@ -1,6 +1,6 @@
 //! A replicated counter.
 
-use afterimage_server::{Client, ClientConfig, Config, NodeId, Server};
+use afterimage_server::{Client, ClientConfig, Config, NodeId, Server, found};
 use afterimage_server::{InMemory, Index, State};
 use serde::{Deserialize, Serialize};
 
@@ -42,15 +42,21 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let args: Vec<String> = std::env::args().skip(1).collect();
     let answer = match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["found", id] => {
+            let (dir, founders) = (format!("data-{id}"), members.map(|(id, _)| id));
+            return Ok(found("counter", NodeId(id.parse()?), dir, founders).await?);
+        }
         ["serve", id] => {
             let dir = format!("data-{id}");
-            let config = Config::new("counter", NodeId(id.parse()?), dir, members);
+            let mut config = Config::new("counter", NodeId(id.parse()?), dir, members);
+            // If its disk is lost, the others repair it. It must not found the cluster again.
+            config.joins = true;
             let server = Server::start(config, InMemory::<Counter>::default()).await?;
             return Ok(server.stopped().await?);
         }
         ["add", amount] => client.propose(amount).await?,
         ["get"] => client.read("").await?,
-        _ => return Err("usage: counter serve ID | add AMOUNT | get".into()),
+        _ => return Err("usage: counter found ID | serve ID | add AMOUNT | get".into()),
     };
     println!("{}", String::from_utf8(answer)?);
     Ok(())

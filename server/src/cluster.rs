@@ -92,6 +92,8 @@ pub struct Cluster {
     node: NodeId,
     own: Mutex<Origin>,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
+    /// The founders that a peer has named, if this server is one of several.
+    offered_founders: Mutex<Option<Vec<u64>>>,
     /// Why this server has had to stop.
     mismatch: Mutex<Option<String>>,
     is_used: AtomicBool,
@@ -109,6 +111,7 @@ impl Cluster {
             node,
             own: Mutex::default(),
             peers: Mutex::default(),
+            offered_founders: Mutex::default(),
             mismatch: Mutex::default(),
             is_used: AtomicBool::new(false),
             has_stored_id: AtomicBool::new(false),
@@ -189,9 +192,17 @@ impl Cluster {
         if let Some(id) = origin.cluster_id {
             self.learn_id(id);
         }
+        // A server must never come to think that it has founded the cluster alone.
+        if origin.founders.len() > 1 && origin.founders.contains(&self.node.0) {
+            lock(&self.offered_founders).get_or_insert_with(|| origin.founders.clone());
+        }
         let format = origin.format;
         self.remember(peer, Peer::New { format });
         Ok(())
+    }
+
+    pub fn offered_founders(&self) -> Option<Vec<u64>> {
+        lock(&self.offered_founders).clone()
     }
 
     /// Fails if a peer of version 1 would misread this server's log.

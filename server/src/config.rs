@@ -50,11 +50,12 @@ pub struct Config {
     /// and a server stops if it finds that they differ. Later this only gives addresses, which override those
     /// that the cluster has stored.
     pub members: BTreeMap<NodeId, String>,
-    /// At the first start, wait for [`add_learner`](crate::Client::add_learner) instead of founding
-    /// a cluster. Default: `false`.
+    /// On an empty directory, found no cluster: wait for [`add_learner`](crate::Client::add_learner),
+    /// or for the repair of a former member. It has no effect on any other directory, so set it on
+    /// every server, and begin a cluster with [`found`](crate::found). Default: `false`.
     pub joins: bool,
-    /// Whether an empty directory may found a cluster. Clear it once the cluster runs: a server
-    /// whose disk is lost or not mounted then refuses to start, unless it `joins`. Default: `true`.
+    /// Whether a server without `joins` founds a cluster on an empty directory. Otherwise it refuses
+    /// to start, which also shows a disk that is not mounted. Default: `true`.
     pub may_found: bool,
     /// Where to listen. Default: this server's address in `members`.
     pub listen: Option<String>,

@@ -17,7 +17,7 @@ use crate::{Config, Error, NodeId};
 const NAME: &str = "identity";
 const COPY_NAME: &str = "identity.copy";
 /// An open of the store removes what ends in `.tmp`.
-const TMP_NAME: &str = "identity.tmp";
+pub const TMP_NAME: &str = "identity.tmp";
 const PROGRAM: &str = "afterimage-server ";
 /// The newest version. It also covers the server's commands and snapshots.
 pub const FORMAT: u8 = 2;

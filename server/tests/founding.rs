@@ -7,7 +7,7 @@ use std::sync::Arc;
 use afterimage_server::engine::fs::OsFs;
 use afterimage_server::engine::host::CountingEnv;
 use afterimage_server::engine::inspect::Inspector;
-use afterimage_server::{Client, Config, Error, NodeId, Server};
+use afterimage_server::{Client, Config, Error, NodeId, Server, found};
 use tokio::time::timeout;
 
 use crate::cluster::{Chain, Cluster, PATIENCE};
@@ -221,4 +221,57 @@ async fn founding_can_be_forbidden() {
     joiner.may_found = false;
     cluster.start(joiner).await;
     assert_eq!(cluster.client().read("").await.unwrap(), b"a");
+}
+
+/// The same settings at each start.
+fn joining(cluster: &Cluster, id: NodeId) -> Config {
+    let mut config = cluster.config(id);
+    config.joins = true;
+    // No snapshot must tell a member who the voters are.
+    config.snapshot_every = u64::MAX;
+    config
+}
+
+#[tokio::test]
+async fn a_founder_that_joins_on_an_empty_directory_becomes_a_voter_again() {
+    let mut cluster = Cluster::stopped(3);
+    for id in IDS {
+        let dir = cluster.config(id).dir;
+        found("test", id, &dir, IDS).await.unwrap();
+        let again = found("test", id, &dir, IDS).await;
+        assert!(matches!(again, Err(Error::Refused(_))), "{again:?}");
+        cluster.start(joining(&cluster, id)).await;
+    }
+    let mut client = cluster.client();
+    client.propose("a").await.unwrap();
+    for id in IDS {
+        client.transfer_leadership(id).await.unwrap();
+        client.propose("b").await.unwrap();
+    }
+    cluster.stop(IDS[0]).await;
+    fs::remove_dir_all(cluster.config(IDS[0]).dir).unwrap();
+    cluster.start(joining(&cluster, IDS[0])).await;
+    let repaired = cluster.until(IDS[0], |status| status.metrics.repairs_done > 0);
+    assert_eq!(repaired.await.membership.voters, IDS);
+
+    cluster.stop(IDS[0]).await;
+    cluster.start(joining(&cluster, IDS[0])).await;
+    client.transfer_leadership(IDS[0]).await.unwrap();
+    assert_eq!(client.read("").await.unwrap(), b"abbb");
+}
+
+#[tokio::test]
+async fn a_sole_founder_that_joins_does_not_found_again() {
+    let mut cluster = Cluster::stopped(1);
+    let dir = cluster.config(IDS[0]).dir;
+    let stranger = found("test", IDS[1], &dir, [IDS[0]]).await;
+    assert!(matches!(stranger, Err(Error::Config(_))) && !dir.exists());
+    found("test", IDS[0], &dir, [IDS[0]]).await.unwrap();
+    cluster.start(joining(&cluster, IDS[0])).await;
+    cluster.client().propose("a").await.unwrap();
+
+    cluster.stop(IDS[0]).await;
+    fs::remove_dir_all(dir).unwrap();
+    cluster.start(joining(&cluster, IDS[0])).await;
+    assert_eq!(cluster.until(IDS[0], |_| true).await.membership.voters, []);
 }

@@ -49,7 +49,7 @@ pub enum Action {
     /// Run one node
     Node {
         id: u64,
-        /// Found no cluster, and wait to be added
+        /// Found no cluster on an empty directory. Always give it after `admin found`
         #[arg(long)]
         joins: bool,
         /// Serve metrics in Prometheus's format here

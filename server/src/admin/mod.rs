@@ -55,6 +55,18 @@ pub struct Admin {
 
 #[derive(Debug, Clone, Subcommand)]
 enum Action {
+    /// Make the directory of one of a new cluster's first voters, offline and only once
+    Found {
+        /// The member's ID
+        #[arg(long)]
+        id: u64,
+        /// The IDs of all first voters
+        #[arg(long, value_name = "LIST", value_delimiter = ',', required = true)]
+        founders: Vec<u64>,
+        /// The member's directory, which is created
+        #[arg(long, value_name = "DIR")]
+        to: PathBuf,
+    },
     /// Show each member's role, progress and problems. Fails if none leads
     Status {
         /// Print JSON instead of a table
@@ -132,6 +144,14 @@ impl Admin {
             )
         };
         let result = match &self.action {
+            Action::Found { id, founders, to } => {
+                let default = defaults.as_ref().map(|config| &config.cluster);
+                let cluster = self.cluster.as_ref().or(default);
+                let cluster = cluster.ok_or(Error::Config("--cluster is needed".to_owned()))?;
+                let ids = founders.iter().copied().map(NodeId);
+                crate::found(cluster, NodeId(*id), to, ids).await?;
+                format!("{} is node {id}, a founder of `{cluster}`", to.display())
+            }
             Action::Status { json } => {
                 let overview = Overview::gather(config()?).await?;
                 print(&if *json {

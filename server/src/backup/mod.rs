@@ -51,8 +51,8 @@ impl Backup {
         on_thread(move || Reader::open(&*fs, &path)?.verify()).await
     }
 
-    /// Creates `dir` for server `id`, as the only member of a new cluster. Start that server, and
-    /// add the others. The cluster has a new ID, so it and the old members refuse each other.
+    /// Creates `dir` for server `id`, as the only member of a new cluster. Start that server and
+    /// the others with [`Config::joins`](crate::Config::joins), and add those. The cluster has a new ID, so it and the old members refuse each other.
     ///
     /// `dir` must be missing or empty, and no mount point. After a crash it is as before or
     /// complete, and the call can be repeated.

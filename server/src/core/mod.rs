@@ -133,7 +133,18 @@ impl Core {
         }
     }
 
+    /// Whether this is a founder that has started again as a joiner. No entry names the first voters,
+    /// so its node must be opened with them before it takes the log.
+    pub fn must_learn_founders(&self) -> bool {
+        self.node.membership().voters.is_empty()
+            && self.node.store().status().last_index == Index(0)
+            && self.shared.cluster.offered_founders().is_some()
+    }
+
     fn message(&mut self, envelope: Envelope, refuse: &mpsc::Sender<String>) -> Result<()> {
+        if self.must_learn_founders() {
+            return Ok(());
+        }
         let Err(why) = self.node.check_envelope(&envelope)? else {
             return self.node.handle_envelope(envelope);
         };

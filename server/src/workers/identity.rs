@@ -52,6 +52,24 @@ pub async fn store_id(
     Ok(())
 }
 
+/// Writes the founders that a peer has named. The caller holds the directory's lock.
+pub async fn store_founders(shared: &Shared) -> Result<(), Error> {
+    let (fs, dir) = (rt::disk().await, shared.config.dir.clone());
+    let founders = shared.cluster.offered_founders().unwrap_or_default();
+    let node = shared.config.id.0;
+    info!(node, "this server is one of the founders {founders:?}");
+    rt::blocking(move || {
+        let mut identity = Identity::find(&*fs, &dir)?;
+        identity.origin.founders = founders;
+        let written = identity.create(&*fs, &dir).and_then(|()| fs.sync_dir(&dir));
+        written.map_err(Error::io(format!(
+            "write the identity of {}",
+            dir.display()
+        )))
+    })
+    .await
+}
+
 /// For a server that has failed, and still holds the lock. If its files were deleted while it ran, it
 /// may have written new ones since, and no start accepts those without an identity.
 pub async fn restore_if_deleted(shared: &Shared) {

@@ -252,6 +252,9 @@ impl Workers {
             if core.node.is_disk_stalled() {
                 self.queues.0.fill(Kind::Log, batch);
             }
+            if core.must_learn_founders() {
+                self.stop.cancel();
+            }
             batch.drain(..).try_for_each(|(work, _)| core.take(work))
         })
         .await?;

@@ -1,12 +1,13 @@
 //! Waits for the end of a server's threads. If they have met damage, it closes the node and opens it
-//! again, which sets the damage aside (`docs/repair.md`). Connections and queued calls stay.
+//! again, which sets the damage aside (`docs/repair.md`). Connections and queued calls stay. It does
+//! the same for a joiner that has learned that it is a founder.
 
 use std::sync::Arc;
 
 use afterimage_engine::{Error as StoreError, Job};
 use tracing::warn;
 
-use super::identity::restore_if_deleted;
+use super::identity::{restore_if_deleted, store_founders};
 use super::open::{Parts, open};
 use super::{Thread, Workers};
 use crate::core::Core;
@@ -52,22 +53,19 @@ async fn close(workers: Workers, cause: Option<Error>) -> Result<Option<Parts>, 
     let damage = match cause {
         Some(Error::Store(error)) if error.is_damage() => error,
         Some(cause) => return Err(cause),
+        None if !workers.shared.stop.is_cancelled() => {
+            store_founders(&workers.shared).await?;
+            let has_state = StoreError::Misuse("a joiner has a state, but no snapshot");
+            return into_parts(workers, has_state).map(Some);
+        }
         None => {
             let committed = workers.core.compute(commit_machine).await;
             return committed.ok_or(Error::Panicked)?.map(|()| None);
         }
     };
-    let Workers {
-        shared,
-        core,
-        queues,
-        starting,
-        loan,
-        due,
-        ..
-    } = workers;
-    let mut core: Core = core.into_inner().ok_or(Error::Panicked)?;
-    if shared.stop.is_cancelled() || !core.has_other_copy() {
+    let Workers { shared, core, .. } = &workers;
+    let has_other_copy = core.compute(|core| core.has_other_copy()).await;
+    if !has_other_copy.ok_or(Error::Panicked)? || shared.stop.is_cancelled() {
         return Err(damage.into());
     }
     let node = shared.config.id.0;
@@ -75,28 +73,32 @@ async fn close(workers: Workers, cause: Option<Error>) -> Result<Option<Parts>, 
         node,
         "the directory is damaged, and is opened again to repair it: {damage}"
     );
-    drop(lock(&due.save).take());
-    let job = rt::compute(|| core.prepare_repair(&damage, lock(&loan).take())).await;
-    if let Err(error) = run(job).await {
+    drop(lock(&workers.due.save).take());
+    let job = core.compute(|core| core.prepare_repair(&damage, lock(&workers.loan).take()));
+    if let Err(error) = run(job.await.ok_or(Error::Panicked)?).await {
         warn!(
             node,
             "the applied state is not saved before the repair: {error}"
         );
     }
-    let (machine, links) = core.into_parts().ok_or(damage.clone())?;
+    into_parts(workers, damage).map(Some)
+}
+
+/// Closes the node. `error` stops the server if its state machine can't be used again.
+fn into_parts(workers: Workers, error: StoreError) -> Result<Parts, Error> {
+    let core: Core = workers.core.into_inner().ok_or(Error::Panicked)?;
+    let (machine, links) = core.into_parts().ok_or(error.clone())?;
     machine.check()?;
-    queues.0.park_all();
-    let restored = lock(&starting)
-        .take()
-        .and_then(|starting| starting.restored);
-    Ok(Some(Parts {
-        shared,
-        needs_snapshot: machine.has_state.then_some(damage),
+    workers.queues.0.park_all();
+    let starting = lock(&workers.starting).take();
+    Ok(Parts {
+        shared: workers.shared,
+        needs_snapshot: machine.has_state.then_some(error),
         machine: machine.into_user(),
         links,
-        queues,
-        restored,
-    }))
+        queues: workers.queues,
+        restored: starting.and_then(|starting| starting.restored),
+    })
 }
 
 /// Spares a state machine with its own files any replay after a clean stop.
