@@ -96,6 +96,9 @@ pub struct Cluster {
     offered_founders: Mutex<Option<Vec<u64>>>,
     /// Why this server has had to stop.
     mismatch: Mutex<Option<String>>,
+    /// As of the last tick, this server is the only member.
+    is_alone: AtomicBool,
+    has_founded_again: AtomicBool,
     is_used: AtomicBool,
     has_stored_id: AtomicBool,
     needs_new_peers: AtomicBool,
@@ -113,6 +116,8 @@ impl Cluster {
             peers: Mutex::default(),
             offered_founders: Mutex::default(),
             mismatch: Mutex::default(),
+            is_alone: AtomicBool::new(false),
+            has_founded_again: AtomicBool::new(false),
             is_used: AtomicBool::new(false),
             has_stored_id: AtomicBool::new(false),
             needs_new_peers: AtomicBool::new(false),
@@ -180,6 +185,12 @@ impl Cluster {
             if !self.is_used() {
                 lock(&self.mismatch).get_or_insert_with(|| why.clone());
             }
+            // A sole founder that lost its disk has drawn a new ID, and a member that it once added
+            // still calls it. A restored cluster is meant to take the place of an old one.
+            let was_left = origin.founders.is_empty() && !is_restored(self.id());
+            if was_left && self.is_alone.load(SeqCst) {
+                self.has_founded_again.store(true, SeqCst);
+            }
             return Err(format!("two clusters have one name: {why}"));
         }
         if is_restored(origin.cluster_id) && self.is_used() && self.id().is_none() {
@@ -241,6 +252,15 @@ impl Cluster {
     /// The mismatch that this server has met while it was unused.
     pub fn mismatch(&self) -> Option<String> {
         lock(&self.mismatch).clone()
+    }
+
+    pub fn set_alone(&self, is_alone: bool) {
+        self.is_alone.store(is_alone, SeqCst);
+    }
+
+    /// Whether this server has founded a cluster alone, while it is a member of an earlier one.
+    pub fn has_founded_again(&self) -> bool {
+        self.has_founded_again.load(SeqCst)
     }
 
     /// Whether this server's log has ever had an entry.

@@ -1,7 +1,7 @@
 //! What can go wrong, and whether a failed call may have taken effect.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use afterimage_engine::NodeId;
@@ -54,6 +54,19 @@ pub enum Error {
          `members` as the others, or set `joins` and add it"
     )]
     OtherCluster(String),
+    /// The server has stopped, because it was the only voter on a wiped or rolled back disk, while
+    /// its cluster has grown. Its state may differ from the cluster's.
+    #[error(
+        "{} was wiped, or rolled back to when this server was the only voter, so its state may \
+         differ from the cluster's. Move it away, and the files of a `DiskMachine` too. Then start \
+         the server with `joins`: its peers repair it, without what it has acknowledged since",
+        dir.display()
+    )]
+    #[non_exhaustive]
+    Diverged {
+        /// The server's directory.
+        dir: PathBuf,
+    },
     /// The operating system has refused something other than the store's work.
     #[error("{what}: {source}")]
     Io {
@@ -83,6 +96,14 @@ pub enum Error {
 }
 
 impl Error {
+    /// The engine can't name the server's settings in its remedy.
+    pub(crate) fn or_diverged(self, dir: &Path) -> Error {
+        match self {
+            Error::Store(error) if error.is_divergence() => Error::Diverged { dir: dir.into() },
+            other => other,
+        }
+    }
+
     pub(crate) fn io(what: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
         move |source| Error::Io {
             what: what.into(),

@@ -137,7 +137,8 @@ impl Server {
             queues,
             restored: Some(restored),
         };
-        let threads = workers::open(parts).await?;
+        let threads = workers::open(parts).await;
+        let threads = threads.map_err(|error| error.or_diverged(&shared.config.dir))?;
         let end = Arc::new(End::default());
         let net = net::run(shared.clone(), listener, new_links, new_errands);
         rt::spawn(supervise(shared.clone(), net, threads, end.clone()));
@@ -298,10 +299,15 @@ fn supervise(
         let _guards = guards;
         let work = async {
             let _stop = shared.stop.clone().drop_guard();
-            threads.join().await.err()
+            let error = threads.join().await.err();
+            error.map(|error| error.or_diverged(&shared.config.dir))
         };
         let ((), mut cause) = tokio::join!(net, work);
-        if let Some(mismatch) = shared.cluster.mismatch() {
+        if shared.cluster.has_founded_again() {
+            let dir = shared.config.dir.clone();
+            cause.take_if(|cause| matches!(cause, Error::Stopped));
+            cause.get_or_insert(Error::Diverged { dir });
+        } else if let Some(mismatch) = shared.cluster.mismatch() {
             cause.take_if(|cause| matches!(cause, Error::Stopped));
             cause.get_or_insert(Error::OtherCluster(mismatch));
             if let Err(error) = workers::forget_if_new(shared.clone()).await {

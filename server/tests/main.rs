@@ -13,6 +13,7 @@ mod machines;
 mod processes;
 mod refusing;
 mod retrying;
+mod rollbacks;
 mod serving;
 mod sharing;
 mod slow_machine;

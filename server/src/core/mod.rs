@@ -112,6 +112,8 @@ impl Core {
     /// Acts on the changes that no event of the engine shows.
     fn notice_changes(&mut self) {
         let node = self.shared.config.id.0;
+        let is_alone = *self.node.membership() == Membership::of([self.shared.config.id]);
+        self.shared.cluster.set_alone(is_alone);
         let is_stalled = self.node.is_disk_stalled();
         match (
             std::mem::replace(&mut self.was_stalled, is_stalled),

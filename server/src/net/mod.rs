@@ -166,7 +166,7 @@ impl Shared {
     /// Checks what a peer says about itself, and stops an unused server at a mismatch.
     fn meet(&self, peer: NodeId, origin: Option<&Origin>) -> Result<(), WireError> {
         let met = self.cluster.meet(peer, origin);
-        if self.cluster.mismatch().is_some() {
+        if self.cluster.mismatch().is_some() || self.cluster.has_founded_again() {
             self.stop.cancel();
         }
         met.map_err(WireError::Incompatible)
