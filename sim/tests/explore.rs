@@ -165,8 +165,8 @@ fn the_workloads_with_damage_lose_what_they_say() {
         (
             "salvage-snapshot",
             &[
-                "snapshot -> damaged-",
                 "-> displaced-",
+                "snapshot -> damaged-",
                 "last=0 snapshot=none",
             ],
         ),

@@ -15,7 +15,7 @@ use afterimage_engine::{EntryId, Index};
 
 use crate::check::StoreModel;
 use crate::disk::SimFs;
-use crate::engine::copies::{copies, names};
+use crate::engine::copies::{EntryCopy, copies, names};
 use crate::trace::Contents;
 use crate::verdict::{Invariant, Violation};
 
@@ -25,7 +25,7 @@ pub(crate) struct Ledger {
     was_damaged: bool,
     /// The damaged files that were still in use at the last open. Only they can explain a new loss.
     damaged: BTreeSet<String>,
-    /// The acknowledged entries that had an intact copy after the last damage.
+    /// The acknowledged entries of which the damage has hit no copy.
     spared: BTreeSet<Position>,
     /// The member had acknowledged entries up to here, and has lost some of them.
     lost_upto: Option<Position>,
@@ -41,17 +41,26 @@ impl Ledger {
         !self.damaged.is_empty()
     }
 
-    /// A fault has damaged the file at `path`.
-    pub fn damage(&mut self, path: &str, acked: &StoreModel, disk: &SimFs) {
+    /// A fault has damaged the file at `path`, and has turned the disk `before` into `after`.
+    pub fn damage(&mut self, path: &str, acked: &StoreModel, before: &SimFs, after: &SimFs) {
+        let (before, after) = (copies(before), copies(after));
         self.was_damaged = true;
+        if !self.has_damage() {
+            let is_acked = |at: &Position| {
+                at.index <= acked.durable_index() && acked.term(at.index) == Some(at.term)
+            };
+            let intact = before.iter().map(|copy| copy.position);
+            self.spared.extend(intact.filter(is_acked));
+        }
+        // Also if it has another copy: that may be in an outdated segment, which the cleaner removes.
+        for copy in before {
+            let is_same = |it: &EntryCopy| it.file == copy.file && it.bytes == copy.bytes;
+            if !after.iter().any(is_same) {
+                self.spared.remove(&copy.position);
+            }
+        }
         let name = path.rsplit('/').next().unwrap_or(path);
         self.damaged.insert(name.to_owned());
-        let is_acked = |at: &Position| {
-            at.index <= acked.durable_index() && acked.term(at.index) == Some(at.term)
-        };
-        let mut intact = BTreeSet::from_iter(copies(disk).iter().map(|copy| copy.position));
-        intact.retain(|at| is_acked(at) || self.spared.contains(at));
-        self.spared = intact;
     }
 
     /// The plan replaces the log from here on.

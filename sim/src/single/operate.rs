@@ -169,10 +169,11 @@ impl Single {
     fn damage(&mut self, step_index: usize, damage: &Damage) -> StepResult {
         let id = self.step_id;
         let draw = self.plan.draw_for(step_index);
+        let before = self.ledger.is_some().then(|| self.disk.fork());
         let damage = self.disk.damage(damage, draw).ok_or("nothing to damage")?;
-        if let Some(ledger) = &mut self.ledger {
+        if let (Some(ledger), Some(before)) = (&mut self.ledger, before) {
             let acked = &self.recorder.model().node(NODE).store;
-            ledger.damage(&damage.file, acked, &self.disk);
+            ledger.damage(&damage.file, acked, &before, &self.disk);
         }
         let kind = damage.kind.observed();
         self.record(TraceEvent::Fault { kind });
