@@ -358,7 +358,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
             ..in_repair(
                 "moved-before-doubted",
                 "a salvage moves the damaged files before its doubt is durable",
-                0,
+                2,
             )
         },
     ),
