@@ -78,7 +78,7 @@ server:
 server-kill rounds="500":
     AFTERIMAGE_ROUNDS={{rounds}} cargo test --package afterimage-server processes::kill -- --nocapture
 
-# A cluster of the released server, built from the history, is upgraded under load.
+# A cluster of each released server, built from the history, is upgraded under load.
 server-upgrade:
     server/tests/upgrade/build-released
     cargo test --package afterimage-server --test integration upgrade::

@@ -25,14 +25,14 @@ pub fn why_masked(bug: &MutantInfo) -> Option<&'static str> {
 mod tests {
     use super::*;
     use crate::mutants::catalogue;
-    use crate::plan::STORE;
     use crate::plan::generate::generate_full;
 
     #[test]
     fn all_other_bugs_of_a_cluster_are_found_on_the_servers_nodes() {
-        for bug in catalogue().filter(|bug| bug.scenario != STORE && why_masked(bug).is_none()) {
+        for bug in catalogue().filter(|bug| why_masked(bug).is_none()) {
             let plan = generate_full(bug.scenario, bug.seeds, false).unwrap();
-            assert!(plan.node.is_server(), "{}", bug.name);
+            let is_of_a_store = plan.base.is_for_a_store();
+            assert!(is_of_a_store || plan.node.is_server(), "{}", bug.name);
         }
     }
 
