@@ -38,27 +38,27 @@ macro_rules! bugs {
 }
 
 bugs! {
-    Rule::FailedSyncsAreFinal, 818, "", quick;
-    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 270, "", quick;
-    Rule::CleaningWaitsForTheSnapshot, 911, "", quick;
+    Rule::FailedSyncsAreFinal, 896, "", quick;
+    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 282, "", quick;
+    Rule::CleaningWaitsForTheSnapshot, 1015, "", quick;
     Rule::OneVoteATerm, 256, "", quick;
     Rule::FollowersAcknowledgeWhatIsDurable, 395, "", quick;
-    Rule::ReadsAskAQuorum, 930, "", quick;
-    Rule::InstallsBringTheirMembers, 51, "", quick;
+    Rule::ReadsAskAQuorum, 1007, "", quick;
+    Rule::InstallsBringTheirMembers, 62, "", quick;
     LaterRule::MachinesRunOutsideTheNode, 6, "does not report its status", slow;
-    LaterRule::StalledLeadersHandOver, 392, "the disk of leader", quick;
+    LaterRule::StalledLeadersHandOver, 457, "the disk of leader", quick;
     LaterRule::PiecesFollowTheLink, 2774, "unavailable", thin;
-    LaterRule::LogsAreKeptForCatchingUp, 294, "does not catch up", thin;
+    LaterRule::LogsAreKeptForCatchingUp, 375, "does not catch up", thin;
     LaterRule::LearnersThatKeepUpArePromoted, 250, "is not promoted", distant;
     LaterRule::ChangesKeepAWorkingMajority, 1614, "accepts the voters", quick;
-    LaterRule::RemovedMembersAreTold, 88, "is not told of its removal", quick;
+    LaterRule::RemovedMembersAreTold, 92, "is not told of its removal", quick;
     LaterRule::SnapshotsFollowFreeSpace, 289, "out of space", finite;
-    LaterRule::TrailsFollowFreeSpace, 351, "out of space", finite;
+    LaterRule::TrailsFollowFreeSpace, 409, "out of space", finite;
     LaterRule::FollowersCatchUpToRead, 1, "not linearizable", quick;
     LaterRule::LostForwardsAreUnknown, 74, "", quick;
-    LaterRule::DamagedTailsAreNotTorn, 261, "", damaged;
+    LaterRule::DamagedTailsAreNotTorn, 693, "", damaged;
     LaterRule::DamagedFilesAreKept, 21, "no repair", damaged;
-    LaterRule::LostEntriesStillCountInVotes, 381, "", damaged;
+    LaterRule::LostEntriesStillCountInVotes, 405, "", damaged;
     LaterRule::ForgetfulMembersDoNotVote, 61, "", damaged;
     LaterRule::PeersRememberIncarnations, 61, "", damaged;
     LaterRule::EntriesAreGatheredWithoutALeader, 21, "no repair", damaged;
