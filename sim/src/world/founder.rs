@@ -36,8 +36,9 @@ impl<M: Member> World<M> {
                 .as_ref()
                 .is_some_and(|it| it.is_witness(*peer, id))
         };
-        // A peer that has forgotten the founder can only take it for a new member.
-        let will_learn = !peers.is_empty() && peers.iter().all(is_witness);
+        // A peer that has forgotten the founder can only take it for a new member, and no peer
+        // talks to one that was removed.
+        let will_learn = model.is_member(id) && !peers.is_empty() && peers.iter().all(is_witness);
         if act.cause != UnnoticedLoss::FounderAlone
             || !will_learn
             || self.plan.cluster.heal != Heal::All
