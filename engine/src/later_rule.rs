@@ -108,6 +108,8 @@ pub enum LaterRule {
     SnapshotsAreGatheredWithoutALeader,
     /// A dead tail is replaced by older entries that lead to a newer one.
     DeadTailsAreGivenUp,
+    /// A fetch replaces entries only for a log that ends the member's doubt.
+    FetchesKeepLastCopies,
     /// A member that accepts a loss first hears all members, and takes the best log.
     TheBestLogWinsAfterALoss,
 

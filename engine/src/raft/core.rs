@@ -65,6 +65,8 @@ pub struct Raft {
     pub(super) links_terms: bool,
     /// See [`Raft::begin_incarnation`].
     pub(super) withheld_term: Option<Term>,
+    /// In this incarnation.
+    pub(super) has_led: bool,
     /// From here on, the log's entries are known to be of this term.
     pub(super) term_from: Option<Index>,
     /// The content of the next `Ready`.
@@ -150,6 +152,7 @@ impl Raft {
             doubt: None,
             links_terms: false,
             withheld_term: None,
+            has_led: false,
             term_from: None,
             pending: Box::default(),
             spare: None,

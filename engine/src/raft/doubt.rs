@@ -49,6 +49,29 @@ impl Raft {
         self.become_follower(term.next(), None, None);
     }
 
+    /// A sole voter needs no peer to commit, so after a rollback its log may have entries that the
+    /// cluster never had. No leader would replace them: they are committed here, and may even have
+    /// the right term.
+    pub(crate) fn may_have_led_alone(&self) -> bool {
+        self.membership().voters == [self.config.id]
+            && self.doubt.is_none()
+            && (self.durable_index() > Index(0) || self.has_led)
+    }
+
+    /// Whether the sender leads in this member's place, and is in none of its memberships.
+    pub(crate) fn is_from_unknown_leader(&self, message: &Message) -> bool {
+        let is_own_term = message.term == self.term()
+            && self.hard_state.vote == Some(message.to)
+            && self.leader != Some(message.from);
+        let leads = matches!(
+            message.body,
+            Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } | Body::TimeoutNow
+        );
+        leads
+            && (message.term > self.term() || is_own_term)
+            && !(self.members.all()).any(|members| quorum::is_member(members, message.from))
+    }
+
     pub(crate) fn is_majority(&self, belongs: impl Fn(NodeId) -> bool) -> bool {
         quorum::holds_for_majority(self.membership(), belongs)
     }

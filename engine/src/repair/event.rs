@@ -38,7 +38,7 @@ pub enum RepairEvent {
     /// Without a leader, the last piece of a snapshot up to `last` was taken from a peer.
     #[non_exhaustive]
     FetchedSnapshot { from: NodeId, last: Index },
-    /// This member was its cluster's only voter, and a peer remembers more of it than its disk has.
+    /// This member was its cluster's only voter, and a peer has shown that its disk went back.
     /// It stops: see [`Error::is_divergence`](crate::Error::is_divergence).
     #[non_exhaustive]
     Diverged { noticed_by: NodeId },
@@ -88,8 +88,8 @@ impl fmt::Display for RepairEvent {
             }
             RepairEvent::Diverged { noticed_by } => write!(
                 f,
-                "the directory was wiped or rolled back, since member {noticed_by} remembers more \
-                 of it: this member may have led alone since, and stops"
+                "the directory was wiped or rolled back, as member {noticed_by} has shown: this \
+                 member may have led alone since, and stops"
             ),
             RepairEvent::LossAccepted(outlook) => {
                 write!(f, "the loss is accepted: the cluster {outlook}")

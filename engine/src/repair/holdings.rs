@@ -210,29 +210,36 @@ pub(crate) struct Wanted {
 }
 
 /// The first step towards the highest position that the log can reach with the entries in `spans`.
-/// It keeps the entries up to `settled`.
+/// It keeps the entries up to `settled`, and all others too unless it gets as far as `worth`.
 ///
 /// That step may replace a dead tail by entries of an older term. The leader of `target_term` would
 /// do the same: it lacks the tail, which was therefore not committed in the tail's own term.
-pub(crate) fn next_wanted(ends: &Ends, settled: Index, spans: &[Span]) -> Option<Wanted> {
-    best_route(ends, settled, spans).pop()
+pub(crate) fn next_wanted(
+    ends: &Ends,
+    settled: Index,
+    worth: Option<Position>,
+    spans: &[Span],
+) -> Option<Wanted> {
+    best_route(ends, settled, worth, spans).pop()
 }
 
 /// Newest first, and empty if the log can get no higher.
-fn best_route(ends: &Ends, settled: Index, spans: &[Span]) -> Vec<Wanted> {
+fn best_route(ends: &Ends, settled: Index, worth: Option<Position>, spans: &[Span]) -> Vec<Wanted> {
     let last = ends.last();
     let mut targets = Vec::from_iter(spans.iter().map(Span::end).filter(|end| *end > last));
     targets.sort_unstable_by(|a, b| b.cmp(a));
     targets.dedup();
-    let is_possible = |route: &Vec<Wanted>| {
-        route.iter().all(|step| {
-            step.first.index > settled
+    let possible_route = |target: Position| {
+        let may_replace = worth.is_some_and(|it| target >= it) || !rule!(FetchesKeepLastCopies);
+        let kept = if may_replace { settled } else { last.index };
+        let is_possible = |step: &Wanted| {
+            step.first.index > kept
                 && is_held(step, spans)
                 && (step.first > last || rule!(DeadTailsAreGivenUp))
-        })
+        };
+        route(ends, spans, target).filter(|route| route.iter().all(is_possible))
     };
-    let mut routes = targets.into_iter().filter_map(|it| route(ends, spans, it));
-    routes.find(is_possible).unwrap_or_default()
+    (targets.into_iter().find_map(possible_route)).unwrap_or_default()
 }
 
 /// What the log lacks to end at `target`, newest first. `None` if that is not known.
@@ -285,7 +292,7 @@ impl Salvage {
             .max_by_key(|it| (it.snapshot_index, it.snapshot_term));
         let snapshot = newest?.snapshot()?;
         let spans = Vec::from_iter(all.values().flat_map(|held| &held.spans).copied());
-        let route = best_route(&Ends::of_snapshot(snapshot), snapshot.index, &spans);
+        let route = best_route(&Ends::of_snapshot(snapshot), snapshot.index, None, &spans);
         let end = route
             .first()
             .map(|it| Position::new(it.first.term, it.last));
@@ -381,7 +388,8 @@ mod tests {
 
     /// The term and the index that are fetched first.
     fn first_step(log: &Ends, settled: u64, spans: &[Span]) -> Option<(u64, u64)> {
-        next_wanted(log, Index(settled), spans).map(|w| (w.first.term.0, w.first.index.0))
+        next_wanted(log, Index(settled), Some(at(0, 0)), spans)
+            .map(|w| (w.first.term.0, w.first.index.0))
     }
 
     /// For a log of the entries 1 to 10 of term 1.
@@ -406,8 +414,21 @@ mod tests {
         let (low, high) = (span(2, 9, 11, Some(1)), span(4, 12, 12, Some(2)));
         assert_eq!(first_step(&dead, 0, &[low]), None);
         assert_eq!(first_step(&dead, 0, &[low, high]), Some((2, 9)));
-        let step = next_wanted(&dead, Index(0), &[low, high]);
+        let step = next_wanted(&dead, Index(0), Some(at(4, 12)), &[low, high]);
         assert_eq!(step.map(|step| step.target_term), Some(Term(4)));
+    }
+
+    #[test]
+    fn no_entry_is_replaced_for_less_than_it_is_worth() {
+        let (dead, next) = (span(2, 9, 9, Some(1)), span(1, 11, 11, None));
+        for (worth, first) in [
+            (None, at(1, 11)),
+            (Some(at(3, 12)), at(1, 11)),
+            (Some(at(2, 9)), at(2, 9)),
+        ] {
+            let step = next_wanted(&log(&[(1, 10)]), Index(0), worth, &[dead, next]);
+            assert_eq!(step.map(|step| step.first), Some(first), "{worth:?}");
+        }
     }
 
     #[test]

@@ -82,3 +82,21 @@ fn a_founder_that_has_led_alone_rejoins_only_without_its_directory() {
         assert!(cluster.is_sound(), "{is_wiped} {starts}");
     }
 }
+
+#[test]
+fn a_founder_that_has_led_alone_follows_no_leader_that_never_met_it() {
+    let mut cluster = grown();
+    cluster.close(1);
+    cluster.ticks(40);
+    let stranger = cluster.add_learner();
+    cluster.change(Change::Promote(stranger));
+    let transfer = cluster.leader().unwrap().transfer_leadership(stranger);
+    transfer.unwrap().unwrap();
+    cluster.ticks(5);
+    cluster.roll_back(1);
+    cluster.close(2);
+    cluster.close(3);
+    cluster.open(1).unwrap();
+    cluster.ticks(5);
+    assert_eq!(cluster.errors.len(), 1);
+}

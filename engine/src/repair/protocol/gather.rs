@@ -121,7 +121,14 @@ impl Protocol {
     fn wanted(&self, ends: &Ends, raft: &Raft) -> Option<Wanted> {
         let all = self.gather.holdings.values();
         let spans = Vec::from_iter(all.flat_map(|held| &held.spans).copied());
-        next_wanted(ends, raft.matched_index(), &spans)
+        // A higher branch may be dead, and this log the last copy of a committed entry. So only a
+        // log that ends this member's doubt is worth its entries.
+        let worth = match raft.doubt() {
+            _ if self.gather.outranked.is_some() => Some(Position::default()),
+            Some(Doubt::Entries(bound)) => Some(bound),
+            _ => None,
+        };
+        next_wanted(ends, raft.matched_index(), worth, &spans)
     }
 
     /// Asks for the next entries or piece, unless some are on their way to this member or to its
@@ -132,6 +139,7 @@ impl Protocol {
             // It could not be elected with them.
             && (cx.raft.doubt() != Some(Doubt::Votes) || self.memory.accepts_loss)
             && cx.raft.may_adopt(cx.log)
+            && !cx.raft.may_have_led_alone()
             && rule!(EntriesAreGatheredWithoutALeader);
         let Some(ends) = (if may_fetch { term_ends(cx)? } else { None }) else {
             return Ok(false);

@@ -7,7 +7,7 @@
 
 use super::{Context, Protocol};
 use crate::error::Result;
-use crate::ids::{Index, NodeId};
+use crate::ids::NodeId;
 use crate::raft::{Body, Message, Raft};
 use crate::repair::envelope::{Content, Hello, Note, Recall, Stamp};
 use crate::repair::memory::{Incarnation, Peer};
@@ -27,6 +27,12 @@ pub(super) struct Session {
     hellos: u32,
     /// When the peer gets a hello, unless another message goes to it first.
     greet_tick: u64,
+}
+
+/// Such a leader need not remember the sole voter, but only that voter can have added it.
+fn is_from_unknown_leader(envelope: &Envelope, raft: &Raft) -> bool {
+    raft.may_have_led_alone()
+        && (envelope.message()).is_some_and(|it| raft.is_from_unknown_leader(it))
 }
 
 impl Protocol {
@@ -49,13 +55,15 @@ impl Protocol {
         self.is_starting
             && self.ticks < self.timeout_ticks
             && rule!(StartsWaitForPeers)
-            && (self.peers(raft).iter()).any(|id| *id != except && !self.is_confirmed(*id))
+            && (self.peers(raft).iter().chain(self.sessions.keys()))
+                .any(|id| *id != except && !self.is_confirmed(*id))
     }
 
     /// Whether the envelope's content counts. Any other only takes part in a handshake.
     pub fn accepts(&self, envelope: &Envelope, raft: &Raft) -> bool {
         match &envelope.stamp {
             _ if self.memory.is_diverged => false,
+            Some(_) if is_from_unknown_leader(envelope, raft) => false,
             Some(stamp) => {
                 self.is_in_session(envelope.from, stamp)
                     && !self.awaits_witness(envelope.from, raft)
@@ -94,6 +102,10 @@ impl Protocol {
             let compared = hello.and_then(|hello| hello.remembered);
             self.greet(from, compared, !is_in_session, cx);
         }
+        if is_in_session && is_from_unknown_leader(&envelope, cx.raft) {
+            self.lose_votes(from, cx);
+            return Ok(None);
+        }
         if !self.accepts(&envelope, cx.raft) {
             return Ok(None);
         }
@@ -113,15 +125,15 @@ impl Protocol {
     fn compare(&mut self, from: NodeId, hello: &Hello, cx: &mut Context<'_>) {
         let has_forgotten = |it: Peer| self.memory.has_forgotten(&it, self.at_open);
         // One repair makes up for all earlier incarnations.
-        if self.recall != Recall::Kept || !hello.remembered.is_some_and(has_forgotten) {
-            return;
+        if self.recall == Recall::Kept && hello.remembered.is_some_and(has_forgotten) {
+            self.lose_votes(from, cx);
         }
-        // It needs no peer to commit, so its log may have entries that the cluster never had. No
-        // leader would replace them: they are committed here, and may even have the right term.
-        let may_have_led_alone = cx.raft.membership().voters == [self.memory.id]
-            && cx.raft.doubt().is_none()
-            && cx.log.last_index() > Index(0);
-        self.memory.is_diverged = may_have_led_alone && rule!(SoleVotersStopWhenRolledBack);
+    }
+
+    /// A peer has shown that this disk has gone back in time.
+    fn lose_votes(&mut self, from: NodeId, cx: &mut Context<'_>) {
+        self.memory.is_diverged =
+            cx.raft.may_have_led_alone() && rule!(SoleVotersStopWhenRolledBack);
         (self.recall, self.has_clearance, self.is_repairing) = (Recall::Lost, false, true);
         cx.raft.raise_doubt(Some(Doubt::Votes));
         self.outputs.events.push(if self.memory.is_diverged {
