@@ -41,11 +41,11 @@ impl Inspector {
         Ok(self.read_member()?.map(|(_, memory)| Member {
             id: memory.as_ref().map(|memory| memory.id),
             doubt: memory.as_ref().map_or(Some(Doubt::Votes), |memory| {
-                memory.doubt.filter(|_| !memory.accepts_loss)
+                memory.doubt.filter(|_| !memory.accepts_loss())
             }),
             committed: memory.as_ref().map_or(Index(0), Memory::committed_anywhere),
             outlook: memory.as_ref().and_then(|memory| memory.outlook),
-            accepts_loss: memory.as_ref().is_some_and(|memory| memory.accepts_loss),
+            accepts_loss: memory.as_ref().is_some_and(Memory::accepts_loss),
             is_diverged: memory.as_ref().is_some_and(|memory| memory.is_diverged),
             has_peers: memory.is_none_or(|memory| !memory.peers.is_empty()),
         }))
@@ -118,7 +118,8 @@ impl Inspector {
         if memory.is_diverged {
             return Err(Error::divergence(self.dir.path()));
         }
-        memory.accepts_loss = memory.doubt.is_some();
+        let shown = memory.outlook.map_or(Index(0), |outlook| outlook.kept);
+        memory.agreed_index = memory.doubt.map(|_| shown);
         run_now(file.write(&self.dir, &memory))
     }
 }

@@ -72,6 +72,11 @@ impl Raft {
             && !(self.members.all()).any(|members| quorum::is_member(members, message.from))
     }
 
+    /// Whether neither the snapshot nor the log has a membership.
+    pub(crate) fn has_configured_members(&self) -> bool {
+        self.members.changed_at() == Index(0)
+    }
+
     pub(crate) fn is_majority(&self, belongs: impl Fn(NodeId) -> bool) -> bool {
         quorum::holds_for_majority(self.membership(), belongs)
     }

@@ -63,7 +63,7 @@ fn end_of(found: &Survey) -> Position {
 pub(super) async fn refuse_if_in_doubt(dir: &Dir, names: &[String]) -> Result<()> {
     if names.iter().any(|name| name == file::NAME)
         && let (_, memory) = MemberFile::read(dir).await?
-        && memory.is_none_or(|memory| memory.doubt.is_some() && !memory.accepts_loss)
+        && memory.is_none_or(|memory| memory.doubt.is_some() && !memory.accepts_loss())
     {
         return Err(crate::Error::Misuse(
             "it belongs to a cluster's member whose repair is not finished: open it as that member",

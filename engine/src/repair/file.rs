@@ -133,7 +133,7 @@ fn encode_own(memory: &Memory) -> Vec<u8> {
     memory.forgiven.put(&mut out);
     // Older versions leave zeros from here on, which are the defaults.
     memory.is_diverged.put(&mut out);
-    memory.accepts_loss.put(&mut out);
+    memory.agreed_index.put(&mut out);
     memory.outlook.put(&mut out);
     memory.opens.put(&mut out);
     out
@@ -152,7 +152,7 @@ fn decode_own(mut body: &[u8]) -> Option<Memory> {
         doubt: Wire::take(bytes)?,
         forgiven: Wire::take(bytes)?,
         is_diverged: Wire::take(bytes)?,
-        accepts_loss: Wire::take(bytes)?,
+        agreed_index: Wire::take(bytes)?,
         outlook: Wire::take(bytes)?,
         opens: Vec::take(bytes).filter(|opens| opens.len() <= OPENS)?,
         peers: BTreeMap::new(),

@@ -116,8 +116,8 @@ pub(crate) struct Memory {
     pub is_upgrading: bool,
     /// It may have committed entries alone that its cluster never had, and opens no more.
     pub is_diverged: bool,
-    /// An operator has agreed to give up what no member has, within `outlook`.
-    pub accepts_loss: bool,
+    /// An operator has agreed to give up what no member has, if the log is kept up to here.
+    pub agreed_index: Option<Index>,
     /// From the last time that the cluster waited, and this member heard all others.
     pub outlook: Option<Outlook>,
     /// The most that the disk can have promised at each of the last opens, this one's last. A later
@@ -175,6 +175,12 @@ impl Memory {
             });
         }
         promised
+    }
+
+    /// Whether an operator has agreed to the loss, as far as that is known.
+    pub fn accepts_loss(&self) -> bool {
+        let is_within = |agreed| self.outlook.is_none_or(|outlook| outlook.kept >= agreed);
+        self.agreed_index.is_some_and(is_within)
     }
 
     /// The last entry that this member, or a peer that told it, knew to be committed.

@@ -120,6 +120,33 @@ fn after_an_accepted_loss_the_best_log_wins_in_any_order() {
 }
 
 #[test]
+fn a_wiped_member_that_starts_first_waits_for_those_that_it_no_longer_knows() {
+    // As a joiner, and as the sole founder.
+    for founders in [0, 1] {
+        let mut cluster = three();
+        cluster.back_up(2);
+        let last = purge(&mut cluster);
+        cluster.roll_back(2);
+        fs::remove_dir_all(cluster.close(1)).unwrap();
+        let open = |cluster: &mut Cluster, id| {
+            cluster.founders = if id == 1 { founders } else { 3 };
+            cluster.open(id).unwrap();
+            cluster.ticks(60);
+        };
+        cluster.close(3);
+        for id in [3, 1, 2] {
+            open(&mut cluster, id);
+        }
+        accept_loss(&mut cluster);
+        open(&mut cluster, 1);
+        open(&mut cluster, 2);
+        assert!(cluster.leader().is_none(), "{founders}");
+        open(&mut cluster, 3);
+        assert_keeps(&mut cluster, last);
+    }
+}
+
+#[test]
 fn a_greater_loss_than_was_shown_must_be_accepted_again() {
     let (mut cluster, last) = waiting();
     accept_loss(&mut cluster);

@@ -137,7 +137,7 @@ impl Protocol {
         let may_fetch = !self.gather.holdings.is_empty()
             && self.gather.asked.is_none()
             // It could not be elected with them.
-            && (cx.raft.doubt() != Some(Doubt::Votes) || self.memory.accepts_loss)
+            && (cx.raft.doubt() != Some(Doubt::Votes) || self.memory.accepts_loss())
             && cx.raft.may_adopt(cx.log)
             && !cx.raft.may_have_led_alone()
             && rule!(EntriesAreGatheredWithoutALeader);

@@ -20,7 +20,7 @@ impl Protocol {
             return;
         }
         let (own, mut all) = (self.memory.id, self.gather.holdings.clone());
-        let is_hasty = self.memory.accepts_loss && !rule!(TheBestLogWinsAfterALoss);
+        let is_hasty = self.memory.agreed_index.is_some() && !rule!(TheBestLogWinsAfterALoss);
         all.retain(|id, _| *id == own || !is_hasty);
         let Some(best) = Salvage::of(&all) else {
             return;
@@ -32,12 +32,8 @@ impl Protocol {
             kept: best.end.index,
             known: known_upto(&all, best.end).max(self.memory.committed_anywhere()),
         };
-        // The operator has agreed to what was shown, and must agree again to more.
-        if (self.memory.outlook).is_some_and(|shown| outlook.kept < shown.kept) && !is_hasty {
-            self.memory.accepts_loss = false;
-        }
-        if !self.memory.accepts_loss {
-            self.is_save_due |= self.memory.outlook.replace(outlook) != Some(outlook);
+        self.is_save_due |= self.memory.outlook.replace(outlook) != Some(outlook);
+        if !self.memory.accepts_loss() && !is_hasty {
             return;
         }
         let has_best = all[&own].end() == Some(best.end) && cx.raft.may_adopt(cx.log);
@@ -51,12 +47,12 @@ impl Protocol {
     }
 
     /// Whether the holdings of all members are known. This log may have lost the entries that added
-    /// some, so a peer that had more than `best` counts too.
+    /// some, so a remembered peer counts too, unless this log shows that it has left.
     fn hears_all(&self, best: Index, raft: &Raft) -> bool {
         let mut awaited = self.members(raft);
         for (id, peer) in &self.memory.peers {
             let had = peer.promised.index.max(peer.promised.committed);
-            awaited.extend((had > best).then_some(*id));
+            awaited.extend((had > best || raft.has_configured_members()).then_some(*id));
         }
         let is_heard = |id: &NodeId| self.gather.holdings.contains_key(id);
         awaited.iter().all(is_heard)

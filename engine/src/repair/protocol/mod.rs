@@ -161,7 +161,7 @@ impl Protocol {
         let memory = &mut self.memory;
         memory.doubt = doubt;
         if doubt.is_none() {
-            (memory.outlook, memory.accepts_loss) = (None, false);
+            (memory.outlook, memory.agreed_index) = (None, None);
         }
         memory.promised = cx.raft.promised().unwrap_or(memory.promised);
         if memory.peers.len() > PEERS_MAX {
