@@ -37,6 +37,8 @@ pub(super) struct Gather {
     reported: Option<RepairStatus>,
     /// This member's term is newer than those that these members had: see `loss.rs`.
     pub outranked: Option<BTreeSet<NodeId>>,
+    /// The end of the best log, once a loss is accepted and all members were heard.
+    pub best: Option<Position>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -123,11 +125,10 @@ impl Protocol {
         let spans = Vec::from_iter(all.flat_map(|held| &held.spans).copied());
         // A higher branch may be dead, and this log the last copy of a committed entry. So only a
         // log that ends this member's doubt is worth its entries.
-        let worth = match raft.doubt() {
-            _ if self.gather.outranked.is_some() => Some(Position::default()),
+        let worth = self.gather.best.or(match raft.doubt() {
             Some(Doubt::Entries(bound)) => Some(bound),
             _ => None,
-        };
+        });
         next_wanted(ends, raft.matched_index(), worth, &spans)
     }
 

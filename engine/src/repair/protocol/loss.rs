@@ -36,11 +36,12 @@ impl Protocol {
         if !self.memory.accepts_loss() && !is_hasty {
             return;
         }
+        self.gather.best = Some(best.end);
         let has_best = all[&own].end() == Some(best.end) && cx.raft.may_adopt(cx.log);
         if self.outrank(&all, cx.raft) && has_best && self.suits_all(&best, &all) {
             let term = cx.raft.term();
             cx.raft.give_up_doubt();
-            self.gather.outranked = None;
+            (self.gather.outranked, self.gather.best) = (None, None);
             self.forgive(Position::open_ended(Term(term.0 - 1)), cx);
             self.outputs.events.push(RepairEvent::LossAccepted(outlook));
         }
