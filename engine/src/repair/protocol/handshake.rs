@@ -7,7 +7,7 @@
 
 use super::{Context, Protocol};
 use crate::error::Result;
-use crate::ids::{NodeId, Term};
+use crate::ids::NodeId;
 use crate::raft::{Body, Message, Raft};
 use crate::repair::envelope::{Content, Hello, Note, Recall, Stamp};
 use crate::repair::memory::{Incarnation, Peer};
@@ -225,11 +225,8 @@ impl Protocol {
         self.note_commits(cx.raft);
         let tells = !cx.raft.is_removed() && rule!(FollowersTellEachOther);
         for id in self.peers(cx.raft) {
-            // Before the first election, neither has promised anything.
-            let promised = self.memory.peers.get(&id).map(|peer| peer.promised.term);
-            let has_news = tells && promised.max(Some(cx.raft.term())) > Some(Term(0));
             let session = self.sessions.entry(id).or_default();
-            if self.ticks >= session.greet_tick && (has_news || !session.is_confirmed) {
+            if self.ticks >= session.greet_tick && (tells || !session.is_confirmed) {
                 let wants_reply = !session.is_confirmed;
                 self.greet(id, None, wants_reply, cx);
             }
