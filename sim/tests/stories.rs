@@ -417,6 +417,17 @@ fn corrupt_follower() {
 }
 
 #[test]
+fn stale_read() {
+    let expected = [
+        Then("step s4 n1: stands still"),
+        Then("n1 role follower"),
+        Then("step s7"),
+        Then("n1 commit"),
+    ];
+    check_course(&on_servers("stale-read"), &expected);
+}
+
+#[test]
 fn abandoned_snapshot() {
     let expected = [
         Then("step s9 n3: 0 bytes left"),
@@ -437,7 +448,7 @@ fn each_kills_its_mutant() {
     use afterimage_sim::verdict::Invariant::{self, *};
     // Recovery is also tried on a copy of the disk, so either rule may catch the bug first.
     const RECOVERY: &[Invariant] = &[RecoveryAvailable, RecoveryIdempotent];
-    let written_for: [(&str, &str, &[Invariant]); 10] = [
+    let written_for: [(&str, &str, &[Invariant]); 11] = [
         ("figure-8", "commit-old-term", &[LeaderCompleteness]),
         (
             "deposed-leader",
@@ -468,6 +479,7 @@ fn each_kills_its_mutant() {
             "abandoned-snapshot-kept",
             &[Converges],
         ),
+        ("stale-read", "read-without-quorum", &[FreshReads]),
     ];
     let names: Vec<&str> = written_for.iter().map(|(story, ..)| *story).collect();
     for story in afterimage_sim::plan::STORIES {

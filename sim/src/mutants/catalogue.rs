@@ -22,6 +22,10 @@ const LATE_ANSWER: &str = "late-answer";
 /// For a bug that shows only if a leader dies while it sends a snapshot to a full disk. That is one
 /// generated seed in thousands.
 const ABANDONED_SNAPSHOT: &str = "abandoned-snapshot";
+/// For a bug that needs a purge during a transfer, which the server's leader puts off for seconds.
+const SAVE_DURING_TRANSFER: &str = "save-during-transfer";
+/// For a bug that needs a read at a deposed leader, in the moment before that steps down.
+const STALE_READ: &str = "stale-read";
 /// For bugs that need a change of the members.
 const MEMBERSHIP_5: &str = "membership-5";
 
@@ -538,7 +542,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: " snapshot",
         plant: Plant::Rule(Rule::FollowersSayWhereATransferGoesOn),
         scenario: RAFT_3,
-        seeds: 558,
+        seeds: 135,
     },
     MutantInfo {
         name: "hard-state-rewritten",
@@ -697,8 +701,8 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         what: "a read is served without asking a quorum who leads",
         cause: "reply",
         plant: Plant::Rule(Rule::ReadsAskAQuorum),
-        scenario: RAFT_3,
-        seeds: 178,
+        scenario: STALE_READ,
+        seeds: 1,
     },
     MutantInfo {
         name: "leader-counts-early",
@@ -727,8 +731,8 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         what: "a leader goes on sending a snapshot that its purged log no longer continues",
         cause: " snapshot",
         plant: Plant::Rule(Rule::OutdatedTransfersBeginAgain),
-        scenario: RAFT_3,
-        seeds: 10,
+        scenario: SAVE_DURING_TRANSFER,
+        seeds: 1,
     },
     MutantInfo {
         name: "change-before-former",
@@ -768,7 +772,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "truncate",
         plant: Plant::Rule(Rule::TruncatedChangesAreUndone),
         scenario: MEMBERSHIP_5,
-        seeds: 19,
+        seeds: 0,
     },
     MutantInfo {
         name: "learners-count",

@@ -108,7 +108,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_serving(
             "full-log-never-commits",
             "after a restart on full disks, the new leader's first entry gets no space",
-            6,
+            66,
         ),
     ),
     (

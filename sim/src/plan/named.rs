@@ -36,6 +36,7 @@ pub const STORIES: &[NamedPlan] = named_plans![in "stories":
     "corrupt-follower",
     "late-answer",
     "abandoned-snapshot",
+    "stale-read",
 ];
 
 /// The plans for one store that `afterimage explore` crashes at every file operation, in the order
