@@ -99,6 +99,10 @@ mutants *args:
 explore-all *args:
     cargo sim explore --level 4 --depth 3 {{args}}
 
+# The model checker with larger bounds, one search at a time: `just model-check`, or `just model-check founder`.
+model-check search="":
+    AFTERIMAGE_MODEL=large cargo test --package afterimage-engine --lib model::tests::{{search}} -- --test-threads 1 --nocapture
+
 # Mechanical changes of the engine, each explored: at first as far as takes a
 # second; those that survive it, in full. Needs cargo-mutants, and hours.
 cargo-mutants *args:

@@ -79,6 +79,8 @@ pub mod job;
 mod later_rule;
 mod log;
 mod membership;
+#[cfg(test)]
+mod model;
 pub mod node;
 mod options;
 mod planted;

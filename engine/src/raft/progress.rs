@@ -422,7 +422,7 @@ impl Progress {
                 }
             }
             Mode::Snapshot(transfer) => {
-                (transfer.waited_ticks, transfer.stamp) = (retry_ticks, None)
+                (transfer.waited_ticks, transfer.stamp) = (retry_ticks, None);
             }
         }
     }

@@ -11,6 +11,7 @@ use crate::ids::{Index, NodeId};
 
 /// See [`Env::observe_repair`](crate::Env::observe_repair).
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 #[non_exhaustive]
 pub enum RepairEvent {
     /// A damaged file was moved to `kept_as`.
@@ -128,6 +129,7 @@ impl fmt::Display for Outlook {
 
 /// One member's view of the repairs in its cluster. The default says that there are none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 #[non_exhaustive]
 pub struct RepairStatus {
     /// What this member may have forgotten.

@@ -20,20 +20,21 @@ use crate::rule::rule;
 /// After this long, a peer's holdings no longer count.
 const HEARD_TIMEOUTS: u64 = 3;
 /// A snapshot may be large, so an ordinary election gets this long to make it unnecessary.
-const SNAPSHOT_TIMEOUTS: u64 = 2;
+pub(super) const SNAPSHOT_TIMEOUTS: u64 = 2;
 /// Waiting is reported once nothing has been fetched for this long.
 const PATIENCE_TIMEOUTS: u64 = 4;
 
 #[derive(Debug, Clone, Default)]
+#[cfg_attr(test, derive(Hash))]
 pub(super) struct Gather {
     /// This member's too. Empty unless entries are being gathered.
     pub holdings: BTreeMap<NodeId, Holdings>,
-    heard_ticks: BTreeMap<NodeId, u64>,
+    pub heard_ticks: BTreeMap<NodeId, u64>,
     /// What was asked for, and when.
-    asked: Option<(Asked, u64)>,
+    pub asked: Option<(Asked, u64)>,
     /// Each attempt goes to the next holder.
-    attempts: usize,
-    advanced_tick: u64,
+    pub attempts: usize,
+    pub advanced_tick: u64,
     reported: Option<RepairStatus>,
     /// This member's term is newer than those that these members had: see `loss.rs`.
     pub outranked: Option<BTreeSet<NodeId>>,
@@ -42,7 +43,8 @@ pub(super) struct Gather {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Asked {
+#[cfg_attr(test, derive(Hash))]
+pub(super) enum Asked {
     Entries(Position),
     Piece(NodeId),
 }

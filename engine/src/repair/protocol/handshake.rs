@@ -19,6 +19,7 @@ const HELLOS_PER_TICK: u32 = 4;
 
 /// What this incarnation knows of a peer's, beyond its `Memory`.
 #[derive(Debug, Clone, Default)]
+#[cfg_attr(test, derive(Hash))]
 pub(super) struct Session {
     /// The peer has admitted this incarnation.
     pub is_confirmed: bool,
@@ -26,7 +27,7 @@ pub(super) struct Session {
     pub needs_clearance: bool,
     hellos: u32,
     /// When the peer gets a hello, unless another message goes to it first.
-    greet_tick: u64,
+    pub greet_tick: u64,
 }
 
 /// Such a leader need not remember the sole voter, but only that voter can have added it.

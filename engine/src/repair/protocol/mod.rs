@@ -12,6 +12,8 @@ mod clearance;
 mod gather;
 mod handshake;
 mod loss;
+#[cfg(test)]
+mod untimed;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,6 +50,7 @@ pub(crate) struct Context<'a> {
 }
 
 #[derive(Debug, Clone, Default)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) struct Outputs {
     pub envelopes: Vec<Envelope>,
     pub events: Vec<RepairEvent>,
@@ -56,6 +59,7 @@ pub(crate) struct Outputs {
 }
 
 #[derive(Debug, Clone)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) struct Protocol {
     pub outputs: Outputs,
     memory: Memory,

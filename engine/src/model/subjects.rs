@@ -1,0 +1,271 @@
+//! The searches. `docs/model-checking.md` has their numbers of states.
+
+use super::bounds::{Bounds, THREE};
+use super::damage::Damage;
+use super::step::Cost::*;
+
+/// The first election, in which a pre-vote is late.
+pub(super) const VOTES: Bounds = Bounds {
+    opening: &["3 campaigns [2 3], holding pre-vote-reply 2>3"],
+    limits: &[(Elections, 1), (Cuts, 1), (Delays, 1)],
+    ..THREE
+};
+
+/// Leaders that are cut off, and go on.
+pub(super) const ELECTIONS: Bounds = Bounds {
+    steps: 4,
+    limits: &[(Elections, 2), (Proposals, 1), (Reads, 1)],
+    more: &[(Elections, 1), (Handovers, 1)],
+    ..THREE
+};
+
+/// Members 1 and 3 each have another entry 2, as in figure 8 of the Raft paper.
+pub(super) const FIGURE_8: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 proposes [1]",
+        "3 campaigns [2 3], cut before heartbeat 3>2",
+        "time passes [1 2]",
+    ],
+    steps: 3,
+    limits: &[(Elections, 3), (Cuts, 1)],
+    ..THREE
+};
+
+/// Single messages that are lost, late or repeated.
+pub(super) const MESSAGES: Bounds = Bounds {
+    limits: &[
+        (Proposals, 1),
+        (Reads, 1),
+        (Handovers, 1),
+        (Losses, 1),
+        (Delays, 1),
+    ],
+    ..THREE
+};
+
+/// Restarts with unsynced writes. Without damage, no member may come to doubt.
+pub(super) const UNSYNCED: Bounds = Bounds {
+    victims: &[1, 2, 3],
+    limits: &[(Elections, 1), (Proposals, 1), (Restarts, 1), (Stalls, 1)],
+    ..THREE
+};
+
+/// Member 3 needs entries that may be purged, and a copy of one is on its way.
+pub(super) const SNAPSHOTS: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 proposes [1 2 3], duplicating append 1>3",
+        "1 proposes [1 2]",
+        "1 proposes [1 2]",
+    ],
+    limits: &[(Snapshots, 2), (Restarts, 1), (Delays, 1)],
+    more: &[(Elections, 1)],
+    ..THREE
+};
+
+/// A fourth member is being promoted.
+pub(super) const CHANGES: Bounds = Bounds {
+    members: 4,
+    learners: 1,
+    opening: &["1 campaigns [1 2 3 4]", "1 promotes 4 [1 4]"],
+    limits: &[(Elections, 1), (Changes, 1), (Snapshots, 1)],
+    more: &[(Elections, 1)],
+    ..THREE
+};
+
+/// A sole founder grows.
+pub(super) const GROWTH: Bounds = Bounds {
+    voters: 1,
+    opening: &["1 campaigns [1]", "1 adds 2 [1 2]"],
+    steps: 3,
+    limits: &[(Elections, 1), (Changes, 3), (Snapshots, 1), (Restarts, 1)],
+    ..THREE
+};
+
+/// Member 3 lacks a committed entry, and member 2 suffers any damage.
+pub(super) const ONE_DAMAGE: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 proposes [1 2], backup before 2 writes",
+    ],
+    victims: &[2],
+    limits: &[(Elections, 1), (Damages, 1)],
+    more: &[(Proposals, 1), (Restarts, 1)],
+    ..THREE
+};
+
+/// Member 3 lacks entries that the others have purged.
+pub(super) const TWO_DAMAGES: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 proposes [1 2]",
+        "1 proposes [1 2]",
+        "1 saves a snapshot [1]",
+        "2 saves a snapshot [2]",
+        "1 proposes [1 2]",
+    ],
+    victims: &[1, 2],
+    limits: &[(Damages, 2)],
+    more: &[(Elections, 1)],
+    ..THREE
+};
+
+/// Member 3 has a dead tail, of a later term than the committed entry beside it.
+pub(super) const DEAD_TAIL: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 proposes [1]",
+        "3 campaigns [2 3], cut before heartbeat 3>2",
+        "time passes [1 2]",
+        "1 campaigns [1 2]",
+    ],
+    victims: &[1, 2, 3],
+    damages: |it| matches!(it, Damage::Entry(_)),
+    limits: &[(Damages, 2)],
+    more: &[(Elections, 1)],
+    ..THREE
+};
+
+/// Starts after a rollback that are interrupted.
+pub(super) const ROLLBACK: Bounds = Bounds {
+    // A third step takes more than 5 GB.
+    more_steps: 0,
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 proposes [1 2], backup before 2 writes",
+    ],
+    victims: &[2],
+    damages: |it| matches!(it, Damage::RollBack(_)),
+    limits: &[
+        (Elections, 1),
+        (Damages, 1),
+        (Restarts, 1),
+        (Cuts, 1),
+        (Stalls, 1),
+    ],
+    ..THREE
+};
+
+/// A backup of member 1 may have its dead tail, and the new term.
+pub(super) const ROLLBACK_OVER_TAIL: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 proposes [1]",
+        "1 proposes [1]",
+        "2 campaigns [2 3]",
+    ],
+    victims: &[1],
+    damages: |it| matches!(it, Damage::RollBack(_)),
+    limits: &[(Elections, 1), (Backups, 1), (Damages, 1)],
+    more: &[(Proposals, 1), (Restarts, 1)],
+    ..THREE
+};
+
+/// Only member 1 knows what member 2 has lost, and may return late.
+pub(super) const LATE_WITNESS: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 proposes [1 2], backup before 2 writes",
+        "2 is rolled back [2 3]",
+    ],
+    victims: &[2],
+    damages: |it| matches!(it, Damage::RollBack(_)),
+    has_late_witnesses: true,
+    limits: &[(Elections, 1), (Restarts, 1)],
+    more: &[(Elections, 1), (Restarts, 1), (Proposals, 1)],
+    ..THREE
+};
+
+/// A member that was repaired loses its disk again.
+pub(super) const SECOND_LOSS: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "2 is wiped [1 2 3]",
+        "1 proposes [1 2 3], backup before 2 writes",
+    ],
+    victims: &[2],
+    damages: Damage::is_silent,
+    limits: &[(Damages, 2)],
+    more: &[(Elections, 1), (Restarts, 1)],
+    ..THREE
+};
+
+/// A learner may miss a repair, or be its only witness.
+pub(super) const LEARNER: Bounds = Bounds {
+    members: 4,
+    learners: 1,
+    opening: &["1 campaigns [1 2 3 4]"],
+    victims: &[2],
+    damages: |it| it == Damage::Wipe,
+    limits: &[(Damages, 1), (Restarts, 1)],
+    more: &[(Elections, 1)],
+    ..THREE
+};
+
+/// A founder goes back to when it was the only voter.
+pub(super) const FOUNDER: Bounds = Bounds {
+    voters: 1,
+    opening: &[
+        "1 campaigns [1]",
+        "1 adds 2 [1 2], backup before 1 writes",
+        "1 promotes 2 [1 2]",
+        "1 adds 3 [1 2 3]",
+        "1 promotes 3 [1 2 3]",
+    ],
+    victims: &[1],
+    damages: Damage::is_silent,
+    limits: &[(Elections, 1), (Damages, 1), (Restarts, 1)],
+    more: &[(Proposals, 1)],
+    ..THREE
+};
+
+/// A founder was wiped, and has committed an entry alone.
+pub(super) const DIVERGED_FOUNDER: Bounds = Bounds {
+    voters: 1,
+    opening: &[
+        "1 campaigns [1]",
+        "1 adds 2 [1 2]",
+        "1 promotes 2 [1 2]",
+        "1 adds 3 [1 2 3]",
+        "1 promotes 3 [1 2 3]",
+        "1 is wiped [1]",
+        "1 campaigns [1]",
+        "1 proposes [1]",
+    ],
+    victims: &[1],
+    damages: Damage::is_silent,
+    has_late_witnesses: true,
+    limits: &[(Elections, 2), (Proposals, 1), (Restarts, 1)],
+    ..THREE
+};
+
+/// Entry 3 is lost everywhere, and only member 1 has entry 2.
+pub(super) const ACCEPTED_LOSS: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 proposes [1 2]",
+        "1 proposes [1 2]",
+        "1 loses entry 3 [1]",
+        "2 loses its log from 2 on [2]",
+    ],
+    steps: 3,
+    victims: &[1, 2],
+    limits: &[(Elections, 1), (Consents, 2)],
+    more: &[(Restarts, 1)],
+    ..THREE
+};
+
+/// Two members may lose their votes, and accept the loss.
+pub(super) const LOST_MAJORITY: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 proposes [1 2]",
+        "2 loses its vote [2]",
+    ],
+    victims: &[1, 3],
+    damages: |it| matches!(it, Damage::Wipe | Damage::Vote),
+    limits: &[(Damages, 1), (Consents, 2)],
+    more: &[(Elections, 1)],
+    ..THREE
+};

@@ -1,0 +1,122 @@
+//! Each search finds nothing in the engine as it is, and finds the seeded bugs of its subject.
+//! `AFTERIMAGE_MODEL=large` makes the former larger: see `just model-check`.
+
+use super::bounds::Bounds;
+use super::search::Search;
+use super::subjects::*;
+
+fn check(name: &str, bounds: Bounds) {
+    let is_large = std::env::var_os("AFTERIMAGE_MODEL").is_some_and(|size| size == "large");
+    let mut search = Search::new(Bounds { is_large, ..bounds });
+    if let Err(counterexample) = search.run() {
+        panic!("{name} has a counterexample:\n{counterexample}");
+    }
+    let (states, guaranteed) = (search.states(), search.guaranteed_states);
+    let of_members = search.member_states();
+    println!("{name}: {states} states, {guaranteed} must recover, {of_members} of members");
+    assert!(guaranteed > 0 || bounds.has_late_witnesses);
+}
+
+macro_rules! searches {
+    ($($name:ident: $bounds:ident,)*) => {$(
+        #[test]
+        fn $name() {
+            check(stringify!($name), $bounds);
+        }
+    )*};
+}
+
+searches! {
+    votes: VOTES,
+    elections: ELECTIONS,
+    figure_8: FIGURE_8,
+    messages: MESSAGES,
+    unsynced: UNSYNCED,
+    snapshots: SNAPSHOTS,
+    changes: CHANGES,
+    growth: GROWTH,
+    one_damage: ONE_DAMAGE,
+    two_damages: TWO_DAMAGES,
+    dead_tail: DEAD_TAIL,
+    rollback: ROLLBACK,
+    rollback_over_tail: ROLLBACK_OVER_TAIL,
+    late_witness: LATE_WITNESS,
+    second_loss: SECOND_LOSS,
+    learner: LEARNER,
+    founder: FOUNDER,
+    diverged_founder: DIVERGED_FOUNDER,
+    accepted_loss: ACCEPTED_LOSS,
+    lost_majority: LOST_MAJORITY,
+}
+
+#[cfg(feature = "mutants")]
+mod seeded {
+    use super::*;
+    use crate::model::counterexample::Counterexample;
+    use crate::model::safety::Violation;
+    use crate::rule::{Broken, all};
+
+    fn find(_broken: Broken, bounds: Bounds) -> Counterexample {
+        let outcome = Search::new(bounds).run();
+        outcome.expect_err("the seeded bug is not detected")
+    }
+
+    /// Each test has the name of the rule that it breaks.
+    macro_rules! detects {
+        ($($rule:ident: $bounds:ident => $violation:ident,)*) => {$(
+            #[test]
+            #[allow(non_snake_case)]
+            fn $rule() {
+                let found = find(all::$rule.broken(), $bounds);
+                assert!(matches!(found.violation, Violation::$violation { .. }), "{found}");
+            }
+        )*};
+    }
+
+    detects! {
+        OneVoteATerm: VOTES => TwoLeaders,
+        OnlyCompleteLogsAreElected: ELECTIONS => IncompleteLeader,
+        ReadsAskAQuorum: ELECTIONS => StaleRead,
+        FollowersCommitWhatWasCompared: ELECTIONS => CommitsDiffer,
+        OldTermsAreNotCommittedByCounting: FIGURE_8 => IncompleteLeader,
+        VotesAreDurableWhenAnswered: UNSYNCED => DoubtWithoutDamage,
+        FollowersAcknowledgeWhatIsDurable: UNSYNCED => DoubtWithoutDamage,
+        LeadersCountWhatIsDurable: UNSYNCED => IncompleteLeader,
+        CoveredEntriesNeverConflict: SNAPSHOTS => Failure,
+        OneChangeAtATime: CHANGES => IncompleteLeader,
+        ChangesCountAtOnce: CHANGES => WrongMembership,
+        TruncatedChangesAreUndone: CHANGES => WrongMembership,
+        SnapshotsHaveTheMembersOfTheirEnd: CHANGES => WrongMembership,
+        SnapshotsHaveChangedMembers: GROWTH => WrongMembership,
+        InstallsBringTheirMembers: GROWTH => WrongMembership,
+        LearnersDoNotVote: GROWTH => NoRecovery,
+        LostEntriesStillCountInVotes: ONE_DAMAGE => IncompleteLeader,
+        ForgetfulMembersDoNotVote: ONE_DAMAGE => IncompleteLeader,
+        ForgetfulMembersDoNotCount: ONE_DAMAGE => CommitsDiffer,
+        VotesReturnAfterANewCommit: ONE_DAMAGE => IncompleteLeader,
+        PeersRememberIncarnations: ONE_DAMAGE => Unnoticed,
+        PeersRememberPromises: ONE_DAMAGE => Unnoticed,
+        LeadersProbeRestartedMembers: ONE_DAMAGE => EndlessExchange,
+        FollowersTellEachOther: ONE_DAMAGE => Untold,
+        EntriesAreGatheredWithoutALeader: TWO_DAMAGES => NoRecovery,
+        SnapshotsAreGatheredWithoutALeader: TWO_DAMAGES => NoRecovery,
+        FetchesKeepLastCopies: DEAD_TAIL => CopyDestroyed,
+        StartsWaitForPeers: ROLLBACK => IncompleteLeader,
+        PromisesNameTheirTerm: ROLLBACK_OVER_TAIL => Unnoticed,
+        OpensAreRemembered: LATE_WITNESS => Unnoticed,
+        PeersRememberRepairs: SECOND_LOSS => Unnoticed,
+        RepairedMembersStayRepaired: LEARNER => DoubtWithoutDamage,
+        SoleVotersStopWhenRolledBack: DIVERGED_FOUNDER => DivergedFollower,
+        TheBestLogWinsAfterALoss: ACCEPTED_LOSS => IncompleteLeader,
+    }
+
+    #[test]
+    fn the_documentation_shows_a_real_counterexample() {
+        let found = find(all::PromisesNameTheirTerm.broken(), ROLLBACK_OVER_TAIL);
+        let page = include_str!("../../../docs/model-checking.md");
+        assert!(
+            page.contains(&format!("```text\n{found}\n```")),
+            "\n{found}"
+        );
+    }
+}
