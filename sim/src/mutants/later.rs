@@ -116,7 +116,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "damaged-tail-taken-for-torn",
             "a flipped bit in the last batch is taken for a torn write, and the member votes without it",
-            3,
+            15,
         ),
     ),
     (
@@ -124,7 +124,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "torn-tail-doubted",
             "an ordinary torn write puts its member in doubt",
-            14,
+            72,
         ),
     ),
     (
@@ -132,7 +132,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "zeros-not-masked",
             "a damaged command of zeros looks as if it had never been written",
-            50,
+            125,
         ),
     ),
     (
@@ -140,7 +140,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "append-grows-the-file",
             "after a power cut the end of the log has stale data, which looks like damage",
-            26,
+            24,
         ),
     ),
     (
@@ -148,7 +148,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "damaged-entry-forgotten",
             "a damaged entry loses its index and term, so intact copies can't make up for it",
-            142,
+            15,
         ),
     ),
     (
@@ -156,7 +156,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "damaged-file-deleted",
             "a damaged segment is deleted, with the only copies of its other entries",
-            3,
+            26,
         ),
     ),
     (
@@ -164,7 +164,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "damaged-vote-ignored",
             "a member with a damaged hard state goes on with an older one",
-            33,
+            12,
         ),
     ),
     (
@@ -172,7 +172,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "missing-segment-unnoticed",
             "a member does not notice that its last segment is gone",
-            23,
+            24,
         ),
     ),
     (
@@ -180,7 +180,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "votes-by-shortened-log",
             "a member votes for a candidate that lacks the entries which it has lost",
-            3,
+            15,
         ),
     ),
     (
@@ -188,7 +188,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "wiped-member-votes",
             "a member votes although it may have forgotten a vote",
-            4,
+            5,
         ),
     ),
     (
@@ -196,7 +196,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "wiped-member-counted",
             "a leader commits with the word of a member that may have forgotten a vote",
-            5,
+            15,
         ),
     ),
     (
@@ -204,7 +204,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "catching-up-restores-vote",
             "a wiped member counts again as soon as it has the leader's log",
-            4,
+            8,
         ),
     ),
     (
@@ -212,7 +212,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "wipe-unnoticed",
             "a member with an empty directory is taken for one that starts late",
-            4,
+            8,
         ),
     ),
     (
@@ -236,7 +236,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "leader-trusts-old-progress",
             "a leader never sends the entries that a member has acknowledged and lost",
-            4,
+            14,
         ),
     ),
     (
@@ -244,7 +244,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "only-leaders-repair",
             "the cluster waits forever, although its members together have all entries",
-            50,
+            5,
         ),
     ),
     (
@@ -252,7 +252,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "state-dropped-at-damage",
             "members whose snapshots are damaged restart, and lose the state in their memory",
-            31,
+            58,
         ),
     ),
     (
@@ -260,7 +260,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "no-scrub",
             "damage stays on the disk until it is needed",
-            21,
+            22,
         ),
     ),
     (
@@ -268,7 +268,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "backup-after-wipe-unnoticed",
             "an old copy that replaces a wiped disk takes the wipe for one that it has made good",
-            12,
+            69,
         ),
     ),
     (
@@ -284,7 +284,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "damaged-header-forgotten",
             "a flipped bit in a file's header hides where the log ended, and the cluster waits forever",
-            22,
+            4,
         ),
     ),
     (
@@ -300,7 +300,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "rollback-behind-dead-tail",
             "a long tail of an older term is taken for the entries that a member has acknowledged",
-            0,
+            167,
         ),
     ),
     (
@@ -308,7 +308,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "rollback-behind-restart",
             "a restart in a later term hides a rollback from a peer that was away",
-            0,
+            23,
         ),
     ),
     (
@@ -324,7 +324,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "diverged-founder-rejoins",
             "a sole founder that went back in time and led alone rejoins with its own state",
-            0,
+            41,
         ),
     ),
     (
@@ -332,7 +332,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "only-leaders-send-snapshots",
             "the cluster waits forever, although one member has an intact snapshot",
-            0,
+            31,
         ),
     ),
     (
@@ -340,7 +340,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "dead-tail-blocks-fetch",
             "without a leader, a member keeps a dead tail and can't fetch the entries that it needs",
-            0,
+            126,
         ),
     ),
     (
@@ -348,7 +348,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "first-starter-wins-after-loss",
             "after an accepted loss the first majority to start decides, and the best log is overwritten",
-            0,
+            5,
         ),
     ),
     (
