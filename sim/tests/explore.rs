@@ -181,8 +181,7 @@ fn the_workloads_with_damage_lose_what_they_say() {
         ),
     ];
     for (name, parts) in expected {
-        let mut options = RunOptions::default();
-        options.trace = Some(Detail::Everything);
+        let options = RunOptions::default().traced(Detail::Everything);
         let report = single::run(&workload(name).plan(), &options);
         let trace = report.trace.expect("a trace");
         let mut rest = trace.split_once("bit-rot").expect(&trace).1;
@@ -216,8 +215,7 @@ fn a_members_store_survives_generated_faults() {
     let mut salvages = 0;
     for seed in 1..=100 {
         let plan = generate(MEMBER_STORE, seed).expect("a scenario");
-        let mut options = RunOptions::default();
-        options.trace = Some(Detail::Everything);
+        let options = RunOptions::default().traced(Detail::Everything);
         let report = single::run(&plan, &options);
         assert_eq!(report.violation, None, "seed {seed}");
         salvages += u32::from(report.trace.expect("a trace").contains("-> damaged-"));

@@ -239,7 +239,7 @@ impl Protocol {
             }
             Note::Entries(entries) => self.take_entries(from, entries, cx)?,
             Note::FetchPiece { last_index, offset } => {
-                self.read_piece(from, last_index, offset, cx)
+                self.read_piece(from, last_index, offset, cx);
             }
             Note::Piece(piece) => self.take_piece(from, piece, cx)?,
         }
