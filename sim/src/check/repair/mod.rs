@@ -136,7 +136,7 @@ impl RepairCheck {
     /// Returns the number of its ticks since its start.
     pub fn ticks(&mut self, id: NodeId, model: &ClusterModel) -> u64 {
         let telling = &mut self.member(id).telling;
-        if !model.is_member(id) {
+        if !model.lists_as_member(id, id) {
             telling.is_removed();
         }
         telling.ticks += 1;

@@ -36,7 +36,8 @@ impl Telling {
         self.appended = None;
     }
 
-    /// A server that is no member owes nobody a message.
+    /// A server that its own log has removed owes nobody a message. If it was added again, no commit
+    /// can count on it before it has that entry.
     pub fn is_removed(&mut self) {
         self.untold_since.clear();
     }
