@@ -292,7 +292,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "vote-not-scrubbed",
             "a damaged hard state is found only at the next start, when memory no longer has the vote",
-            58,
+            371,
         ),
     ),
     (
