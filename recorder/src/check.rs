@@ -20,6 +20,7 @@ mod place;
 mod process;
 mod runner;
 mod server;
+mod settings;
 mod state_dir;
 mod states;
 mod verdicts;
@@ -40,6 +41,7 @@ pub use isolation::Isolation;
 pub(crate) use isolation::WITHOUT_NAMESPACES;
 pub(crate) use message::Rejection;
 pub(crate) use runner::CheckRunner;
+pub use settings::Explore;
 
 /// How to check the files that a crash left in `DIR`. `ACKS` is a file with the lines that the
 /// program printed before the crash. The check should verify that they are still true.
@@ -100,7 +102,7 @@ pub enum Trouble {
     #[error("the recording can't be played: {0}")]
     Play(std::io::Error),
     #[error(transparent)]
-    Mount(#[from] crate::MountError),
+    Mount(#[from] crate::mount::MountError),
     #[error(transparent)]
-    Tree(#[from] crate::TreeError),
+    Tree(#[from] crate::capture::tree::TreeError),
 }

@@ -4,102 +4,23 @@
 use std::time::Duration;
 
 use afterimage_disk::__private::Fixes;
-use afterimage_disk::explain::{Explained, Options, Progress, resume_search};
+use afterimage_disk::explain::{Options, Progress, resume_search};
 use afterimage_disk::recording::finished;
 use afterimage_disk::shard::Shard;
 
 use crate::capture::notes::Note;
-use crate::check::{Budget, Check, Checker, Checking, Comparison, Expected, Trouble, trouble_in};
+use crate::check::{
+    Budget, Check, Checker, Checking, Comparison, Expected, Explore, Trouble, trouble_in,
+};
 use crate::limits::{self, MemoryWatch};
 use crate::omission::Omission;
 use crate::recording::Recording;
-use crate::recovery::{SecondCrashes, crash_recoveries};
-use crate::report::{TestReport, TestResult};
+use crate::recovery::crash_recoveries;
+use crate::report::{Found, TestReport, TestResult};
 use crate::resume::Resume;
 
 /// At most this many *sound* states (which passed the check) are kept for a second crash.
 const SOUND_MAX: usize = 10_000;
-
-/// How to explore a recording.
-#[derive(Debug, Clone)]
-pub struct Explore {
-    pub check: Check,
-    pub options: Options,
-    /// The number of crashes in a row, at most 2. With 2, the power is also cut while the check
-    /// recovers the files from the first crash.
-    pub depth: u32,
-    /// Any earlier state of the files is accepted, but not a mixture of several. This is for
-    /// programs that promise no durability.
-    pub integrity: bool,
-    /// A check that takes longer than this, twice on the same files, has failed.
-    pub check_limit: Duration,
-    /// A failure is ignored if the check's message contains one of these strings.
-    pub known: Vec<String>,
-    /// No check starts after this time. With a depth of 2, its last third is kept for the second
-    /// crashes.
-    pub time: Duration,
-}
-
-impl Explore {
-    /// One crash at a time on ext4, for a minute at most.
-    pub fn new(check: Check) -> Self {
-        Explore {
-            check,
-            options: Options::default(),
-            depth: 1,
-            integrity: false,
-            check_limit: Duration::from_secs(20),
-            known: Vec::new(),
-            time: Duration::from_mins(1),
-        }
-    }
-
-    /// The settings on which shards must agree, besides the recording and the profile.
-    fn describe(&self, checking: &Checking) -> String {
-        let check = match &self.check {
-            _ if let Some(comparison) = &checking.comparison => comparison.to_string(),
-            Check::Command(check) => format!("check {check}"),
-            Check::Server(server) => format!("server {server}"),
-            Check::Restart(_) => "restart".to_owned(),
-            Check::Function(_) => "function".to_owned(),
-        };
-        let (level, depth) = (self.options.level, self.depth);
-        let integrity = if self.integrity { ", integrity" } else { "" };
-        let mut text = format!("{check}, level {level}, depth {depth}{integrity}");
-        if checking.allow_backups {
-            text += ", backups allowed";
-        }
-        if let Some(caches) = &checking.caches {
-            text += &format!(", caches {caches:?}");
-        }
-        for known in &self.known {
-            text += &format!(", known {known:?}");
-        }
-        text
-    }
-}
-
-/// The result of a search.
-#[derive(Debug)]
-pub struct Found {
-    /// The findings for a single crash.
-    pub explained: Explained,
-    pub second: SecondCrashes,
-    /// How long the search took.
-    pub wall: Duration,
-    /// Failures that did not count: the program had printed no line yet, and the check also rejects
-    /// the files from before the program started.
-    pub as_before: u64,
-    /// Failures that did not count because they are known, see [`Explore::known`].
-    pub set_aside: u64,
-}
-
-impl Found {
-    /// Whether all that was asked for was searched.
-    pub fn is_complete(&self) -> bool {
-        self.explained.complete && self.second.is_complete
-    }
-}
 
 /// [`search`], without the report.
 pub fn explore(

@@ -4,7 +4,7 @@
 //! `target` chooses the calls that fail. `launch` runs the program with the hook of `inject`, and
 //! restarts it. `states` lists what a power cut may leave then, and `scan` has the user's check
 //! look at that (`checks`). `judge` decides against the `baseline` whether the fault is to `blame`.
-//! `handling` cuts the power in the error path. `describe` makes a finding for `report`, with the
+//! `handling` cuts the power in the error path. `describe` makes a finding, with the
 //! `fix` if that holds.
 
 mod baseline;
@@ -16,11 +16,9 @@ mod handling;
 mod inject;
 mod judge;
 mod launch;
-mod report;
 mod scan;
 mod states;
 mod target;
-mod text;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,13 +26,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use afterimage_disk::__private::verify_bytes;
 use afterimage_disk::explain::Progress;
 
-use crate::check::{Budget, Checking, Trouble};
-use crate::explore::Explore;
+use crate::check::{Budget, Checking, Explore, Trouble};
+use crate::error::TestError;
 use crate::omission::{EarlyEnd, Omission};
 use crate::recording::Recording;
-use crate::report::TestResult;
+use crate::report::{FaultReport, TestResult};
 use crate::run::{Program, RecordError, Recorder};
-use crate::test::TestError;
 use crate::tmpdir;
 use baseline::Baseline;
 use describe::{Damage, Harm};
@@ -42,7 +39,6 @@ use judge::Judge;
 use launch::{FaultRun, Launcher};
 use target::Site;
 
-pub use report::{FaultFinding, FaultReport};
 pub use target::Faults;
 
 /// What the runs with faults need besides the result of the search without them.

@@ -96,7 +96,9 @@ pub fn kill_at(
     });
     let end = end.map_err(|error| match error {
         run::RecordError::Start { program, source } => KillError::Start { program, source },
-        run::RecordError::Io(error) if trace::is_foreign(&error) => KillError::Foreign,
+        run::RecordError::Io(error) if crate::tracee::ptrace::is_foreign(&error) => {
+            KillError::Foreign
+        }
         run::RecordError::Io(error) => KillError::Trace(error),
         other => KillError::Trace(io::Error::other(other)),
     })?;

@@ -1,6 +1,6 @@
 #![doc = include_str!("../README.md")]
 
-// Begin with `Test`, whose `runner` does everything from a program to a report. `run` records the
+// Begin with `Test`, whose runner does everything from a program to a report. `run` records the
 // program, in a `mount` or by a `trace`. Both report to `capture`, and `source` finds the line of
 // each operation. `explore` cuts the power in
 // the recording, `layout` writes what is left to real files, and `check` runs the user's check on
@@ -10,9 +10,10 @@
 // `kill` stands apart: it kills a real process, to confirm a finding without the simulated disk.
 mod capture;
 mod check;
-mod copy;
+mod error;
 mod explore;
 mod faults;
+mod handover;
 #[doc(hidden)]
 pub mod kill;
 mod layout;
@@ -26,7 +27,6 @@ mod recovery;
 mod report;
 mod resume;
 mod run;
-mod runner;
 mod scratch;
 mod seccomp;
 #[doc(hidden)]
@@ -36,6 +36,7 @@ mod sys;
 mod test;
 mod tmpdir;
 mod trace;
+mod tracee;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -48,12 +49,15 @@ pub use capture::{Call, CallKind, Decision, FaultHook};
 pub use capture::{Changes, notes::leaves_out};
 pub use check::Trouble;
 #[doc(hidden)]
-pub use check::{Check, Checking, Comparison, Function, Isolation};
+pub use check::{Check, Checking, Comparison, Explore, Function, Isolation};
+pub use error::TestError;
 #[doc(hidden)]
-pub use explore::{Explore, Found, explore, search, search_from, search_with};
+pub use error::succeeded;
+#[doc(hidden)]
+pub use explore::{explore, search, search_from, search_with};
 #[doc(hidden)]
 pub use faults::FaultSearch;
-pub use faults::{FaultFinding, FaultReport, Faults};
+pub use faults::Faults;
 #[doc(hidden)]
 pub use layout::{lay_out, lay_out_without_set_id};
 pub use limits::Limits;
@@ -62,9 +66,9 @@ pub use mount::MountError;
 pub use mount::{Dir, Mount};
 #[doc(hidden)]
 pub use recovery::{Recovery, SecondCrashes};
-pub use report::{Outcome, TestReport, cause};
+pub use report::{FaultFinding, FaultReport, Outcome, TestReport, cause};
 #[doc(hidden)]
-pub use report::{ProgramReport, TestResult, set_aside, size, sound_headline};
+pub use report::{Found, ProgramReport, TestResult, set_aside, size, sound_headline};
 #[doc(hidden)]
 pub use resume::Resume;
 pub use run::{Backend, RecordError};
@@ -72,17 +76,15 @@ pub use run::{Backend, RecordError};
 pub use run::{Program, Recorder, Run, RunOptions, Session, name_of, record, record_backed};
 #[doc(hidden)]
 pub use supervisor::kill_checks_and_exit;
-#[doc(hidden)]
-pub use test::succeeded;
-pub use test::{Test, TestError};
+pub use test::Test;
 
 /// What the other crates of this workspace need. It is outside of the promise of compatibility.
 #[doc(hidden)]
 pub mod __private {
     pub use crate::report::findings::{FindingList, ReplayCommand, listed_findings};
     pub use crate::report::text::TextOptions;
-    pub use crate::runner::{Runner, Stage};
     pub use crate::scratch::ScratchDir;
+    pub use crate::test::runner::{Runner, Stage};
 }
 
 /// Takes a lock even after a panic in another thread: a mount must still answer, and be removed.

@@ -15,10 +15,12 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use rustix::process::Pid;
 
-use crate::mount::{NO_SECCOMP, handover, variable};
+use crate::handover;
 use crate::outside::{Outside, ReadLink};
-use crate::seccomp::{self, ARCHS, Hold, IS_X86, Only, filter, native};
-use crate::trace::{Call, Caller, OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
+use crate::seccomp::{self, ARCHS, Hold, IS_X86, NO_SECCOMP, Only, filter, native};
+use crate::sys::variable;
+use crate::tracee::filter::{OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
+use crate::tracee::{Call, Caller};
 use restarter::Restarter;
 
 const IS_KNOWN_PROCESSOR: bool = IS_X86 || cfg!(target_arch = "aarch64");

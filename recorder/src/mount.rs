@@ -11,7 +11,6 @@
 
 pub(crate) mod codes;
 mod error;
-pub(crate) mod handover;
 mod inode;
 mod ioctls;
 mod keeper;
@@ -29,7 +28,6 @@ mod transfers;
 mod trees;
 mod turns;
 
-use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
@@ -46,6 +44,7 @@ use crate::capture::{Changes, Show, owner};
 use crate::listener::Listener;
 use crate::outside::Outside;
 use crate::recording::{Detail, Existing};
+use crate::sys::variable;
 use inode::Inode;
 use keeper::{Job, Keeper};
 use requests::Requests;
@@ -53,10 +52,7 @@ use session::Session;
 use shared::Shared;
 
 pub use error::MountError;
-pub(crate) use point::{LIBRARY, MountPoint, start_watcher};
-
-/// If this variable is set, there is no filter. Without privileges, a filter disables set-user-id.
-pub(crate) const NO_SECCOMP: &str = "AFTERIMAGE_NO_SECCOMP";
+pub(crate) use point::{LIBRARY, MountPoint};
 
 /// Recorded directories, mounted side by side. The filesystem is unmounted when this is dropped,
 /// and also if the process is killed.
@@ -202,15 +198,6 @@ pub(crate) fn preload(library: &Path, command: &mut Command) {
     let mut sanitizer = variable(command, "ASAN_OPTIONS").unwrap_or_default();
     sanitizer.push(":verify_asan_link_order=0");
     command.env("ASAN_OPTIONS", sanitizer);
-}
-
-/// The value that `command` will see for an environment variable. `None` if unset or empty.
-pub(crate) fn variable(command: &Command, name: &str) -> Option<OsString> {
-    let value = match command.get_envs().find(|(key, _)| *key == name) {
-        Some((_, value)) => value.map(OsString::from),
-        None => std::env::var_os(name),
-    };
-    value.filter(|value| !value.is_empty())
 }
 
 impl Drop for Mount {

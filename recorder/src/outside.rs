@@ -17,10 +17,8 @@ use libc::{c_int, c_long};
 use crate::capture::notes::Note;
 use crate::lock;
 use crate::originals::{CACHES, Originals, Stamp, is_in_cache, named};
-use crate::trace::{Call, Caller, SYS_FCHMODAT2, SYS_SETXATTRAT, in_modern_form};
-
-/// The flags with which `open` may change a file.
-pub const OPEN_CHANGES: c_int = libc::O_ACCMODE | libc::O_CREAT | libc::O_TRUNC;
+use crate::tracee::filter::{OPEN_CHANGES, SYS_FCHMODAT2, SYS_SETXATTRAT};
+use crate::tracee::{Call, Caller, in_modern_form};
 
 /// The kernel follows no more symbolic links in one path.
 const LINKS_MAX: usize = 40;

@@ -22,8 +22,7 @@ use afterimage_disk::recording::{FileNames, Outline};
 use afterimage_disk::shard::Shard;
 
 use crate::capture::Changes;
-use crate::check::{CheckRunner, Checker, Executor, Trouble, trouble_in};
-use crate::explore::Explore;
+use crate::check::{CheckRunner, Checker, Executor, Explore, Trouble, trouble_in};
 use crate::layout::lay_out;
 use crate::omission::Omission;
 use crate::recording::{Detail, Existing, FileId, Node, Op, Recording};

@@ -1,26 +1,31 @@
 //! The result of crash-testing a program, as data. The terminal report, the HTML report, the JSON
 //! report, `merge` and [`Test`](crate::Test) all take their verdict from a [`TestReport`].
 //!
-//! `cause` has its findings, which `findings` lists. `summary` says what was tested, and `text`
+//! `cause` and `faults` have its findings, which `findings` lists. `summary` says what was tested, and `text`
 //! renders both. `program` is the same text for callers that have only a [`Found`].
 
 pub mod cause;
+mod faults;
 pub(crate) mod findings;
 mod program;
 mod summary;
 pub(crate) mod text;
 
+use std::time::Duration;
+
 use afterimage_disk::__private::Fixes;
-use afterimage_disk::explain::{Coverage, Finding};
+use afterimage_disk::explain::{Coverage, Explained, Finding};
 use afterimage_disk::shard::Shard;
 use serde::{Deserialize, Serialize};
 
-use crate::explore::Found;
-use crate::faults::FaultReport;
 use crate::omission::Omission;
 use crate::recording::Recording;
+use crate::recovery::SecondCrashes;
+use crate::resume::Resume;
+use crate::run::Backend;
 use cause::{Cause, with_fixes};
 
+pub use faults::{FaultFinding, FaultReport};
 pub use program::{ProgramReport, sound_headline};
 pub use summary::{set_aside, size};
 
@@ -147,8 +152,7 @@ impl TestReport {
             set_aside: found.set_aside,
             suppressed_initial: found.as_before,
             not_exercised: not_exercised.map(str::to_owned).collect(),
-            recorder: (!recording.is_of_library())
-                .then(|| crate::Backend::of(recording).to_string()),
+            recorder: (!recording.is_of_library()).then(|| Backend::of(recording).to_string()),
             notes: recording.notes.keys().cloned().collect(),
             wall_s: found.wall.as_micros() as f64 / 1e6,
             ..TestReport::default()
@@ -244,6 +248,28 @@ impl TestReport {
     }
 }
 
+/// The result of a search.
+#[derive(Debug)]
+pub struct Found {
+    /// The findings for a single crash.
+    pub explained: Explained,
+    pub second: SecondCrashes,
+    /// How long the search took.
+    pub wall: Duration,
+    /// Failures that did not count: the program had printed no line yet, and the check also rejects
+    /// the files from before the program started.
+    pub as_before: u64,
+    /// Failures that did not count because they are known, see [`Explore::known`](crate::Explore::known).
+    pub set_aside: u64,
+}
+
+impl Found {
+    /// Whether all that was asked for was searched.
+    pub fn is_complete(&self) -> bool {
+        self.explained.complete && self.second.is_complete
+    }
+}
+
 /// A finished search: its report, and what is needed to explain the findings in full. It displays
 /// as the terminal report.
 #[derive(Debug)]
@@ -253,7 +279,7 @@ pub struct TestResult<'a> {
     pub found: Found,
     pub report: TestReport,
     /// If the search of first crashes was stopped: what the next one needs to go on.
-    pub resume: Option<crate::Resume>,
+    pub resume: Option<Resume>,
 }
 
 impl TestResult<'_> {

@@ -3,6 +3,7 @@
 
 mod backend;
 pub(crate) use backend::{Capture, Dir, traced};
+mod copy;
 mod input;
 pub(crate) use input::repeated_input;
 mod interpreter;
@@ -63,7 +64,7 @@ pub fn record_backed(program: &Program, stop: &AtomicBool) -> Result<BackedRecor
     recorder.has_tmpdir = true;
     let (second, _) = record_once(recorder, program, stop)?;
     // The program may ignore `$TMPDIR`, or need a file that it has there.
-    let has_helped = tmpdir::is_crossed(&second) && crate::succeeded(&second).is_ok();
+    let has_helped = tmpdir::is_crossed(&second) && is_testable(&second);
     if has_helped || second.end == End::Stopped {
         return Ok(second);
     }
@@ -84,13 +85,13 @@ fn record_once(
     })?;
     let (refusal, needs_tmpdir) = (session.refusal(), session.needs_tmpdir(program)?);
     let mut recording = session.finish_backed()?;
-    if let Some(note) = terminal.filter(|_| crate::succeeded(&recording).is_err()) {
+    if let Some(note) = terminal.filter(|_| !is_testable(&recording)) {
         recording.notes.insert(note.to_string(), /* count */ 1);
     }
     recorder.close()?;
     if let Some(refusal) = refusal
         && recording.end != End::Stopped
-        && crate::succeeded(&recording).is_err()
+        && !is_testable(&recording)
     {
         return Err(io::Error::other(format!(
             "{refusal}. The program has to work on the files in its own directory. Give it relative \
@@ -99,4 +100,23 @@ fn record_once(
         .into());
     }
     Ok((recording, needs_tmpdir))
+}
+
+/// How the program has failed by itself, if it has.
+pub(crate) fn failure(recording: &Recording) -> Option<String> {
+    match recording.end {
+        // SIGKILL and SIGTERM are the normal way to end some programs.
+        End::Exit(0) | End::Stopped | End::Signal(libc::SIGKILL | libc::SIGTERM) => None,
+        End::Exit(status) => Some(format!("ends with status {status}")),
+        End::Signal(signal) => Some(format!("dies of signal {signal}")),
+    }
+}
+
+/// Whether the program has changed no file.
+pub(crate) fn is_idle(recording: &Recording) -> bool {
+    recording.events.iter().all(|event| event.op.is_print())
+}
+
+fn is_testable(recording: &Recording) -> bool {
+    failure(recording).is_none() && !is_idle(recording)
 }

@@ -10,6 +10,9 @@ use libc::{c_int, c_long, sock_filter};
 
 use crate::sys::checked;
 
+/// If this variable is set, there is no filter. Without privileges, a filter disables set-user-id.
+pub const NO_SECCOMP: &str = "AFTERIMAGE_NO_SECCOMP";
+
 /// `AUDIT_ARCH_*`: of this processor, and of the 32-bit programs that it runs.
 #[cfg(target_arch = "x86_64")]
 pub const ARCHS: [u32; 2] = [0xc000_003e, 0x4000_0003];

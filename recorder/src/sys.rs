@@ -1,10 +1,14 @@
-//! The real clock, and system calls that have no safe wrapper elsewhere.
+//! The real clock, helpers for child processes, and system calls that have no safe wrapper elsewhere.
 #![allow(unsafe_code)]
 #![deny(clippy::undocumented_unsafe_blocks)]
 
+use std::ffi::OsString;
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -13,6 +17,29 @@ use rustix::thread::UnshareFlags;
 #[allow(clippy::disallowed_methods)] // Real processes take real time.
 pub fn now() -> Instant {
     Instant::now()
+}
+
+/// The value that `command` will see for an environment variable. `None` if unset or empty.
+pub fn variable(command: &Command, name: &str) -> Option<OsString> {
+    let value = match command.get_envs().find(|(key, _)| *key == name) {
+        Some((_, value)) => value.map(OsString::from),
+        None => std::env::var_os(name),
+    };
+    value.filter(|value| !value.is_empty())
+}
+
+/// Starts a shell that outlives this process. Its input ends when this process does.
+pub fn start_watcher(script: &str, args: &[PathBuf]) -> io::Result<Child> {
+    Command::new("/bin/sh")
+        .args(["-c", script, "afterimage-watcher"])
+        .args(args)
+        .current_dir("/")
+        // Signals from the terminal must not reach the shell.
+        .process_group(0)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
 }
 
 /// The result of a libc call that sets `errno`.

@@ -1,5 +1,7 @@
 //! The library form of `afterimage test`: crash-tests a program from an ordinary `#[test]`.
 
+pub(crate) mod runner;
+
 use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,15 +11,13 @@ use std::time::Duration;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::explore::Level;
 
-use crate::capture::notes::Note;
-use crate::check::{Check, Checking, Comparison, Trouble};
-use crate::explore::Explore;
+use crate::check::{Check, Checking, Comparison, Explore};
+use crate::error::{TestError, succeeded};
 use crate::faults::Faults;
 use crate::limits::Limits;
-use crate::recording::{End, Recording};
 use crate::report::{Outcome, TestReport};
-use crate::run::{Program, RecordError};
-use crate::runner::Runner;
+use crate::run::{Backend, Program};
+use runner::Runner;
 
 /// Records a program, simulates a power cut at each file operation, and explains what fails.
 ///
@@ -39,15 +39,15 @@ use crate::runner::Runner;
 /// ```
 #[derive(Clone)]
 pub struct Test {
-    pub(crate) program: Program,
-    pub(crate) explore: Explore,
-    pub(crate) checking: Checking,
+    program: Program,
+    explore: Explore,
+    checking: Checking,
     /// Whether the user has chosen how the files are checked.
     has_check: bool,
     in_between: bool,
     require_complete: bool,
     is_verbose: bool,
-    pub(crate) faults: Option<Faults>,
+    faults: Option<Faults>,
 }
 
 impl Test {
@@ -84,7 +84,7 @@ impl Test {
         self.with_check(Check::Command(command.into()))
     }
 
-    pub(crate) fn with_check(mut self, check: Check) -> Self {
+    fn with_check(mut self, check: Check) -> Self {
         (self.explore.check, self.checking.comparison) = (check, None);
         self.has_check = true;
         self
@@ -204,7 +204,7 @@ impl Test {
 
     /// How the program is recorded. The default is `AFTERIMAGE_RECORDER`, or else FUSE where it
     /// can be mounted and ptrace elsewhere.
-    pub fn recorder(mut self, backend: crate::Backend) -> Self {
+    pub fn recorder(mut self, backend: Backend) -> Self {
         self.program = self.program.recorder(backend);
         self
     }
@@ -301,47 +301,5 @@ impl Test {
             Ok((false, report)) => panic!("{report}"),
             Err(error) => panic!("{error}"),
         }
-    }
-}
-
-/// Why a program could not be tested.
-#[derive(Debug, thiserror::Error)]
-pub enum TestError {
-    #[error(transparent)]
-    Record(#[from] RecordError),
-    #[error(transparent)]
-    Trouble(#[from] Trouble),
-    #[error("{program} {how}")]
-    Failed { program: String, how: String },
-    #[error(
-        "{0} changed no file in its directory, so nothing was tested; it runs in a directory of \
-         its own, or gets that directory's path in place of {{}} in its arguments"
-    )]
-    Nothing(String),
-}
-
-/// Fails if the recorded program failed by itself, or changed no file.
-pub fn succeeded(recording: &Recording) -> Result<(), TestError> {
-    let program = recording.command.first().cloned().unwrap_or_default();
-    let how = match recording.end {
-        // SIGKILL and SIGTERM are the normal way to end some programs.
-        End::Exit(0) | End::Stopped | End::Signal(libc::SIGKILL | libc::SIGTERM) => None,
-        End::Exit(status) => Some(format!("ends with status {status}")),
-        End::Signal(signal) => Some(format!("dies of signal {signal}")),
-    };
-    if let Some(how) = how {
-        let mut how = how + " by itself, so nothing was tested";
-        let is_of_terminal = |note: &Note| matches!(note, Note::NeedsTerminal | Note::NoTerminal);
-        let terminal = Note::all_of(recording).find(is_of_terminal);
-        if recording.before.is_empty() && terminal != Some(Note::NeedsTerminal) {
-            how += "; it runs in an empty directory of its own, and --copy puts your files there";
-        }
-        how.extend(terminal.map(|note| format!("; {note}")));
-        return Err(TestError::Failed { program, how });
-    }
-    if recording.events.iter().all(|event| event.op.is_print()) {
-        Err(TestError::Nothing(program))
-    } else {
-        Ok(())
     }
 }

@@ -1,19 +1,16 @@
 //! The ptrace back end: records what a program does in an ordinary directory, without privileges.
 //!
-//! A seccomp `filter` stops the program at each system call that may matter, and `tracer` takes
-//! these stops. `calls` and `transfers` decode a call, with what `caller` finds in `/proc`. `effects`
+//! A seccomp filter stops the program at each system call that may matter, and `tracer` takes
+//! these stops. `calls` and `transfers` decode a call, with what `/proc` shows. `effects`
 //! repeats it in a tree of `capture`, which so becomes a `mirror` of the directory. `contents`
 //! compares the two: a call that was missed gives an error, and never a wrong recording.
 
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
-mod caller;
 mod calls;
 mod contents;
 mod effects;
-mod filter;
 mod mirror;
-pub mod ptrace;
 mod tracer;
 mod transfers;
 
@@ -35,19 +32,17 @@ use crate::capture::affinity::Affinity;
 use crate::capture::log::StackReader;
 use crate::capture::tree::{ROOT, Tree};
 use crate::capture::{Changes, Show, owner};
-use crate::mount::{MountPoint, NO_SECCOMP, variable};
+use crate::mount::MountPoint;
 use crate::outside::Outside;
 use crate::recording::Detail;
 use crate::scratch::remove_tree;
+use crate::seccomp::NO_SECCOMP;
+use crate::sys::variable;
 use crate::tmpdir;
+use crate::tracee::{filter, ptrace};
 use crate::{lock, mount};
 use mirror::{Mirror, Output, identity};
 use tracer::Tracer;
-
-pub use caller::Caller;
-pub use calls::in_modern_form;
-pub use filter::{OLD_CHANGES, OPENS, OUTSIDE_CHANGES, SYS_FCHMODAT2, SYS_SETXATTRAT};
-pub use ptrace::{Call, is_foreign};
 
 /// What a tracer's thread shares with the others.
 #[derive(Default)]

@@ -18,8 +18,7 @@ use super::observe::Observing;
 use super::oracle::{Halt, Oracle};
 use super::runner::Method;
 use super::written::WrittenCheck;
-use super::{Budget, Trouble, Verdict};
-use crate::explore::Explore;
+use super::{Budget, Explore, Trouble, Verdict};
 use crate::recording::Recording;
 
 pub(crate) struct Checker<'a> {

@@ -21,7 +21,7 @@ use crate::recording::{Player, Recording, prepare};
 pub struct Checking {
     pub isolation: Isolation,
     /// The search ends when it takes more memory than these permit.
-    pub limits: crate::Limits,
+    pub limits: crate::limits::Limits,
     /// Takes the place of [`Explore::check`](crate::Explore::check).
     pub comparison: Option<Comparison>,
     /// Variables that a command gets, in addition to those of this process.

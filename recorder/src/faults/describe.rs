@@ -12,11 +12,11 @@ use afterimage_disk::recording::{Outline, named, quoted};
 
 use super::fix::Fix;
 use super::launch::{FaultRun, Struck};
-use super::report::FaultFinding;
 use super::states::Loss;
 use super::target::Effect;
 use crate::capture::{CallKind, Decision};
 use crate::recording::{End, Op, Recording};
+use crate::report::FaultFinding;
 use crate::run::Run;
 
 /// Of more steps of a process, only the first and the last ones are shown.

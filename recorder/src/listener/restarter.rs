@@ -13,10 +13,10 @@ use std::thread::{Builder, JoinHandle};
 use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, statx};
 use rustix::process::{Pid, WaitStatus};
 
-use crate::mount::start_watcher;
 use crate::seccomp::{ARCHS, Hold};
-use crate::trace::ptrace::{self, Registers, unless_gone};
-use crate::trace::{Call, Caller, in_modern_form};
+use crate::sys::start_watcher;
+use crate::tracee::ptrace::{self, Registers, unless_gone};
+use crate::tracee::{Call, Caller, in_modern_form};
 
 // The kernel's results for an interrupted call. It is repeated with `SA_RESTART`, always, or if no
 // handler runs.

@@ -20,9 +20,9 @@ use fuser::INodeNo;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 
 use super::codes::BARRIER;
-use super::handover;
 use super::inode::Inode;
 use super::shared::Shared;
+use crate::handover;
 use crate::sys;
 use crate::tmpdir;
 

@@ -17,7 +17,7 @@ use std::sync::{Mutex, OnceLock};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::handover;
+use crate::handover;
 use crate::lock;
 use crate::sys;
 

@@ -14,7 +14,7 @@ use std::sync::Mutex;
 use super::syscall::blocked_in;
 use crate::capture::log::Stack;
 use crate::lock;
-use crate::trace::Caller;
+use crate::tracee::Caller;
 
 const PAGE: u64 = 4096;
 

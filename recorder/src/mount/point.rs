@@ -2,13 +2,13 @@
 
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Child;
 
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
 use super::codes::{NO_PATH, PATH_LEN};
+use crate::sys::start_watcher;
 
 /// What `build.rs` compiled from `preload/preload.rs`; empty if it could not.
 pub const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/preload.so"));
@@ -35,20 +35,6 @@ read -r _ && exit
 chmod -R u+rwX "$3"
 rm -rf "$3"
 "#;
-
-/// Starts a shell that outlives this process. Its input ends when this process does.
-pub fn start_watcher(script: &str, args: &[PathBuf]) -> io::Result<Child> {
-    Command::new("/bin/sh")
-        .args(["-c", script, "afterimage-watcher"])
-        .args(args)
-        .current_dir("/")
-        // Signals from the terminal must not reach the shell.
-        .process_group(0)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-}
 
 impl MountPoint {
     pub fn new() -> io::Result<MountPoint> {

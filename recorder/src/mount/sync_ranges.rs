@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use super::syscall::blocked_in;
 use crate::capture::notes::Note;
 use crate::lock;
-use crate::trace::Caller;
+use crate::tracee::Caller;
 
 #[derive(Default)]
 pub struct SyncRanges {

@@ -8,9 +8,8 @@ use afterimage_disk::disk::Profile;
 use afterimage_disk::explain::Finding;
 use afterimage_disk::shard::Shard;
 
-use super::{Outcome, TestReport, by_profile, summary};
-use crate::check::Check;
-use crate::explore::{Explore, Found};
+use super::{Found, Outcome, TestReport, by_profile, summary};
+use crate::check::{Check, Explore};
 use crate::recording::Recording;
 
 /// The results that a report is made of. [`search`](crate::search) gives a report that also says

@@ -5,11 +5,9 @@ use std::time::Duration;
 use afterimage_disk::explain::{Kind, Proof};
 use afterimage_disk::numbers::{grouped, plural, seconds};
 
-use super::{TestReport, by_profile, operations};
+use super::{FaultReport, Found, TestReport, by_profile, operations};
 use crate::capture::notes::Note;
 use crate::check::{Comparison, WITHOUT_NAMESPACES};
-use crate::explore::Found;
-use crate::faults::FaultReport;
 use crate::recording::Recording;
 
 type Remark = (&'static str, String);

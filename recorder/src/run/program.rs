@@ -14,7 +14,7 @@ use super::interpreter::code_paths;
 use crate::capture::Show;
 use crate::limits::Limits;
 use crate::mount::codes::{PERL_SWITCH, PYTHON_SWITCH};
-use crate::mount::variable;
+use crate::sys::variable;
 
 /// What to run, and where.
 #[derive(Clone)]

@@ -16,10 +16,10 @@ use std::time::Duration;
 use rustix::fs::{MemfdFlags, OFlags, fcntl_setfl, memfd_create};
 
 use super::backend::{Capture, Dir};
+use super::copy::Copies;
 use super::{Program, RecordError, Workplace, print_at_once, program};
 use crate::capture::FaultHook;
 use crate::capture::guard::{self, Guard};
-use crate::copy::Copies;
 use crate::originals::{Originals, namesakes};
 use crate::outside::Outside;
 use crate::recording::{BackedRecording, Detail, Disks, End, Existing, Recording};
@@ -341,10 +341,7 @@ impl Session<'_> {
         // A program that failed may not have got to its disks, and its failure is the error to report.
         if let Err(error) = recording.set_disks(&self.disks)
             && recording.end != End::Stopped
-            && !matches!(
-                crate::succeeded(&recording),
-                Err(crate::TestError::Failed { .. })
-            )
+            && super::failure(&recording).is_none()
         {
             return Err(io::Error::from(error).into());
         }

@@ -14,15 +14,14 @@ use std::path::{Path, PathBuf};
 use fuser::RenameFlags;
 use libc::c_int;
 
-use super::caller::Caller;
-use super::filter::{SYS_FCHMODAT2, SYS_SETXATTRAT};
 use super::mirror::{Mirror, Output, identity};
-use super::ptrace::Call;
 use super::transfers::Write;
 use crate::capture::notes::Note;
 use crate::capture::tree::New;
 use crate::mount::codes::IS_OUTPUT;
 use crate::outside::read_real_link;
+use crate::tracee::filter::{SYS_FCHMODAT2, SYS_SETXATTRAT};
+use crate::tracee::{Call, Caller, HERE, NO_FOLLOW, in_modern_form};
 
 pub enum Action {
     /// The call does not run, and has this result. An error is its negated number.
@@ -107,9 +106,6 @@ enum Place {
 pub fn refuse(errno: c_int) -> Option<Action> {
     Some(Action::Answer(-i64::from(errno)))
 }
-
-const HERE: u64 = libc::AT_FDCWD as u64;
-const NO_FOLLOW: u64 = libc::AT_SYMLINK_NOFOLLOW as u64;
 
 impl Decoder<'_> {
     pub fn decode(&mut self, call: Call) -> Option<Action> {
@@ -503,43 +499,4 @@ impl Decoder<'_> {
 
 fn is_there(path: &Path, follows: bool) -> bool {
     path.exists() || !follows && path.is_symlink()
-}
-
-/// Replaces older calls by newer ones that do the same and more.
-pub fn in_modern_form(call: Call) -> Call {
-    let [a, b, c, d, ..] = call.args;
-    let (number, args) = match call.number {
-        libc::SYS_renameat => (libc::SYS_renameat2, [a, b, c, d, 0, 0]),
-        libc::SYS_setxattr => (SYS_SETXATTRAT, [HERE, a, 0, b, 0, 0]),
-        libc::SYS_lsetxattr => (SYS_SETXATTRAT, [HERE, a, NO_FOLLOW, b, 0, 0]),
-        #[cfg(target_arch = "x86_64")]
-        number => return from_before_at(number, [a, b, c]).unwrap_or(call),
-        #[cfg(not(target_arch = "x86_64"))]
-        _ => return call,
-    };
-    Call { number, args }
-}
-
-/// The calls without a directory argument, which newer processors lack.
-#[cfg(target_arch = "x86_64")]
-fn from_before_at(number: i64, [a, b, c]: [u64; 3]) -> Option<Call> {
-    const CREATE: u64 = (libc::O_CREAT | libc::O_WRONLY | libc::O_TRUNC) as u64;
-    const DIRECTORY: u64 = libc::AT_REMOVEDIR as u64;
-    let (number, args) = match number {
-        libc::SYS_open => (libc::SYS_openat, [HERE, a, b, c, 0, 0]),
-        libc::SYS_creat => (libc::SYS_openat, [HERE, a, CREATE, b, 0, 0]),
-        libc::SYS_rename => (libc::SYS_renameat2, [HERE, a, HERE, b, 0, 0]),
-        libc::SYS_link => (libc::SYS_linkat, [HERE, a, HERE, b, 0, 0]),
-        libc::SYS_symlink => (libc::SYS_symlinkat, [a, HERE, b, 0, 0, 0]),
-        libc::SYS_mkdir => (libc::SYS_mkdirat, [HERE, a, b, 0, 0, 0]),
-        libc::SYS_mknod => (libc::SYS_mknodat, [HERE, a, b, c, 0, 0]),
-        libc::SYS_unlink => (libc::SYS_unlinkat, [HERE, a, 0, 0, 0, 0]),
-        libc::SYS_rmdir => (libc::SYS_unlinkat, [HERE, a, DIRECTORY, 0, 0, 0]),
-        libc::SYS_chmod => (libc::SYS_fchmodat, [HERE, a, b, 0, 0, 0]),
-        libc::SYS_chown => (libc::SYS_fchownat, [HERE, a, b, c, 0, 0]),
-        libc::SYS_lchown => (libc::SYS_fchownat, [HERE, a, b, c, NO_FOLLOW, 0]),
-        libc::SYS_utime | libc::SYS_utimes => (libc::SYS_futimesat, [HERE, a, b, 0, 0, 0]),
-        _ => return None,
-    };
-    Some(Call { number, args })
 }

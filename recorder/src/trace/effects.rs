@@ -6,7 +6,6 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 
-use super::caller::Caller;
 use super::calls::{Found, Name, Operation};
 use super::contents::os_error;
 use super::mirror::{Mirror, Output, owner_of};
@@ -14,6 +13,7 @@ use super::transfers::{Cut, Write};
 use crate::capture::log::{WHOLE_WRITE, WriteInfo};
 use crate::capture::tree::{Intent, NewAttributes, Result};
 use crate::recording::By;
+use crate::tracee::Caller;
 
 /// What becomes of a call, before it runs.
 pub enum Start {

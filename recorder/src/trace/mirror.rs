@@ -70,7 +70,7 @@ pub enum Output {
 /// another file could get its inode number, and be mistaken for it.
 pub struct Pin {
     pub file: File,
-    /// See [`Map::file`](super::caller::Map::file).
+    /// As in `Map::file`.
     pub mapped_as: Option<String>,
     pub is_writable: bool,
     /// An operation was recorded without looking for stores before it.

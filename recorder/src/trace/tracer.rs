@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use rustix::process::{Pid, Signal, WaitStatus, kill_process};
 
-use super::caller::Caller;
+use super::Shared;
 use super::calls::{Action, Decoder, Operation};
 use super::effects::Start;
-use super::ptrace::{self, Call, Registers, Stop, unless_gone};
-use super::{Shared, filter};
 use crate::capture::affinity::Affinity;
 use crate::capture::log;
 use crate::lock;
+use crate::tracee::ptrace::{self, Registers, Stop, unless_gone};
+use crate::tracee::{Call, Caller, filter};
 
 pub struct Tracer {
     shared: Arc<Shared>,

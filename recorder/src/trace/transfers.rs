@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use libc::c_int;
 use rustix::fs::{Mode, OFlags};
 
-use super::caller::Caller;
 use super::calls::{Action, Decoder, Operation, refuse};
 use super::contents::with_access;
+use crate::tracee::Caller;
 
 /// The most bytes that Linux moves in one call.
 const LEN_MAX: u64 = 0x7fff_f000;

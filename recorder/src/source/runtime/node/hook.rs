@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
-use crate::mount::{start_watcher, variable};
+use crate::sys::{start_watcher, variable};
 
 /// `preload/node.rs` recognizes the option by this name.
 const NAME: &str = "afterimage-hook.cjs";

@@ -11,7 +11,7 @@ use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, mknodat, utimensat};
 
-use crate::RecordError;
+use super::RecordError;
 use crate::originals::OWN_DIR;
 
 /// How many bytes are copied at a time. A piece of zeros becomes a hole.

@@ -1,9 +1,11 @@
 //! What the runs with I/O faults have shown, as data. The fields are a stable interface.
 
+mod text;
+
 use afterimage_disk::recording::role;
 use serde::{Deserialize, Serialize};
 
-use crate::report::add_new;
+use super::add_new;
 
 /// The part of a [`TestReport`](crate::TestReport) that is about I/O faults.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -93,7 +95,7 @@ impl FaultFinding {
 
 impl FaultReport {
     /// Returns whether the finding is new. Otherwise it is counted with one that is like it.
-    pub(super) fn add(&mut self, finding: FaultFinding) -> bool {
+    pub(crate) fn add(&mut self, finding: FaultFinding) -> bool {
         let known = self.findings.iter_mut().find(|one| one.is_like(&finding));
         let Some(known) = known else {
             self.findings.push(finding);

@@ -13,18 +13,12 @@ use rustix::io::{Errno, retry_on_intr};
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 use rustix::process::{Pid, WaitOptions, WaitStatus, wait};
 
+use super::Call;
 use crate::seccomp::{ARCHS, X32, install_filter};
 use crate::sys::checked;
 
-/// A system call as it was made.
-#[derive(Debug, Clone, Copy)]
-pub struct Call {
-    pub number: c_long,
-    pub args: [u64; 6],
-}
-
 /// Where a thread is stopped.
-pub(super) enum Stop {
+pub enum Stop {
     Entry(Call),
     /// The end of a call, with its result.
     Exit(i64),
@@ -42,11 +36,11 @@ const PTRACE_SETREGSET: c_int = 0x4205;
 const NT_PRSTATUS: usize = 1; // selects the general-purpose registers
 
 /// A process's id, and whether it has a filter.
-pub(super) type Hello = [[u8; 4]; 2];
+pub type Hello = [[u8; 4]; 2];
 
 /// Makes the child install `filter` if it can, send a [`Hello`], and wait for a byte that says
 /// whether it is traced.
-pub(super) fn wait_for_tracer(
+pub fn wait_for_tracer(
     command: &mut Command,
     socket: UnixStream,
     filter: Option<Vec<libc::sock_filter>>,
@@ -132,7 +126,7 @@ pub fn is_foreign(error: &io::Error) -> bool {
 }
 
 /// At an `exec` event: the thread's former id. An `exec` gives it the id of the main thread.
-pub(super) fn id_before_exec(thread: Pid) -> io::Result<Option<Pid>> {
+pub fn id_before_exec(thread: Pid) -> io::Result<Option<Pid>> {
     let mut number: libc::c_ulong = 0;
     let thread = thread.as_raw_nonzero().get();
     // SAFETY: the kernel writes one number of this type.
@@ -144,7 +138,7 @@ pub(super) fn id_before_exec(thread: Pid) -> io::Result<Option<Pid>> {
 }
 
 /// Reads why a thread is stopped.
-pub(super) fn stop_reason(thread: Pid) -> io::Result<Stop> {
+pub fn stop_reason(thread: Pid) -> io::Result<Stop> {
     const ENTRY: u8 = 1;
     const EXIT: u8 = 2;
     const SECCOMP: u8 = 3;

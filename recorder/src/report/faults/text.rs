@@ -3,7 +3,7 @@
 use afterimage_disk::__private::{Diagnostic, EvidenceLine, Topic};
 use afterimage_disk::numbers::{grouped, plural};
 
-use super::report::{FaultFinding, FaultReport};
+use super::{FaultFinding, FaultReport};
 use crate::report::add_new;
 
 impl FaultReport {
@@ -50,7 +50,7 @@ impl FaultReport {
 }
 
 impl FaultFinding {
-    pub(super) fn topic(&self) -> Topic {
+    pub(crate) fn topic(&self) -> Topic {
         match (&*self.kind, &*self.call) {
             ("hang" | "no-restart" | "error-handling", _) => Topic::ErrorPaths,
             (_, "fsync" | "fsync directory") => Topic::FailedSyncs,

@@ -1,6 +1,5 @@
-//! Passes an open file between threads over a Unix socket (`SCM_RIGHTS`), from `keeper.rs` to
-//! `order.rs`. This is needed because the keeper's thread has its own table of file descriptors.
-//! `listener.rs` also gets a descriptor of the program in this way.
+//! Passes an open file over a Unix socket (`SCM_RIGHTS`): from the mount's keeper, whose thread has
+//! its own table of file descriptors, and from a program to its listener.
 
 use std::io;
 use std::mem::MaybeUninit;

@@ -1,11 +1,13 @@
 //! The system calls that the tracer looks at, and the seccomp filter that stops a program only at
 //! those.
 
-use libc::{c_long, sock_filter};
+use libc::{c_int, c_long, sock_filter};
 
-use super::ptrace::Call;
-use crate::outside::OPEN_CHANGES;
+use super::Call;
 use crate::seccomp::{self, Only};
+
+/// The flags with which `open` may change a file.
+pub const OPEN_CHANGES: c_int = libc::O_ACCMODE | libc::O_CREAT | libc::O_TRUNC;
 
 /// Newer than the `libc` crate, and the same on all processors.
 pub const SYS_FCHMODAT2: c_long = 452;

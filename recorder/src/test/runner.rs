@@ -5,12 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use afterimage_disk::explain::Progress;
 use afterimage_disk::shard::Shard;
 
+use super::Test;
 use crate::check::Check;
+use crate::error::TestError;
 use crate::explore::search_from;
 use crate::faults::FaultSearch;
 use crate::recording::{BackedRecording, Recording};
+use crate::report::TestResult;
+use crate::resume::Resume;
 use crate::run::{Program, RecordError, record_backed};
-use crate::{Resume, Test, TestError, TestResult};
 
 /// How far a test has got.
 pub enum Stage<'a> {
