@@ -10,6 +10,7 @@ mod memory;
 mod observe;
 mod old_or_new;
 mod originals;
+mod patterns;
 mod read_only;
 mod recorders;
 mod reports;

@@ -57,7 +57,7 @@ fn a_file_that_can_be_lost_is_found() {
         (
             "cp b c; echo 123456 1<> b; rm c",
             "missing-sync",
-            "b is lost",
+            "b has its old bytes and 3 more bytes",
         ),
     ] {
         let report = test_with("--allow-backups", script, 1);

@@ -22,7 +22,8 @@ fn states_with_a_read_only_directory_are_removed() {
     require!(program("setpriv"));
     // No mode keeps root out, as long as it has its capabilities.
     let line = r#"mkdir tmp; [ $(id -u) = 0 ] && as='setpriv --bounding-set=-dac_override'
-        TMPDIR=$PWD/tmp $as afterimage test --recorder ptrace --level 1 --check ./check \
+        export TMPDIR=$PWD/tmp AFTERIMAGE_WORKDIR=$PWD/tmp
+        $as afterimage test --recorder ptrace --level 1 --check ./check \
             --setup 'mkdir -p a/b; touch a/b/c; chmod 555 a/b a' -- ./save sync sync && rmdir tmp"#;
     Shell::new().run_expecting(line, 0);
 }

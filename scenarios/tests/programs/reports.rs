@@ -18,7 +18,7 @@ fn shell() -> Shell {
 
 /// The report of a test that fails, as text and as JSON.
 #[track_caller]
-fn failure(shell: &Shell, arguments: &str) -> (String, Value) {
+pub fn failure(shell: &Shell, arguments: &str) -> (String, Value) {
     let output = shell.run_expecting(&format!("afterimage test --json - {arguments}"), 1);
     let text = String::from_utf8(output.stderr).expect("text");
     // Lines of progress may come first.
@@ -33,7 +33,7 @@ fn failure(shell: &Shell, arguments: &str) -> (String, Value) {
 
 /// A part that begins with `!` must be absent.
 #[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
+pub fn assert_has(text: &str, parts: &[&str]) {
     for part in parts {
         let absent = part.strip_prefix('!');
         assert_eq!(

@@ -109,3 +109,20 @@ fn a_rename_that_fails_on_this_machine_fails_in_the_test() {
     let report = test(&shell, &before, &format!("--copy f -- {SAFE}"), 1);
     assert!(notes(&report, "EXDEV"), "{report}");
 }
+
+/// Editors make no backup there.
+#[test]
+fn a_program_does_not_run_below_a_temporary_directory() {
+    require!(recorder());
+    require!(tempfile::tempdir_in("/var/tmp"));
+    let shell = shell();
+    let script = "case $(pwd -P) in /tmp/* | ${TMPDIR:-/tmp}/*) exit 1;; esac; touch g";
+    for recorder in recorders() {
+        let arguments = format!("--recorder {recorder} --check true -- sh -c '{script}'");
+        for before in ["", "unset TMPDIR;"] {
+            test(&shell, before, &arguments, 0);
+        }
+        let chosen = format!("TMPDIR=$PWD AFTERIMAGE_WORKDIR=$PWD afterimage test {arguments}");
+        shell.run_expecting(&chosen, 2);
+    }
+}
