@@ -63,10 +63,13 @@ pub enum Topic {
     FailedReads,
     ErrorPaths,
     OldAnswers,
+    Swaps,
+    Locks,
+    Sqlite,
 }
 
 /// In the order of [`Topic`].
-const ANCHORS: [&str; 11] = [
+const ANCHORS: [&str; 14] = [
     "missing-syncs",
     "files-changed-in-place",
     "torn-writes",
@@ -78,6 +81,9 @@ const ANCHORS: [&str; 11] = [
     "failed-reads",
     "error-paths",
     "answers-from-before-a-restart",
+    "directories-and-links",
+    "locked-files",
+    "sqlite",
 ];
 
 impl fmt::Display for Topic {

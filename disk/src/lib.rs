@@ -42,13 +42,15 @@ pub mod __private {
     pub use crate::disk::entries::entries_at;
     pub use crate::disk::error::has_failed_operation;
     pub use crate::disk::report::lost_rows;
+    pub use crate::explain::entries::{destination, is_within};
     pub use crate::explain::fixes::Fixes;
     pub use crate::explain::replacement::abandoned_rewrite;
-    pub use crate::explain::text::replacement_of;
+    pub use crate::explain::text::groups;
     pub use crate::explain::timeline::pending_before;
     pub use crate::interposer::{INTERPOSER, Interposer, begin_run, report_escape, take_escape};
     pub use crate::real_io::watch_real_io;
     pub use crate::recording::backed::verify_bytes;
+    pub use crate::recording::names::LOCKED;
     pub use crate::recording::origin::Origin;
     pub use crate::recording::stacks::Stacks;
 

@@ -15,7 +15,7 @@ mod details;
 mod disks;
 mod file;
 mod modes;
-mod names;
+pub(crate) mod names;
 pub(crate) mod origin;
 mod outline;
 #[doc(hidden)]
@@ -287,6 +287,43 @@ pub struct Frame {
     pub library: bool,
 }
 
+// These serve shared and mutable references alike.
+macro_rules! file_of {
+    ($op:expr) => {
+        match $op {
+            Op::Create { file, .. }
+            | Op::CreateUnnamed { file, .. }
+            | Op::Link { file, .. }
+            | Op::Write { file, .. }
+            | Op::SetLen { file, .. }
+            | Op::Allocate { file, .. }
+            | Op::Sync { file, .. }
+            | Op::SyncFailed { file }
+            | Op::SyncRange { file, .. } => Some(file),
+            _ => None,
+        }
+    };
+}
+
+macro_rules! paths_of {
+    ($op:expr) => {
+        match $op {
+            Op::Create { path, .. }
+            | Op::CreateDir { path, .. }
+            | Op::Symlink { path, .. }
+            | Op::Fifo { path, .. }
+            | Op::Socket { path, .. }
+            | Op::Link { path, .. }
+            | Op::Unlink { path }
+            | Op::RemoveDir { path }
+            | Op::Mode { path, .. }
+            | Op::SyncDir { path } => vec![path],
+            Op::Rename { from: a, to: b } | Op::Exchange { a, b } => vec![a, b],
+            _ => Vec::new(),
+        }
+    };
+}
+
 impl Op {
     /// What kind of operation, in a word.
     pub fn kind(&self) -> &'static str {
@@ -315,18 +352,20 @@ impl Op {
 
     /// The file that the operation is on.
     pub fn file(&self) -> Option<FileId> {
-        match self {
-            Op::Create { file, .. }
-            | Op::CreateUnnamed { file, .. }
-            | Op::Link { file, .. }
-            | Op::Write { file, .. }
-            | Op::SetLen { file, .. }
-            | Op::Allocate { file, .. }
-            | Op::Sync { file, .. }
-            | Op::SyncFailed { file }
-            | Op::SyncRange { file, .. } => Some(*file),
-            _ => None,
-        }
+        file_of!(self).copied()
+    }
+
+    pub(crate) fn file_mut(&mut self) -> Option<&mut FileId> {
+        file_of!(self)
+    }
+
+    /// The paths that the operation names.
+    pub(crate) fn paths(&self) -> Vec<&str> {
+        paths_of!(self)
+    }
+
+    pub(crate) fn paths_mut(&mut self) -> Vec<&mut String> {
+        paths_of!(self)
     }
 
     /// The page of a memory map that the operation wrote back, by file and offset.
@@ -380,6 +419,10 @@ impl Recording {
     /// its promises by calling a function, not by printing.
     pub fn is_of_library(&self) -> bool {
         self.command.is_empty()
+    }
+
+    pub(crate) fn has_locked(&self, path: &str) -> bool {
+        self.notes.contains_key(&format!("{}{path}", names::LOCKED))
     }
 
     /// The verb that reports use for making a promise.

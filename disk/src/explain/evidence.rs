@@ -119,6 +119,7 @@ impl Teller<'_> {
             }
             Op::SetLen { len, .. } => format!("{} to {}", step.path, plural(*len, "byte")),
             Op::Rename { from, to } => format!("{from} -> {to}"),
+            Op::Symlink { path, target } => format!("{path} to {target}"),
             Op::Exchange { a, b } => format!("{a} <-> {b}"),
             Op::SyncDir { path } => format!("directory \"{}\"", named(path)),
             _ => named(&step.path).to_owned(),

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use super::checker::{CheckError, CheckRequest, SearchError, StateChecker, Verdict};
+use super::entries::{destination, is_within};
 use super::finding::{Finding, Kind};
 use super::outcome::{SearchOutcome, search_recording};
 use super::replacement::{Replaced, replaced};
@@ -115,7 +116,7 @@ fn failing_rewrites(
     findings.retain(|it| it.profile == profile && it.kind != Kind::MissingSync && !it.unexplained);
     let rewrites = findings.first().map(|_| Rewrites::of(recording))?;
     let is_whole = |it: &&Rewrite| it.has_data && (it.replaces || !it.is_continued);
-    let rewrite_of = |found: &Finding| rewrites.with_event(found.fatal?).filter(is_whole);
+    let rewrite_of = |found: &Finding| rewrites.of_finding(recording, found).filter(is_whole);
     // A lock file does harm even when it is complete.
     let ends_within = |end| rewrites.with_event(end).is_some_and(|it| it.has_data);
     findings.retain(|it| it.kind == Kind::InPlace || it.harmless_after.is_none_or(ends_within));
@@ -214,16 +215,26 @@ impl ReplacementTrial<'_> {
         error.map_or(Ok(second), |error| Err(Trial::Error(error)))
     }
 
-    /// Whether the event belongs to a rewrite, or writes a file that one renames into place.
+    /// Whether the event belongs to a rewrite, or makes what one renames into place or links to.
     fn is_made_durable(&self, event: usize) -> bool {
         let op = |event: usize| &self.original.events[event].op;
-        let renames_it = |rewrite: &Rewrite| match op(rewrite.last()) {
-            Op::Rename { from, .. } if event < rewrite.last() => {
-                FileNames::at(self.original, rewrite.last()).get(from) == op(event).file()
-            }
-            _ => false,
+        let puts_in_place = |rewrite: &Rewrite| {
+            let top = match op(rewrite.last()) {
+                _ if rewrite.last() < event => None,
+                Op::Rename { from, .. } => Some(from.clone()),
+                Op::Symlink { path, target } => destination(self.original, path, target),
+                _ => None,
+            };
+            top.is_some_and(|top| {
+                let mut files = op(event).file().into_iter();
+                op(event).paths().iter().any(|it| is_within(it, &top))
+                    || files.any(|file| {
+                        let names = FileNames::at(self.original, rewrite.last());
+                        names.within(&top).any(|it| it.1 == file)
+                    })
+            })
         };
-        self.rewrites.with_event(event).is_some() || self.rewrites.all.iter().any(renames_it)
+        self.rewrites.with_event(event).is_some() || self.rewrites.all.iter().any(puts_in_place)
     }
 
     /// The crash point of the original recording that stands for this one.

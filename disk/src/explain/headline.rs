@@ -55,8 +55,12 @@ impl Teller<'_> {
             Op::Rename { .. } if found.harmless_after.is_some_and(ends_in_write) => {
                 (path, "is incomplete")
             }
-            Op::Unlink { path } | Op::Rename { from: path, .. } => (path, "is missing"),
-            Op::Create { .. } | Op::SetLen { len: 0, .. } => (path, "is empty"),
+            Op::Unlink { path } | Op::RemoveDir { path } | Op::Rename { from: path, .. } => {
+                (path, "is missing")
+            }
+            Op::Create { .. } | Op::CreateDir { .. } | Op::SetLen { len: 0, .. } => {
+                (path, "is empty")
+            }
             _ => (path, "is partly updated"),
         })
     }

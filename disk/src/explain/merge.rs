@@ -1,6 +1,7 @@
 //! Turns causes into the findings of the report. A program repeats its steps, so one bug is often
 //! found several times. Such causes share a [`MergeKey`], and are merged.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -13,7 +14,9 @@ use super::merge_key::MergeKey;
 use super::places::syncs_for;
 use super::quotes::Quotes;
 use super::replay::replayable;
+use super::rewrites::Rewrite;
 use super::walker::Subject;
+use super::worst::with_data_lost;
 use crate::disk::Profile;
 use crate::recording::Op;
 
@@ -92,7 +95,10 @@ pub(super) fn findings(subject: Subject<'_>, causes: Vec<Cause>) -> io::Result<V
     }
     let all_syncs = syncs_for(shown.iter().flat_map(|(_, cause)| &cause.needs));
     let mut findings = Vec::new();
-    for (_, mut cause) in shown {
+    for (keys, mut cause) in shown {
+        if keys.contains(&MergeKey::Rewrite) {
+            cause = with_data_lost(subject, &cause)?.unwrap_or(cause);
+        }
         cause.smallest.crash = replayable(events, &cause)?;
         findings.push(Finding::of(events, subject.unordered, cause, &all_syncs)?);
     }
@@ -104,15 +110,16 @@ pub(super) fn findings(subject: Subject<'_>, causes: Vec<Cause>) -> io::Result<V
 /// Adds a cause to a known one with the same key. The better example of the two is kept.
 fn merge(subject: Subject<'_>, known: &mut Cause, mut cause: Cause, quotes: &Quotes) {
     // Prefer the user's profile, and then a sync that is due before the acknowledgement: its deadline
-    // holds for both. If no sync helps, then in this order: no garbage sectors, old data at stake, a
-    // crash after an acknowledgement, fewer lost effects, an earlier rewrite.
+    // holds for both. If no sync helps, then in this order: no garbage sectors, old data at stake,
+    // no backup of it, a crash after an acknowledgement, fewer lost effects, an earlier rewrite.
     let (events, chosen) = (subject.events, subject.options.profile);
     let rank = |cause: &Cause| {
         let FailedState { crash, state, .. } = &cause.smallest;
         let has_garbage = !crash.garbage.is_empty();
         let rewrite = cause.rewrite(events).filter(|rewrite| rewrite.replaces);
         let size = (crash.lost.len(), rewrite.map(|_| crash.at));
-        let complexity = (has_garbage, rewrite.is_none(), state.promised == 0, size);
+        let harm = Reverse(rewrite.map(Rewrite::is_destructive));
+        let complexity = (has_garbage, harm, state.promised == 0, size);
         let complexity = (!cause.is_missing_sync()).then_some(complexity);
         let is_late = cause
             .needs

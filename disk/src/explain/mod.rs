@@ -21,13 +21,14 @@
 //!
 //! | part | modules |
 //! |---|---|
-//! | the recording and its crash states | `events`, `rewrites`, `crash`, `timeline`, `states`, `probes` |
+//! | the recording and its crash states | `events`, `entries`, `rewrites`, `crash`, `timeline`, `states`, `probes` |
 //! | verdicts on states | `verdicts`, with `workers`, `checkpoint` and `setup` |
 //! | a walker for each profile | `walker`, with `lineup`, `excused` and `tally` |
 //! | from a failure to its cause | `diagnosis`, with `shrink` and `missing_sync`; `refine` |
-//! | findings | `merge`, with `merge_key`, `quotes`, `replay` and `finding` |
+//! | findings | `merge`, with `merge_key`, `quotes`, `worst`, `replay` and `finding` |
 //! | the whole search | `run`, which follows the table in `passes` |
-//! | a second search, with files replaced atomically | `fixes`, with `replacement` |
+//! | known update patterns | the table in `patterns`, with `sqlite` |
+//! | a second search, with the rewrites made atomic | `fixes`, with `replacement` |
 //! | rendering | `text`, with `headline` and `evidence`; `data` |
 //!
 //! *Moment* `at` is the crash point after `at` events. A *state* is a disk image plus what was
@@ -44,6 +45,7 @@ mod damage;
 mod data;
 mod diagnosis;
 mod disks;
+pub(crate) mod entries;
 mod events;
 mod evidence;
 mod excused;
@@ -58,6 +60,7 @@ mod merge_key;
 mod missing_sync;
 mod outcome;
 mod passes;
+mod patterns;
 mod places;
 mod probes;
 mod quotes;
@@ -68,6 +71,7 @@ mod rewrites;
 mod run;
 mod setup;
 mod shrink;
+mod sqlite;
 mod states;
 mod tally;
 mod teller;
@@ -78,6 +82,7 @@ pub(crate) mod timeline;
 mod verdicts;
 mod walker;
 mod workers;
+mod worst;
 
 use crate::choices::Level;
 use crate::disk::{Profile, SimFs};

@@ -49,13 +49,17 @@ impl<'a> Teller<'a> {
             states.retain(|(other, _)| *other != path);
             states.push((path, loss.state));
         }
-        let part = Part::Name;
-        if let Some(Op::Unlink { path }) = self.fatal_op(found)
-            && let Some(event) = found.fatal
+        let destroyed = match self.fatal_op(found) {
+            Some(Op::Unlink { .. }) => Some((Part::Name, "is deleted")),
+            Some(Op::SetLen { len: 0, .. }) => Some((Part::Size, "is empty")),
+            _ => None,
+        };
+        if let Some(((part, state), event)) = destroyed.zip(found.fatal)
             && found.crash.keeps(Effect { event, part })
-            && !states.iter().any(|(other, _)| other == path)
+            && let path = &*self.outline.steps[event].path
+            && !states.iter().any(|(other, _)| *other == path)
         {
-            states.push((path, "is deleted"));
+            states.push((path, state));
         }
         states
     }

@@ -1,16 +1,21 @@
 //! Makes a [`Diagnostic`] of each finding. It states facts of the recording, and a fix only if
 //! [`Fixes`] has verified it. Otherwise it names the manual's section on such failures.
 
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 
 use super::finding::{Finding, Kind, Missing};
 use super::fixes::{Fixes, Trial};
+use super::patterns::{Edit, Pattern};
 use super::rewrites::Rewrite;
+use super::sqlite::Databases;
 use super::teller::Teller;
 use crate::diagnostic::{Diagnostic, Topic, render_all};
 use crate::numbers::plural;
 use crate::recording::origin::Origin;
-use crate::recording::{Op, Recording, named};
+use crate::recording::{Recording, named};
 
 /// How many files or source lines a finding names.
 const NAMED_MAX: usize = 6;
@@ -27,11 +32,6 @@ impl fmt::Display for Report<'_> {
             Fixes::default().diagnostics(self.recording, self.findings),
         ))
     }
-}
-
-/// The steps of an atomic replacement, as a fix.
-pub fn replacement_of(path: &str) -> String {
-    format!("write a temporary file, fsync it, rename it to {path}, and fsync the directory")
 }
 
 impl Fixes {
@@ -51,14 +51,31 @@ impl Fixes {
         for (step, number) in teller.outline.steps.iter_mut().zip(numbers) {
             step.number = *number;
         }
-        let fixed = findings.iter().filter(|found| self.has_fix(found)).count();
-        let diagnostic = |found| {
-            let mut it = teller.facts(found);
-            let rewrites = self.rewrites_of(found);
-            if found.kind == Kind::MissingSync {
+        let known = sqlite_patterns(recording, findings);
+        // Findings with one pattern share a fix.
+        let fixed = (0..findings.len()).filter(|index| self.has_fix(&findings[*index]));
+        let fixed = fixed.map(|at| known[at].as_ref().map(|it| &it.1).ok_or(at));
+        let fixed = BTreeSet::from_iter(fixed).len();
+        let diagnostic = |(found, known): (&Finding, &Option<(&Pattern, Arc<str>)>)| {
+            let (mut it, mut topic) = (teller.facts(found), teller.topic(found));
+            if let Some((pattern, path)) = known {
+                topic = pattern.topic;
+                // Which of SQLite's files was written last says nothing to its user.
+                if found.kind != Kind::MissingSync {
+                    let crash = if found.kill { "a crash" } else { "a power cut" };
+                    it.title = format!("{crash} can leave the database {path} partly updated");
+                }
+                it.note("cause", pattern.cause(path));
+                let label = if self.has_fix(found) {
+                    "fix"
+                } else {
+                    "missing"
+                };
+                it.note(label, pattern.fix(path));
+            } else if found.kind == Kind::MissingSync {
                 teller.add_syncs(&mut it, found, self.has_fix(found));
-            } else if !rewrites.is_empty() {
-                self.add_rewrites(&mut it, &teller, found);
+            } else if !self.rewrites_of(found).is_empty() {
+                topic = self.add_rewrites(&mut it, &teller, found);
             } else if found.unexplained {
                 it.note(
                     "note",
@@ -70,7 +87,11 @@ impl Fixes {
                     "no fsync helps: it also fails with all earlier changes synced",
                 );
             }
-            if let Some(proof) = self.proof(fixed).filter(|_| self.has_fix(found)) {
+            let is_setting = known.as_ref().is_some_and(|it| it.0.edit == Edit::AddSyncs);
+            if let Some(proof) = self
+                .proof(fixed, is_setting)
+                .filter(|_| self.has_fix(found))
+            {
                 it.note("verified", proof);
             }
             // Without a line, the program is probably somebody else's, and may have a setting.
@@ -79,16 +100,11 @@ impl Fixes {
                 && origin.is_some_and(Origin::has_line)
                 && found.too_early.is_none();
             if !is_settled && !found.unexplained {
-                it.note(
-                    "see",
-                    rewrites
-                        .first()
-                        .map_or(teller.topic(found), |_| Topic::InPlace),
-                );
+                it.note("see", topic);
             }
             it
         };
-        findings.iter().map(diagnostic).collect()
+        findings.iter().zip(&known).map(diagnostic).collect()
     }
 
     fn has_fix(&self, found: &Finding) -> bool {
@@ -98,10 +114,13 @@ impl Fixes {
             && (found.kind == Kind::MissingSync || is_replaced)
     }
 
-    /// `fixed`: how many findings have a fix. They were applied together.
-    fn proof(&self, fixed: usize) -> Option<String> {
+    /// `fixed`: how many findings have a fix. They were applied together. `is_setting`: this one
+    /// was applied by adding the syncs that a setting stands for.
+    fn proof(&self, fixed: usize, is_setting: bool) -> Option<String> {
         let verified = self.verified?;
         let fixes = match fixed {
+            ..=1 if is_setting => "the missing syncs".to_owned(),
+            _ if is_setting => "the missing syncs and the other fixes".to_owned(),
             ..=1 => "this fix".to_owned(),
             2 => "this and the other fix".to_owned(),
             more => format!("all {more} fixes"),
@@ -115,10 +134,12 @@ impl Fixes {
         })
     }
 
-    fn add_rewrites(&self, it: &mut Diagnostic, teller: &Teller<'_>, found: &Finding) {
+    /// Returns the topic of the rewrite that the finding shows.
+    fn add_rewrites(&self, it: &mut Diagnostic, teller: &Teller<'_>, found: &Finding) -> Topic {
         let rewrites = self.rewrites_of(found);
-        let is_shown = |it: &&Rewrite| found.fatal.is_some_and(|at| it.events.contains(&at));
-        let shown = rewrites.iter().find(is_shown).unwrap_or(&rewrites[0]);
+        let all = self.rewritten.as_ref().map(|it| &it.1);
+        let shown = all.and_then(|all| all.of_finding(teller.recording, found));
+        let shown = shown.unwrap_or(&rewrites[0]);
         let origin = |it: &Rewrite| Origin::of_event(teller.recording, it.first()).describe();
         it.sources.clear();
         for source in [shown].into_iter().chain(rewrites).filter_map(origin) {
@@ -126,35 +147,30 @@ impl Fixes {
                 it.sources.push(source);
             }
         }
-        let first_op = |it: &Rewrite| &teller.recording.events[it.first()].op;
-        let how = match first_op(shown) {
-            _ if !shown.replaces || shown.is_renamed_early => {
-                "has its final name before it is complete"
+        // One cause and one fix for each pattern, which names its first path.
+        let (mut seen, mut groups) = (BTreeSet::new(), Vec::<(&Rewrite, Vec<&str>)>::new());
+        let (old, new): (Vec<_>, Vec<_>) = rewrites.iter().partition(|it| it.replaces);
+        for rewrite in [shown].into_iter().chain(old).chain(new) {
+            let name = |it| Pattern::of_rewrite(it).name;
+            match groups.iter_mut().find(|it| name(it.0) == name(rewrite)) {
+                _ if !seen.insert(&rewrite.path) => (),
+                Some((_, paths)) => paths.push(&rewrite.path),
+                None => groups.push((rewrite, Vec::new())),
             }
-            Op::Unlink { .. } => "is deleted before its replacement is in place",
-            Op::Rename { .. } => "is moved away before its replacement is in place",
-            _ => "is rewritten in place",
-        };
-        let mut others = self.rewritten_paths(found);
-        others.retain(|path| **path != *shown.path);
-        let label = if self.has_fix(found) { "cause" } else { "note" };
-        it.note(label, format!("{} {how}{}", shown.path, likewise(&others)));
-        let tried = "replacing the file by a rename";
+        }
+        for (index, (first, paths)) in groups.iter().enumerate() {
+            let (pattern, has_fix) = (Pattern::of_rewrite(first), self.has_fix(found));
+            // A new file is changed with others of its role, but was not shown to be a cause.
+            let is_cause = has_fix && (index == 0 || first.replaces);
+            let cause = pattern.cause(&first.path) + &likewise(paths);
+            it.note(if is_cause { "cause" } else { "note" }, cause);
+            if has_fix {
+                it.note("fix", pattern.fix(&first.path));
+            }
+        }
+        let tried = "an atomic replacement";
         match &self.replacement {
-            Trial::Passed => {
-                let mut fix = replacement_of(&shown.path);
-                if rewrites
-                    .iter()
-                    .any(|it| !it.is_renamed_early && matches!(first_op(it), Op::Rename { .. }))
-                {
-                    fix += ". Make the backup by renaming a new hard link to the old file";
-                } else if rewrites.iter().any(|it| it.removed.is_some()) {
-                    fix += ". Do not delete the old file first";
-                } else if shown.is_renamed_early {
-                    fix += ". Flush or close the file before the fsync";
-                }
-                it.note("fix", fix);
-            }
+            Trial::Passed => (),
             Trial::Failed => it.note(
                 "note",
                 format!("{tried} was tried, and the check still fails"),
@@ -162,7 +178,28 @@ impl Fixes {
             Trial::Stopped => it.note("note", "the search ended before a fix was verified"),
             Trial::Error(why) => it.note("note", format!("{tried} could not be tried: {why}")),
         }
+        Pattern::of_rewrite(shown).topic
     }
+}
+
+/// For each finding, a key that it shares with the others that have the same cause and fix.
+pub fn groups(recording: &Recording, findings: &[Finding]) -> Vec<Option<String>> {
+    let known = sqlite_patterns(recording, findings).into_iter();
+    let key = |(pattern, path): (&Pattern, _)| format!("{}:{path}", pattern.name);
+    known.map(|it| it.map(key)).collect()
+}
+
+/// For each finding, its pattern and its database.
+fn sqlite_patterns(
+    recording: &Recording,
+    findings: &[Finding],
+) -> Vec<Option<(&'static Pattern, Arc<str>)>> {
+    let databases = LazyCell::new(|| Databases::of(recording));
+    let pattern = |found| {
+        let failure = databases.failure(found, findings)?;
+        Some((Pattern::of_sqlite(&failure)?, failure.database))
+    };
+    findings.iter().map(pattern).collect()
 }
 
 /// The event whose source line a finding shows.

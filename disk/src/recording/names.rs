@@ -2,15 +2,17 @@
 //! only by [`FileId`], so [`FileNames`] replays the creates, renames and unlinks to find its path.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::path::{Component, Path};
 use std::sync::Arc;
 
 use super::{FileId, Node, Op, Recording};
 
+/// A note of a recording that has this and a path says that the program has locked that path.
+pub const LOCKED: &str = "the program locks ";
+
 /// A map from paths to `T`, in which renaming a directory moves all paths below it.
 #[derive(Debug)]
-pub(super) struct Paths<T>(BTreeMap<Arc<str>, T>);
+pub(crate) struct Paths<T>(BTreeMap<Arc<str>, T>);
 
 impl<T> Default for Paths<T> {
     fn default() -> Self {
@@ -31,6 +33,16 @@ impl<T: Copy + PartialEq> Paths<T> {
         self.0.remove(path);
     }
 
+    /// `top` and all that is below it.
+    pub fn within(&self, top: &str) -> impl Iterator<Item = (&Arc<str>, T)> {
+        // `0` follows `/`.
+        let below = self
+            .0
+            .range(Arc::<str>::from(format!("{top}/"))..format!("{top}0").into());
+        let all = self.0.get_key_value(top).into_iter().chain(below);
+        all.map(|(path, leads_to)| (path, *leads_to))
+    }
+
     /// Renames `from` and all that is below it. Returns the new paths.
     pub fn rename(&mut self, from: &str, to: &str) -> Vec<(Arc<str>, T)> {
         let source = self.get(from);
@@ -39,16 +51,7 @@ impl<T: Copy + PartialEq> Paths<T> {
             return Vec::new();
         }
         self.remove(to);
-        let below = format!("{from}/");
-        let range = (Bound::Included(&*below), Bound::Unbounded);
-        let mut moved: Vec<(Arc<str>, T)> = Vec::new();
-        moved.extend(source.map(|leads_to| (from.into(), leads_to)));
-        for (path, leads_to) in self.0.range::<str, _>(range) {
-            if !path.starts_with(&below) {
-                break;
-            }
-            moved.push((path.clone(), *leads_to));
-        }
+        let mut moved = Vec::from_iter(self.within(from).map(|(path, it)| (path.clone(), it)));
         for (path, leads_to) in &mut moved {
             self.remove(path);
             *path = format!("{to}{}", &path[from.len()..]).into();
@@ -99,6 +102,10 @@ impl FileNames {
     /// The file that has this name.
     pub fn get(&self, path: &str) -> Option<FileId> {
         self.by_path.get(path)
+    }
+
+    pub(crate) fn within(&self, top: &str) -> impl Iterator<Item = (&Arc<str>, FileId)> {
+        self.by_path.within(top)
     }
 
     /// The latest name of a file. A deleted file keeps its last one.

@@ -1,7 +1,7 @@
 //! Chooses the frames of a call stack that a report shows. A stored [`Frame`] says only whether it
 //! is library code, so the kind of library is told from the text that `place.rs` gave it.
 
-use super::place::is_runtime;
+use super::place::{is_runtime, is_start_up};
 use super::{Frame, Recording};
 
 #[derive(Clone, Copy, PartialEq)]
@@ -37,10 +37,9 @@ fn code_of(frame: &Frame) -> Code {
         Some((file, _)) if frame.library && is_package(file) => Code::PackageLine,
         Some(_) if frame.library => Code::Runtime,
         Some((file, _)) if tail == "<module>" && is_launcher(file) => Code::Launcher,
+        Some((file, _)) if is_start_up(file, tail) => Code::Runtime,
         Some(_) => Code::OwnLine,
-        None if is_system(tail) || head == "_start" || head.starts_with("__libc_start") => {
-            Code::Runtime
-        }
+        None if is_system(tail) || is_start_up("", head) => Code::Runtime,
         None if frame.library => Code::Address,
         None => Code::Function,
     }
@@ -139,6 +138,10 @@ mod tests {
             "~os/file.go:1 in Write|~go.etcd.io/bbolt@v1.3.6/db.go:2 in write!",
             "~libsqlite3.so.0+0x12|sqlite3_step in libsqlite3.so.0!|_start in sqlite3",
             "renameat2 in preload.so|~sed+0x7a|__libc_start_main in sed|_start in sed",
+            "~sed+0x7a|../sysdeps/x86_64/elf/start.S:103 in _start",
+            "../sysdeps/unix/sysv/linux/write.c:26 in __libc_write|save in p!|crt/crt1.c:9 in _start_c",
+            "fileops.c:1 in _IO_new_file_write|p.c:3 in run!|pthread_create.c:4 in start_thread",
+            "def.py:3 in _start!",
             "~backtrace-0.3.1/src/a.rs:1 in trace|~afterimage-disk-0.1.1/src/b.rs:2 in write",
             "~syscall/asm_linux_amd64.s:35 in Syscall6|~FileOutputStream.java:3 in write",
         ] {

@@ -110,28 +110,8 @@ impl Files {
     /// Updates the names with an event. Returns the path that the event is on.
     fn follow(&mut self, op: &Op) -> Arc<str> {
         self.names.follow(op);
-        match op {
-            Op::Create { path, .. }
-            | Op::Link { path, .. }
-            | Op::Unlink { path }
-            | Op::CreateDir { path, .. }
-            | Op::RemoveDir { path }
-            | Op::Symlink { path, .. }
-            | Op::Fifo { path, .. }
-            | Op::Socket { path, .. }
-            | Op::Mode { path, .. }
-            | Op::SyncDir { path } => path.as_str().into(),
-            Op::Rename { to, .. } => to.as_str().into(),
-            Op::Exchange { b, .. } => b.as_str().into(),
-            Op::CreateUnnamed { file, .. }
-            | Op::Write { file, .. }
-            | Op::SetLen { file, .. }
-            | Op::Allocate { file, .. }
-            | Op::Sync { file, .. }
-            | Op::SyncFailed { file }
-            | Op::SyncRange { file, .. } => self.names.last(*file),
-            Op::SyncAll | Op::Print { .. } => "".into(),
-        }
+        let named = op.paths().pop().map(Arc::from);
+        (named.or_else(|| Some(self.names.last(op.file()?)))).unwrap_or_default()
     }
 }
 

@@ -21,6 +21,7 @@ pub fn with_line(
         None => (own_file(file, dir), is_go_library || is_runtime(module)),
     };
     let function = names.into_iter().flatten().find_map(shorten);
+    let library = library || is_start_up(&file, function.as_deref().unwrap_or_default());
     let function = function.map_or(String::new(), |name| format!(" in {name}"));
     Frame {
         place: format!("{file}:{line}{function}"),
@@ -101,6 +102,18 @@ pub fn is_runtime(module: &str) -> bool {
     let is_loader = module.starts_with("ld-");
     let is_python_extension = module.contains(".cpython-");
     is_loader || is_python_extension || RUNTIMES.contains(&without_version(module))
+}
+
+/// Whether this is start-up code or the C library, which may be linked into a program with debug
+/// information of their own. `file` may be empty.
+pub(super) fn is_start_up(file: &str, function: &str) -> bool {
+    const FUNCTIONS: &str = "_start _start_c _dl_start_user start_thread clone3 __clone __clone3";
+    const PREFIXES: [&str; 4] = ["__libc_", "__GI_", "_IO_", "libc_start_"];
+    let is_native = file.is_empty() || [".c", ".h", ".S", ".s"].iter().any(|it| file.ends_with(it));
+    is_native
+        && (FUNCTIONS.split(' ').any(|it| it == function)
+            || PREFIXES.iter().any(|it| function.starts_with(it))
+            || file.split('/').any(|dir| dir == "sysdeps" || dir == "csu"))
 }
 
 /// The name of a module without its version: `python` for `python3.12`, `libc` for `libc.so.6`.

@@ -1,7 +1,7 @@
 //! Tries the fixes that are offered for a failure after a fault: the program stops at the error, and
 //! if that is not enough, it also saves the file under a temporary name.
 
-use afterimage_disk::__private::{abandoned_rewrite, replacement_of};
+use afterimage_disk::__private::abandoned_rewrite;
 
 use super::baseline::Baseline;
 use super::describe::Damage;
@@ -40,12 +40,13 @@ pub(super) fn verified(
             rewritten: None,
         }));
     }
-    let Some((edited, path)) = abandoned_rewrite(recording, &baseline.clean.recording, at, failed)
+    let Some((edited, path, fix)) =
+        abandoned_rewrite(recording, &baseline.clean.recording, at, failed)
     else {
         return Ok(None);
     };
     Ok(passes(baseline, &edited)?.then(|| Fix {
-        text: replacement_of(&path) + ". After an error, skip the rename and stop",
+        text: fix + ". After an error, skip the rename and stop",
         rewritten: Some(path),
     }))
 }

@@ -40,7 +40,10 @@ fn program(steps: impl IntoIterator<Item = (char, usize)>) -> Recording {
             ('8', Some(file)) => Op::SetLen { file, len: 8 },
             ('w', Some(file)) => write(file, 0),
             ('x', Some(file)) => write(file, 8),
-            ('s', Some(file)) => sync(file),
+            ('s', Some(file)) => Op::Sync {
+                file,
+                data_only: false,
+            },
             ('d', _) => Op::Unlink { path },
             ('b', _) => Op::Rename {
                 to: format!("{path}~"),
