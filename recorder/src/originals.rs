@@ -168,7 +168,7 @@ pub(crate) fn namesakes(tested: &[Existing], from: &Path) -> impl Iterator<Item 
 }
 
 /// If `path` is a symbolic link, its path without any other. A rename would replace the link itself.
-fn real_link(path: &Path) -> Option<PathBuf> {
+pub(crate) fn real_link(path: &Path) -> Option<PathBuf> {
     let path = std::path::absolute(path)
         .ok()
         .filter(|it| it.is_symlink())?;

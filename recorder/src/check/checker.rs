@@ -141,6 +141,10 @@ impl StateChecker for Checker<'_> {
         Ok(self.verdict(request)?)
     }
 
+    fn context(&self, _events: usize) -> u64 {
+        self.oracle.context()
+    }
+
     fn go_on(&self, progress: &Progress) -> bool {
         self.budget.go_on(progress)
     }

@@ -1,5 +1,5 @@
-//! `--old-or-new`: a path that has a file before and after the program always holds the old version
-//! or a completely saved one. Any other file survives under some name, or what replaces it is
+//! `--old-or-new`: a path that exists before and after the program always holds the old version
+//! or a completely saved one, be it a file, a link or a directory. Any other file survives under some name, or what replaces it is
 //! complete. No command runs: the contents of files are compared on the simulated disk.
 //!
 //! That is too much to ask of a file that the program repairs when it starts again. `history` tells
@@ -11,9 +11,13 @@ mod successors;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use afterimage_disk::__private::entries_at;
 use afterimage_disk::disk::{Entry, Kind, SimFs};
 use afterimage_disk::explain::Finding;
+use afterimage_disk::fs::File;
 use afterimage_disk::lines::printable;
+use afterimage_disk::numbers::plural;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::executor::{Cache, Executor};
 use super::message::Rejection;
@@ -28,8 +32,31 @@ use successors::Written;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Content {
+    /// 0 for all but a regular file: the others have no data to lose.
     len: u64,
     hash: u64,
+    kind: &'static str,
+}
+
+const FILE: &str = "file";
+const LINK: &str = "link";
+
+impl Content {
+    fn of(kind: &Kind) -> Self {
+        let (len, hash, kind) = match kind {
+            Kind::File { len, hash } => (*len, *hash, FILE),
+            Kind::Symlink { target } => (0, xxh3_64(target.as_bytes()), LINK),
+            Kind::Dir => (0, 0, "directory"),
+            Kind::Fifo => (0, 0, "FIFO"),
+            Kind::Socket => (0, 0, "socket"),
+        };
+        Content { len, hash, kind }
+    }
+
+    /// An empty file is a step on the way.
+    fn may_be_complete(self) -> bool {
+        self.len > 0 || self.kind != FILE
+    }
 }
 
 /// A complete file, at the path where the program has put it.
@@ -58,6 +85,12 @@ pub(crate) struct OldOrNew {
     rules: Vec<Rule>,
     written: Vec<Written>,
     old_contents: BTreeSet<Content>,
+    /// The initial entries that are not regular files.
+    others: Vec<Version>,
+    /// By path: what it held whenever the program was done with a version, in order.
+    saved: BTreeMap<String, Vec<Content>>,
+    /// Whether a rule is about a change of something other than a regular file.
+    has_other_kinds: bool,
     allows_backups: bool,
     has_copies: bool,
     /// How many of the rules are for files that the program changes.
@@ -71,7 +104,9 @@ impl<'a> Oracle<'a> for OldOrNew {
     fn check(&self, disk: &SimFs, _interval: usize, _cache: Cache) -> Result<Verdict, Halt> {
         let entries = disk.entries();
         let files = files(&entries);
-        let harm = self.lost(&files).or_else(|| self.out_of_place(&files));
+        let harm = self
+            .lost(&files, disk)
+            .or_else(|| self.out_of_place(&files));
         // A report shows only the last line of a message, and a name may have several.
         let harm = harm.map(|harm| Rejection::new(&printable(&harm).replace('\n', "\\n")));
         Ok(harm.map_or(Ok(()), Err))
@@ -79,6 +114,11 @@ impl<'a> Oracle<'a> for OldOrNew {
 
     fn interval(&self, _acknowledged: usize, _events: usize) -> usize {
         0
+    }
+
+    /// Earlier versions had no such rules, so the verdicts in their checkpoints must not be reused.
+    fn context(&self) -> u64 {
+        self.has_other_kinds.into()
     }
 
     fn executor(&self) -> Option<&Executor<'a>> {
@@ -116,7 +156,7 @@ impl<'a> Oracle<'a> for OldOrNew {
 impl OldOrNew {
     pub fn of(recording: &Recording, checking: &Checking) -> io::Result<Self> {
         let is_ignored = |path: &str| checking.is_in_cache(path) || tmpdir::contains(path);
-        let mut all = History::of(recording)?.rules(&is_ignored);
+        let mut all = History::of(recording)?.rules(recording, &is_ignored);
         all.old_contents = all.rules.iter().map(|rule| rule.old.content).collect();
         all.allows_backups = checking.allow_backups;
         all.has_copies = recording.has_copies();
@@ -125,25 +165,30 @@ impl OldOrNew {
 
     /// Describes a path that holds neither its old file nor a saved one.
     fn out_of_place(&self, files: &Files<'_>) -> Option<String> {
-        let mut rules = self.rules.iter().filter(|_| !self.allows_backups);
-        rules.find_map(|Rule { old, saved, .. }| {
-            let (found, new) = (files.get(&*old.path), saved.last()?);
-            let is_complete = found.is_some_and(|it| *it == old.content || saved.contains(it));
-            (!is_complete).then(|| {
-                format!(
-                    "{} {}. The data is under another name, which --allow-backups accepts",
-                    old.path,
-                    state(found, *new)
-                )
-            })
+        let is_wrong = |Rule { old, saved, .. }: &&Rule| {
+            let found = files.get(&*old.path);
+            !saved.is_empty() && !found.is_some_and(|it| *it == old.content || saved.contains(it))
+        };
+        let rules = self.rules.iter().filter(|_| !self.allows_backups);
+        // A file says more than the directory that it is in.
+        let Rule { old, .. } = rules
+            .filter(is_wrong)
+            .min_by_key(|it| it.old.content.len == 0)?;
+        let (path, state) = (&old.path, self.state(&old.path, old, files));
+        Some(match old.content.len {
+            0 => format!("{path} {state}, which --allow-backups accepts here"),
+            _ => format!(
+                "{path} {state}. The data is under another name, which --allow-backups accepts"
+            ),
         })
     }
 
     /// Describes a file that is under no name, and has no complete replacement.
-    fn lost(&self, files: &Files<'_>) -> Option<String> {
+    fn lost(&self, files: &Files<'_>, disk: &SimFs) -> Option<String> {
         let is_in_place = |file: &Version| files.get(&*file.path) == Some(&file.content);
         // A file stands in for one other at most: of two with the same bytes, both must survive.
-        let mut claimed = BTreeSet::new();
+        let unmoved = self.others.iter().filter(|it| is_in_place(it));
+        let mut claimed = BTreeSet::from_iter(unmoved.map(|it| &*it.path));
         let mut displaced = Vec::new();
         for rule in &self.rules {
             match rule.choices().find(|set| set.iter().all(is_in_place)) {
@@ -164,6 +209,8 @@ impl OldOrNew {
         let written = self.written.iter().map(|file| &file.version);
         let complete = written.take_while(|it| is_in_place(it) || spare.contains_key(&it.content));
         let complete = complete.count();
+        // The loss of data comes first.
+        displaced.sort_by_key(|rule| rule.old.content.len == 0);
         for rule in displaced {
             if (1..=complete).contains(&rule.earlier) {
                 continue;
@@ -172,8 +219,12 @@ impl OldOrNew {
             let is_there = |file: &Version| is_in_place(file) || is_spare(file);
             let Some(set) = rule.choices().find(|set| set.iter().all(is_there)) else {
                 let earlier = self.written[..rule.earlier].iter().map(|it| &it.version);
-                let mut new = earlier.chain(rule.replacements.last().into_iter().flatten());
-                return Some(loss(&rule.old.path, new.find(|it| !is_in_place(it)), files));
+                // Of several versions, the one that is partly there is being saved.
+                let mut sets = rule.replacements.iter();
+                let begun = sets.rfind(|set| set.first().is_some_and(is_in_place));
+                let mut new =
+                    earlier.chain(begun.or(rule.replacements.last()).into_iter().flatten());
+                return Some(self.loss(&rule.old, new.find(|it| !is_there(it)), files, disk));
             };
             for file in set.iter().filter(|file| !is_in_place(file)) {
                 let left = spare.entry(file.content).or_default();
@@ -182,6 +233,64 @@ impl OldOrNew {
         }
         None
     }
+
+    /// `new`: a replacement of `old` that is not complete.
+    fn loss(
+        &self,
+        old: &Version,
+        new: Option<&Version>,
+        files: &Files<'_>,
+        disk: &SimFs,
+    ) -> String {
+        let (name, path) = (&old.path, new.map_or(&old.path, |it| &it.path));
+        if let Some(more) = appended(disk, old) {
+            let more = plural(more, "more byte");
+            return format!("{name} has its old bytes and {more}, which is no complete version");
+        }
+        let state = self.state(path, old, files);
+        match new {
+            _ if path == name && old.content.len == 0 => format!("{name} {state}"),
+            None => format!("the old {name} is lost"),
+            Some(_) if path == name => format!("the old {name} is lost, and the new one {state}"),
+            Some(_) if old.content.len == 0 => format!("{name} has changed, but {path} {state}"),
+            Some(_) => format!("the old {name} is lost, and {path} {state}"),
+        }
+    }
+
+    /// Says how `path` differs from the versions that the program saves there in place of `old`.
+    fn state(&self, path: &str, old: &Version, files: &Files<'_>) -> String {
+        let Some(found) = files.get(path) else {
+            return "is missing".to_owned();
+        };
+        let saved = self.saved.get(path).into_iter().flatten();
+        let saved = saved.filter(|it| it.kind == FILE);
+        // The old version is among them if it was complete when the program removed it.
+        let is_new = |it: &&Content| path != old.path || **it != old.content;
+        let has_new = saved.clone().any(|it| is_new(&it));
+        let lens = BTreeSet::from_iter(saved.filter(|it| !has_new || is_new(it)).map(|it| it.len));
+        // With the same words for an empty file, one rewrite in place is one finding.
+        match Vec::from_iter(lens)[..] {
+            _ if found.kind != FILE => format!("is another {}", found.kind),
+            [len] if found.len < len => format!("has {} of {len} bytes", found.len),
+            ref lens if lens.is_empty() || lens.contains(&found.len) => {
+                "has wrong bytes".to_owned()
+            }
+            _ => format!(
+                "has {}, unlike any saved version",
+                plural(found.len, "byte")
+            ),
+        }
+    }
+}
+
+/// If the file at the path of `old` has all of its bytes and then more: how many more.
+fn appended(disk: &SimFs, old: &Version) -> Option<u64> {
+    let content = |disk| Some(Content::of(&entries_at(disk, &old.path).first()?.kind));
+    let more = content(disk)?.len.checked_sub(old.content.len)?;
+    let copy = disk.fork();
+    let file = copy.process().open_file(old.path.as_ref()).ok()?;
+    file.set_len(old.content.len).ok()?;
+    (old.content.len > 0 && content(&copy)? == old.content).then_some(more)
 }
 
 impl Rule {
@@ -191,33 +300,12 @@ impl Rule {
     }
 }
 
-/// `new`: a replacement of `old` that is not complete.
-fn loss(old: &str, new: Option<&Version>, files: &Files<'_>) -> String {
-    let Some(Version { path, content }) = new else {
-        return format!("the old {old} is lost");
-    };
-    let name = if path == old { "the new one" } else { path };
-    let state = state(files.get(&**path), *content);
-    format!("the old {old} is lost, and {name} {state}")
-}
-
-fn state(found: Option<&Content>, new: Content) -> String {
-    match found {
-        None => "is missing".to_owned(),
-        // With the same words for an empty file, one rewrite in place is one finding.
-        Some(found) if found.len < new.len => format!("has {} of {} bytes", found.len, new.len),
-        Some(_) => "has wrong bytes".to_owned(),
-    }
-}
-
-/// The regular files, by path.
+/// The entries of all kinds, by path.
 fn files(entries: &[Entry]) -> Files<'_> {
-    let files = entries.iter().filter_map(|entry| match entry.kind {
-        _ if tmpdir::contains(&entry.path) => None,
-        Kind::File { len, hash } => Some((&*entry.path, Content { len, hash })),
-        _ => None,
-    });
-    files.collect()
+    let entries = entries.iter().filter(|it| !tmpdir::contains(&it.path));
+    entries
+        .map(|it| (&*it.path, Content::of(&it.kind)))
+        .collect()
 }
 
 #[cfg(test)]

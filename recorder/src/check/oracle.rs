@@ -15,6 +15,11 @@ pub(crate) trait Oracle<'a>: Send + Sync {
     /// What a verdict depends on besides the files, after so many acknowledgements and events.
     fn interval(&self, acknowledged: usize, events: usize) -> usize;
 
+    /// Tells the verdicts in a checkpoint apart from those by another rule.
+    fn context(&self) -> u64 {
+        0
+    }
+
     /// `None` if no command runs, and so no recovery either.
     fn executor(&self) -> Option<&Executor<'a>>;
 

@@ -12,14 +12,14 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, mknodat, utimensat};
 
 use super::RecordError;
-use crate::originals::OWN_DIR;
+use crate::originals::{OWN_DIR, real_link};
 
 /// How many bytes are copied at a time. A piece of zeros becomes a hole.
 const PIECE: u64 = 64 << 10;
 
 /// A file or directory that the user has named.
 struct Original {
-    /// Without symbolic links.
+    /// Only its last name may be a symbolic link.
     real: PathBuf,
     /// The path of the copy in the recorded directory.
     copy: PathBuf,
@@ -47,6 +47,17 @@ impl Copies {
             };
             all.push(Original { real, copy });
         }
+        // A link to another copy stays a link, as it does within a directory.
+        let links = Vec::from_iter(paths.iter().map(|path| real_link(&from.join(path))));
+        let plain = all.iter().zip(&links).filter(|(_, link)| link.is_none());
+        let plain = Vec::from_iter(plain.map(|(it, _)| it.real.clone()));
+        for (original, link) in all.iter_mut().zip(links) {
+            if let Some(link) =
+                link.filter(|_| plain.iter().any(|it| original.real.starts_with(it)))
+            {
+                original.real = link;
+            }
+        }
         Ok(Copies { all })
     }
 
@@ -66,7 +77,7 @@ impl Copies {
         outer_first.sort_by_key(|original| &original.copy);
         for Original { real, copy } in outer_first {
             if dir.starts_with(real) {
-                let why = "the test directory is in it; set TMPDIR to another place";
+                let why = "the test directory is in it; set AFTERIMAGE_WORKDIR to another place";
                 return refuse(format!("cannot copy {}: {why}", real.display()));
             }
             let parent = dir.join(copy.parent().unwrap_or(copy));
@@ -98,7 +109,7 @@ struct Copier<'a> {
 impl Copier<'_> {
     fn copy(&mut self, source: &Path, copy: &Path) -> Result<(), RecordError> {
         if let Some(other) = self.copied.insert(copy.to_owned(), source.to_owned()) {
-            if fs::canonicalize(&other).is_ok_and(|other| other == source) {
+            if other == source || fs::canonicalize(&other).is_ok_and(|other| other == source) {
                 return Ok(());
             }
             let [other, source, copy] = [&other, source, copy].map(Path::display);

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use afterimage_disk::__private::entries_at;
-use afterimage_disk::disk::SimFs;
+use afterimage_disk::__private::{destination, entries_at, is_within};
+use afterimage_disk::disk::{Kind, SimFs};
 
 use super::successors::{Candidates, Successors, Written};
-use super::{Content, OldOrNew, Rule, Untestable, Version, files};
+use super::{Content, FILE, LINK, OldOrNew, Rule, Untestable, Version, files};
 use crate::check::compare::replay;
 use crate::recording::{By, FileId, FileNames, Node, Op, Recording};
 
@@ -34,7 +34,13 @@ impl Changes {
 #[derive(Default)]
 pub(super) struct History {
     old: Vec<(Version, FileId)>,
-    /// The files at the end, by path.
+    /// The initial entries that are not regular files.
+    others: Vec<Version>,
+    /// The event that has made each new link, by the link's target.
+    links: BTreeMap<Content, (usize, String)>,
+    /// The paths from which such an entry has gone.
+    vacated: BTreeSet<String>,
+    /// The entries at the end, by path.
     new: BTreeMap<String, (Content, Option<FileId>)>,
     changes: BTreeMap<FileId, Changes>,
     /// What each file had when it was last seen under a name.
@@ -68,10 +74,13 @@ impl History {
         let entries = disk.entries();
         let contents = files(&entries);
         for old in &recording.before {
-            if let (Node::File { file, .. }, Some(&content)) = (&old.node, contents.get(&*old.path))
-            {
-                let path = old.path.clone();
-                self.old.push((Version { path, content }, *file));
+            let path = old.path.clone();
+            match (&old.node, contents.get(&*path)) {
+                (Node::File { file, .. }, Some(&content)) => {
+                    self.old.push((Version { path, content }, *file));
+                }
+                (_, Some(&content)) => self.others.push(Version { path, content }),
+                _ => (),
             }
         }
     }
@@ -99,7 +108,13 @@ impl History {
                     changes.is_synced = true;
                 }
             }
-            Op::Unlink { path } => self.depart(at, &[path], disk),
+            Op::Symlink { target, .. } => {
+                let content = Content::of(&Kind::Symlink {
+                    target: target.clone(),
+                });
+                self.links.entry(content).or_insert((at, target.clone()));
+            }
+            Op::Unlink { path } | Op::RemoveDir { path } => self.depart(at, &[path], disk),
             Op::Rename { from: a, to: b } | Op::Exchange { a, b } => self.depart(at, &[a, b], disk),
             _ => (),
         }
@@ -125,8 +140,7 @@ impl History {
                 .into_iter()
                 .map(|(path, it)| (path.to_owned(), it)),
         );
-        // An empty file is a step on the way.
-        for (path, content) in files.iter().filter(|(_, content)| content.len > 0) {
+        for (path, content) in files.iter().filter(|it| it.1.may_be_complete()) {
             self.saved.entry(path.clone()).or_default().push(*content);
         }
         files
@@ -138,6 +152,8 @@ impl History {
                 if let Some(file) = self.names.get(&path) {
                     self.last_contents.insert(file, content);
                     self.departures.entry(path).or_default().push((at, file));
+                } else {
+                    self.vacated.insert(path);
                 }
             }
         }
@@ -152,7 +168,7 @@ impl History {
     }
 
     /// The rules for the initial files, except for those in caches.
-    pub fn rules(mut self, is_in_cache: &dyn Fn(&str) -> bool) -> OldOrNew {
+    pub fn rules(mut self, recording: &Recording, is_in_cache: &dyn Fn(&str) -> bool) -> OldOrNew {
         let mut all = OldOrNew::default();
         let cached = self
             .old
@@ -191,7 +207,76 @@ impl History {
                 Err(why) => all.left_out.entry(why).or_default().push(old.path.clone()),
             }
         }
+        let initial = self.others.iter().chain(self.old.iter().map(|it| &it.0));
+        let initial = BTreeSet::from_iter(initial.map(|it| &it.path));
+        let mut made: BTreeMap<Content, usize> = BTreeMap::new();
+        for (_, (content, _)) in self.new.iter().filter(|it| !initial.contains(it.0)) {
+            *made.entry(*content).or_default() += 1;
+        }
+        // An entry that stays has no event that a crash could lose.
+        let gone = self
+            .others
+            .iter()
+            .filter(|it| self.vacated.contains(&it.path));
+        for old in gone.filter(|old| !is_in_cache(&old.path)) {
+            if !self.new.contains_key(&old.path) {
+                // Of the entries that go for good, only a link has something to lose: its target.
+                if old.content.kind != LINK {
+                    continue;
+                }
+                let Some(moved @ 1..) = made.get_mut(&old.content) else {
+                    all.left_out
+                        .entry(Untestable::Dropped)
+                        .or_default()
+                        .push(old.path.clone());
+                    continue;
+                };
+                *moved -= 1;
+            }
+            all.changed += 1;
+            all.rules.push(self.rule_of_other(recording, old, &written));
+        }
+        let ends = all
+            .rules
+            .iter()
+            .flat_map(|it| it.saved.iter().chain([&it.old.content]));
+        all.has_other_kinds = ends.into_iter().any(|it| it.kind != FILE);
+        (all.saved, all.others) = (self.saved, self.others);
         OldOrNew { written, ..all }
+    }
+
+    /// What the path holds whenever the program is done with a version, the final one last. Empty
+    /// if the path does not last.
+    fn versions(&self, path: &str) -> Vec<Content> {
+        let saved = self.saved.get(path).into_iter().flatten().copied();
+        let last = self.new.get(path).map(|(last, _)| saved.chain([*last]));
+        last.into_iter().flatten().collect()
+    }
+
+    /// A new link is complete only with the files that were written for it to lead to.
+    fn rule_of_other(&self, recording: &Recording, old: &Version, written: &[Written]) -> Rule {
+        let saved = self.versions(&old.path);
+        let with_files = |&content: &Content| {
+            let path = old.path.clone();
+            let link = self.links.get(&content);
+            let link = link.and_then(|(at, to)| Some((*at, destination(recording, &path, to)?)));
+            let files = written.iter().filter(|file| {
+                link.as_ref().is_some_and(|(made, top)| {
+                    file.events.end < *made && is_within(&file.version.path, top)
+                })
+            });
+            let files = files.map(|file| file.version.clone());
+            [Version { path, content }]
+                .into_iter()
+                .chain(files)
+                .collect()
+        };
+        Rule {
+            old: old.clone(),
+            replacements: saved.iter().map(with_files).collect(),
+            saved,
+            earlier: 0,
+        }
     }
 
     fn is_touched(&self, old: &Version, file: FileId) -> bool {
@@ -275,16 +360,16 @@ impl History {
         } else {
             &*old.path
         };
-        let versions = saved_at(path).map(|content| {
+        // A link keeps none of the data.
+        let versions = saved_at(path).filter(|it| it.len > 0 || old.content.len == 0);
+        let version = |content| {
             let path = path.to_owned();
             vec![Version { path, content }]
-        });
-        let at_end = self.new.get(&old.path);
-        let saved = at_end.map(|(last, _)| saved_at(&old.path).chain([*last]).collect());
+        };
         let mut rule = Rule {
             old: old.clone(),
-            saved: saved.unwrap_or_default(),
-            replacements: versions.collect(),
+            saved: self.versions(&old.path),
+            replacements: versions.map(version).collect(),
             earlier: 0,
         };
         if old.content.len > 0 && !has_data(path) {
@@ -293,6 +378,13 @@ impl History {
             match candidates.of(old, departure.map(|(at, _)| *at).or(emptied).unwrap_or(0)) {
                 Successors::These(files) => rule.replacements.push(files),
                 Successors::Earlier(count) => rule.earlier = count,
+                // The program has said what takes the place.
+                Successors::Unclear
+                    if let Some(&last) = rule.saved.last()
+                        && last.kind != FILE =>
+                {
+                    rule.replacements.push(version(last));
+                }
                 Successors::Unclear => return Err(Untestable::Dropped),
             }
         }
