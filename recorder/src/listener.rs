@@ -19,7 +19,7 @@ use crate::handover;
 use crate::outside::{Outside, ReadLink};
 use crate::seccomp::{self, ARCHS, Hold, IS_X86, NO_SECCOMP, Only, filter, native};
 use crate::sys::variable;
-use crate::tracee::filter::{OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
+use crate::tracee::filter::{LOCKS, OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
 use crate::tracee::{Call, Caller};
 use restarter::Restarter;
 
@@ -37,9 +37,9 @@ const ALWAYS: &[(c_long, Only)] = &[
     (libc::SYS_renameat2, Only::Always),
     (libc::SYS_statfs, Only::Always),
     (libc::SYS_fstatfs, Only::Always),
-    (libc::SYS_ptrace, Only::Request(libc::PTRACE_TRACEME as _)),
-    (libc::SYS_ptrace, Only::Request(libc::PTRACE_ATTACH as _)),
-    (libc::SYS_ptrace, Only::Request(libc::PTRACE_SEIZE as _)),
+    (libc::SYS_ptrace, Only::Is(0, libc::PTRACE_TRACEME as _)),
+    (libc::SYS_ptrace, Only::Is(0, libc::PTRACE_ATTACH as _)),
+    (libc::SYS_ptrace, Only::Is(0, libc::PTRACE_SEIZE as _)),
 ];
 
 /// The calls after which a program may change files unseen: `io_uring_setup`, and the `mmap2` and
@@ -76,7 +76,7 @@ impl Listener {
         see: impl Fn(&seccomp_notif) + Send + 'static,
     ) -> io::Result<Self> {
         let (socket, ours) = UnixStream::pair()?;
-        other.extend(ALWAYS.iter().chain(OPENS).copied().map(native));
+        other.extend(ALWAYS.iter().chain(OPENS).chain(LOCKS).copied().map(native));
         if !outside.originals.is_empty() {
             let changes = OUTSIDE_CHANGES.iter().chain(OLD_CHANGES);
             other.extend(changes.map(|number| native((*number, Only::Always))));

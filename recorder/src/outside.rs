@@ -1,5 +1,6 @@
 //! Looks at the system calls by which a program reaches outside of the recorded directory. A change
-//! of an original is refused, and other changes are noted as not tested.
+//! of an original is refused, and other changes are noted as not tested. It also notes the locks
+//! within the directory, which no back end sees as an operation.
 //!
 //! The calls come from the tracer, or from a `Listener`. Paths are resolved before the kernel does
 //! so, which is enough against mistakes. It is no defence against a hostile program.
@@ -12,6 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use afterimage_disk::__private::LOCKED;
 use libc::{c_int, c_long};
 
 use crate::capture::notes::Note;
@@ -65,6 +67,8 @@ struct Seen {
     refused: BTreeSet<PathBuf>,
     /// The directories from or to which a file was to be renamed.
     crossed: BTreeSet<PathBuf>,
+    /// The paths in the recorded directory on which a lock was asked for.
+    locked: BTreeSet<PathBuf>,
     /// Some calls may not have been seen.
     is_blind: bool,
 }
@@ -88,6 +92,12 @@ impl Outside {
         let Call { number, args } = in_modern_form(call);
         if let libc::SYS_statfs | libc::SYS_fstatfs = number {
             return self.statfs(caller, number, args, read_link);
+        }
+        if let libc::SYS_flock | libc::SYS_fcntl = number {
+            let path = caller.descriptor(args[0]).read_link().ok()?;
+            let path = PathBuf::from_iter(path.strip_prefix(&self.inside).ok()?.iter().skip(1));
+            lock(&self.seen).locked.insert(path);
+            return None;
         }
         let changes = changes(caller, number, args).unwrap_or_default();
         let changes = changes.into_iter().filter_map(|(path, change)| {
@@ -206,7 +216,15 @@ impl Outside {
         });
         let changed = list(Note::Elsewhere, changed.map(|(path, _)| path));
         let crossed = list(Note::CrossDevice, seen.crossed.iter());
-        [refusal, changed, crossed].into_iter().flatten().collect()
+        let locked = seen
+            .locked
+            .iter()
+            .map(|it| format!("{LOCKED}{}", it.display()));
+        [refusal, changed, crossed]
+            .into_iter()
+            .flatten()
+            .chain(locked)
+            .collect()
     }
 }
 

@@ -13,7 +13,7 @@ pub(crate) mod text;
 
 use std::time::Duration;
 
-use afterimage_disk::__private::Fixes;
+use afterimage_disk::__private::{Fixes, LOCKED};
 use afterimage_disk::explain::{Coverage, Explained, Finding};
 use afterimage_disk::shard::Shard;
 use serde::{Deserialize, Serialize};
@@ -135,6 +135,7 @@ impl TestReport {
         let progress = &found.explained.progress;
         let failed_recovery = found.second.failed.as_ref();
         let not_exercised = recording.never_happened().into_iter();
+        let notes = recording.notes.keys().filter(|it| !it.starts_with(LOCKED));
         TestReport {
             recording: format!("{:#018x}", recording.fingerprint()),
             operations: operations(recording),
@@ -153,7 +154,7 @@ impl TestReport {
             suppressed_initial: found.as_before,
             not_exercised: not_exercised.map(str::to_owned).collect(),
             recorder: (!recording.is_of_library()).then(|| Backend::of(recording).to_string()),
-            notes: recording.notes.keys().cloned().collect(),
+            notes: notes.cloned().collect(),
             wall_s: found.wall.as_micros() as f64 / 1e6,
             ..TestReport::default()
         }

@@ -35,8 +35,8 @@ pub enum Only {
     Always,
     /// The argument with this index has one of these bits.
     AnyOf(usize, c_int),
-    /// The first argument is this.
-    Request(u32),
+    /// The argument with this index is this.
+    Is(usize, c_int),
     /// The upper half of the first argument is not this mark.
     Unmarked(u32),
 }
@@ -46,7 +46,7 @@ impl Only {
         match self {
             Only::Always => true,
             Only::AnyOf(index, bits) => args[index] as c_int & bits != 0,
-            Only::Request(request) => args[0] as u32 == request,
+            Only::Is(index, value) => args[index] as c_int == value,
             Only::Unmarked(mark) => args[0] >> 32 != u64::from(mark),
         }
     }
@@ -59,7 +59,10 @@ impl Only {
                 load(ARGUMENTS + 8 * index as u32),
                 skip_unless(BPF_JSET, bits as u32, 1),
             ],
-            Only::Request(request) => vec![load(ARGUMENTS), skip_unless(BPF_JEQ, request, 1)],
+            Only::Is(index, value) => vec![
+                load(ARGUMENTS + 8 * index as u32),
+                skip_unless(BPF_JEQ, value as u32, 1),
+            ],
             Only::Unmarked(mark) => vec![load(ARGUMENTS + 4), skip_if_equal(mark)],
         }
     }

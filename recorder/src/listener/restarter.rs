@@ -96,7 +96,7 @@ fn restart(thread: Pid, holds: &[Hold]) -> io::Result<()> {
         (*arch, i64::from(*number)) == (ARCHS[0], call.number) && only.matches(call.args)
     });
     let result = match registers.result() {
-        ERESTARTSYS if is_held && !opens_fifo(thread, call) => ERESTARTNOINTR,
+        ERESTARTSYS if is_held && !may_wait(thread, call) => ERESTARTNOINTR,
         // Under a tracer, even an ignored signal ends a call such as `epoll_wait`.
         EINTR if call.number != libc::SYS_close => ERESTARTNOHAND,
         _ => return Ok(()),
@@ -104,13 +104,17 @@ fn restart(thread: Pid, holds: &[Hold]) -> io::Result<()> {
     registers.with_result(result).set(thread)
 }
 
-/// Such a call waits for a reader, and programs end that wait with a signal.
-fn opens_fifo(thread: Pid, call: Call) -> bool {
+/// A call may wait for a lock or for the reader of a FIFO, and programs end that wait with a signal.
+fn may_wait(thread: Pid, call: Call) -> bool {
     let Call { number, args } = in_modern_form(call);
     let caller = Caller::new(thread.as_raw_pid() as u32);
-    matches!(number, libc::SYS_openat | libc::SYS_openat2)
-        && caller.path(args[0], args[1]).is_some_and(|path| {
+    match number {
+        libc::SYS_flock => args[1] as i32 & libc::LOCK_NB == 0,
+        libc::SYS_fcntl => matches!(args[1] as i32, libc::F_SETLKW | libc::F_OFD_SETLKW),
+        libc::SYS_openat | libc::SYS_openat2 => caller.path(args[0], args[1]).is_some_and(|path| {
             let found = statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
             found.is_ok_and(|it| FileType::from_raw_mode(it.stx_mode.into()).is_fifo())
-        })
+        }),
+        _ => false,
+    }
 }

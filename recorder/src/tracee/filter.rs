@@ -51,6 +51,17 @@ pub const OPENS: &[(c_long, Only)] = &[
     (libc::SYS_open, Only::AnyOf(1, OPEN_CHANGES)),
 ];
 
+pub const LOCKS: &[(c_long, Only)] = &[
+    (
+        libc::SYS_flock,
+        Only::AnyOf(1, libc::LOCK_SH | libc::LOCK_EX),
+    ),
+    (libc::SYS_fcntl, Only::Is(1, libc::F_SETLK)),
+    (libc::SYS_fcntl, Only::Is(1, libc::F_SETLKW)),
+    (libc::SYS_fcntl, Only::Is(1, libc::F_OFD_SETLK)),
+    (libc::SYS_fcntl, Only::Is(1, libc::F_OFD_SETLKW)),
+];
+
 const MAPS: &[(c_long, Only)] = &[
     (libc::SYS_mmap, Only::AnyOf(3, libc::MAP_SHARED)),
     (libc::SYS_mprotect, Only::AnyOf(2, libc::PROT_WRITE)),
@@ -61,7 +72,7 @@ fn calls(with_reads: bool) -> impl Iterator<Item = (c_long, Only)> {
     let reads = if with_reads { READS } else { &[] };
     let always = [CHANGES, OUTSIDE_CHANGES, OLD_CHANGES, reads].into_iter();
     let always = always.flatten().map(|number| (*number, Only::Always));
-    always.chain(OPENS.iter().chain(MAPS).copied())
+    always.chain(OPENS.iter().chain(MAPS).chain(LOCKS).copied())
 }
 
 /// What the filter decides, for a process that has none.
