@@ -3,7 +3,6 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
-use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
@@ -21,22 +20,20 @@ const LIMIT_MAX: Duration = Duration::from_hours(24 * 365 * 100);
 /// Reads why a process has failed from its status and its output.
 pub(super) type ReadFailure = fn(ExitStatus, &mut File) -> io::Result<Rejection>;
 
-/// `start` gets the file for the check's messages. The outer error means that the command could not
-/// be run; the `Verdict` is the check's result.
-pub(super) fn run(
-    start: impl FnOnce(BorrowedFd<'_>) -> io::Result<Running>,
+/// `output` has the check's messages. It is no pipe: a check that prints much must not block. The
+/// outer error means that the command could not be run; the `Verdict` is the check's result.
+pub(super) fn wait(
+    processes: Running,
+    output: &mut File,
     limit: Duration,
     read_failure: ReadFailure,
 ) -> io::Result<Verdict> {
-    // A file, not a pipe: a check that prints much must not block on a full pipe.
-    let mut output = tempfile::tempfile()?;
-    let processes = start(output.as_fd())?;
     Ok(match processes.finish(deadline_after(limit))? {
         None => Err(Rejection::timeout(&format!(
             "it does not end within {limit:?}"
         ))),
         Some(status) if status.success() => Ok(()),
-        Some(status) => Err(read_failure(status, &mut output)?),
+        Some(status) => Err(read_failure(status, output)?),
     })
 }
 
@@ -58,7 +55,7 @@ pub(super) fn deadline_after(limit: Duration) -> Instant {
 }
 
 /// What a failed check has printed about it, if anything.
-fn failure_in(output: &mut File) -> io::Result<Option<Rejection>> {
+pub(super) fn failure_in(output: &mut File) -> io::Result<Option<Rejection>> {
     let len = output.seek(SeekFrom::End(0))?;
     output.seek(SeekFrom::Start(len.saturating_sub(OUTPUT_MAX)))?;
     let mut text = Vec::new();

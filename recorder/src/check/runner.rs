@@ -15,7 +15,7 @@ use afterimage_disk::panics;
 use super::isolation::Job;
 use super::message::Rejection;
 use super::observe::{self, Observation, Observer, Output};
-use super::process::{failure_or, failure_with, run};
+use super::process::{failure_in, failure_or, failure_with, wait};
 use super::server::{Answer, Server};
 use super::{Check, Trouble, Verdict};
 use crate::recording::Recording;
@@ -163,14 +163,16 @@ impl<'a> CheckRunner<'a> {
         limit: Duration,
     ) -> io::Result<Verdict> {
         let supervisor = self.prepare(&mut command);
-        let check = |mount: Option<&Path>| {
-            run(
-                |output| supervisor.spawn(&command, [input.as_fd(), output, output], mount),
+        let mut output = tempfile::tempfile()?;
+        self.in_view(dir, |mount| {
+            let streams = [input.as_fd(), output.as_fd(), output.as_fd()];
+            wait(
+                supervisor.spawn(&command, streams, mount)?,
+                &mut output,
                 limit,
                 failure_or,
             )
-        };
-        self.in_view(dir, check)
+        })
     }
 
     /// `seen`: the path at which the observer sees `dir`.
@@ -185,19 +187,24 @@ impl<'a> CheckRunner<'a> {
         let mut command = observe::command(observer.command, &from, seen, &observer.paths);
         let supervisor = self.prepare(&mut command);
         let (input, output) = (no_input()?, tempfile::tempfile()?);
+        let mut errors = tempfile::tempfile()?;
         let verdict = self.in_view(dir, |mount| {
+            let streams = [input.as_fd(), output.as_fd(), errors.as_fd()];
             // With the status in the message, equal failures have ended alike.
-            run(
-                |errors| supervisor.spawn(&command, [input.as_fd(), output.as_fd(), errors], mount),
+            wait(
+                supervisor.spawn(&command, streams, mount)?,
+                &mut errors,
                 limit,
                 failure_with,
             )
         })?;
-        let output = match &verdict {
+        let mut output = match &verdict {
             // It may have printed without end.
             Err(failure) if failure.is_timeout => Output::default(),
             _ => observer.outputs.read(output, seen)?,
         };
+        let masked = |error: Rejection| error.message.replace(&*seen.to_string_lossy(), "DIR");
+        output.error = failure_in(&mut errors)?.map(masked);
         Ok((verdict, output))
     }
 

@@ -1,8 +1,9 @@
 //! Says how two observations differ: like a unified diff, or in one line.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_disk::lines::printable;
+use afterimage_disk::recording::short;
 
 use super::Observation;
 use crate::check::message::Rejection;
@@ -19,7 +20,7 @@ pub fn closest_difference(marks: &[(&str, Observation)], seen: &Observation) -> 
     if let Err(failure) = &seen.verdict
         && !marks.iter().any(|(_, mark)| has_other_output(mark))
     {
-        return failure.clone();
+        return with_output(failure, seen, marks);
     }
     let distance = |mark: &Observation| {
         let lines = Lines::of(mark, seen).map(|lines| lines.removed.len() + lines.added.len());
@@ -40,7 +41,43 @@ pub fn closest_difference(marks: &[(&str, Observation)], seen: &Observation) -> 
         );
         failure.message = header + &lines.unified();
     }
+    // A pipeline or a list has the status of its last command only.
+    if let Some(error) = &seen.output.error
+        && marks
+            .iter()
+            .all(|(_, mark)| mark.output.error.as_ref() != Some(error))
+    {
+        failure.message += &format!("\non standard error: {error}");
+    }
     failure
+}
+
+/// Adds the error that a failed observer has printed on standard output: that among the lines which
+/// no mark has.
+pub fn with_output(
+    failure: &Rejection,
+    seen: &Observation,
+    marks: &[(&str, Observation)],
+) -> Rejection {
+    let known = BTreeSet::from_iter(marks.iter().flat_map(|it| lines(&it.1)).flatten());
+    let mut own = lines(seen).unwrap_or_default();
+    own.retain(|line| !known.contains(line));
+    match Rejection::from_output(&String::from_utf8_lossy(&own.concat())) {
+        Some(said) => Rejection {
+            message: format!(
+                "{}\non standard output: {}",
+                failure.message,
+                printable(&short(&said.message))
+            ),
+            ..failure.clone()
+        },
+        None => failure.clone(),
+    }
+}
+
+fn lines(of: &Observation) -> Option<Vec<&[u8]>> {
+    let text = of.output.text.as_deref()?;
+    Some(text.split_inclusive(|byte| *byte == b'\n').collect())
 }
 
 pub fn difference(expected: &Observation, seen: &Observation) -> String {
@@ -121,10 +158,6 @@ impl<'a> Lines<'a> {
     }
 
     fn of(expected: &'a Observation, seen: &'a Observation) -> Option<Self> {
-        let lines = |of: &'a Observation| -> Option<Vec<&'a [u8]>> {
-            let text = of.output.text.as_deref()?;
-            Some(text.split_inclusive(|byte| *byte == b'\n').collect())
-        };
         let (old, new) = (lines(expected)?, lines(seen)?);
         let same = old.iter().zip(&new).take_while(|(a, b)| a == b).count();
         let only_in = |these: &[&'a [u8]], others: &[&'a [u8]]| {

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{CrashState, Finding};
 
-use super::diff::{closest_difference, difference};
+use super::diff::{closest_difference, difference, with_output};
 use super::{Moment, Observation, Observer};
 use crate::check::executor::{Cache, Executor};
 use crate::check::oracle::{Attempt, Caveats, Halt, Oracle, unless_halted};
@@ -66,7 +66,11 @@ impl<'a> Oracle<'a> for Observing<'a> {
     }
 
     fn begin(&self, files: &SimFs, _verdict: Attempt<'_>) -> Result<(), Trouble> {
-        let succeeds = || Ok(self.executor.observe_in_time(files, Cache::Bypass)?.verdict);
+        let succeeds = || {
+            let seen = self.executor.observe_in_time(files, Cache::Bypass)?;
+            let in_one_line = |it| with_output(&it, &seen, &[]).map(|it| it.replace('\n', "; "));
+            Ok(seen.verdict.clone().map_err(in_one_line))
+        };
         if let Some(message) = self.executor.trial(&succeeds)? {
             let why = format!("it fails in the directory as the program left it: {message}");
             return Err(self.refusal(why));

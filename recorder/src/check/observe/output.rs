@@ -19,6 +19,8 @@ pub struct Output {
     /// The length and the hash.
     key: (usize, u64),
     pub text: Option<Arc<[u8]>>,
+    /// What it has said on standard error, even with status 0. It is only quoted.
+    pub error: Option<String>,
 }
 
 impl Output {
@@ -70,6 +72,10 @@ impl Outputs {
             kept.texts.insert(key, text.into());
         }
         let text = kept.texts.get(&key).cloned();
-        Ok(Output { key, text })
+        Ok(Output {
+            key,
+            text,
+            error: None,
+        })
     }
 }
