@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use afterimage_disk::__private::{Diagnostic, EvidenceLine, Fixes, Origin};
+use afterimage_disk::__private::{Diagnostic, EvidenceLine, Fixes, Origin, groups};
 use afterimage_disk::explain::Finding;
 use afterimage_disk::recording::{Outline, Recording, named};
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,9 @@ pub struct Cause {
     /// If the cause is that files are not replaced atomically: all of them.
     #[serde(default)]
     pub rewritten: Vec<String>,
+    /// Causes with the same value have one fix, and are shown as one finding.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
     /// `None` in a report of a version that did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     diagnostic: Option<Diagnostic>,
@@ -152,7 +155,9 @@ pub fn merge(causes: &mut Vec<Cause>, more: Vec<Cause>) {
 pub(super) fn with_fixes(recording: &Recording, found: &[Finding], fixes: &Fixes) -> Vec<Cause> {
     let outline = Outline::of(recording);
     let all = found.iter().zip(fixes.diagnostics(recording, found));
-    let all = all.map(|(found, diagnostic)| Cause {
+    let all = all.zip(groups(recording, found));
+    let all = all.map(|((found, diagnostic), group)| Cause {
+        group,
         rewritten: fixes
             .rewritten_paths(found)
             .into_iter()
@@ -197,6 +202,7 @@ fn cause(recording: &Recording, outline: &Outline, found: &Finding) -> Cause {
         crash: found.crash.to_string(),
         kill: found.kill,
         rewritten: Vec::new(),
+        group: None,
         diagnostic: None,
     }
 }

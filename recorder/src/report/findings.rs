@@ -25,6 +25,13 @@ pub struct ListedFinding {
 /// Gives the command that writes out a crash, from the recording's file and the crash's ID.
 pub type ReplayCommand<'a> = &'a dyn Fn(Option<&str>, &str) -> Option<String>;
 
+impl ListedFinding {
+    /// What only POSIX permits fails no test.
+    pub fn counts(&self) -> bool {
+        self.list != FindingList::PosixOnly
+    }
+}
+
 pub fn listed_findings(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<ListedFinding> {
     let reproduce = |file: &Option<String>, crash: &str| {
         replay(file.as_deref(), crash).map(|command| ("reproduce".to_owned(), command))
@@ -45,6 +52,15 @@ pub fn listed_findings(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<Li
     ] {
         for (index, cause) in causes.iter().enumerate() {
             let mut diagnostic = cause.diagnostic();
+            let is_same = |at: &usize| cause.group.is_some() && causes[*at].group == cause.group;
+            let group = Vec::from_iter((0..causes.len()).filter(is_same));
+            let worst = group.iter().min_by_key(|at| causes[**at].diagnostic().rank);
+            if worst.is_some_and(|worst| *worst != index) {
+                continue;
+            } else if let more @ 1.. = group.len().saturating_sub(1) {
+                let more = plural(more as u64, "other failure");
+                diagnostic.note("also", format!("the cause of {more}, which --json lists"));
+            }
             diagnostic.commands.extend(reproduce(file, &cause.crash));
             if list == FindingList::PosixOnly {
                 diagnostic.label = format!("POSIX only, not found on {}", report.profile);
@@ -57,10 +73,10 @@ pub fn listed_findings(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<Li
         }
     }
     let faults = report.io_faults.as_ref().map_or(&[][..], |it| &it.findings);
-    let rewrite = report
-        .causes
+    let rewritten = |it: &ListedFinding| &report.causes[it.index].rewritten;
+    let rewrite = all
         .iter()
-        .position(|cause| !cause.rewritten.is_empty());
+        .position(|it| it.list == FindingList::Crash && !rewritten(it).is_empty());
     for (index, fault) in faults.iter().enumerate() {
         if faults[..index]
             .iter()
@@ -75,7 +91,7 @@ pub fn listed_findings(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<Li
         let is_of = |it: &usize| {
             same.iter()
                 .flat_map(|one| &one.rewritten)
-                .all(|path| report.causes[*it].rewritten.contains(path))
+                .all(|path| rewritten(&all[*it]).contains(path))
         };
         if let Some(rewrite) = rewrite.filter(is_of).filter(|_| fault.is_rewrite()) {
             let faults = plural(count, "I/O fault");

@@ -53,13 +53,11 @@ impl TestReport {
     pub(super) fn main_remarks(&self) -> Vec<Remark> {
         let (mut remarks, mut gaps) = (self.doubts(), self.gaps());
         if self.has_failures() {
-            if let more @ 1.. = gaps.len().saturating_sub(1) {
-                gaps = vec![format!(
-                    "{} (and {})",
-                    gaps[0],
-                    plural(more as u64, "more gap")
-                )];
-            }
+            let no_calls = self
+                .io_faults
+                .iter()
+                .filter(|it| it.targets == 0 && !it.tested_nothing());
+            remarks.extend(no_calls.flat_map(FaultReport::remarks));
         } else if let Some(tested) = self.tested() {
             remarks.insert(0, tested);
             gaps.extend(self.unchecked().map(str::to_owned));

@@ -5,7 +5,7 @@ use std::fmt;
 use afterimage_disk::__private::{Emphasis, PLAIN, Paint, labelled, safe_line};
 use afterimage_disk::numbers::plural;
 
-use super::findings::{FindingList, ReplayCommand, listed_findings};
+use super::findings::{ReplayCommand, listed_findings};
 use super::{Outcome, TestReport, TestResult};
 
 pub struct TextOptions<'a> {
@@ -40,11 +40,12 @@ impl TextOptions<'_> {
         let (paint, findings) = (self.paint, listed_findings(report, self.replay));
         let mut text = String::new();
         for finding in &findings {
-            if self.is_verbose || finding.list != FindingList::PosixOnly {
+            if self.is_verbose || finding.counts() {
                 text += &(finding.diagnostic.render(paint) + "\n");
             }
         }
-        let count = plural((findings.len() - report.posix_only.len()) as u64, "finding");
+        let counted = findings.iter().filter(|it| it.counts()).count();
+        let count = plural(counted as u64, "finding");
         let verdict = report
             .headline()
             .unwrap_or_else(|| format!("{count} on {}.", report.profile));
@@ -59,13 +60,13 @@ impl TextOptions<'_> {
             text += &format!(" {}.", report.totals());
         }
         text.push('\n');
-        for (label, remark) in self.remarks(report) {
+        for (label, remark) in self.remarks(report, findings.len() - counted) {
             text += &labelled("", label, &remark, |label| paint(Emphasis::Strong, label));
         }
         text
     }
 
-    fn remarks(&self, report: &TestReport) -> Vec<(&'static str, String)> {
+    fn remarks(&self, report: &TestReport, posix_only: usize) -> Vec<(&'static str, String)> {
         let sentence = |(label, text)| (label, format!("{text}."));
         if self.is_verbose {
             let notes = report.notes.iter().map(|note| ("Note", note.clone()));
@@ -76,7 +77,7 @@ impl TextOptions<'_> {
                 .map(sentence)
                 .collect();
         }
-        let more = match report.posix_only.len() as u64 {
+        let more = match posix_only as u64 {
             0 => self.more.to_owned(),
             count => {
                 let findings = plural(count, "finding");

@@ -35,7 +35,9 @@ pub fn of_program(result: &TestResult<'_>) -> Result<String, Error> {
         parts.push(part(&recovery.recording, &recovery.explained.findings)?);
     }
     let (mut crashes, mut faults) = (Vec::new(), Vec::new());
-    for found in listed_findings(report, &replay_command) {
+    let listed = listed_findings(report, &replay_command);
+    let count = listed.iter().filter(|it| it.counts()).count();
+    for found in listed {
         let (part, index) = match found.list {
             FindingList::Crash => (0, found.index),
             FindingList::PosixOnly => (0, report.causes.len() + found.index),
@@ -47,7 +49,6 @@ pub fn of_program(result: &TestResult<'_>) -> Result<String, Error> {
         };
         crashes.push(json!({ "part": part, "index": index, "diagnostic": found.diagnostic }));
     }
-    let count = crashes.len() + faults.len() - report.posix_only.len();
     let options = TextOptions {
         paint: PLAIN,
         ..text_options(/* is_verbose */ true, &replay_command)
