@@ -5,10 +5,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 
-use rustix::fs::{StatVfsMountFlags, statvfs};
+use rustix::fs::{Access, StatVfsMountFlags, access, statvfs};
 
 use super::codes::{NO_PATH, PATH_LEN};
 use crate::sys::start_watcher;
+
+/// The variable with which the user chooses where programs run.
+const WORKDIR: &str = "AFTERIMAGE_WORKDIR";
 
 /// What `build.rs` compiled from `preload/preload.rs`; empty if it could not.
 pub const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/preload.so"));
@@ -51,7 +54,7 @@ impl MountPoint {
             .prefix("afterimage-")
             // The program may run as another user.
             .permissions(std::fs::Permissions::from_mode(0o755))
-            .tempdir_in(parent())?;
+            .tempdir_in(parent()?)?;
         let base = dir.path().to_owned();
         std::fs::create_dir(files(&base))?;
         let watcher = start_watcher(script, &[files(&base), library_path(&base), base.clone()])?;
@@ -113,16 +116,27 @@ fn library_path(base: &Path) -> PathBuf {
     base.join("preload.so")
 }
 
-/// Chooses a temporary directory from which the library can be loaded: not mounted `noexec`, and
-/// without a space or a colon, which separate the paths in `LD_PRELOAD`.
-fn parent() -> PathBuf {
-    let usual = std::env::temp_dir();
-    let others = ["/tmp", "/var/tmp", "/dev/shm"].map(PathBuf::from);
+/// Chooses the directory below which programs run. It is none that they take for temporary: there,
+/// editors make no backup. The library must load from it, so it is not mounted `noexec`, and has no
+/// space or colon, which separate the paths in `LD_PRELOAD`.
+fn parent() -> io::Result<PathBuf> {
     let fits = |dir: &PathBuf| {
         let ends_path = |byte: &u8| matches!(byte, b' ' | b':');
+        let unfit = StatVfsMountFlags::NOEXEC | StatVfsMountFlags::RDONLY;
         !dir.as_os_str().as_encoded_bytes().iter().any(ends_path)
-            && statvfs(dir).is_ok_and(|fs| !fs.f_flag.contains(StatVfsMountFlags::NOEXEC))
+            && statvfs(dir).is_ok_and(|fs| !fs.f_flag.intersects(unfit))
+            && access(dir, Access::WRITE_OK).is_ok()
     };
-    let mut all = std::iter::once(usual.clone()).chain(others);
-    all.find(fits).unwrap_or(usual)
+    if let Some(chosen) = std::env::var_os(WORKDIR).filter(|it| !it.is_empty()) {
+        let why = "must be a writable directory without a space, a colon or noexec";
+        let chosen = Some(chosen.into()).filter(fits);
+        return chosen.ok_or_else(|| io::Error::other(format!("{WORKDIR} {why}")));
+    }
+    let named = ["TMPDIR", "TMP", "TEMP"].map(std::env::var_os);
+    let named = named.into_iter().flatten().filter(|it| !it.is_empty());
+    let temporary = Vec::from_iter(named.map(PathBuf::from).chain(["/tmp".into()]));
+    let plain = ["/var/tmp", "/dev/shm"].map(PathBuf::from).into_iter();
+    let plain = plain.filter(|dir| !temporary.iter().any(|it| dir.starts_with(it)));
+    let found = plain.chain(temporary.iter().cloned()).find(fits);
+    Ok(found.unwrap_or_else(std::env::temp_dir))
 }
