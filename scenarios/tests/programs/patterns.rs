@@ -55,8 +55,9 @@ fn old_or_new_holds_for_every_kind_of_entry() {
     );
     let named = report("--copy link --copy d", "rm link; ln -s d/s link");
     assert_has(&named, &["link is missing"]);
-    let deleted = shell().test("--copy .", "rm link", 3);
-    assert!(deleted["coverage"].to_string().contains("link: deleted"));
+    let deleted = shell().test("--copy .", "sh -c 'rm link; mv twin moved'", 3);
+    assert!(deleted["coverage"].to_string().contains("twin: deleted"));
+    shell().test("--copy .", "sh -c 'ln -sf g f; ln -sf d/a f'", 0);
 }
 
 #[test]

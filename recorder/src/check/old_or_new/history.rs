@@ -1,13 +1,15 @@
 //! Finds out from a recording what the program does with each initial file, and what replaces it.
 
+mod others;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use afterimage_disk::__private::{destination, entries_at, is_within};
+use afterimage_disk::__private::entries_at;
 use afterimage_disk::disk::{Kind, SimFs};
 
 use super::successors::{Candidates, Successors, Written};
-use super::{Content, FILE, LINK, OldOrNew, Rule, Untestable, Version, files};
+use super::{Content, FILE, OldOrNew, Rule, Untestable, Version, files};
 use crate::check::compare::replay;
 use crate::recording::{By, FileId, FileNames, Node, Op, Recording};
 
@@ -207,40 +209,7 @@ impl History {
                 Err(why) => all.left_out.entry(why).or_default().push(old.path.clone()),
             }
         }
-        let initial = self.others.iter().chain(self.old.iter().map(|it| &it.0));
-        let initial = BTreeSet::from_iter(initial.map(|it| &it.path));
-        let mut made: BTreeMap<Content, usize> = BTreeMap::new();
-        for (_, (content, _)) in self.new.iter().filter(|it| !initial.contains(it.0)) {
-            *made.entry(*content).or_default() += 1;
-        }
-        // An entry that stays has no event that a crash could lose.
-        let gone = self
-            .others
-            .iter()
-            .filter(|it| self.vacated.contains(&it.path));
-        for old in gone.filter(|old| !is_in_cache(&old.path)) {
-            if !self.new.contains_key(&old.path) {
-                // Of the entries that go for good, only a link has something to lose: its target.
-                if old.content.kind != LINK {
-                    continue;
-                }
-                let Some(moved @ 1..) = made.get_mut(&old.content) else {
-                    all.left_out
-                        .entry(Untestable::Dropped)
-                        .or_default()
-                        .push(old.path.clone());
-                    continue;
-                };
-                *moved -= 1;
-            }
-            all.changed += 1;
-            all.rules.push(self.rule_of_other(recording, old, &written));
-        }
-        let ends = all
-            .rules
-            .iter()
-            .flat_map(|it| it.saved.iter().chain([&it.old.content]));
-        all.has_other_kinds = ends.into_iter().any(|it| it.kind != FILE);
+        self.add_other_rules(&mut all, recording, &written, is_in_cache);
         (all.saved, all.others) = (self.saved, self.others);
         OldOrNew { written, ..all }
     }
@@ -251,32 +220,6 @@ impl History {
         let saved = self.saved.get(path).into_iter().flatten().copied();
         let last = self.new.get(path).map(|(last, _)| saved.chain([*last]));
         last.into_iter().flatten().collect()
-    }
-
-    /// A new link is complete only with the files that were written for it to lead to.
-    fn rule_of_other(&self, recording: &Recording, old: &Version, written: &[Written]) -> Rule {
-        let saved = self.versions(&old.path);
-        let with_files = |&content: &Content| {
-            let path = old.path.clone();
-            let link = self.links.get(&content);
-            let link = link.and_then(|(at, to)| Some((*at, destination(recording, &path, to)?)));
-            let files = written.iter().filter(|file| {
-                link.as_ref().is_some_and(|(made, top)| {
-                    file.events.end < *made && is_within(&file.version.path, top)
-                })
-            });
-            let files = files.map(|file| file.version.clone());
-            [Version { path, content }]
-                .into_iter()
-                .chain(files)
-                .collect()
-        };
-        Rule {
-            old: old.clone(),
-            replacements: saved.iter().map(with_files).collect(),
-            saved,
-            earlier: 0,
-        }
     }
 
     fn is_touched(&self, old: &Version, file: FileId) -> bool {
@@ -378,12 +321,10 @@ impl History {
             match candidates.of(old, departure.map(|(at, _)| *at).or(emptied).unwrap_or(0)) {
                 Successors::These(files) => rule.replacements.push(files),
                 Successors::Earlier(count) => rule.earlier = count,
-                // The program has said what takes the place.
-                Successors::Unclear
-                    if let Some(&last) = rule.saved.last()
-                        && last.kind != FILE =>
-                {
-                    rule.replacements.push(version(last));
+                // The program has put an entry of another kind in its place.
+                Successors::Unclear if rule.saved.last().is_some_and(|it| it.kind != FILE) => {
+                    let others = rule.saved.iter().filter(|it| it.kind != FILE);
+                    rule.replacements.extend(others.copied().map(version));
                 }
                 Successors::Unclear => return Err(Untestable::Dropped),
             }
