@@ -349,6 +349,17 @@ mod tests {
         recording
     }
 
+    #[test]
+    fn a_checkpoint_from_before_the_rules_for_links_holds_only_without_them() {
+        let mut recording = conversion(1, ".txt");
+        let context = |it: &Recording| OldOrNew::of(it, &Checking::default()).unwrap().context();
+        assert_eq!(context(&recording), 0);
+        let (path, target) = ("0.txt".to_owned(), "elsewhere".to_owned());
+        recording.events.truncate(2);
+        recording.events[1].op = Op::Symlink { path, target };
+        assert_ne!(context(&recording), 0);
+    }
+
     /// Listing a file or comparing its name allocates, and allocations can be counted exactly.
     #[test]
     fn the_analysis_and_a_check_take_linear_work() {
