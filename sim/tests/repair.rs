@@ -201,6 +201,22 @@ fn a_founder_that_has_led_alone_must_stop_when_its_peers_are_back() {
     );
 }
 
+/// n2 and n3 found the cluster again, in a term before the last one of n1.
+#[test]
+fn an_election_that_is_itself_the_violation_is_explained_by_its_voters_losses() {
+    let plan = "plan 3\nscenario repair\nseed 0xd65\ncluster duration_ms=6043\n\
+        node backlog_max=16 checkpoint_every=1\nworkload clients=2\n\
+        s3 @2212 crash n1 down=0 keep=none\ns6 @2212 partition n3 for=3751\n\
+        s8 @5573 partition n1 for=533\ns12 @5573 wipe n2 down=0\ns13 @5573 wipe n3 down=0\n";
+    let report = try_run(plan, false);
+    assert_eq!(
+        report.detail().split(';').next(),
+        Some("n1 and n2 lead in term 1")
+    );
+    let cause = report.outside_fault_model();
+    assert_eq!(cause, Some(UnnoticedLoss::WitnessesAway));
+}
+
 /// The second loss of a disk needs n3 as a healthy voter.
 #[test]
 fn a_repaired_learner_is_promoted_and_counts_as_healthy() {
