@@ -99,6 +99,10 @@ impl Recorder {
         self.checkers.set_repaired(id, is_repaired);
     }
 
+    pub fn give_up_terms(&mut self) {
+        self.checkers.give_up_terms();
+    }
+
     pub fn give_up_entries(&mut self, first: Index) {
         self.checkers.give_up_entries(first);
     }

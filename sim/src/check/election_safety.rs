@@ -36,6 +36,10 @@ impl Checker for ElectionSafety {
 }
 
 impl ElectionSafety {
+    pub(super) fn forget_after(&mut self, last: Term) {
+        self.leaders.retain(|term, _| *term <= last);
+    }
+
     fn note_leader(&mut self, term: Term, node: NodeId) -> CheckResult {
         let leader = *self.leaders.entry(term).or_insert(node);
         if leader != node {

@@ -42,6 +42,10 @@ impl Checker for LogMatching {
 }
 
 impl LogMatching {
+    pub(super) fn forget_after(&mut self, last: Term) {
+        self.known.retain(|(_, term), _| *term <= last);
+    }
+
     fn check_appended(&mut self, store: &StoreModel, entries: &[EntryId]) -> CheckResult {
         let first = entries.first().map_or(Index(1), |e| e.index);
         let mut prev_term = store.term(first.prev());

@@ -238,6 +238,16 @@ impl Checkers {
         }
     }
 
+    /// An operator has accepted a loss. The terms that no member knows can be used again.
+    pub(crate) fn give_up_terms(&mut self) {
+        let members = (self.model.nodes.iter()).filter(|(id, _)| self.model.is_member(**id));
+        let known = members.map(|(_, node)| node.store.hard_state().term).max();
+        if let (Some(known), Some(of_cluster)) = (known, &mut self.of_cluster) {
+            of_cluster.election_safety.forget_after(known);
+            of_cluster.log_matching.forget_after(known);
+        }
+    }
+
     /// An operator has given up the committed entries from this one on.
     pub(crate) fn give_up_entries(&mut self, first: Index) {
         self.model.committed.cut_from(first);

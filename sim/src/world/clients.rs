@@ -21,6 +21,8 @@ const CLIENT_LATENCY_US: u64 = 300;
 const REFUSED_RETRY_US: u64 = 20_000;
 /// The time until a client repeats a request whose outcome the member does not know.
 const UNKNOWN_RETRY_US: u64 = 10_000;
+/// One more client writes when the faults end, and another after an accepted loss.
+const LAST_WRITERS: u32 = 2;
 
 /// An event at one client. Events of an outdated `Attempt` or `sequence` are ignored.
 #[derive(Debug)]
@@ -183,8 +185,8 @@ impl<M: Member> World<M> {
     fn retry(&mut self, index: usize) {
         let client = &mut self.clients[index];
         // Members that remember too few clients may apply a repeated command again.
-        let may_be_forgotten =
-            self.setup.is_server() && self.setup.sessions_max < self.plan.workload.clients;
+        let writers = self.plan.workload.clients + LAST_WRITERS;
+        let may_be_forgotten = self.setup.is_server() && self.setup.sessions_max < writers;
         if (!M::DEDUPLICATES || may_be_forgotten)
             && let Some(request) = &client.outstanding
             && let Some(Operation::Put { key, .. }) = Operation::of(request)

@@ -256,7 +256,7 @@ impl<M: Member> World<M> {
             .violation()
             .filter(|_| !self.recorder.is_overruled());
         let excuse = (self.repair.as_ref().zip(violation))
-            .and_then(|(check, violation)| check.excuse(violation, self.recorder.model()));
+            .and_then(|(check, violation)| check.excuse(violation));
         if let Some(act) = excuse.cloned()
             && self.watch_lone_founder(&act)
         {

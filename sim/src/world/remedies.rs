@@ -88,6 +88,7 @@ impl<M: Member> World<M> {
                 kind: "loss-accepted",
             },
         );
+        self.recorder.give_up_terms();
         if let Some(first) = first_lost {
             self.recorder.give_up_entries(first);
         }

@@ -234,9 +234,17 @@ impl<M: Member> World<M> {
             let machine = &self.machines[id.0 as usize - 1];
             // Without a peer, a founder refuses a damaged directory.
             let refuses = machine.failed_opens > 0 && model.is_quorum(|voter| voter == id);
+            // The disk of the only voter may have gone back to voters that have left since.
+            let is_stranded = check.has_gone_back(id)
+                && (model.node(id).membership.as_ref()).is_some_and(|(_, members)| {
+                    let is_active = |voter: &&NodeId| self.active().any(|it| it == **voter);
+                    members.voters.iter().filter(is_active).count() * 2 <= members.voters.len()
+                        && model.is_quorum(|voter| voter == id)
+                });
             self.is_in_core(id)
                 && machine.duty == Duty::Active
                 && !(refuses && self.must_repair(id))
+                && !is_stranded
         };
         let is_gone = |id: &NodeId| model.is_member(*id) && !is_there(*id);
         let survivors = &check.survivors;

@@ -93,6 +93,8 @@ struct MemberModel {
     /// How often its file `member` was synced since another file got its name.
     saves: u32,
     telling: Telling,
+    /// The cluster's model lacks an election that is itself the violation.
+    leads: Option<Term>,
 }
 
 impl MemberModel {
@@ -104,7 +106,7 @@ impl MemberModel {
             // The end of its doubt may have just become durable.
             self.lost = None;
         }
-        (self.incarnation, self.doubt) = (incarnation, None);
+        (self.incarnation, self.doubt, self.leads) = (incarnation, None, None);
         self.telling = Telling::default();
         self.earlier_word.raise(std::mem::take(&mut self.word));
         self.word.incarnation = incarnation;
@@ -371,6 +373,7 @@ impl RepairCheck {
             }
             TraceEvent::Engine(Event::RoleChanged { .. }) => {
                 self.member(id).telling.changes_role();
+                self.member(id).leads = record.event.leads();
                 self.leaders
                     .extend(record.event.leads().map(|term| (term, id)));
             }

@@ -202,9 +202,9 @@ impl RepairCheck {
 
     /// The act that explains the violation, if that is outside the fault model. The candidate must
     /// have won, and the cluster must not have moved on since.
-    pub fn excuse(&self, violation: &Violation, model: &ClusterModel) -> Option<&Act> {
+    pub fn excuse(&self, violation: &Violation) -> Option<&Act> {
         let explains = |&(&(term, leader), act): &(&(Term, NodeId), &Act)| {
-            let still_leads = model.node(leader).leader_term == Some(term);
+            let still_leads = self.members.get(&leader).and_then(|it| it.leads) == Some(term);
             self.leaders.contains(&(term, leader))
                 && (still_leads || self.committed.term <= act.last_term)
         };
