@@ -217,6 +217,16 @@ fn an_election_that_is_itself_the_violation_is_explained_by_its_voters_losses() 
     assert_eq!(cause, Some(UnnoticedLoss::WitnessesAway));
 }
 
+/// n2 knows of its removal and greets nobody, and n1 has gone back to before it knew n2.
+#[test]
+fn a_removed_server_is_no_witness() {
+    let plan = "plan 3\nscenario repair\nseed 0x2cf5\ncluster nodes=1 spares=1 duration_ms=1000\n\
+        workload clients=0\ns18 @358 add_learner n2 for=0\ns1 @422 remove n2 for=0\n\
+        s20 @437 roll_back n1 down=0 by=79\n";
+    let cause = try_run(plan, false).outside_fault_model();
+    assert_eq!(cause, Some(UnnoticedLoss::FounderAlone));
+}
+
 /// The second loss of a disk needs n3 as a healthy voter.
 #[test]
 fn a_repaired_learner_is_promoted_and_counts_as_healthy() {
