@@ -44,6 +44,10 @@ impl Disk for Files<'_> {
         self.store.saved_doubt()
     }
 
+    fn possible_doubt(&self) -> Option<Doubt> {
+        self.store.possible_doubt()
+    }
+
     fn spans_aside(&self) -> Vec<Span> {
         self.aside.spans().collect()
     }
@@ -139,7 +143,7 @@ impl<S: StateMachine> Node<S> {
 
     /// What this member may have forgotten, now or after a restart.
     pub fn doubt(&self) -> Option<Doubt> {
-        self.raft.doubt().max(self.store.saved_doubt())
+        self.raft.doubt().max(self.store.possible_doubt())
     }
 
     /// What this member knows of the repairs in its cluster.

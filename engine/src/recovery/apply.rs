@@ -56,6 +56,7 @@ pub(super) async fn apply(
             masks: !memory.is_upgrading,
             saved: memory,
             due: None,
+            unsettled_doubt: None,
             scrub_bytes: 0,
             scrub_passes: 0,
             has_aside: names.iter().any(|name| aside::is_aside(name)),

@@ -1,5 +1,6 @@
 //! The work that a member's node has left for `tasks/upkeep.rs`.
 
+use crate::repair::Doubt;
 use crate::repair::file::MemberFile;
 use crate::repair::memory::Memory;
 
@@ -10,6 +11,8 @@ pub(crate) struct MemberState {
     pub saved: Memory,
     /// What it is to say next.
     pub due: Option<Memory>,
+    /// The greatest doubt of the saves that have begun since the last one succeeded.
+    pub unsettled_doubt: Option<Doubt>,
     /// New segments have version 3, so their sparse records are masked.
     pub masks: bool,
     /// What the scrub may still read. Negative after a large record.

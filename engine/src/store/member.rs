@@ -45,6 +45,13 @@ impl Store {
         self.shared.state().member.as_ref()?.saved.doubt
     }
 
+    /// The greatest one that an open could find after a crash now.
+    pub(crate) fn possible_doubt(&self) -> Option<Doubt> {
+        let state = self.shared.state();
+        let member = state.member.as_ref()?;
+        member.saved.doubt.max(member.unsettled_doubt)
+    }
+
     pub(crate) fn saved_commit(&self) -> Index {
         self.shared
             .with_member(|member| member.saved.promised.committed)

@@ -65,12 +65,13 @@ async fn save(shared: &Shared) -> Result<()> {
     let (mut file, Some(memory)) = shared.with_member(|m| (m.file.clone(), m.due.clone())) else {
         return Ok(());
     };
+    shared.with_member(|m| m.unsettled_doubt = m.unsettled_doubt.max(memory.doubt));
     let written = file.write(&shared.dir, &memory).await;
     shared.with_member(|member| {
         member.file = file;
         if written.is_ok() {
             member.due.take_if(|due| *due == memory);
-            member.saved = memory;
+            (member.saved, member.unsettled_doubt) = (memory, None);
         }
     });
     written

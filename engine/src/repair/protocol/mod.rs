@@ -35,6 +35,10 @@ pub(crate) trait Disk {
     fn snapshot_end(&self) -> Position;
     /// What the file `member` durably says.
     fn saved_doubt(&self) -> Option<Doubt>;
+    /// That, or the doubt of a save that is under way.
+    fn possible_doubt(&self) -> Option<Doubt> {
+        self.saved_doubt()
+    }
     /// The entries in the files that were set aside.
     fn spans_aside(&self) -> Vec<Span>;
     /// Some of those, of one term, from `first` on.
@@ -134,7 +138,7 @@ impl Protocol {
         if self.memory.is_diverged {
             return Ok(());
         }
-        if self.is_repairing && cx.raft.doubt().max(cx.disk.saved_doubt()).is_none() {
+        if self.is_repairing && cx.raft.doubt().max(cx.disk.possible_doubt()).is_none() {
             self.is_repairing = false;
             self.outputs.events.push(RepairEvent::Repaired);
         }
