@@ -47,6 +47,8 @@ pub enum Error {
     },
     #[error(transparent)]
     Record(#[from] afterimage_recorder::RecordError),
+    #[error(transparent)]
+    Corpus(#[from] afterimage_sim::__private::CorpusError),
     #[error("{0}")]
     Other(String),
     #[error("openraft-3: {0}")]

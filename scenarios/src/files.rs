@@ -2,6 +2,7 @@
 //! plans, pages and recordings of failures.
 
 use std::fs;
+use std::io::{self, Write};
 use std::path::Path;
 
 use crate::error::Error;
@@ -19,6 +20,20 @@ pub fn prepare_dir(dir: &Path) -> Result<(), Error> {
 #[allow(clippy::disallowed_methods)] // The command line's own files are real.
 pub fn write(path: &Path, text: &impl ToString) -> Result<(), Error> {
     fs::write(path, text.to_string()).map_err(Error::io("write", path))
+}
+
+/// A crash leaves the old text or the new one. A symbolic link and the permissions stay.
+pub fn replace(path: &Path, text: &str) -> Result<(), Error> {
+    let replace = || {
+        let target = fs::canonicalize(path)?;
+        let mut file = tempfile::NamedTempFile::new_in(target.parent().unwrap_or(&target))?;
+        file.write_all(text.as_bytes())?;
+        file.as_file()
+            .set_permissions(fs::metadata(&target)?.permissions())?;
+        file.as_file().sync_all()?;
+        file.persist(target).map(drop).map_err(io::Error::from)
+    };
+    replace().map_err(Error::io("write", path))
 }
 
 #[allow(clippy::disallowed_methods)] // The command line's own files are real.

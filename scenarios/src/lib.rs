@@ -99,6 +99,7 @@ fn dispatch(command: Command) -> Result<Status, Error> {
         Command::Shrink(args) => shrink::command(&args),
         Command::Keep(args) => seed::keep::keep(&args),
         Command::Regress(args) => seed::regress::regress(&args),
+        Command::Renew(args) => seed::renew::renew(&args),
         Command::Mutants(args) => mutants::mutants(&args),
         Command::Check(args) => check::check(&args),
         Command::Litmus(args) => litmus::litmus(&args),

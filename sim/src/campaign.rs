@@ -21,12 +21,15 @@ use crate::disk::Profile;
 use crate::idle_steps::{idle_steps, is_hand_written, require_effects};
 use crate::member::{Member, interned};
 use crate::plan::Plan;
-use crate::plan::generate::{Fault, add_lasting_faults, generate_with};
+use crate::plan::generate::{Fault, Vocabulary, add_lasting_faults, generate_with};
+use crate::runner::seeds::Source;
 use crate::runner::{Explained, Runner, SeedRun};
+use crate::search::Search;
 use crate::verdict::Verdict;
 
 /// The number of seeds, unless a number or a time is given.
 const SEEDS_DEFAULT: u64 = 100;
+const SEEDS_OF_A_SEARCH: u64 = 2000;
 /// To shrink a failure, at most this many smaller plans are tried.
 const SHRINK_RUNS_MAX: u64 = 300;
 
@@ -58,6 +61,8 @@ pub struct Campaign {
     report_dir: Option<PathBuf>,
     mutant: Option<String>,
     deadline_us: Option<u64>,
+    searches: bool,
+    corpus: Option<PathBuf>,
 }
 
 impl Default for Campaign {
@@ -80,6 +85,8 @@ impl Campaign {
             report_dir: None,
             mutant: None,
             deadline_us: None,
+            searches: false,
+            corpus: None,
         }
     }
 
@@ -152,6 +159,23 @@ impl Campaign {
         self
     }
 
+    /// Runs short plans with many faults, and learns from them: a plan that has reached a rare state
+    /// is run again with other faults from that moment on. A state is made of the members'
+    /// [`Status`](crate::member::Status), the kinds of their messages, and their
+    /// [`fingerprint`](Member::fingerprint). A run is much shorter than usual, so the default
+    /// number of seeds is 2,000.
+    pub fn search(mut self) -> Self {
+        self.searches = true;
+        self
+    }
+
+    /// Like [`search`](Campaign::search), but it begins with the plans in `dir`, in addition to
+    /// its seeds. Unless it fails, it then leaves its own best plans there.
+    pub fn corpus(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.corpus = Some(dir.into());
+        self.search()
+    }
+
     /// Where the HTML report of a failure is written. The default is `afterimage` in Cargo's target
     /// directory.
     pub fn report_dir(mut self, dir: impl Into<PathBuf>) -> Self {
@@ -175,33 +199,48 @@ impl Campaign {
     /// of them, the campaign fails as vacuous. If the environment variable `AFTERIMAGE_REPLAY` is
     /// set, runs only that seed and prints its trace.
     ///
+    /// A search fails as vacuous only if that is so in most seeds. To replay one, it runs those
+    /// before it again.
+    ///
     /// # Panics
     ///
-    /// If the protocol does not have the chosen mutant, or `AFTERIMAGE_REPLAY` is not a number.
+    /// If the protocol does not have the chosen mutant, `AFTERIMAGE_REPLAY` is not a number, or the
+    /// corpus can't be read or written.
     #[track_caller]
     pub fn run<M: Member>(&self) -> Campaigned {
         let runner = self.runner::<M>();
+        let search = self.searches.then(|| self.new_search::<M>());
+        let stored = match (&search, &self.corpus) {
+            (Some(search), Some(dir)) => search.load(dir).unwrap_or_else(|error| panic!("{error}")),
+            _ => 0,
+        };
         if let Ok(seed) = std::env::var(REPLAY) {
             let Ok(seed) = seed.parse() else {
                 panic!("{REPLAY}={seed}: the seed must be a decimal number");
             };
-            return self
-                .conclude(runner.explain(&self.plan::<M>(seed), replay_command(Some(seed))));
+            let plan = match &search {
+                Some(search) => self.plan_of_search::<M>(runner, search, seed),
+                None => self.plan::<M>(seed),
+            };
+            return self.conclude(runner.explain(&plan, replay_command(Some(seed))));
         }
-        let plan_of = |number| {
-            let plan = self.plan::<M>(self.first_seed.wrapping_add(number));
-            Ok::<_, Infallible>((interned(&plan.scenario), plan))
-        };
         let mut campaigned = Campaigned::default();
         let (mut failed, mut vacuous) = (None, Vec::new());
         let mut checked_ms = 0;
         let mut progress = Progress::new(M::NAME);
-        let seeds = self.seeds.or(self.time.is_none().then_some(SEEDS_DEFAULT));
+        let default = if self.searches {
+            SEEDS_OF_A_SEARCH
+        } else {
+            SEEDS_DEFAULT
+        };
+        let seeds = self.seeds.or(self.time.is_none().then_some(default));
+        let seeds = seeds.map(|seeds| seeds.saturating_add(stored));
         let of_all = seeds.map_or(String::new(), |seeds| format!(" of {seeds}"));
-        let Ok(()) = runner.campaign(
+        let Ok(()) = runner.campaign_with_searches(
+            search.as_ref().as_slice(),
             seeds,
             self.time,
-            plan_of,
+            |number| Ok::<_, Infallible>(self.source::<M>(search.as_ref(), number)),
             |plan, run| Ok(runner.spot_check(plan, run)),
             |run| {
                 campaigned.count(&run.report);
@@ -219,8 +258,19 @@ impl Campaign {
                 Ok(ControlFlow::Continue(()))
             },
         );
+        if let (Some(search), None) = (&search, &failed) {
+            search.save().unwrap_or_else(|error| panic!("{error}"));
+            println!("search: {}", search.progress());
+            // Its plans are so short that the faults of some miss by chance.
+            if vacuous.len() as u64 * 2 <= campaigned.seeds {
+                vacuous.clear();
+            }
+        }
         campaigned.failure = match (failed, vacuous.first()) {
-            (Some(run), _) => Some(self.investigate(runner, run, progress)),
+            (Some(run), _) => Some(Failure {
+                seed: run.seed,
+                ..self.investigate(runner, run, progress)
+            }),
             (None, Some(&first)) => {
                 let (count, all) = (vacuous.len(), campaigned.seeds);
                 let what = format!(
@@ -273,6 +323,50 @@ impl Campaign {
             known.unwrap_or_else(|| panic!("{} has no mutant {name}", M::NAME))
         });
         Runner::of::<M>(mutant, self.deadline_us).jobs(self.jobs)
+    }
+
+    fn new_search<M: Member>(&self) -> Search {
+        let (protocol, deadline_ms) = (
+            (M::NAME, M::HAS_LEADER),
+            self.deadline_us.map(|us| us / 1000),
+        );
+        let mut vocabulary =
+            Vocabulary::of_protocol(protocol, self.members, &self.faults, deadline_ms);
+        vocabulary.profile = self.profile;
+        Search::new(vocabulary, self.first_seed)
+    }
+
+    fn source<'a, M: Member>(
+        &self,
+        search: Option<&'a Search>,
+        nth: u64,
+    ) -> (&'static str, Source<'a>) {
+        let seed = self.first_seed.wrapping_add(nth);
+        let source = match search {
+            Some(search) => Source::Search { search, nth, seed },
+            None => Source::Plan(Box::new(self.plan::<M>(seed).into())),
+        };
+        (interned(&format!("{}-{}", M::NAME, self.members)), source)
+    }
+
+    /// Repeats the search up to this seed.
+    #[track_caller]
+    fn plan_of_search<M: Member>(&self, runner: Runner, search: &Search, seed: u64) -> Plan {
+        let Some(before) = seed.checked_sub(self.first_seed) else {
+            panic!(
+                "{REPLAY}={seed}: the search begins with seed {}",
+                self.first_seed
+            );
+        };
+        let Ok(()) = runner.campaign_with_searches(
+            &[search],
+            Some(before),
+            None,
+            |number| Ok::<_, Infallible>(self.source::<M>(Some(search), number)),
+            |_, _| Ok(None),
+            |_| Ok(ControlFlow::Continue(())),
+        );
+        search.plan(before).expect("the search is not closed").base
     }
 
     fn plan<M: Member>(&self, seed: u64) -> Plan {

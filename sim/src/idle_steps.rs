@@ -302,6 +302,7 @@ impl StepEffects {
             }
             Action::Full { .. } | Action::Store(StoreOp::Full { .. }) => Reason::SpaceSufficed,
             Action::Evict { .. } | Action::Store(StoreOp::Evict) => Reason::CacheAgreed,
+            Action::Lose { kind, .. } if kind.is_held() => Reason::NothingDelayed,
             Action::Partition { .. } | Action::Lose { .. } => Reason::NothingDropped,
             Action::Slow { .. } | Action::Pause { .. } => Reason::NothingDelayed,
             Action::Await { .. } => Reason::StillWaiting,

@@ -36,6 +36,7 @@ mod run_options;
 pub mod runner;
 mod scenario;
 mod scope;
+mod search;
 #[doc(hidden)]
 pub mod shrink;
 #[doc(hidden)]

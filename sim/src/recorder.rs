@@ -5,7 +5,7 @@
 use afterimage_engine::{Event, Index, NodeId, Role};
 
 use crate::check::available::{Condition, Resources};
-use crate::check::{Checkers, ClusterModel};
+use crate::check::{Checkers, ClusterModel, Fact};
 use crate::disk::OpOutcome;
 use crate::fault_model::{UNNOTICED_LOSS, UnnoticedLoss};
 use crate::idle_steps::StepEffects;
@@ -85,6 +85,16 @@ impl Recorder {
 
     pub fn check_availability(&mut self, resources: Resources) {
         self.checkers.check_availability(resources);
+    }
+
+    /// Returns whether the next record will show a violation.
+    #[inline]
+    pub fn observe(&mut self, node: NodeId, fact: Fact) -> bool {
+        self.checkers.observe(node, fact, self.last_message_number)
+    }
+
+    pub fn events(&self) -> u64 {
+        self.report.events
     }
 
     pub fn begin_store_anew(&mut self, id: NodeId, contents: &Contents) {

@@ -10,9 +10,10 @@ use std::sync::LazyLock;
 use afterimage_engine::sometimes::Spot;
 
 use crate::member::interned;
-use crate::plan::generate::{REPAIR, SERVING, STORM, SWARM};
+use crate::plan::generate::{DENSE, REPAIR, SERVING, STORM, SWARM};
 use crate::plan::{MEMBER_STORE, STORE, STORIES, WORKLOADS};
 use crate::protocol;
+use crate::search::SEARCH;
 use crate::trace::sometimes::LABELS;
 
 /// A scenario that can be run by name.
@@ -29,6 +30,21 @@ pub struct Scenario {
 
 /// In this many seeds, every required label is reached many times.
 pub const ENOUGH_SEEDS: u64 = 200;
+
+/// How many seeds each scenario gets in one round of the default campaign. The search catches the
+/// most bugs in a second, and gets half of the time. The others reach what needs a long run, a small
+/// disk, much damage or a store without a node.
+pub const SHARES: [(&str, u16); 9] = [
+    ("raft-3", 1),
+    ("raft-5", 1),
+    ("membership-5", 1),
+    (SWARM, 1),
+    (SERVING, 2),
+    (REPAIR, 6),
+    (SEARCH, 110),
+    (STORE, 30),
+    (MEMBER_STORE, 12),
+];
 
 /// The labels in [`LABELS`] that only clusters with changing members reach.
 const LABELS_OF_CHANGES: [&str; 6] = [
@@ -83,7 +99,7 @@ fn required(name: &str) -> Vec<&'static str> {
             .filter(|label| !LABELS_OF_CHANGES.contains(label))
             .chain(cluster_spots)
             .collect(),
-        "membership-5" | SWARM => labels
+        "membership-5" | SWARM | SEARCH => labels
             .chain(cluster_spots)
             .chain(SPOTS_OF_CHANGES.map(Spot::name))
             .collect(),
@@ -133,6 +149,16 @@ pub static SCENARIOS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
             by_default,
         ),
         scenario(
+            DENSE,
+            "a few seconds with 6 to 14 faults of any kind, half of them straight after an event",
+            on_request,
+        ),
+        scenario(
+            SEARCH,
+            "dense plans, and changes of those that have reached a rare state",
+            on_request,
+        ),
+        scenario(
             STORM,
             "five members that stay the same, and every kind of fault at once",
             on_request,
@@ -161,7 +187,14 @@ fn of_protocol(protocol: &str) -> Vec<Scenario> {
         default: members == 3 || members == 5,
         required: Vec::new(),
     };
-    [3, 5, 1, 2, 4].map(with_members).into()
+    let search = |usual: Scenario| Scenario {
+        name: interned(&format!("{}-{SEARCH}", usual.name)),
+        about: format!("{}, in a search that learns from its runs", usual.about),
+        default: false,
+        ..usual
+    };
+    let usual = [3, 5, 1, 2, 4].map(with_members);
+    [usual.clone(), usual.map(search)].concat()
 }
 
 /// Whether this program can run plans of the scenario, which may belong to another protocol.

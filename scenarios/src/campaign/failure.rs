@@ -2,6 +2,7 @@
 //! first failure of each *kind* (scenario and invariant) is also explained, in text and in HTML.
 
 use afterimage_disk::numbers::plural;
+use afterimage_sim::plan::Plan;
 use afterimage_sim::shrink::StopReason;
 use afterimage_sim::verdict::Invariant;
 use serde::{Deserialize, Serialize};
@@ -62,7 +63,13 @@ impl Failure {
         progress: &mut Progress,
     ) -> Result<Failure, Error> {
         let (mut report, mutant) = (run.report.clone(), campaign.mutant);
-        let mut path = args.out.join(seed::file::name(&report.resolved, mutant));
+        // Many runs of a search have the seed of one plan that they go on from.
+        let named = Plan {
+            scenario: run.scenario.to_owned(),
+            seed: run.seed,
+            ..report.resolved.clone()
+        };
+        let mut path = args.out.join(seed::file::name(&named, mutant));
         let (mut runner, can_be_repeated) = (run.runner, run.can_be_repeated());
         files::write(&path, &seed::file::of_failure(&runner, &report, mutant))?;
 

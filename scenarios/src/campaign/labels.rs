@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use afterimage_disk::shard::Shard;
+use afterimage_sim::__private::SEARCH;
 use afterimage_sim::run::{ENOUGH_SEEDS, SCENARIOS};
 use serde::{Deserialize, Serialize};
 
 use super::Campaign;
+use super::turns::Shares;
 
 /// The name of a label, a scenario or the like. It is owned only if it was read from a report.
 pub type Name = std::borrow::Cow<'static, str>;
@@ -37,21 +39,29 @@ impl fmt::Display for Unreached {
 /// Like `unreached`, but empty if no label is required, or for a shard: `merge` judges those.
 pub fn missed(campaign: &Campaign, reached: &Reached, runs: u64) -> Vec<Unreached> {
     if campaign.must_reach_labels() && campaign.shard == Shard::ALL {
-        unreached(reached, runs)
+        unreached(reached, &campaign.scenarios, &campaign.shares, runs)
     } else {
         Vec::new()
     }
 }
 
 /// The required labels that scenarios with enough seeds missed. `runs` counts all scenarios.
-pub fn unreached(reached: &Reached, runs: u64) -> Vec<Unreached> {
-    let scenarios = SCENARIOS.iter().filter(|s| reached.contains_key(s.name));
+pub fn unreached(
+    reached: &Reached,
+    scenarios: &[impl AsRef<str>],
+    shares: &Shares,
+    runs: u64,
+) -> Vec<Unreached> {
     let mut missed = Vec::new();
-    for (turn, scenario) in (0..).zip(scenarios) {
-        // The runs are dealt to the scenarios round-robin, in this order.
-        let seeds = runs.saturating_sub(turn).div_ceil(reached.len() as u64);
+    for scenario in SCENARIOS.iter().filter(|s| reached.contains_key(s.name)) {
+        let turn = scenarios
+            .iter()
+            .position(|name| name.as_ref() == scenario.name);
+        let seeds = turn.map_or(0, |turn| shares.runs_of(turn, runs));
+        // A run of the search is much shorter than the others.
+        let enough = ENOUGH_SEEDS * if scenario.name == SEARCH { 25 } else { 1 };
         for &label in &scenario.required {
-            if seeds >= ENOUGH_SEEDS && !reached[scenario.name].contains(label) {
+            if seeds >= enough && !reached[scenario.name].contains(label) {
                 missed.push(Unreached {
                     scenario: scenario.name.into(),
                     label: label.into(),
@@ -72,7 +82,8 @@ mod tests {
         Campaign {
             scenarios: vec!["raft-3"],
             first_seed: 1,
-            seeds: Some(ENOUGH_SEEDS),
+            shares: Shares::equal(1),
+            rounds: Some(ENOUGH_SEEDS),
             time: None,
             jobs: 1,
             profile: Profile::POSIX_WORST,

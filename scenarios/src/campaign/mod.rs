@@ -11,28 +11,36 @@ pub mod outside;
 pub mod report;
 pub mod run;
 mod summary;
+pub mod turns;
 pub mod twice;
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
+use afterimage_disk::rng::hash;
 use afterimage_disk::shard::Shard;
+use afterimage_sim::__private::{Search, Source, campaign_with_searches};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::runner::{Runner, SeedRun};
 
+use self::turns::Shares;
 use crate::error::Error;
 use crate::interrupt;
 use crate::seed::load::draw;
 
+/// By the names of their scenarios.
+pub type Searches = BTreeMap<&'static str, Search>;
+
 #[derive(Debug)]
 pub struct Campaign {
-    /// The scenarios take turns, so that a campaign that is cut short has run each of them.
     pub scenarios: Vec<&'static str>,
+    pub shares: Shares,
     pub first_seed: u64,
-    /// The number of seeds of each scenario; `None`: seeds are run until the time is up.
-    pub seeds: Option<u64>,
+    /// `None`: seeds are run until the time is up.
+    pub rounds: Option<u64>,
     pub time: Option<Duration>,
     pub jobs: usize,
     pub profile: Profile,
@@ -48,8 +56,7 @@ pub struct Campaign {
 impl Campaign {
     /// The number of runs of this shard. `None`: no limit.
     pub fn total(&self) -> Option<u64> {
-        let scenarios = self.scenarios.len() as u64;
-        let all = self.seeds.map(|seeds| seeds.saturating_mul(scenarios));
+        let all = (self.rounds).map(|rounds| rounds.saturating_mul(self.shares.round()));
         let Shard { number, of } = self.shard;
         all.map(|all| all.saturating_sub(number).div_ceil(of))
     }
@@ -60,22 +67,44 @@ impl Campaign {
         self.mutant.is_none() && self.profile == Profile::POSIX_WORST && !self.unbounded
     }
 
+    /// The search of each scenario that is one. Each shard has its own.
+    pub fn searches(&self) -> Searches {
+        let seed = hash(&[self.first_seed, self.shard.number]);
+        let search = |name| {
+            Some((
+                name,
+                Search::named(name, seed, self.profile, self.unbounded)?,
+            ))
+        };
+        self.scenarios.iter().copied().filter_map(search).collect()
+    }
+
     /// Runs the campaign, and hands over each run in the order of the seeds. A run's `number`
     /// counts the runs of other shards too.
     pub fn run(
         &self,
+        searches: &Searches,
         mut take: impl FnMut(SeedRun) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
         let runner = Runner::new(self.mutant).jobs(self.jobs);
         let runner = runner.until(interrupt::requested);
-        let in_campaign = |number: u64| self.shard.number + number * self.shard.of;
-        let plan_of = |number| {
-            let (&scenario, seed) =
-                scenario_and_seed(&self.scenarios, self.first_seed, in_campaign(number));
-            Ok((
-                scenario,
-                draw(scenario, seed, self.profile, self.unbounded)?,
-            ))
+        let source_of = |number| {
+            let (turn, nth) = self.shares.turn(self.in_campaign(number));
+            let (scenario, seed) = (self.scenarios[turn], self.first_seed.wrapping_add(nth));
+            let source = match searches.get(scenario) {
+                Some(search) => Source::Search {
+                    search,
+                    nth: self.runs_in_shard(turn, number),
+                    seed,
+                },
+                None => Source::Plan(Box::new(draw(
+                    scenario,
+                    seed,
+                    self.profile,
+                    self.unbounded,
+                )?)),
+            };
+            Ok((scenario, source))
         };
         let repeat = |plan: &Plan, run: &SeedRun| {
             if self.twice {
@@ -84,16 +113,30 @@ impl Campaign {
                 Ok(runner.spot_check(plan, run))
             }
         };
-        runner.campaign_of_full_plans(self.total(), self.time, plan_of, repeat, |mut run| {
-            run.number = in_campaign(run.number);
-            take(run)
-        })
+        let searches = Vec::from_iter(searches.values());
+        campaign_with_searches(
+            &runner,
+            &searches,
+            self.total(),
+            self.time,
+            source_of,
+            repeat,
+            |mut run| {
+                run.number = self.in_campaign(run.number);
+                take(run)
+            },
+        )
     }
-}
 
-/// The scenario and the seed of the campaign's run with this number. The scenarios take turns.
-pub fn scenario_and_seed<S>(scenarios: &[S], first_seed: u64, number: u64) -> (&S, u64) {
-    let turns = scenarios.len() as u64;
-    let seed = first_seed.wrapping_add(number / turns);
-    (&scenarios[(number % turns) as usize], seed)
+    fn in_campaign(&self, number: u64) -> u64 {
+        self.shard.number + number * self.shard.of
+    }
+
+    /// How many of this shard's first `runs` belong to the scenario. Its turns repeat after a round.
+    fn runs_in_shard(&self, scenario: usize, runs: u64) -> u64 {
+        let is_its_turn = |number: &u64| self.shares.turn(self.in_campaign(*number)).0 == scenario;
+        let among = |runs: u64| (0..runs).filter(is_its_turn).count() as u64;
+        let round = self.shares.round();
+        runs / round * among(round) + among(runs % round)
+    }
 }

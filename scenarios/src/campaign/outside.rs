@@ -52,9 +52,10 @@ pub fn count(runs: &[OutsideRun]) -> String {
 /// Says which scenario has too many such runs, if one has.
 pub fn excess(report: &CampaignReport) -> Option<String> {
     let totals = &report.totals;
-    let seeds_each = totals.seeds.div_ceil(report.scenarios.len().max(1) as u64);
-    let allowed = (seeds_each * PERCENT_MAX).div_ceil(100);
-    report.scenarios.iter().find_map(|scenario| {
+    let shares = report.shares();
+    (0..).zip(&report.scenarios).find_map(|(turn, scenario)| {
+        let seeds = totals.seeds.div_ceil(shares.round()) * u64::from(shares.0[turn]);
+        let allowed = (seeds * PERCENT_MAX).div_ceil(100);
         let runs = totals.outside_fault_model.iter();
         let count = runs.filter(|run| run.scenario == *scenario).count() as u64;
         (count > allowed).then(|| {

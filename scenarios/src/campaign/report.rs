@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use afterimage_disk::numbers::plural;
 use afterimage_disk::shard::Shard;
+use afterimage_sim::__private::SearchProgress;
 use afterimage_sim::report::Activity;
 use afterimage_sim::verdict::Verdict;
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,7 @@ use super::SeedRun;
 use super::failure::Failure;
 use super::labels::{Name, Reached, Unreached};
 use super::outside::{self, OutsideRun};
+use super::turns::Shares;
 use crate::json::{self, Number};
 use crate::status::Status;
 
@@ -23,6 +25,12 @@ pub struct CampaignReport {
     /// One hash over all runs. It is equal if two campaigns ran alike.
     pub digest: String,
     pub scenarios: Vec<Name>,
+    /// The seeds of each scenario in a round. Left out if each has one.
+    #[serde(default, skip_serializing_if = "Shares::is_equal")]
+    pub shares: Shares,
+    /// By scenario. The states of shards can't be added up, so a merged report has none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub searches: BTreeMap<Name, SearchProgress>,
     pub first_seed: Number,
     pub profile: Name,
     pub mutant: Option<Name>,
@@ -170,6 +178,13 @@ impl Totals {
 }
 
 impl CampaignReport {
+    pub fn shares(&self) -> Shares {
+        match &self.shares.0[..] {
+            [] => Shares::equal(self.scenarios.len()),
+            _ => self.shares.clone(),
+        }
+    }
+
     pub fn status(&self) -> Status {
         let totals = &self.totals;
         if !totals.failures.is_empty() {

@@ -3,10 +3,13 @@
 
 use std::io::Write;
 use std::ops::ControlFlow;
+use std::path::Path;
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::numbers::plural;
 use afterimage_disk::shard::Shard;
+use afterimage_sim::__private::{SEARCH, SHARES, Search};
+use afterimage_sim::run::SCENARIOS;
 use afterimage_sim::verdict::Verdict;
 
 use super::digest::CampaignDigest;
@@ -17,7 +20,8 @@ use super::labels::{self, Reached};
 use super::outside;
 use super::report::{CampaignReport, ShardRuns, Totals};
 use super::summary;
-use super::{Campaign, SeedRun};
+use super::turns::Shares;
+use super::{Campaign, Searches, SeedRun};
 use crate::cli::{self, RunArgs};
 use crate::clock::Stopwatch;
 use crate::error::Error;
@@ -27,20 +31,63 @@ use crate::json::{self, Number, hex};
 use crate::out::progress::Progress;
 use crate::out::style::{YELLOW, styled};
 use crate::out::{Out, sinks};
+use crate::seed;
 use crate::status::Status;
 
-/// Seeds of each scenario in a campaign: well under a minute on two cores.
+/// Seeds of each scenario that is named, and the rounds of the default campaign.
 const SEEDS_DEFAULT: u64 = 300;
+const ROUNDS_DEFAULT: u64 = 50;
+/// A search's runs are short.
+const SEEDS_OF_A_SEARCH: u64 = 5000;
 
 /// At most this many failures are reported in full: the first of each kind.
 const SHOWN_MAX: usize = 5;
 
+/// The scenarios, their shares, and the number of rounds if neither seeds nor a time are given.
+fn schedule(args: &RunArgs) -> (Vec<&'static str>, Shares, u64) {
+    let is_search = |name: &&str| name.ends_with(SEARCH);
+    let all = || SCENARIOS.iter().map(|scenario| scenario.name);
+    let scenarios = match (&args.scenario[..], &args.corpus, args.seeds) {
+        ([], Some(_), _) => Vec::from_iter(all().find(is_search)),
+        // A program that tests a user's protocol has other scenarios.
+        ([], None, None) if all().any(|name| name == SEARCH) => {
+            let (scenarios, shares) = SHARES.into_iter().unzip();
+            return (scenarios, Shares(shares), ROUNDS_DEFAULT);
+        }
+        (named, ..) => cli::scenarios(named),
+    };
+    let only_searches = scenarios.iter().all(is_search);
+    let rounds = if only_searches {
+        SEEDS_OF_A_SEARCH
+    } else {
+        SEEDS_DEFAULT
+    };
+    let shares = Shares::equal(scenarios.len());
+    (scenarios, shares, rounds)
+}
+
+/// The stored plans are run in addition to the campaign's seeds.
+fn load_corpus(dir: &Path, campaign: &mut Campaign, searches: &Searches) -> Result<(), Error> {
+    if searches.is_empty() {
+        let what = "--corpus needs a search among the scenarios; see `list scenarios`";
+        return Err(Error::Other(what.to_owned()));
+    }
+    let mut most = 0;
+    for search in searches.values() {
+        most = search.load(dir)?.max(most);
+    }
+    let more = most * campaign.shard.of;
+    campaign.rounds = campaign.rounds.map(|rounds| rounds.saturating_add(more));
+    Ok(())
+}
+
 pub fn run(args: &RunArgs) -> Result<Status, Error> {
-    let default_seeds = args.time.is_none().then_some(SEEDS_DEFAULT);
-    let campaign = Campaign {
-        scenarios: cli::scenarios(&args.scenario),
+    let (scenarios, shares, default_rounds) = schedule(args);
+    let mut campaign = Campaign {
+        scenarios,
+        shares,
         first_seed: args.first_seed.value(),
-        seeds: args.seeds.or(default_seeds),
+        rounds: args.seeds.or(args.time.is_none().then_some(default_rounds)),
         time: args.time,
         jobs: cli::jobs(args.jobs),
         profile: args.profile.unwrap_or_default(),
@@ -54,6 +101,11 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
         ("--junit", args.junit.as_deref()),
     ])?;
     files::prepare_dir(&args.out)?;
+    let searches = campaign.searches();
+    if let Some(dir) = &args.corpus {
+        files::prepare_dir(dir)?;
+        load_corpus(dir, &mut campaign, &searches)?;
+    }
 
     let mut junit = junit.map(Junit::new);
     let mut totals = Totals::default();
@@ -66,7 +118,7 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
     let mut reached = Reached::new();
     let clock = Stopwatch::start();
     let mut progress = Progress::new("seeds", campaign.total());
-    campaign.run(|run| {
+    campaign.run(&searches, |run| {
         let text = record_run(&campaign, args, &run, &mut totals, &mut progress)?;
         let labels = run.report.sometimes.iter().filter(|(_, count)| **count > 0);
         let of_scenario = reached.entry(run.scenario.into()).or_default();
@@ -106,6 +158,11 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
         totals,
         digest: hex(digest.value()),
         scenarios: campaign.scenarios.iter().map(|&name| name.into()).collect(),
+        shares: campaign.shares.clone(),
+        searches: searches
+            .iter()
+            .map(|(&name, search)| (name.into(), search.progress()))
+            .collect(),
         first_seed: Number(campaign.first_seed),
         profile: campaign.profile.name.into(),
         mutant: campaign.mutant.map(|mutant| mutant.name.into()),
@@ -120,7 +177,7 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
     };
     summary::print(&mut out, &campaign, &report, args.stats)?;
     if let Some(first) = first_outside {
-        let replay = command_for_seed(&campaign, &first);
+        let replay = command_for_seed(&campaign, &first)?;
         let page = outside::write_page(&args.out, &first, replay.clone(), &report)?;
         writeln!(
             out,
@@ -133,6 +190,7 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
     if let Some(junit) = junit {
         junit.write(wall)?;
     }
+    searches.values().try_for_each(Search::save)?;
     Ok(report.status())
 }
 
@@ -159,8 +217,14 @@ fn print_failures(
     Ok(())
 }
 
-/// The command that repeats a run on any machine, from its seed alone.
-fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> String {
+/// The command that repeats a run on any machine, from its seed alone. For a run of a search, it has
+/// the whole plan instead.
+fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> Result<String, Error> {
+    let mutant = cli::option("mutant", campaign.mutant.map(|mutant| mutant.name));
+    if run.is_of_a_search {
+        let plan = seed::file::pack(&run.runner.full_plan(&run.report.resolved))?;
+        return Ok(format!("{} replay {plan}{mutant}", cli::base_name()));
+    }
     let twice = run.verdict() == Verdict::Nondeterministic;
     let (program, scenario, seed) = (cli::base_name(), run.scenario, run.seed);
     // `replay` has neither `--unbounded` nor `--twice`.
@@ -178,7 +242,7 @@ fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> String {
     if campaign.unbounded {
         command += " --unbounded";
     }
-    command + &cli::option("mutant", campaign.mutant.map(|mutant| mutant.name))
+    Ok(command + &mutant)
 }
 
 /// Counts a run, and keeps the plan of a failing one. Returns the text to print, which is empty for
@@ -193,7 +257,7 @@ fn record_run(
     totals.add(Totals::of_run(run));
     let (scenario, seed, verdict) = (run.scenario, run.seed, run.verdict());
     let mutant = campaign.mutant.map(|mutant| mutant.name);
-    let command = command_for_seed(campaign, run);
+    let command = || command_for_seed(campaign, run);
     let mut text = match verdict {
         Verdict::Pass => return Ok(String::new()),
         _ if run.outside_fault_model().is_some() => return Ok(String::new()),
@@ -202,17 +266,19 @@ fn record_run(
                 |other: &Failure| other.scenario == scenario && other.invariant == invariant.name();
             let first = !totals.failures.iter().any(same_kind);
             let failure = Failure::keep(campaign, args, run, invariant, first, progress)?;
-            let text = format!("{}\n  portable  {command}", failure.text(mutant));
+            let text = format!("{}\n  portable  {}", failure.text(mutant), command()?);
             totals.failures.push(failure);
             text
         }
         Verdict::Vacuous => format!(
-            "{} {scenario} {seed:#x}: no planned fault had an effect\n  replay    {command}",
+            "{} {scenario} {seed:#x}: no planned fault had an effect\n  replay    {}",
             styled(YELLOW, "VACUOUS"),
+            command()?,
         ),
         Verdict::Nondeterministic => format!(
-            "{} {scenario} {seed:#x}\n  replay    {command}",
+            "{} {scenario} {seed:#x}\n  replay    {}",
             styled(YELLOW, "NONDETERMINISTIC"),
+            command()?,
         ),
     };
     if let Some(difference) = &run.difference {

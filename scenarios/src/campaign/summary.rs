@@ -7,6 +7,7 @@ use std::time::Duration;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::lines::WIDTH;
 use afterimage_disk::numbers::{grouped, plural, seconds};
+use afterimage_sim::__private::SEARCH;
 use afterimage_sim::mutants::catalogue;
 use anstyle::Style;
 
@@ -77,6 +78,9 @@ pub fn print(
     if totals.activity.client_ops > 0 {
         row("clients", &plural(totals.activity.client_ops, "operation"))?;
     }
+    for progress in report.searches.values() {
+        row("search", &progress.to_string())?;
+    }
     if let Some(detected) = detection_power(campaign, totals) {
         row("mutants", &detected)?;
     }
@@ -104,20 +108,27 @@ fn detection_power(campaign: &Campaign, totals: &Totals) -> Option<String> {
     {
         return None;
     }
-    let seeds_each = totals.seeds / campaign.scenarios.len() as u64;
+    let seeds_of = |scenario| {
+        let turn = campaign.scenarios.iter().position(|name| *name == scenario);
+        turn.map_or(0, |turn| campaign.shares.runs_of(turn, totals.seeds))
+    };
     // `bug.seeds` is how many seeds it took to find the bug, or 0 if that is unknown.
     if catalogue().all(|bug| bug.seeds == 0) {
         return None;
     }
     let all = catalogue().count();
     let found = catalogue()
-        .filter(|bug| {
-            (1..=seeds_each).contains(&bug.seeds) && campaign.scenarios.contains(&bug.scenario)
-        })
+        .filter(|bug| (1..=seeds_of(bug.scenario)).contains(&bug.seeds))
         .count();
-    Some(format!(
-        "a campaign of this size detects {found} of the {all} seeded bugs"
-    ))
+    // Each bug is catalogued with one scenario, and a search finds most of them too.
+    let at_least = if campaign.scenarios.contains(&SEARCH) {
+        "at least "
+    } else {
+        ""
+    };
+    (found > 0 || at_least.is_empty()).then(|| {
+        format!("a campaign of this size detects {at_least}{found} of the {all} seeded bugs")
+    })
 }
 
 fn print_stats(

@@ -14,7 +14,8 @@ use afterimage_sim::verdict::Verdict;
 use crate::cli::AgainArgs;
 use crate::error::Error;
 use crate::out::Out;
-use crate::seed::load::draw;
+use crate::seed::file;
+use crate::seed::load::{draw, load_plan};
 use crate::status::Status;
 
 /// The running executable. Its usual path is not used, because a rebuild may have replaced it.
@@ -30,9 +31,14 @@ pub fn compare(
     mutant: Option<&'static MutantInfo>,
     run: &SeedRun,
 ) -> Result<Option<Difference>, Error> {
+    let whole = run
+        .is_of_a_search
+        .then(|| file::pack(&run.runner.full_plan(plan)));
+    let whole = whole.transpose()?;
     let again = |trace: Option<Detail>| {
-        let options = trace.map(|_| "--trace");
-        second_process(plan, mutant, options.as_slice())
+        let mut options = Vec::from_iter(trace.map(|_| "--trace"));
+        options.extend(whole.iter().flat_map(|whole| ["--plan", whole]));
+        second_process(plan, mutant, &options)
     };
     let compared = run.runner.compare(plan, &run.report, again);
     compared.map_err(|what| Error::SecondProcess {
@@ -87,7 +93,10 @@ fn second_process(
 /// The second process: runs one seed, and prints its fingerprint and, with `--trace`, its trace.
 pub fn again(args: &AgainArgs) -> Result<Status, Error> {
     let profile = args.profile.unwrap_or_default();
-    let plan = draw(&args.scenario, args.seed, profile, args.unbounded)?;
+    let plan = match &args.plan {
+        Some(whole) => load_plan(whole, None, None)?.plan,
+        None => draw(&args.scenario, args.seed, profile, args.unbounded)?,
+    };
     let mut options = RunOptions::with_mutant(args.mutant);
     options.trace = args.trace.then_some(Detail::Everything);
     let runner = Runner::new(args.mutant).for_plan(&plan);

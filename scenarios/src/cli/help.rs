@@ -10,7 +10,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Simulate a cluster or a store",
         &[
-            "run", "replay", "shrink", "keep", "regress", "mutants", "check", "merge",
+            "run", "replay", "shrink", "keep", "regress", "renew", "mutants", "check", "merge",
         ],
     ),
     (
@@ -39,9 +39,10 @@ const OPTION_GROUPS: [(&str, &str); 6] = [
 
 /// A command shows the examples that begin with its name. They name no scenario and no seeded bug,
 /// because a program that calls `main_of` has its own.
-const EXAMPLES: [&str; 33] = [
+const EXAMPLES: [&str; 35] = [
     "run --seeds 1000 --keep-going --json report.json",
     "run --time 10m --first-seed nightly-42 --profile ext4",
+    "run --time 1h --corpus corpus",
     "replay 0x2a --trace --html run.html",
     "replay run.rec --crash 57-12 --into crashed",
     "shrink 0x2a",
@@ -50,6 +51,7 @@ const EXAMPLES: [&str; 33] = [
     "keep - < ci.log",
     "regress",
     "regress seeds --json report.json",
+    "renew seeds/stale.toml",
     "mutants",
     "mutants --profile xfs --seeds 500",
     "check history.jsonl --model kv",

@@ -69,6 +69,8 @@ pub enum Command {
     Keep(KeepArgs),
     /// Run the regression tests in a directory of seed files
     Regress(RegressArgs),
+    /// Find a plan for a regression test that no longer reaches its seeded bug
+    Renew(RenewArgs),
     /// Enable each seeded bug in turn and measure how soon it is detected
     Mutants(MutantsArgs),
     /// Check a client history for linearizability
@@ -171,6 +173,7 @@ pub fn seed_argument(args: &[OsString]) -> Option<(&str, OsString)> {
     let id = match name {
         "replay" | "shrink" | "keep" => "seed_or_file",
         "regress" => "dir",
+        "renew" => "files",
         _ => return None,
     };
     let any_mutant = |arg: clap::Arg| match arg.get_id().as_str() {

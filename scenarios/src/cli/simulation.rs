@@ -19,11 +19,12 @@ use crate::seed::{Seed, SeedOrFile};
 #[derive(Debug, Args)]
 pub struct RunArgs {
     /// Scenarios to run, separated by commas (see `list scenarios`) [default: raft-3, raft-5,
-    /// membership-5, swarm, serving, repair and store]
+    /// membership-5, swarm, serving, repair and store; without --seeds also search and member-store]
     #[arg(long, value_name = "NAME", value_parser = runnable_names(), hide_possible_values = true,
           value_delimiter = ',')]
     pub scenario: Vec<String>,
-    /// Number of seeds per scenario [default: 300, or unlimited with --time]
+    /// Number of seeds per scenario [default: 300 of each that is named, 5000 of a search alone, or
+    /// unlimited with --time]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub seeds: Option<u64>,
     /// First seed: a number, or any other string, which is hashed
@@ -58,6 +59,9 @@ pub struct RunArgs {
     /// Run shard K of N, counted from 0; combine the reports with `merge`
     #[arg(long, value_name = "K/N")]
     pub shard: Option<Shard>,
+    /// Run the search, begin with the plans in this directory, and leave its best plans there
+    #[arg(long, value_name = "DIR")]
+    pub corpus: Option<PathBuf>,
     /// Directory for the seed files and HTML reports of failures
     #[arg(long, value_name = "DIR", default_value = "target/afterimage")]
     pub out: PathBuf,
@@ -174,6 +178,20 @@ pub struct RegressArgs {
 }
 
 #[derive(Debug, Args)]
+pub struct RenewArgs {
+    /// Seed files in which a seeded bug no longer gives the expected failure
+    #[arg(value_name = "FILE", required = true)]
+    pub files: Vec<PathBuf>,
+    /// Maximum number of plans to try for each file
+    #[arg(long, value_name = "N", default_value = "5000",
+          value_parser = clap::value_parser!(u64).range(1..))]
+    pub budget: u64,
+    /// Number of plans to run in parallel [default: one per core]
+    #[arg(long, value_name = "J", value_parser = job_numbers())]
+    pub jobs: Option<usize>,
+}
+
+#[derive(Debug, Args)]
 pub struct MutantsArgs {
     /// Test only this seeded bug; can be repeated (see `list mutants`)
     #[arg(long, value_name = "NAME", value_parser = known_bugs(), hide_possible_values = true)]
@@ -204,6 +222,8 @@ pub struct AgainArgs {
     pub mutant: Option<&'static MutantInfo>,
     #[arg(long)]
     pub unbounded: bool,
+    #[arg(long)]
+    pub plan: Option<SeedOrFile>,
     #[arg(long)]
     pub trace: bool,
 }

@@ -11,8 +11,9 @@ use afterimage_disk::shard::Shard;
 use super::{ANOTHER_SEARCH, Report, Shards};
 use crate::campaign::digest::CampaignDigest;
 use crate::campaign::labels::unreached;
+use crate::campaign::outside;
 use crate::campaign::report::CampaignReport;
-use crate::campaign::{outside, scenario_and_seed};
+use crate::campaign::turns::Shares;
 use crate::cli::MergeArgs;
 use crate::error::Error;
 use crate::json::hex;
@@ -21,7 +22,11 @@ use crate::status::Status;
 
 impl Report for CampaignReport {
     fn shard(&self) -> Option<Shard> {
-        let is_valid = !self.scenarios.is_empty() && self.totals.is_consistent();
+        let Shares(shares) = self.shares();
+        let is_valid = !self.scenarios.is_empty()
+            && shares.len() == self.scenarios.len()
+            && !shares.contains(&0)
+            && self.totals.is_consistent();
         is_valid.then_some(self.shard.as_ref()?.shard)
     }
 
@@ -31,6 +36,7 @@ impl Report for CampaignReport {
 
     fn difference(&self, other: &Self) -> Option<&'static str> {
         let is_same = self.scenarios == other.scenarios
+            && self.shares() == other.shares()
             && self.first_seed == other.first_seed
             && self.profile == other.profile
             && self.mutant == other.mutant
@@ -57,19 +63,32 @@ impl Report for CampaignReport {
 
     fn conclude(&mut self, shards: &Shards, _: &MergeArgs, out: &mut Out) -> Result<Status, Error> {
         let mut digest = CampaignDigest::default();
+        let shares = self.shares();
+        self.searches.clear();
         for (number, run_hash) in runs(self) {
-            let (scenario, seed) = scenario_and_seed(&self.scenarios, self.first_seed.0, *number);
+            let (turn, nth) = shares.turn(*number);
+            let (scenario, seed) = (&self.scenarios[turn], self.first_seed.0.wrapping_add(nth));
             let run_hash = u64::from_str_radix(run_hash.trim_start_matches("0x"), 16);
             digest.add(scenario, seed, run_hash.unwrap_or(0));
         }
         self.digest = hex(digest.value());
         let reached = self.shard.take().and_then(|all| all.reached);
-        self.totals.missed = unreached(&reached.unwrap_or_default(), self.totals.seeds);
+        self.totals.missed = unreached(
+            &reached.unwrap_or_default(),
+            &self.scenarios,
+            &shares,
+            self.totals.seeds,
+        );
         // In the order of a campaign that was not split.
         let (scenarios, first_seed) = (&self.scenarios, self.first_seed.0);
         self.totals.outside_fault_model.sort_by_key(|run| {
             let turn = scenarios.iter().position(|name| *name == run.scenario);
-            (run.seed.0.wrapping_sub(first_seed), turn)
+            let nth = run.seed.0.wrapping_sub(first_seed);
+            (
+                nth / turn.map_or(1, |turn| shares.0[turn].into()),
+                turn,
+                nth,
+            )
         });
         print(self, shards, out)?;
         Ok(self.status())

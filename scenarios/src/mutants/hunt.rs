@@ -11,6 +11,7 @@ use afterimage_sim::run::SCENARIOS;
 use afterimage_sim::verdict::{Invariant, Verdict};
 
 use crate::campaign::Campaign;
+use crate::campaign::turns::Shares;
 use crate::causes::Cause;
 use crate::cli::{self, MutantsArgs};
 use crate::error::Error;
@@ -94,9 +95,10 @@ pub fn by_running(args: &MutantsArgs, mutant: &'static MutantInfo) -> Result<Hun
             "" => vec![SCENARIOS[0].name],
             scenario => vec![scenario],
         },
+        shares: Shares::equal(1),
         first_seed: FIRST_SEED,
         // `mutant.seeds` is how many it took when the bug was catalogued. It may take more now.
-        seeds: Some(args.seeds.unwrap_or(SEEDS.max(2 * mutant.seeds))),
+        rounds: Some(args.seeds.unwrap_or(SEEDS.max(2 * mutant.seeds))),
         time: None,
         jobs: cli::jobs(args.jobs),
         profile: args.profile.unwrap_or_default(),
@@ -106,7 +108,7 @@ pub fn by_running(args: &MutantsArgs, mutant: &'static MutantInfo) -> Result<Hun
         shard: Shard::ALL,
     };
     let mut hunt = Hunt::default();
-    campaign.run(|run| {
+    campaign.run(&campaign.searches(), |run| {
         hunt.tried += 1;
         if let Verdict::Fail(invariant) = run.verdict() {
             hunt.invariant = Some(invariant);

@@ -8,13 +8,13 @@ use afterimage_disk::disk::Profile;
 use afterimage_disk::recording;
 use afterimage_sim::__private::is_hand_written;
 use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::{Expectation, FullSeedFile};
+use afterimage_sim::plan::{FullPlan, Plan};
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::is_known;
 use afterimage_sim::runner::Runner;
 
-use super::SeedOrFile;
+use super::{PACKED_PREFIX, SeedOrFile};
 use crate::error::{Error, one_line};
 use crate::files;
 use crate::out::packed;
@@ -30,7 +30,7 @@ pub fn read(path: &Path) -> Result<PlanFile, Error> {
     parse(&text_of(path)?, path)
 }
 
-fn text_of(path: &Path) -> Result<String, Error> {
+pub fn text_of(path: &Path) -> Result<String, Error> {
     let bytes = files::read(path)?;
     let unmarked = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
     if unmarked.starts_with(recording::FORMAT.as_bytes()) {
@@ -92,6 +92,12 @@ pub fn list(dir: &Path) -> Result<Listing, Error> {
         return Err(Error::NoSeedFiles(dir.to_owned()));
     }
     Ok(listing)
+}
+
+/// The plan as one argument of `replay`.
+pub fn pack(plan: &FullPlan) -> Result<String, Error> {
+    let word = packed::word(&plan.to_string()).map_err(Error::io("write", "the plan"))?;
+    Ok(format!("{PACKED_PREFIX}{word}"))
 }
 
 /// Decodes a seed file packed into one command-line argument, as printed for other machines.

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use afterimage_disk::disk::Profile;
+use afterimage_sim::__private::Search;
 use afterimage_sim::plan::FullPlan;
 use afterimage_sim::plan::generate::generate_full;
 use afterimage_sim::plan::seed_file::Expectation;
@@ -82,6 +83,11 @@ pub fn draw(
     profile: Profile,
     unbounded: bool,
 ) -> Result<FullPlan, Error> {
+    if Search::named(scenario, seed, profile, unbounded).is_some() {
+        let what =
+            "a plan of a search depends on the runs before it; give its file instead of a seed";
+        return Err(Error::Generate(what.to_owned()));
+    }
     let drawn = generate_full(scenario, seed, unbounded);
     let mut plan = drawn.map_err(|error| Error::Generate(error.to_string()))?;
     plan.base.disk.profile = profile;

@@ -6,6 +6,7 @@ pub mod file;
 pub mod keep;
 pub mod load;
 pub mod regress;
+pub mod renew;
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;

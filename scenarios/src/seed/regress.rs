@@ -9,7 +9,6 @@ use afterimage_disk::numbers::plural;
 use afterimage_sim::__private::{IdleStep, idle_steps, on_nodes_of, require_effects};
 use afterimage_sim::mutants::{self, MutantInfo};
 use afterimage_sim::plan::FullPlan;
-use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::runner::{Runner, pool};
 use afterimage_sim::verdict::Verdict;
@@ -131,37 +130,41 @@ struct Missed {
     got: String,
 }
 
-impl Case<'_> {
-    /// Returns the name of the verdict, so that a run outside the fault model meets no expectation.
-    fn run(&self) -> (String, Vec<IdleStep>) {
-        let plan = &self.file.file.plan;
-        let ran = self.run_plan(plan);
-        // A plan of version 1 or 2 was shrunk on the nodes of its seeded bug. Its own nodes have
-        // more rules and another timing, so its faults may miss them.
-        let mut expected = self.file.file.expect.iter();
-        let bug = expected.find_map(|it| mutants::find(it.mutant.as_deref()?));
-        let is_vacuous = ran.verdict == Verdict::Vacuous && ran.violation.is_none();
-        let report = match (self.mutant, self.expected, bug) {
-            (None, Verdict::Pass, Some(bug)) if is_vacuous => {
-                self.run_plan(&on_nodes_of(plan, bug))
-            }
-            _ => ran,
-        };
-        (report.verdict_name(), idle_steps(&report))
-    }
-
-    fn run_plan(&self, plan: &FullPlan) -> RunReport {
-        let mut options = RunOptions::with_mutant(self.mutant);
+/// Returns the name of the verdict, so that a run outside the fault model meets no expectation.
+pub(super) fn verdict_of(
+    file: &PlanFile,
+    mutant: Option<&'static MutantInfo>,
+    expected: Verdict,
+) -> (String, Vec<IdleStep>) {
+    let run = |plan: &FullPlan| {
+        let mut options = RunOptions::with_mutant(mutant);
         // Only a traced run knows its idle steps, and a run that fails has none.
-        if !matches!(self.expected, Verdict::Fail(_)) {
+        if !matches!(expected, Verdict::Fail(_)) {
             options = options.traced(Detail::Story);
         }
-        let runner = Runner::new(self.mutant).for_plan(plan);
+        let runner = Runner::new(mutant).for_plan(plan);
         let mut report = runner.run_with(&plan.base, options);
-        if self.file.is_hand_written {
+        if file.is_hand_written {
             require_effects(&mut report);
         }
         report
+    };
+    let plan = &file.file.plan;
+    let ran = run(plan);
+    // A plan of version 1 or 2 was shrunk on the nodes of its seeded bug. Its own nodes have
+    // more rules and another timing, so its faults may miss them.
+    let bug = (file.file.expect.iter()).find_map(|it| mutants::find(it.mutant.as_deref()?));
+    let is_vacuous = ran.verdict == Verdict::Vacuous && ran.violation.is_none();
+    let report = match (mutant, expected, bug) {
+        (None, Verdict::Pass, Some(bug)) if is_vacuous => run(&on_nodes_of(plan, bug)),
+        _ => ran,
+    };
+    (report.verdict_name(), idle_steps(&report))
+}
+
+impl Case<'_> {
+    fn run(&self) -> (String, Vec<IdleStep>) {
+        verdict_of(self.file, self.mutant, self.expected)
     }
 
     fn idle(&self, step: IdleStep) -> IdleStepOfFile {
@@ -200,6 +203,12 @@ fn result_of_file(case: &Case, missed: &[Missed], idle: &[IdleStepOfFile]) -> St
             missed.got,
             cli::replay_command(case.path, missed.mutant.as_deref()),
         );
+    }
+    let has_lost_its_bug = |it: &Missed| it.mutant.is_some() && it.expected.starts_with("fail");
+    if !missed.is_empty() && missed.iter().all(has_lost_its_bug) {
+        let file = cli::shell_path(&case.path.to_string_lossy());
+        let renew = format!("{} renew {file}", cli::program_name());
+        text += &format!("\n     to find a plan nearby that reaches the seeded bug: {renew}");
     }
     text
 }

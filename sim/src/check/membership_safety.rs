@@ -12,7 +12,7 @@ use afterimage_engine::{
 };
 
 use super::model::is_majority;
-use super::{CheckResult, Checker, ClusterModel, NodeModel, broken};
+use super::{CheckResult, Checker, ClusterModel, NodeModel, NodeState, broken};
 use crate::trace::TraceEvent;
 use crate::trace::names::node_names;
 
@@ -31,6 +31,8 @@ pub struct MembershipSafety {
     proposed: BTreeMap<NodeId, (Index, Membership)>,
     /// The committed memberships, by the index from which each counts.
     history: BTreeMap<Index, Membership>,
+    /// Whether followers too must use the membership of their logs.
+    pub(super) checks_followers: bool,
 }
 
 impl Checker for MembershipSafety {
@@ -74,6 +76,16 @@ impl MembershipSafety {
                 check_commit(model, node(), *index)?;
                 self.check_uses_its_log(node())?;
                 check_not_removed(id, node())?;
+            }
+            // By then it has reported the membership of the entries that it has appended. That of an
+            // installed snapshot comes with the snapshot's commit.
+            Event::Durable { .. }
+                if self.checks_followers
+                    && model.is_healthy(id)
+                    && node().state == NodeState::Up
+                    && node().store.snapshot_index() <= node().commit =>
+            {
+                self.check_uses_its_log(node())?;
             }
             _ => {}
         }
@@ -131,8 +143,18 @@ impl MembershipSafety {
             None => self.membership_at(node.store.snapshot_index()),
         };
         match logged {
+            Some((_, membership))
+                if node.leader_term.is_none() && self.is_unknown(own, membership) =>
+            {
+                Ok(())
+            }
             Some((index, membership)) if membership != own => broken(format!(
-                "leads by {}, and its log has {} of index {index}",
+                "{} by {}, and its log has {} of index {index}",
+                if node.leader_term.is_some() {
+                    "leads"
+                } else {
+                    "goes"
+                },
                 in_words(own),
                 in_words(membership)
             )),
@@ -146,9 +168,7 @@ impl MembershipSafety {
         let Some((index, membership)) = self.membership_at(meta.last_index) else {
             return Ok(());
         };
-        let founders = self.history.first_key_value().map(|(_, first)| first);
-        let unknown = Some(membership) == founders && meta.membership == Membership::default();
-        if unknown || *membership == meta.membership {
+        if self.is_unknown(&meta.membership, membership) || *membership == meta.membership {
             return Ok(());
         }
         broken(format!(
@@ -157,6 +177,12 @@ impl MembershipSafety {
             in_words(&meta.membership),
             in_words(membership)
         ))
+    }
+
+    /// Whether `own` is that of a late joiner, which was never told the initial members.
+    fn is_unknown(&self, own: &Membership, in_force: &Membership) -> bool {
+        let founders = self.history.first_key_value().map(|(_, first)| first);
+        Some(in_force) == founders && *own == Membership::default()
     }
 
     /// The committed membership in force at `index`. `None` if the run did not say who takes part.

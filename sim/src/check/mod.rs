@@ -7,10 +7,12 @@
 
 mod acked_durable;
 pub(crate) mod available;
+mod contract;
 mod converges;
 mod corruption_reported;
 mod detail;
 mod election_safety;
+mod evidence;
 mod follower_commit;
 mod fresh_reads;
 mod hard_state_monotonic;
@@ -40,11 +42,15 @@ pub(crate) use model::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
 pub use span::Span;
 pub use store_model::{Snapshot, StoreModel};
 
+use afterimage_engine::node::{Reply, Request};
+use afterimage_engine::repair::Envelope;
 use afterimage_engine::{Event, Index, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
 use self::available::{Availability, Condition, Resources};
+use self::contract::Contract;
 use self::detail::{CheckResult, ViolationDetail, broken};
+use self::evidence::Evidence;
 use crate::trace::names::short;
 use crate::trace::{Contents, Record, TraceEvent};
 use crate::verdict::{Invariant, Particulars, Violation};
@@ -132,6 +138,25 @@ checkers! {
     linearizable::Linearizable => Linearizable,
 }
 
+/// What a member gets or gives, in more detail than a record has.
+#[derive(Clone, Copy)]
+pub(crate) enum Fact<'a> {
+    Sends(&'a Envelope),
+    /// A message that counts for its receiver. The run's messages are numbered as they are sent.
+    Takes(&'a Envelope, u64),
+    /// Its open has found that it may have lost data.
+    StartsInDoubt,
+    Request(&'a Request),
+    /// With the client and the sequence number.
+    Replies((u64, u64), &'a Reply),
+}
+
+/// Whether `contract` or `evidence` has found this. It names the faulty step itself, and no harm.
+pub(crate) fn names_its_cause(violation: &Violation) -> bool {
+    let marks = [contract::UNANSWERED, contract::REFUSED, evidence::UNFOUNDED];
+    marks.iter().any(|mark| violation.detail.contains(mark))
+}
+
 /// All checkers and their shared model. Only the first violation is kept: a run is not judged any
 /// further after that, because one broken rule breaks others.
 #[derive(Clone)]
@@ -139,6 +164,10 @@ pub struct Checkers {
     of_stores: StoreCheckers,
     of_cluster: Option<Box<ClusterCheckers>>,
     availability: Option<Box<Availability>>,
+    contract: Option<Box<Contract>>,
+    evidence: Option<Box<Evidence>>,
+    /// Shown by a fact. It is reported with the next record, unless that breaks a rule itself.
+    observed: Option<Box<Violation>>,
     model: ClusterModel,
     violation: Option<Violation>,
 }
@@ -168,6 +197,9 @@ impl Checkers {
             of_stores: StoreCheckers::default(),
             of_cluster: None,
             availability: None,
+            contract: None,
+            evidence: None,
+            observed: None,
             model: ClusterModel::default(),
             violation: None,
         }
@@ -199,6 +231,16 @@ impl Checkers {
             Some(availability) => availability.record(record, &self.model),
             None => Ok(()),
         };
+        if let (
+            Some(id),
+            TraceEvent::Engine(_)
+            | TraceEvent::Boot { .. }
+            | TraceEvent::Up(_)
+            | TraceEvent::Leads { .. },
+        ) = (record.node, &record.event)
+        {
+            self.check_causes(id, &record.event);
+        }
         // Messages, file operations and phases are most of the records. Few checkers need them, and
         // they do not change the model.
         let checked = match &record.event {
@@ -212,12 +254,57 @@ impl Checkers {
                 .ask_all(|checker, model| checker.record(record, model))
                 .map(|()| self.model.apply(record)),
         };
-        let mut violation = *checked.and(available).err()?;
+        let mut violation = *checked.and(available).err().or(self.observed.take())?;
         let about = particulars(record);
         // Prefer the entry that the checker named to the record's own.
         let entry = violation.about.entry.or(about.entry);
         *violation.about = Particulars { entry, ..about };
         Some(self.violation.insert(violation))
+    }
+
+    fn check_causes(&mut self, id: NodeId, event: &TraceEvent) {
+        if let Some(contract) = &mut self.contract {
+            contract.record(id, event);
+        }
+        if let Some(evidence) = &mut self.evidence
+            && let Err(violation) = evidence.record(id, event, &self.model)
+        {
+            self.observed.get_or_insert(violation);
+        }
+    }
+
+    /// Returns whether the next record will show a violation. `messages`: how many were sent so far.
+    #[inline]
+    pub(crate) fn observe(&mut self, id: NodeId, fact: Fact, messages: u64) -> bool {
+        if self.violation.is_some() {
+            return false;
+        }
+        let model = &self.model;
+        let contract = (self.contract.as_mut()).and_then(|it| it.observe(id, fact, model).err());
+        let evidence =
+            (self.evidence.as_mut()).and_then(|it| it.observe(id, fact, messages, model).err());
+        self.observed = self.observed.take().or(contract).or(evidence);
+        self.observed.is_some()
+    }
+
+    /// From now on, each request must get an answer, and each refusal must be true.
+    pub(crate) fn check_contract(&mut self) {
+        self.contract = Some(Box::default());
+    }
+
+    /// From now on, each step of the engine's Raft must rest on what its member has been told.
+    pub(crate) fn check_evidence(&mut self) {
+        self.evidence = Some(Box::default());
+        if let Some(of_cluster) = &mut self.of_cluster {
+            of_cluster.membership_safety.checks_followers = true;
+        }
+    }
+
+    /// The error names a request that the member's process has taken and not answered.
+    pub(crate) fn has_answered(&self, id: NodeId) -> Result<(), String> {
+        self.contract
+            .as_ref()
+            .map_or(Ok(()), |it| it.has_answered(id))
     }
 
     /// The node has lost data, as `repair` permits. Its store is judged from these contents on.

@@ -249,6 +249,15 @@ impl Member for Engine {
         self.machine.kv().digest()
     }
 
+    fn fingerprint(&self) -> u64 {
+        let doubt = match self.doubt() {
+            None => 0,
+            Some(Doubt::Votes) => 1,
+            Some(_) => 2,
+        };
+        doubt << 1 | u64::from(self.node.is_disk_stalled())
+    }
+
     #[inline]
     fn has_work(&self, task: usize) -> bool {
         match Task::ALL.get(task) {

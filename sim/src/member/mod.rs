@@ -80,6 +80,10 @@ pub trait Member: Sized + 'static {
     /// an injected fault failed a file operation in the same call. Any other still fails the run.
     const PANICS_ON_IO_ERROR: bool = false;
 
+    /// Whether it answers each request that it takes, unless its process ends, and answers
+    /// [`Reply::NotLeader`] only if the request has no effect. Both are then checked.
+    const KEEPS_CLIENT_CONTRACT: bool = false;
+
     /// Starts the process with the current contents of its disk. The power may be cut during the
     /// start, at any file operation.
     ///
@@ -117,6 +121,12 @@ pub trait Member: Sized + 'static {
 
     /// A hash of its replicated state. Members that applied the same commands have the same hash.
     fn digest(&self) -> u64;
+
+    /// What a [search](crate::Campaign::search) should tell apart besides its [`Status`], such as
+    /// the phase of its recovery. It should have few values: no term, index or member's ID.
+    fn fingerprint(&self) -> u64 {
+        0
+    }
 
     /// An invariant over the members' states, which is checked after each call of a member. This
     /// is called once for each run, so the closure can remember what it has seen, across restarts.

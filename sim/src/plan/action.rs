@@ -7,6 +7,9 @@ use super::milestone::{MessageKind, Milestone};
 use super::store_op::StoreOp;
 use crate::disk::{CrashPoint, Damage, FailTrigger, FaultKind, Keep, Pattern};
 
+/// The kind of fault under which a run counts the messages that are held.
+pub(crate) const NET_HOLD: &str = "net-hold";
+
 /// A fault, a request of an operator, or a wait. `for_ms` is how long it lasts, and `down_ms` the
 /// time until the target starts again.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,6 +69,8 @@ pub enum Action {
     },
     /// Messages of one kind from `from` (to `to`, or to any member) are lost. Messages in flight
     /// still arrive.
+    ///
+    /// It also stands for `hold`: see [`Action::name`].
     Lose {
         from: Side,
         to: Option<Side>,
@@ -138,6 +143,7 @@ impl Action {
             | Action::Await { .. }
             | Action::Heal
             | Action::Store(_) => return Vec::new(),
+            Action::Lose { kind, .. } if kind.is_held() => NET_HOLD,
             // Counted together with the messages that the network loses at random.
             Action::Lose { .. } => "net-loss",
             Action::Crash { .. } => "power-cut",
@@ -152,6 +158,31 @@ impl Action {
             Action::Partition { .. } | Action::Kill { .. } | Action::Pause { .. } => self.name(),
         };
         vec![name]
+    }
+
+    /// Replaces each member that the step names by its ID.
+    pub(crate) fn rename(&mut self, mut new: impl FnMut(NodeId) -> NodeId) {
+        let sides = match self {
+            Action::Partition { side, .. } => [Some(side), None],
+            Action::Lose { from, to, .. } => [Some(from), to.as_mut()],
+            action => {
+                if let Some(Target::Node(id)) = action.target_mut() {
+                    *id = new(*id);
+                }
+                return;
+            }
+        };
+        for side in sides.into_iter().flatten() {
+            match side {
+                Side::Nodes(ids) => {
+                    *ids = ids.iter().map(|id| new(*id)).collect();
+                    ids.sort_unstable();
+                    ids.dedup();
+                }
+                Side::Bridge(id) => *id = new(*id),
+                Side::Leader | Side::LeaderMinority | Side::Ring => {}
+            }
+        }
     }
 
     /// The target of the step, if it aims at one node.

@@ -8,7 +8,7 @@ use super::fields::{Line, Visit};
 use super::problem::Problem;
 use super::store_op_text::check_entries;
 use super::words::{HOUR_MS, NTH_MAX, SPACE_BYTES_MAX, Word};
-use super::{Action, Ask, Cluster, Loss, MessageKind, Milestone, Side, StoreOp, Target};
+use super::{Action, Ask, Cluster, Handling, Loss, MessageKind, Milestone, Side, StoreOp, Target};
 use crate::disk::{CrashPoint, DamageKind, Pattern};
 
 impl Action {
@@ -26,6 +26,7 @@ impl Action {
             Action::Full { .. } => "full",
             Action::Evict { .. } => "evict",
             Action::Slow { .. } => "slow",
+            Action::Lose { kind, .. } if kind.is_held() => "hold",
             Action::Lose { .. } => "lose",
             Action::Mend { .. } => "mend",
             Action::Await { .. } => "await",
@@ -128,6 +129,12 @@ pub(super) fn cluster_actions() -> Vec<Action> {
             kind: MessageKind::APPEND,
             for_ms: HOUR_MS,
         },
+        Action::Lose {
+            from: Side::Leader,
+            to: None,
+            kind: MessageKind::ANY.handled(Handling::Hold),
+            for_ms: 1000,
+        },
         Action::Mend { step: 0 },
         Action::Await {
             target,
@@ -222,8 +229,20 @@ impl Line for Action {
             } => {
                 v.word("side", from);
                 v.option("to", to);
-                v.require("kind");
+                let mut handling = kind.1;
+                if kind.is_held() {
+                    let mut copies = handling == Handling::HoldCopies;
+                    v.flag("copies", &mut copies);
+                    handling = if copies {
+                        Handling::HoldCopies
+                    } else {
+                        Handling::Hold
+                    };
+                } else {
+                    v.require("kind");
+                }
                 v.key("kind", kind);
+                *kind = kind.handled(handling);
                 v.number("for", for_ms, 0..=HOUR_MS);
             }
             Action::Mend { step } => v.word("step", step),

@@ -9,6 +9,8 @@
 
 mod aims;
 mod crashes;
+mod damage;
+mod dense;
 mod disks;
 mod faults;
 mod generator;
@@ -24,9 +26,11 @@ mod settings;
 mod small_disks;
 mod store;
 mod storm;
+mod strikes;
 mod swarm;
 mod workload;
 
+pub(crate) use self::dense::{DENSE, Vocabulary};
 pub use self::protocol::Fault;
 pub(crate) use self::protocol::{add_lasting_faults, generate_with};
 pub(crate) use self::repair::REPAIR;
@@ -65,7 +69,7 @@ fn known_names() -> String {
         return format!("{}-3, and other numbers of members", protocol.name);
     }
     let mut names = CLUSTERS.map(|(name, ..)| name).to_vec();
-    names.extend([SWARM, SERVING, REPAIR, STORM, STORE, MEMBER_STORE]);
+    names.extend([SWARM, SERVING, REPAIR, DENSE, STORM, STORE, MEMBER_STORE]);
     let by_hand = STORIES.iter().chain(WORKLOADS);
     names.extend(by_hand.map(|plan| plan.name));
     names.join(", ")
@@ -121,6 +125,7 @@ pub fn generate_full(
         },
         SERVING => serving::draw(seed, unbounded),
         REPAIR => repair::draw(seed, unbounded),
+        DENSE => Vocabulary::of_engine(unbounded).draw(seed),
         STORM => with_nodes(storm::draw(seed, unbounded)),
         _ => {
             let found = CLUSTERS.into_iter().find(|(name, ..)| *name == scenario);

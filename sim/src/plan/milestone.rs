@@ -76,16 +76,44 @@ const NAME_BYTES_MAX: usize = 64;
 
 /// A kind of message, by its name in traces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MessageKind(&'static str);
+pub struct MessageKind(&'static str, pub(crate) Handling);
+
+/// What a step does with the messages of its kind. `Action` is released and can get no variant, so
+/// `hold` is an [`Action::Lose`](super::Action::Lose) whose kind says this.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Handling {
+    Lose,
+    /// They arrive when the step ends.
+    Hold,
+    /// They arrive as usual, and a copy of each when the step ends.
+    HoldCopies,
+}
 
 impl MessageKind {
-    pub(super) const APPEND: MessageKind = MessageKind("append");
-    pub(super) const PRE_VOTE: MessageKind = MessageKind("pre-vote");
-    pub(crate) const ANY: MessageKind = MessageKind("*");
+    pub(super) const APPEND: MessageKind = MessageKind::new("append");
+    pub(super) const PRE_VOTE: MessageKind = MessageKind::new("pre-vote");
+    pub(crate) const ANY: MessageKind = MessageKind::new("*");
+
+    pub(super) const fn new(name: &'static str) -> Self {
+        MessageKind(name, Handling::Lose)
+    }
+
+    /// `None` if a plan's text can't have this name.
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::read(name).ok()
+    }
+
+    pub(crate) fn handled(self, handling: Handling) -> Self {
+        MessageKind(self.0, handling)
+    }
+
+    pub(crate) fn is_held(self) -> bool {
+        self.1 != Handling::Lose
+    }
 
     /// Whether a message with this name is of this kind.
     pub(crate) fn covers(self, name: &str) -> bool {
-        self == Self::ANY || self.0 == name
+        self.0 == Self::ANY.0 || self.0 == name
     }
 
     pub fn name(self) -> &'static str {
@@ -102,7 +130,7 @@ impl Word for MessageKind {
         let is_valid =
             !text.is_empty() && text.len() <= NAME_BYTES_MAX && text.chars().all(is_name);
         if is_valid || text == Self::ANY.0 {
-            Ok(MessageKind(interned(text)))
+            Ok(MessageKind::new(interned(text)))
         } else {
             Err("the name of a message, as traces have it: append, say, or * for any".to_owned())
         }
@@ -151,7 +179,7 @@ mod tests {
 
     #[test]
     fn each_milestone_can_be_read_back() {
-        let kinds = ["append", "Vote", "vote-reply"].map(MessageKind);
+        let kinds = ["append", "Vote", "vote-reply"].map(MessageKind::new);
         let (sends, receives) = (kinds.map(Milestone::Sends), kinds.map(Milestone::Receives));
         for milestone in SIMPLE.into_iter().chain(sends).chain(receives) {
             assert_eq!(Milestone::read(&milestone.print()), Ok(milestone));

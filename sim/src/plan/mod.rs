@@ -31,12 +31,14 @@ mod words;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use action::NET_HOLD;
 pub use action::{Action, Ask, CountFrom, Side, Target};
 pub(crate) use full::NodeKind;
 pub use full::{FullPlan, NodeSetup};
 #[doc(hidden)]
 pub use generate::{UnknownScenario, generate};
 pub(crate) use loss::Loss;
+pub(crate) use milestone::Handling;
 pub use milestone::{MessageKind, Milestone};
 #[doc(hidden)]
 pub use named::{NamedPlan, STORIES, WORKLOADS};
@@ -64,6 +66,9 @@ pub const STORE: &str = "store";
 pub const MEMBER_STORE: &str = "member-store";
 /// The node to which the events of that scenario belong.
 pub(crate) const NODE: NodeId = NodeId(1);
+/// `any` in a plan's text. In an `await` step, it is whichever member gets there first. In any other
+/// step, it is the member that ended the last wait, or a random one if none did.
+pub(crate) const ANY: NodeId = NodeId(0);
 
 /// A run, fully described unless it is the base of a [`FullPlan`]: replaying it draws no fault from
 /// a random stream.

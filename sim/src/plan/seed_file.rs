@@ -235,12 +235,25 @@ impl fmt::Display for FullSeedFile {
             writeln!(f, "verdict = {} }},", quoted(&verdict.to_string()))?;
         }
         writeln!(f, "]")?;
-        let plan = self.plan.to_string();
-        if plan.contains("'''") {
-            // Only a file name can contain these quotes, and only in a plan written by hand.
-            return writeln!(f, "plan = {}", quoted(&plan));
-        }
-        writeln!(f, "plan = '''\n{plan}'''")
+        writeln!(f, "plan = {}", quoted_plan(&self.plan))
+    }
+}
+
+/// The text of a seed file with another plan. The rest, comments included, stays as it is.
+pub(crate) fn with_plan(text: &str, plan: &FullPlan) -> Result<String, toml::de::Error> {
+    let mut text = text.trim_start_matches('\u{feff}').to_owned();
+    let raw: RawFile = toml::from_str(&text)?;
+    text.replace_range(raw.plan.span(), &quoted_plan(plan));
+    Ok(text)
+}
+
+fn quoted_plan(plan: &FullPlan) -> String {
+    let plan = plan.to_string();
+    // Only a file name can contain these quotes, and only in a plan written by hand.
+    if plan.contains("'''") {
+        quoted(&plan)
+    } else {
+        format!("'''\n{plan}'''")
     }
 }
 

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use afterimage_engine::{Index, NodeId, Phase, Term};
 
-use super::{CountFrom, Side, StoreEntry, Target};
+use super::{ANY, CountFrom, Side, StoreEntry, Target};
 use crate::disk::{CrashPoint, FaultKind, Keep, Pattern, Profile};
 use crate::rng::Ratio;
 
@@ -91,9 +91,15 @@ impl Plain for Ratio {
 
 impl Word for NodeId {
     fn print(&self) -> String {
-        format!("n{}", self.0)
+        match *self {
+            ANY => "any".to_owned(),
+            NodeId(number) => format!("n{number}"),
+        }
     }
     fn read(text: &str) -> Result<Self, String> {
+        if text == ANY.print() {
+            return Ok(ANY);
+        }
         text.strip_prefix('n')
             .and_then(|number| number.parse().ok())
             .filter(|n| (1..=NODE_ID_MAX).contains(n))

@@ -4,17 +4,20 @@
 mod explained;
 pub mod page;
 pub mod pool;
-mod seeds;
+pub(crate) mod seeds;
 mod smallest;
 
 pub use self::explained::Explained;
 pub use self::seeds::{Difference, SeedRun, fingerprint};
+
+use std::sync::PoisonError;
 
 use crate::member::Member;
 use crate::mutants::MutantInfo;
 use crate::plan::{FullPlan, NodeSetup, Plan};
 use crate::report::RunReport;
 use crate::run_options::{Detail, RunOptions};
+use crate::search::states::{Reached, Sink, Watch};
 use crate::watchdog::run_fresh;
 use crate::{protocol, run, world};
 
@@ -100,6 +103,19 @@ impl Runner {
         let runner = *self;
         let run = move |plan: &Plan, options: &RunOptions| (runner.run)(&runner, plan, options);
         run_fresh(run, plan, options)
+    }
+
+    /// Also returns the abstract states that the run has reached.
+    fn watched(&self, plan: &Plan) -> (RunReport, Reached) {
+        let (runner, sink) = (*self, Sink::default());
+        let own_sink = sink.clone();
+        let run = move |plan: &Plan, options: &RunOptions| {
+            Watch::request(own_sink);
+            (runner.run)(&runner, plan, options)
+        };
+        let report = run_fresh(run, plan, self.options());
+        let mut reached = sink.lock().unwrap_or_else(PoisonError::into_inner);
+        (report, std::mem::take(&mut reached))
     }
 
     fn run(&self, plan: &Plan) -> RunReport {

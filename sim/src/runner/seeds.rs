@@ -9,6 +9,8 @@ use crate::fault_model::UnnoticedLoss;
 use crate::plan::{FullPlan, Plan};
 use crate::report::RunReport;
 use crate::run_options::Detail;
+use crate::search::Search;
+use crate::search::states::Reached;
 use crate::trace::first_difference;
 use crate::verdict::Verdict;
 use crate::watchdog::CALL_MAX;
@@ -30,6 +32,31 @@ pub struct SeedRun {
     pub wall: Duration,
     /// How the second run differed.
     pub difference: Option<Difference>,
+    /// Its plan depends on earlier runs, and can't be drawn from `seed`.
+    pub is_of_a_search: bool,
+}
+
+/// Where the plan of a run comes from.
+pub enum Source<'a> {
+    Plan(Box<FullPlan>),
+    /// A search's runs must come in the order of `nth`, from 0 and without gaps. `seed` only names
+    /// the run.
+    Search {
+        search: &'a Search,
+        nth: u64,
+        seed: u64,
+    },
+}
+
+/// When a campaign ends early, threads may wait for plans that its searches will never make.
+struct CloseOnDrop<'a>(&'a [&'a Search]);
+
+impl Drop for CloseOnDrop<'_> {
+    fn drop(&mut self) {
+        for search in self.0 {
+            search.close();
+        }
+    }
 }
 
 impl SeedRun {
@@ -82,30 +109,59 @@ impl Runner {
     /// `runs` runs, when `time` is up, or when interrupted. Runs under way are always finished.
     ///
     /// `repeat` is called for each run, on its thread: see [`Runner::spot_check`].
-    #[allow(clippy::disallowed_methods)] // The limit is in real time, and no run reads it.
     pub fn campaign_of_full_plans<E: Send>(
         &self,
         runs: Option<u64>,
         time: Option<Duration>,
         plan_of: impl Fn(u64) -> Result<(&'static str, FullPlan), E> + Sync,
         repeat: impl Fn(&Plan, &SeedRun) -> Result<Option<Difference>, E> + Sync,
+        take: impl FnMut(SeedRun) -> Result<ControlFlow<()>, E>,
+    ) -> Result<(), E> {
+        let source_of =
+            |number| plan_of(number).map(|(name, plan)| (name, Source::Plan(Box::new(plan))));
+        self.campaign_with_searches(&[], runs, time, source_of, repeat, take)
+    }
+
+    /// Like [`Runner::campaign_of_full_plans`], but a plan may come from one of the `searches`.
+    #[allow(clippy::disallowed_methods)] // The limit is in real time, and no run reads it.
+    pub(crate) fn campaign_with_searches<'a, E: Send>(
+        &self,
+        searches: &[&'a Search],
+        runs: Option<u64>,
+        time: Option<Duration>,
+        source_of: impl Fn(u64) -> Result<(&'static str, Source<'a>), E> + Sync,
+        repeat: impl Fn(&Plan, &SeedRun) -> Result<Option<Difference>, E> + Sync,
         mut take: impl FnMut(SeedRun) -> Result<ControlFlow<()>, E>,
     ) -> Result<(), E> {
         let run_one = |number| {
+            let unwinding = CloseOnDrop(searches);
+            let (scenario, source) = source_of(number)?;
+            let (plan, seed, search) = match source {
+                Source::Plan(plan) => (Some(*plan), None, None),
+                Source::Search { search, nth, seed } => {
+                    (search.plan(nth), Some(seed), Some(search))
+                }
+            };
+            let Some(plan) = plan else { return Ok(None) };
             let began = Instant::now();
-            let (scenario, plan) = plan_of(number)?;
             let (runner, plan) = (self.for_plan(&plan), plan.base);
+            let (report, reached) = match search {
+                Some(_) => runner.watched(&plan),
+                None => (runner.run(&plan), Reached::default()),
+            };
             let mut run = SeedRun {
                 number,
                 scenario,
-                seed: plan.seed,
-                report: runner.run(&plan),
+                seed: seed.unwrap_or(plan.seed),
+                report,
                 runner,
                 wall: began.elapsed(),
                 difference: None,
+                is_of_a_search: search.is_some(),
             };
             run.difference = repeat(&plan, &run)?;
-            Ok(run)
+            std::mem::forget(unwinding);
+            Ok(Some((run, search, reached)))
         };
         let began = Instant::now();
         let stopped = pool::in_order(
@@ -113,9 +169,22 @@ impl Runner {
             runs.unwrap_or(u64::MAX),
             || time.is_none_or(|time| began.elapsed() < time) && !(self.is_interrupted)(),
             run_one,
-            |_, run| match run.and_then(&mut take) {
-                Ok(flow) => flow.map_break(Ok),
-                Err(error) => ControlFlow::Break(Err(error)),
+            |_, result| {
+                let unwinding = CloseOnDrop(searches);
+                let flow = match result {
+                    Ok(Some((run, search, reached))) => {
+                        search.inspect(|search| search.learn(&run, &reached));
+                        take(run)
+                    }
+                    // Its search was closed by a later run, whose error or panic is still to come.
+                    Ok(None) => Ok(ControlFlow::Continue(())),
+                    Err(error) => Err(error),
+                };
+                if let Ok(ControlFlow::Continue(())) = flow {
+                    std::mem::forget(unwinding);
+                    return ControlFlow::Continue(());
+                }
+                ControlFlow::Break(flow.map(drop))
             },
         );
         stopped.unwrap_or(Ok(()))

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::NodeId;
 
-use crate::plan::{Action, Plan, Side, Step, Target};
+use crate::plan::{ANY, Action, Plan, Side, Step, Target};
 use crate::report::RunReport;
 
 /// The candidate plans, in order: only the member that the steps name most often, only the top two,
@@ -81,7 +81,8 @@ fn renumbered(plan: &Plan, remaining: impl Iterator<Item = NodeId>) -> Plan {
 /// without the removed nodes.
 fn renumber(action: &mut Action, new_ids: &BTreeMap<NodeId, NodeId>) -> bool {
     // Returns whether the node remains.
-    let renumber_one = |id: &mut NodeId| new_ids.get(id).map(|new| *id = *new).is_some();
+    let renumber_one =
+        |id: &mut NodeId| *id == ANY || new_ids.get(id).map(|new| *id = *new).is_some();
     match action {
         Action::Partition { side, .. } => match side {
             Side::Nodes(nodes) => {

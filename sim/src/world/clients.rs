@@ -129,6 +129,7 @@ impl<M: Member> World<M> {
                 if let Some(request) = self.clients[index].request_of(attempt).cloned()
                     && self.machine(node).is_up()
                 {
+                    self.observe_request(node, &request);
                     self.handle(node, Input::Request(request));
                 }
             }
@@ -220,6 +221,7 @@ impl<M: Member> World<M> {
         if let (Some(walkthrough), Reply::Done(_)) = (self.recorder.walkthrough(), &reply) {
             walkthrough.answer(node, (client, sequence));
         }
+        self.observe_reply(node, (client, sequence), &reply);
         let event = ClientEvent::Reply {
             node,
             sequence,

@@ -158,6 +158,13 @@ impl<M: Member> World<M> {
         self.queue.push(due_us, SimEvent::Receive(link));
     }
 
+    /// What is sent next need no longer wait for a message that was held.
+    pub(super) fn advance_last_arrival(&mut self, link: Link, sooner: impl Fn(u64) -> u64) {
+        if let Some(stream) = self.streams.get_mut(&link) {
+            stream.last_arrival_us = sooner(stream.last_arrival_us);
+        }
+    }
+
     fn stream(&mut self, link: Link) -> &mut Stream<M::Message> {
         self.streams.entry(link).or_default()
     }

@@ -42,6 +42,7 @@ impl<M: Member> World<M> {
         let core = (self.plan.cluster.heal == Heal::Core).then(|| self.choose_core());
         self.core.clone_from(&core);
         let in_core = |id: &NodeId| core.as_ref().is_none_or(|core| core.contains(id));
+        self.release(|_| true);
         // The closure selects the cut links that stay cut.
         self.net.heal(|(from, to)| !in_core(from) || !in_core(to));
         // After `net.heal`, so that a link that a partition cuts only on and off counts as cut.
@@ -220,6 +221,7 @@ impl<M: Member> World<M> {
         if let Some(client) = self.clients.iter().find(|c| c.outstanding.is_some()) {
             return Err(format!("c{}#{} has no answer", client.id, client.sequence));
         }
+        members().try_for_each(|member| self.recorder.checkers().has_answered(member.id))?;
         if let Some(leader) = leader {
             let newest_membership = model.members.as_ref().map(|(_, membership)| membership);
             let leaders_membership = model.node(leader).membership.as_ref().map(|(_, m)| m);

@@ -33,6 +33,12 @@ pub(super) struct Mail<W> {
     word: Word,
 }
 
+impl<W: Wire> Mail<W> {
+    pub fn kind(&self) -> &'static str {
+        self.message.kind()
+    }
+}
+
 impl<M: Member> World<M> {
     pub(super) fn send(&mut self, from: NodeId, to: NodeId, message: M::Message) {
         let kind = message.kind();
@@ -45,6 +51,7 @@ impl<M: Member> World<M> {
         };
         self.founder_sends(from, sent.claim);
         let number = self.recorder.next_message_number();
+        self.observe_send(from, &message);
         self.recorder.annotate(About::Message(number));
         self.record(Some(from), TraceEvent::Sent(sent));
         // Also drawn if the link is cut, so that a cut does not change the fates of later messages.
@@ -82,6 +89,7 @@ impl<M: Member> World<M> {
         if fate.reordered {
             self.recorder.fault("net-reorder");
         }
+        self.hold((from, to), kind, &mut fate);
         let Some(delay) = fate.delay_us else {
             return; // dropped
         };
@@ -163,7 +171,7 @@ impl<M: Member> World<M> {
             .known_incarnations
             .insert(from, mail.from_incarnation);
         let claim = self.claim(from, to, &message);
-        let claim = self.judge_delivery((from, to), mail.word, &message, claim);
+        let claim = self.judge_delivery((from, to), (mail.word, mail.number), &message, claim);
         self.recorder.annotate(About::Message(mail.number));
         self.record(Some(to), TraceEvent::Delivered { from, kind, claim });
         let message = Arc::unwrap_or_clone(message);

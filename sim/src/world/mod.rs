@@ -16,12 +16,14 @@ mod converge;
 mod effects;
 mod founder;
 mod health;
+mod holds;
 mod lifecycle;
 mod losses;
 mod machine;
 mod mail;
 mod nemesis;
 mod net;
+mod observe;
 mod op_stats;
 mod operator;
 mod own_rules;
@@ -59,10 +61,11 @@ use crate::check::repair::RepairCheck;
 use crate::disk::OpRecord;
 use crate::engine::Engine;
 use crate::member::{InvariantCheck, Member, Out};
-use crate::plan::{NodeSetup, Plan};
+use crate::plan::{NodeKind, NodeSetup, Plan};
 use crate::recorder::Recorder;
 use crate::report::RunReport;
 use crate::run_options::RunOptions;
+use crate::search::states::Watch;
 use crate::trace::{Record, Style, TraceEvent};
 
 /// After this many events, a run must be in an endless loop, and is stopped.
@@ -170,6 +173,8 @@ pub(super) struct World<M: Member> {
     lone_founder: Option<LoneFounder>,
     /// By the ID of their step.
     backups: BTreeMap<u32, Backup>,
+    /// Only in a search.
+    states: Option<Box<Watch>>,
     fs_ops: u64,
     op_stats: OpStats,
     schedule: Schedule,
@@ -192,11 +197,19 @@ impl<M: Member> World<M> {
         let clients = (1..=writers + u64::from(plan.workload.readers))
             .map(|id| Client::new(plan.seed, id, id > writers))
             .collect();
-        let checkers = if M::HAS_LEADER {
+        let mut checkers = if M::HAS_LEADER {
             Checkers::of_a_cluster()
         } else {
             Checkers::of_a_leaderless_cluster()
         };
+        // Older plans keep the verdicts that their files expect.
+        let is_current = setup.kind == NodeKind::Server;
+        if is_current || M::KEEPS_CLIENT_CONTRACT {
+            checkers.check_contract();
+        }
+        if is_current {
+            checkers.check_evidence();
+        }
         let mut world = World {
             plan: plan.clone(),
             options: *options,
@@ -212,6 +225,7 @@ impl<M: Member> World<M> {
             repair: None,
             lone_founder: None,
             backups: BTreeMap::new(),
+            states: Watch::of_this_thread(),
             fs_ops: 0,
             op_stats: OpStats::default(),
             schedule: Schedule::default(),
@@ -396,6 +410,9 @@ impl<M: Member> World<M> {
             check.record(&record, world.recorder.model())
         });
         self.recorder.record(&record);
+        if self.states.is_some() {
+            self.observe_state(&record);
+        }
         if self.recorder.has_walkthrough() {
             self.track_effects(&record);
         }
@@ -406,6 +423,9 @@ impl<M: Member> World<M> {
             for _ in 0..check.doubts_without_damage {
                 self.recorder.fault("doubt-without-damage");
             }
+        }
+        if let Some(states) = self.states.take() {
+            states.hand_over();
         }
         self.recorder.raise("queue", self.queue_len_max); // one of the maxima in the report
         self.recorder

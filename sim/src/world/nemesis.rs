@@ -15,8 +15,8 @@ use super::machine::Duty;
 use super::{SimEvent, World};
 use crate::disk::Damage;
 use crate::member::Member;
-use crate::plan::generate::REPAIR;
-use crate::plan::{Action, CountFrom, Heal, Target};
+use crate::plan::generate::{DENSE, REPAIR};
+use crate::plan::{ANY, Action, CountFrom, Heal, Target};
 use crate::trace::TraceEvent;
 
 /// What is to be done for a step at another time than its own.
@@ -43,6 +43,8 @@ impl<M: Member> World<M> {
         if self.is_healed() {
             return;
         }
+        self.schedule.begun = step_index + 1;
+        self.resolve_any(step_index);
         self.choose_operation(step_index);
         let step = self.plan.steps[step_index].clone();
         let note = match step.action {
@@ -174,6 +176,7 @@ impl<M: Member> World<M> {
 
     /// Ends what a step did to links or to a disk.
     fn mend(&mut self, step_id: u32) -> String {
+        self.release(|id| id == step_id);
         if self.net.mend(step_id) {
             return format!("what s{step_id} did to links is over");
         }
@@ -229,7 +232,7 @@ impl<M: Member> World<M> {
     /// The node that the step aims at, written back into the plan.
     fn resolve_target(&mut self, step_index: usize, target: Target) -> Option<NodeId> {
         let node = match target {
-            Target::Node(id) => self.ids().contains(&id).then_some(id),
+            Target::Node(id) => (id == ANY || self.ids().contains(&id)).then_some(id),
             Target::Leader => self.leader(),
             Target::Follower(n) => {
                 let leader = self.leader();
@@ -253,8 +256,9 @@ impl<M: Member> World<M> {
     pub(super) fn refuse_damage(&self, node: NodeId) -> Option<String> {
         // A cluster that must converge needs a quorum of good disks. The plan leaves one if the
         // members are fixed. With spares they change, so it is checked here. The scenario `repair`
-        // is about the clusters that have none.
-        let must_converge = self.plan.cluster.heal != Heal::Nobody && self.plan.scenario != REPAIR;
+        // is about the clusters that have none, and `dense` does not avoid them.
+        let may_wait = [REPAIR, DENSE].contains(&self.plan.scenario.as_str());
+        let must_converge = self.plan.cluster.heal != Heal::Nobody && !may_wait;
         let members_change = self.plan.cluster.spares > 0;
         let is_healthy = self.recorder.model().is_healthy(node);
         (must_converge && members_change && is_healthy && !self.may_lose(node))

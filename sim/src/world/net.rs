@@ -17,8 +17,8 @@ pub(super) struct SimNet {
     traffic: BTreeMap<Link, Traffic>,
     /// Partitions, by the id of the step that began them.
     cuts: BTreeMap<u32, Cut>,
-    /// Links that lose one kind of message, by the id of the step that asked for it.
-    losses: BTreeMap<u32, (MessageKind, BTreeSet<Link>)>,
+    /// By the id of the step that asked for it.
+    filters: BTreeMap<u32, Filter>,
     /// Links that stay cut until the end of the run.
     severed: BTreeSet<Link>,
 }
@@ -39,6 +39,20 @@ struct Cut {
     links: BTreeSet<Link>,
     /// The links work at the moment, because the partition is intermittent.
     is_suspended: bool,
+}
+
+/// Links that lose or hold one kind of message.
+#[derive(Debug, Clone)]
+pub(super) struct Filter {
+    pub kind: MessageKind,
+    pub links: BTreeSet<Link>,
+    pub until_us: u64,
+}
+
+impl Filter {
+    pub fn catches(&self, link: Link, kind: &str) -> bool {
+        self.kind.covers(kind) && self.links.contains(&link)
+    }
 }
 
 /// What happens to a message.
@@ -86,7 +100,7 @@ impl SimNet {
         self.settings.loss = Ratio::NEVER;
         self.settings.duplicate = Ratio::NEVER;
         self.settings.reorder = Ratio::NEVER;
-        self.losses.clear();
+        self.filters.clear();
         self.settings.corrupt = Ratio::NEVER;
         self.settings.bandwidth = 0; // unlimited
         // `uneven` is the largest factor by which a link is slowed down. It is reset too: no member
@@ -110,15 +124,20 @@ impl SimNet {
         self.severed.extend(links);
     }
 
-    /// From here on, messages of this kind are lost on these links.
-    pub fn lose(&mut self, step_id: u32, kind: MessageKind, links: BTreeSet<Link>) {
-        self.losses.insert(step_id, (kind, links));
+    pub fn filter(&mut self, step_id: u32, filter: Filter) {
+        self.filters.insert(step_id, filter);
+    }
+
+    /// The `hold` steps in force, with their ids.
+    pub fn holds(&self) -> impl Iterator<Item = (u32, &Filter)> {
+        let filters = self.filters.iter().map(|(id, filter)| (*id, filter));
+        filters.filter(|(_, filter)| filter.kind.is_held())
     }
 
     /// Undoes what a step did to links. Returns whether there was anything to undo.
     pub fn mend(&mut self, step_id: u32) -> bool {
         let was_cut = self.cuts.remove(&step_id).is_some();
-        let was_lossy = self.losses.remove(&step_id).is_some();
+        let was_lossy = self.filters.remove(&step_id).is_some();
         was_cut || was_lossy
     }
 
@@ -129,16 +148,16 @@ impl SimNet {
 
     /// The steps that make this link lose messages of this kind.
     pub fn losing_steps(&self, link: Link, kind: &str) -> impl Iterator<Item = u32> {
-        let losses = self.losses.iter();
-        losses
-            .filter(move |(_, (lost, links))| lost.covers(kind) && links.contains(&link))
+        let filters = self.filters.iter();
+        filters
+            .filter(move |(_, filter)| !filter.kind.is_held() && filter.catches(link, kind))
             .map(|(id, _)| *id)
     }
 
-    /// Whether a step of the plan makes this link lose messages.
+    /// Whether a step of the plan makes this link lose or hold messages.
     pub fn is_broken(&self, link: Link) -> bool {
-        let mut losses = self.losses.values();
-        self.is_cut(link.0, link.1) || losses.any(|(_, links)| links.contains(&link))
+        let mut filters = self.filters.values();
+        self.is_cut(link.0, link.1) || filters.any(|filter| filter.links.contains(&link))
     }
 
     /// How many times longer than the plan's latency this link takes.

@@ -7,9 +7,9 @@ use afterimage_engine::NodeId;
 
 use super::World;
 use super::nemesis::Followup;
-use super::net::Link;
+use super::net::{Filter, Link};
 use crate::member::Member;
-use crate::plan::{Action, MessageKind, Side};
+use crate::plan::{Action, Handling, MessageKind, Side};
 use crate::trace::TraceEvent;
 
 impl<M: Member> World<M> {
@@ -91,8 +91,30 @@ impl<M: Member> World<M> {
             .iter()
             .flat_map(|from| receivers.iter().map(|to| (*from, *to)));
         let step_id = self.plan.steps[step_index].id;
-        self.net.lose(step_id, kind, links.collect());
+        let filter = Filter {
+            kind,
+            links: links.collect(),
+            until_us: self.now_us + for_ms * 1000,
+        };
+        if kind.1 == Handling::Hold {
+            self.hold_in_flight(step_id, &filter);
+        }
+        self.net.filter(step_id, filter);
         self.follow_up_in(for_ms, Followup::Mend { step_id });
+        if kind.is_held() {
+            let copies = if kind.1 == Handling::HoldCopies {
+                "a copy of "
+            } else {
+                ""
+            };
+            let what = if kind.name() == "*" {
+                "message"
+            } else {
+                kind.name()
+            };
+            let (from, to) = (names(&senders), names(&receivers));
+            return format!("{from}: {copies}every {what} to {to} is held for {for_ms} ms");
+        }
         if kind == MessageKind::ANY {
             return format!(
                 "{}: every message to {} is lost",

@@ -38,7 +38,7 @@ impl<T> Queue<T> {
     }
 
     /// Gives each event a new time. Ties still go by the order of insertion.
-    pub fn reschedule(&mut self, new_time_us: impl Fn(u64, &T) -> u64) {
+    pub fn reschedule(&mut self, mut new_time_us: impl FnMut(u64, &T) -> u64) {
         let entries = std::mem::take(&mut self.heap).into_iter();
         let moved = entries.map(|Reverse(entry)| {
             let event = self.slots[entry as u32 as usize].as_ref();

@@ -13,8 +13,8 @@ use afterimage_engine::{Host, NodeId};
 use super::machine::{Duty, Machine};
 use super::process::Process;
 use super::{World, timeout_us};
-use crate::check::DiskDamage;
 use crate::check::repair::{RepairCheck, Word};
+use crate::check::{DiskDamage, Fact};
 use crate::disk::SimFs;
 use crate::engine::{Engine, recover, store_options, unreadable_file};
 use crate::env::SimEnv;
@@ -70,6 +70,7 @@ impl<M: Member> World<M> {
             self.recorder.begin_store_anew(node, contents);
         }
         if doubt.is_some() {
+            self.recorder.observe(node, Fact::StartsInDoubt);
             self.recorder.set_repaired(node, false);
         }
         self.judge_reach(node);
@@ -124,7 +125,8 @@ impl<M: Member> World<M> {
             && machine.paused_until_us.max(machine.busy_until_us) <= self.now_us
             && !self.net.is_cut(node, peer)
             && !self.net.is_cut(peer, node)
-            && (model.lists_as_member(peer, node) || model.lists_as_member(node, peer))
+            && (model.lists_as_member(node, peer)
+                || (model.lists_as_member(peer, node) && model.lists_as_member(peer, peer)))
     }
 
     /// What a message that `from` sends now could tell its receiver.
@@ -144,7 +146,7 @@ impl<M: Member> World<M> {
     pub(super) fn judge_delivery(
         &mut self,
         (from, to): (NodeId, NodeId),
-        word: Word,
+        (word, number): (Word, u64),
         message: &M::Message,
         claim: Claim,
     ) -> Claim {
@@ -156,6 +158,7 @@ impl<M: Member> World<M> {
             return Claim::Nothing;
         }
         self.founder_is_heard(from);
+        self.recorder.observe(to, Fact::Takes(envelope, number));
         let last = envelope.message().and_then(|message| match message.body {
             Body::Vote {
                 last_index,
@@ -164,7 +167,10 @@ impl<M: Member> World<M> {
             } => Some(Position::new(last_term, last_index)),
             _ => None,
         });
-        self.judge_repair(Some(to), |check, _| check.hears(to, from, word, last));
+        self.judge_repair(Some(to), |check, world| {
+            check.has_waited(to, from, world.recorder.model())?;
+            check.hears(to, from, word, last)
+        });
         claim
     }
 

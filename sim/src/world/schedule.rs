@@ -7,7 +7,7 @@ use afterimage_engine::NodeId;
 use super::nemesis::Followup;
 use super::{SimEvent, World};
 use crate::member::Member;
-use crate::plan::{Action, Loss, Milestone};
+use crate::plan::{ANY, Action, Loss, Milestone};
 use crate::trace::TraceEvent;
 
 #[derive(Debug, Default)]
@@ -15,6 +15,18 @@ pub(super) struct Schedule {
     /// How long `await` steps have waited so far. All later steps are delayed by this time.
     waited_us: u64,
     awaited: Option<Awaited>,
+    /// The member that ended the last wait.
+    reached_by: Option<NodeId>,
+    /// The number of steps that have begun.
+    pub begun: usize,
+}
+
+impl Schedule {
+    /// The number of steps without which the run would not be where it is, and the plan's time.
+    pub fn position(&self, now_us: u64) -> (usize, u64) {
+        let steps = self.begun - usize::from(self.awaited.is_some());
+        (steps, (now_us - self.waited_us) / 1000)
+    }
 }
 
 #[derive(Debug)]
@@ -58,17 +70,19 @@ impl<M: Member> World<M> {
         else {
             unreachable!("only an await waits");
         };
+        self.schedule.reached_by = None;
         let Some(node) = node else {
             self.queue_steps(step_index + 1);
             return "skip: no such target now".to_owned();
         };
-        let machine = self.machine(node);
         let holds_already = match until {
-            Milestone::Leads => machine.leads(),
-            Milestone::Up => machine.is_up(),
+            _ if node == ANY => false,
+            Milestone::Leads => self.machine(node).leads(),
+            Milestone::Up => self.machine(node).is_up(),
             _ => false,
         };
         if holds_already && nth == 1 {
+            self.schedule.reached_by = Some(node);
             self.credit_step(step_index);
             self.queue_steps(step_index + 1);
             return format!("n{node}: so it is");
@@ -82,7 +96,18 @@ impl<M: Member> World<M> {
         });
         let step_id = self.plan.steps[step_index].id;
         self.follow_up_in(within_ms, Followup::GiveUpWaiting { step_id });
-        format!("n{node}: awaited")
+        format!("{}: awaited", name(node))
+    }
+
+    /// Writes the member that `any` stands for into a step that is no `await`.
+    pub(super) fn resolve_any(&mut self, step_index: usize) {
+        let active = Vec::from_iter(self.active());
+        let drawn = active.get(self.plan.draw_for(step_index) as usize % active.len().max(1));
+        let member = (self.schedule.reached_by.or(drawn.copied())).unwrap_or(NodeId(1));
+        match &mut self.plan.steps[step_index].action {
+            Action::Await { .. } => {}
+            action => action.rename(|id| if id == ANY { member } else { id }),
+        }
     }
 
     /// Called as an event is recorded. Ends the wait once the milestone was reached often enough.
@@ -90,12 +115,14 @@ impl<M: Member> World<M> {
         let Some(awaited) = &mut self.schedule.awaited else {
             return;
         };
-        if node != Some(awaited.node) || !awaited.milestone.matches(event) {
+        let is_awaited = node.is_some_and(|node| [node, ANY].contains(&awaited.node));
+        if !is_awaited || !awaited.milestone.matches(event) {
             return;
         }
         awaited.left -= 1;
         if awaited.left == 0 {
             let step_index = awaited.step_index;
+            self.schedule.reached_by = node;
             self.credit_step(step_index);
             self.end_wait();
         }
@@ -106,7 +133,10 @@ impl<M: Member> World<M> {
         if let Some(awaited) = &self.schedule.awaited
             && self.plan.steps[awaited.step_index].id == step_id
         {
-            let note = format!("skip: n{} did not", awaited.node);
+            let note = match awaited.node {
+                ANY => "skip: no member did".to_owned(),
+                node => format!("skip: n{node} did not"),
+            };
             self.record(None, TraceEvent::Step { id: step_id, note });
             self.end_wait();
         }
@@ -117,5 +147,12 @@ impl<M: Member> World<M> {
             self.schedule.waited_us += self.now_us - awaited.since_us;
             self.queue_steps(awaited.step_index + 1);
         }
+    }
+}
+
+fn name(node: NodeId) -> String {
+    match node {
+        ANY => "any member".to_owned(),
+        node => format!("n{node}"),
     }
 }

@@ -95,6 +95,8 @@ struct MemberModel {
     telling: Telling,
     /// The cluster's model lacks an election that is itself the violation.
     leads: Option<Term>,
+    /// Whose messages have reached this incarnation. `None` once it has taken one.
+    greeted_by: Option<BTreeSet<NodeId>>,
 }
 
 impl MemberModel {
@@ -108,6 +110,7 @@ impl MemberModel {
         }
         (self.incarnation, self.doubt, self.leads) = (incarnation, None, None);
         self.telling = Telling::default();
+        self.greeted_by = Some(BTreeSet::new());
         self.earlier_word.raise(std::mem::take(&mut self.word));
         self.word.incarnation = incarnation;
     }
@@ -314,6 +317,10 @@ impl RepairCheck {
         if doubt == Some(Doubt::Votes) && !self.is_loss_accepted {
             member.noticed = std::mem::take(&mut member.gaps);
             member.barred = Some(self.ends.clone());
+            // It may have counted as repaired, if it had not acknowledged what it has lost.
+            if member.has_gone_back {
+                self.survivors.without_identities.insert(id);
+            }
         } else if member.barred.is_some() {
             return Err("it counts again before a new entry was committed without it".to_owned());
         } else if before == Some(Doubt::Votes) {
@@ -350,6 +357,11 @@ impl RepairCheck {
             TraceEvent::Killed | TraceEvent::PowerCut(_) | TraceEvent::Died { .. } => {
                 self.stops(id);
                 self.survivors.lose_memory(id);
+            }
+            TraceEvent::Delivered { from, .. } => {
+                if let Some(greeted_by) = &mut self.member(id).greeted_by {
+                    greeted_by.insert(*from);
+                }
             }
             TraceEvent::Fault { kind: "pause" } => self.is_out_of_reach(id),
             TraceEvent::Disk(op) => self.file_operation(id, op),
@@ -427,6 +439,23 @@ impl RepairCheck {
             }
             (_, OpOutcome::Injected(_)) => self.survivors.lose_memory(id),
             _ => {}
+        }
+    }
+
+    /// Any peer may know of a rollback, so a member that starts must hear each, or give it time.
+    pub fn has_waited(&mut self, id: NodeId, from: NodeId, model: &ClusterModel) -> Judged {
+        let member = self.members.entry(id).or_default();
+        let (Some(greeted_by), Some((_, members))) =
+            (member.greeted_by.take(), &model.node(id).membership)
+        else {
+            return Ok(());
+        };
+        let mut peers = members.voters.iter().chain(&members.learners);
+        match peers.find(|peer| ![id, from].contains(peer) && !greeted_by.contains(peer)) {
+            Some(peer) if member.telling.ticks < self.timeout_ticks => Err(format!(
+                "it takes the word of n{from} before it has heard n{peer}, or waited for an election timeout"
+            )),
+            _ => Ok(()),
         }
     }
 

@@ -143,11 +143,11 @@ impl FaultGenerator {
         self.push_crash(at_ms, target, aim, trigger, during, down_ms);
     }
 
-    fn point(&mut self) -> CrashPoint {
+    pub(super) fn point(&mut self) -> CrashPoint {
         *self.rng.pick(&CrashPoint::ALL)
     }
 
-    fn push_crash(
+    pub(super) fn push_crash(
         &mut self,
         at_ms: u64,
         target: Target,

@@ -62,7 +62,7 @@ impl FaultGenerator {
     }
 
     /// Some of the members, but not all.
-    fn random_side(&mut self) -> Side {
+    pub(super) fn random_side(&mut self) -> Side {
         let mut nodes: Vec<NodeId> = (1..=self.nodes).map(NodeId).collect();
         self.rng.shuffle(&mut nodes);
         nodes.truncate(self.rng.between(1, self.nodes - 1) as usize);

@@ -51,8 +51,9 @@ impl Fault {
     ];
 
     /// `None` for damage to durable data, because not every protocol has checksums.
-    fn of(action: &Action) -> Option<Fault> {
+    pub(super) fn of(action: &Action) -> Option<Fault> {
         Some(match action {
+            Action::Lose { kind, .. } if kind.is_held() => Fault::Messages,
             Action::Kill { .. } => Fault::Kill,
             Action::Partition { .. } | Action::Lose { .. } => Fault::Partition,
             Action::Crash { .. } => Fault::PowerCut,
@@ -92,6 +93,18 @@ pub(crate) fn generate_with(
 ) -> Plan {
     let scenario = format!("{protocol}-{members}");
     let mut plan = draw_plan(&scenario, seed, members, &[], /* unbounded */ false);
+    keep_chosen_rates(&mut plan, chosen);
+    if !seed.is_multiple_of(RIVALS_EVERY) || !rivals::fit(members, has_leader, chosen) {
+        draw_series(&mut plan, chosen);
+    } else if has_leader {
+        rivals::draw(&mut plan, chosen);
+    } else {
+        rivals::draw_leaderless(&mut plan, chosen);
+    }
+    plan
+}
+
+pub(super) fn keep_chosen_rates(plan: &mut Plan, chosen: &[Fault]) {
     let rates = [
         (Fault::Messages, &mut plan.net.loss),
         (Fault::Messages, &mut plan.net.duplicate),
@@ -104,14 +117,6 @@ pub(crate) fn generate_with(
             *rate = Ratio::NEVER;
         }
     }
-    if !seed.is_multiple_of(RIVALS_EVERY) || !rivals::fit(members, has_leader, chosen) {
-        draw_series(&mut plan, chosen);
-    } else if has_leader {
-        rivals::draw(&mut plan, chosen);
-    } else {
-        rivals::draw_leaderless(&mut plan, chosen);
-    }
-    plan
 }
 
 /// In every other seed, a minority gets faults that never end, after the usual ones. The run then

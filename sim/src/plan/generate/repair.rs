@@ -13,7 +13,7 @@ use super::settings::{
     draw_cluster, draw_disk, draw_net, draw_node, draw_workload, with_store_options,
 };
 use super::{faults, ratio};
-use crate::disk::{DamageKind, FaultKind, OpKind};
+use crate::disk::{DamageKind, OpKind};
 use crate::plan::disk_fault_text::damage_in;
 use crate::plan::{Action, Cluster, CountFrom, FullPlan, Heal, Loss, NodeSetup, Plan};
 use crate::plan::{Ask, MessageKind, Side, Step, Target, Workload};
@@ -22,16 +22,6 @@ use crate::rng::SimRng;
 pub(crate) const REPAIR: &str = "repair";
 
 const DURATION_MS: u64 = 9000;
-const FILES: [&str; 8] = [
-    "log-*",
-    "log-*",
-    "log-*",
-    "snapshot",
-    "snapshot",
-    "hardstate",
-    "member",
-    "*",
-];
 
 const ORDEALS: &[fn(&mut Ordeal)] = &[
     Ordeal::one_after_another,
@@ -435,52 +425,11 @@ impl Ordeal {
         }
     }
 
-    /// Any damage or loss. Returns about how long it takes until the member meets it.
     fn harm(&mut self, at_ms: u64, target: Target) -> u64 {
-        let file = *self.rng().pick(&FILES);
-        let loss = match self.rng().below(12) {
-            0 | 1 => Loss::Wipe,
-            2 | 3 => Loss::RollBack {
-                by_ms: *self.rng().pick(&[30, 200, 1000, 3000]),
-            },
-            4 | 5 => Loss::Delete { file },
-            6 | 7 => Loss::RotEntries {
-                mask: 1 << *self.rng().pick(&[0, 0, 0, 1, 2, 9]),
-                headers: true,
-            },
-            8 => {
-                let file = *self.rng().pick(&["log-*", "log-*", "hardstate"]);
-                let trigger = aim(OpKind::Sync, file, 1).failure(1, FaultKind::Lost);
-                let fails_ms = at_ms - self.rng().between(1, 100);
-                self.generator
-                    .push(fails_ms, Action::Fail { target, trigger });
-                return self.show_damage(at_ms, target);
-            }
-            _ => {
-                let kinds = [DamageKind::Rot, DamageKind::Rot, DamageKind::Unreadable];
-                let damage = damage_in(file, *self.rng().pick(&kinds));
-                self.generator
-                    .push(at_ms, Action::Damage { target, damage });
-                return self.show_damage(at_ms, target);
-            }
-        };
-        self.lose(at_ms, target, loss)
-    }
-
-    /// The cache hides damage until it is evicted, at the latest when the faults end.
-    fn show_damage(&mut self, at_ms: u64, target: Target) -> u64 {
-        let down_ms = self.rng().between(10, 300);
-        match self.rng().below(5) {
-            0 => {}
-            1 | 2 => self.generator.push(at_ms, Action::Evict { target }),
-            _ => self.generator.cut_power(at_ms, target, down_ms),
-        }
-        down_ms
+        self.generator.harm(at_ms, target)
     }
 
     fn lose(&mut self, at_ms: u64, target: Target, loss: Loss) -> u64 {
-        let down_ms = self.rng().between(10, 300);
-        self.generator.push(at_ms, loss.action(target, down_ms));
-        down_ms
+        self.generator.lose_data(at_ms, target, loss)
     }
 }

@@ -43,6 +43,21 @@ pub(super) fn explain(run: &History, violation: &Violation) -> Explanation {
     explanation
 }
 
+/// For a violation that is the mistake itself.
+pub(super) fn explain_cause(run: &History, violation: &Violation) -> Explanation {
+    let finding = format!("{}.", violation.detail);
+    let mut notes = vec![Note::new(run.failed_at, Tone::Mistake, &finding)];
+    if let Some(node) = run.node(run.failed_at).or(run.answered_by(run.failed_at)) {
+        notes.extend(last_actions(run, node));
+        notes.extend(election_notes(run, node, run.failed_at));
+    }
+    Explanation {
+        finding,
+        notes,
+        ..Explanation::default()
+    }
+}
+
 /// The node's last message received, change of its log, write, and other file operation.
 fn last_actions(run: &History, node: NodeId) -> Vec<Note> {
     let kinds: [fn(&TraceEvent) -> bool; 4] = [

@@ -44,6 +44,7 @@ use self::history::{EventIndex, History};
 use self::words::{capital, ordinal};
 use super::Walkthrough;
 use crate::check::available::is_unavailability;
+use crate::check::names_its_cause;
 use crate::plan::Plan;
 use crate::trace::TraceEvent;
 use crate::trace::names::EntryName;
@@ -152,6 +153,9 @@ pub(super) fn suspects(walkthrough: &Walkthrough, story: &Story, plan: &Plan) ->
 }
 
 fn explain(run: &History, violation: &Violation) -> Option<Explanation> {
+    if names_its_cause(violation) {
+        return Some(fallback::explain_cause(run, violation));
+    }
     if !is_unavailability(violation)
         && let Some(found) = repair::explain(run, violation)
     {

@@ -1,0 +1,133 @@
+//! `afterimage renew`: a change of timing can make a regression test miss its seeded bug. This finds a
+//! plan near the old one that meets all of the file's expectations, shrinks it, and puts it in place.
+
+use std::io::Write;
+use std::ops::ControlFlow;
+use std::path::Path;
+
+use afterimage_disk::numbers::plural;
+use afterimage_sim::__private::{near, with_plan};
+use afterimage_sim::mutants;
+use afterimage_sim::plan::FullPlan;
+use afterimage_sim::report::RunReport;
+use afterimage_sim::run::RunOptions;
+use afterimage_sim::runner::{Runner, pool};
+use afterimage_sim::verdict::Verdict;
+
+use super::load::draw;
+use super::{file, regress};
+use crate::cli::{self, RenewArgs};
+use crate::error::Error;
+use crate::out::Out;
+use crate::out::progress::Progress;
+use crate::shrink::search::{Goal, smallest_with_progress};
+use crate::status::Status;
+use crate::{files, interrupt};
+
+/// One plan in this many is a new one of the file's scenario, for a bug that has moved far away.
+const NEW_EVERY: u64 = 8;
+const SHRINK_RUNS_MAX: u64 = 500;
+
+pub fn renew(args: &RenewArgs) -> Result<Status, Error> {
+    let (mut out, mut is_any_left) = (Out::stdout(), false);
+    for path in args.files.iter().take_while(|_| !interrupt::requested()) {
+        let result = renew_file(path, args)?;
+        is_any_left |= result.is_err();
+        let (Ok(text) | Err(text)) = result;
+        writeln!(out, "{}: {text}", path.display())?;
+        out.flush()?;
+    }
+    Ok(Status::broken_if(is_any_left))
+}
+
+/// The inner error says why the file still fails.
+fn renew_file(path: &Path, args: &RenewArgs) -> Result<Result<String, String>, Error> {
+    let file = file::read(path)?;
+    let (mut goal, mut others) = (None, Vec::new());
+    for expected in &file.file.expect {
+        let find =
+            |name: &str| mutants::find(name).ok_or_else(|| Error::UnknownMutant(name.to_owned()));
+        let mutant = expected.mutant.as_deref().map(find).transpose()?;
+        let (got, _) = regress::verdict_of(&file, mutant, expected.verdict);
+        match (mutant, expected.verdict) {
+            (_, verdict) if got == verdict.to_string() => others.push((mutant, verdict)),
+            (Some(_), Verdict::Fail(invariant)) if goal.is_none() => {
+                goal = Some((mutant, invariant))
+            }
+            (Some(_), verdict @ Verdict::Fail(_)) => others.push((mutant, verdict)),
+            // Another plan would hide what may be a real bug.
+            (_, verdict) => {
+                let on = mutant.map_or("the engine", |mutant| mutant.name);
+                return Ok(Err(format!(
+                    "left as it is: on {on}, expected {verdict}, got {got}"
+                )));
+            }
+        }
+    }
+    let Some((mutant, invariant)) = goal else {
+        return Ok(Ok("it meets its expectations".to_owned()));
+    };
+    let (goal, jobs) = (
+        Goal {
+            mutant,
+            invariant,
+            others,
+        },
+        cli::jobs(args.jobs),
+    );
+    let Some((tried, runner, failed)) = find(&file.file.plan, &goal, args.budget, jobs) else {
+        let plans = plural(args.budget, "plan");
+        return Ok(Err(format!(
+            "left as it is: no plan fails with {invariant} (budget: {plans})"
+        )));
+    };
+    let (runner, shrunk) = smallest_with_progress(runner, &goal, failed, jobs, SHRINK_RUNS_MAX);
+    let plan = runner.full_plan(&shrunk.report.resolved);
+    let text =
+        with_plan(&file::text_of(path)?, &plan).map_err(|error| Error::in_file(path, error))?;
+    files::replace(path, &text)?;
+    let (tried, steps) = (
+        plural(tried, "plan"),
+        plural(plan.base.steps.len() as u64, "step"),
+    );
+    Ok(Ok(format!(
+        "renewed after {tried}; {steps}, {invariant}: {}",
+        shrunk.report.detail()
+    )))
+}
+
+/// The first plan that meets the goal, with the number of plans up to it.
+fn find(old: &FullPlan, goal: &Goal, budget: u64, jobs: usize) -> Option<(u64, Runner, RunReport)> {
+    let try_plan = |number: u64| {
+        let seed = number + 1;
+        let new = || {
+            draw(
+                &old.base.scenario,
+                seed / NEW_EVERY,
+                old.base.disk.profile,
+                false,
+            )
+            .ok()
+        };
+        let plan = seed.is_multiple_of(NEW_EVERY).then(new).flatten();
+        let plan = plan.unwrap_or_else(|| near(old, seed));
+        let runner = Runner::new(goal.mutant).for_plan(&plan);
+        let run = |plan, mutant| runner.run_with(plan, RunOptions::with_mutant(mutant));
+        let report = run(&plan.base, goal.mutant);
+        let is_met = report.verdict == Verdict::Fail(goal.invariant)
+            && (goal.others.iter())
+                .all(|(mutant, verdict)| run(&report.resolved, *mutant).verdict == *verdict);
+        is_met.then_some((seed, runner, report))
+    };
+    let mut progress = Progress::new("plans", Some(budget));
+    pool::in_order(
+        jobs,
+        budget,
+        || !interrupt::requested(),
+        try_plan,
+        |_, found| {
+            progress.advance(String::new);
+            found.map_or(ControlFlow::Continue(()), ControlFlow::Break)
+        },
+    )
+}

@@ -1,0 +1,152 @@
+//! Checks that each step of the engine's Raft rests on what its member has been told by then. A step
+//! that does not is mostly right by luck, so the other checkers would wait long for its harm.
+//!
+//! The evidence is the messages that the member's process has taken, and its log as the checkers
+//! know it. Nothing is read from the member's own bookkeeping. `docs/checks.md` lists the rules.
+
+mod commands;
+mod elections;
+mod reads;
+mod replication;
+
+use std::collections::BTreeMap;
+
+use afterimage_engine::raft::Body;
+use afterimage_engine::{Event, NodeId, Role, Term};
+
+use self::commands::Commands;
+use self::elections::Elections;
+use self::reads::Reads;
+use self::replication::Replication;
+use super::{ClusterModel, Fact, NodeModel};
+use crate::trace::TraceEvent;
+use crate::verdict::{Invariant, Violation};
+
+pub(super) const UNFOUNDED: &str = "acts without evidence";
+
+/// The error is the rule at stake, and what the member does.
+type Judged = Result<(), (Invariant, String)>;
+
+#[derive(Default, Clone)]
+pub(super) struct Evidence(BTreeMap<NodeId, Process>);
+
+/// What one process knows.
+#[derive(Default, Clone)]
+struct Process {
+    term: Term,
+    elections: Elections,
+    replication: Replication,
+    reads: Reads,
+    commands: Commands,
+}
+
+/// A member, as it is before the step that is judged.
+#[derive(Clone, Copy)]
+struct Context<'a> {
+    id: NodeId,
+    term: Term,
+    node: &'a NodeModel,
+    model: &'a ClusterModel,
+}
+
+impl Context<'_> {
+    /// Whether the member and those for which `agrees` holds are a majority of its voters.
+    fn has_majority(&self, agrees: impl Fn(NodeId) -> bool) -> bool {
+        let membership = self.node.membership.as_ref();
+        membership
+            .is_none_or(|(_, it)| super::model::is_majority(it, |id| id == self.id || agrees(id)))
+    }
+}
+
+impl Evidence {
+    pub fn record(
+        &mut self,
+        id: NodeId,
+        event: &TraceEvent,
+        model: &ClusterModel,
+    ) -> Result<(), Box<Violation>> {
+        self.judge(id, model, |process, cx| {
+            match event {
+                TraceEvent::Boot { .. } => *process = Process::default(),
+                TraceEvent::Up(contents) => {
+                    process.term = process.term.max(contents.hard_state.term);
+                    process.reads.starts_from(contents.snapshot_index());
+                }
+                TraceEvent::Engine(event) => {
+                    if let Event::RoleChanged { term, role, .. } = event
+                        && *role != Role::PreCandidate
+                    {
+                        process.term = *term;
+                    }
+                    process.elections.event(event, cx)?;
+                    process.replication.event(event, cx)?;
+                    process.reads.event(event, cx);
+                    process.commands.event(event);
+                }
+                _ => {}
+            }
+            Ok(())
+        })
+    }
+
+    /// `messages`: how many were sent so far.
+    pub fn observe(
+        &mut self,
+        id: NodeId,
+        fact: Fact,
+        messages: u64,
+        model: &ClusterModel,
+    ) -> Result<(), Box<Violation>> {
+        self.judge(id, model, |process, cx| {
+            match fact {
+                Fact::Sends(envelope) => {
+                    if let Some(message) = envelope.message() {
+                        process.elections.sends(message)?;
+                        process.replication.sends(message, cx)?;
+                    }
+                }
+                Fact::Takes(envelope, number) => {
+                    process.replication.takes(envelope, cx);
+                    if let Some(message) = envelope.message() {
+                        process.elections.takes(message);
+                        if !matches!(message.body, Body::PreVote { .. }) {
+                            process.reads.hears(message, number);
+                        }
+                    }
+                }
+                Fact::StartsInDoubt => process.replication.is_in_repair = true,
+                Fact::Request(request) => {
+                    process.reads.takes(request, messages, cx);
+                    process.commands.takes(request);
+                }
+                Fact::Replies(request_id, reply) => {
+                    process.reads.replies(request_id, reply, cx)?;
+                    process.commands.replies(request_id, reply)?;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn judge(
+        &mut self,
+        id: NodeId,
+        model: &ClusterModel,
+        judge: impl FnOnce(&mut Process, Context) -> Judged,
+    ) -> Result<(), Box<Violation>> {
+        let process = self.0.entry(id).or_default();
+        let (term, node) = (process.term, model.node(id));
+        let cx = Context {
+            id,
+            term,
+            node,
+            model,
+        };
+        judge(process, cx).map_err(|(invariant, does)| {
+            Box::new(Violation::new(
+                invariant,
+                format!("n{id} {UNFOUNDED}: it {does}"),
+            ))
+        })
+    }
+}

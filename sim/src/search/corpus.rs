@@ -1,0 +1,110 @@
+//! For each abstract state, the plan that reaches it soonest, and how often it was reached.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::states::{Moment, State};
+use crate::plan::FullPlan;
+use crate::rng::SimRng;
+
+/// A state that takes longer to reach is not worth going on from.
+const STEPS_MAX: usize = 40;
+const AT_MS_MAX: u64 = 2500;
+/// The best of so many random states is chosen.
+const CANDIDATES: usize = 16;
+/// About what a run costs after the moment from which it goes on.
+const EVENTS_AFTER: u64 = 2000;
+
+/// A resolved plan, and the hash of its text.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub plan: FullPlan,
+    pub name: u64,
+}
+
+impl Entry {
+    pub fn new(plan: FullPlan) -> Self {
+        let name = xxh3_64(plan.to_string().as_bytes());
+        Entry { plan, name }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Way {
+    pub entry: Arc<Entry>,
+    pub moment: Moment,
+}
+
+#[derive(Debug)]
+struct Known {
+    way: Way,
+    /// The runs that reached it, and those that were to go on from it.
+    visits: u64,
+    /// The number of the first run that reached it.
+    found_by: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Corpus {
+    /// The place of each in `states`.
+    places: BTreeMap<State, usize>,
+    states: Vec<Known>,
+    /// The places of those of each kind.
+    kinds: BTreeMap<u64, Vec<usize>>,
+}
+
+impl Corpus {
+    pub fn add(&mut self, run: u64, entry: Entry, states: &BTreeMap<State, Moment>) {
+        let entry = Arc::new(entry);
+        for (&state, &moment) in states {
+            let way = || Way {
+                entry: entry.clone(),
+                moment,
+            };
+            if let Some(&place) = self.places.get(&state) {
+                let known = &mut self.states[place];
+                known.visits += 1;
+                // A total order, so that searches which share a directory keep the same plan.
+                if (moment.events, entry.name) < (known.way.moment.events, known.way.entry.name) {
+                    known.way = way();
+                }
+            } else if moment.steps <= STEPS_MAX && moment.at_ms <= AT_MS_MAX {
+                self.places.insert(state, self.states.len());
+                self.kinds
+                    .entry(state.0)
+                    .or_default()
+                    .push(self.states.len());
+                self.states.push(Known {
+                    way: way(),
+                    visits: 1,
+                    found_by: run,
+                });
+            }
+        }
+    }
+
+    /// The way to a state that has had few visits and is soon reached. Each kind of event is as likely
+    /// as any other, or those with the most states would get nearly all runs.
+    pub fn choose(&mut self, rng: &mut SimRng) -> Option<Way> {
+        let nth = rng.below(self.kinds.len().max(1) as u64) as usize;
+        let kind = self.kinds.values().nth(nth)?;
+        let cost = |state: &Known| state.visits * (state.way.moment.events + EVENTS_AFTER);
+        let candidates = (0..CANDIDATES).map(|_| *rng.pick(kind));
+        let place = candidates.min_by_key(|place| cost(&self.states[*place]))?;
+        self.states[place].visits += 1;
+        Some(self.states[place].way.clone())
+    }
+
+    /// The number of states that the runs from this one on have found.
+    pub fn found_from(&self, run: u64) -> u64 {
+        (self.states.len() - self.states.partition_point(|state| state.found_by < run)) as u64
+    }
+
+    /// The plans that are the best way to some state, by their names.
+    pub fn plans(&self) -> BTreeMap<u64, &FullPlan> {
+        let entries = self.states.iter().map(|state| &state.way.entry);
+        entries.map(|entry| (entry.name, &entry.plan)).collect()
+    }
+}

@@ -1,0 +1,77 @@
+//! Shows the checkers and the search what no record has: the contents of messages, each request and
+//! reply at a member, and the members' states.
+
+use std::any::Any;
+
+use afterimage_engine::NodeId;
+use afterimage_engine::node::{Reply, Request};
+
+use super::World;
+use super::process::Process;
+use crate::check::Fact;
+use crate::member::Member;
+use crate::search::states::{Moment, Seen, Trigger};
+use crate::trace::{Record, TraceEvent};
+use crate::walkthrough::events::About;
+
+impl<M: Member> World<M> {
+    #[inline]
+    pub(super) fn observe_send(&mut self, from: NodeId, message: &M::Message) {
+        if let Some(envelope) = (message as &dyn Any).downcast_ref() {
+            self.recorder.observe(from, Fact::Sends(envelope));
+        }
+    }
+
+    pub(super) fn observe_request(&mut self, node: NodeId, request: &Request) {
+        self.recorder.observe(node, Fact::Request(request));
+        self.note_state(node, Trigger::Request(request.kind));
+    }
+
+    pub(super) fn observe_reply(&mut self, node: NodeId, id: (u64, u64), reply: &Reply) {
+        if self.recorder.observe(node, Fact::Replies(id, reply)) {
+            // The run ends here, and its explanation begins at a record.
+            let ((client, sequence), reply) = (id, reply.clone());
+            self.recorder.annotate(About::AnsweredBy(node));
+            self.record(
+                None,
+                TraceEvent::Reply {
+                    client,
+                    sequence,
+                    reply,
+                },
+            );
+        }
+    }
+
+    pub(super) fn observe_state(&mut self, record: &Record) {
+        if let (Some(node), Some(watch)) = (record.node, &mut self.states)
+            && let Some(trigger) = watch.trigger(node, &record.event)
+        {
+            self.note_state(node, trigger);
+        }
+    }
+
+    fn note_state(&mut self, node: NodeId, trigger: Trigger) {
+        // No step can follow the end of the faults.
+        let (Some(watch), None) = (&mut self.states, self.healed_us) else {
+            return;
+        };
+        let members = self.machines.iter().map(|machine| Seen {
+            id: machine.id,
+            status: machine.is_up().then_some(machine.status),
+        });
+        let machine = &self.machines[node.0 as usize - 1];
+        let own = match &machine.process {
+            Process::Up(member) => machine.scope.enter(|| member.fingerprint()),
+            _ => 0,
+        };
+        let (steps, at_ms) = self.schedule.position(self.now_us);
+        let moment = Moment {
+            events: self.recorder.events(),
+            steps,
+            at_ms,
+            node,
+        };
+        watch.note(moment, trigger, own, members, self.recorder.model());
+    }
+}
