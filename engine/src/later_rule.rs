@@ -39,6 +39,13 @@ pub enum LaterRule {
     /// A host that asks for it writes a leader's snapshot without holding the node.
     InstallsRunOutsideTheNode,
 
+    // --- clients
+    /// A read waits for a round of heartbeats that begins after it has arrived.
+    ReadsWaitForANewRound,
+    /// A leader that is deposed before its first commit refuses the reads that it has held back.
+    EarlyReadsAreRefused,
+    /// A command whose entry is replaced may still take effect.
+    ReplacedCommandsAreUnknown,
     // --- the state machine
     /// A host that asks for it runs the state machine without holding the node.
     MachinesRunOutsideTheNode,

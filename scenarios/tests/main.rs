@@ -12,6 +12,7 @@ mod machine;
 mod page;
 mod programs;
 mod replay_into;
+mod search;
 mod shards;
 mod shell;
 mod shrink;

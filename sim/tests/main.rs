@@ -10,6 +10,7 @@ mod model;
 mod readers;
 mod repair;
 mod resolved;
+mod steps;
 mod store_faults;
 mod stories;
 mod traces;

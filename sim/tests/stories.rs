@@ -442,13 +442,27 @@ fn abandoned_snapshot() {
     check_course(&on_plain_nodes("abandoned-snapshot"), &expected);
 }
 
+/// Only for the server's nodes: a plain one can't be wiped.
+#[test]
+fn missed_repair() {
+    let expected = [
+        Then("n3 decide the directory was wiped"),
+        Then("n3 decide this member is repaired"),
+        Then("n3 killed"),
+        Then("n2 up"),
+        Not("n3 decide the directory was wiped"),
+        Then("converged after"),
+    ];
+    check_course(&on_servers("missed-repair"), &expected);
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn each_kills_its_mutant() {
     use afterimage_sim::verdict::Invariant::{self, *};
     // Recovery is also tried on a copy of the disk, so either rule may catch the bug first.
     const RECOVERY: &[Invariant] = &[RecoveryAvailable, RecoveryIdempotent];
-    let written_for: [(&str, &str, &[Invariant]); 11] = [
+    let written_for: [(&str, &str, &[Invariant]); 12] = [
         ("figure-8", "commit-old-term", &[LeaderCompleteness]),
         (
             "deposed-leader",
@@ -480,6 +494,7 @@ fn each_kills_its_mutant() {
             &[Converges],
         ),
         ("stale-read", "read-without-quorum", &[FreshReads]),
+        ("missed-repair", "repaired-again", &[CorruptionReported]),
     ];
     let names: Vec<&str> = written_for.iter().map(|(story, ..)| *story).collect();
     for story in afterimage_sim::plan::STORIES {
@@ -494,7 +509,9 @@ fn each_kills_its_mutant() {
         }
     };
     for (story, mutant, invariants) in written_for {
-        check(on_plain_nodes(story), mutant, invariants);
+        if story != "missed-repair" {
+            check(on_plain_nodes(story), mutant, invariants);
+        }
         let (mutant, invariants): (_, &[_]) = match story {
             // A member takes no flipped bit for a torn write, so it needs no proof of durability.
             "corrupt-follower" => (

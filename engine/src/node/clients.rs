@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::ids::{Index, NodeId, Term};
 use crate::raft::ReadState;
+use crate::rule::rule;
 
 use super::request::{Output, Reply, Request};
 
@@ -80,7 +81,9 @@ impl Clients {
     pub fn replaced(&mut self, from: Index, out: &mut Vec<Output>) {
         for command in self.commands.split_off(&(from, Term(0))).into_values() {
             self.bytes -= command.bytes;
-            out.push(command.reply(Reply::Unknown));
+            let refusal =
+                (!rule!(ReplacedCommandsAreUnknown)).then_some(Reply::NotLeader { leader: None });
+            out.push(command.reply(refusal.unwrap_or(Reply::Unknown)));
         }
     }
 

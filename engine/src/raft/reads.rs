@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 
 use super::ReadState;
 use crate::ids::Index;
+use crate::rule::rule;
 
 /// The reads that wait at a leader. Each is identified by a *context*, an id chosen by the caller.
 #[derive(Debug, Default)]
@@ -31,8 +32,14 @@ impl Reads {
     pub(super) fn ask(&mut self, context: u64, index: Index) {
         // Only heartbeats sent from now on prove that no other leader was elected before this
         // read. So a round that has already begun does not count.
-        self.asked
-            .push_back((self.round + 1, ReadState { context, index }));
+        let joins = !rule!(ReadsWaitForANewRound)
+            && self.awaits_answers()
+            && self
+                .asked
+                .back()
+                .is_none_or(|(round, _)| *round <= self.round);
+        let round = self.round + u64::from(!joins);
+        self.asked.push_back((round, ReadState { context, index }));
     }
 
     /// Holds a read back until `commit_is_known` is called.
@@ -80,6 +87,10 @@ impl Reads {
     /// The leadership was lost. Returns the contexts of all waiting reads.
     pub(super) fn fail(self) -> impl Iterator<Item = u64> {
         let asked = self.asked.into_iter().map(|(_, read)| read.context);
-        asked.chain(self.early)
+        asked.chain(
+            self.early
+                .into_iter()
+                .filter(|_| rule!(EarlyReadsAreRefused)),
+        )
     }
 }

@@ -81,9 +81,9 @@ fn load_corpus(dir: &Path, campaign: &mut Campaign, searches: &Searches) -> Resu
     Ok(())
 }
 
-pub fn run(args: &RunArgs) -> Result<Status, Error> {
+fn campaign_of(args: &RunArgs) -> Campaign {
     let (scenarios, shares, default_rounds) = schedule(args);
-    let mut campaign = Campaign {
+    Campaign {
         scenarios,
         shares,
         first_seed: args.first_seed.value(),
@@ -95,7 +95,11 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
         twice: args.twice,
         unbounded: args.unbounded,
         shard: args.shard.unwrap_or(Shard::ALL),
-    };
+    }
+}
+
+pub fn run(args: &RunArgs) -> Result<Status, Error> {
+    let mut campaign = campaign_of(args);
     let ([json, junit], mut out) = sinks([
         ("--json", args.json.path.as_deref()),
         ("--junit", args.junit.as_deref()),

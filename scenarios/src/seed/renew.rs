@@ -52,7 +52,7 @@ fn renew_file(path: &Path, args: &RenewArgs) -> Result<Result<String, String>, E
         match (mutant, expected.verdict) {
             (_, verdict) if got == verdict.to_string() => others.push((mutant, verdict)),
             (Some(_), Verdict::Fail(invariant)) if goal.is_none() => {
-                goal = Some((mutant, invariant))
+                goal = Some((mutant, invariant));
             }
             (Some(_), verdict @ Verdict::Fail(_)) => others.push((mutant, verdict)),
             // Another plan would hide what may be a real bug.

@@ -10,7 +10,7 @@ use afterimage_engine::rule::Rule;
 
 use super::{FsBug, MutantInfo, OperatorBug, Plant};
 use crate::plan::STORE;
-use crate::plan::generate::SWARM;
+use crate::plan::generate::{DENSE, SWARM};
 
 // The scenarios in which the bugs show.
 
@@ -771,8 +771,8 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         what: "a truncated change stays in effect",
         cause: "truncate",
         plant: Plant::Rule(Rule::TruncatedChangesAreUndone),
-        scenario: MEMBERSHIP_5,
-        seeds: 0,
+        scenario: DENSE,
+        seeds: 98,
     },
     MutantInfo {
         name: "learners-count",

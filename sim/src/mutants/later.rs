@@ -4,7 +4,7 @@
 use afterimage_engine::__private::LaterRule;
 
 use super::MutantInfo;
-use crate::plan::generate::{REPAIR, SERVING};
+use crate::plan::generate::{DENSE, REPAIR, SERVING};
 
 pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
     (
@@ -225,11 +225,14 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
     ),
     (
         LaterRule::RepairedMembersStayRepaired,
-        in_repair(
-            "repaired-again",
-            "a peer that has missed a repair takes the member's vote away again",
-            816,
-        ),
+        MutantInfo {
+            scenario: "missed-repair",
+            ..in_repair(
+                "repaired-again",
+                "a peer that has missed a repair takes the member's vote away again",
+                1,
+            )
+        },
     ),
     (
         LaterRule::LeadersProbeRestartedMembers,
@@ -316,7 +319,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_repair(
             "acts-before-witness",
             "a member that went back in time votes before a peer in reach has told it so",
-            0,
+            1,
         ),
     ),
     (
@@ -362,6 +365,39 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
             )
         },
     ),
+    (
+        LaterRule::ReadsWaitForANewRound,
+        MutantInfo {
+            cause: "reply",
+            ..in_dense(
+                "read-joins-a-round",
+                "a read counts the answers to heartbeats that were sent before it arrived",
+                2,
+            )
+        },
+    ),
+    (
+        LaterRule::EarlyReadsAreRefused,
+        MutantInfo {
+            cause: "converge",
+            ..in_dense(
+                "early-read-unanswered",
+                "a leader that is deposed before its first commit never answers the reads that it holds",
+                4,
+            )
+        },
+    ),
+    (
+        LaterRule::ReplacedCommandsAreUnknown,
+        MutantInfo {
+            cause: "reply",
+            ..in_dense(
+                "replaced-command-refused",
+                "a command whose entry is replaced is said to have had no effect",
+                4,
+            )
+        },
+    ),
 ];
 
 const fn in_serving(name: &'static str, what: &'static str, seeds: u64) -> MutantInfo {
@@ -376,6 +412,13 @@ const fn in_serving(name: &'static str, what: &'static str, seeds: u64) -> Mutan
 const fn in_repair(name: &'static str, what: &'static str, seeds: u64) -> MutantInfo {
     MutantInfo {
         scenario: REPAIR,
+        ..in_serving(name, what, seeds)
+    }
+}
+
+const fn in_dense(name: &'static str, what: &'static str, seeds: u64) -> MutantInfo {
+    MutantInfo {
+        scenario: DENSE,
         ..in_serving(name, what, seeds)
     }
 }

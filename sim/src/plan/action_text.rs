@@ -229,20 +229,7 @@ impl Line for Action {
             } => {
                 v.word("side", from);
                 v.option("to", to);
-                let mut handling = kind.1;
-                if kind.is_held() {
-                    let mut copies = handling == Handling::HoldCopies;
-                    v.flag("copies", &mut copies);
-                    handling = if copies {
-                        Handling::HoldCopies
-                    } else {
-                        Handling::Hold
-                    };
-                } else {
-                    v.require("kind");
-                }
-                v.key("kind", kind);
-                *kind = kind.handled(handling);
+                kind.visit(v);
                 v.number("for", for_ms, 0..=HOUR_MS);
             }
             Action::Mend { step } => v.word("step", step),
@@ -273,5 +260,25 @@ impl Line for Action {
             Action::Evict { .. } | Action::LoseDisk { .. } | Action::Heal => {}
             Action::Store(op) => op.visit(v),
         }
+    }
+}
+
+/// The keys of `lose` and `hold` that say which messages they take, and how.
+impl Line for MessageKind {
+    fn visit(&mut self, v: &mut impl Visit) {
+        let mut handling = self.1;
+        if self.is_held() {
+            let mut copies = handling == Handling::HoldCopies;
+            v.flag("copies", &mut copies);
+            handling = if copies {
+                Handling::HoldCopies
+            } else {
+                Handling::Hold
+            };
+        } else {
+            v.require("kind");
+        }
+        v.key("kind", self);
+        *self = self.handled(handling);
     }
 }

@@ -37,6 +37,7 @@ pub const STORIES: &[NamedPlan] = named_plans![in "stories":
     "late-answer",
     "abandoned-snapshot",
     "stale-read",
+    "missed-repair",
 ];
 
 /// The plans for one store that `afterimage explore` crashes at every file operation, in the order

@@ -10,4 +10,5 @@ mod panics;
 mod paxos;
 mod primary_backup;
 mod raft;
+mod search;
 mod vault;

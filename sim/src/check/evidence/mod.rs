@@ -8,6 +8,8 @@ mod commands;
 mod elections;
 mod reads;
 mod replication;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 

@@ -48,7 +48,7 @@ impl Reads {
             Event::Applied { entry } => self.applied = entry.index,
             Event::Restored { last_index, .. } => self.applied = *last_index,
             Event::Committed { .. } => {
-                self.committed_in = self.committed_in.max(cx.node.leader_term)
+                self.committed_in = self.committed_in.max(cx.node.leader_term);
             }
             Event::MembershipChanged { membership, .. } => {
                 for attempt in self.waiting.values_mut().flat_map(|(_, attempts)| attempts) {

@@ -222,7 +222,7 @@ fn a_single_member_has_faults_but_no_partitions() {
 fn unknown_scenarios_are_named() {
     let error = generate("raft-4", 0).unwrap_err().to_string();
     let expected = "unknown scenario `raft-4`; plans can be drawn for: raft-3, raft-5, \
-                    membership-5, swarm, serving, repair, storm-5, store, member-store, figure-8";
+                    membership-5, swarm, serving, repair, dense, storm-5, store, member-store, figure-8";
     assert!(error.starts_with(expected), "{error}");
 }
 
