@@ -692,7 +692,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "commit",
         plant: Plant::Rule(Rule::FollowersCommitWhatWasCompared),
         scenario: RAFT_3,
-        seeds: 6,
+        seeds: 1,
     },
     MutantInfo {
         name: "read-without-quorum",
@@ -722,7 +722,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "receive",
         plant: Plant::Rule(Rule::LeadersStepDownForNewerTerms),
         scenario: RAFT_3,
-        seeds: 200,
+        seeds: 161,
     },
     MutantInfo {
         name: "sends-purged-snapshot",
@@ -792,7 +792,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "saved",
         plant: Plant::Rule(Rule::SnapshotsHaveTheMembersOfTheirEnd),
         scenario: MEMBERSHIP_5,
-        seeds: 8,
+        seeds: 3,
     },
     MutantInfo {
         name: "snapshot-of-first-members",
@@ -812,7 +812,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "installed",
         plant: Plant::Rule(Rule::InstallsBringTheirMembers),
         scenario: MEMBERSHIP_5,
-        seeds: 3,
+        seeds: 1,
     },
     MutantInfo {
         name: "removed-leader-stays",

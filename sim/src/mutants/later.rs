@@ -68,7 +68,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_serving(
             "promotion-needs-no-lag",
             "a learner is promoted only at a moment when it has every committed entry",
-            35,
+            4,
         ),
     ),
     (

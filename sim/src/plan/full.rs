@@ -100,7 +100,7 @@ impl NodeSetup {
             return self;
         }
         match bug.map(|bug| bug.scenario) {
-            None | Some(REPAIR) => {}
+            None | Some(REPAIR | "missed-repair") => {}
             Some(SERVING) => self.kind = NodeKind::Serving,
             Some(_) => {
                 self = NodeSetup::default();

@@ -105,7 +105,7 @@ fn the_contract_is_checked_for_a_member_that_promises_it() {
 #[test]
 fn a_search_reaches_what_no_drawn_plan_does_and_its_failure_replays() {
     let campaign = Campaign::new()
-        .members(1)
+        .members(2)
         .faults([Fault::Kill])
         .mutant(COUNTS)
         .search();

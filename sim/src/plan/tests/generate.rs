@@ -22,7 +22,7 @@ fn never_drawn(known: &[Action], drawn: &BTreeSet<&str>) -> BTreeSet<&'static st
 fn a_drawn_plan_has_faults_within_its_time() {
     let mut names = BTreeSet::new();
     for seed in 0..1000 {
-        for scenario in SCENARIOS {
+        for scenario in SCENARIOS.into_iter().chain(["dense"]) {
             let plan = drawn(scenario, seed);
             assert!(!plan.steps.is_empty(), "seed {seed} has no fault");
             assert!(plan.steps.len() < 400, "seed {seed}: {}", plan.steps.len());
@@ -35,7 +35,7 @@ fn a_drawn_plan_has_faults_within_its_time() {
             names.extend(plan.steps.iter().map(|step| step.action.name()));
         }
     }
-    let by_hand_only = ["await", "heal", "lose", "mend"];
+    let by_hand_only = ["mend"];
     assert_eq!(never_drawn(&cluster_actions(), &names), by_hand_only.into());
 }
 

@@ -257,12 +257,12 @@ fn refusals_of_steps() {
         s1 explode n1
           ! line 3: unknown action `explode`; \
             known: partition, crash, kill, fail, full, evict, slow, rot, unreadable, \
-            lose, mend, await, heal, pause, jump, \
+            lose, hold, mend, await, heal, pause, jump, \
             add_learner, promote, remove, transfer, lose_disk, wipe, roll_back, delete, rot_entries
         s1 append 1/1:8
           ! line 3: unknown action `append`; \
             known: partition, crash, kill, fail, full, evict, slow, rot, unreadable, \
-            lose, mend, await, heal, pause, jump, \
+            lose, hold, mend, await, heal, pause, jump, \
             add_learner, promote, remove, transfer, lose_disk, wipe, roll_back, delete, rot_entries
         s1 evict
           ! line 3: target is missing
