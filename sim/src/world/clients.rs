@@ -21,6 +21,8 @@ const CLIENT_LATENCY_US: u64 = 300;
 const REFUSED_RETRY_US: u64 = 20_000;
 /// The time until a client repeats a request whose outcome the member does not know.
 const UNKNOWN_RETRY_US: u64 = 10_000;
+/// The longest that a client's timeout grows to.
+const PATIENCE_MS: u64 = 1000;
 /// One more client writes when the faults end, and another after an accepted loss.
 const LAST_WRITERS: u32 = 2;
 
@@ -58,6 +60,8 @@ pub(super) struct Client {
     is_reader: bool,
     rng: SimRng,
     puts: u64,
+    /// The puts that it has given up on a timeout since the faults ended.
+    given_up: u64,
 }
 
 impl Client {
@@ -71,6 +75,7 @@ impl Client {
             is_reader,
             rng: SimRng::new(hash(&[seed, id]), "client"),
             puts: 0,
+            given_up: 0,
         }
     }
 
@@ -138,9 +143,11 @@ impl<M: Member> World<M> {
                 // members that stay down, again and again. So once the faults are over, it is told
                 // the leader.
                 let leader = self.leader().filter(|_| self.is_healed());
+                let gives_up = self.is_healed() && !self.may_repeat_puts();
                 let client = &mut self.clients[index];
                 if client.request_of(attempt).is_some() {
                     client.leader = leader;
+                    client.given_up += u64::from(gives_up);
                     self.retry(index);
                 }
             }
@@ -183,12 +190,16 @@ impl<M: Member> World<M> {
         self.retry(index);
     }
 
-    fn retry(&mut self, index: usize) {
-        let client = &mut self.clients[index];
-        // Members that remember too few clients may apply a repeated command again.
+    /// Members that remember too few clients may apply a repeated command again.
+    fn may_repeat_puts(&self) -> bool {
         let writers = self.plan.workload.clients + LAST_WRITERS;
-        let may_be_forgotten = self.setup.is_server() && self.setup.sessions_max < writers;
-        if (!M::DEDUPLICATES || may_be_forgotten)
+        M::DEDUPLICATES && !(self.setup.is_server() && self.setup.sessions_max < writers)
+    }
+
+    fn retry(&mut self, index: usize) {
+        let may_repeat = self.may_repeat_puts();
+        let client = &mut self.clients[index];
+        if !may_repeat
             && let Some(request) = &client.outstanding
             && let Some(Operation::Put { key, .. }) = Operation::of(request)
         {
@@ -209,7 +220,11 @@ impl<M: Member> World<M> {
         client.attempt += 1;
         let arrive = ClientEvent::Arrive(node, client.attempt);
         let timeout = ClientEvent::Timeout(client.attempt);
-        let timeout_us = self.plan.workload.timeout_ms.max(1) * 1000;
+        // Each new value is new load, and clients with a short timeout could keep the log from ever
+        // catching up. So they wait longer each time.
+        let timeout_ms = self.plan.workload.timeout_ms.max(1);
+        let timeout_us =
+            (timeout_ms * (1 + client.given_up)).min(timeout_ms.max(PATIENCE_MS)) * 1000;
         for (delay_us, event) in [(CLIENT_LATENCY_US, arrive), (timeout_us, timeout)] {
             self.queue_in(delay_us, SimEvent::Client { index, event });
         }
