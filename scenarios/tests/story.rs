@@ -15,7 +15,7 @@ use afterimage_sim::runner::Runner;
 use afterimage_sim::walkthrough::{Note, Story, Tone};
 
 const SERVING: &str = "serving";
-const REPAIR: &str = "repair";
+const REPAIRS: [&str; 2] = ["repair", "missed-repair"];
 
 /// Plans that fail with a planted bug: name, plan and bug. They come from `seeds/`. For a bug
 /// without a file there, the plan comes from the first seed that finds it: `seeds`, 0 if unknown.
@@ -52,7 +52,7 @@ fn planted_failures() -> Vec<(String, FullPlan, &'static MutantInfo)> {
 fn nearly_every_story_contains_the_cause() {
     let (mut missed, mut unmarked) = (Vec::new(), Vec::new());
     let mut failures = planted_failures();
-    failures.retain(|(.., bug)| ![SERVING, REPAIR].contains(&bug.scenario));
+    failures.retain(|(.., bug)| bug.scenario != SERVING && !REPAIRS.contains(&bug.scenario));
     let all = failures.len();
     assert!(all > 90, "only {all} failures");
     for (name, plan, mutant) in failures {
@@ -96,7 +96,7 @@ fn a_story_of_unavailability_says_why_more_was_expected() {
 #[test]
 fn a_story_of_a_repair_shows_the_fault_and_blames_nothing_else() {
     let mut failures = planted_failures();
-    failures.retain(|(.., bug)| bug.scenario == REPAIR);
+    failures.retain(|(.., bug)| REPAIRS.contains(&bug.scenario));
     assert!(failures.len() >= 23);
     for (name, plan, mutant) in failures {
         let story = story_in(&run_traced(&plan, mutant.name));

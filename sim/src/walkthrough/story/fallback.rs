@@ -46,8 +46,12 @@ pub(super) fn explain(run: &History, violation: &Violation) -> Explanation {
 /// For a violation that is the mistake itself.
 pub(super) fn explain_cause(run: &History, violation: &Violation) -> Explanation {
     let finding = format!("{}.", violation.detail);
-    let mut notes = vec![Note::new(run.failed_at, Tone::Mistake, &finding)];
-    if let Some(node) = run.node(run.failed_at).or(run.answered_by(run.failed_at)) {
+    let node = run.node(run.failed_at).or(run.answered_by(run.failed_at));
+    // The last thing that the member was told.
+    let input = node.and_then(|node| run.received(node, 0..run.failed_at).next_back());
+    let mistake = Note::new(run.failed_at, Tone::Mistake, &finding);
+    let mut notes = vec![mistake.related_to(input.map(|(at, _)| at))];
+    if let Some(node) = node {
         notes.extend(last_actions(run, node));
         notes.extend(election_notes(run, node, run.failed_at));
     }
