@@ -168,7 +168,8 @@ impl<M: Member> World<M> {
             _ => None,
         });
         self.judge_repair(Some(to), |check, world| {
-            check.has_waited(to, from, world.recorder.model())?;
+            let joins = world.machines[to.0 as usize - 1].joins;
+            check.has_waited(to, from, joins, world.recorder.model())?;
             check.hears(to, from, word, last)
         });
         claim

@@ -443,11 +443,21 @@ impl RepairCheck {
     }
 
     /// Any peer may know of a rollback, so a member that starts must hear each, or give it time.
-    pub fn has_waited(&mut self, id: NodeId, from: NodeId, model: &ClusterModel) -> Judged {
+    /// `joins`: it was a founder, and is no longer told the first members.
+    pub fn has_waited(
+        &mut self,
+        id: NodeId,
+        from: NodeId,
+        joins: bool,
+        model: &ClusterModel,
+    ) -> Judged {
         let member = self.members.entry(id).or_default();
-        let (Some(greeted_by), Some((_, members))) =
-            (member.greeted_by.take(), &model.node(id).membership)
-        else {
+        let known = model
+            .node(id)
+            .membership
+            .as_ref()
+            .filter(|(at, _)| !joins || *at > Index(0));
+        let (Some(greeted_by), Some((_, members))) = (member.greeted_by.take(), known) else {
             return Ok(());
         };
         let mut peers = members.voters.iter().chain(&members.learners);
