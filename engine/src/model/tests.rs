@@ -47,6 +47,7 @@ searches! {
     diverged_founder: DIVERGED_FOUNDER,
     accepted_loss: ACCEPTED_LOSS,
     lost_majority: LOST_MAJORITY,
+    dead_removal: DEAD_REMOVAL,
 }
 
 #[cfg(feature = "mutants")]
