@@ -119,6 +119,8 @@ pub enum LaterRule {
     FetchesKeepLastCopies,
     /// A member that accepts a loss first hears all members, and takes the best log.
     TheBestLogWinsAfterALoss,
+    /// That includes a member whose removal is not known to be committed.
+    UncommittedRemovalsAreAwaited,
 
     // --- the server's network and sessions
     /// A command is refused if its session has expired, or has had it before.

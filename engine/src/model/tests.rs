@@ -109,6 +109,7 @@ mod seeded {
         RepairedMembersStayRepaired: LEARNER => DoubtWithoutDamage,
         SoleVotersStopWhenRolledBack: DIVERGED_FOUNDER => DivergedFollower,
         TheBestLogWinsAfterALoss: ACCEPTED_LOSS => IncompleteLeader,
+        UncommittedRemovalsAreAwaited: DEAD_REMOVAL => IncompleteLeader,
     }
 
     #[test]

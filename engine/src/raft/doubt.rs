@@ -14,6 +14,7 @@ use crate::entry::{Entry, EntryKind};
 use crate::error::Result;
 use crate::event::Why;
 use crate::ids::{Index, NodeId, Term};
+use crate::membership::Membership;
 use crate::repair::memory::Promised;
 use crate::repair::{Doubt, Position};
 use crate::rule::rule;
@@ -75,6 +76,12 @@ impl Raft {
     /// Whether neither the snapshot nor the log has a membership.
     pub(crate) fn has_configured_members(&self) -> bool {
         self.members.changed_at() == Index(0)
+    }
+
+    /// The membership before the newest change, unless that change is known to be committed.
+    pub(crate) fn membership_if_undone(&self) -> Option<&Membership> {
+        let may_be_undone = self.members.changed_at() > self.commit_index;
+        self.members.previous().filter(|_| may_be_undone)
     }
 
     pub(crate) fn is_majority(&self, belongs: impl Fn(NodeId) -> bool) -> bool {

@@ -141,6 +141,9 @@ pub struct RepairStatus {
     pub holdings: BTreeMap<NodeId, Holdings>,
     /// The first and last index of each range that one of them has lost, and none has intact.
     pub missing: Vec<(Index, Index)>,
+    /// The peers that this member must hear before a loss can be accepted, and does not. One of them
+    /// may have been removed: this member can't know that.
+    pub unheard: Vec<NodeId>,
 }
 
 impl RepairStatus {
@@ -173,6 +176,8 @@ impl fmt::Display for RepairStatus {
         if let Some(best) = Salvage::of(&self.holdings).filter(|_| self.holdings.len() > 1) {
             parts.push(format!("together they have a log up to {}", best.end.index));
         }
+        let unheard = self.unheard.iter();
+        parts.extend(unheard.map(|id| format!("member {id} is not heard")));
         if self.holdings.is_empty() {
             parts.extend(self.doubt.map(|doubt| format!("this member {doubt}")));
             let peers = self.peers_in_doubt.iter();

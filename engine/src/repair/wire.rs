@@ -89,8 +89,30 @@ wire_fields! {
     Membership { voters, learners }
     SnapshotMeta { last_index, last_term, membership }
     Piece { term, meta, offset, data, done }
-    RepairStatus { doubt, peers_in_doubt, holdings, missing }
     Entry { index, term, kind, timestamp_ms, data }
+}
+
+/// `unheard` comes last, where older versions ignore it, and only if it is not empty.
+impl Wire for RepairStatus {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.doubt.put(out);
+        self.peers_in_doubt.put(out);
+        self.holdings.put(out);
+        self.missing.put(out);
+        if !self.unheard.is_empty() {
+            self.unheard.put(out);
+        }
+    }
+    fn take(bytes: &mut &[u8]) -> Option<Self> {
+        Some(RepairStatus {
+            doubt: Wire::take(bytes)?,
+            peers_in_doubt: Wire::take(bytes)?,
+            holdings: Wire::take(bytes)?,
+            missing: Wire::take(bytes)?,
+            // A released caller may pass other bytes after the status.
+            unheard: Wire::take(bytes).unwrap_or_default(),
+        })
+    }
 }
 
 /// The snapshot comes first among the spans, as a damaged one from index 0 on, which older versions

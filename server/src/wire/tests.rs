@@ -299,7 +299,13 @@ fn the_state_of_a_repair() {
     repair.missing = vec![(Index(4), Index(5))];
     let golden = numbers(&[1, 0, 1, 3, 0, 1, 4, 5]);
     assert_eq!(repair.to_bytes(), golden);
-    assert_eq!(RepairStatus::from_bytes(&golden), Some(repair));
+    assert_eq!(RepairStatus::from_bytes(&golden), Some(repair.clone()));
+
+    repair.unheard = vec![NodeId(2)];
+    let longer = [golden, numbers(&[1, 2])].concat();
+    assert_eq!(repair.to_bytes(), longer);
+    assert!(repair.to_string().contains("member 2 is not heard"));
+    assert_eq!(RepairStatus::from_bytes(&longer), Some(repair));
 }
 
 #[test]

@@ -78,6 +78,10 @@ impl Engine {
         self.node.doubt()
     }
 
+    pub(crate) fn unheard(&self) -> Vec<NodeId> {
+        self.node.repair_status().unheard
+    }
+
     pub(crate) fn knows_sender(&self, envelope: &Envelope) -> bool {
         self.closing.is_none() && self.node.knows_sender(envelope)
     }

@@ -110,6 +110,8 @@ impl<M: Member> World<M> {
                     self.count_as_repaired(id);
                 }
             }
+        } else if self.start_unheard() {
+            return;
         } else if let Some(cause) = self.wait_cause() {
             self.recorder.fault(WAITS_FOR_REPAIR);
             self.recorder.fault(cause.name());

@@ -1,16 +1,19 @@
 //! What the simulated operator does when members can't repair themselves, as `docs/repair.md` says.
 //! It replaces the disk of a founder that has stopped, and accepts a loss for a cluster that waits.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use afterimage_engine::inspect::Inspector;
 use afterimage_engine::{Error as EngineError, NodeId};
 
+use super::machine::Duty;
+use super::repair::engine;
 use super::{SimEvent, World, timeout_us};
 use crate::blame::Blame;
 use crate::check::DISK_WIPED;
 use crate::disk::Fates;
-use crate::engine::DIR;
+use crate::engine::{DIR, Engine};
 use crate::member::{Error, Member};
 use crate::rng::hash;
 use crate::trace::{Complaint, TraceEvent};
@@ -107,6 +110,30 @@ impl<M: Member> World<M> {
         self.healed_us = Some(self.now_us + after_us);
         self.write_once_more();
         self.queue_in(after_us, SimEvent::CheckConverged);
+        true
+    }
+
+    /// Starts the removed servers that a member names as unheard after an accepted loss, each with
+    /// an empty disk. Returns whether there were any.
+    pub(super) fn start_unheard(&mut self) -> bool {
+        if !self.repair.as_ref().is_some_and(|it| it.is_loss_accepted) {
+            return false;
+        }
+        let members = self.machines.iter().filter_map(engine);
+        let mut unheard = BTreeSet::from_iter(members.flat_map(Engine::unheard));
+        unheard.retain(|id| self.machines[id.0 as usize - 1].duty != Duty::Active);
+        if unheard.is_empty() {
+            return false;
+        }
+        for id in unheard {
+            self.replace_disk(id, (self.plan.new_disk(id), 0), DISK_WIPED);
+            let machine = self.machine(id);
+            machine.end_faults();
+            (machine.duty, machine.joins) = (Duty::Active, true);
+            self.boot_in(id, 0);
+        }
+        self.healed_us = Some(self.now_us);
+        self.queue_in(0, SimEvent::CheckConverged);
         true
     }
 }

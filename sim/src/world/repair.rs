@@ -26,7 +26,7 @@ use crate::verdict::{Invariant, Violation};
 /// A handshake takes three messages, which must fit into less than half an election timeout.
 const LATE_PER_TIMEOUT: u64 = 10;
 
-fn engine<M: Member>(machine: &Machine<M>) -> Option<&Engine> {
+pub(super) fn engine<M: Member>(machine: &Machine<M>) -> Option<&Engine> {
     match &machine.process {
         Process::Up(member) => (&**member as &dyn Any).downcast_ref(),
         _ => None,

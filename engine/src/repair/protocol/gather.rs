@@ -93,6 +93,7 @@ impl Protocol {
         // This log may lack the entry that has added a peer.
         let mut peers = self.peers(cx.raft);
         peers.extend(self.gather.heard_ticks.keys());
+        peers.extend(self.unheard(cx.raft));
         for to in peers {
             self.send_note(to, Note::Holdings(holdings.clone()), cx.raft);
         }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::{Context, Protocol};
-use crate::ids::{Index, NodeId, Term};
+use crate::ids::{NodeId, Term};
 use crate::raft::Raft;
 use crate::repair::holdings::{Salvage, known_upto};
 use crate::repair::{Holdings, Outlook, Position, RepairEvent};
@@ -25,7 +25,7 @@ impl Protocol {
         let Some(best) = Salvage::of(&all) else {
             return;
         };
-        if !is_hasty && !self.hears_all(best.end.index, cx.raft) {
+        if !is_hasty && !self.unheard(cx.raft).is_empty() {
             return;
         }
         let outlook = Outlook {
@@ -47,16 +47,26 @@ impl Protocol {
         }
     }
 
-    /// Whether the holdings of all members are known. This log may have lost the entries that added
-    /// some, so a remembered peer counts too, unless this log shows that it has left.
-    fn hears_all(&self, best: Index, raft: &Raft) -> bool {
+    /// The members whose holdings must be known before a loss is accepted, and are not. This log may
+    /// have lost the entries that added some, so a remembered peer counts too, unless this log shows
+    /// that it has left. And a removal in this log may be part of a dead tail.
+    pub(super) fn unheard(&self, raft: &Raft) -> Vec<NodeId> {
+        let Some(best) = Salvage::of(&self.gather.holdings).filter(|_| raft.doubt().is_some())
+        else {
+            return Vec::new();
+        };
         let mut awaited = self.members(raft);
+        if let Some(former) = raft.membership_if_undone()
+            && rule!(UncommittedRemovalsAreAwaited)
+        {
+            awaited.extend(former.voters.iter().chain(&former.learners));
+        }
         for (id, peer) in &self.memory.peers {
             let had = peer.promised.index.max(peer.promised.committed);
-            awaited.extend((had > best || raft.has_configured_members()).then_some(*id));
+            awaited.extend((had > best.end.index || raft.has_configured_members()).then_some(*id));
         }
-        let is_heard = |id: &NodeId| self.gather.holdings.contains_key(id);
-        awaited.iter().all(is_heard)
+        awaited.retain(|id| *id != self.memory.id && !self.gather.holdings.contains_key(id));
+        awaited.into_iter().collect()
     }
 
     /// Enters a term after those of all members, in which no forgotten vote can have been given.

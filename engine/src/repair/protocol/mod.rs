@@ -197,6 +197,7 @@ impl Protocol {
             peers_in_doubt: self.sessions.iter().filter_map(is_in_doubt).collect(),
             missing: super::holdings::missing(&holdings),
             holdings,
+            unheard: self.unheard(raft),
         }
     }
 
