@@ -20,7 +20,7 @@ use afterimage_engine::node::{self, InstallLoan, Loan, Node, NodeBuilder, NodeCo
 use afterimage_engine::raft::{self, Change};
 use afterimage_engine::repair::{Doubt, Envelope, RepairOptions};
 use afterimage_engine::store::{Options, Store};
-use afterimage_engine::{Host, Job, Membership, Step};
+use afterimage_engine::{Host, Job, Membership, NodeId, Step};
 
 pub(crate) use self::machine::take_machine_us;
 
