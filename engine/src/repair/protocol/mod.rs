@@ -208,10 +208,11 @@ impl Protocol {
         all.filter(|id| *id != self.memory.id).collect()
     }
 
-    /// The other members. One that has lost its snapshot may know them only from its memory.
+    /// The other members. One that has lost its snapshot, or has only just joined, may know them
+    /// only from its memory.
     fn peers(&self, raft: &Raft) -> BTreeSet<NodeId> {
         let mut ids = self.members(raft);
-        if self.is_repairing {
+        if self.is_repairing || raft.membership().voters.is_empty() {
             ids.extend(self.memory.peers.keys());
         }
         ids
