@@ -202,7 +202,10 @@ impl ClusterModel {
                 crc,
             } => node.store.give_snapshot(*last_index, *last_term, *crc),
             TraceEvent::Engine(Event::MembershipChanged { index, membership }) => {
-                node.membership = Some((*index, membership.clone()));
+                // A joiner's snapshot from before the first change has no members. That is no change.
+                let is_known = !membership.voters.is_empty();
+                let index = if is_known { *index } else { Index(0) };
+                node.membership = Some((index, membership.clone()));
                 node.membership_before_boot = None;
             }
             TraceEvent::Engine(Event::RoleChanged { .. }) => {

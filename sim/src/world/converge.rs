@@ -39,7 +39,8 @@ impl<M: Member> World<M> {
     /// Heals the members, or those of the core.
     fn heal(&mut self) {
         self.healed_us = Some(self.now_us);
-        let core = (self.plan.cluster.heal == Heal::Core).then(|| self.choose_core());
+        let wants_core = self.plan.cluster.heal == Heal::Core;
+        let core = wants_core.then(|| self.choose_core()).flatten();
         self.core.clone_from(&core);
         let in_core = |id: &NodeId| core.as_ref().is_none_or(|core| core.contains(id));
         self.release(|_| true);
@@ -157,10 +158,14 @@ impl<M: Member> World<M> {
     }
 
     /// Chooses a minimal quorum: starts with all healthy members, and drops those not needed.
-    fn choose_core(&self) -> Vec<NodeId> {
+    /// `None` if they are no quorum, and the others can repair themselves: then all are healed.
+    fn choose_core(&self) -> Option<Vec<NodeId>> {
         let model = self.recorder.model();
         let mut core: Vec<NodeId> = self.active().collect();
         core.retain(|id| model.is_healthy(*id));
+        if !model.is_quorum(|id| core.contains(&id)) && self.repair.is_some() {
+            return None;
+        }
         let mut candidates = core.clone();
         candidates.sort_by_key(|id| hash(&[self.plan.seed, id.0]));
         for id in candidates {
@@ -169,7 +174,7 @@ impl<M: Member> World<M> {
                 core.retain(|other| *other != id);
             }
         }
-        core
+        Some(core)
     }
 
     /// All links between the core and each outside member that already has a cut link to or from
