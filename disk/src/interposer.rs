@@ -11,6 +11,10 @@ pub struct Interposer {
     pub begin_run: fn(u64) -> Box<dyn Any>,
     /// For a path below the mount: the mount's directory, and the path from there.
     pub locate: fn(&Path) -> Option<(&'static Path, PathBuf)>,
+    /// Writes what the calling node has stored into its shared memory maps to its page cache.
+    pub write_back_maps: fn(),
+    /// A call that could not be simulated, and that a thread without a simulator has made.
+    pub escape_of_worker: fn() -> Option<String>,
 }
 
 thread_local! {
@@ -21,7 +25,7 @@ thread_local! {
 /// A simulator holds the result during each run that must be repeatable.
 pub fn begin_run(seed: impl FnOnce() -> u64) -> Option<Box<dyn Any>> {
     let interposer = INTERPOSER.get()?;
-    take_escape();
+    ESCAPE.take();
     Some((interposer.begin_run)(seed()))
 }
 
@@ -35,5 +39,15 @@ pub fn report_escape(text: &str) {
 
 /// The first such call since the last question. It is the run's failure, whatever followed it.
 pub fn take_escape() -> Option<String> {
-    INTERPOSER.get().and_then(|_| ESCAPE.take())
+    let interposer = INTERPOSER.get()?;
+    // What a node reports after a worker's refusal is only the consequence.
+    let own = ESCAPE.take();
+    (interposer.escape_of_worker)().or(own)
+}
+
+/// Must precede an acknowledgement, and the end of a process.
+pub fn write_back_maps() {
+    if let Some(interposer) = INTERPOSER.get() {
+        (interposer.write_back_maps)();
+    }
 }

@@ -47,12 +47,20 @@ pub mod __private {
     pub use crate::explain::replacement::abandoned_rewrite;
     pub use crate::explain::text::groups;
     pub use crate::explain::timeline::pending_before;
-    pub use crate::interposer::{INTERPOSER, Interposer, begin_run, report_escape, take_escape};
+    pub use crate::explore::own::launcher::{
+        Caller, EncodedAck, Launch, Launched, Launcher, Report,
+    };
+    pub use crate::explore::own::saved::SavedResult;
+    pub use crate::explore::own::schedule::{Schedule, Switch};
+    pub use crate::explore::own::schedules::{explore_schedules, forwarding_acks};
+    pub use crate::interposer::{
+        INTERPOSER, Interposer, begin_run, report_escape, take_escape, write_back_maps,
+    };
     pub use crate::real_io::watch_real_io;
     pub use crate::recording::backed::verify_bytes;
     pub use crate::recording::names::LOCKED;
     pub use crate::recording::origin::Origin;
-    pub use crate::recording::stacks::Stacks;
+    pub use crate::recording::stacks::{Stacks, on_behalf_of};
 
     #[cfg(unix)]
     pub mod raw {

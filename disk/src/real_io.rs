@@ -28,8 +28,12 @@ impl RealIo {
     }
 }
 
-/// Runs `work`, and counts its real I/O on this thread.
+/// Runs `work`, and counts its real I/O on this thread. A mount refuses writes to real files itself,
+/// so nothing counts under one: what is left goes to eventfds, pipes and allowed files.
 pub fn watch_real_io<T>(work: impl FnOnce() -> T) -> (T, RealIo) {
+    if crate::interposer::INTERPOSER.get().is_some() {
+        return (work(), RealIo::default());
+    }
     let before = RealIo::of_this_thread();
     let result = work();
     let counts = before.zip(RealIo::of_this_thread());

@@ -47,6 +47,16 @@ pub trait Fs: Send + Sync + fmt::Debug {
     fn link(&self, _from: &Path, _to: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
+    /// Creates a symbolic link, whose target is not checked. `Unsupported` if the filesystem does
+    /// not implement this.
+    fn create_symlink(&self, _target: &str, _path: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// The target of the symbolic link at `path`, for a filesystem that does not follow links
+    /// itself. `None`, the default: there is no such link.
+    fn symlink_target(&self, _path: &Path) -> Option<String> {
+        None
+    }
     /// Opens `dir` as a filesystem of its own, as for `openat`: paths are relative to it, even
     /// after it is renamed or the process changes its working directory. `None`, the default:
     /// unsupported, so each operation must look up its whole path.

@@ -11,6 +11,8 @@ cfg_select! {
         not(target_feature = "crt-static"),
     ) => {
         pub use linux::mount::{Mount, mount};
+        #[cfg(target_arch = "x86_64")]
+        pub use linux::threads::ExploreThreads;
         #[cfg(feature = "turmoil")]
         pub use linux::turmoil::HostDisk;
     }

@@ -26,14 +26,13 @@ fn assert_escape(mount: &Mount, words: &[&str]) {
 }
 
 #[test]
-fn a_raw_system_call_is_reported_unless_it_is_for_a_real_file() {
-    let (mount, real) = (mount("/sim"), tempfile::tempdir().unwrap());
-    on(&SimFs::new(1), || {
+fn a_raw_system_call_is_simulated_unless_it_is_for_a_real_file() {
+    let (mount, real, disk) = (mount("/sim"), tempfile::tempdir().unwrap(), SimFs::new(1));
+    on(&disk, || {
         let file = File::create("/sim/a").unwrap();
-        rustix::fs::rename("/sim/a", "/sim/b").unwrap_err();
-        assert_escape(&mount, &["rename", "/sim/a", "rustix/use-libc"]);
-        rustix::fs::fsync(&file).unwrap_err();
-        assert_escape(&mount, &["fsync(\"/sim/a\")", "rustix/use-libc"]);
+        rustix::fs::rename("/sim/a", "/sim/b").unwrap();
+        rustix::io::write(&file, b"x").unwrap();
+        assert_eq!(disk.cached_files()["b"], b"x");
         rustix::fs::mkdir(real.path().join("d"), 0o755.into()).unwrap_err();
         assert_escape(&mount, &["mkdir", "real disk"]);
         assert!(rustix::fs::stat("Cargo.toml").unwrap().st_size > 0);
@@ -49,15 +48,10 @@ fn what_the_disk_lacks_is_reported() {
     let mount = mount("/sim");
     on(&SimFs::new(1), || {
         let mut file = File::create_new("/sim/a").unwrap();
-        let (fd, null) = (file.as_raw_fd(), std::ptr::null_mut());
-        // SAFETY: the kernel would choose a free address.
-        unsafe { libc::mmap(null, 1, libc::PROT_WRITE, libc::MAP_SHARED, fd, 0) };
-        assert_escape(&mount, &["mmap(\"/sim/a\")", "afterimage_recorder::Test"]);
+        let fd = file.as_raw_fd();
         // SAFETY: it takes no pointer. It has no hook either.
         unsafe { libc::syncfs(fd) };
-        assert_escape(&mount, &["syncfs"]);
-        std::os::unix::fs::symlink("a", "/sim/b").unwrap_err();
-        assert_escape(&mount, &["symbolic links"]);
+        assert_escape(&mount, &["syncfs", "afterimage_recorder::Test"]);
         let mut found = std::mem::MaybeUninit::zeroed();
         // SAFETY: it gets a C string, and room for its result.
         unsafe { libc::glob(c"/sim/*".as_ptr(), 0, None, found.as_mut_ptr()) };
@@ -134,17 +128,17 @@ fn a_thread_that_is_older_than_the_mount_does_not_reach_the_real_disk() {
 }
 
 #[test]
-#[should_panic = "not simulated: symlink"]
+#[should_panic = "not simulated: chdir"]
 fn an_ignored_escape_fails_the_exploration_and_then_the_test() {
     let _mount = mount("/sim");
     let explored = Explore::new().run::<(), _, _>(
         |_, _| {
-            let _ignored = std::os::unix::fs::symlink("a", "/sim/b");
+            let _ignored = std::env::set_current_dir("/sim");
             Ok(fs::write("/sim/a", "x")?)
         },
         |_, _| Ok(()),
     );
-    assert!(explored.failure.unwrap().what.contains("symbolic links"));
+    assert!(explored.failure.unwrap().what.contains("chdir"));
 }
 
 #[test]

@@ -3,7 +3,11 @@
 
 mod calls;
 mod escapes;
-mod same_as_kernel;
+mod maps;
+mod stores;
+#[cfg(target_arch = "x86_64")]
+mod threads;
+mod workers;
 
 use afterimage_disk::disk::SimFs;
 

@@ -1,6 +1,7 @@
 //! Makes the same random calls in a real directory and in the mount, and compares each result.
 //!
 //! SAFETY of all calls: they get C strings, and buffers of the length that they are told.
+#![allow(unsafe_code, clippy::disallowed_methods)]
 
 use std::collections::BTreeSet;
 use std::ffi::CString;
@@ -241,7 +242,8 @@ fn every_call_has_the_result_that_the_kernel_gives() {
     for seed in 0..seeds {
         let dir = tempfile::tempdir().unwrap();
         let real = calls(dir.path().to_str().unwrap(), seed);
-        let simulated = crate::on(&SimFs::new(seed), || calls("/sim", seed));
+        let simulated =
+            afterimage_disk::std_fs::on(SimFs::new(seed).boot(), || calls("/sim", seed));
         for (index, line) in real.iter().enumerate() {
             assert_eq!(
                 simulated.get(index),

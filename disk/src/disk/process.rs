@@ -15,7 +15,7 @@ use super::image::SECTOR;
 use super::name_ops::UNNAMED;
 use super::operate::{Attempt, Call, On};
 use super::state::State;
-use super::tree::Special;
+use super::tree::{Node, Special};
 use super::{OpKind, OpenFile};
 
 /// The state of a disk, shared by all handles. It stays usable after a panic, because the run that
@@ -236,6 +236,18 @@ impl Fs for Process {
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.on_two_paths(OpKind::Link, from, to, State::link)
+    }
+
+    fn create_symlink(&self, target: &str, path: &Path) -> io::Result<()> {
+        self.symlink(target, path)
+    }
+
+    /// Not counted as an operation, and no fault is injected into it.
+    fn symlink_target(&self, path: &Path) -> Option<String> {
+        match self.disk.state().names.cache.find(&relative(path).ok()?) {
+            Ok(Node::Special(_, Special::Symlink(target))) => Some(target.to_string()),
+            _ => None,
+        }
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {

@@ -13,12 +13,12 @@
 //! Many choices leave the same files. Such a state is checked again only if the store had
 //! acknowledged different data by then.
 
-mod own;
+pub(crate) mod own;
 mod point;
 mod search;
 
 pub use crate::choices::Level;
-pub use own::{Acks, Explore, Explored, Failure, Inconsistent, Outcome};
+pub use own::{Acks, Explore, Explored, ExploredSchedules, Failure, Inconsistent, Outcome};
 #[doc(hidden)]
 pub use point::{CrashKind, Op, Place, Point, RecoveryRun, Trail};
 pub use search::Counts;

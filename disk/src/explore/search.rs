@@ -91,7 +91,7 @@ pub struct SearchResult<V> {
 
 /// A run that is still to be done.
 struct Task<P> {
-    /// The state from which it starts: see [`Exploration::known`].
+    /// The state from which it starts: see [`Known`].
     key: u64,
     /// For a power cut: the hash of the image that it leaves.
     image: Option<u64>,
@@ -130,10 +130,25 @@ pub fn search<S: SystemUnderTest>(
     bounds: Bounds,
     watch: &mut dyn FnMut(&Counts) -> bool,
 ) -> SearchResult<S::Violation> {
+    search_beyond(&mut Known::new(), system, points, bounds, watch)
+}
+
+/// For each state seen so far, the greatest `Task::crashes_left` with which it was queued. The key
+/// is a hash of the image, the promises and, after a kill, the unsynced changes.
+pub(crate) type Known = BTreeMap<u64, u32>;
+
+/// Like [`search`], but skips the states of earlier searches, which must all have passed.
+pub(crate) fn search_beyond<S: SystemUnderTest>(
+    known: &mut Known,
+    system: &S,
+    points: Vec<Point<S::Promised>>,
+    bounds: Bounds,
+    watch: &mut dyn FnMut(&Counts) -> bool,
+) -> SearchResult<S::Violation> {
     let mut search = Exploration {
         system,
         bounds,
-        known: BTreeMap::new(),
+        known,
         images: BTreeSet::new(),
         counts: Counts::default(),
         found: Vec::new(),
@@ -153,9 +168,7 @@ pub fn search<S: SystemUnderTest>(
 struct Exploration<'a, S: SystemUnderTest> {
     system: &'a S,
     bounds: Bounds,
-    /// For each state seen so far, the greatest `Task::crashes_left` with which it was queued. The
-    /// key is a hash of the image, the promises and, after a kill, the unsynced changes.
-    known: BTreeMap<u64, u32>,
+    known: &'a mut Known,
     images: BTreeSet<u64>,
     counts: Counts,
     found: Vec<FailedRecovery<S::Violation>>,

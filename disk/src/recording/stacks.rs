@@ -1,6 +1,7 @@
 //! Collects the call stack of each file operation that `tape.rs` records, so that a report can name
 //! its source line. Our own frames are marked as `library`, to set them apart from the user's.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
@@ -9,6 +10,23 @@ use super::place::with_line;
 
 /// Frames further out are not recorded. They belong to a test harness, unless the code recurses.
 const DEPTH_MAX: usize = 100;
+
+thread_local! {
+    static BEHALF: RefCell<Option<Vec<usize>>> = const { RefCell::new(None) };
+}
+
+/// Runs `work` for another process of this program. Its return addresses, as they are in this
+/// process, are captured in place of this thread's.
+pub fn on_behalf_of<T>(stack: Vec<usize>, work: impl FnOnce() -> T) -> T {
+    struct Restore(Option<Vec<usize>>);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            BEHALF.set(self.0.take());
+        }
+    }
+    let _restore = Restore(BEHALF.replace(Some(stack)));
+    work()
+}
 
 #[derive(Debug, Clone, Default)]
 pub struct Stacks {
@@ -20,17 +38,15 @@ impl Stacks {
     /// Adds the calling thread's stack if it is new, and returns its number. The source lines are
     /// looked up later, which takes longer.
     pub fn capture(&mut self) -> u32 {
-        let mut stack = Vec::new();
-        backtrace::trace(|frame| {
-            let address = frame.ip() as usize;
-            // The outermost frame has no address.
-            if address > 0 {
-                stack.push(address);
-            }
-            stack.len() < DEPTH_MAX
-        });
+        let foreign = BEHALF.try_with(|stack| stack.borrow().clone());
+        let stack = foreign.ok().flatten().unwrap_or_else(own_stack);
         let next = self.numbers.len() as u32;
         *self.numbers.entry(stack).or_insert(next)
+    }
+
+    /// The frames of these return addresses.
+    pub fn resolve(stack: &[usize]) -> Vec<Frame> {
+        stack.iter().copied().flat_map(frames).collect()
     }
 
     /// The frames of each stack, in the order of their numbers.
@@ -44,6 +60,19 @@ impl Stacks {
             .map(|(stack, _)| stack.into_iter().flat_map(&mut frames_at).collect())
             .collect()
     }
+}
+
+fn own_stack() -> Vec<usize> {
+    let mut stack = Vec::new();
+    backtrace::trace(|frame| {
+        let address = frame.ip() as usize;
+        // The outermost frame has no address.
+        if address > 0 {
+            stack.push(address);
+        }
+        stack.len() < DEPTH_MAX
+    });
+    stack
 }
 
 /// Whether a function belongs to the simulated disk or to the code that calls it for the user.

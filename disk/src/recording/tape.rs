@@ -224,6 +224,17 @@ impl Fs for Tape {
         })
     }
 
+    fn create_symlink(&self, target: &str, path: &Path) -> io::Result<()> {
+        self.record(self.fs.create_symlink(target, path), || Op::Symlink {
+            path: relative(path),
+            target: target.to_owned(),
+        })
+    }
+
+    fn symlink_target(&self, path: &Path) -> Option<String> {
+        self.fs.symlink_target(path)
+    }
+
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.record(self.fs.sync_dir(dir), || Op::SyncDir {
             path: relative(dir),

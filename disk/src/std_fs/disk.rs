@@ -243,6 +243,13 @@ impl Disk {
             Err(error) if error.kind() == ErrorKind::IsADirectory => {
                 Ok(Metadata::dir(self.fs.inode(resolved).unwrap_or_default()))
             }
+            Err(error)
+                if error.kind() == ErrorKind::Unsupported
+                    && let Some(target) = self.fs.symlink_target(resolved) =>
+            {
+                let inode = self.fs.inode(resolved).unwrap_or_default();
+                Ok(Metadata::symlink(&target, inode))
+            }
             Err(error) => Err(error),
         }
     }

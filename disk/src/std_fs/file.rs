@@ -33,7 +33,7 @@ struct Handle {
 }
 
 pub(super) enum Node {
-    File(Box<dyn fs::File>),
+    File(Arc<dyn fs::File>),
     Dir {
         /// Whether it was opened by an absolute path. A sync passes the path on in the same form:
         /// `/d` and `./d` are one directory on a simulated disk, but not on every `Fs`.
@@ -123,6 +123,13 @@ impl File {
     pub(super) fn path(&self) -> Option<PathBuf> {
         let path = self.0.disk.state().path(self.0.file)?;
         Some(Path::new(".").join(&*path))
+    }
+
+    pub(super) fn contents(&self) -> Option<Arc<dyn fs::File>> {
+        match &self.0.node {
+            Node::File(file) => Some(file.clone()),
+            Node::Dir { .. } => None,
+        }
     }
 
     pub(super) fn is_dir(&self) -> bool {

@@ -20,12 +20,16 @@ pub struct Metadata {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct FileType {
     is_dir: bool,
+    is_symlink: bool,
 }
 
 #[expect(clippy::len_without_is_empty, reason = "std has none")]
 impl Metadata {
     pub(super) fn file(file: &dyn File) -> io::Result<Self> {
-        let file_type = FileType { is_dir: false };
+        let file_type = FileType {
+            is_dir: false,
+            is_symlink: false,
+        };
         Ok(Metadata {
             file_type,
             len: file.len()?,
@@ -33,8 +37,20 @@ impl Metadata {
         })
     }
 
+    pub(super) fn symlink(target: &str, inode: Inode) -> Self {
+        let (is_dir, is_symlink) = (false, true);
+        Metadata {
+            file_type: FileType { is_dir, is_symlink },
+            len: target.len() as u64,
+            inode,
+        }
+    }
+
     pub(super) fn dir(inode: Inode) -> Self {
-        let file_type = FileType { is_dir: true };
+        let file_type = FileType {
+            is_dir: true,
+            is_symlink: false,
+        };
         Metadata {
             file_type,
             len: 0,
@@ -55,7 +71,7 @@ impl Metadata {
     }
 
     pub fn is_symlink(&self) -> bool {
-        false
+        self.file_type.is_symlink
     }
 
     /// The length in bytes; 0 for a directory.
@@ -75,7 +91,13 @@ impl Metadata {
 
     /// Fixed values, since permissions are not simulated: see the [module](super).
     pub fn permissions(&self) -> Permissions {
-        Permissions::from_mode(if self.is_dir() { 0o40755 } else { 0o100644 })
+        Permissions::from_mode(match self.file_type {
+            FileType { is_dir: true, .. } => 0o40755,
+            FileType {
+                is_symlink: true, ..
+            } => 0o120777,
+            _ => 0o100644,
+        })
     }
 
     /// Always `Unsupported`, like the other times: a simulated disk has no clock.
@@ -98,10 +120,10 @@ impl FileType {
     }
 
     pub fn is_file(&self) -> bool {
-        !self.is_dir
+        !self.is_dir && !self.is_symlink
     }
 
     pub fn is_symlink(&self) -> bool {
-        false
+        self.is_symlink
     }
 }

@@ -84,7 +84,7 @@ impl OpenOptions {
 
     fn open_or_create(&self, disk: &Disk, path: &Path) -> io::Result<Node> {
         if self.create_new {
-            return Ok(Node::File(disk.fs.create_new(path)?));
+            return Ok(Node::File(disk.fs.create_new(path)?.into()));
         }
         let only_reads = !(self.writes() || self.create || self.truncate);
         match disk.fs.open(path) {
@@ -92,7 +92,7 @@ impl OpenOptions {
                 if self.truncate && !file.is_empty()? {
                     file.set_len(0)?;
                 }
-                Ok(Node::File(file))
+                Ok(Node::File(file.into()))
             }
             Err(error) if error.kind() == ErrorKind::IsADirectory && only_reads => {
                 // Opened to be synced. That sync must name it in the same form: `/d` or `./d`.
@@ -101,7 +101,7 @@ impl OpenOptions {
                 Ok(Node::Dir { absolute, inode })
             }
             Err(error) if error.kind() == ErrorKind::NotFound && self.create => {
-                Ok(Node::File(disk.fs.create_new(path)?))
+                Ok(Node::File(disk.fs.create_new(path)?.into()))
             }
             Err(error) => Err(error),
         }

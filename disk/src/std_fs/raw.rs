@@ -4,6 +4,7 @@ use std::any::Any;
 use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::{DirEntry, Disk, File, OpenOptions};
 
@@ -50,4 +51,30 @@ pub fn inode_of(entry: &DirEntry) -> u64 {
 
 pub fn free_space(disk: &Disk) -> Option<u64> {
     disk.fs.free_space(Path::new("."))
+}
+
+/// The file's bytes, without the handle's position, mode and lock. `None` for a directory.
+pub fn contents(file: &File) -> Option<Arc<dyn afterimage_fs::File>> {
+    file.contents()
+}
+
+/// `path` must not lead through a symbolic link.
+pub fn create_symlink(disk: &Disk, target: &str, path: &Path) -> io::Result<()> {
+    match disk.resolve_existing(path) {
+        // The last name exists, and has a slash after it.
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory && exists(disk, path) => {
+            Err(io::ErrorKind::AlreadyExists.into())
+        }
+        resolved => disk.fs.create_symlink(target, &resolved?),
+    }
+}
+
+fn exists(disk: &Disk, path: &Path) -> bool {
+    disk.resolve(path)
+        .is_ok_and(|path| disk.stat(&path).is_ok())
+}
+
+/// `path` must have no `..`, and not lead through a symbolic link. This meets no fault.
+pub fn symlink_target(disk: &Disk, path: &Path) -> Option<String> {
+    disk.fs.symlink_target(path)
 }

@@ -14,6 +14,8 @@ pub(super) const READS_PATH: c_long = -1;
 pub(super) const CREATES_PATH: c_long = -2;
 /// Stands for the functions that start a process, whose file calls would be real.
 pub(super) const STARTS_PROCESS: c_long = -3;
+/// Stands for `realpath`, with room for `PATH_MAX` bytes in its second argument.
+pub(super) const RESOLVES_PATH: c_long = -4;
 /// Not in the `libc` crate for every architecture.
 pub(super) const FADVISE: c_long = if cfg!(target_arch = "x86_64") {
     221
@@ -36,7 +38,8 @@ pub(super) const SYNC_FILE_RANGE: c_long = if cfg!(target_arch = "x86_64") {
 pub(super) struct Call {
     /// The function, or else the system call.
     pub name: &'static str,
-    pub number: c_long,
+    /// Private, because it says which of the arguments are pointers.
+    number: c_long,
     args: [usize; 6],
 }
 
@@ -79,10 +82,11 @@ table! {
     Shape::Descriptors(&[4]) => SYS_mmap;
     AT => SYS_openat SYS_openat2 SYS_mkdirat SYS_mknodat SYS_unlinkat SYS_newfstatat SYS_statx
         SYS_faccessat SYS_faccessat2 SYS_readlinkat SYS_fchmodat SYS_fchownat SYS_utimensat;
-    PATH => SYS_truncate SYS_statfs SYS_chdir SYS_getxattr SYS_setxattr READS_PATH CREATES_PATH;
+    PATH => SYS_truncate SYS_statfs SYS_chdir SYS_getxattr SYS_setxattr READS_PATH CREATES_PATH
+        RESOLVES_PATH;
     Shape::Paths(&[(Some(0), 1), (Some(2), 3)]) => RENAMEAT SYS_renameat2 SYS_linkat;
     Shape::Paths(&[(Some(1), 2)]) => SYS_symlinkat;
-    Shape::Global => SYS_sync SYS_io_uring_setup SYS_io_setup STARTS_PROCESS;
+    Shape::Global => SYS_sync SYS_msync SYS_io_uring_setup SYS_io_setup STARTS_PROCESS;
     Shape::Descriptors(&[0, 1]) => #[cfg(target_arch = "x86_64")]
         SYS_dup2;
     // `Call::of_system` turns these into the ones above.
@@ -122,7 +126,10 @@ impl Call {
             match number {
                 SYS_open => return call(SYS_openat, &[cwd, a, b]),
                 SYS_creat => return call(SYS_openat, &[cwd, a, CREAT as usize]),
-                SYS_stat | SYS_lstat => return call(SYS_newfstatat, &[cwd, a, b]),
+                SYS_stat => return call(SYS_newfstatat, &[cwd, a, b]),
+                SYS_lstat => {
+                    return call(SYS_newfstatat, &[cwd, a, b, AT_SYMLINK_NOFOLLOW as usize]);
+                }
                 SYS_access => return call(SYS_faccessat, &[cwd, a, b]),
                 SYS_readlink => return call(SYS_readlinkat, &[cwd, a, b, c]),
                 SYS_mkdir => return call(SYS_mkdirat, &[cwd, a]),
@@ -139,6 +146,11 @@ impl Call {
             RENAMEAT => call(SYS_renameat2, &args[..4]),
             _ => call(number, &args),
         }
+    }
+
+    #[inline(always)]
+    pub fn number(&self) -> c_long {
+        self.number
     }
 
     /// Whether it can change a file or a directory entry.
@@ -173,13 +185,43 @@ impl Call {
         u64::try_from(self.args[index] as i64).or(errno(EINVAL))
     }
 
-    /// The path at an index that the call's [`Shape`] lists. Null is empty.
-    pub fn path(&self, index: usize) -> &[u8] {
+    /// Each path that the call names, after the descriptor of its directory.
+    pub fn paths(&self) -> impl ExactSizeIterator<Item = (c_int, &[u8])> + Clone {
+        let indexes = match describe(self.number) {
+            Some((_, Shape::Paths(indexes))) => indexes,
+            _ => &[],
+        };
+        indexes.iter().map(|(dir, path)| {
+            // SAFETY: the table lists this argument as a path.
+            (dir.map_or(AT_FDCWD, |dir| self.int(dir)), unsafe {
+                self.text(*path)
+            })
+        })
+    }
+
+    /// Null is empty.
+    ///
+    /// # Safety
+    ///
+    /// The system call reads a C string at this argument.
+    pub unsafe fn text(&self, index: usize) -> &[u8] {
         match self.args[index] {
             0 => &[],
-            // SAFETY: it is a C string, by the contract of `new`.
-            path => unsafe { CStr::from_ptr(path as *const c_char) }.to_bytes(),
+            // SAFETY: the caller's promise, and that of `new`.
+            text => unsafe { CStr::from_ptr(text as *const c_char) }.to_bytes(),
         }
+    }
+
+    /// # Safety
+    ///
+    /// The system call may write this many bytes at this argument.
+    pub unsafe fn put_bytes(&self, index: usize, bytes: &[u8]) -> Answer {
+        match self.args[index] {
+            0 => return errno(EFAULT),
+            // SAFETY: the caller's promise, and that of `new`.
+            to => unsafe { (to as *mut u8).copy_from(bytes.as_ptr(), bytes.len()) },
+        }
+        Ok(bytes.len())
     }
 
     /// # Safety
@@ -210,10 +252,13 @@ impl Call {
         let (iov_base, iov_len) = (self.args[1] as *mut c_void, self.args[2]);
         let mut buffers = match self.number {
             SYS_read | SYS_write | SYS_pread64 | SYS_pwrite64 => vec![iovec { iov_base, iov_len }],
+            number if ![SYS_readv, SYS_writev, SYS_preadv, SYS_pwritev].contains(&number) => {
+                unreachable!("{} has no buffers", self.name)
+            }
             _ if !(0..=UIO_MAXIOV).contains(&self.int(2)) => return errno(EINVAL),
             _ if self.int(2) == 0 => Vec::new(),
             _ if iov_base.is_null() => return errno(EFAULT),
-            // SAFETY: the other reads and writes take an array and its length here.
+            // SAFETY: those four take an array and its length here.
             _ => unsafe { slice::from_raw_parts(iov_base.cast(), self.int(2) as usize) }.to_vec(),
         };
         buffers.retain(|buffer| buffer.iov_len > 0);

@@ -1,6 +1,6 @@
 //! The descriptors of simulated files. Their numbers are above any that the kernel gives out.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ffi::c_int;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -10,8 +10,11 @@ use std::sync::{Arc, Mutex};
 use afterimage_disk::__private::raw;
 use afterimage_disk::std_fs::{Disk, File};
 
+use super::escape::Answer;
 use super::lock;
+use super::maps::Mirrors;
 use super::mount::MountState;
+use super::node::Run;
 use super::record_locks::{Owner, RecordLocks};
 use super::status::Listing;
 
@@ -36,8 +39,10 @@ pub(super) struct ProcessState {
     /// Unique, because SQLite shares its state between files with the same device and inode.
     pub device: u32,
     pub locks: Mutex<RecordLocks>,
-    /// The inodes with writes that no sync has followed.
-    pub unsynced: Mutex<BTreeSet<u64>>,
+    /// By inode: a range that includes all writes which no sync has followed.
+    unsynced: Mutex<BTreeMap<u64, Range<u64>>>,
+    pub mirrors: Mutex<Mirrors>,
+    pub run: Option<Arc<Run>>,
 }
 
 impl Default for ProcessState {
@@ -47,7 +52,27 @@ impl Default for ProcessState {
             device: DEVICES.fetch_add(1, Relaxed),
             locks: Mutex::default(),
             unsynced: Mutex::default(),
+            mirrors: Mutex::default(),
+            run: Run::current(),
         }
+    }
+}
+
+impl ProcessState {
+    pub fn note_write(&self, inode: u64, bytes: Range<u64>) {
+        let mut unsynced = lock(&self.unsynced);
+        let all = unsynced.entry(inode).or_insert(bytes.clone());
+        *all = all.start.min(bytes.start)..all.end.max(bytes.end);
+    }
+
+    pub fn unsynced(&self, inode: u64) -> Option<Range<u64>> {
+        lock(&self.unsynced).get(&inode).cloned()
+    }
+
+    /// Must precede a sync. Fails once after a change of a memory map could not be written back.
+    pub fn begin_sync(&self, inode: u64) -> Answer<()> {
+        lock(&self.unsynced).remove(&inode);
+        lock(&self.mirrors).take_error(inode)
     }
 }
 

@@ -7,6 +7,7 @@ use afterimage_disk::lines::safe_for_logs;
 use libc::*;
 
 use super::mount::MountState;
+use super::{node, threads};
 
 pub(super) type Answer<T = usize> = Result<T, Refusal>;
 
@@ -16,8 +17,8 @@ pub(super) enum Refusal {
 }
 
 pub(super) enum Escape {
-    RawSystemCall,
     Thread,
+    FinishedRun,
     NoNode,
     Unmounted,
     RealWrite,
@@ -40,26 +41,34 @@ impl From<Escape> for Refusal {
 
 impl From<io::Error> for Refusal {
     fn from(error: io::Error) -> Self {
-        Refusal::Errno(match error.kind() {
-            _ if let Some(errno) = error.raw_os_error() => errno,
-            ErrorKind::NotFound => ENOENT,
-            ErrorKind::AlreadyExists => EEXIST,
-            ErrorKind::IsADirectory => EISDIR,
-            ErrorKind::NotADirectory => ENOTDIR,
-            ErrorKind::DirectoryNotEmpty => ENOTEMPTY,
-            ErrorKind::InvalidInput => EINVAL,
-            ErrorKind::InvalidFilename => ENAMETOOLONG,
-            ErrorKind::PermissionDenied => EPERM,
-            ErrorKind::ResourceBusy => EBUSY,
-            ErrorKind::WouldBlock => EWOULDBLOCK,
-            ErrorKind::FileTooLarge => EFBIG,
-            ErrorKind::StorageFull => ENOSPC,
-            ErrorKind::ReadOnlyFilesystem => EROFS,
-            ErrorKind::Deadlock => return Escape::Unsupported(WAIT_FOR_LOCK.into()).into(),
-            ErrorKind::Unsupported => return Escape::Unsupported(error.to_string()).into(),
-            // An injected error, an unreadable sector, or a process that has died.
-            _ => EIO,
-        })
+        match errno_of(&error) {
+            EDEADLK => Escape::Unsupported(WAIT_FOR_LOCK.into()).into(),
+            ENOSYS => Escape::Unsupported(error.to_string()).into(),
+            errno => Refusal::Errno(errno),
+        }
+    }
+}
+
+pub(super) fn errno_of(error: &io::Error) -> c_int {
+    match error.kind() {
+        _ if let Some(errno) = error.raw_os_error() => errno,
+        ErrorKind::NotFound => ENOENT,
+        ErrorKind::AlreadyExists => EEXIST,
+        ErrorKind::IsADirectory => EISDIR,
+        ErrorKind::NotADirectory => ENOTDIR,
+        ErrorKind::DirectoryNotEmpty => ENOTEMPTY,
+        ErrorKind::InvalidInput => EINVAL,
+        ErrorKind::InvalidFilename => ENAMETOOLONG,
+        ErrorKind::PermissionDenied => EPERM,
+        ErrorKind::ResourceBusy => EBUSY,
+        ErrorKind::WouldBlock => EWOULDBLOCK,
+        ErrorKind::FileTooLarge => EFBIG,
+        ErrorKind::StorageFull => ENOSPC,
+        ErrorKind::ReadOnlyFilesystem => EROFS,
+        ErrorKind::Deadlock => EDEADLK,
+        ErrorKind::Unsupported => ENOSYS,
+        // An injected error, an unreadable sector, or a process that has died.
+        _ => EIO,
     }
 }
 
@@ -76,20 +85,28 @@ impl Escape {
             .place()
             .map_or(String::new(), |place| format!(" at {place}"));
         let text = safe_for_logs(&format!("not simulated: {call}{place}: {}", self.reason()));
+        threads::end_with(&text);
         report_escape(&text);
+        if node::is_worker() {
+            mount.add_escape_of_worker(&text);
+        }
         mount.add_escape(text);
     }
 
     fn reason(&self) -> String {
         match self {
-            Escape::RawSystemCall => format!(
-                "a raw system call bypasses libc. For those of rustix, turn on its feature \
-                 `rustix/use-libc` in [dev-dependencies]; for others, {RECORD}"
-            ),
             Escape::Thread => format!(
-                "the simulation does not order this thread. If a node starts it and waits for its \
-                 work, call `Mount::allow_threads`; otherwise {RECORD}"
+                "the simulation does not order this thread. For `Explore`, call \
+                 `Mount::schedule_threads`. The other simulators have no scheduler: call \
+                 `Mount::allow_threads` if a node starts the thread and waits for its work, or else \
+                 {RECORD}"
             ),
+            Escape::FinishedRun => {
+                "this disk belongs to a run that has ended, so a thread or a file \
+                has outlived it. Create each runtime, pool and file within the run. For `Explore`, \
+                `Mount::schedule_threads` ends all threads with their run"
+                    .into()
+            }
             Escape::NoNode => "no node that can crash is running. Make the call in a closure of \
                 `Explore`, a method of a `Member`, a task of a madsim node, or a `HostDisk::host`"
                 .into(),

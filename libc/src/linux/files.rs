@@ -12,11 +12,11 @@ use libc::*;
 use super::call::{Call, FADVISE, SENDFILE, SYNC_FILE_RANGE};
 use super::descriptors::{self, Description};
 use super::escape::{Answer, errno, unsupported};
-use super::{lock, record_locks, sqlite, status};
+use super::{lock, maps, record_locks, sqlite, status};
 
 pub(super) fn carry_out(call: &Call, fd: c_int, open: &Arc<Description>) -> Answer {
     let file = &open.file;
-    match call.number {
+    match call.number() {
         SYS_close => descriptors::close(fd),
         SYS_dup => return Ok(descriptors::add(open.clone())),
         SYS_fcntl => return control(call, open),
@@ -33,15 +33,17 @@ pub(super) fn carry_out(call: &Call, fd: c_int, open: &Arc<Description>) -> Answ
         SYS_lseek => return seek(call, open),
         SYS_getdents64 => return lock(&open.listing).read(call, open),
         SYS_fsync | SYS_fdatasync => {
-            lock(&open.process().unsynced).remove(&open.inode);
-            match call.number {
+            open.process().begin_sync(open.inode)?;
+            match call.number() {
                 SYS_fsync => file.sync_all()?,
                 _ => file.sync_data()?,
             }
         }
-        SYS_ftruncate => file.set_len(call.offset(1)?)?,
+        SYS_ftruncate => maps::resizing(open, file.set_len(call.offset(1)?))?,
         SYS_fallocate if call.offset(3)? == 0 => return errno(EINVAL),
-        SYS_fallocate if call.int(1) == 0 => raw::allocate(file, call.offset(2)?, call.offset(3)?)?,
+        SYS_fallocate if call.int(1) == 0 => {
+            maps::resizing(open, raw::allocate(file, call.offset(2)?, call.offset(3)?))?;
+        }
         SYS_flock => match (call.int(1) & !LOCK_NB, call.int(1) & LOCK_NB) {
             (LOCK_UN, _) => file.unlock()?,
             (LOCK_SH, 0) => file.lock_shared()?,
@@ -51,7 +53,7 @@ pub(super) fn carry_out(call: &Call, fd: c_int, open: &Arc<Description>) -> Answ
             _ => return errno(EINVAL),
         },
         SYS_mmap if sqlite::is_wal_index(open) => return sqlite::map_wal_index(call),
-        SYS_mmap => return unsupported("memory maps"),
+        SYS_mmap => return maps::map(call, open),
         // They make nothing durable, and change nothing about what a crash leaves.
         SYS_fchmod | SYS_fchown | SYS_utimensat | SYS_readahead | FADVISE | SYNC_FILE_RANGE => {}
         // The answers of a filesystem that lacks these. Callers then read and write.
@@ -89,20 +91,30 @@ fn write(call: &Call, open: &Description, offset: Option<u64>) -> Answer {
             slice::from_raw_parts(buffer.iov_base.cast(), buffer.iov_len)
         });
     }
-    let unsynced = &open.process().unsynced;
+    let process = open.process();
     // Linux syncs only the range. A sync of the whole file would hide the loss of the other writes.
-    if open.flags & O_DSYNC != 0 && lock(unsynced).contains(&open.inode) {
+    if open.flags & O_DSYNC != 0 && process.unsynced(open.inode).is_some() {
         return unsupported("an `O_DSYNC` write to a file that has other unsynced writes");
     }
     let len = match offset {
         Some(offset) => open.file.write_at(&bytes, offset)?,
         None => (&open.file).write(&bytes)?,
     };
+    let start = match offset {
+        None => (&open.file).stream_position()? - len as u64,
+        Some(offset) if open.flags & O_APPEND == 0 => offset,
+        // Linux has ignored the offset. Only a map needs the real one, whose lookup may meet a fault.
+        Some(_) => lock(&process.mirrors).len(open.inode).unwrap_or(0),
+    };
+    lock(&process.mirrors).write(open.inode, &bytes[..len], start)?;
     match open.flags & O_SYNC {
         _ if len == 0 => {}
         O_SYNC => open.file.sync_all()?,
         O_DSYNC => open.file.sync_data()?,
-        _ => _ = lock(unsynced).insert(open.inode),
+        _ if offset.is_some() && open.flags & O_APPEND != 0 => {
+            process.note_write(open.inode, start..u64::MAX);
+        }
+        _ => process.note_write(open.inode, start..start + len as u64),
     }
     Ok(len)
 }

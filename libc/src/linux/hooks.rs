@@ -7,18 +7,17 @@
 //! A function that takes only descriptors needs no hook, since `trap` gets its system call. The
 //! frequent ones have one because a trap is slow, and those that write because of real files.
 
-use std::ffi::{CStr, CString};
+use std::ffi::CStr;
 use std::mem::transmute;
-use std::os::unix::ffi::OsStringExt;
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicPtr, Ordering::Relaxed};
 
 use libc::*;
 
-use super::call::{CREAT, CREATES_PATH, Call, READS_PATH, STARTS_PROCESS};
-use super::mount::real_path;
+use super::call::{CREAT, CREATES_PATH, Call, READS_PATH, RESOLVES_PATH, STARTS_PROCESS};
 use super::node::Inheritance;
-use super::route::{Via, get_errno, route, set_errno};
+use super::route::{get_errno, route, set_errno};
+use super::threads;
 
 type Text = *const c_char;
 type Any = *mut c_void;
@@ -54,7 +53,7 @@ macro_rules! hooks {
         unsafe extern "C" fn $name($($arg: $type),*) -> $result {
             unsafe {
                 let call = Call::new(stringify!($name), $number, &[$($lowered as usize),*]);
-                match route(&call, Via::Libc) {
+                match route(&call) {
                     Some(result) => $(($then))?(with_errno(result)) as $result,
                     None => real!($name($($arg: $type),*) -> $result),
                 }
@@ -76,9 +75,11 @@ hooks! {
     fopen | fopen64: (path: Text, mode: Text) -> *mut FILE = SYS_openat(CWD, path, flags_of(mode))
         => |fd| wrapped(fd, |fd| stream(fd, mode));
 
-    stat | stat64 | lstat | lstat64: (path: Text, out: Any) -> c_int = SYS_newfstatat(CWD, path, out);
+    stat | stat64: (path: Text, out: Any) -> c_int = SYS_newfstatat(CWD, path, out);
+    lstat | lstat64: (path: Text, out: Any) -> c_int
+        = SYS_newfstatat(CWD, path, out, AT_SYMLINK_NOFOLLOW);
     fstatat | fstatat64: (dir: c_int, path: Text, out: Any, flags: c_int) -> c_int
-        = SYS_newfstatat(dir, path, out);
+        = SYS_newfstatat(dir, path, out, flags);
     statx: (dir: c_int, path: Text, flags: c_int, mask: c_uint, out: Any) -> c_int
         = SYS_statx(dir, path, flags, mask, out);
     statfs | statfs64: (path: Text, out: Any) -> c_int = SYS_statfs(path, out);
@@ -87,10 +88,9 @@ hooks! {
     access | eaccess | euidaccess: (path: Text, mode: c_int) -> c_int = SYS_faccessat(CWD, path, mode);
     faccessat: (dir: c_int, path: Text, mode: c_int, flags: c_int) -> c_int
         = SYS_faccessat(dir, path, mode);
-    readlink: (path: Text, out: Any, len: usize) -> isize = SYS_readlinkat(CWD, path);
-    readlinkat: (dir: c_int, path: Text, out: Any, len: usize) -> isize = SYS_readlinkat(dir, path);
-    __realpath_chk: (path: Text, out: *mut c_char, len: usize) -> *mut c_char
-        = SYS_faccessat(CWD, path) => |found| if found < 0 { null_mut() } else { plain(path, out) };
+    readlink: (path: Text, out: Any, len: usize) -> isize = SYS_readlinkat(CWD, path, out, len);
+    readlinkat: (dir: c_int, path: Text, out: Any, len: usize) -> isize
+        = SYS_readlinkat(dir, path, out, len);
 
     mkdir: (path: Text, mode: mode_t) -> c_int = SYS_mkdirat(CWD, path);
     mkdirat: (dir: c_int, path: Text, mode: mode_t) -> c_int = SYS_mkdirat(dir, path);
@@ -105,7 +105,9 @@ hooks! {
         = SYS_renameat2(a, from, b, to, flags);
     link: (from: Text, to: Text) -> c_int = SYS_linkat(CWD, from, CWD, to);
     linkat: (a: c_int, from: Text, b: c_int, to: Text, flags: c_int) -> c_int
-        = SYS_linkat(a, from, b, to);
+        = SYS_linkat(a, from, b, to, flags);
+    symlink: (target: Text, path: Text) -> c_int = SYS_symlinkat(target, CWD, path);
+    symlinkat: (target: Text, dir: c_int, path: Text) -> c_int = SYS_symlinkat(target, dir, path);
     truncate | truncate64: (path: Text, len: i64) -> c_int = SYS_truncate(path, len);
     chmod: (path: Text, mode: mode_t) -> c_int = SYS_fchmodat(CWD, path);
     fchmodat: (dir: c_int, path: Text, mode: mode_t, flags: c_int) -> c_int = SYS_fchmodat(dir, path);
@@ -129,13 +131,12 @@ hooks! {
     fstat | fstat64: (fd: c_int, out: Any) -> c_int = SYS_fstat(fd, out);
     fcntl | fcntl64: (fd: c_int, command: c_int, arg: usize) -> c_int = SYS_fcntl(fd, command, arg);
     mmap | mmap64: (at: Any, len: usize, access: c_int, flags: c_int, fd: c_int, offset: i64) -> Any
-        = SYS_mmap(at, len, access, flags, fd);
+        = SYS_mmap(at, len, access, flags, fd, offset);
+    msync: (at: Any, len: usize, flags: c_int) -> c_int = SYS_msync(at, len, flags);
 
     // Not simulated. They have hooks in order to be reported.
     sync: () -> () = SYS_sync() => |_| ();
     chdir: (path: Text) -> c_int = SYS_chdir(path);
-    symlink: (target: Text, path: Text) -> c_int = SYS_symlinkat(target, CWD, path);
-    symlinkat: (target: Text, dir: c_int, path: Text) -> c_int = SYS_symlinkat(target, dir, path);
     mkfifo: (path: Text, mode: mode_t) -> c_int = CREATES_PATH(path);
     mkstemp | mkstemp64: (path: Text) -> c_int = CREATES_PATH(path);
     mkostemp | mkostemp64 | mkstemps | mkstemps64: (path: Text, arg: c_int) -> c_int
@@ -200,16 +201,16 @@ unsafe fn flags_of(mode: Text) -> c_int {
         })
 }
 
-/// The result of `realpath` for a simulated path that exists. It has no symbolic links.
-unsafe fn plain(path: Text, out: *mut c_char) -> *mut c_char {
-    let path = real_path(CWD, unsafe { CStr::from_ptr(path) }.to_bytes());
-    let path = path.and_then(|path| CString::new(path.into_os_string().into_vec()).ok());
-    match path.filter(|path| path.count_bytes() < PATH_MAX as usize) {
-        Some(path) if out.is_null() => unsafe { strdup(path.as_ptr()) },
-        Some(path) => unsafe { strcpy(out, path.as_ptr()) },
-        None => {
-            set_errno(ENAMETOOLONG);
-            null_mut()
+#[unsafe(no_mangle)]
+unsafe extern "C" fn __realpath_chk(path: Text, out: *mut c_char, len: usize) -> *mut c_char {
+    let mut found = [0 as c_char; PATH_MAX as usize];
+    let args = [path as usize, found.as_mut_ptr() as usize];
+    unsafe {
+        match route(&Call::new("realpath", RESOLVES_PATH, &args)).map(with_errno) {
+            Some(-1) => null_mut(),
+            Some(_) if out.is_null() => strdup(found.as_ptr()),
+            Some(_) => strcpy(out, found.as_ptr()),
+            None => real!(__realpath_chk(path: Text, out: *mut c_char, len: usize) -> *mut c_char),
         }
     }
 }
@@ -232,7 +233,7 @@ unsafe extern "C" fn syscall(
     f: usize,
 ) -> c_long {
     let args = [a, b, c, d, e, f];
-    match unsafe { Call::of_system(number, args) }.and_then(|call| route(&call, Via::Libc)) {
+    match unsafe { Call::of_system(number, args) }.and_then(|call| route(&call)) {
         Some(result) => with_errno(result) as c_long,
         None => unsafe { real_syscall(number, args) },
     }
@@ -246,7 +247,7 @@ pub(super) unsafe fn real_syscall(number: c_long, [a, b, c, d, e, f]: [usize; 6]
 }
 
 /// `pthread_exit` unwinds through it.
-type Start = unsafe extern "C-unwind" fn(Any) -> Any;
+pub(super) type Start = unsafe extern "C-unwind" fn(Any) -> Any;
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pthread_create(thread: Any, options: Any, start: Start, arg: Any) -> c_int {
@@ -260,6 +261,9 @@ unsafe extern "C" fn pthread_create(thread: Any, options: Any, start: Start, arg
     let create = |start: Start, arg: Any| unsafe {
         real!(pthread_create(thread: Any, options: Any, start: Start, arg: Any) -> c_int)
     };
+    if let Some(error) = unsafe { threads::create(start, arg, &create) } {
+        return error;
+    }
     let Some(inheritance) = Inheritance::of_this_thread() else {
         return create(start, arg);
     };
@@ -270,4 +274,15 @@ unsafe extern "C" fn pthread_create(thread: Any, options: Any, start: Start, arg
         drop(unsafe { Box::from_raw(boxed) });
     }
     error
+}
+
+/// `std::random_device` of libstdc++, which would ask the CPU. RocksDB draws its IDs from it.
+#[unsafe(export_name = "_ZNSt13random_device9_M_getvalEv")]
+unsafe extern "C-unwind" fn random_device(_device: Any) -> c_uint {
+    threads::random_word().unwrap_or_else(|| {
+        let mut word = 0;
+        // Not by `dlsym`: a libstdc++ that is linked statically has lost its own to this one.
+        assert_eq!(unsafe { getentropy((&raw mut word).cast(), 4) }, 0);
+        word
+    })
 }

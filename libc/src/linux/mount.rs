@@ -11,7 +11,7 @@ use std::{iter, mem, thread};
 
 use afterimage_disk::__private::{INTERPOSER, Interposer};
 
-use super::{lock, route, sqlite, trap};
+use super::{lock, maps, node, route, sqlite, trap};
 
 /// How many different escapes a mount keeps.
 const ESCAPES_MAX: usize = 10;
@@ -84,8 +84,8 @@ impl Mount {
         self
     }
 
-    /// Lets the threads that a node starts use its disk. Nothing orders their calls, so a run is
-    /// repeatable only if the node waits while such a thread works.
+    /// Lets the threads that a node starts use its disk. Each of their calls is held until the node
+    /// waits, but nothing orders two such threads. For `Explore`, prefer `schedule_threads`.
     pub fn allow_threads(self) -> Self {
         self.0.allows_threads.store(true, Relaxed);
         self
@@ -93,6 +93,7 @@ impl Mount {
 
     /// Removes and returns the reports of the calls that escaped, for a test that expects some.
     pub fn take_escapes(&self) -> Vec<String> {
+        *lock(&self.0.escape_of_worker) = None;
         mem::take(&mut lock(&self.0.escapes))
     }
 }
@@ -126,6 +127,8 @@ pub(super) struct MountState {
     allows_threads: AtomicBool,
     allowed: Mutex<Vec<PathBuf>>,
     escapes: Mutex<Vec<String>>,
+    /// The first one. It fails all later runs, since it may not be known which run it concerns.
+    escape_of_worker: Mutex<Option<String>>,
     next: OnceLock<&'static MountState>,
 }
 
@@ -134,7 +137,9 @@ impl MountState {
     pub fn adopt(&'static self) {
         OWN.set(Some(self));
         INTERPOSER.set(self.is_active().then_some(&Interposer {
-            begin_run: |seed| Box::new(sqlite::Seeded::new(seed)),
+            begin_run: |seed| Box::new((sqlite::Seeded::new(seed), node::RunGuard::begin())),
+            write_back_maps: maps::write_back_of_node,
+            escape_of_worker: || lock(&own()?.escape_of_worker).clone(),
             locate: |path| {
                 // The paths that we pass to `std_fs` begin at the disk's root already.
                 let mount = own().filter(|_| route::is_observed())?;
@@ -174,8 +179,12 @@ impl MountState {
         }
     }
 
+    pub fn add_escape_of_worker(&self, text: &str) {
+        lock(&self.escape_of_worker).get_or_insert_with(|| text.to_owned());
+    }
+
     /// The rest of a path that leads into the mount, as `./rest`.
-    fn locate(&self, dir: c_int, path: &[u8]) -> Option<PathBuf> {
+    pub fn locate(&self, dir: c_int, path: &[u8]) -> Option<PathBuf> {
         let mut end = 0;
         for name in path.split(|byte| *byte == b'/') {
             end += name.len();

@@ -8,16 +8,16 @@ use afterimage_disk::__private::raw;
 use afterimage_disk::std_fs::{self as fs, File};
 use libc::*;
 
-use super::call::Call;
+use super::call::{Call, RESOLVES_PATH};
 use super::descriptors::{self, Description};
 use super::escape::{Answer, errno, unsupported};
 use super::mount::MountState;
-use super::status;
+use super::{links, maps, status};
 
 pub(super) fn carry_out(call: &Call, mount: &'static MountState, paths: &[PathBuf]) -> Answer {
     let path = &paths[0];
-    match call.number {
-        SYS_openat => return open(mount, path, call.int(2)),
+    match call.number() {
+        SYS_openat => return Ok(descriptors::add(Arc::new(open(mount, path, call.int(2))?))),
         SYS_newfstatat | SYS_statx => {
             return status::of_file(call, &fs::current(), &fs::metadata(path)?);
         }
@@ -42,20 +42,32 @@ pub(super) fn carry_out(call: &Call, mount: &'static MountState, paths: &[PathBu
             _ => return unsupported("`RENAME_EXCHANGE` and `RENAME_WHITEOUT`"),
         },
         SYS_linkat => fs::hard_link(path, &paths[1])?,
-        SYS_readlinkat => _ = fs::read_link(path)?,
+        SYS_readlinkat => return links::read(call, path),
+        SYS_symlinkat => links::create(call, path)?,
+        RESOLVES_PATH => return links::canonicalize(call, mount, path),
         SYS_truncate => {
             let len = call.offset(1)?;
-            File::options().write(true).open(path)?.set_len(len)?;
+            let open = open(mount, path, O_WRONLY)?;
+            maps::resizing(&open, open.file.set_len(len))?;
         }
         // They change nothing about what a crash leaves.
         SYS_fchmodat | SYS_fchownat | SYS_utimensat => _ = fs::metadata(path)?,
-        SYS_symlinkat => return unsupported("symbolic links"),
         _ => return unsupported("this call"),
     }
     Ok(0)
 }
 
-fn open(mount: &'static MountState, path: &Path, mut flags: c_int) -> Answer {
+fn open(mount: &'static MountState, path: &Path, mut flags: c_int) -> Answer<Description> {
+    if flags & O_NOFOLLOW != 0
+        && flags & (O_CREAT | O_EXCL) != O_CREAT | O_EXCL
+        && links::target(&fs::current(), path).is_some()
+    {
+        return match flags & (O_PATH | O_DIRECTORY) {
+            0 => errno(ELOOP),
+            O_PATH => unsupported("a descriptor of a symbolic link"),
+            _ => errno(ENOTDIR),
+        };
+    }
     if flags & O_PATH != 0 {
         flags &= O_PATH | O_DIRECTORY;
     }
@@ -82,7 +94,7 @@ fn open(mount: &'static MountState, path: &Path, mut flags: c_int) -> Answer {
         .create_new(has(O_CREAT | O_EXCL));
     let file = raw::open(fs::current(), &options, path)?;
     let (inode, is_dir) = raw::identify(&file);
-    Ok(descriptors::add(Arc::new(Description {
+    let open = Description {
         mount,
         disk: fs::current(),
         file,
@@ -91,5 +103,9 @@ fn open(mount: &'static MountState, path: &Path, mut flags: c_int) -> Answer {
         inode,
         is_dir,
         listing: Mutex::default(),
-    })))
+    };
+    if has(O_TRUNC) {
+        maps::resizing(&open, Ok(()))?;
+    }
+    Ok(open)
 }

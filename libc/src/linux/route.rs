@@ -9,24 +9,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use afterimage_disk::__private::raw;
-use afterimage_disk::{panics, std_fs};
+use afterimage_disk::panics;
+use afterimage_disk::std_fs::{self, Disk};
 use libc::*;
 
 use super::call::{Call, STARTS_PROCESS, Shape, describe};
-use super::descriptors::{self, Description, is_simulated};
+use super::descriptors::{self, Description, ProcessState, is_simulated};
 use super::escape::{Answer, Escape, Refusal, errno, unsupported};
 use super::mount::{self, MountState};
-use super::{files, node, paths};
+use super::{files, links, maps, node, paths, threads};
 
 thread_local! {
     static IS_OBSERVED: Cell<bool> = const { Cell::new(true) };
-}
-
-/// Who made a call.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Via {
-    Libc,
-    RawSystemCall,
 }
 
 pub(super) fn is_observed() -> bool {
@@ -53,19 +47,20 @@ pub(super) fn set_errno(errno: c_int) {
 }
 
 #[inline(always)]
-pub(super) fn route(call: &Call, via: Via) -> Option<isize> {
-    match describe(call.number)?.1 {
+pub(super) fn route(call: &Call) -> Option<isize> {
+    match describe(call.number())?.1 {
         Shape::Descriptors(indexes) => {
             let mut fds = indexes.iter().map(|index| call.int(*index));
             if let Some(fd) = fds.find(|fd| is_simulated(*fd)) {
-                return Some(on_descriptor(call, fd, via));
+                return Some(on_descriptor(call, fd));
             }
             let fd = call.int(indexes[0]);
             (fd > STDERR_FILENO && call.writes()).then(|| guard(call, fd, b""))?
         }
-        Shape::Paths(indexes) => is_observed().then(|| on_paths(call, indexes, via))?,
+        Shape::Paths(_) => is_observed().then(|| on_paths(call))?,
+        Shape::Global if call.number() == SYS_msync => on_map(call),
         Shape::Global => Some(answer(guarding()?, call, String::new, || {
-            unsupported(match call.number {
+            unsupported(match call.number() {
                 STARTS_PROCESS => "child processes",
                 _ => "this call",
             })
@@ -73,7 +68,7 @@ pub(super) fn route(call: &Call, via: Via) -> Option<isize> {
     }
 }
 
-fn on_descriptor(call: &Call, fd: c_int, via: Via) -> isize {
+fn on_descriptor(call: &Call, fd: c_int) -> isize {
     let Some(open) = descriptors::get(fd) else {
         return -EBADF as isize;
     };
@@ -84,11 +79,12 @@ fn on_descriptor(call: &Call, fd: c_int, via: Via) -> isize {
         || {
             // Any thread may drop a file, and std checks the descriptor first.
             let closes =
-                call.number == SYS_close || call.number == SYS_fcntl && call.int(1) == F_GETFD;
+                call.number() == SYS_close || call.number() == SYS_fcntl && call.int(1) == F_GETFD;
             if !closes {
-                admit(open.mount, via)?;
+                node::admit(open.mount)?;
                 // If the caller is a destructor of a turmoil host, this cuts the power first.
                 node::host_disk();
+                enter(&open.disk)?;
             }
             files::carry_out(call, fd, &open)
         },
@@ -142,18 +138,16 @@ impl Target {
     }
 }
 
-fn on_paths(call: &Call, indexes: &[(Option<usize>, usize)], via: Via) -> Option<isize> {
-    let mut named = indexes
-        .iter()
-        .map(|(dir, path)| (dir.map_or(AT_FDCWD, |dir| call.int(dir)), call.path(*path)));
+fn on_paths(call: &Call) -> Option<isize> {
+    let mut named = call.paths();
     let mut targets = Vec::new();
     for (dir, path) in named.clone() {
-        let takes_descriptor = matches!(call.number, SYS_newfstatat | SYS_statx | SYS_utimensat);
+        let takes_descriptor = matches!(call.number(), SYS_newfstatat | SYS_statx | SYS_utimensat);
         // The kernel must not see a closed one either: the filter would trap it again.
         if is_simulated(dir)
             && (path.is_empty() && takes_descriptor || descriptors::get(dir).is_none())
         {
-            return Some(on_descriptor(call, dir, via));
+            return Some(on_descriptor(call, dir));
         }
         targets.extend(Target::of(dir, path));
     }
@@ -174,24 +168,45 @@ fn on_paths(call: &Call, indexes: &[(Option<usize>, usize)], via: Via) -> Option
         call,
         || first.shown(),
         || {
-            admit(first.mount, via)?;
-            if targets.len() < indexes.len() {
+            node::admit(first.mount)?;
+            if targets.len() < named.len() {
                 return errno(EXDEV);
             }
             let of_dir = first.dir.as_ref().map(|dir| dir.disk.clone());
             let of_node = node::disk();
             let disk = of_dir.or(of_node).ok_or(Escape::NoNode)?;
-            let paths: Vec<PathBuf> = targets.iter().map(Target::on_disk).collect::<Answer<_>>()?;
+            enter(&disk)?;
+            let resolved = targets.iter().enumerate().map(|(nth, target)| {
+                let follows = nth == 0 && links::is_followed(call, &target.path);
+                links::resolve(first.mount, &disk, target.on_disk()?, follows)
+            });
+            let paths: Vec<PathBuf> = resolved.collect::<Answer<_>>()?;
             std_fs::on(disk, || paths::carry_out(call, first.mount, &paths))
         },
     ))
 }
 
-fn admit(mount: &MountState, via: Via) -> Result<(), Escape> {
-    match via {
-        Via::RawSystemCall => Err(Escape::RawSystemCall),
-        Via::Libc => node::admit(mount),
+/// `None` unless the address is in a map of a simulated file.
+fn on_map(call: &Call) -> Option<isize> {
+    let mount = mount::own().filter(|_| is_observed())?;
+    let region = unobserved(|| maps::Region::at(call.size(0)))?;
+    let file = || "a memory map".to_owned();
+    Some(answer(mount, call, file, || {
+        node::admit(mount)?;
+        let disk = node::disk().ok_or(Escape::NoNode)?;
+        enter(&disk)?;
+        maps::sync(call, &region, &disk)
+    }))
+}
+
+/// Must precede each call on a disk.
+fn enter(disk: &Disk) -> Result<(), Escape> {
+    let process: &ProcessState = raw::attached(disk);
+    if process.run.as_ref().is_some_and(|run| run.has_ended()) {
+        return Err(Escape::FinishedRun);
     }
+    maps::write_back(process);
+    Ok(())
 }
 
 /// The mount, if the caller is one of its nodes.
@@ -206,7 +221,7 @@ fn guard(call: &Call, dir: c_int, path: &[u8]) -> Option<isize> {
         return None;
     }
     let path = mount::real_path(dir, path)?;
-    let changes_nothing = unobserved(|| match call.number {
+    let changes_nothing = unobserved(|| match call.number() {
         SYS_mkdirat => path.exists(),
         SYS_unlinkat => path.symlink_metadata().is_err(),
         _ => false,
@@ -245,7 +260,8 @@ fn answer(
     file: impl FnOnce() -> String,
     work: impl FnOnce() -> Answer,
 ) -> isize {
-    unobserved(|| {
+    let is_sync = matches!(call.number(), SYS_fsync | SYS_fdatasync | SYS_msync);
+    let carry_out = || {
         // A panic must not unwind into C.
         let result = panics::caught(work)
             .unwrap_or_else(|panic| unsupported(&format!("this call ({panic})")));
@@ -257,5 +273,6 @@ fn answer(
                 -EOPNOTSUPP as isize
             }
         }
-    })
+    };
+    threads::file_call(is_sync, || unobserved(carry_out))
 }

@@ -24,7 +24,7 @@ pub(super) fn of_file(call: &Call, disk: &Disk, file: &Metadata) -> Answer {
     let (mode, sectors) = (file.permissions().mode(), file.len().div_ceil(512));
     // SAFETY: zeros are valid in both structures, and each goes where its call expects it.
     unsafe {
-        if call.number == SYS_statx {
+        if call.number() == SYS_statx {
             let mut status: statx = zeroed();
             (status.stx_mask, status.stx_mode) = (STATX_BASIC_STATS, mode as u16);
             (status.stx_dev_major, status.stx_dev_minor) = (MAJOR, device);
@@ -40,7 +40,7 @@ pub(super) fn of_file(call: &Call, disk: &Disk, file: &Metadata) -> Answer {
         (status.st_uid, status.st_gid) = (geteuid(), getegid());
         (status.st_size, status.st_blocks) = (file.len() as i64, sectors as i64);
         status.st_blksize = BLOCK as blksize_t;
-        call.put(if call.number == SYS_fstat { 1 } else { 2 }, status)
+        call.put(if call.number() == SYS_fstat { 1 } else { 2 }, status)
     }
 }
 
@@ -82,8 +82,7 @@ impl Listing {
         }
         file.seek(SeekFrom::Start(next as u64))?;
         // SAFETY: the call has a buffer of `room` bytes there.
-        unsafe { (call.size(1) as *mut u8).copy_from(bytes.as_ptr(), bytes.len()) };
-        Ok(bytes.len())
+        unsafe { call.put_bytes(1, &bytes) }
     }
 
     fn list(&mut self, dir: &Description) -> Answer<()> {
@@ -94,10 +93,10 @@ impl Listing {
         self.push(fs::metadata(parent.unwrap_or(&path))?.ino(), DT_DIR, b"..");
         for entry in fs::read_dir(path)? {
             let entry = entry?;
-            let kind = if entry.file_type()?.is_dir() {
-                DT_DIR
-            } else {
-                DT_REG
+            let kind = match entry.file_type()? {
+                kind if kind.is_dir() => DT_DIR,
+                kind if kind.is_symlink() => DT_LNK,
+                _ => DT_REG,
             };
             self.push(raw::inode_of(&entry), kind, &entry.file_name().into_vec());
         }

@@ -2,11 +2,10 @@
 //! start of a host has a tokio runtime of its own, and a crash shuts that down.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-use afterimage_disk::__private::{Origin, Stacks};
-use afterimage_disk::disk::{CrashReport, Fates, Profile, SimFs};
+use afterimage_disk::__private::Callers;
+use afterimage_disk::disk::{CrashReport, Fates, OpRecord, Profile, SimFs};
 use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::rng::hash;
 use afterimage_disk::std_fs::Disk;
@@ -41,12 +40,12 @@ struct Host {
     /// The latest process, and its runtime.
     process: Option<(Id, Disk)>,
     is_powered: bool,
-    stacks: Stacks,
-    /// The stack of the latest call, and that of each operation of this process.
-    calling: u32,
-    sites: BTreeMap<u64, u32>,
+    callers: Callers,
+    /// The changes of all earlier processes.
+    changes: Vec<OpRecord>,
     cuts: Vec<CrashReport>,
-    losses: Vec<(String, Option<u32>)>,
+    /// Each with the index of its operation in `changes`.
+    losses: Vec<(String, Option<usize>)>,
     _seeded: Option<Seeded>,
 }
 
@@ -72,12 +71,11 @@ impl HostDisk {
         fs.record_ops(true);
         let host = Rc::new(RefCell::new(Host {
             seed,
+            callers: Callers::of(&fs),
             fs,
             process: None,
             is_powered: false,
-            stacks: Stacks::default(),
-            calling: 0,
-            sites: BTreeMap::new(),
+            changes: Vec::new(),
             cuts: Vec::new(),
             losses: Vec::new(),
             _seeded: Seeded::new(seed),
@@ -131,15 +129,6 @@ impl Host {
         self.process = Some((runtime, self.fs.boot().into()));
     }
 
-    fn attribute_operations(&mut self) {
-        let changes = self
-            .fs
-            .take_ops()
-            .into_iter()
-            .filter(|op| op.kind.mutates());
-        self.sites.extend(changes.map(|op| (op.n, self.calling)));
-    }
-
     fn cut_power(&mut self) {
         if !std::mem::take(&mut self.is_powered) {
             return;
@@ -149,20 +138,25 @@ impl Host {
         if std::thread::panicking() {
             return self.fs.kill();
         }
-        self.attribute_operations();
-        let (sites, nth) = (std::mem::take(&mut self.sites), self.cuts.len() as u64 + 1);
+        let (first, nth) = (self.changes.len(), self.cuts.len() as u64 + 1);
+        let ops = self.fs.take_ops().into_iter();
+        self.changes.extend(ops.filter(|op| op.kind.mutates()));
         let report = self.fs.power_cut(&Fates::Random(hash(&[self.seed, nth])));
         for (op, row) in afterimage_disk::__private::lost_rows(&report) {
-            let site = sites.get(&op.n.into()).copied();
+            let site =
+                (first..self.changes.len()).find(|at| self.changes[*at].n == u64::from(op.n));
             self.losses.push((format!("power cut {nth}: {row}"), site));
         }
         self.cuts.push(report);
     }
 
     fn losses(&self) -> Vec<String> {
-        let stacks = self.stacks.clone().frames();
         let lines = self.losses.iter().map(|(row, site)| {
-            let place = site.and_then(|site| Origin(stacks.get(site as usize)?).place());
+            let place = site.and_then(|site| {
+                let (earlier, op) = (&self.changes[..site], &self.changes[site]);
+                let equal = earlier.iter().filter(|other| *other == op);
+                self.callers.place(op, equal.count())
+            });
             place.map_or_else(|| row.clone(), |place| format!("{row}  at {place}"))
         });
         lines.collect()
@@ -233,9 +227,5 @@ pub(super) fn host_disk() -> Option<Disk> {
         }
         return DEAD.with_borrow(Clone::clone);
     }
-    let host = host?;
-    let mut host = host.borrow_mut();
-    host.attribute_operations();
-    host.calling = host.stacks.capture();
-    host.process.clone().map(|(_, disk)| disk)
+    host?.borrow().process.clone().map(|(_, disk)| disk)
 }

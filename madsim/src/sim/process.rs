@@ -148,6 +148,14 @@ impl Fs for Observed<Arc<dyn Fs>> {
         self.operate(OpKind::Link, |fs| fs.link(from, to))
     }
 
+    fn create_symlink(&self, target: &str, path: &Path) -> io::Result<()> {
+        self.operate(OpKind::Symlink, |fs| fs.create_symlink(target, path))
+    }
+
+    fn symlink_target(&self, path: &Path) -> Option<String> {
+        self.inner.symlink_target(path)
+    }
+
     fn free_space(&self, dir: &Path) -> Option<u64> {
         self.machine.expire_faults();
         self.inner.free_space(dir)

@@ -8,6 +8,7 @@
 
 use super::fault_report;
 use super::process::{self, ProcessRun};
+use super::progress::ProgressLog;
 use super::replay::{Replay, Stage};
 use super::series::{Crash, Series};
 use super::store::{Acked, Store};
@@ -71,6 +72,7 @@ fn unexplained(under_test: &StoreUnderTest<'_>, series: &Series) -> String {
 
 struct Recorded<'a> {
     store: &'a dyn Store,
+    progress: &'a ProgressLog,
     recording: Recording,
     /// For each event, the number of its operation in its process. `None`: an acknowledgement.
     numbers: Vec<Option<u32>>,
@@ -85,7 +87,7 @@ struct Recorded<'a> {
 
 impl<'a> Recorded<'a> {
     /// `None` if there was no crash, or the store does not do the same again.
-    fn of(under_test: &StoreUnderTest<'a>, series: &Series, replay: &Replay) -> Option<Self> {
+    fn of(under_test: &'a StoreUnderTest<'a>, series: &Series, replay: &Replay) -> Option<Self> {
         let (_, earlier) = series.crashes.split_last()?;
         let last_cut = earlier
             .iter()
@@ -113,6 +115,7 @@ impl<'a> Recorded<'a> {
         }
         Some(Recorded {
             store: under_test.store,
+            progress: &under_test.progress,
             recording,
             numbers,
             starts,
@@ -168,7 +171,7 @@ impl<'a> Recorded<'a> {
         let mut all = Vec::from_iter(replayed);
         all.sort_by_key(|(diagnostic, _)| diagnostic.rank);
         match all.first() {
-            Some((_, first)) => (Some(first.clone()), text(&all)),
+            Some((_, first)) => (Some(first.clone()), text(self.store, &all)),
             None => (None, unexplained(under_test, series)),
         }
     }
@@ -226,7 +229,7 @@ impl<'a> Recorded<'a> {
     }
 }
 
-fn text(all: &[(Diagnostic, Series)]) -> String {
+fn text(store: &dyn Store, all: &[(Diagnostic, Series)]) -> String {
     let mut paragraphs = Vec::new();
     if let earlier @ 1.. = all[0].1.crashes.len() - 1 {
         paragraphs.push(paragraph(&format!(
@@ -237,7 +240,11 @@ fn text(all: &[(Diagnostic, Series)]) -> String {
     }
     paragraphs.extend(all.iter().map(|(diagnostic, _)| diagnostic.render(PLAIN)));
     if all.len() > 1 {
-        let keys = Vec::from_iter(all[1..].iter().map(|(_, series)| format!("'{series}'")));
+        let keys = Vec::from_iter(
+            all[1..]
+                .iter()
+                .map(|(_, series)| format!("'{}'", store.key(series))),
+        );
         paragraphs.push(format!(
             "The trace below is of the first of these. The replay keys of the others:\n  {}\n",
             keys.join("\n  ")
@@ -273,6 +280,7 @@ fn paragraph(text: &str) -> String {
 
 impl StateChecker for Recorded<'_> {
     fn check(&self, request: &CheckRequest<'_>) -> Result<Verdict, CheckError> {
+        self.progress.count_run();
         Ok(process::check(self.store, request.disk, self.acked[request.acknowledged]).into())
     }
 

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::{REPLAY, coverage};
 use crate::explore::search::Counts;
+use crate::lines::wrapped;
 use crate::numbers::plural;
 
 /// The result of an exploration.
@@ -57,6 +58,62 @@ impl fmt::Display for Explored {
     }
 }
 
+/// The result of an exploration whose threads were scheduled: see `Mount::schedule_threads` of
+/// `afterimage-libc`.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ExploredSchedules {
+    /// The counts are those of all schedules together.
+    pub explored: Explored,
+    /// How many schedules of the workload were run.
+    pub schedules: u64,
+    /// Those whose file calls differ from those of all earlier ones. Only they are crashed.
+    pub distinct_schedules: u64,
+    /// The most threads that a run of the workload has started, its first one included.
+    pub threads: u32,
+    /// A hash of the workload's file calls and bytes in all schedules.
+    pub digest: u64,
+    /// The system did not let address space layout randomization be turned off. A store that depends
+    /// on addresses then takes another course in the next run of the test.
+    pub has_random_addresses: bool,
+}
+
+impl ExploredSchedules {
+    /// As [`Explored::assert`].
+    ///
+    /// # Panics
+    ///
+    /// If the exploration found a failure.
+    #[track_caller]
+    pub fn assert(&self) {
+        assert!(self.explored.failure.is_none(), "{self}");
+        println!("{self}");
+    }
+}
+
+impl fmt::Display for ExploredSchedules {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.explored.fmt(f)?;
+        if self.explored.failure.is_none() && self.schedules > 0 {
+            write!(
+                f,
+                "\n{} of up to {}, {} with distinct file calls; digest {:016x}",
+                plural(self.schedules, "schedule"),
+                plural(self.threads.into(), "thread"),
+                self.distinct_schedules,
+                self.digest
+            )?;
+        }
+        if self.has_random_addresses {
+            f.write_str(
+                "\nthis system refuses to turn off ASLR, so a store that depends on addresses may \
+                 not repeat this in another process",
+            )?;
+        }
+        Ok(())
+    }
+}
+
 /// A series of crashes after which the check failed, or the reason why a test is vacuous.
 #[derive(Debug)]
 pub struct Failure {
@@ -69,6 +126,17 @@ pub struct Failure {
     pub crashes: String,
     /// What happened, file operation by file operation.
     pub trace: String,
+}
+
+impl Failure {
+    pub(super) fn without_replay(what: String, explanation: &str) -> Self {
+        Failure {
+            what,
+            explanation: wrapped("", "", explanation).join("\n"),
+            crashes: String::new(),
+            trace: String::new(),
+        }
+    }
 }
 
 impl fmt::Display for Failure {

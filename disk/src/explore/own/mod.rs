@@ -5,8 +5,13 @@ mod explanation;
 mod explored;
 mod fault_report;
 mod faults;
+pub(crate) mod launcher;
 mod process;
+mod progress;
 mod replay;
+pub(crate) mod saved;
+pub(crate) mod schedule;
+pub(crate) mod schedules;
 mod series;
 mod store;
 mod under_test;
@@ -14,14 +19,15 @@ mod vacuity;
 
 use std::error::Error;
 use std::fmt;
+use std::str::FromStr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use afterimage_fs::Fs;
 
-use super::search::{Bounds, Counts};
+use super::search::Bounds;
 use crate::choices::Level;
 use crate::disk::Profile;
-pub use explored::{Explored, Failure};
+pub use explored::{Explored, ExploredSchedules, Failure};
 use store::{Closures, Observer, Store};
 use under_test::StoreUnderTest;
 
@@ -85,8 +91,8 @@ const REPLAY: &str = "AFTERIMAGE_REPLAY";
 /// explored.assert();
 /// ```
 ///
-/// Both closures must be deterministic: no clock, no randomness, no racing threads. You can also
-/// acknowledge that something was only begun: an enum of `Begun(x)` and `Done(x)` tells the
+/// Both closures must be deterministic: no clock, no randomness, no racing threads. For a store with
+/// those, see `Mount::schedule_threads` of `afterimage-libc`. You can also acknowledge that something was only begun: an enum of `Begun(x)` and `Done(x)` tells the
 /// recovery what *may* be there. Acknowledgements with the same `Debug` text count as equal.
 ///
 /// A test that could not have failed fails as *vacuous*: if the workload changes nothing on the
@@ -110,12 +116,17 @@ pub struct Acks<A> {
     list: Mutex<Vec<(A, (usize, String))>>,
     /// `None` if no crash follows this process.
     observer: Option<Observer>,
+    /// In a real process of its own, this passes each one on to the exploration instead.
+    forward: Option<fn(&A)>,
 }
 
 impl<A: fmt::Debug> Acks<A> {
     /// The store has promised this: no crash from here on may lose it.
     pub fn ack(&self, what: A) {
-        if let Some(observer) = &self.observer {
+        crate::interposer::write_back_maps();
+        if let Some(forward) = self.forward {
+            forward(&what);
+        } else if let Some(observer) = &self.observer {
             let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
             let observed = observer.observe(&what);
             list.push((what, observed));
@@ -241,15 +252,12 @@ impl Explore {
         let Ok(key) = std::env::var(REPLAY) else {
             return under_test.run();
         };
-        let series = key.parse();
-        let series = series.unwrap_or_else(|what| panic!("{REPLAY}={key}: {what}"));
-        let (report, fails) = under_test.replay(&series);
-        // The user asked for a replay in order to read it, so it is printed even if nothing fails.
-        print!("{}", report.trace);
-        Explored {
-            counts: Counts::default(),
-            not_covered: vec![coverage::REPLAYED],
-            failure: fails.then_some(report),
-        }
+        under_test.replayed(&parsed(&key, &key))
     }
+}
+
+/// A part of a replay key.
+fn parsed<T: FromStr<Err = String>>(key: &str, part: &str) -> T {
+    let parsed = part.parse();
+    parsed.unwrap_or_else(|what| panic!("{REPLAY}={key}: {what}"))
 }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::faults::Fault;
-use super::store::{Ack, Acked, Observer, Role, Stop, Store};
+use super::store::{Ack, Acked, Observer, Role, Stop, Store, Turn};
 use crate::disk::{OpOutcome, OpRecord, SimFs};
 use crate::explore::point::{Place, Point};
 use crate::recording::{Recording, Tape};
@@ -16,6 +16,8 @@ pub(super) struct ProcessRun {
     /// All its file operations, reads included.
     pub ops: Vec<OpRecord>,
     pub acks: Vec<Ack>,
+    /// Empty unless its threads are scheduled.
+    pub turns: Vec<Turn>,
     /// One before each mutating operation, and one at the end.
     pub points: Vec<Point<Acked>>,
     pub stop: Option<Stop>,
@@ -50,8 +52,8 @@ impl ProcessRun {
         if let Some(tape) = &tape {
             fs = Arc::new(tape.clone());
         }
-        let _run = begin_run(disk, role);
-        let (acks, result) = store.run(fs, role, Some(Observer::new(disk, tape.clone())));
+        let observer = Observer::new(disk, tape.clone());
+        let (acks, result) = store.run(disk, fs, role, Some(observer.clone()));
         if let (Some(recording), Some(tape)) = (recording, tape) {
             *recording = tape.take();
         }
@@ -59,6 +61,7 @@ impl ProcessRun {
             role,
             ops: disk.take_ops(),
             acks,
+            turns: observer.take_turns(),
             points: Vec::new(),
             stop: result.err(),
         };
@@ -129,13 +132,6 @@ impl ProcessRun {
 
 /// Runs the recovery on `disk` itself, only for its verdict.
 pub(super) fn check(store: &dyn Store, disk: &SimFs, acked: Acked) -> Result<(), String> {
-    let _run = begin_run(disk, Role::Recovery(acked));
-    let (_, result) = store.run(disk.boot(), Role::Recovery(acked), None);
+    let (_, result) = store.run(disk, disk.boot(), Role::Recovery(acked), None);
     result.map_err(|stop| stop.message)
-}
-
-/// A process must not draw the numbers of the one before it: SQLite tells its journals apart by them.
-fn begin_run(disk: &SimFs, role: Role) -> impl Sized {
-    let is_workload = matches!(role, Role::Workload);
-    crate::interposer::begin_run(|| disk.image_hash() ^ u64::from(is_workload))
 }

@@ -2,7 +2,7 @@
 
 use super::process::ProcessRun;
 use super::series::{Crash, Series};
-use super::store::Role;
+use super::store::{Role, Turn};
 use super::under_test::StoreUnderTest;
 use crate::disk::{CrashPoint, CrashReport, Fates, OpOutcome, OpRecord, SimFs};
 use crate::explore::point::CrashKind;
@@ -94,15 +94,30 @@ impl Replay {
 
     /// Adds the acknowledgements and the file operations, except successful reads.
     fn add_process(&mut self, stage: &Stage) {
-        let mut acks = stage.run.acks[..stage.acks].iter().peekable();
+        let mut acks = stage.run.acks[..stage.acks].iter().enumerate().peekable();
+        let mut turns = &stage.run.turns[..];
         for index in 0..=stage.ops {
-            while let Some(ack) = acks.next_if(|ack| ack.ops_before <= index) {
+            while let Some((nth, ack)) = acks.next_if(|(_, ack)| ack.ops_before <= index) {
+                self.add_turn(&mut turns, index, nth);
                 self.add_line("ack", &ack.text);
             }
             let op = stage.run.ops[..stage.ops].get(index);
             if let Some(op) = op.filter(|op| op.counts()) {
+                self.add_turn(&mut turns, index, stage.run.acks_before(index));
                 self.add_op(op);
             }
+        }
+        // The operation before which the crash comes is shown too.
+        if stage.ops < stage.run.ops.len() && stage.acks == stage.run.acks_before(stage.ops) {
+            self.add_turn(&mut turns, stage.ops, stage.acks);
+        }
+    }
+
+    /// Names the thread that runs after these operations and acknowledgements, if it is another one.
+    fn add_turn(&mut self, turns: &mut &[Turn], ops: usize, acks: usize) {
+        let begun = turns.partition_point(|it| it.ops_before <= ops && it.acks_before <= acks);
+        if let Some(turn) = turns.split_off(..begun).and_then(<[Turn]>::last) {
+            self.trace += &format!("  -- {}\n", turn.caller);
         }
     }
 

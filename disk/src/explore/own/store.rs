@@ -11,23 +11,29 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use afterimage_fs::Fs;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::launcher::Caller;
+use super::series::Series;
 use super::{Acks, Inconsistent, Outcome};
 use crate::disk::SimFs;
-use crate::panics;
 use crate::recording::Tape;
 #[cfg(unix)]
 use crate::std_fs::on;
+use crate::{interposer, panics};
 
 /// A store under test.
-pub trait Store: Sync {
-    /// Runs one process. Without an observer, its acknowledgements are dropped.
-    fn run(
-        &self,
-        fs: Arc<dyn Fs>,
-        role: Role,
-        observer: Option<Observer>,
-    ) -> (Vec<Ack>, Result<(), Stop>);
+pub(super) trait Store: Sync {
+    /// Runs one process on `fs`, which shows `disk`. Without an observer, its acknowledgements are
+    /// dropped.
+    fn run(&self, disk: &SimFs, fs: Arc<dyn Fs>, role: Role, observer: Option<Observer>) -> Ended;
+
+    /// The replay key of a series.
+    fn key(&self, series: &Series) -> String {
+        series.to_string()
+    }
 }
+
+/// What a process has acknowledged, and how it ended.
+pub type Ended = (Vec<Ack>, Result<(), Stop>);
 
 /// Which closure a process runs.
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +50,12 @@ impl Role {
             Role::Recovery(acked) => acked,
         }
     }
+
+    /// A process must not draw the numbers of the one before it: SQLite tells its journals apart by
+    /// them.
+    pub fn seed(self, disk: &SimFs) -> u64 {
+        disk.image_hash() ^ u64::from(matches!(self, Role::Workload))
+    }
 }
 
 /// The error that a closure returned, or its panic.
@@ -54,7 +66,7 @@ pub struct Stop {
     pub is_inconsistent: bool,
 }
 
-/// A list of acknowledgements, without their type: the first `count` of `Closures::runs[run]`,
+/// A list of acknowledgements, without their type: the first `count` of `AckLists::runs[run]`,
 /// after those that this run began with. The default is the empty list.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Acked {
@@ -80,6 +92,15 @@ pub struct Observer {
     disk: SimFs,
     ops_at_start: u64,
     tape: Option<Tape>,
+    turns: Arc<Mutex<Vec<Turn>>>,
+}
+
+/// From this moment on, the changes and acknowledgements of a process are those of one thread.
+#[derive(Debug, Clone)]
+pub struct Turn {
+    pub ops_before: usize,
+    pub acks_before: usize,
+    pub caller: Caller,
 }
 
 impl Observer {
@@ -88,7 +109,25 @@ impl Observer {
             disk: disk.clone(),
             ops_at_start: disk.op_count(),
             tape,
+            turns: Arc::default(),
         }
+    }
+
+    fn ops(&self) -> usize {
+        (self.disk.op_count() - self.ops_at_start) as usize
+    }
+
+    pub fn begin_turn(&self, acks_before: usize, caller: Caller) {
+        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        turns.push(Turn {
+            ops_before: self.ops(),
+            acks_before,
+            caller,
+        });
+    }
+
+    pub fn take_turns(&self) -> Vec<Turn> {
+        std::mem::take(&mut self.turns.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Returns the number of operations so far, and the text of the acknowledgement.
@@ -97,7 +136,7 @@ impl Observer {
         if let Some(tape) = &self.tape {
             tape.print(text.clone());
         }
-        ((self.disk.op_count() - self.ops_at_start) as usize, text)
+        (self.ops(), text)
     }
 }
 
@@ -107,19 +146,33 @@ struct Run<A> {
     own: Vec<A>,
 }
 
-pub struct Closures<A, W, R> {
-    workload: W,
-    recovery: R,
+/// What all processes so far have acknowledged.
+pub struct AckLists<A> {
     runs: Mutex<Vec<Arc<Run<A>>>>,
 }
 
-impl<A: Clone, W, R> Closures<A, W, R> {
-    pub fn new(workload: W, recovery: R) -> Self {
-        Closures {
-            workload,
-            recovery,
-            runs: Mutex::default(),
-        }
+impl<A: Clone> AckLists<A> {
+    pub fn new() -> Self {
+        let runs = Mutex::default();
+        AckLists { runs }
+    }
+
+    /// Calls `process` with what was acknowledged before it, and keeps what it acknowledges.
+    pub fn run(
+        &self,
+        role: Role,
+        observer: Option<Observer>,
+        process: &mut dyn FnMut(&[A], &Acks<A>) -> Result<(), Stop>,
+    ) -> Ended {
+        let acks = Acks {
+            list: Mutex::default(),
+            observer,
+            forward: None,
+        };
+        let result = self.with_list(role.acked(), &mut |acked| process(acked, &acks));
+        let list = acks.list.into_inner();
+        let list = list.unwrap_or_else(PoisonError::into_inner);
+        (self.keep(role.acked(), list), result)
     }
 
     fn runs(&self) -> MutexGuard<'_, Vec<Arc<Run<A>>>> {
@@ -161,37 +214,48 @@ impl<A: Clone, W, R> Closures<A, W, R> {
     }
 }
 
+pub struct Closures<A, W, R> {
+    workload: W,
+    recovery: R,
+    lists: AckLists<A>,
+}
+
+impl<A: Clone, W, R> Closures<A, W, R> {
+    pub fn new(workload: W, recovery: R) -> Self {
+        Closures {
+            workload,
+            recovery,
+            lists: AckLists::new(),
+        }
+    }
+}
+
 impl<A, W, R> Store for Closures<A, W, R>
 where
     A: Clone + fmt::Debug + Send + Sync,
     W: Fn(Arc<dyn Fs>, &Acks<A>) -> Outcome + Sync,
     R: Fn(Arc<dyn Fs>, &[A], &Acks<A>) -> Outcome + Sync,
 {
-    fn run(
-        &self,
-        fs: Arc<dyn Fs>,
-        role: Role,
-        observer: Option<Observer>,
-    ) -> (Vec<Ack>, Result<(), Stop>) {
-        let list = Mutex::default();
-        let acks = Acks { list, observer };
-        let result = call(&fs, &mut || match role {
-            Role::Workload => (self.workload)(fs.clone(), &acks),
-            Role::Recovery(acked) => self.with_list(acked, &mut |acked| {
-                (self.recovery)(fs.clone(), acked, &acks)
-            }),
-        });
-        let list = acks.list.into_inner();
-        let list = list.unwrap_or_else(PoisonError::into_inner);
-        (self.keep(role.acked(), list), result)
+    fn run(&self, disk: &SimFs, fs: Arc<dyn Fs>, role: Role, observer: Option<Observer>) -> Ended {
+        let _run = interposer::begin_run(|| role.seed(disk));
+        self.lists.run(role, observer, &mut |acked, acks| {
+            call(&fs, &mut || match role {
+                Role::Workload => (self.workload)(fs.clone(), acks),
+                Role::Recovery(_) => (self.recovery)(fs.clone(), acked, acks),
+            })
+        })
     }
 }
 
 /// Calls `closure` with the module `std_fs` redirected to `fs`.
 fn call(fs: &Arc<dyn Fs>, closure: &mut dyn FnMut() -> Outcome) -> Result<(), Stop> {
-    let result = panics::caught(|| on(fs.clone(), closure));
+    let result = on(fs.clone(), || {
+        let result = panics::caught(closure);
+        interposer::write_back_maps();
+        result
+    });
     let (message, is_inconsistent) = match result {
-        _ if let Some(escape) = crate::interposer::take_escape() => (escape, true),
+        _ if let Some(escape) = interposer::take_escape() => (escape, true),
         Ok(Ok(())) => return Ok(()),
         Ok(Err(error)) => (error.to_string(), error.is::<Inconsistent>()),
         Err(panic) => (panic, false),

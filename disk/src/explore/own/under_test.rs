@@ -5,18 +5,21 @@
 //! faults led to a point.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::coverage::{self, Seen};
 use super::faults::{self, Fault};
 use super::process::{self, ProcessRun};
+use super::progress::ProgressLog;
 use super::replay::Replay;
 use super::series::{Crash, Series};
 use super::store::{Acked, Role, Store};
 use super::{Explore, Explored, Failure, explanation, vacuity};
 use crate::disk::{Fates, SimFs};
 use crate::explore::point::{CrashKind, Place, Point, RecoveryRun};
-use crate::explore::search::{Counts, SystemUnderTest, search};
+use crate::explore::search::{Counts, Known, SystemUnderTest, search_beyond};
+use crate::interposer;
 use crate::real_io::watch_real_io;
 use crate::rng::SimRng;
 
@@ -26,13 +29,18 @@ pub(super) struct StoreUnderTest<'a> {
     /// The faults of each `Place::step` from 1 on.
     steps: Mutex<Vec<Vec<Fault>>>,
     seen: Mutex<Seen>,
+    /// The states that earlier searches have checked.
+    pub known: Mutex<Known>,
+    /// Where the seeds of the next random search begin.
+    next_seed: AtomicU64,
+    pub progress: Arc<ProgressLog>,
 }
 
 /// What one search found.
-struct Searched {
-    counts: Counts,
-    simplest: Option<Series>,
-    is_capped: bool,
+pub(super) struct Searched {
+    pub counts: Counts,
+    pub simplest: Option<Series>,
+    pub is_capped: bool,
 }
 
 impl<'a> StoreUnderTest<'a> {
@@ -42,6 +50,17 @@ impl<'a> StoreUnderTest<'a> {
             store,
             steps: Mutex::default(),
             seen: Mutex::new(BTreeSet::new()),
+            known: Mutex::default(),
+            next_seed: AtomicU64::new(0),
+            progress: Arc::new(ProgressLog::new()),
+        }
+    }
+
+    /// The same store, for a search that owes nothing to the earlier ones.
+    pub fn anew(&self, explore: Explore) -> Self {
+        StoreUnderTest {
+            progress: self.progress.clone(),
+            ..StoreUnderTest::new(explore, self.store)
         }
     }
 
@@ -61,33 +80,48 @@ impl<'a> StoreUnderTest<'a> {
     /// The whole exploration.
     pub fn run(&self) -> Explored {
         let mut counts = Counts::default();
-        let (not_covered, failure) = match self.verdict(&mut counts) {
-            Ok(limits) => (limits, None),
-            Err(failure) => (Vec::new(), Some(failure)),
-        };
-        let mut all = coverage::not_covered(&self.explore, &lock(&self.seen));
-        all.extend(not_covered);
+        let verdict = self.verdict(&mut counts);
+        self.explored(counts, verdict)
+    }
+
+    pub fn explored(
+        &self,
+        counts: Counts,
+        verdict: Result<Vec<&'static str>, Failure>,
+    ) -> Explored {
+        let mut not_covered = coverage::not_covered(&self.explore, &lock(&self.seen));
+        not_covered.extend(verdict.iter().flatten());
         Explored {
             counts,
-            not_covered: all,
-            failure,
+            not_covered,
+            failure: verdict.err(),
+        }
+    }
+
+    /// Only this series, from a replay key.
+    pub fn replayed(&self, series: &Series) -> Explored {
+        let (report, fails) = self.replay(series);
+        // The user asked for a replay in order to read it, so it is printed even if nothing fails.
+        print!("{}", report.trace);
+        Explored {
+            counts: Counts::default(),
+            not_covered: vec![coverage::REPLAYED],
+            failure: fails.then_some(report),
         }
     }
 
     /// For a pass, returns what has turned out to be untested.
-    fn verdict(&self, counts: &mut Counts) -> Result<Vec<&'static str>, Failure> {
+    pub fn verdict(&self, counts: &mut Counts) -> Result<Vec<&'static str>, Failure> {
         let (workload, real_io) =
             watch_real_io(|| self.run_process(&self.new_disk(), Role::Workload, &[]));
-        if let Some(what) = workload.violation() {
-            let hint = vacuity::hint(&workload);
-            return Err(Failure {
-                what: format!("the workload failed before any crash: {what}{hint}"),
-                ..self.replay(&Series::default()).0
-            });
-        }
+        self.check_workload(&workload)?;
         let mut limits = Vec::from_iter(vacuity::before_search(self, &workload, real_io)?);
         let searched = self.search();
         *counts = searched.counts;
+        // A thread that outlives its run may be refused at any time, and fails all later runs.
+        if let Some(escape) = interposer::take_escape() {
+            return Err(Failure::without_replay(escape, ""));
+        }
         if let Some(found) = searched.simplest {
             return Err(self.failure(found));
         }
@@ -97,14 +131,26 @@ impl<'a> StoreUnderTest<'a> {
         Ok(limits)
     }
 
-    fn run_process(&self, disk: &SimFs, role: Role, faults: &[Fault]) -> ProcessRun {
+    pub fn check_workload(&self, workload: &ProcessRun) -> Result<(), Failure> {
+        let Some(what) = workload.violation() else {
+            return Ok(());
+        };
+        let hint = vacuity::hint(workload);
+        Err(Failure {
+            what: format!("the workload failed before any crash: {what}{hint}"),
+            ..self.replay(&Series::default()).0
+        })
+    }
+
+    pub fn run_process(&self, disk: &SimFs, role: Role, faults: &[Fault]) -> ProcessRun {
+        self.progress.count_run();
         let run = ProcessRun::new(self.store, disk, role, faults);
         let seen = coverage::seen_in(&self.explore, role, &run);
         lock(&self.seen).extend(seen);
         run
     }
 
-    fn search(&self) -> Searched {
+    pub fn search(&self) -> Searched {
         match self.explore.seeds {
             Some(seeds) => self.try_seeds(seeds),
             None => self.try_all(),
@@ -124,7 +170,8 @@ impl<'a> StoreUnderTest<'a> {
                 is_capped: false,
             };
         }
-        let result = search(self, workload.points, self.explore.bounds, &mut |_| true);
+        let (known, bounds) = (&mut *lock(&self.known), self.explore.bounds);
+        let result = search_beyond(known, self, workload.points, bounds, &mut |_| true);
         let found = result.found.into_iter().map(|found| {
             let crashes = found.trail.crashes().into_iter();
             Series {
@@ -198,9 +245,13 @@ impl<'a> StoreUnderTest<'a> {
     /// Tries a random series for each seed, until one fails.
     fn try_seeds(&self, seeds: u64) -> Searched {
         let run = self.run_process(&self.new_disk(), Role::Workload, &[]);
+        let at_once = run.violation().map(|_| Series::default());
         let workload = (self.faults_for(&run), run.into_new_points());
         let mut counts = Counts::default();
-        let simplest = (0..seeds).find_map(|seed| self.try_seed(&workload, seed, &mut counts));
+        let first = self.next_seed.fetch_add(seeds, Relaxed);
+        let mut seeds = first..first.saturating_add(seeds);
+        let simplest =
+            at_once.or_else(|| seeds.find_map(|seed| self.try_seed(&workload, seed, &mut counts)));
         Searched {
             counts,
             simplest,
@@ -263,6 +314,7 @@ impl<'a> StoreUnderTest<'a> {
 
     /// Whether a recovery fails that no crash follows.
     fn check_last(&self, disk: &SimFs, acked: Acked) -> bool {
+        self.progress.count_run();
         let ops_before = disk.op_count();
         let fails = process::check(self.store, disk, acked).is_err();
         if disk.op_count() > ops_before {
@@ -272,7 +324,7 @@ impl<'a> StoreUnderTest<'a> {
     }
 
     /// Builds the report. Its message, trace and key all come from one replay.
-    fn failure(&self, found: Series) -> Failure {
+    pub fn failure(&self, found: Series) -> Failure {
         let shrunk = self.shrink(self.simpler(&found).unwrap_or(found));
         let (series, explanation) = explanation::explain(self, shrunk);
         Failure {
@@ -292,7 +344,7 @@ impl<'a> StoreUnderTest<'a> {
         searches.extend((1..crashes).map(|depth| (found.has_faults(), depth)));
         searches.into_iter().find_map(|bounds| {
             (explore.io_faults, explore.bounds.depth) = bounds;
-            StoreUnderTest::new(explore, self.store).search().simplest
+            self.anew(explore).search().simplest
         })
     }
 
@@ -331,7 +383,7 @@ impl<'a> StoreUnderTest<'a> {
                     .to_owned()
             }),
             explanation: String::new(),
-            crashes: series.to_string(),
+            crashes: self.store.key(series),
             trace: replay.trace,
         };
         (failure, fails)
@@ -341,7 +393,7 @@ impl<'a> StoreUnderTest<'a> {
 /// The faults that a process may meet, and its crash points without any.
 type Choices = (Vec<Vec<Fault>>, Vec<Point<Acked>>);
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

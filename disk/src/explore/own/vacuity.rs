@@ -117,10 +117,5 @@ fn is_change(op: &OpRecord) -> bool {
 }
 
 fn vacuous(cause: &str, remedy: &str) -> Failure {
-    Failure {
-        what: format!("vacuous: {cause}"),
-        explanation: wrapped("", "", remedy).join("\n"),
-        crashes: String::new(),
-        trace: String::new(),
-    }
+    Failure::without_replay(format!("vacuous: {cause}"), remedy)
 }

@@ -1,0 +1,93 @@
+use std::io::ErrorKind;
+
+use tokio::io::AsyncWriteExt;
+
+use crate::{DIR, Mode, Opened, assert_finds, assert_passes, explore};
+
+fn fjall(mode: Mode) -> Opened {
+    let db = fjall::Database::builder(DIR).open()?;
+    let small = || fjall::KeyspaceCreateOptions::default().max_memtable_size(100);
+    let keys = db.keyspace("k", small)?;
+    let found = keys.iter().map(|row| row.key().map(|key| key[0]));
+    let found = found.collect::<Result<_, _>>()?;
+    let put = move |key| {
+        keys.insert([key], [key; 40])?;
+        Ok(db.persist(match mode {
+            Mode::Durable => fjall::PersistMode::SyncAll,
+            Mode::Buffered => fjall::PersistMode::Buffer,
+        })?)
+    };
+    Ok((found, Box::new(put)))
+}
+
+#[test]
+fn fjall_keeps_only_synced_writes() {
+    assert_passes(&explore(|| fjall(Mode::Durable)));
+    assert_finds(&explore(|| fjall(Mode::Buffered)), &["is lost"]);
+}
+
+fn sled(mode: Mode) -> Opened {
+    let db = sled::open(DIR)?;
+    let found = db.iter().keys().map(|key| key.map(|key| key[0]));
+    let found = found.collect::<Result<_, _>>()?;
+    let put = move |key| {
+        db.insert([key], &[key])?;
+        if mode == Mode::Durable {
+            db.flush()?;
+        }
+        Ok(())
+    };
+    Ok((found, Box::new(put)))
+}
+
+#[test]
+fn sled_keeps_only_flushed_writes() {
+    assert_passes(&explore(|| sled(Mode::Durable)));
+    assert_finds(&explore(|| sled(Mode::Buffered)), &["is lost"]);
+}
+
+fn tokio_log(mode: Mode) -> Opened {
+    let runtime = tokio::runtime::Runtime::new()?;
+    let found = match runtime.block_on(tokio::fs::read("/sim/log")) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        found => found?,
+    };
+    let append = move |key| async move {
+        let mut options = tokio::fs::File::options();
+        let mut file = options.create(true).append(true).open("/sim/log").await?;
+        file.write_all(&[key]).await?;
+        file.flush().await?;
+        if mode == Mode::Durable {
+            file.sync_data().await?;
+        }
+        tokio::fs::File::open(DIR).await?.sync_all().await
+    };
+    let put = move |key| Ok(runtime.block_on(runtime.spawn(append(key)))??);
+    Ok((found, Box::new(put)))
+}
+
+#[test]
+fn a_log_on_tokio_keeps_only_synced_writes() {
+    assert_passes(&explore(|| tokio_log(Mode::Durable)));
+    assert_finds(&explore(|| tokio_log(Mode::Buffered)), &["is lost"]);
+}
+
+/// It maps its file, and locks it by a raw system call.
+fn jammdb() -> Opened {
+    let db = jammdb::DB::open("/sim/db")?;
+    let found = match db.tx(false)?.get_bucket("b") {
+        Err(jammdb::Error::BucketMissing) => Vec::new(),
+        bucket => bucket?.kv_pairs().map(|pair| pair.key()[0]).collect(),
+    };
+    let put = move |key| {
+        let transaction = db.tx(true)?;
+        transaction.get_or_create_bucket("b")?.put([key], [key])?;
+        Ok(transaction.commit()?)
+    };
+    Ok((found, Box::new(put)))
+}
+
+#[test]
+fn jammdb_keeps_its_commits() {
+    assert_passes(&explore(jammdb));
+}

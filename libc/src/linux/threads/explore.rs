@@ -1,0 +1,153 @@
+//! What a test calls.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::fmt::Debug;
+use std::marker::PhantomData;
+use std::panic::Location;
+use std::sync::Arc;
+
+use afterimage_disk::__private::{EncodedAck, SavedResult, explore_schedules, forwarding_acks};
+use afterimage_disk::explore::{Acks, Explore, ExploredSchedules, Outcome};
+use afterimage_disk::fs::Fs;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::launcher::Templates;
+use super::process::{self, Program};
+use super::template::{self, History};
+use crate::linux::mount::Mount;
+use crate::linux::node;
+
+const SCHEDULES: u64 = 16;
+
+thread_local! {
+    static EARLIER: RefCell<VecDeque<SavedResult>> = const { RefCell::new(VecDeque::new()) };
+}
+
+impl Mount {
+    /// Explores a store that has threads. They run one at a time, in an order that a seed decides, with
+    /// simulated clocks and random numbers and four CPUs. Only on x86-64.
+    ///
+    /// ```no_run
+    /// use afterimage_disk::explore::Explore;
+    /// # fn put(_: u8) -> std::io::Result<()> { Ok(()) }
+    /// # fn require(_: &[u8]) -> afterimage_disk::explore::Outcome { Ok(()) }
+    ///
+    /// let mount = afterimage_libc::mount("/sim");
+    /// let explored = mount.schedule_threads(Explore::new()).run(
+    ///     |_, acks| (0..3).try_for_each(|key| Ok(put(key).map(|()| acks.ack(key))?)),
+    ///     |_, acked| require(acked),
+    /// );
+    /// explored.assert();
+    /// ```
+    ///
+    /// Each call of a closure has a process of its own, which ends with all its threads when the closure
+    /// returns. It is forked from a second run of the test that has stopped at this exploration. So the
+    /// test's earlier lines run more than once, they must leave no thread behind, and a closure can tell
+    /// the test something only by its acknowledgements and its result.
+    pub fn schedule_threads(&self, explore: Explore) -> ExploreThreads<'_> {
+        ExploreThreads {
+            explore,
+            schedules: SCHEDULES,
+            mount: PhantomData,
+        }
+    }
+}
+
+/// An [`Explore`] whose threads are scheduled: see [`Mount::schedule_threads`].
+#[derive(Debug, Clone, Copy)]
+#[must_use = "it does nothing until it is run"]
+pub struct ExploreThreads<'a> {
+    explore: Explore,
+    schedules: u64,
+    mount: PhantomData<&'a Mount>,
+}
+
+impl ExploreThreads<'_> {
+    /// How many schedules of the workload are tried, each with its crashes. The default is 16.
+    pub fn schedules(mut self, schedules: u64) -> Self {
+        self.schedules = schedules.max(1);
+        self
+    }
+
+    /// As [`Explore::run_with_recovery`]. Acknowledgements pass between processes as JSON.
+    ///
+    /// # Panics
+    ///
+    /// If a node of another simulator calls it, or if the test does not come here when it is run again.
+    #[track_caller]
+    pub fn run_with_recovery<A, W, R>(&self, workload: W, recovery: R) -> ExploredSchedules
+    where
+        A: Debug + Serialize + DeserializeOwned + Send + Sync,
+        W: Fn(Arc<dyn Fs>, &Acks<A>) -> Outcome + Sync,
+        R: Fn(Arc<dyn Fs>, &[A], &Acks<A>) -> Outcome + Sync,
+    {
+        self.explore(true, &program(&workload, &recovery))
+    }
+
+    /// As [`Explore::run`].
+    ///
+    /// # Panics
+    ///
+    /// As [`ExploreThreads::run_with_recovery`].
+    #[track_caller]
+    pub fn run<A, W, C>(&self, workload: W, check: C) -> ExploredSchedules
+    where
+        A: Debug + Serialize + DeserializeOwned + Send + Sync,
+        W: Fn(Arc<dyn Fs>, &Acks<A>) -> Outcome + Sync,
+        C: Fn(Arc<dyn Fs>, &[A]) -> Outcome + Sync,
+    {
+        let recovery = |fs: Arc<dyn Fs>, acked: &[A], _: &Acks<A>| check(fs, acked);
+        self.explore(false, &program(&workload, &recovery))
+    }
+
+    #[track_caller]
+    fn explore(&self, recovery_acks: bool, program: &Program) -> ExploredSchedules {
+        assert!(
+            !node::is_running(),
+            "`schedule_threads` can't run within a node of madsim, turmoil or a campaign: their \
+             nodes share one process, and a crash could not end a node's threads"
+        );
+        let place = Location::caller();
+        if template::is_this_process() {
+            return template::reach(place, program);
+        }
+        let templates = Templates::new(History {
+            earlier: EARLIER.with_borrow(VecDeque::clone),
+            place: place.to_string(),
+        });
+        let explored = explore_schedules(self.explore, recovery_acks, self.schedules, &templates);
+        EARLIER.with_borrow_mut(|earlier| earlier.push_back((&explored).into()));
+        explored
+    }
+}
+
+fn program<'a, A, W, R>(workload: &'a W, recovery: &'a R) -> Box<Program<'a>>
+where
+    A: Debug + Serialize + DeserializeOwned + Send + Sync + 'a,
+    W: Fn(Arc<dyn Fs>, &Acks<A>) -> Outcome + Sync,
+    R: Fn(Arc<dyn Fs>, &[A], &Acks<A>) -> Outcome + Sync,
+{
+    Box::new(move |acked| {
+        let acks = forwarding_acks(forward::<A>);
+        let Some(acked) = acked else {
+            return Ok(Box::new(move |fs| workload(fs, &acks)));
+        };
+        let acked = Result::<Vec<A>, _>::from_iter(acked.iter().map(|ack| {
+            let decoded = serde_json::from_str(&ack.json);
+            decoded.map_err(|error| format!("the acknowledgement {ack:?} can't be read: {error}"))
+        }))?;
+        Ok(Box::new(move |fs| recovery(fs, &acked, &acks)))
+    })
+}
+
+fn forward<A: Debug + Serialize>(ack: &A) {
+    process::acknowledge(&|| {
+        let text = format!("{ack:?}");
+        match serde_json::to_string(ack) {
+            Ok(json) => Ok(EncodedAck { text, json }),
+            Err(error) => Err(format!("the acknowledgement {text} is not JSON: {error}")),
+        }
+    });
+}

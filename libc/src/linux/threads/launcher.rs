@@ -1,0 +1,251 @@
+//! Starts templates, and serves the processes that they fork.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::net::Shutdown;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, ExitStatus};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
+use std::{env, thread};
+
+use afterimage_disk::__private::{Caller, Launch, Launched, Launcher, Report, on_behalf_of};
+use afterimage_disk::fs::Fs;
+use afterimage_disk::lines::safe_for_logs;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::channel::{Channel, Frame, Message, Order, Received, Stack};
+use super::remote::Server;
+use super::stuck::{self, Halt};
+use super::template::{History, MARK};
+use crate::linux::lock;
+use crate::linux::maps::memory_file;
+
+/// For how long a thread may run or block without a call, and the same once one has done so.
+const PATIENCE_MS: u64 = 4000;
+const SHORT_PATIENCE_MS: u64 = 300;
+/// With rseq, glibc learns the real CPU without a call. With fewer arenas, a thread of the store could
+/// share one with the scheduler.
+const TUNABLES: &str = "glibc.pthread.rseq=0:glibc.malloc.arena_max=1024";
+
+pub(super) struct Templates {
+    test: String,
+    history: History,
+    has_random_addresses: bool,
+    idle: Mutex<VecDeque<Template>>,
+    returned: Condvar,
+    /// The first report of a hang stands for all: each names another place in the same loop.
+    hang: OnceLock<String>,
+}
+
+struct Template {
+    child: Child,
+    socket: UnixStream,
+    output: File,
+}
+
+impl Templates {
+    pub fn new(history: History) -> Self {
+        let Some(test) = thread::current().name().map(str::to_owned) else {
+            panic!("call `schedule_threads` on the thread of a test, which has that test's name");
+        };
+        let (first, has_random_addresses) = Template::start(&test, &history);
+        // Two take turns, so that a run is compared with one in another process of the test.
+        let second = (!has_random_addresses).then(|| Template::start(&test, &history).0);
+        Templates {
+            idle: Mutex::new([first].into_iter().chain(second).collect()),
+            test,
+            history,
+            has_random_addresses,
+            returned: Condvar::new(),
+            hang: OnceLock::new(),
+        }
+    }
+
+    fn take(&self) -> Template {
+        // With ASLR, each template has other addresses, so the jobs must share one.
+        let must_wait = |idle: &mut VecDeque<_>| idle.is_empty() && self.has_random_addresses;
+        let idle = self.returned.wait_while(lock(&self.idle), must_wait);
+        let taken = idle.unwrap_or_else(PoisonError::into_inner).pop_front();
+        taken.unwrap_or_else(|| Template::start(&self.test, &self.history).0)
+    }
+
+    fn serve(
+        &self,
+        channel: Channel,
+        launch: &Launch,
+        fs: Arc<dyn Fs>,
+        report: &mut dyn FnMut(Report),
+    ) -> io::Result<Result<Launched, ExitStatus>> {
+        let patience_ms = self.hang.get().map_or(PATIENCE_MS, |_| SHORT_PATIENCE_MS);
+        channel.write_all(&[0])?;
+        let order = Order {
+            launch,
+            patience_ms,
+        };
+        channel.send(&order, &Stack::EMPTY, &[])?;
+        let mut server = Server::new(fs, channel);
+        let (mut last_thread, mut waiters, mut ended) = (String::new(), Vec::new(), None);
+        loop {
+            let Frame {
+                message,
+                stack,
+                bytes,
+            } = match channel.receive()? {
+                Received::Frame(frame) => frame,
+                Received::Exit(status) => return Ok(ended.ok_or(ExitStatus::from_raw(status))),
+            };
+            let stack = stack.addresses();
+            let mut note = |thread: String, is_change: bool, call: &dyn Fn() -> String| {
+                if launch.wants_calls {
+                    report(Report::Call(format!("{thread}: {}", call())));
+                }
+                if is_change && thread != last_thread {
+                    last_thread.clone_from(&thread);
+                    let stack = stack.clone();
+                    report(Report::Turn(Caller { thread, stack }));
+                }
+            };
+            match message {
+                Message::File(thread, request) => {
+                    note(thread, request.changes(), &|| match bytes.len() {
+                        0 => format!("{request:?}"),
+                        len => format!("{request:?}, {len} bytes, hash {:016x}", xxh3_64(&bytes)),
+                    });
+                    on_behalf_of(stack, || server.answer(&request, &bytes))?;
+                }
+                Message::Ack(thread, ack) => {
+                    note(thread, true, &|| format!("ack {}", ack.text));
+                    on_behalf_of(stack, || report(Report::Ack(ack)));
+                }
+                Message::Waits(thread, waiter) => waiters.push((Caller { thread, stack }, waiter)),
+                Message::End(mut launched, halt) => {
+                    if let Some(halt) = halt {
+                        let mut text = stuck::describe(halt, &waiters);
+                        if halt == Halt::Hang {
+                            text = self.hang.get_or_init(|| text).clone();
+                        }
+                        let panic = launched.error.map(|panic| panic + "; then: ");
+                        launched.error = Some(panic.unwrap_or_default() + &text);
+                    }
+                    ended = Some(launched);
+                }
+                Message::Ready { .. } => return Err(io::ErrorKind::InvalidData.into()),
+            }
+        }
+    }
+}
+
+impl Launcher for Templates {
+    fn run(&self, launch: &Launch, fs: Arc<dyn Fs>, report: &mut dyn FnMut(Report)) -> Launched {
+        let mut template = self.take();
+        let served = self.serve(template.channel(), launch, fs, report);
+        let output = template.take_output();
+        lock(&self.idle).push_back(template);
+        self.returned.notify_one();
+        if launch.wants_output {
+            eprint!("{output}");
+        }
+        let served = served.unwrap_or_else(|error| panic!("a template broke: {error}\n{output}"));
+        served.unwrap_or_else(|status| {
+            let last = output.lines().rfind(|line| !line.trim().is_empty());
+            let last = last.map_or(String::new(), |line| format!(", after {line:?}"));
+            let status = status.to_string().replace(" (core dumped)", "");
+            Launched {
+                error: Some(format!("the process ended with {status}{last}")),
+                ..Launched::default()
+            }
+        })
+    }
+
+    fn has_random_addresses(&self) -> bool {
+        self.has_random_addresses
+    }
+}
+
+impl Template {
+    /// Also returns whether it has random addresses.
+    fn start(test: &str, history: &History) -> (Template, bool) {
+        let spawned = Template::spawn(test);
+        let mut template = spawned.unwrap_or_else(|it| panic!("the test can't start itself: {it}"));
+        let channel = template.channel();
+        let sent = channel.send(history, &Stack::EMPTY, &[]);
+        match sent
+            .and_then(|()| channel.receive_frame())
+            .map(|it| it.message)
+        {
+            Ok(Message::Ready {
+                has_random_addresses,
+            }) => (template, has_random_addresses),
+            _ => panic!(
+                "`schedule_threads` runs the test {test:?} again in a process of its own, but that \
+                 did not begin this exploration. It printed:\n{}",
+                template.take_output()
+            ),
+        }
+    }
+
+    fn spawn(test: &str) -> io::Result<Template> {
+        let ((socket, theirs), output) = (UnixStream::pair()?, memory_file(c"afterimage-output")?);
+        let mut command = Command::new(env::current_exe()?);
+        match test {
+            "main" => command.args(env::args_os().skip(1)),
+            _ => command.args([
+                test,
+                "--exact",
+                "--nocapture",
+                "--test-threads=1",
+                "--include-ignored",
+            ]),
+        };
+        // Its length is fixed, because the environment is on the stack.
+        command.env(MARK, format!("{:010}", std::process::id()));
+        command.envs([("GLIBC_TUNABLES", TUNABLES), ("RUST_BACKTRACE", "0")]);
+        command.env_remove("AFTERIMAGE_REPLAY");
+        command.env_remove("RUST_LIB_BACKTRACE");
+        command.stdin(OwnedFd::from(theirs));
+        command
+            .stdout(output.try_clone()?)
+            .stderr(output.try_clone()?);
+        // SAFETY: these are plain system calls. The template reports whether they had an effect.
+        unsafe {
+            command.pre_exec(|| {
+                let present = libc::personality(0xFFFF_FFFF);
+                libc::personality((present | libc::ADDR_NO_RANDOMIZE) as libc::c_ulong);
+                Ok(())
+            });
+        }
+        Ok(Template {
+            child: command.spawn()?,
+            socket,
+            output,
+        })
+    }
+
+    fn channel(&self) -> Channel {
+        Channel(self.socket.as_raw_fd())
+    }
+
+    /// What its processes have printed since the last call.
+    fn take_output(&mut self) -> String {
+        let (file, mut bytes) = (&mut self.output, Vec::new());
+        let taken = (file.rewind().and_then(|()| file.read_to_end(&mut bytes)))
+            .and_then(|_| file.set_len(0))
+            .and_then(|()| file.rewind());
+        taken.expect("a file in memory can be read");
+        let lines = String::from_utf8_lossy(&bytes);
+        lines
+            .lines()
+            .map(|line| safe_for_logs(line) + "\n")
+            .collect()
+    }
+}
+
+impl Drop for Template {
+    fn drop(&mut self) {
+        // It ends when its socket does. Either call fails only if it has ended already.
+        drop((self.socket.shutdown(Shutdown::Both), self.child.wait()));
+    }
+}

@@ -1,0 +1,30 @@
+//! Runs a store's threads one at a time, in an order that a seed decides.
+//!
+//! A simulated process is a real one, because that is the only way to end its threads and reset its
+//! statics. The test (`explore`, `launcher`) starts itself again as a `template`, which forks a
+//! `process` for each run. That process has no disk: `remote` sends each operation back to the test,
+//! over a `channel`.
+//!
+//! In the process, `kernel` traps the system calls that wait, or that tell the time or a random
+//! number, and `calls` simulates them. At each such call and each file call, the `scheduler` asks its
+//! `strategy` for the next thread, and the present one passes the `baton`. The `watchdog` finds a
+//! thread that makes no call.
+
+mod baton;
+mod calls;
+mod channel;
+mod explore;
+mod kernel;
+mod launcher;
+mod process;
+mod remote;
+mod scheduler;
+mod strategy;
+mod stuck;
+mod template;
+mod watchdog;
+
+pub(super) use baton::{create, file_call};
+pub(super) use calls::{random_word, system_call};
+pub use explore::ExploreThreads;
+pub(super) use process::{disk, end_with};

@@ -1,0 +1,179 @@
+//! One run of a workload or a recovery, in a process that a template has forked.
+
+use std::sync::{Arc, Mutex, OnceLock};
+use std::{io, panic, thread};
+
+use afterimage_disk::__private::{EncodedAck, Launched, begin_run, write_back_maps};
+use afterimage_disk::explore::{Inconsistent, Outcome};
+use afterimage_disk::fs::Fs;
+use afterimage_disk::panics;
+use afterimage_disk::std_fs::{self, Disk};
+use serde::de::DeserializeOwned;
+
+use super::channel::{Channel, Frame, Message, Order, Stack};
+use super::remote::{RemoteFs, Request};
+use super::stuck::{Halt, Waiter};
+use super::{baton, calls, watchdog};
+use crate::linux::lock;
+
+/// That of a main thread.
+const STACK_BYTES: usize = 8 << 20;
+
+/// One of the user's closures, with its acknowledgements.
+pub(super) type Closure<'a> = Box<dyn Fn(Arc<dyn Fs>) -> Outcome + Sync + 'a>;
+/// Gets the acknowledgements for a recovery, or `None` for the workload.
+pub(super) type Program<'a> = dyn Fn(Option<&[EncodedAck]>) -> Result<Closure<'a>, String> + 'a;
+
+struct Process {
+    channel: Channel,
+    /// Held from a request to its answer. A thread may have to wait for the allocator in between.
+    exchange: Mutex<()>,
+    disk: Disk,
+    wants_stacks: bool,
+    /// The first one of a thread other than the closure's.
+    panic: OnceLock<String>,
+}
+
+static PROCESS: OnceLock<Process> = OnceLock::new();
+
+/// All that depends on the order's schedule or flags is allocated here, by a thread that the store
+/// never sees. The closure gets a new one, whose heap and random state owe nothing to the test.
+pub(super) fn run(channel: Channel, program: &Program) -> ! {
+    let Ok(Frame::<Order> { message, .. }) = channel.receive_frame() else {
+        exit();
+    };
+    let (launch, fs) = (message.launch, Arc::new(RemoteFs) as Arc<dyn Fs>);
+    let process = PROCESS.get_or_init(|| Process {
+        channel,
+        exchange: Mutex::new(()),
+        disk: fs.clone().into(),
+        wants_stacks: launch.wants_stacks,
+        panic: OnceLock::new(),
+    });
+    baton::prepare(launch.schedule);
+    calls::prepare(launch.seed, launch.age_s);
+    let closure = program(launch.acked.as_deref()).unwrap_or_else(|it| end(Some(it), true, None));
+    let first = || {
+        baton::begin();
+        let _run = begin_run(|| launch.seed);
+        let result = std_fs::on(process.disk.clone(), || panics::caught(|| closure(fs)));
+        baton::inside(|| {
+            write_back_maps();
+            match result {
+                Ok(Ok(())) => end(None, false, None),
+                Ok(Err(error)) => end(Some(error.to_string()), error.is::<Inconsistent>(), None),
+                Err(panic) => end(Some(panic), false, None),
+            }
+        });
+    };
+    thread::scope(|scope| {
+        let builder = thread::Builder::new().stack_size(STACK_BYTES);
+        match builder.spawn_scoped(scope, first) {
+            Ok(_handle) => watchdog::watch(message.patience_ms),
+            Err(error) => end(Some(format!("no thread can start: {error}")), true, None),
+        }
+    })
+}
+
+/// A worker's panic fails the run, because the closure may never hear of it.
+pub(super) fn watch_panics() {
+    let former = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        if let Some(process) = PROCESS
+            .get()
+            .filter(|_| baton::me().is_some_and(|id| id > 0))
+        {
+            let text = info.to_string().replace(":\n", ": ").replace('\n', ": ");
+            (process.panic).get_or_init(|| format!("{} {text}", baton::own_name()));
+        }
+        former(info);
+    }));
+}
+
+/// The disk, if the caller is scheduled.
+pub(in crate::linux) fn disk() -> Option<&'static Disk> {
+    baton::me().and(PROCESS.get()).map(|process| &process.disk)
+}
+
+impl Process {
+    fn stack(&self, is_change: bool) -> Stack {
+        if is_change && self.wants_stacks {
+            Stack::capture()
+        } else {
+            Stack::EMPTY
+        }
+    }
+
+    /// Without the test, there is nobody to tell of an error.
+    fn tell(&self, message: &Message, stack: &Stack) {
+        if self.channel.send(message, stack, &[]).is_err() {
+            exit();
+        }
+    }
+}
+
+/// Fails if the request can't be encoded.
+pub(super) fn ask<T: DeserializeOwned>(request: Request, bytes: &[u8]) -> io::Result<Frame<T>> {
+    let process = PROCESS.wait();
+    let is_sync = matches!(
+        request,
+        Request::SyncAll(_) | Request::SyncData(_) | Request::SyncDir(_)
+    );
+    // It is a step of its own if the store uses the `Fs` or `std_fs`.
+    baton::file_call(is_sync, || {
+        let (stack, _turn) = (process.stack(request.changes()), lock(&process.exchange));
+        let message = Message::File(baton::own_name(), request);
+        process.channel.send(&message, &stack, bytes)?;
+        Ok(process.channel.receive_frame().unwrap_or_else(|_| exit()))
+    })
+}
+
+pub(super) fn acknowledge(encode: &dyn Fn() -> Result<EncodedAck, String>) {
+    let (process, ack) = (PROCESS.wait(), encode());
+    baton::inside(|| {
+        let ack = ack.unwrap_or_else(|why| end(Some(why), true, None));
+        baton::table().scheduler.acknowledge();
+        process.tell(&Message::Ack(baton::own_name(), ack), &process.stack(true));
+    });
+}
+
+pub(super) fn report_wait(waiter: Waiter) {
+    let message = Message::Waits(baton::own_name(), waiter);
+    PROCESS.wait().tell(&message, &Stack::capture());
+}
+
+/// Must follow the reports of the waits.
+pub(super) fn halt(halt: Halt) -> ! {
+    end(None, true, Some(halt))
+}
+
+/// Fails the run at once, if the caller is scheduled.
+pub(in crate::linux) fn end_with(text: &str) {
+    if baton::me().is_some() {
+        let text = format!("{text} ({})", baton::own_name());
+        baton::inside(|| end(Some(text), true, None));
+    }
+}
+
+fn end(error: Option<String>, is_inconsistent: bool, halt: Option<Halt>) -> ! {
+    let process = PROCESS.wait();
+    let error = match (process.panic.get(), error) {
+        (Some(panic), Some(error)) => Some(format!("{panic}; then: {error}")),
+        (panic, error) => error.or_else(|| panic.cloned()),
+    };
+    let table = baton::table();
+    let launched = Launched {
+        error,
+        is_inconsistent,
+        threads: table.count() as u32,
+        switches: table.scheduler.switches().map(Vec::from),
+    };
+    process.tell(&Message::End(launched, halt), &Stack::EMPTY);
+    exit()
+}
+
+/// As a kill would: no destructor runs, and no buffer is flushed.
+fn exit() -> ! {
+    // SAFETY: nothing of this process is used afterwards.
+    unsafe { libc::_exit(0) }
+}

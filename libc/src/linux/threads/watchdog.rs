@@ -1,0 +1,224 @@
+//! Finds the holder of the baton in a loop without calls, with no help from the compiler.
+//!
+//! The watchdog signals a thread that has made no call for a while. That thread then runs one
+//! instruction at a time, by the CPU's trap flag, and notes its registers after each. If they repeat,
+//! the loop *spins*: only another thread can end it. How often it went round makes no difference to
+//! such a loop, so the thread can give way and the run still repeats. It does so at a fixed place of
+//! the cycle.
+
+use std::cell::Cell;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use libc::*;
+
+use super::baton::{self, HOLDER, PROGRESS};
+use super::kernel::real_plain;
+use super::process;
+use super::scheduler::{Step, Wait};
+use super::stuck::{Halt, Waiter};
+use crate::linux::task::Task;
+use crate::linux::trap;
+
+const TRAP_FLAG: i64 = 0x100;
+const LOOK_EVERY: Duration = Duration::from_millis(2);
+/// The first probe follows this many instructions, and each further one four times as many.
+const PROBE_LEN_MIN: usize = 128;
+const PROBE_LEN_MAX: usize = 128 << 10;
+/// A probe waits until the thread has had this much CPU time for each of its instructions. So most of
+/// the time goes to a thread that only computes.
+const CPU_TIME_PER_STEP: Duration = Duration::from_micros(12);
+/// Fewer could be the flags of a counter in memory.
+const CYCLES_MIN: usize = 4;
+
+/// A hash of the registers after each instruction of the holder's probe.
+static TRACE: [AtomicU64; PROBE_LEN_MAX] = [const { AtomicU64::new(0) }; PROBE_LEN_MAX];
+/// What the watchdog asks of the holder: a probe of this length, or one of the two verdicts.
+static WANTED: AtomicUsize = AtomicUsize::new(0);
+const COMPUTES: usize = usize::MAX;
+const IN_KERNEL: usize = usize::MAX - 1;
+/// The request is void unless `PROGRESS` is still this.
+static WANTED_AT: AtomicU64 = AtomicU64::new(0);
+
+thread_local! {
+    static PROBE: Cell<Option<Probe>> = const { Cell::new(None) };
+}
+
+#[derive(Clone, Copy)]
+struct Probe {
+    progress: u64,
+    phase: Phase,
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    Records {
+        len: usize,
+        wanted: usize,
+    },
+    /// It goes on to the place of the cycle where it gives way.
+    Approaches {
+        left: usize,
+        cycle: Cycle,
+    },
+    /// It has had a turn again, and goes round once to see whether anything has changed.
+    Compares {
+        seen: Cycle,
+        cycle: Cycle,
+    },
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Cycle {
+    len: usize,
+    /// Of its states, whatever their order.
+    sum: u64,
+}
+
+impl Cycle {
+    fn and(self, state: u64) -> Self {
+        let (len, sum) = (self.len + 1, self.sum.wrapping_add(state));
+        Cycle { len, sum }
+    }
+}
+
+pub(super) fn install() -> io::Result<()> {
+    trap::handle(SIGTRAP, on_signal, SA_RESTART)
+}
+
+#[allow(clippy::disallowed_methods, reason = "it watches for real hangs")]
+pub(super) fn watch(patience_ms: u64) -> ! {
+    let patience = Duration::from_millis(patience_ms);
+    loop {
+        let (progress, holder) = (PROGRESS.load(SeqCst), Task(HOLDER.load(SeqCst)));
+        let (cpu_before, mut len) = (holder.cpu_time(), PROBE_LEN_MIN);
+        let (mut last_cpu, mut still_since) = (cpu_before, Instant::now());
+        loop {
+            thread::sleep(LOOK_EVERY);
+            if (PROGRESS.load(SeqCst), HOLDER.load(SeqCst)) != (progress, holder.0) {
+                break;
+            }
+            let cpu = holder.cpu_time().filter(|_| holder.0 != 0);
+            let used = cpu
+                .zip(cpu_before)
+                .map_or(Duration::ZERO, |(a, b)| a.saturating_sub(b));
+            if std::mem::replace(&mut last_cpu, cpu) != cpu {
+                still_since = Instant::now();
+            }
+            let wanted = if len <= PROBE_LEN_MAX && used > CPU_TIME_PER_STEP * len as u32 {
+                len *= 4;
+                len / 4
+            } else if used > patience {
+                COMPUTES
+            } else if cpu.is_some() && still_since.elapsed() > patience && !holder.is_running() {
+                IN_KERNEL
+            } else {
+                continue;
+            };
+            WANTED.store(wanted, SeqCst);
+            WANTED_AT.store(progress, SeqCst);
+            real_plain(
+                SYS_tgkill,
+                &[baton::real_pid(), holder.0 as usize, SIGTRAP as usize],
+            );
+        }
+    }
+}
+
+unsafe extern "C" fn on_signal(_: c_int, info: *mut siginfo_t, context: *mut ucontext_t) {
+    // SAFETY: the kernel passes a description of the signal, and the registers of this thread.
+    let (code, registers) = unsafe { ((*info).si_code, &mut (*context).uc_mcontext) };
+    let (progress, probe) = (PROGRESS.load(SeqCst), PROBE.get());
+    let is_in_store = baton::me().is_some() && !baton::is_inside();
+    let probe = probe.filter(|it| is_in_store && it.progress == progress);
+    let phase = match code {
+        TRAP_TRACE => probe.and_then(|it| it.phase.next(state_of(registers))),
+        SI_TKILL if probe.is_some() => return,
+        SI_TKILL if is_in_store && WANTED_AT.load(SeqCst) == progress => Some(begin()),
+        SI_TKILL => None,
+        // SAFETY: a breakpoint of the program ends it, as it would without this handler.
+        _ => unsafe {
+            signal(SIGTRAP, SIG_DFL);
+            raise(SIGTRAP);
+            None
+        },
+    };
+    let progress = PROGRESS.load(SeqCst);
+    PROBE.set(phase.map(|phase| Probe { progress, phase }));
+    let flags = &mut registers.gregs[REG_EFL as usize];
+    *flags = *flags & !TRAP_FLAG | phase.map_or(0, |_| TRAP_FLAG);
+}
+
+fn begin() -> Phase {
+    let waiter = match WANTED.load(SeqCst) {
+        COMPUTES => Waiter::Computes,
+        IN_KERNEL => Waiter::InKernel,
+        wanted => return Phase::Records { len: 0, wanted },
+    };
+    baton::inside(|| {
+        process::report_wait(waiter);
+        process::halt(Halt::Hang)
+    })
+}
+
+fn state_of(registers: &mcontext_t) -> u64 {
+    // SAFETY: the kernel has saved the vector registers there.
+    let vectors = unsafe { (*registers.fpregs)._xmm.as_ptr().cast::<[u64; 32]>().read() };
+    let (mut state, mut index) = (0_u64, 0);
+    // Without iterators, which are slow in a test's build.
+    while index < vectors.len() {
+        let general = if index <= REG_EFL as usize {
+            registers.gregs[index]
+        } else {
+            0
+        };
+        state = (state ^ general as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        state = (state ^ state >> 29 ^ vectors[index]).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        (state, index) = (state ^ state >> 32, index + 1);
+    }
+    state
+}
+
+impl Phase {
+    /// `None` ends the probe.
+    fn next(self, state: u64) -> Option<Phase> {
+        let give_way = |step, cycle| {
+            baton::step(step);
+            let seen = Cycle::default();
+            Some(Phase::Compares { seen, cycle })
+        };
+        match self {
+            Phase::Records { len, wanted } => {
+                TRACE[len].store(state, Relaxed);
+                let len = len + 1;
+                let is_due = len >= PROBE_LEN_MIN / 4 && len.is_power_of_two();
+                let found = is_due.then(|| approach(len)).flatten();
+                found.or((len < wanted).then_some(Phase::Records { len, wanted }))
+            }
+            Phase::Approaches { left: 0, cycle } => give_way(Step::Wait(Wait::Spin, None), cycle),
+            Phase::Approaches { left, cycle } => Some(Phase::Approaches {
+                left: left - 1,
+                cycle,
+            }),
+            Phase::Compares { seen, cycle } => match seen.and(state) {
+                seen if seen == cycle => give_way(Step::SpinAgain, cycle),
+                seen => (seen.len < cycle.len).then_some(Phase::Compares { seen, cycle }),
+            },
+        }
+    }
+}
+
+/// If the first `len` states of the trace are cycles: the way to the rotation that sorts first.
+fn approach(len: usize) -> Option<Phase> {
+    let at = |index: usize| TRACE[index].load(Relaxed);
+    let repeats = |period: &usize| (*period..len).all(|index| at(index) == at(index - period));
+    let period = (1..=len / CYCLES_MIN).find(repeats)?;
+    let rotation = |start: usize| (start..start + period).map(at);
+    let first = (0..period).min_by(|a, b| rotation(*a).cmp(rotation(*b)))?;
+    Some(Phase::Approaches {
+        left: (first + period - len % period) % period,
+        cycle: rotation(0).fold(Cycle::default(), Cycle::and),
+    })
+}
