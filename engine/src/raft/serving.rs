@@ -319,6 +319,11 @@ impl Raft {
             && (has_it(&self.config.membership) || self.members.all().any(has_it))
     }
 
+    /// Whether this node is no member by its own log, and does not know of a removal.
+    pub(crate) fn is_joining(&self) -> bool {
+        !quorum::is_member(self.membership(), self.config.id) && !self.is_removed()
+    }
+
     /// The first entry that a member needs which is catching up.
     pub(crate) fn needed_from(&self) -> Option<Index> {
         let State::Leader(leader) = &self.state else {

@@ -63,7 +63,9 @@ impl Protocol {
         }
         for (id, peer) in &self.memory.peers {
             let had = peer.promised.index.max(peer.promised.committed);
-            awaited.extend((had > best.end.index || raft.has_configured_members()).then_some(*id));
+            // A shorter log is the better one if it ends in a later term.
+            let may_have_more = had > best.end.index || peer.promised.term > best.end.term;
+            awaited.extend((may_have_more || raft.has_configured_members()).then_some(*id));
         }
         awaited.retain(|id| *id != self.memory.id && !self.gather.holdings.contains_key(id));
         awaited.into_iter().collect()

@@ -208,11 +208,11 @@ impl Protocol {
         all.filter(|id| *id != self.memory.id).collect()
     }
 
-    /// The other members. One that has lost its snapshot, or has only just joined, may know them
-    /// only from its memory.
+    /// The other members. One that has lost its snapshot, or whose log does not yet reach the entry
+    /// that added it, may know them only from its memory.
     fn peers(&self, raft: &Raft) -> BTreeSet<NodeId> {
         let mut ids = self.members(raft);
-        if self.is_repairing || raft.membership().voters.is_empty() {
+        if self.is_repairing || raft.is_joining() {
             ids.extend(self.memory.peers.keys());
         }
         ids
