@@ -5,6 +5,10 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LaterRule {
+    // --- recovery
+    /// An open looks for proof of durable entries in the segments after the end of the log too.
+    TornSegmentsAreRead,
+
     // --- space
     /// A snapshot is saved before the log has filled the disk, and when it has.
     SnapshotsFollowFreeSpace,
@@ -38,6 +42,8 @@ pub enum LaterRule {
     RemovedMembersAreTold,
     /// A host that asks for it writes a leader's snapshot without holding the node.
     InstallsRunOutsideTheNode,
+    /// The core is told when the node drops the pieces of a snapshot.
+    DroppedPiecesAreReported,
 
     // --- clients
     /// A read waits for a round of heartbeats that begins after it has arrived.
@@ -46,6 +52,9 @@ pub enum LaterRule {
     EarlyReadsAreRefused,
     /// A command whose entry is replaced may still take effect.
     ReplacedCommandsAreUnknown,
+    /// A command that arrives after a newer one of its client has no effect.
+    LateCommandsAreIgnored,
+
     // --- the state machine
     /// A host that asks for it runs the state machine without holding the node.
     MachinesRunOutsideTheNode,

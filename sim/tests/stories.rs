@@ -456,13 +456,24 @@ fn missed_repair() {
     check_course(&on_servers("missed-repair"), &expected);
 }
 
+#[test]
+fn a_follower_that_drops_its_pieces_takes_the_next_leaders() {
+    let expected = [
+        Then("n3 receive n1 snapshot"),
+        Then("n3 receive n2"),
+        Then("n3 receive n2 snapshot"),
+        Then("converged after"),
+    ];
+    check_course(&on_servers("dropped-piece"), &expected);
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn each_kills_its_mutant() {
     use afterimage_sim::verdict::Invariant::{self, *};
     // Recovery is also tried on a copy of the disk, so either rule may catch the bug first.
     const RECOVERY: &[Invariant] = &[RecoveryAvailable, RecoveryIdempotent];
-    let written_for: [(&str, &str, &[Invariant]); 12] = [
+    let written_for: [(&str, &str, &[Invariant]); 13] = [
         ("figure-8", "commit-old-term", &[LeaderCompleteness]),
         (
             "deposed-leader",
@@ -495,6 +506,7 @@ fn each_kills_its_mutant() {
         ),
         ("stale-read", "read-without-quorum", &[FreshReads]),
         ("missed-repair", "repaired-again", &[CorruptionReported]),
+        ("dropped-piece", "dropped-piece-awaited", &[Converges]),
     ];
     let names: Vec<&str> = written_for.iter().map(|(story, ..)| *story).collect();
     for story in afterimage_sim::plan::STORIES {
@@ -509,7 +521,7 @@ fn each_kills_its_mutant() {
         }
     };
     for (story, mutant, invariants) in written_for {
-        if story != "missed-repair" {
+        if !["missed-repair", "dropped-piece"].contains(&story) {
             check(on_plain_nodes(story), mutant, invariants);
         }
         let (mutant, invariants): (_, &[_]) = match story {

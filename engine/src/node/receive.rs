@@ -192,7 +192,9 @@ impl<S: StateMachine> Node<S> {
         if is_superfluous || is_abandoned {
             self.receiving = Receiving::Nothing;
             // Otherwise the core would wait for the piece that the install was storing.
-            self.raft.snapshot_failed();
+            if rule!(DroppedPiecesAreReported) {
+                self.raft.snapshot_failed();
+            }
         }
     }
 

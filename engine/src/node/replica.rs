@@ -6,6 +6,7 @@ use crate::entry::{Entry, EntryKind};
 use crate::error::{Corruption, Error, Result};
 use crate::event::Event;
 use crate::ids::{Index, Term};
+use crate::rule::rule;
 use crate::store::{SnapshotReader, SnapshotSource, Store};
 
 use super::checkpoint::Checkpoint;
@@ -116,6 +117,9 @@ impl<S: StateMachine> Replica<S> {
                 Reply::Done(answer)
             }
             Seen::Duplicate(answer) => Reply::Done(answer.to_vec()),
+            Seen::Stale if !rule!(LateCommandsAreIgnored) => {
+                Reply::Done(self.machine.apply(entry.index, body))
+            }
             Seen::Stale => Reply::Unknown,
         })
     }

@@ -344,7 +344,10 @@ async fn find_end(linked: Linked, snapshot_end: Index, notes: &mut Notes) -> Res
     // Records past the end are dropped, but a valid one may state that the first missing record was
     // durable. Then this is corruption, not a torn write.
     let after_end = scan::scan_past_end(last, end, records.len).await?;
-    let known_durable = after_end.floor.max(floor).max(floor_in(&torn).await?);
+    let mut known_durable = after_end.floor.max(floor);
+    if rule!(TornSegmentsAreRead) {
+        known_durable = known_durable.max(floor_in(&torn).await?);
+    }
     let is_clean = after_end.is_clean && torn.is_empty();
     let name = last.header.file_name();
     match decide::ending(end.index, known_durable, is_clean) {

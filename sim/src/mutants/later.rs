@@ -4,6 +4,7 @@
 use afterimage_engine::__private::LaterRule;
 
 use super::MutantInfo;
+use crate::plan::STORE;
 use crate::plan::generate::{DENSE, REPAIR, SERVING};
 
 pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
@@ -395,6 +396,41 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
                 "replaced-command-refused",
                 "a command whose entry is replaced is said to have had no effect",
                 4,
+            )
+        },
+    ),
+    (
+        LaterRule::LateCommandsAreIgnored,
+        MutantInfo {
+            cause: "reply",
+            ..in_dense(
+                "late-command-applied",
+                "a copy of a command that arrives after its client's next one takes effect again",
+                3,
+            )
+        },
+    ),
+    (
+        LaterRule::DroppedPiecesAreReported,
+        MutantInfo {
+            scenario: "dropped-piece",
+            cause: "snapshot",
+            ..in_serving(
+                "dropped-piece-awaited",
+                "a follower drops a partial snapshot, and waits forever for the piece that it was storing",
+                1,
+            )
+        },
+    ),
+    (
+        LaterRule::TornSegmentsAreRead,
+        MutantInfo {
+            scenario: STORE,
+            cause: "torn tail",
+            ..in_serving(
+                "torn-segment-unread",
+                "damage before a later segment is taken for a torn tail, although that segment disproves it",
+                995,
             )
         },
     ),

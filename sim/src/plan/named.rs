@@ -38,6 +38,7 @@ pub const STORIES: &[NamedPlan] = named_plans![in "stories":
     "abandoned-snapshot",
     "stale-read",
     "missed-repair",
+    "dropped-piece",
 ];
 
 /// The plans for one store that `afterimage explore` crashes at every file operation, in the order

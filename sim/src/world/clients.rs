@@ -35,6 +35,8 @@ pub(super) enum ClientEvent {
     Retry,
     /// The request reaches a member.
     Arrive(NodeId, Attempt),
+    /// A copy of a request reaches a member, perhaps long after the answer.
+    ArriveLate(NodeId, Box<Request>),
     Timeout(Attempt),
     Reply {
         node: NodeId,
@@ -131,11 +133,14 @@ impl<M: Member> World<M> {
             }
             ClientEvent::Retry => self.retry(index),
             ClientEvent::Arrive(node, attempt) => {
-                if let Some(request) = self.clients[index].request_of(attempt).cloned()
-                    && self.machine(node).is_up()
-                {
-                    self.observe_request(node, &request);
-                    self.handle(node, Input::Request(request));
+                if let Some(request) = self.clients[index].request_of(attempt).cloned() {
+                    self.copy_put(index, node, &request);
+                    self.deliver_request(node, request);
+                }
+            }
+            ClientEvent::ArriveLate(node, request) => {
+                if !self.is_healed() {
+                    self.deliver_request(node, *request);
                 }
             }
             ClientEvent::Timeout(attempt) => {
@@ -156,6 +161,26 @@ impl<M: Member> World<M> {
                 sequence,
                 reply,
             } => self.receive_reply(index, node, sequence, reply),
+        }
+    }
+
+    fn deliver_request(&mut self, node: NodeId, request: Request) {
+        if self.machine(node).is_up() {
+            self.observe_request(node, &request);
+            self.handle(node, Input::Request(request));
+        }
+    }
+
+    /// A step that holds copies of all messages to a member also holds those of its clients' puts.
+    /// Only a member that keeps the client's contract has to recognise them.
+    fn copy_put(&mut self, index: usize, node: NodeId, request: &Request) {
+        if (self.setup.is_server() || M::KEEPS_CLIENT_CONTRACT)
+            && let Some(held_us) = self.copies_held_for(node)
+            && self.may_repeat_puts()
+            && let Some(Operation::Put { .. }) = Operation::of(request)
+        {
+            let event = ClientEvent::ArriveLate(node, Box::new(request.clone()));
+            self.queue_in(held_us, SimEvent::Client { index, event });
         }
     }
 

@@ -1,10 +1,12 @@
 //! Carries out the plan's `hold` steps. A held message is queued for the end of its step, plus its
 //! usual latency, and is moved if the step ends sooner.
 
+use afterimage_engine::NodeId;
+
 use super::net::{Fate, Filter, Link};
 use super::{SimEvent, World};
 use crate::member::Member;
-use crate::plan::{Handling, NET_HOLD};
+use crate::plan::{Handling, MessageKind, NET_HOLD};
 
 impl<M: Member> World<M> {
     /// Delays a message that is being sent, or its copy.
@@ -24,6 +26,17 @@ impl<M: Member> World<M> {
             _ => (fate.delay_us, fate.duplicate_us) = (held_us, None),
         }
         self.count_held(step_id);
+    }
+
+    /// For how long a step holds a copy of each kind of message on a link to this member.
+    pub(super) fn copies_held_for(&self, to: NodeId) -> Option<u64> {
+        let copies_all = MessageKind::ANY.handled(Handling::HoldCopies);
+        let holds = self.net.holds().map(|(_, hold)| hold);
+        let reaches = |hold: &Filter| hold.links.iter().any(|link| link.1 == to);
+        let holds = holds.filter(|hold| hold.kind == copies_all && reaches(hold));
+        holds
+            .map(|it| it.until_us.saturating_sub(self.now_us))
+            .max()
     }
 
     /// A step that follows `await .. until=sends:..` is to catch that message too. A connection's

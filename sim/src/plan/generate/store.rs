@@ -100,10 +100,15 @@ fn draw_steps(plan: &Plan, unsynced: bool) -> Vec<StoreOp> {
     }
     // Decay (damage to durable data) has its own random stream, so it changes no earlier step.
     let mut decays = SimRng::new(seed, "plan/store/decay");
-    if decays.chance(ratio(1, 2)) {
+    let has_decay = decays.chance(ratio(1, 2));
+    if has_decay {
         // This comes last, because a store that found damage refuses all further work.
         (0..decays.between(1, 2)).for_each(|_| generator.decay());
     }
     generator.steps.extend(LAST_STEPS);
+    if unsynced && !has_decay {
+        generator.decay_before_a_roll();
+        generator.steps.extend(LAST_STEPS);
+    }
     generator.steps
 }

@@ -156,6 +156,17 @@ impl StoreGenerator {
         self.push(StoreOp::Check);
     }
 
+    /// Aims at a segment that ended before its sync. Only the records of the next one prove it
+    /// durable, and only until another begins.
+    pub(super) fn decay_before_a_roll(&mut self) {
+        self.cut_and_reopen();
+        self.appends(2, 6);
+        self.push(StoreOp::Sync);
+        self.appends(1, 1);
+        self.push(StoreOp::Damage(damage_in("log-*", DamageKind::Rot)));
+        self.cut_and_reopen();
+    }
+
     /// One of the next two syncs of a kind of file reports success, but does not write the data.
     fn bad_sync(&mut self) -> StoreOp {
         let names = ["log-*", "segment-*", "hardstate", "snapshot-*"];
