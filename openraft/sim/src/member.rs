@@ -381,6 +381,10 @@ impl OpenRaft {
             Message::Append(number, rpc) => self.tasks.spawn(async move {
                 let (term, end) = message::term_and_last_index(&rpc);
                 if let Ok(done) = raft.append_entries(rpc).await {
+                    // The checkers know only the log's store, which learns of a snapshot later.
+                    let saved = snapshots.store().snapshot();
+                    let is_covered = saved.is_some_and(|meta| end <= meta.last_index);
+                    let end = if is_covered { Index(0) } else { end };
                     answer(number, Response::Append(done, term, end));
                 }
             }),

@@ -1,20 +1,49 @@
 //! Checks the rule `persist-before-send`: the term, vote or accepted entries that a message states
 //! (its [`Claim`]) must be durable on the sender's disk before it is sent.
 
+use std::collections::BTreeMap;
+
+use afterimage_engine::{Event, Index, NodeId, Term};
+
 use super::{CheckResult, Checker, ClusterModel, StoreModel, broken};
 use crate::member::Claim;
 use crate::trace::{Record, TraceEvent};
 
 /// Raft, figure 2: "updated on stable storage before responding to RPCs".
 #[derive(Default, Clone)]
-pub struct PersistBeforeSend;
+pub struct PersistBeforeSend {
+    /// Each node's previous durable term, and its durable index at the end of that term. An answer
+    /// that could have been sent then is only late, whatever a later leader has replaced since.
+    ended: BTreeMap<NodeId, (Term, Index)>,
+}
 
 impl Checker for PersistBeforeSend {
+    #[inline(always)]
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
+        match what {
+            TraceEvent::Boot { .. } => _ = self.ended.remove(&id),
+            TraceEvent::Engine(Event::HardStateDurable { hard_state }) => {
+                let store = &model.node(id).store;
+                let term = store.hard_state().term;
+                if term < hard_state.term {
+                    self.ended.insert(id, (term, store.durable_index()));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
     #[inline(always)]
     fn message(&mut self, record: &Record, model: &ClusterModel) -> CheckResult {
         let TraceEvent::Sent(sent) = &record.event else {
             return Ok(());
         };
+        if let Claim::Accepts(term, index) = sent.claim
+            && (self.ended.get(&sent.from)).is_some_and(|it| it.0 == term && index <= it.1)
+        {
+            return Ok(());
+        }
         check(&model.node(sent.from).store, sent.claim).map_err(|detail| {
             let (from, to, kind) = (sent.from, sent.to, sent.message.kind());
             detail.prefixed(&format!("n{from}: {kind} to n{to}"))
@@ -109,6 +138,15 @@ mod tests {
             .append(1, "2/1")
             .sent(1, 3, 2, accepted(1))
             .breaks(RULE);
+        // An answer may be late, if it was true when its term ended.
+        let replaced = |durable| {
+            let store = new_store().hard_state(1, 2, None).append(1, "2/1..2");
+            let store = store.durable(1, durable).hard_state(1, 3, None);
+            store.append(1, "3/2")
+        };
+        replaced(2).sent(1, 2, 3, accepted(2)).passes();
+        replaced(2).sent(1, 3, 3, accepted(2)).breaks(RULE);
+        replaced(1).sent(1, 2, 3, accepted(2)).breaks(RULE);
         // Entries that a snapshot covers are durable.
         new_store()
             .hard_state(1, 2, None)
