@@ -309,9 +309,11 @@ impl Checkers {
 
     /// The node has lost data, as `repair` permits. Its store is judged from these contents on.
     pub(crate) fn begin_store_anew(&mut self, id: NodeId, contents: &Contents) {
-        let store = &mut self.model.nodes.entry(id).or_default().store;
-        *store = StoreModel::default();
-        store.recovered(contents);
+        let node = self.model.nodes.entry(id).or_default();
+        // A torn record that looks like damage has the same consequences.
+        node.disk_damage = node.disk_damage.max(DiskDamage::Detectable);
+        node.store = StoreModel::default();
+        node.store.recovered(contents);
         self.of_stores.corruption_reported.forget(id);
     }
 

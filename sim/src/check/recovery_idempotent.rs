@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::hash::Hash;
 
-use afterimage_engine::NodeId;
+use afterimage_engine::{HardState, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
@@ -50,6 +50,18 @@ impl Checker for RecoveryIdempotent {
             boot.first_open = None;
         }
         let was_ever_damaged = node.disk_damage != DiskDamage::None;
+        // An interrupted salvage may lose a damaged hard state. `corruption-reported` then demands
+        // a doubt.
+        if let TraceEvent::Up(later)
+        | TraceEvent::Reopened {
+            contents: Ok(later),
+        } = what
+            && let Some(first) = &mut boot.first_open
+            && was_ever_damaged
+            && later.hard_state == HardState::default()
+        {
+            first.hard_state = later.hard_state;
+        }
         match what {
             TraceEvent::Boot { .. } => {
                 boot.opens_must_agree = !boot.is_changed;

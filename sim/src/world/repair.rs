@@ -157,7 +157,9 @@ impl<M: Member> World<M> {
         if !receiver.knows_sender(envelope) {
             return Claim::Nothing;
         }
-        self.founder_is_heard(from);
+        if (self.repair.as_ref()).is_some_and(|check| check.is_current(from, word)) {
+            self.founder_is_heard(from);
+        }
         self.recorder.observe(to, Fact::Takes(envelope, number));
         let last = envelope.message().and_then(|message| match message.body {
             Body::Vote {

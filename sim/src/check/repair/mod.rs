@@ -152,6 +152,11 @@ impl RepairCheck {
         self.members.get(&id).map(|it| it.word).unwrap_or_default()
     }
 
+    /// Whether the member's present process has said this.
+    pub fn is_current(&self, id: NodeId, word: Word) -> bool {
+        self.word(id).incarnation == word.incarnation
+    }
+
     pub fn loses_writes(&self, id: NodeId) -> bool {
         self.members.get(&id).is_some_and(|it| it.loses_writes)
     }
@@ -294,7 +299,7 @@ impl RepairCheck {
             ));
         }
         self.says(id, doubt)?;
-        Ok(damage != DiskDamage::None && (has_less || back_to.is_some()))
+        Ok(has_less || back_to.is_some())
     }
 
     fn says(&mut self, id: NodeId, doubt: Option<Doubt>) -> Judged {
@@ -314,8 +319,10 @@ impl RepairCheck {
                 ));
             }
         }
-        if doubt == Some(Doubt::Votes) && !self.is_loss_accepted {
+        if doubt == Some(Doubt::Votes) {
             member.noticed = std::mem::take(&mut member.gaps);
+        }
+        if doubt == Some(Doubt::Votes) && !self.is_loss_accepted {
             member.barred = Some(self.ends.clone());
             // It may have counted as repaired, if it had not acknowledged what it has lost.
             if member.has_gone_back {
