@@ -136,11 +136,13 @@ fn seek(call: &Call, open: &Description) -> Answer {
 
 fn control(call: &Call, open: &Arc<Description>) -> Answer {
     const ONLY_FOR_OPEN: c_int = O_CREAT | O_EXCL | O_TRUNC | O_NOCTTY | O_CLOEXEC;
+    /// Tells the device how long the data will live.
+    const F_SET_RW_HINT: c_int = 1036;
     match call.int(1) {
         F_DUPFD | F_DUPFD_CLOEXEC => Ok(descriptors::add(open.clone())),
         // No other program can inherit it.
         F_GETFD => Ok(FD_CLOEXEC as usize),
-        F_SETFD => Ok(0),
+        F_SETFD | F_SET_RW_HINT => Ok(0),
         F_GETFL => Ok((open.flags & !ONLY_FOR_OPEN) as usize),
         F_SETFL if (call.int(2) ^ open.flags) & O_APPEND == 0 => Ok(0),
         F_GETLK | F_SETLK | F_SETLKW | F_OFD_GETLK | F_OFD_SETLK | F_OFD_SETLKW => {

@@ -275,14 +275,3 @@ unsafe extern "C" fn pthread_create(thread: Any, options: Any, start: Start, arg
     }
     error
 }
-
-/// `std::random_device` of libstdc++, which would ask the CPU. RocksDB draws its IDs from it.
-#[unsafe(export_name = "_ZNSt13random_device9_M_getvalEv")]
-unsafe extern "C-unwind" fn random_device(_device: Any) -> c_uint {
-    threads::random_word().unwrap_or_else(|| {
-        let mut word = 0;
-        // Not by `dlsym`: a libstdc++ that is linked statically has lost its own to this one.
-        assert_eq!(unsafe { getentropy((&raw mut word).cast(), 4) }, 0);
-        word
-    })
-}

@@ -18,6 +18,7 @@ use super::call::Call;
 use super::descriptors::{Description, ProcessState};
 use super::escape::{Answer, Escape, errno, errno_of, unsupported};
 use super::route::{get_errno, unobserved};
+use super::task::Task;
 use super::{lock, node};
 
 const PAGE: usize = 4096;
@@ -80,11 +81,38 @@ impl Mirror {
             .filter(|(_, it)| it.0 != it.1)
         {
             process.note_write(inode, at..at + page.len() as u64);
-            result = result.and(self.simulated.write_all_at(page, at));
+            result = result.and(self.simulated.write_all_at(&without_thread_ids(page), at));
         }
         self.clean = Some(now);
         result
     }
+}
+
+/// A locked `pthread_mutex_t` that processes share, as in LMDB's lock file, has the real ID of its
+/// holder, which differs in each run. On the disk it is held by another process.
+fn without_thread_ids(page: &[u8]) -> Vec<u8> {
+    const PROCESS_SHARED: u32 = 128;
+    const OTHER: u32 = 1;
+    let mut page = page.to_vec();
+    for at in (0..page.len().saturating_sub(39)).step_by(8) {
+        let words = page[at..].as_chunks_mut::<4>().0;
+        let [futex, _, owner, users, kind] =
+            [0, 1, 2, 3, 4].map(|it| u32::from_ne_bytes(words[it]));
+        let is_robust = futex & FUTEX_TID_MASK == owner;
+        if (users, kind & !0x3FF, kind & PROCESS_SHARED) == (1, 0, PROCESS_SHARED)
+            && (is_robust || matches!(futex, 1 | 2))
+            && (OTHER + 1..=FUTEX_TID_MASK).contains(&owner)
+            && Task(owner as pid_t).cpu_time().is_some()
+        {
+            words[2] = OTHER.to_ne_bytes();
+            if is_robust {
+                words[0] = (futex & !FUTEX_TID_MASK | OTHER).to_ne_bytes();
+                // Its links in the holder's list of such mutexes.
+                words[6..10].fill([0; 4]);
+            }
+        }
+    }
+    page
 }
 
 impl Mirrors {

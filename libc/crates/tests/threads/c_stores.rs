@@ -6,7 +6,7 @@ use std::ptr::null_mut;
 
 use afterimage_disk::explore::Outcome;
 
-use crate::{Mode, Opened, PUTS, assert_finds, assert_passes, explore};
+use crate::{Mode, Opened, PUTS, assert_finds, assert_passes, explore, sample};
 
 type Handle = *mut c_void;
 type Message = *mut c_char;
@@ -77,7 +77,8 @@ macro_rules! lsm_store {
                     found.extend((!value.is_null()).then_some(key));
                 }
                 let put = move |key| {
-                    let value = vec![key; MEMTABLE_BYTES];
+                    // The search for a missing sync takes minutes among 64 KiB of unsynced writes.
+                    let value = vec![key; if mode == Mode::Durable { MEMTABLE_BYTES } else { 8 }];
                     Ok(checked(|error| {
                         put(db, writes, &key, 1, value.as_ptr(), value.len(), error)
                     })?)
@@ -93,14 +94,14 @@ lsm_store!(rocksdb, "rocksdb");
 
 #[test]
 fn leveldb_keeps_only_synced_writes() {
-    assert_passes(&explore(|| leveldb(Mode::Durable)));
-    assert_finds(&explore(|| leveldb(Mode::Buffered)), &["is lost"]);
+    assert_passes(&sample(|| leveldb(Mode::Durable)));
+    assert_finds(&sample(|| leveldb(Mode::Buffered)), &["is lost"]);
 }
 
 #[test]
 fn rocksdb_keeps_only_synced_writes() {
-    assert_passes(&explore(|| rocksdb(Mode::Durable)));
-    assert_finds(&explore(|| rocksdb(Mode::Buffered)), &["is lost"]);
+    assert_passes(&sample(|| rocksdb(Mode::Durable)));
+    assert_finds(&sample(|| rocksdb(Mode::Buffered)), &["is lost"]);
 }
 
 #[repr(C)]

@@ -24,9 +24,9 @@ enum Mode {
 
 /// Several of these stores can't open after a crash during their creation, so the check begins with
 /// the first acknowledgement.
-fn explore(open: impl Fn() -> Opened + Sync) -> ExploredSchedules {
+fn explore_with(explore: Explore, open: impl Fn() -> Opened + Sync) -> ExploredSchedules {
     let mount = afterimage_libc::mount(DIR);
-    let explore = Explore::new().depth(1).profile(Profile::EXT4_ORDERED);
+    let explore = explore.depth(1).profile(Profile::EXT4_ORDERED);
     let schedules = std::env::var("SCHEDULES").map_or(2, |text| text.parse().unwrap());
     mount.schedule_threads(explore).schedules(schedules).run(
         |_, acks| {
@@ -45,6 +45,15 @@ fn explore(open: impl Fn() -> Opened + Sync) -> ExploredSchedules {
             }
         },
     )
+}
+
+fn explore(open: impl Fn() -> Opened + Sync) -> ExploredSchedules {
+    explore_with(Explore::new(), open)
+}
+
+/// Flushes and compactions leave thousands of crash states in each schedule.
+fn sample(open: impl Fn() -> Opened + Sync) -> ExploredSchedules {
+    explore_with(Explore::new().seeds(60), open)
 }
 
 /// The digest covers each call of each schedule, with its thread and its bytes.

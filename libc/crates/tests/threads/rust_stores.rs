@@ -1,8 +1,9 @@
+use std::fs::File;
 use std::io::ErrorKind;
 
 use tokio::io::AsyncWriteExt;
 
-use crate::{DIR, Mode, Opened, assert_finds, assert_passes, explore};
+use crate::{DIR, Mode, Opened, assert_finds, assert_passes, explore, sample};
 
 fn fjall(mode: Mode) -> Opened {
     let db = fjall::Database::builder(DIR).open()?;
@@ -22,18 +23,21 @@ fn fjall(mode: Mode) -> Opened {
 
 #[test]
 fn fjall_keeps_only_synced_writes() {
-    assert_passes(&explore(|| fjall(Mode::Durable)));
-    assert_finds(&explore(|| fjall(Mode::Buffered)), &["is lost"]);
+    assert_passes(&sample(|| fjall(Mode::Durable)));
+    assert_finds(&sample(|| fjall(Mode::Buffered)), &["is lost"]);
 }
 
+/// `flush` does not sync: see `programs/sled`. `Mode::Durable` makes up for that.
 fn sled(mode: Mode) -> Opened {
     let db = sled::open(DIR)?;
     let found = db.iter().keys().map(|key| key.map(|key| key[0]));
     let found = found.collect::<Result<_, _>>()?;
     let put = move |key| {
         db.insert([key], &[key])?;
+        db.flush()?;
         if mode == Mode::Durable {
-            db.flush()?;
+            File::open("/sim/conf")?.sync_data()?;
+            File::open("/sim/db")?.sync_data()?;
         }
         Ok(())
     };
@@ -41,9 +45,10 @@ fn sled(mode: Mode) -> Opened {
 }
 
 #[test]
-fn sled_keeps_only_flushed_writes() {
+fn sled_keeps_flushed_writes_only_if_its_caller_syncs() {
     assert_passes(&explore(|| sled(Mode::Durable)));
-    assert_finds(&explore(|| sled(Mode::Buffered)), &["is lost"]);
+    let words = ["is lost", "fsync db after", "fsync conf after"];
+    assert_finds(&explore(|| sled(Mode::Buffered)), &words);
 }
 
 fn tokio_log(mode: Mode) -> Opened {
@@ -88,6 +93,6 @@ fn jammdb() -> Opened {
 }
 
 #[test]
-fn jammdb_keeps_its_commits() {
-    assert_passes(&explore(jammdb));
+fn jammdb_does_not_sync_its_pages_before_their_root() {
+    assert_finds(&explore(jammdb), &["in write_data", "before the write"]);
 }

@@ -27,7 +27,3 @@ pub(super) unsafe fn system_call(_: c_long, _: [usize; 6], _: &mut u64) -> Optio
 }
 
 pub(super) fn end_with(_: &str) {}
-
-pub(super) fn random_word() -> Option<u32> {
-    None
-}

@@ -66,8 +66,8 @@ pub(in crate::linux) unsafe fn system_call(
     })
 }
 
-/// For a source of random numbers that makes no system call. `None` if the caller is not scheduled.
-pub(in crate::linux) fn random_word() -> Option<u32> {
+/// `None` if the caller is not scheduled.
+fn random_word() -> Option<u32> {
     baton::me().map(|_| inside(|| lock(&MACHINE.wait().rng).next_u64() as u32))
 }
 

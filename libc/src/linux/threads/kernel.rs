@@ -104,6 +104,7 @@ pub(super) fn real_plain(number: c_long, args: &[usize]) -> isize {
 /// For this thread, and the threads and processes that it starts.
 pub(super) fn install() -> io::Result<()> {
     bypass_vdso()?;
+    bypass_random_device()?;
     let ip = mem::offset_of!(seccomp_data, instruction_pointer);
     let gate = afterimage_gate_end as *const () as u64;
     let mut filter = vec![
@@ -146,17 +147,35 @@ fn bypass_vdso() -> io::Result<()> {
     ];
     // SAFETY: it gets a C string, and loads nothing.
     let vdso = unsafe { dlopen(c"linux-vdso.so.1".as_ptr(), RTLD_LAZY | RTLD_NOLOAD) };
-    if vdso.is_null() {
-        return Ok(());
-    }
-    // This file ignores that the pages are read-only. No other thread runs.
-    let memory = File::options().write(true).open("/proc/self/mem")?;
-    for (name, stub) in stubs {
-        // SAFETY: it gets a handle and a C string.
-        let address = unsafe { dlsym(vdso, name.as_ptr()) };
-        if !address.is_null() {
-            memory.write_all_at(&stub, address as u64)?;
-        }
+    if !vdso.is_null() {
+        (stubs.iter()).try_for_each(|(name, stub)| overwrite(vdso, name, stub))?;
     }
     Ok(())
+}
+
+/// `std::random_device` of libstdc++ asks the CPU, and RocksDB draws its IDs from it. The linker
+/// would not export a hook for it unless the test linked that library itself.
+fn bypass_random_device() -> io::Result<()> {
+    extern "C" fn word() -> u32 {
+        let mut word = 0;
+        // SAFETY: it gets room for four bytes.
+        assert_eq!(unsafe { getentropy((&raw mut word).cast(), 4) }, 0);
+        word
+    }
+    // mov rax, word; jmp rax
+    let address = (word as *const () as u64).to_le_bytes();
+    let stub = [&[0x48, 0xB8], &address[..], &[0xFF, 0xE0]].concat();
+    overwrite(RTLD_DEFAULT, c"_ZNSt13random_device9_M_getvalEv", &stub)
+}
+
+/// Replaces the start of a function, if the library has it. No other thread may run.
+fn overwrite(library: *mut c_void, name: &CStr, stub: &[u8]) -> io::Result<()> {
+    // SAFETY: it gets a handle of `dlopen` or a pseudo-handle, and a C string.
+    let address = unsafe { dlsym(library, name.as_ptr()) };
+    if address.is_null() {
+        return Ok(());
+    }
+    // This file ignores that the pages are read-only.
+    let memory = File::options().write(true).open("/proc/self/mem")?;
+    memory.write_all_at(stub, address as u64)
 }

@@ -25,6 +25,6 @@ mod template;
 mod watchdog;
 
 pub(super) use baton::{create, file_call};
-pub(super) use calls::{random_word, system_call};
+pub(super) use calls::system_call;
 pub use explore::ExploreThreads;
 pub(super) use process::{disk, end_with};
