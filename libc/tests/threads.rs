@@ -257,6 +257,19 @@ fn a_loop_without_calls_gives_way() {
 }
 
 #[test]
+fn a_loop_that_holds_a_lock_most_of_the_time_lets_it_go() {
+    let explored = explore_after(4, || {
+        let is_done = Mutex::new(false);
+        let check = |is_done: &bool| (0..20).fold(*is_done, |it, _| black_box(it));
+        thread::scope(|scope| {
+            scope.spawn(|| *is_done.lock().unwrap() = true);
+            while !check(&is_done.lock().unwrap()) {}
+        });
+    });
+    explored.assert();
+}
+
+#[test]
 fn a_loop_that_nobody_ends_is_a_deadlock() {
     let flag = AtomicBool::new(false);
     let explored = explore_after(1, || while !black_box(&flag).load(SeqCst) {});

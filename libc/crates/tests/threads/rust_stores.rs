@@ -1,6 +1,8 @@
 use std::fs::File;
 use std::io::ErrorKind;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
+use afterimage_disk::explore::Explore;
 use tokio::io::AsyncWriteExt;
 
 use crate::{DIR, Mode, Opened, assert_finds, assert_passes, explore, sample};
@@ -95,4 +97,31 @@ fn jammdb() -> Opened {
 #[test]
 fn jammdb_does_not_sync_its_pages_before_their_root() {
     assert_finds(&explore(jammdb), &["in write_data", "before the write"]);
+}
+
+/// As a worker of fjall does that passes a message round its queue. Each run takes four seconds.
+#[test]
+fn a_loop_that_counts_while_it_waits_gives_way_in_the_end() {
+    let mount = afterimage_libc::mount(DIR);
+    let explored = mount.schedule_threads(Explore::new()).schedules(1).run(
+        |_, acks| {
+            let (is_done, rounds) = (AtomicBool::new(false), AtomicU64::new(0));
+            std::thread::scope(|scope| {
+                scope.spawn(|| is_done.store(true, SeqCst));
+                while !is_done.load(SeqCst) {
+                    rounds.fetch_add(1, SeqCst);
+                }
+            });
+            File::create("/sim/done")?;
+            File::open(DIR)?.sync_all()?;
+            acks.ack(());
+            Ok(())
+        },
+        |_, acked| {
+            Ok(acked
+                .iter()
+                .try_for_each(|()| File::open("/sim/done").map(drop))?)
+        },
+    );
+    assert_passes(&explored);
 }

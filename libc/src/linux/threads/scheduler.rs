@@ -56,6 +56,8 @@ struct Thread {
     since: u64,
     has_timed_out: bool,
     has_ended: bool,
+    /// Its last step was in a loop without calls.
+    has_spun: bool,
     steps: u64,
 }
 
@@ -150,7 +152,11 @@ impl Scheduler {
     /// Returns the thread that runs next, which may be `me`.
     pub fn step(&mut self, me: Id, mut step: Step) -> Result<Id, Stuck> {
         (self.steps, self.turn_steps) = (self.steps + 1, self.turn_steps + 1);
-        if step == Step::Continue && self.turn_steps > TURN_STEPS_MAX {
+        // A loop may have given way while it held a lock. Its next call then wakes a thread that waits
+        // for that lock, which would never get it if the loop went on.
+        let spins = matches!(step, Step::Wait(Wait::Spin, _) | Step::SpinAgain);
+        let has_spun = std::mem::replace(&mut self.threads[me].has_spun, spins);
+        if step == Step::Continue && (has_spun || self.turn_steps > TURN_STEPS_MAX) {
             step = Step::Yield;
         }
         if step != Step::SpinAgain {

@@ -5,6 +5,9 @@
 //! the loop *spins*: only another thread can end it. How often it went round makes no difference to
 //! such a loop, so the thread can give way and the run still repeats. It does so at a fixed place of
 //! the cycle.
+//!
+//! A loop may also count its rounds, or go round a ring buffer, and so look like a computation. When
+//! the watchdog's patience has run out, a thread whose instructions repeat takes a *nap*, in the same way.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -32,6 +35,9 @@ const PROBE_LEN_MAX: usize = 128 << 10;
 const CPU_TIME_PER_STEP: Duration = Duration::from_micros(12);
 /// Fewer could be the flags of a counter in memory.
 const CYCLES_MIN: usize = 4;
+const NAP_NS: u64 = 1_000_000;
+
+static NAPS_LEFT: AtomicUsize = AtomicUsize::new(2);
 
 /// A hash of the registers after each instruction of the holder's probe.
 static TRACE: [AtomicU64; PROBE_LEN_MAX] = [const { AtomicU64::new(0) }; PROBE_LEN_MAX];
@@ -49,6 +55,8 @@ thread_local! {
 #[derive(Clone, Copy)]
 struct Probe {
     progress: u64,
+    /// Only the instructions' addresses are compared.
+    is_for_a_nap: bool,
     phase: Phase,
 }
 
@@ -133,8 +141,14 @@ unsafe extern "C" fn on_signal(_: c_int, info: *mut siginfo_t, context: *mut uco
     let (progress, probe) = (PROGRESS.load(SeqCst), PROBE.get());
     let is_in_store = baton::me().is_some() && !baton::is_inside();
     let probe = probe.filter(|it| is_in_store && it.progress == progress);
-    let phase = match code {
-        TRAP_TRACE => probe.and_then(|it| it.phase.next(state_of(registers))),
+    let next = match code {
+        TRAP_TRACE => probe.and_then(|it| {
+            let state = match it.is_for_a_nap {
+                true => registers.gregs[REG_RIP as usize] as u64,
+                false => state_of(registers),
+            };
+            Some((it.is_for_a_nap, it.phase.next(state, it.is_for_a_nap)?))
+        }),
         SI_TKILL if probe.is_some() => return,
         SI_TKILL if is_in_store && WANTED_AT.load(SeqCst) == progress => Some(begin()),
         SI_TKILL => None,
@@ -146,16 +160,27 @@ unsafe extern "C" fn on_signal(_: c_int, info: *mut siginfo_t, context: *mut uco
         },
     };
     let progress = PROGRESS.load(SeqCst);
-    PROBE.set(phase.map(|phase| Probe { progress, phase }));
+    PROBE.set(next.map(|(is_for_a_nap, phase)| Probe {
+        progress,
+        is_for_a_nap,
+        phase,
+    }));
     let flags = &mut registers.gregs[REG_EFL as usize];
-    *flags = *flags & !TRAP_FLAG | phase.map_or(0, |_| TRAP_FLAG);
+    *flags = *flags & !TRAP_FLAG | next.map_or(0, |_| TRAP_FLAG);
 }
 
-fn begin() -> Phase {
+/// Returns whether the probe is for a nap, and its first phase.
+fn begin() -> (bool, Phase) {
+    let may_nap = || {
+        let has_peers = baton::inside(|| baton::table().scheduler.alive().count() > 1);
+        has_peers && (NAPS_LEFT.fetch_update(SeqCst, SeqCst, |it| it.checked_sub(1))).is_ok()
+    };
+    let records = |wanted| Phase::Records { len: 0, wanted };
     let waiter = match WANTED.load(SeqCst) {
+        COMPUTES if may_nap() => return (true, records(PROBE_LEN_MAX)),
         COMPUTES => Waiter::Computes,
         IN_KERNEL => Waiter::InKernel,
-        wanted => return Phase::Records { len: 0, wanted },
+        wanted => return (false, records(wanted)),
     };
     baton::inside(|| {
         process::report_wait(waiter);
@@ -183,7 +208,7 @@ fn state_of(registers: &mcontext_t) -> u64 {
 
 impl Phase {
     /// `None` ends the probe.
-    fn next(self, state: u64) -> Option<Phase> {
+    fn next(self, state: u64, is_for_a_nap: bool) -> Option<Phase> {
         let give_way = |step, cycle| {
             baton::step(step);
             let seen = Cycle::default();
@@ -193,9 +218,20 @@ impl Phase {
             Phase::Records { len, wanted } => {
                 TRACE[len].store(state, Relaxed);
                 let len = len + 1;
-                let is_due = len >= PROBE_LEN_MIN / 4 && len.is_power_of_two();
+                // An inner loop must not be taken for the whole one.
+                let len_min = if is_for_a_nap {
+                    wanted / 8
+                } else {
+                    PROBE_LEN_MIN / 4
+                };
+                let is_due = len >= len_min && len.is_power_of_two();
                 let found = is_due.then(|| approach(len)).flatten();
                 found.or((len < wanted).then_some(Phase::Records { len, wanted }))
+            }
+            Phase::Approaches { left: 0, .. } if is_for_a_nap => {
+                let now_ns = baton::inside(|| baton::table().scheduler.now_ns());
+                baton::step(Step::Wait(Wait::Time, Some(now_ns + NAP_NS)));
+                None
             }
             Phase::Approaches { left: 0, cycle } => give_way(Step::Wait(Wait::Spin, None), cycle),
             Phase::Approaches { left, cycle } => Some(Phase::Approaches {
