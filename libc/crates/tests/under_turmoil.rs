@@ -117,3 +117,29 @@ fn tokio_fs_needs_threads_to_be_allowed() {
     let _mount = mount.allow_threads();
     assert_eq!(write().unwrap()["file"], b"x");
 }
+
+#[test]
+fn tokio_fs_loses_the_same_writes_at_the_same_lines_each_time() {
+    let _mount = mount("/sim").allow_threads();
+    let run = || {
+        let (mut sim, disk) = (turmoil::Builder::new().build(), HostDisk::new(3));
+        let software = || async {
+            for name in ["a", "b", "c"] {
+                tokio::fs::write(format!("/sim/{name}.tmp"), name).await?;
+                tokio::fs::rename(format!("/sim/{name}.tmp"), format!("/sim/{name}")).await?;
+            }
+            std::future::pending().await
+        };
+        sim.host("a", disk.host(software));
+        steps(&mut sim).unwrap();
+        sim.crash("a");
+        (disk.losses(), disk.fs().image_hash())
+    };
+    let first = run();
+    for row in &first.0 {
+        let file = ["write.rs", "rename.rs"][usize::from(row.contains("rename "))];
+        assert!(row.contains(&format!("src/fs/{file}")), "{first:#?}");
+    }
+    assert!(!first.0.is_empty());
+    (0..20).for_each(|_| assert_eq!(run(), first));
+}

@@ -78,7 +78,14 @@ macro_rules! lsm_store {
                 }
                 let put = move |key| {
                     // The search for a missing sync takes minutes among 64 KiB of unsynced writes.
-                    let value = vec![key; if mode == Mode::Durable { MEMTABLE_BYTES } else { 8 }];
+                    let value = vec![
+                        key;
+                        if mode == Mode::Durable {
+                            MEMTABLE_BYTES
+                        } else {
+                            8
+                        }
+                    ];
                     Ok(checked(|error| {
                         put(db, writes, &key, 1, value.as_ptr(), value.len(), error)
                     })?)

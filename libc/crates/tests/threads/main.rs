@@ -1,8 +1,11 @@
 //! Stores with their own threads, unmodified, under `Mount::schedule_threads`. Their settings are the
-//! defaults, except for memtables so small that the workload flushes and compacts.
+//! defaults, except for memtables so small that the workload flushes and compacts. `SCHEDULES` sets
+//! the number of schedules, and `CRASHES` a number of random crashes in each.
 #![cfg(all(not(madsim), target_os = "linux", target_arch = "x86_64"))]
 
+#[cfg(feature = "c-stores")]
 mod c_stores;
+mod on_real_files;
 mod rust_stores;
 
 use std::error::Error;
@@ -27,7 +30,9 @@ enum Mode {
 fn explore_with(explore: Explore, open: impl Fn() -> Opened + Sync) -> ExploredSchedules {
     let mount = afterimage_libc::mount(DIR);
     let explore = explore.depth(1).profile(Profile::EXT4_ORDERED);
-    let schedules = std::env::var("SCHEDULES").map_or(2, |text| text.parse().unwrap());
+    let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());
+    let explore = number("CRASHES").map_or(explore, |seeds| explore.seeds(seeds));
+    let schedules = number("SCHEDULES").unwrap_or(2);
     mount.schedule_threads(explore).schedules(schedules).run(
         |_, acks| {
             let (_, mut put) = open()?;
