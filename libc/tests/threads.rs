@@ -294,7 +294,7 @@ fn a_call_that_blocks_in_the_kernel_is_named() {
 #[test]
 fn a_wait_beside_a_timer_that_never_ends_is_reported() {
     let explored = explore_after(1, || {
-        let tick = || std::iter::repeat(Duration::from_secs(1)).for_each(thread::sleep);
+        let tick = || (0..u64::MAX).for_each(|_| thread::sleep(Duration::from_secs(1)));
         thread::spawn(tick).join().unwrap();
     });
     assert_finds(&explored, &["no progress", "waits for the end of thread 2"]);

@@ -7,6 +7,7 @@ mod cases;
 mod committed;
 mod crash;
 mod failed_sync;
+mod findings;
 mod full_disk;
 mod golden;
 mod modelled_log;

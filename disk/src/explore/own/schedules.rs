@@ -128,7 +128,7 @@ impl ScheduledStore<'_> {
             let mut ack_count = 0;
             let mut take = |report| match report {
                 Report::Turn(caller) if let Some(it) = &observer => {
-                    it.begin_turn(ack_count, caller)
+                    it.begin_turn(ack_count, caller);
                 }
                 Report::Call(call) if let Some(calls) = &mut calls => calls.push(call),
                 Report::Ack(ack) => {

@@ -146,6 +146,8 @@ struct Run<A> {
     own: Vec<A>,
 }
 
+type Process<'a, A> = dyn FnMut(&[A], &Acks<A>) -> Result<(), Stop> + 'a;
+
 /// What all processes so far have acknowledged.
 pub struct AckLists<A> {
     runs: Mutex<Vec<Arc<Run<A>>>>,
@@ -162,7 +164,7 @@ impl<A: Clone> AckLists<A> {
         &self,
         role: Role,
         observer: Option<Observer>,
-        process: &mut dyn FnMut(&[A], &Acks<A>) -> Result<(), Stop>,
+        process: &mut Process<'_, A>,
     ) -> Ended {
         let acks = Acks {
             list: Mutex::default(),

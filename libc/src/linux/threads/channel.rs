@@ -72,6 +72,7 @@ pub(super) struct Frame<T> {
     pub bytes: Vec<u8>,
 }
 
+#[allow(clippy::large_enum_variant, reason = "nearly all are frames")]
 pub(super) enum Received<T> {
     Frame(Frame<T>),
     /// The process has ended with this status of `waitpid`.

@@ -143,9 +143,10 @@ unsafe extern "C" fn on_signal(_: c_int, info: *mut siginfo_t, context: *mut uco
     let probe = probe.filter(|it| is_in_store && it.progress == progress);
     let next = match code {
         TRAP_TRACE => probe.and_then(|it| {
-            let state = match it.is_for_a_nap {
-                true => registers.gregs[REG_RIP as usize] as u64,
-                false => state_of(registers),
+            let state = if it.is_for_a_nap {
+                registers.gregs[REG_RIP as usize] as u64
+            } else {
+                state_of(registers)
             };
             Some((it.is_for_a_nap, it.phase.next(state, it.is_for_a_nap)?))
         }),
