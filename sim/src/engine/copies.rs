@@ -49,6 +49,24 @@ pub(crate) fn copies(disk: &SimFs) -> Vec<EntryCopy> {
     found
 }
 
+/// [`copies`], without the records of a live segment that a newer one has replaced.
+pub(crate) fn current_copies(disk: &SimFs) -> Vec<EntryCopy> {
+    let first_and_generation = |name: &str| {
+        let (first, rest) = name.split_once("log-")?.1.split_once('-')?;
+        let generation = u64::from_str_radix(rest.strip_suffix(".seg")?, 16).ok()?;
+        Some((Index(first.parse().ok()?), generation))
+    };
+    let mut all = copies(disk);
+    let segments = Vec::from_iter(names(disk).iter().filter_map(|it| first_and_generation(it)));
+    all.retain(|copy| {
+        let live = first_and_generation(&copy.file).filter(|_| copy.file.starts_with("log-"));
+        live.is_none_or(|(_, own)| {
+            (segments.iter()).all(|(first, other)| *other <= own || *first > copy.position.index)
+        })
+    });
+    all
+}
+
 /// Whether the file is a durable segment or snapshot whose header is intact.
 pub(crate) fn has_intact_header(disk: &SimFs, name: &str) -> bool {
     let disk = disk.fork();

@@ -13,7 +13,7 @@ use crate::check::repair::{Held, RepairCheck};
 use crate::check::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
 use crate::disk::{Damage, DamageKind, Fates, OpKind, Pattern, SimFs};
 use crate::engine::DIR;
-use crate::engine::copies::{HEADER, SECTOR, copies, has_intact_header, names};
+use crate::engine::copies::{HEADER, SECTOR, copies, current_copies, has_intact_header, names};
 use crate::member::Member;
 use crate::plan::Loss;
 use crate::rng::hash;
@@ -175,8 +175,11 @@ impl<M: Member> World<M> {
                 let end = Position::new(snapshot.last_term, snapshot.last_index);
                 held.covered = held.covered.max(end);
             }
-            held.entries
-                .extend(copies(&machine.disk).iter().map(|copy| copy.position));
+            held.entries.extend(
+                current_copies(&machine.disk)
+                    .iter()
+                    .map(|copy| copy.position),
+            );
         }
         held
     }
