@@ -270,13 +270,15 @@ pub(super) const LOST_MAJORITY: Bounds = Bounds {
     ..THREE
 };
 
-/// A dead tail of member 1 removes member 3, which has the last copy of a committed entry.
+/// A dead tail of member 1 removes member 3, which has the last copy of a committed entry. Nobody
+/// else remembers that entry's term.
 pub(super) const DEAD_REMOVAL: Bounds = Bounds {
     opening: &[
         "1 campaigns [1 2 3]",
         "1 removes 3 [1]",
         "2 campaigns [2 3]",
         "2 loses its log from 2 on [2]",
+        "2 loses `member` [2]",
         "1 loses its vote [1]",
     ],
     victims: &[1, 2],

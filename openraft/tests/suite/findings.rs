@@ -68,7 +68,8 @@ async fn install_after_appending(last: u64) -> Result<(), Fatal<Types>> {
         log.extend(entries(1, 1..last + 1, 1));
         log
     };
-    let mut leader = open_machine(&fs, &dir.path().join("leader")).unwrap();
+    let other = tempfile::tempdir().unwrap();
+    let mut leader = open_machine(&fs, other.path()).unwrap();
     let applied = log_up_to(4).into_iter().map(|entry| Ok((entry, None)));
     leader.apply(stream::iter(applied)).await.unwrap();
     let mut builder = leader.try_create_snapshot_builder(true).await.unwrap();

@@ -144,9 +144,9 @@ mod tests {
             let store = store.durable(1, durable).hard_state(1, 3, None);
             store.append(1, "3/2")
         };
-        replaced(2).sent(1, 2, 3, accepted(2)).passes();
+        replaced(2).sent(1, 3, 2, accepted(2)).passes();
         replaced(2).sent(1, 3, 3, accepted(2)).breaks(RULE);
-        replaced(1).sent(1, 2, 3, accepted(2)).breaks(RULE);
+        replaced(1).sent(1, 3, 2, accepted(2)).breaks(RULE);
         // Entries that a snapshot covers are durable.
         new_store()
             .hard_state(1, 2, None)

@@ -792,7 +792,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "saved",
         plant: Plant::Rule(Rule::SnapshotsHaveTheMembersOfTheirEnd),
         scenario: MEMBERSHIP_5,
-        seeds: 3,
+        seeds: 7,
     },
     MutantInfo {
         name: "snapshot-of-first-members",
@@ -812,7 +812,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "installed",
         plant: Plant::Rule(Rule::InstallsBringTheirMembers),
         scenario: MEMBERSHIP_5,
-        seeds: 1,
+        seeds: 3,
     },
     MutantInfo {
         name: "removed-leader-stays",
