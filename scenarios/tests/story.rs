@@ -58,7 +58,8 @@ fn nearly_every_story_contains_the_cause() {
     for (name, plan, mutant) in failures {
         let report = run_traced(&plan, mutant.name);
         let events = report.walkthrough.as_ref().expect("comes with the trace");
-        let story = events.story(&report).expect("it fails");
+        let story = events.story(&report);
+        let story = story.unwrap_or_else(|| panic!("{name} does not fail"));
         assert!(story.notes.len() <= 16, "{name}: {}", story.notes.len());
         // A line of the story is about one event, and may stand for others too.
         let is_cause = |note: &&Note| {
