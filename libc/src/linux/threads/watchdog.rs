@@ -47,6 +47,9 @@ const COMPUTES: usize = usize::MAX;
 const IN_KERNEL: usize = usize::MAX - 1;
 /// The request is void unless `PROGRESS` is still this.
 static WANTED_AT: AtomicU64 = AtomicU64::new(0);
+/// `PROGRESS`, while a probe runs. The kernel would merge a signal of the watchdog with a step's, and
+/// the thread would give way one instruction late.
+static PROBING_AT: AtomicU64 = AtomicU64::new(u64::MAX);
 
 thread_local! {
     static PROBE: Cell<Option<Probe>> = const { Cell::new(None) };
@@ -115,16 +118,19 @@ pub(super) fn watch(patience_ms: u64) -> ! {
             if std::mem::replace(&mut last_cpu, cpu) != cpu {
                 still_since = Instant::now();
             }
-            let wanted = if len <= PROBE_LEN_MAX && used > CPU_TIME_PER_STEP * len as u32 {
+            let is_free = PROBING_AT.load(SeqCst) != progress;
+            let is_due = len <= PROBE_LEN_MAX && used > CPU_TIME_PER_STEP * len as u32;
+            let wanted = if is_free && is_due {
                 len *= 4;
                 len / 4
-            } else if used > patience {
+            } else if is_free && used > patience {
                 COMPUTES
             } else if cpu.is_some() && still_since.elapsed() > patience && !holder.is_running() {
                 IN_KERNEL
             } else {
                 continue;
             };
+            PROBING_AT.store(progress, SeqCst);
             WANTED.store(wanted, SeqCst);
             WANTED_AT.store(progress, SeqCst);
             real_plain(
@@ -166,6 +172,7 @@ unsafe extern "C" fn on_signal(_: c_int, info: *mut siginfo_t, context: *mut uco
         is_for_a_nap,
         phase,
     }));
+    PROBING_AT.store(next.map_or(u64::MAX, |_| progress), SeqCst);
     let flags = &mut registers.gregs[REG_EFL as usize];
     *flags = *flags & !TRAP_FLAG | next.map_or(0, |_| TRAP_FLAG);
 }
