@@ -227,6 +227,31 @@ fn a_removed_server_is_no_witness() {
     assert_eq!(cause, Some(UnnoticedLoss::FounderAlone));
 }
 
+/// n2 takes a message that n1 sent before its rollback, while n1 leads alone.
+#[test]
+fn a_late_message_of_a_founder_is_no_meeting_with_its_peers() {
+    let plan = "plan 3\n\
+        scenario repair\n\
+        seed 0x6ad123\n\
+        cluster nodes=1 spares=3 election_ticks=12 duration_ms=6083\n\
+        net latency_us=1125..2125 reorder=79/1000 reorder_us_max=400000\n\
+        disk sync_us=179..379\n\
+        workload clients=1 readers=2 think_ms_max=200 timeout_ms=3000\n\
+        s16 @440 add_learner n2 for=0\n\
+        s17 @540 promote n2 for=0\n\
+        s18 @567 add_learner n3 for=0\n\
+        s20 @604 add_learner n4 for=0\n\
+        s19 @636 promote n3 for=0\n\
+        s1 @1817 partition n2,n3 for=1073 flap=299\n\
+        s3 @2563 crash n3 op=* nth=3 point=mid down=0 keep=none\n\
+        s4 @2783 kill n3 down=48\n\
+        s21 @5704 roll_back n1 down=202 by=5326\n\
+        s22 @5704 partition n1 for=375\n\
+        s7 @5704 partition n2 for=367\n";
+    let cause = try_run(plan, false).outside_fault_model();
+    assert_eq!(cause, Some(UnnoticedLoss::FounderAlone));
+}
+
 /// The second loss of a disk needs n3 as a healthy voter.
 #[test]
 fn a_repaired_learner_is_promoted_and_counts_as_healthy() {
