@@ -41,6 +41,8 @@ static NAPS_LEFT: AtomicUsize = AtomicUsize::new(2);
 
 /// A hash of the registers after each instruction of the holder's probe.
 static TRACE: [AtomicU64; PROBE_LEN_MAX] = [const { AtomicU64::new(0) }; PROBE_LEN_MAX];
+/// The address of each of those instructions.
+static PLACES: [AtomicU64; PROBE_LEN_MAX] = [const { AtomicU64::new(0) }; PROBE_LEN_MAX];
 /// What the watchdog asks of the holder: a probe of this length, or one of the two verdicts.
 static WANTED: AtomicUsize = AtomicUsize::new(0);
 const COMPUTES: usize = usize::MAX;
@@ -149,12 +151,16 @@ unsafe extern "C" fn on_signal(_: c_int, info: *mut siginfo_t, context: *mut uco
     let probe = probe.filter(|it| is_in_store && it.progress == progress);
     let next = match code {
         TRAP_TRACE => probe.and_then(|it| {
+            let place = registers.gregs[REG_RIP as usize] as u64;
             let state = if it.is_for_a_nap {
-                registers.gregs[REG_RIP as usize] as u64
+                place
             } else {
                 state_of(registers)
             };
-            Some((it.is_for_a_nap, it.phase.next(state, it.is_for_a_nap)?))
+            Some((
+                it.is_for_a_nap,
+                it.phase.next((place, state), it.is_for_a_nap)?,
+            ))
         }),
         SI_TKILL if probe.is_some() => return,
         SI_TKILL if is_in_store && WANTED_AT.load(SeqCst) == progress => Some(begin()),
@@ -196,6 +202,7 @@ fn begin() -> (bool, Phase) {
     })
 }
 
+/// The hash is linear, so that a register which stays the same drops out of a difference.
 fn state_of(registers: &mcontext_t) -> u64 {
     // SAFETY: the kernel has saved the vector registers there.
     let vectors = unsafe { (*registers.fpregs)._xmm.as_ptr().cast::<[u64; 32]>().read() };
@@ -207,16 +214,16 @@ fn state_of(registers: &mcontext_t) -> u64 {
         } else {
             0
         };
-        state = (state ^ general as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-        state = (state ^ state >> 29 ^ vectors[index]).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        (state, index) = (state ^ state >> 32, index + 1);
+        state = (state.wrapping_add(general as u64)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        state = (state.wrapping_add(vectors[index])).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        index += 1;
     }
     state
 }
 
 impl Phase {
     /// `None` ends the probe.
-    fn next(self, state: u64, is_for_a_nap: bool) -> Option<Phase> {
+    fn next(self, (place, state): (u64, u64), is_for_a_nap: bool) -> Option<Phase> {
         let give_way = |step, cycle| {
             baton::step(step);
             let seen = Cycle::default();
@@ -225,6 +232,7 @@ impl Phase {
         match self {
             Phase::Records { len, wanted } => {
                 TRACE[len].store(state, Relaxed);
+                PLACES[len].store(place, Relaxed);
                 let len = len + 1;
                 // An inner loop must not be taken for the whole one.
                 let len_min = if is_for_a_nap {
@@ -259,10 +267,13 @@ fn approach(len: usize) -> Option<Phase> {
     let at = |index: usize| TRACE[index].load(Relaxed);
     let repeats = |period: &usize| (*period..len).all(|index| at(index) == at(index - period));
     let period = (1..=len / CYCLES_MIN).find(repeats)?;
-    let rotation = |start: usize| (start..start + period).map(at);
-    let first = (0..period).min_by(|a, b| rotation(*a).cmp(rotation(*b)))?;
+    // Not by the states themselves: a register that the loop does not use may differ in each process.
+    let places = |start: usize| (start..start + period).map(|it| PLACES[it].load(Relaxed));
+    let changes = |start: usize| (start..start + period).map(|it| at(it + 1).wrapping_sub(at(it)));
+    let order = |a, b| (places(a).cmp(places(b))).then_with(|| changes(a).cmp(changes(b)));
+    let first = (0..period).min_by(|a, b| order(*a, *b))?;
     Some(Phase::Approaches {
         left: (first + period - len % period) % period,
-        cycle: rotation(0).fold(Cycle::default(), Cycle::and),
+        cycle: (0..period).map(at).fold(Cycle::default(), Cycle::and),
     })
 }
