@@ -22,13 +22,13 @@ impl Member for Single {
     const DEDUPLICATES: bool = false;
     const MUTANTS: &'static [MutantInfo] = &[
         MutantInfo::of_member("full", "SQLite's default"),
-        MutantInfo::of_member("link", "makes a call that is not simulated"),
+        MutantInfo::of_member("chdir", "makes a call that is not simulated"),
     ];
     type Message = Never;
 
     async fn open(start: Start) -> Result<Self, Error> {
-        if start.has("link") {
-            let _ignored = std::os::unix::fs::symlink("db", "/sim/link");
+        if start.has("chdir") {
+            let _ignored = std::env::set_current_dir("/sim");
         }
         let db = Connection::open("/sim/db")?;
         db.execute_batch(if start.has("full") { FULL } else { EXTRA })?;
@@ -118,11 +118,11 @@ fn sqlite_loses_a_commit_by_default() {
 #[test]
 fn an_ignored_escape_fails_the_campaign() {
     let mount = mount("/sim");
-    let failure = campaign().mutant("link").run::<Single>().failure.unwrap();
+    let failure = campaign().mutant("chdir").run::<Single>().failure.unwrap();
     assert!(
         failure
             .what
-            .contains("symlink(\"/sim/link\") at tests/campaign.rs"),
+            .contains("chdir(\"/sim\") at tests/campaign.rs"),
         "{failure}"
     );
     assert_eq!(mount.take_escapes().len(), 1);
