@@ -2,6 +2,7 @@
 //! defaults, except for memtables so small that the workload flushes and compacts. `SCHEDULES` sets
 //! the number of schedules, and `CRASHES` a number of random crashes in each.
 #![cfg(all(not(madsim), target_os = "linux", target_arch = "x86_64"))]
+#![allow(clippy::disallowed_methods, reason = "`std::fs` is what is tested")]
 
 #[cfg(feature = "c-stores")]
 mod c_stores;

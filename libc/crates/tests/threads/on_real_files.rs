@@ -1,6 +1,5 @@
 //! Builds two of the crash states by hand, without the simulator. `strace` shows that no sync rules them
 //! out: sled never syncs `conf`, and jammdb syncs a commit only after it has written the new root.
-#![allow(clippy::disallowed_methods, reason = "these are real files")]
 
 use std::{fs, panic};
 
