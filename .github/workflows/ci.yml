@@ -45,6 +45,7 @@ jobs:
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v4
+      - run: sudo apt-get update -qq && sudo apt-get install -y -qq libleveldb-dev librocksdb-dev liblmdb-dev
       - run: .ci/tools
       - run: .ci/outside
 
