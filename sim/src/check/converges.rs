@@ -125,7 +125,10 @@ impl Converges {
         let Some((first_id, first)) = self.finals.iter().find(|(id, _)| must_converge(id)) else {
             return broken("no member reported its final state");
         };
-        let newest_term = members().map(|(_, f)| f.status.term).max();
+        // A member that stays cut off may have a later term, of which nobody hears.
+        let is_in_core = |id| self.core.as_ref().is_none_or(|core| core.contains(id));
+        let in_touch = members().filter(|(id, _)| is_in_core(*id));
+        let newest_term = in_touch.map(|(_, f)| f.status.term).max();
         let leads = |f: &Final| f.status.leader && Some(f.status.term) == newest_term;
         let leaders = members().filter(|(_, f)| leads(f)).count();
         if leaders != 1 {
