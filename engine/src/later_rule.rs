@@ -148,6 +148,14 @@ pub enum LaterRule {
     LostForwardsAreUnknown,
     /// A cluster that is restored or recovered gets an ID of its own.
     RestoredClustersAreNew,
+    /// A restored cluster's terms are above those that its predecessors have reached.
+    RestoresRaiseTheTerm,
+    /// A client uses only the cluster that has served it first.
+    ClientsPinTheCluster,
+    /// A joiner without entries belongs to the cluster whose leader calls it.
+    JoinersFollowTheLeader,
+    /// A member on an empty directory takes the founders from its peers, not from its settings.
+    WipedMembersLearnTheFounders,
     /// A restored directory gets its name only once it is complete.
     RestoresAreAtomic,
     /// A backup is durable before it gets its name.
