@@ -6,22 +6,24 @@ use std::time::Duration;
 
 use afterimage_madsim::{Crash, CrashPoint, FaultKind, NodeDisk};
 use afterimage_server::engine::__private::LaterRule;
-use afterimage_server::{Backup, Client, Error, Freshness, InMemory, NodeId, Server, Survivor};
+use afterimage_server::{
+    Backup, Client, Config, Error, Freshness, InMemory, NodeId, Server, Survivor,
+};
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::sleep;
 
 use crate::kv::Kv;
 use crate::small::{self, ELECTION_TIMEOUT, Met, address, draw, pick, sleep_ms};
 
-fn client(servers: &[u64]) -> Client {
+pub fn client(servers: &[u64]) -> Client {
     small::client(servers, Duration::from_secs(10), 2 * ELECTION_TIMEOUT)
 }
 
 #[derive(Clone, Copy)]
-struct Machine(u64, madsim::task::NodeId);
+pub struct Machine(pub u64, madsim::task::NodeId);
 
 impl Machine {
-    fn new(id: u64) -> Self {
+    pub fn new(id: u64) -> Self {
         Machine(
             id,
             Handle::current()
@@ -32,26 +34,30 @@ impl Machine {
         )
     }
 
-    fn node(self) -> NodeHandle {
+    pub fn node(self) -> NodeHandle {
         Handle::current().get_node(self.1).unwrap()
     }
 
-    fn disk(self) -> NodeDisk {
+    pub fn disk(self) -> NodeDisk {
         NodeDisk::of(self.1)
     }
 
-    fn reboot(self, crash: Crash) {
+    pub fn reboot(self, crash: Crash) {
         self.disk().kill(crash);
         afterimage_madsim::stop_faults();
         Handle::current().restart(self.1);
     }
 
     /// Without founders, it joins.
-    fn serve(self, dir: &str, founders: &[u64]) {
+    pub fn serve(self, dir: &str, founders: &[u64]) {
         let mut config = small::config(self.0, &[founders, &[self.0]].concat());
         (config.dir, config.joins) = (dir.into(), founders.is_empty());
         config.may_found = dir == "old";
         config.store.chunk_bytes = pick(&[16, 4096]);
+        self.serve_with(config);
+    }
+
+    pub fn serve_with(self, config: Config) {
         self.node().spawn(async {
             let server = Server::start(config, InMemory::<Kv>::default()).await;
             server.expect("it does not start").stopped().await.unwrap();
@@ -97,7 +103,7 @@ impl Machine {
         self.reboot(Crash::PowerCut);
     }
 
-    fn has(self, prefix: &str) -> bool {
+    pub fn has(self, prefix: &str) -> bool {
         self.disk()
             .files()
             .keys()
@@ -135,11 +141,11 @@ impl Machine {
     }
 }
 
-async fn read(id: u64, freshness: Freshness) -> String {
+pub async fn read(id: u64, freshness: Freshness) -> String {
     String::from_utf8(client(&[id]).read_any("a", freshness).await.unwrap()).unwrap()
 }
 
-async fn add(servers: &[u64], id: u64) -> Result<(), Error> {
+pub async fn add(servers: &[u64], id: u64) -> Result<(), Error> {
     client(servers).add_learner(NodeId(id), address(id)).await?;
     client(servers).promote(NodeId(id)).await
 }

@@ -21,6 +21,7 @@ mod logs;
 mod on_redb;
 #[path = "../../examples/kv/redb_file.rs"]
 mod redb_file;
+mod restores;
 mod seeded_bugs;
 mod services;
 mod sessions;
