@@ -2,6 +2,7 @@
 
 mod dials;
 mod operator;
+mod pin;
 mod session;
 mod shared;
 
@@ -15,6 +16,7 @@ use afterimage_engine::__private::LaterRule;
 pub use self::shared::SharedClient;
 
 use self::dials::{Dialed, Dials};
+use self::pin::ClusterPin;
 use self::session::Sessions;
 use crate::addresses::PEERS_MAX;
 use crate::call::{Answer, Call, validate_body};
@@ -35,6 +37,9 @@ const NO_ANSWER: WireError = WireError::TimedOut("waiting for an answer");
 ///
 /// A call is retried until [`ClientConfig::timeout`]. However often a command is sent, it takes
 /// effect at most once. A call may be cancelled: its outcome is then unknown.
+///
+/// A client stays with the cluster that has served it first. After a restore or a recovery, which
+/// makes another cluster, its calls fail: make a new client.
 pub struct Client {
     config: ClientConfig,
     /// The configured members, and the leaders that they have named.
@@ -50,6 +55,7 @@ pub struct Client {
     lines: Option<Arc<Lines>>,
     /// For `read_any`, which stays with a member of its own.
     reader: Option<Box<Client>>,
+    pin: ClusterPin,
     sessions: Sessions,
     /// The last command, while its outcome is unknown.
     unsettled: Option<Unsettled>,
@@ -80,10 +86,10 @@ impl Client {
     /// Checks the settings. It connects at the first call.
     pub fn new(config: ClientConfig) -> Result<Self, Error> {
         config.validate()?;
-        Ok(Client::on(config, None))
+        Ok(Client::on(config, None, ClusterPin::default()))
     }
 
-    fn on(config: ClientConfig, lines: Option<Arc<Lines>>) -> Self {
+    fn on(config: ClientConfig, lines: Option<Arc<Lines>>, pin: ClusterPin) -> Self {
         let members = config.members.clone();
         let first = *members.keys().next().expect("validated");
         Client {
@@ -97,6 +103,7 @@ impl Client {
             unsettled: None,
             lines,
             reader: None,
+            pin,
         }
     }
 
@@ -160,7 +167,7 @@ impl Client {
         freshness: Freshness,
     ) -> Result<Vec<u8>, Error> {
         let reader = self.reader.get_or_insert_with(|| {
-            let mut reader = Client::on(self.config.clone(), self.lines.clone());
+            let mut reader = Client::on(self.config.clone(), self.lines.clone(), self.pin.clone());
             for _ in 0..rt::random() % reader.members.len() as u64 {
                 reader.target = reader.member_after(reader.target);
             }
@@ -238,6 +245,7 @@ impl Client {
             let left = self.time_left(attempts.began).unwrap_or_default();
             let patience = self.patience(&attempts, asked);
             let (mut was_sent, mut is_redirected) = (false, false);
+            let connected = connected.and_then(|line| self.pin.check(&line).map(|()| line));
             attempts.note(asked, &connected);
             let result = match connected {
                 Ok(line) => {
@@ -362,7 +370,7 @@ impl Client {
         let connect = async move {
             match lines {
                 Some(lines) => lines.connect(dial).await,
-                None => dial.connect().await.map(Line::Own),
+                None => Line::connect(dial).await,
             }
         };
         let limit = self.patience(attempts, id);
@@ -378,6 +386,7 @@ impl Client {
             purpose: Purpose {
                 is_operator,
                 is_balanced: self.config.is_balanced,
+                wants_cluster_id: true,
                 ..Purpose::default()
             },
         }
@@ -453,8 +462,19 @@ impl Client {
         let answer = match call {
             Ok(call) => {
                 line.check_has(call)?;
+                // A leader has answered for the session. No retry may go to another cluster.
+                if call.is_command() {
+                    self.pin.set(&line)?;
+                }
                 *was_sent = true;
-                line.exchange(call).await?
+                let answer = line.exchange(call).await?;
+                if matches!(
+                    answer,
+                    Answer::Done(_) | Answer::TooLarge(_) | Answer::Index(_)
+                ) {
+                    self.pin.set(&line)?;
+                }
+                answer
             }
             Err(answer) => answer,
         };

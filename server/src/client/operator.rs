@@ -52,7 +52,11 @@ impl Client {
         let mut others = 1..self.members.len();
         loop {
             let (mut line, _) = self.reach(id).await?;
-            match save(&mut line, Some(id.0), 0, self.config.timeout).await {
+            let saved = match self.pin.check(&line) {
+                Ok(()) => save(&mut line, Some(id.0), 0, self.config.timeout).await,
+                Err(why) => Err(broken(why)),
+            };
+            match saved {
                 // The member that was to forward the call may be cut off.
                 Err(Error::Unavailable(_))
                     if self.config.is_balanced && others.next().is_some() =>
@@ -72,7 +76,7 @@ impl Client {
     pub async fn backup(&mut self, path: impl AsRef<Path>) -> Result<Backup, Error> {
         let mut file = Incoming::create(path.as_ref()).await?;
         // On a connection of its own.
-        let mut client = Client::on(self.config.clone(), None);
+        let mut client = Client::on(self.config.clone(), None, self.pin.clone());
         let limit = self.config.timeout;
         let receive = async {
             let covering = match client
@@ -109,9 +113,9 @@ impl Client {
         let ids = after.chain(before).map(|(id, _)| *id);
         for to in Vec::from_iter(ids.filter(|to| self.config.is_balanced || *to == id)) {
             let began = rt::now();
-            match within(limit, self.dial_to(to, true).connect()).await {
-                Ok(framed) => {
-                    return Ok((Line::Own(framed), limit.saturating_sub(began.elapsed())));
+            match within(limit, Line::connect(self.dial_to(to, true))).await {
+                Ok(line) => {
+                    return Ok((line, limit.saturating_sub(began.elapsed())));
                 }
                 Err(why) => result = Err(Error::Unavailable(format!("node {id}: {why}"))),
             }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::Client;
+use super::{Client, ClusterPin};
 use crate::net::{CALLS_MAX, Lines};
 use crate::{ClientConfig, Error, Freshness, lock, rt};
 
@@ -19,6 +19,7 @@ pub struct SharedClient(Arc<Inner>);
 struct Inner {
     config: ClientConfig,
     lines: Arc<Lines>,
+    pin: ClusterPin,
     idle: Mutex<Vec<Client>>,
     turns: Semaphore,
 }
@@ -50,6 +51,7 @@ impl SharedClient {
         Ok(SharedClient(Arc::new(Inner {
             lines: Arc::new(Lines::new(config.attempt_timeout / 2)),
             config,
+            pin: ClusterPin::default(),
             idle: Mutex::default(),
             turns: Semaphore::new(CALLS_MAX),
         })))
@@ -79,9 +81,13 @@ impl SharedClient {
             .await
     }
 
-    /// A [`Client`] on the same connections.
+    /// A [`Client`] on the same connections, which stays with the same cluster.
     pub fn session(&self) -> Client {
-        Client::on(self.0.config.clone(), Some(self.0.lines.clone()))
+        Client::on(
+            self.0.config.clone(),
+            Some(self.0.lines.clone()),
+            self.0.pin.clone(),
+        )
     }
 
     async fn borrow(&self) -> Result<Borrowed<'_>, Error> {

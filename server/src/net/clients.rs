@@ -60,7 +60,7 @@ pub async fn serve(
                 return Err(WireError::Refused("a call came before the last answer".to_owned()));
             }
         };
-        framed.push_with(&answer.0, &answer.0.fields());
+        framed.push_with(&answer.0, &access.answer_fields(shared, &answer.0));
         share = answer.1;
     }
 }
@@ -112,7 +112,8 @@ pub async fn serve_shared(
             for (number, Held(answer, _), _) in &mut batch {
                 // The buffer takes its place in the memory.
                 let answer = std::mem::replace(answer, Answer::Done(Vec::new()));
-                writer.push_with(&answer, &answer.fields().with(Field::CallNumber, number));
+                let fields = access.answer_fields(shared, &answer);
+                writer.push_with(&answer, &fields.with(Field::CallNumber, number));
             }
             // Large answers may be queued behind these.
             unless_idle(send(shared, &mut writer, /* is_large */ true)).await?;

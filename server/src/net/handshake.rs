@@ -2,7 +2,8 @@
 
 use super::security::Proof;
 use super::slots::Party;
-use super::{Shared, Stream};
+use super::{NamedCluster, Shared, Stream};
+use crate::call::Answer;
 use crate::cluster::Origin;
 use crate::config::validate_address;
 use crate::rt::TcpStream;
@@ -15,6 +16,7 @@ pub struct Purpose {
     pub is_operator: bool,
     pub is_shared: bool,
     pub is_balanced: bool,
+    pub wants_cluster_id: bool,
     /// It is this server, with this cluster ID, and calls for its own clients.
     pub member: Option<(NodeId, Option<u64>)>,
 }
@@ -25,6 +27,7 @@ impl Purpose {
             .with(Field::IsOperator, &self.is_operator)
             .with(Field::IsShared, &self.is_shared)
             .with(Field::IsBalanced, &self.is_balanced)
+            .with(Field::NamesCluster, &self.wants_cluster_id)
             .with(Field::Node, &self.member.map(|(id, _)| id.0))
             .with(Field::ClusterId, &self.member.and_then(|(_, id)| id))
     }
@@ -36,6 +39,7 @@ impl Purpose {
             is_operator: fields.get(Field::IsOperator)?,
             is_shared: fields.get(Field::IsShared)?,
             is_balanced: fields.get(Field::IsBalanced)?,
+            wants_cluster_id: fields.get(Field::NamesCluster)?,
             member: node.map(|id| (NodeId(id), cluster_id)),
         })
     }
@@ -46,6 +50,15 @@ impl Purpose {
 pub struct Access {
     pub purpose: Purpose,
     pub may_operate: bool,
+    /// The client has asked for the cluster's ID before this server had one.
+    owes_cluster_id: bool,
+}
+
+impl Access {
+    pub fn answer_fields(self, shared: &Shared, answer: &Answer) -> Fields {
+        let owed = self.owes_cluster_id.then(|| shared.cluster.id());
+        answer.fields().with(Field::ClusterId, &owed.flatten())
+    }
 }
 
 /// All that a client needs to connect to one server.
@@ -58,7 +71,7 @@ pub struct Dial {
 }
 
 impl Dial {
-    pub async fn connect(&self) -> Result<Framed<Stream>, WireError> {
+    pub async fn connect(&self) -> Result<(Framed<Stream>, NamedCluster), WireError> {
         #[cfg(feature = "tls")]
         if let Security::Tls(tls) = &self.security {
             return tls.retry_renewed(|| self.connect_once()).await;
@@ -66,12 +79,11 @@ impl Dial {
         self.connect_once().await
     }
 
-    async fn connect_once(&self) -> Result<Framed<Stream>, WireError> {
+    async fn connect_once(&self) -> Result<(Framed<Stream>, NamedCluster), WireError> {
         let (cluster, to, from) = (self.cluster.clone(), self.to.0, None);
         let (hello, fields) = (Hello { cluster, to, from }, self.purpose.to_fields());
-        connect(&self.security, &self.address, &hello, &fields)
-            .await?
-            .0
+        let (connected, fields) = connect(&self.security, &self.address, &hello, &fields).await?;
+        Ok((connected?, NamedCluster::of_welcome(&fields)?))
     }
 }
 
@@ -189,11 +201,16 @@ pub async fn accept<T>(
         let may_operate = !config.operators_only
             || purpose.member.is_some()
             || proof.is_operator(&config.cluster);
+        let cluster_id = shared.cluster.id().filter(|_| purpose.wants_cluster_id);
         access = Access {
             purpose,
             may_operate,
+            owes_cluster_id: purpose.wants_cluster_id && cluster_id.is_none(),
         };
-        own = Fields::default().with(Field::Node, &purpose.is_balanced.then_some(config.id.0));
+        own = Fields::default()
+            .with(Field::Node, &purpose.is_balanced.then_some(config.id.0))
+            .with(Field::NamesCluster, &purpose.wants_cluster_id)
+            .with(Field::ClusterId, &cluster_id);
         let party = match hello.from {
             Some((peer, address)) => {
                 own = shared.cluster.origin().to_fields();

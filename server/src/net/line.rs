@@ -18,15 +18,53 @@ use crate::{NodeId, lock};
 pub const CALLS_MAX: usize = 256;
 const WRITE_BYTES: usize = 64 << 10;
 
+/// What the server has said about its cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum NamedCluster {
+    /// It was not asked, or is too old to say.
+    #[default]
+    Never,
+    NotYet,
+    Id(u64),
+}
+
+impl NamedCluster {
+    pub fn of_welcome(fields: &Fields) -> Result<Self, WireError> {
+        if !fields.get::<bool>(Field::NamesCluster)? {
+            return Ok(NamedCluster::Never);
+        }
+        NamedCluster::NotYet.after(fields)
+    }
+
+    fn after(self, fields: &Fields) -> Result<Self, WireError> {
+        Ok(match (self, fields.get(Field::ClusterId)?) {
+            (NamedCluster::NotYet, Some(id)) => NamedCluster::Id(id),
+            _ => self,
+        })
+    }
+}
+
 pub enum Line {
-    Own(Framed<Stream>),
+    Own(Framed<Stream>, NamedCluster),
     Shared(Arc<Multiplexer>),
 }
 
 impl Line {
+    pub async fn connect(dial: Dial) -> Result<Line, WireError> {
+        let (framed, cluster) = dial.connect().await?;
+        Ok(Line::Own(framed, cluster))
+    }
+
+    pub fn cluster(&self) -> NamedCluster {
+        match self {
+            Line::Own(_, cluster) => *cluster,
+            Line::Shared(shared) => lock(&shared.calls).cluster,
+        }
+    }
+
     pub fn version(&self) -> Version {
         match self {
-            Line::Own(framed) => framed.version,
+            Line::Own(framed, _) => framed.version,
             Line::Shared(shared) => shared.version,
         }
     }
@@ -41,13 +79,13 @@ impl Line {
     /// A command that is sent after the server has hung up would have an unknown outcome.
     pub fn is_usable(&mut self) -> bool {
         match self {
-            Line::Own(framed) => framed.next_len().now_or_never().is_none(),
+            Line::Own(framed, _) => framed.next_len().now_or_never().is_none(),
             Line::Shared(shared) => shared.is_usable(),
         }
     }
 
     /// Later calls get a new connection. Those that wait on this one still get their answers.
-    pub fn retire(self) {
+    pub fn retire(&self) {
         if let Line::Shared(shared) = self {
             lock(&shared.calls).is_retired = true;
         }
@@ -58,11 +96,12 @@ impl Line {
         self.check_has(call)?;
         match self {
             Line::Shared(shared) => shared.exchange(call.clone()).await,
-            Line::Own(framed) => {
+            Line::Own(framed, cluster) => {
                 framed.allow(wire::FRAME_BYTES_MAX);
                 framed.push(call);
                 framed.flush().await?;
                 let (answer, fields) = framed.receive::<Answer>().await?;
+                *cluster = cluster.after(&fields)?;
                 answer.complete(&fields)
             }
         }
@@ -85,6 +124,7 @@ struct Calls {
     /// Since when calls have waited, and no answer has come.
     silent_since: Option<rt::Instant>,
     is_retired: bool,
+    cluster: NamedCluster,
     failure: Option<String>,
 }
 
@@ -98,9 +138,10 @@ impl Drop for HangUp {
 }
 
 impl Multiplexer {
-    fn new(framed: Framed<Stream>, patience: Duration) -> Self {
+    fn new(framed: Framed<Stream>, cluster: NamedCluster, patience: Duration) -> Self {
         let (calls, (queue, mut queued)) =
             (Arc::<Mutex<Calls>>::default(), mpsc::channel(CALLS_MAX));
+        lock(&calls).cluster = cluster;
         let hang_up = HangUp(calls.clone());
         Multiplexer {
             version: framed.version,
@@ -165,6 +206,7 @@ async fn carry(
             let (answer, fields) = reader.receive::<Answer>().await?;
             let (number, answer) = (fields.get(Field::CallNumber)?, answer.complete(&fields)?);
             let mut calls = lock(calls);
+            calls.cluster = calls.cluster.after(&fields)?;
             let Some(caller) = calls.waiting.remove(&number) else {
                 return Err(WireError::Garbage("it answers no call".to_owned()));
             };
@@ -216,10 +258,10 @@ impl Lines {
             }
             *place = None;
             Ok(match dial.connect().await? {
-                framed if framed.version < Version::V4 => Line::Own(framed),
-                framed => Line::Shared(
+                (framed, cluster) if framed.version < Version::V4 => Line::Own(framed, cluster),
+                (framed, cluster) => Line::Shared(
                     place
-                        .insert(Arc::new(Multiplexer::new(framed, patience)))
+                        .insert(Arc::new(Multiplexer::new(framed, cluster, patience)))
                         .clone(),
                 ),
             })

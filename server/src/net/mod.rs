@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 pub use self::handshake::{Dial, Purpose};
-pub use self::line::{CALLS_MAX, Line, Lines};
+pub use self::line::{CALLS_MAX, Line, Lines, NamedCluster};
 pub use self::link::{Links, NewLink};
 
 use self::slots::Slots;

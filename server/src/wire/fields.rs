@@ -48,6 +48,9 @@ pub enum Field {
     CertificateExpiry = 16,
     /// In a status.
     CertificateError = 17,
+    /// In a client's hello: it asks for `ClusterId`. In the welcome: the server gives that here, or
+    /// else with its answers once it has one.
+    NamesCluster = 18,
 }
 
 /// A frame can't make its reader remember more fields than this.
