@@ -98,6 +98,9 @@ enum Action {
         /// Give the new cluster another name than the backup has
         #[arg(long, value_name = "NAME")]
         rename: Option<String>,
+        /// Add this to the first term, which is at least the time in milliseconds since 1970
+        #[arg(long, value_name = "TERMS", default_value_t = 0)]
+        term_margin: u64,
     },
     /// After a majority is lost: show what a stopped survivor has, or make a new cluster from it
     Recover {
@@ -109,6 +112,9 @@ enum Action {
         /// Agree that acknowledged commands may be lost
         #[arg(long, requires = "to")]
         accept_loss: bool,
+        /// Add this to the first term, which is at least the time in milliseconds since 1970
+        #[arg(long, value_name = "TERMS", default_value_t = 0)]
+        term_margin: u64,
     },
 }
 
@@ -184,8 +190,9 @@ impl Admin {
                 id,
                 to,
                 rename,
+                term_margin,
             } => {
-                let mut backup = Backup::verify(file).await?;
+                let mut backup = Backup::verify(file).await?.term_margin(*term_margin);
                 print(&format!("verified {backup}"))?;
                 backup.cluster = rename.clone().unwrap_or(backup.cluster);
                 backup.restore(NodeId(*id), to).await?;
@@ -195,8 +202,9 @@ impl Admin {
                 survivor,
                 to,
                 accept_loss,
+                term_margin,
             } => {
-                let survivor = Survivor::examine(survivor).await?;
+                let survivor = Survivor::examine(survivor).await?.term_margin(*term_margin);
                 print(&survivor.to_string())?;
                 let (id, Some(to)) = (survivor.id.0, to) else {
                     return print("nothing was changed; to recover, add --to DIR --accept-loss");

@@ -96,6 +96,7 @@ impl Reader {
                 term: Term(header.term),
                 taken_at: header.taken_at,
                 bytes: header.bytes,
+                term_margin: 0,
                 path: path.to_owned(),
             },
         })

@@ -7,6 +7,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use afterimage_engine::__private::LaterRule;
 use afterimage_engine::fs::{Fs, Lock};
@@ -14,6 +15,7 @@ use afterimage_engine::node::session::{self, Decoder, Limits};
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Options, Store, Writer};
 use afterimage_engine::{Entry, EntryKind, Env, Event, HardState, Host, SnapshotMeta, Step};
+use tracing::warn;
 
 use super::{beside, failed};
 use crate::call::ADDRESS_CLIENT;
@@ -26,27 +28,63 @@ use crate::{Error, Index, Membership, NodeId, Term, rt};
 /// Its lock keeps a second run from emptying the directory of the first.
 const CLAIM: &str = "FOUNDING";
 
+/// JSON and metrics carry larger numbers inexactly.
+const TERM_MAX: u64 = 1 << 53;
+
+/// The directory to be made.
+pub struct Target {
+    pub dir: PathBuf,
+    pub cluster: String,
+    pub id: NodeId,
+    pub old_id: Option<u64>,
+    pub term_bump: TermBump,
+}
+
+/// Terms serve as fencing tokens, and nothing says which ones the old cluster, or an earlier restore,
+/// has reached since. But no cluster keeps up an election per millisecond, so the clock is ahead of all.
+#[derive(Clone, Copy)]
+pub struct TermBump {
+    now_ms: u64,
+    margin: u64,
+}
+
+impl TermBump {
+    pub fn new(margin: u64) -> Self {
+        let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        TermBump { now_ms, margin }
+    }
+
+    fn after(self, old: Term) -> Result<Term, Error> {
+        let TermBump { now_ms, margin } = self;
+        match old.0.saturating_add(1).max(now_ms).saturating_add(margin) {
+            _ if !LaterRule::RestoresRaiseTheTerm.is_kept() => Ok(old),
+            term @ ..=TERM_MAX => Ok(Term(term)),
+            _ => Err(Error::Refused(format!(
+                "with a margin of {margin}, the term would be above {TERM_MAX}"
+            ))),
+        }
+    }
+}
+
 pub struct Founding {
     fs: Arc<dyn Fs>,
-    dir: PathBuf,
-    parent: PathBuf,
     identity: Identity,
     cluster_id: u64,
     has_sessions: bool,
     store: Store,
     writer: Writer,
-    _claim: Box<dyn Lock>,
 }
 
 impl Founding {
-    pub fn begin(
-        fs: Arc<dyn Fs>,
-        dir: &Path,
-        cluster: String,
-        id: NodeId,
-        old_id: Option<u64>,
-    ) -> Result<Self, Error> {
-        validate_name(&cluster)?;
+    /// `fill` gives it the old state, and `old_term` is the last that its source knew.
+    pub fn run(
+        fs: &Arc<dyn Fs>,
+        target: &Target,
+        old_term: Term,
+        fill: impl FnOnce(&mut Founding) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        validate_name(&target.cluster)?;
+        let (dir, term) = (&target.dir, target.term_bump.after(old_term)?);
         match fs.list(dir) {
             Ok(names) if !names.is_empty() => {
                 return Err(Error::Refused(format!("{} is not empty", dir.display())));
@@ -59,7 +97,23 @@ impl Founding {
         let is_atomic = LaterRule::RestoresAreAtomic.is_kept();
         let (parent, partial) = beside(dir, if is_atomic { ".afterimage-partial" } else { "" })?;
         fs.list(&parent).map_err(failed("open", &parent))?;
-        let _claim = claim(&*fs, &partial).map_err(failed("set up", &partial))?;
+        let _claim = claim(&**fs, &partial).map_err(failed("set up", &partial))?;
+        let build = || {
+            // An interrupted run may have left files.
+            empty(&**fs, &partial).map_err(failed("set up", &partial))?;
+            let mut founding = Founding::begin(fs.clone(), &partial, target)?;
+            fill(&mut founding)?;
+            founding.finish(term)?;
+            fs.rename(&partial, dir).map_err(failed("create", dir))
+        };
+        build().inspect_err(|_| discard(&**fs, &partial))?;
+        fs.sync_dir(&parent)
+            .and_then(|()| fs.unlink(&dir.join(CLAIM)))
+            .map_err(failed("create", dir))
+    }
+
+    fn begin(fs: Arc<dyn Fs>, partial: &Path, target: &Target) -> Result<Self, Error> {
+        let (cluster, id) = (target.cluster.clone(), target.id);
         let host = Host {
             fs: fs.clone(),
             env: Arc::new(Unobserved),
@@ -68,8 +122,9 @@ impl Founding {
             reserve_bytes: 0,
             ..Options::default()
         };
-        let (store, _) = Store::open(host, &partial, options).run()?;
-        let cluster_id = old_id
+        let (store, _) = Store::open(host, partial, options).run()?;
+        let cluster_id = target
+            .old_id
             .filter(|_| !LaterRule::RestoredClustersAreNew.is_kept())
             .unwrap_or_else(draw_restored_id);
         let origin = Origin {
@@ -79,8 +134,6 @@ impl Founding {
         };
         Ok(Founding {
             fs,
-            dir: dir.to_owned(),
-            parent,
             identity: Identity {
                 cluster,
                 id,
@@ -90,7 +143,6 @@ impl Founding {
             has_sessions: false,
             writer: store.writer(),
             store,
-            _claim,
         })
     }
 
@@ -186,10 +238,8 @@ impl Founding {
         Ok(())
     }
 
-    /// `term` is the last that the old member knew.
-    pub fn finish(mut self, term: Term) -> Result<(), Error> {
+    fn finish(&mut self, term: Term) -> Result<(), Error> {
         let last = self.store.last_index();
-        let term = term.max(self.store.term(last)?);
         let mut batch = Batch::from(HardState { term, vote: None });
         // A server of 0.1.0 compares no IDs. With this entry it is refused from the first start on.
         if !self.has_sessions {
@@ -203,28 +253,38 @@ impl Founding {
         self.identity
             .create(fs, partial)
             .and_then(|()| fs.sync_dir(partial))
-            .map_err(failed("write", partial))?;
-        let named = fs
-            .rename(partial, &self.dir)
-            .and_then(|()| fs.sync_dir(&self.parent));
-        named
-            .and_then(|()| fs.unlink(&self.dir.join(CLAIM)))
-            .map_err(failed("create", &self.dir))
+            .map_err(failed("write", partial))
     }
 }
 
-/// Creates the directory, or empties what an interrupted run has left.
+/// Creates the directory if it is missing, and locks it.
 fn claim(fs: &dyn Fs, partial: &Path) -> std::io::Result<Box<dyn Lock>> {
     rt::create_private_dir(partial)?;
     match fs.create_dir(partial) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    let claim = fs.lock(&partial.join(CLAIM))?;
-    for name in fs.list(partial)?.into_iter().filter(|name| name != CLAIM) {
-        fs.unlink(&partial.join(name))?;
+    fs.lock(&partial.join(CLAIM)).inspect_err(|error| {
+        if error.kind() != ErrorKind::WouldBlock {
+            discard(fs, partial);
+        }
+    })
+}
+
+fn empty(fs: &dyn Fs, partial: &Path) -> std::io::Result<()> {
+    let mut names = fs.list(partial)?.into_iter().filter(|name| name != CLAIM);
+    names.try_for_each(|name| fs.unlink(&partial.join(name)))
+}
+
+/// After a failure, which is the error that the caller needs.
+fn discard(fs: &dyn Fs, partial: &Path) {
+    let removed = match empty(fs, partial).and_then(|()| fs.unlink(&partial.join(CLAIM))) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => fs.remove_dir(partial),
+    };
+    if let Err(error) = removed {
+        warn!("can't remove {}: {error}", partial.display());
     }
-    Ok(claim)
 }
 
 struct Unobserved;
@@ -240,4 +300,13 @@ impl Env for Unobserved {
     fn wants_entries(&self) -> bool {
         false
     }
+}
+
+#[test]
+fn the_term_rises_whatever_the_clock_says() {
+    let after = |now_ms, margin| TermBump { now_ms, margin }.after(Term(7)).ok();
+    assert_eq!(after(0, 0), Some(Term(8)));
+    assert_eq!(after(0, 100), Some(Term(108)));
+    assert_eq!(after(5000, 100), Some(Term(5100)));
+    assert_eq!(after(5000, u64::MAX), None);
 }

@@ -16,7 +16,7 @@ pub use self::survivor::Survivor;
 pub use self::transfer::{Incoming, Outgoing};
 
 use self::file::Reader;
-use self::found::Founding;
+use self::found::{Founding, Target, TermBump};
 use crate::workers::on_thread;
 use crate::{Error, Index, NodeId, Term, rt};
 
@@ -40,6 +40,7 @@ pub struct Backup {
     pub taken_at: SystemTime,
     /// The size of the state, with the sessions.
     pub bytes: u64,
+    term_margin: u64,
     path: PathBuf,
 }
 
@@ -49,6 +50,15 @@ impl Backup {
     pub async fn verify(path: impl AsRef<Path>) -> Result<Backup, Error> {
         let (fs, path) = (rt::read_only_disk().await, path.as_ref().to_owned());
         on_thread(move || Reader::open(&*fs, &path)?.verify()).await
+    }
+
+    /// Adds this to the first term of the restored cluster. Without a margin, that term is above the
+    /// backup's, and at least the time in milliseconds since 1970. A margin is needed if this
+    /// machine's clock is behind, or if an earlier restore had one.
+    #[must_use]
+    pub fn term_margin(mut self, margin: u64) -> Self {
+        self.term_margin = margin;
+        self
     }
 
     /// Creates `dir` for server `id`, as the only member of a new cluster. Start that server and
@@ -63,6 +73,7 @@ impl Backup {
             self.cluster.clone(),
             dir.as_ref().to_owned(),
         );
+        let term_bump = TermBump::new(self.term_margin);
         on_thread(move || {
             let mut reader = Reader::open(&*source, &path)?;
             let Backup {
@@ -71,9 +82,16 @@ impl Backup {
                 cluster_id,
                 ..
             } = reader.backup;
-            let mut founding = Founding::begin(fs, &dir, cluster, id, cluster_id)?;
-            founding.install(index, term, || reader.next())?;
-            founding.finish(term)
+            let target = Target {
+                dir,
+                cluster,
+                id,
+                old_id: cluster_id,
+                term_bump,
+            };
+            Founding::run(&fs, &target, term, |founding| {
+                founding.install(index, term, || reader.next())
+            })
         })
         .await
     }

@@ -12,7 +12,7 @@ use afterimage_engine::{Entry, EntryKind};
 
 use super::date;
 use super::file::PIECE_BYTES;
-use super::found::Founding;
+use super::found::{Founding, Target, TermBump};
 use crate::identity::Identity;
 use crate::workers::on_thread;
 use crate::{Error, Index, Membership, NodeId, Term, rt};
@@ -35,6 +35,7 @@ pub struct Survivor {
     pub commit_index: Index,
     /// What it had lost to damage, if its repair was not finished.
     pub doubt: Option<Doubt>,
+    term_margin: u64,
     identity: Identity,
     contents: Contents,
     _lock: Inspector,
@@ -94,31 +95,48 @@ impl Survivor {
             last_proposed_at,
             commit_index,
             doubt: member.and_then(|member| member.doubt),
+            term_margin: 0,
             identity,
             contents,
             _lock: inspector,
         })
     }
 
+    /// See [`Backup::term_margin`](crate::Backup::term_margin).
+    #[must_use]
+    pub fn term_margin(mut self, margin: u64) -> Self {
+        self.term_margin = margin;
+        self
+    }
+
     /// Creates `dir` with the survivor's snapshot and whole log, as
     /// [`Backup::restore`](crate::Backup::restore) does. **Acknowledged commands may be lost.**
     pub async fn recover_accepting_loss(self, dir: impl AsRef<Path>) -> Result<(), Error> {
         let (fs, dir) = (rt::disk().await, dir.as_ref().to_owned());
+        let term_bump = TermBump::new(self.term_margin);
         on_thread(move || {
             let Survivor {
+                last_term,
                 identity,
                 contents,
                 _lock,
                 ..
             } = self;
-            let old_id = identity.origin.cluster_id;
-            let mut founding = Founding::begin(fs, &dir, identity.cluster, identity.id, old_id)?;
-            if let Some(snapshot) = &contents.snapshot {
-                let meta = snapshot.meta();
-                founding.install(meta.last_index, meta.last_term, pieces(snapshot))?;
-            }
-            visit_entries(&contents, |entries| founding.append(entries))?;
-            founding.finish(contents.report.hard_state.term)
+            let target = Target {
+                dir,
+                cluster: identity.cluster,
+                id: identity.id,
+                old_id: identity.origin.cluster_id,
+                term_bump,
+            };
+            let old_term = last_term.max(contents.report.hard_state.term);
+            Founding::run(&fs, &target, old_term, |founding| {
+                if let Some(snapshot) = &contents.snapshot {
+                    let meta = snapshot.meta();
+                    founding.install(meta.last_index, meta.last_term, pieces(snapshot))?;
+                }
+                visit_entries(&contents, |entries| founding.append(entries))
+            })
         })
         .await
     }
