@@ -6,6 +6,8 @@
 //!
 //! A restored cluster has its ID from the start, and each member stores it before its first entry. So
 //! a log without an ID is that of another cluster.
+//!
+//! Only entries tie a server to a cluster. Until then a peer can put it right (`correction.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -15,8 +17,9 @@ use afterimage_engine::__private::LaterRule;
 use tokio::sync::Notify;
 
 use crate::addresses::PEERS_MAX;
+use crate::correction::{Correction, Corrections};
 use crate::wire::{Field, Fields, WireError};
-use crate::{NodeId, lock, rt};
+use crate::{Membership, NodeId, lock, rt};
 
 /// All these bits are set in the ID of a cluster that was made from a backup or a survivor.
 const RESTORED: u64 = 0xffff << 48;
@@ -77,6 +80,33 @@ impl Origin {
     }
 }
 
+/// What a peer's word counts for, if it differs from a server that has no entries.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Standing {
+    /// It leads and has opened the connection, so the receiver is its member or is being added.
+    pub is_leader: bool,
+    /// Its members are no longer the founders, and the receiver is one of them.
+    lists_receiver: bool,
+    is_unused: bool,
+}
+
+impl Standing {
+    pub fn add_to(self, fields: Fields) -> Fields {
+        fields
+            .with(Field::IsLeader, &self.is_leader)
+            .with(Field::ListsReceiver, &self.lists_receiver)
+            .with(Field::IsUnused, &self.is_unused)
+    }
+
+    pub fn from_fields(fields: &Fields) -> Result<Self, WireError> {
+        Ok(Standing {
+            is_leader: fields.get(Field::IsLeader)?,
+            lists_receiver: fields.get(Field::ListsReceiver)?,
+            is_unused: fields.get(Field::IsUnused)?,
+        })
+    }
+}
+
 /// What a peer has last shown of its version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Peer {
@@ -96,8 +126,9 @@ pub struct Cluster {
     offered_founders: Mutex<Option<Vec<u64>>>,
     /// Why this server has had to stop.
     mismatch: Mutex<Option<String>>,
-    /// As of the last tick, this server is the only member.
-    is_alone: AtomicBool,
+    /// The voters and learners as of the last tick, in order.
+    members: Mutex<Vec<u64>>,
+    joins: AtomicBool,
     has_founded_again: AtomicBool,
     is_used: AtomicBool,
     has_stored_id: AtomicBool,
@@ -106,6 +137,7 @@ pub struct Cluster {
     has_sessions: AtomicBool,
     /// The ID may have to be written to the file `identity`.
     pub store_is_due: Notify,
+    pub corrections: Corrections,
 }
 
 impl Cluster {
@@ -116,7 +148,8 @@ impl Cluster {
             peers: Mutex::default(),
             offered_founders: Mutex::default(),
             mismatch: Mutex::default(),
-            is_alone: AtomicBool::new(false),
+            members: Mutex::default(),
+            joins: AtomicBool::new(false),
             has_founded_again: AtomicBool::new(false),
             is_used: AtomicBool::new(false),
             has_stored_id: AtomicBool::new(false),
@@ -124,6 +157,7 @@ impl Cluster {
             is_restoring: AtomicBool::new(false),
             has_sessions: AtomicBool::new(false),
             store_is_due: Notify::new(),
+            corrections: Corrections::default(),
         }
     }
 
@@ -172,23 +206,100 @@ impl Cluster {
         }
     }
 
+    pub fn standing(&self, receiver: NodeId) -> Standing {
+        let (founders, members) = (self.origin().founders, lock(&self.members));
+        Standing {
+            is_leader: false,
+            lists_receiver: *members != founders && members.contains(&receiver.0),
+            is_unused: !self.is_used(),
+        }
+    }
+
+    /// Whether this is a joiner between a restored cluster and another. Both may call it, and its
+    /// settings are not to blame.
+    fn is_contested(&self, other: &Origin) -> bool {
+        let own = self.origin();
+        let pairs = [(&own, other), (other, &own)];
+        // A restored cluster has one founder, which its later members do not name.
+        let differ = |(one, other): &(&Origin, &Origin)| {
+            is_restored(one.cluster_id)
+                && (one.mismatch(other).is_some() || other.founders.len() > 1)
+        };
+        self.joins.load(SeqCst)
+            && !self.is_used()
+            && pairs.iter().any(differ)
+            && LaterRule::JoinersFollowTheLeader.is_kept()
+    }
+
+    /// What this server must change to be of the peer's cluster, if it should.
+    pub fn correction(
+        &self,
+        peer: NodeId,
+        other: &Origin,
+        standing: Standing,
+    ) -> Option<Correction> {
+        let (own, id) = (self.origin(), other.cluster_id.filter(|_| !self.is_used())?);
+        if self.is_contested(other) {
+            return standing.is_leader.then_some(Correction::Cluster(id));
+        }
+        let has_guessed_wrong = if other.founders.is_empty() {
+            // Only once: a founder that has lost its disk may not know that it is one.
+            own.founders.contains(&peer.0) && !self.corrections.has_finished_any()
+        } else {
+            !own.founders.is_empty() && own.founders != other.founders
+        };
+        let is_its_member = standing.lists_receiver && own.cluster_id.is_none_or(|own| own == id);
+        let may_learn =
+            !self.has_stored_id.load(SeqCst) && LaterRule::WipedMembersLearnTheFounders.is_kept();
+        (has_guessed_wrong && is_its_member && may_learn)
+            .then(|| Correction::Founders(self.founders_in(other).unwrap_or_default()))
+    }
+
+    /// Takes what the file `identity` says after a correction, and lets peers connect again.
+    pub fn set_corrected(&self, origin: Origin) {
+        self.set_stored(origin);
+        lock(&self.peers).clear();
+        *lock(&self.offered_founders) = None;
+        self.corrections.finish();
+    }
+
+    /// A server must never come to think that it has founded the cluster alone.
+    fn founders_in(&self, other: &Origin) -> Option<Vec<u64>> {
+        let founders = &other.founders;
+        (founders.len() > 1 && founders.contains(&self.node.0)).then(|| founders.clone())
+    }
+
     /// Checks a peer, which has no `origin` if it speaks version 1. The error says why the two must
     /// not talk.
-    pub fn meet(&self, peer: NodeId, origin: Option<&Origin>) -> Result<(), String> {
+    pub fn meet(
+        &self,
+        peer: NodeId,
+        origin: Option<&Origin>,
+        standing: Standing,
+    ) -> Result<(), String> {
         let Some(origin) = origin else {
             self.remember(peer, Peer::Old);
             return self.check_old(peer);
         };
+        if self.is_contested(origin) {
+            return Err(format!(
+                "two clusters have one name: node {} has no entries, and has met another cluster \
+                 than that of node {peer}. It joins the one whose leader calls it",
+                self.node
+            ));
+        }
         if let Some([own, other]) = self.origin().mismatch(origin) {
             let node = self.node;
             let why = format!("node {node} has {own}, but node {peer} has {other}");
-            if !self.is_used() {
+            // Two members of a cluster may have lost their disks. One with entries will decide.
+            let can_wait = standing.is_unused && self.id().or(origin.cluster_id).is_some();
+            if !self.is_used() && !can_wait {
                 lock(&self.mismatch).get_or_insert_with(|| why.clone());
             }
             // A sole founder that lost its disk has drawn a new ID, and a member that it once added
             // still calls it. A restored cluster is meant to take the place of an old one.
             let was_left = origin.founders.is_empty() && !is_restored(self.id());
-            if was_left && self.is_alone.load(SeqCst) {
+            if was_left && *lock(&self.members) == [node.0] {
                 self.has_founded_again.store(true, SeqCst);
             }
             return Err(format!("two clusters have one name: {why}"));
@@ -203,9 +314,8 @@ impl Cluster {
         if let Some(id) = origin.cluster_id {
             self.learn_id(id);
         }
-        // A server must never come to think that it has founded the cluster alone.
-        if origin.founders.len() > 1 && origin.founders.contains(&self.node.0) {
-            lock(&self.offered_founders).get_or_insert_with(|| origin.founders.clone());
+        if let Some(founders) = self.founders_in(origin) {
+            lock(&self.offered_founders).get_or_insert(founders);
         }
         let format = origin.format;
         self.remember(peer, Peer::New { format });
@@ -254,8 +364,15 @@ impl Cluster {
         lock(&self.mismatch).clone()
     }
 
-    pub fn set_alone(&self, is_alone: bool) {
-        self.is_alone.store(is_alone, SeqCst);
+    pub fn set_members(&self, membership: &Membership) {
+        let ids = membership.voters.iter().chain(&membership.learners);
+        let mut ids = Vec::from_iter(ids.map(|id| id.0));
+        ids.sort_unstable();
+        *lock(&self.members) = ids;
+    }
+
+    pub fn set_joins(&self, joins: bool) {
+        self.joins.store(joins, SeqCst);
     }
 
     /// Whether this server has founded a cluster alone, while it is a member of an earlier one.

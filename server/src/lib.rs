@@ -15,6 +15,7 @@ mod client;
 mod cluster;
 mod config;
 mod core;
+mod correction;
 mod error;
 mod found;
 mod host;

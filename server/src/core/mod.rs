@@ -112,8 +112,7 @@ impl Core {
     /// Acts on the changes that no event of the engine shows.
     fn notice_changes(&mut self) {
         let node = self.shared.config.id.0;
-        let is_alone = *self.node.membership() == Membership::of([self.shared.config.id]);
-        self.shared.cluster.set_alone(is_alone);
+        self.shared.cluster.set_members(self.node.membership());
         let is_stalled = self.node.is_disk_stalled();
         match (
             std::mem::replace(&mut self.was_stalled, is_stalled),
@@ -137,14 +136,19 @@ impl Core {
 
     /// Whether this is a founder that has started again as a joiner. No entry names the first voters,
     /// so its node must be opened with them before it takes the log.
-    pub fn must_learn_founders(&self) -> bool {
+    fn must_learn_founders(&self) -> bool {
         self.node.membership().voters.is_empty()
             && self.node.store().status().last_index == Index(0)
             && self.shared.cluster.offered_founders().is_some()
     }
 
+    /// Whether the file `identity` must change before the node takes another message.
+    pub fn must_reopen(&self) -> bool {
+        self.must_learn_founders() || self.shared.cluster.corrections.pending().is_some()
+    }
+
     fn message(&mut self, envelope: Envelope, refuse: &mpsc::Sender<String>) -> Result<()> {
-        if self.must_learn_founders() {
+        if self.must_reopen() {
             return Ok(());
         }
         let Err(why) = self.node.check_envelope(&envelope)? else {
@@ -272,6 +276,10 @@ impl Core {
             let _ = caller.send(Answer::Unknown("the server repairs its disk".to_owned()));
         }
         job
+    }
+
+    pub fn close_links(&mut self) {
+        self.links.retain(&Membership::of([]), None);
     }
 
     /// Closes the node. `None` if the state machine is lent.

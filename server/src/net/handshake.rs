@@ -4,7 +4,7 @@ use super::security::Proof;
 use super::slots::Party;
 use super::{NamedCluster, Shared, Stream};
 use crate::call::Answer;
-use crate::cluster::Origin;
+use crate::cluster::{Origin, Standing};
 use crate::config::validate_address;
 use crate::rt::TcpStream;
 use crate::wire::{self, Field, Fields, Framed, Hello, Version, Welcome, WireError};
@@ -99,11 +99,14 @@ pub async fn connect_peer(
         to: to.0,
         from: Some((config.id.0, config.members[&config.id].clone())),
     };
-    let (connected, fields) = connect(&config.security, address, &hello, &own.to_fields()).await?;
+    let mut standing = shared.cluster.standing(to);
+    standing.is_leader = shared.is_leader();
+    let fields = standing.add_to(own.to_fields());
+    let (connected, fields) = connect(&config.security, address, &hello, &fields).await?;
     // Also after a refusal: both sides must learn of a mismatch.
     let other = Origin::from_fields(&fields)?;
     if connected.is_ok() || other.is_some() {
-        shared.meet(to, other.as_ref())?;
+        shared.meet(to, other.as_ref(), Standing::from_fields(&fields)?)?;
     }
     match connected {
         // A mismatch that only the peer can see.
@@ -213,8 +216,14 @@ pub async fn accept<T>(
             .with(Field::ClusterId, &cluster_id);
         let party = match hello.from {
             Some((peer, address)) => {
-                own = shared.cluster.origin().to_fields();
-                shared.meet(NodeId(peer), Origin::from_fields(&fields)?.as_ref())?;
+                let standing = shared.cluster.standing(NodeId(peer));
+                own = standing.add_to(shared.cluster.origin().to_fields());
+                let other = Origin::from_fields(&fields)?;
+                shared.meet(
+                    NodeId(peer),
+                    other.as_ref(),
+                    Standing::from_fields(&fields)?,
+                )?;
                 shared.addresses.set_advertised(NodeId(peer), address);
                 Party::Peer(NodeId(peer))
             }
@@ -225,6 +234,9 @@ pub async fn accept<T>(
         };
         admit(party).map_err(WireError::Refused)
     });
+    if matches!(admitted, Err(WireError::Closed)) {
+        return Err(WireError::Closed);
+    }
     let verdict = admitted.as_ref().map(drop).map_err(|error| {
         let why = error.to_string();
         why[..why.floor_char_boundary(wire::HELLO_BYTES_MAX / 2)].to_owned()

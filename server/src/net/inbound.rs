@@ -9,7 +9,7 @@ use tracing::{debug, warn};
 
 use super::slots::{Replaced, Slot, Slots};
 use super::{Shared, Stream, clients, handshake};
-use crate::cluster::Origin;
+use crate::cluster::{Origin, Standing};
 use crate::machine::Command;
 use crate::rt::{self, TcpStream};
 use crate::wire::{self, Framed, WireError};
@@ -91,7 +91,7 @@ async fn serve_peer(
             drop(frame);
             shared.check_version(peer, reader.version)?;
             if let Some(origin) = Origin::from_fields(&fields)? {
-                shared.meet(peer, Some(&origin))?;
+                shared.meet(peer, Some(&origin), Standing::default())?;
             }
             while shared.cluster.must_store_id() {
                 rt::sleep(shared.config.tick()).await;

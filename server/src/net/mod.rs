@@ -32,7 +32,7 @@ use self::throttle::Throttle;
 use crate::addresses::Addresses;
 use crate::buffers::{Buffers, Held};
 use crate::call::{Answer, Call};
-use crate::cluster::{Cluster, Origin};
+use crate::cluster::{Cluster, Origin, Standing};
 use crate::rt::{self, Task, TcpListener};
 use crate::status::Counters;
 use crate::telemetry::Telemetry;
@@ -164,8 +164,19 @@ impl Shared {
     }
 
     /// Checks what a peer says about itself, and stops an unused server at a mismatch.
-    fn meet(&self, peer: NodeId, origin: Option<&Origin>) -> Result<(), WireError> {
-        let met = self.cluster.meet(peer, origin);
+    fn meet(
+        &self,
+        peer: NodeId,
+        origin: Option<&Origin>,
+        standing: Standing,
+    ) -> Result<(), WireError> {
+        if let Some(correction) = origin.and_then(|it| self.cluster.correction(peer, it, standing))
+        {
+            self.cluster.corrections.begin(correction);
+            // No refusal, which would fail the call that adds this server. The peer calls again.
+            return Err(WireError::Closed);
+        }
+        let met = self.cluster.meet(peer, origin, standing);
         if self.cluster.mismatch().is_some() || self.cluster.has_founded_again() {
             self.stop.cancel();
         }
@@ -202,11 +213,11 @@ pub async fn run(
         let task = tokio::select! {
             biased;
             () = shared.stop.cancelled() => break,
-            Some(link) = links.recv() => Task::spawn(link::run(shared.clone(), link)),
+            Some(link) = links.recv() => spawn_connection(&shared, link::run(shared.clone(), link)),
             Some(errand) = errands.recv() => Task::spawn(errand(shared.clone())),
             accepted = listener.accept() => match accepted {
                 Ok((stream, from)) => {
-                    Task::spawn(inbound::serve(shared.clone(), slots.clone(), stream, from))
+                    spawn_connection(&shared, inbound::serve(shared.clone(), slots.clone(), stream, from))
                 }
                 // For example, no file descriptor is left until a connection ends.
                 Err(error) => {
@@ -231,6 +242,17 @@ pub async fn run(
         task.cancel().await;
     }
     shared.lines.close();
+}
+
+fn spawn_connection(
+    shared: &Shared,
+    connection: impl Future<Output = ()> + Send + 'static,
+) -> Task {
+    if shared.cluster.is_used() {
+        return Task::spawn(connection);
+    }
+    let (cluster, connection) = (shared.cluster.clone(), Box::pin(connection));
+    Task::spawn(async move { cluster.corrections.interrupt(connection).await })
 }
 
 async fn report_suppressed(shared: Arc<Shared>) {

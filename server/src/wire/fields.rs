@@ -51,6 +51,12 @@ pub enum Field {
     /// In a client's hello: it asks for `ClusterId`. In the welcome: the server gives that here, or
     /// else with its answers once it has one.
     NamesCluster = 18,
+    /// In a peer's hello.
+    IsLeader = 19,
+    /// In a peer's hello or welcome: the members are no longer the founders, and the receiver is one.
+    ListsReceiver = 20,
+    /// In a peer's hello or welcome: its log has never had an entry.
+    IsUnused = 21,
 }
 
 /// A frame can't make its reader remember more fields than this.

@@ -1,16 +1,21 @@
 //! Changes the file `identity` after the start. Each change has a thread that then ends.
 
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
+use afterimage_engine::fs::Fs;
 use afterimage_engine::store::Store;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::Thread;
+use super::lanes::Kind;
 use super::open::{host, is_new};
+use super::{Thread, Workers};
+use crate::correction::Correction;
 use crate::identity::{FORMAT, Identity};
 use crate::net::Shared;
-use crate::{Error, rt};
+use crate::{Error, Index, rt};
 
 /// Writes the cluster's ID once it is known. Only a used directory is tied to it, unless the cluster
 /// is a restored one. `store` keeps the directory locked meanwhile.
@@ -68,6 +73,73 @@ pub async fn store_founders(shared: &Shared) -> Result<(), Error> {
         )))
     })
     .await
+}
+
+/// Carries out a correction. The threads have ended, and the node still holds the directory's lock.
+pub async fn correct(workers: &Workers, correction: Correction) -> Result<(), Error> {
+    let Shared {
+        cluster, config, ..
+    } = &*workers.shared;
+    cluster.corrections.disconnected().await;
+    // The core now drops messages. None from before may reach the next one.
+    let mut batch = Vec::new();
+    loop {
+        workers.queues.0.fill(Kind::Log, &mut batch);
+        workers.queues.0.fill(Kind::Control, &mut batch);
+        if batch.is_empty() {
+            break;
+        }
+        workers.control(&mut batch).await?;
+    }
+    let closed = workers.core.compute(|core| core.close_links()).await;
+    closed.ok_or(Error::Panicked)?;
+    // An entry has overtaken the correction, and settles where this server belongs.
+    if workers.store.status().last_index > Index(0) {
+        cluster.corrections.finish();
+        return Ok(());
+    }
+    let node = config.id.0;
+    match correction {
+        Correction::Founders(_) => info!(
+            node,
+            "this server is a member of a cluster whose founders are not its `members`"
+        ),
+        Correction::Cluster(id) => warn!(
+            node,
+            "this server joins the cluster {id:016x}, and forgets another that has called it"
+        ),
+    }
+    let (fs, dir) = (rt::disk().await, config.dir.clone());
+    let corrected = rt::blocking(move || {
+        let failed = || Error::io(format!("set up {} again", dir.display()));
+        let mut identity = Identity::find(&*fs, &dir)?;
+        let origin = &mut identity.origin;
+        match correction {
+            Correction::Founders(founders) => origin.founders = founders,
+            Correction::Cluster(id) => {
+                // First: after a crash, the old identity brings about the same correction.
+                remove_empty_store(&*fs, &dir).map_err(failed())?;
+                (origin.founders, origin.cluster_id, origin.format) =
+                    (Vec::new(), Some(id), FORMAT);
+            }
+        }
+        let written = identity.create(&*fs, &dir).and_then(|()| fs.sync_dir(&dir));
+        written.map(|()| identity.origin).map_err(failed())
+    });
+    cluster.set_corrected(corrected.await?);
+    Ok(())
+}
+
+/// By name, because the directory may also have the user's files, and damaged ones that were kept.
+fn remove_empty_store(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
+    for name in fs.list(dir)? {
+        let name = name.to_string_lossy();
+        let is_segment = name.starts_with("log-") && name.ends_with(".seg");
+        if is_segment || ["hardstate", "commit", "member"].contains(&&*name) {
+            fs.unlink(&dir.join(&*name))?;
+        }
+    }
+    fs.sync_dir(dir)
 }
 
 /// For a server that has failed, and still holds the lock. If its files were deleted while it ran, it

@@ -252,7 +252,7 @@ impl Workers {
             if core.node.is_disk_stalled() {
                 self.queues.0.fill(Kind::Log, batch);
             }
-            if core.must_learn_founders() {
+            if core.must_reopen() {
                 self.stop.cancel();
             }
             batch.drain(..).try_for_each(|(work, _)| core.take(work))

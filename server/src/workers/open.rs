@@ -91,7 +91,11 @@ pub async fn open(parts: Parts) -> Result<Running, Error> {
             None
         };
         shared.cluster.set_restoring(starting.is_some());
-        if !shared.cluster.is_used() {
+        shared.cluster.set_joins(shared.config.joins);
+        if shared.cluster.is_used() {
+            // A peer may ask before the first tick.
+            shared.cluster.set_members(node.membership());
+        } else {
             // The handshakes show a mismatch before this server can vote or campaign.
             let founders = identity.founders().into_iter();
             for id in founders.filter(|id| *id != shared.config.id) {

@@ -1,13 +1,13 @@
 //! Waits for the end of a server's threads. If they have met damage, it closes the node and opens it
 //! again, which sets the damage aside (`docs/repair.md`). Connections and queued calls stay. It does
-//! the same for a joiner that has learned that it is a founder.
+//! the same for a joiner that has learned that it is a founder, and for a correction.
 
 use std::sync::Arc;
 
 use afterimage_engine::{Error as StoreError, Job};
 use tracing::warn;
 
-use super::identity::{restore_if_deleted, store_founders};
+use super::identity::{correct, restore_if_deleted, store_founders};
 use super::open::{Parts, open};
 use super::{Thread, Workers};
 use crate::core::Core;
@@ -54,7 +54,10 @@ async fn close(workers: Workers, cause: Option<Error>) -> Result<Option<Parts>, 
         Some(Error::Store(error)) if error.is_damage() => error,
         Some(cause) => return Err(cause),
         None if !workers.shared.stop.is_cancelled() => {
-            store_founders(&workers.shared).await?;
+            match workers.shared.cluster.corrections.pending() {
+                Some(correction) => correct(&workers, correction).await?,
+                None => store_founders(&workers.shared).await?,
+            }
             let has_state = StoreError::Misuse("a joiner has a state, but no snapshot");
             return into_parts(workers, has_state).map(Some);
         }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use afterimage_madsim::{Crash, CrashPoint, FaultKind};
+use afterimage_server::engine::__private::LaterRule;
 use afterimage_server::{
     Backup, Client, ClientConfig, Error, Freshness, NodeId, SharedClient, Status, Survivor,
 };
@@ -294,4 +295,21 @@ fn campaign_of_wiped_members() {
 #[test]
 fn campaign_of_failures() {
     small::campaign(4, &["a failure"], || operate(restore_fails()));
+}
+
+#[test]
+fn seeded_bugs_are_detected() {
+    let run = || operate(restored_on_each_machine());
+    small::detect(LaterRule::ClientsPinTheCluster, 0, "used the clusters", run);
+    let run = || operate(restored_one_after_another());
+    small::detect(LaterRule::RestoresRaiseTheTerm, 0, "term goes back", run);
+    let run = || operate(old_member_returns());
+    small::detect(LaterRule::JoinersFollowTheLeader, 0, "but node", run);
+    let run = || operate(wiped_with_todays_members());
+    small::detect(
+        LaterRule::WipedMembersLearnTheFounders,
+        0,
+        "the founders",
+        run,
+    );
 }
