@@ -202,6 +202,7 @@ async fn the_golden_backup_is_restored_and_no_damaged_form_of_it() {
         Err(Error::Backup { .. })
     ));
     assert!(!dir.exists());
+    assert!(!dir.with_extension("afterimage-partial").exists());
 
     fs::write(&path, &golden).unwrap();
     backup.restore(ID, dir).await.unwrap();

@@ -12,6 +12,7 @@ mod logs;
 mod machines;
 mod processes;
 mod refusing;
+mod restores;
 mod retrying;
 mod rollbacks;
 mod serving;
