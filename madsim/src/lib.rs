@@ -19,6 +19,13 @@ pub use sim::{
     blocking, compute, disk, spend, step, stop_faults, test,
 };
 
+/// For `afterimage-server`. The promise of compatibility does not cover it.
+#[cfg(madsim)]
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::sim::{default_shrink_time, quietly, show_progress};
+}
+
 #[cfg(all(doctest, madsim))]
 #[doc = include_str!("../../docs/madsim.md")]
 struct Guide;

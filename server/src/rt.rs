@@ -151,7 +151,7 @@ mod platform {
         _name: &str,
         work: impl Future<Output = ()> + Send + 'static,
     ) -> std::io::Result<()> {
-        spawn(work);
+        spawn(afterimage_madsim::__private::quietly(work));
         Ok(())
     }
 

@@ -129,7 +129,11 @@ pub(crate) fn start<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
     // Always a new task: one that has just killed its own node must not start the next process.
-    spawn(run(cost, work))
+    let task = run(cost, work);
+    if super::lock(&Disks::current().quiet_panic).is_used {
+        return spawn(super::quietly(task));
+    }
+    spawn(task)
 }
 
 async fn run<T>(cost: Cost, work: impl FnOnce() -> T) -> T {

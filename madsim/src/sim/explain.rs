@@ -5,6 +5,7 @@ use afterimage_disk::__private::Stacks;
 
 use super::log::{Event, Log, Loss, Site};
 use super::plan::Plan;
+use super::progress::Progress;
 use super::report::{Cause, EVENTS_SHOWN, Shrunk};
 use super::runner::Run;
 use super::shrink::fails_alike;
@@ -17,7 +18,11 @@ const LOSSES_SHOWN: usize = 4;
 const ROWS_SHOWN: usize = 4;
 
 /// Runs `failed` again for its source lines. `None` if it then ends in another way.
-pub(super) fn explain(failed: &Run, run: &dyn Fn(Log) -> Run) -> Option<Shrunk> {
+pub(super) fn explain(
+    failed: &Run,
+    run: &dyn Fn(Log) -> Run,
+    progress: &Progress,
+) -> Option<Shrunk> {
     let mut log = Log::new(failed.log.plan.clone());
     log.stacks = Some(Stacks::default());
     let mut shown = run(log);
@@ -46,7 +51,9 @@ pub(super) fn explain(failed: &Run, run: &dyn Fn(Log) -> Run) -> Option<Shrunk> 
         lines.push(with_place(&event.line, place(&event.site)));
         let (mut shown, mut hidden) = (0..LOSSES_SHOWN, 0);
         for loss in &event.losses {
-            let is_cause = suspects.next().is_some() && is_cause(log, event, loss, run);
+            let is_cause = suspects.next().is_some()
+                && !progress.is_out_of_time()
+                && is_cause(log, event, loss, run);
             if !is_cause && shown.next().is_none() {
                 hidden += 1;
                 continue;

@@ -15,6 +15,8 @@ mod machine;
 mod node_disk;
 mod plan;
 mod process;
+mod progress;
+mod quiet;
 mod replay;
 mod report;
 mod runner;
@@ -34,8 +36,9 @@ pub use config::{Crash, DiskConfig};
 pub use damage::DiskCopy;
 pub use node_disk::{NodeDisk, stop_faults};
 pub use plan::step;
+pub use quiet::quietly;
 pub use report::{Cause, Error, Failure, Report, Shrunk, Stats};
-pub use runner::{Test, test};
+pub use runner::{Test, default_shrink_time, show_progress, test};
 
 use log::Log;
 use machine::{End, Machine};
@@ -53,6 +56,7 @@ struct Disks {
     log: Arc<Mutex<Log>>,
     /// The first is the supervisor's: the node of the test's own future, which can't be killed.
     machines: Mutex<BTreeMap<NodeId, Arc<Machine>>>,
+    quiet_panic: Mutex<quiet::QuietPanic>,
 }
 
 impl Disks {
@@ -64,6 +68,7 @@ impl Disks {
             config: Mutex::new(config),
             log: Arc::new(Mutex::new(log)),
             machines: Mutex::default(),
+            quiet_panic: Mutex::default(),
         });
         afterimage_disk::__private::raw::NODE_DISK.set(Some(direct::node_disk));
         CURRENT.set(Some(disks.clone()));
@@ -80,6 +85,12 @@ impl Disks {
 
     fn machine(&self, node: NodeId) -> Arc<Machine> {
         lock(&self.machines)[&node].clone()
+    }
+
+    fn excuse_panic(&self) -> bool {
+        self.machines()
+            .iter()
+            .any(|machine| machine.excuses_panic())
     }
 
     fn machines(&self) -> Vec<Arc<Machine>> {

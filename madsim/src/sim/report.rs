@@ -147,7 +147,7 @@ impl Shrunk {
             lines.push(format!("faults: shrunk from {all} to {left}"));
         } else if left < all {
             lines.push(format!(
-                "faults: shrunk from {all} to {left}, as far as `Test::shrink_runs` allows"
+                "faults: shrunk from {all} to {left}, as far as `Test::shrink_runs` allows within `Test::shrink_time`"
             ));
         }
         lines.extend_from_slice(&self.events);

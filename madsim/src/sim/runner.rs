@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
-use std::io::{self, Write};
 use std::task::Poll;
 use std::time::Duration;
 use std::{env, mem, thread};
@@ -16,6 +15,7 @@ use madsim::runtime::{Builder, Runtime};
 use super::explain::explain;
 use super::log::Log;
 use super::plan::{Choice, Plan};
+use super::progress::{Progress, print_now};
 use super::shrink::{Shrinker, fails_alike};
 use super::{
     CURRENT, DiskConfig, Disks, Error, Failure, Plugin, Report, Shrunk, Stats, lock, replay,
@@ -52,6 +52,8 @@ pub struct Test {
     madsim: madsim::Config,
     time_limit: Duration,
     shrink_runs: u32,
+    shrink_time: Option<Duration>,
+    shows_progress: bool,
     checks_determinism: bool,
     allows_unfired_faults: bool,
 }
@@ -65,6 +67,8 @@ impl Default for Test {
             madsim: madsim::Config::default(),
             time_limit: Duration::from_secs(3600),
             shrink_runs: 400,
+            shrink_time: None,
+            shows_progress: false,
             checks_determinism: false,
             allows_unfired_faults: false,
         }
@@ -114,6 +118,13 @@ impl Test {
         self
     }
 
+    /// Stops shrinking after this much real time. How far it gets then depends on the machine.
+    /// Default: no limit.
+    pub fn shrink_time(mut self, limit: Duration) -> Self {
+        self.shrink_time = Some(limit);
+        self
+    }
+
     /// Runs each seed twice, and fails if the disk activity or the outcome differs.
     pub fn check_determinism(mut self) -> Self {
         self.checks_determinism = true;
@@ -126,14 +137,15 @@ impl Test {
         self
     }
 
-    /// Runs `body` once for each seed, and prints what was covered.
+    /// Runs `body` once for each seed, and prints what was covered. A failure is printed at once,
+    /// and then shrunk.
     ///
     /// # Panics
     ///
     /// With the text of the [`Error`], if the test does not pass.
     #[track_caller]
     pub fn run<F: Future<Output = ()>>(&self, body: impl Fn() -> F + Sync) -> Report {
-        match self.try_run(body) {
+        match show_progress(self.clone()).try_run(body) {
             Ok(report) => {
                 eprintln!("{report}");
                 report
@@ -142,7 +154,7 @@ impl Test {
         }
     }
 
-    /// Like [`Test::run`], but returns the error.
+    /// Like [`Test::run`], but returns the error and does not print it.
     ///
     /// # Panics
     ///
@@ -195,7 +207,7 @@ impl Test {
                     let again = |log, limit| run_once(seed, log, limit);
                     let shrink_runs = match replayed {
                         Some(_) => 0,
-                        None if run.elapsed >= limit => self.shrink_runs / 20,
+                        None if run.is_over_time => self.shrink_runs / 20,
                         None => self.shrink_runs,
                     };
                     let failure = self.failure(seed, run, shrink_runs, limit, &again);
@@ -274,6 +286,11 @@ impl Test {
             run: &|log| again(log, patience),
             runs_left: shrink_runs,
             best: run,
+            progress: Progress::begin(
+                &failure,
+                self.shrink_time,
+                self.shows_progress && shrink_runs > 0,
+            ),
         };
         let is_minimal = shrink_runs > 0 && shrinker.shrink();
         let mut best = shrinker.best;
@@ -282,7 +299,7 @@ impl Test {
         if fails_alike(&exact, &best) {
             best = exact;
         }
-        match explain(&best, &|log| again(log, limit)) {
+        match explain(&best, &|log| again(log, limit), &shrinker.progress) {
             Some(shrunk) => {
                 failure.replay = replay::command(seed, &best.log.plan);
                 failure.shrunk = Some(Shrunk {
@@ -315,6 +332,10 @@ impl Test {
 
         let machines = disks.machines();
         let elapsed = machines[0].time.elapsed();
+        // A test may also move the clock beyond the limit, and then fail by itself.
+        let quiet_panic = lock(&disks.quiet_panic).message.take();
+        let is_over_time = elapsed >= limit && quiet_panic.is_none();
+        result = quiet_panic.map_or(result, Err);
         let closed = machines.iter().map(|machine| machine.close());
         let stats = closed.fold(Stats::default(), Stats::plus);
         let log = mem::take(&mut *lock(&disks.log));
@@ -334,9 +355,22 @@ impl Test {
             stats,
             log,
             elapsed,
+            is_over_time,
             real_writes: real_io.writes,
         }
     }
+}
+
+/// Has [`Test::try_run`] print what [`Test::run`] prints before its end.
+pub fn show_progress(mut test: Test) -> Test {
+    test.shows_progress = true;
+    test
+}
+
+/// Sets [`Test::shrink_time`], unless the user has.
+pub fn default_shrink_time(mut test: Test, limit: Duration) -> Test {
+    test.shrink_time.get_or_insert(limit);
+    test
 }
 
 /// Not a failure: without a mount, data can't be told from log messages.
@@ -348,10 +382,7 @@ fn warn_of_real_writes(count: u64) {
          `std::fs` and C libraries, and names any other write.\n",
         test.name().unwrap_or("the test"),
     );
-    // Not `eprintln!`, which the harness hides if the test passes.
-    io::stderr()
-        .write_all(text.as_bytes())
-        .expect("write to standard error");
+    print_now(&text);
 }
 
 /// Runs the test's future to its end, or to the first panic that counts.
@@ -361,7 +392,12 @@ fn drive(runtime: &Runtime, disks: &Disks, body: impl Future<Output = ()>) -> Re
     loop {
         // Its panic is kept from madsim, which would print a line for each run of shrinking.
         let main = poll_fn(|context| {
-            if ended.is_none() {
+            let has_failed = {
+                let mut quiet = lock(&disks.quiet_panic);
+                quiet.waker = Some(context.waker().clone());
+                quiet.message.is_some()
+            };
+            if ended.is_none() && !has_failed {
                 ended = Some(match caught(|| body.as_mut().poll(context)) {
                     Ok(Poll::Pending) => return Poll::Pending,
                     // The scheduler draws from the same generator, so this covers the schedule.
@@ -372,12 +408,8 @@ fn drive(runtime: &Runtime, disks: &Disks, body: impl Future<Output = ()>) -> Re
             Poll::Ready(())
         });
         let of_nodes = caught(|| runtime.block_on(main));
-        if of_nodes.is_err()
-            && disks
-                .machines()
-                .iter()
-                .any(|machine| machine.excuses_panic())
-        {
+        lock(&disks.quiet_panic).waker = None;
+        if of_nodes.is_err() && disks.excuse_panic() {
             continue;
         }
         let Some(own) = ended else {
@@ -396,6 +428,7 @@ pub(super) struct Run {
     stats: Stats,
     pub log: Log,
     elapsed: Duration,
+    is_over_time: bool,
     real_writes: u64,
 }
 

@@ -3,6 +3,7 @@
 
 use super::log::Log;
 use super::plan::{Choice, Plan};
+use super::progress::Progress;
 use super::runner::Run;
 
 pub(super) struct Shrinker<'a> {
@@ -10,10 +11,11 @@ pub(super) struct Shrinker<'a> {
     pub runs_left: u32,
     /// The smallest run that fails.
     pub best: Run,
+    pub progress: Progress,
 }
 
 impl Shrinker<'_> {
-    /// Returns whether it came to an end before the runs were used up.
+    /// Returns whether it came to an end before the runs or the time were used up.
     pub fn shrink(&mut self) -> bool {
         // Many faults must not use up the runs that find the lost operation.
         let reserved = self.runs_left / 4;
@@ -40,7 +42,7 @@ impl Shrinker<'_> {
             // From the end: that leaves the run up to there as it is.
             let mut end = before;
             while end > 0 {
-                if self.runs_left == 0 {
+                if self.runs_left == 0 || self.progress.is_out_of_time() {
                     return false;
                 }
                 let (taken, start) = (&self.best.log.taken, end.saturating_sub(len));
@@ -56,6 +58,7 @@ impl Shrinker<'_> {
 
     fn attempt(&mut self, plan: Plan) {
         self.runs_left = self.runs_left.saturating_sub(1);
+        self.progress.before_run(self.best.faults());
         let run = (self.run)(Log::new(plan));
         if fails_alike(&run, &self.best) {
             self.best = run;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::sync::Arc;
 
+use afterimage_madsim::__private::quietly;
 use afterimage_madsim::{compute, disk, step};
 
 use super::checked::{Checked, split_index};
@@ -207,11 +208,11 @@ pub async fn check(world: &Arc<World>) {
     };
     for restores in [false, true] {
         let in_world = world.clone();
-        let replay = world.add_client_machine().spawn(async move {
+        let replay = world.add_client_machine().spawn(quietly(async move {
             let (fs, name) = (disk().await, "a serial replay".to_owned());
             let open = || Checked::open(&in_world, name, Resources::default(), fs);
             compute(|| replay(&in_world, open()?, restores)).await
-        });
+        }));
         replay.await.unwrap().expect("its disk has no faults");
     }
     for check in &world.service.history_checks {

@@ -31,8 +31,10 @@ mod world;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 use std::{fmt, io};
 
+use afterimage_madsim::__private::{default_shrink_time, show_progress};
 pub use afterimage_madsim::{Error, Fs, Report, Test};
 
 pub use self::dice::Dice;
@@ -41,6 +43,9 @@ pub use self::history::Call;
 use self::monitor::Seen;
 use self::service::{Check, Generator, Inspection, Open, Service, Subject};
 use crate::{DiskMachine, StateMachine};
+
+/// One run takes seconds without optimization, and shrinking wants hundreds.
+const SHRINK_TIME: Duration = Duration::from_secs(20);
 
 /// For the tests of Afterimage. The promise of compatibility does not cover it.
 #[doc(hidden)]
@@ -146,19 +151,20 @@ impl<M: 'static> Simulation<M> {
     }
 
     /// Chooses the seeds, and how long a failure is shrunk. Default: `Test::new()`, 100 seeds.
+    /// Unless it has a [`Test::shrink_time`], that is 20 s.
     pub fn with(mut self, test: Test) -> Self {
         self.test = test;
         self
     }
 
-    /// Runs all seeds, and prints what they have covered.
+    /// Runs all seeds, and prints what they have covered. A failure is printed at once, and then shrunk.
     ///
     /// # Panics
     ///
     /// With the shrunk failure and the command that replays it.
     #[track_caller]
     pub fn run(&self) -> Report {
-        match self.try_run() {
+        match self.run_as(show_progress(self.test.clone())) {
             Ok(report) => {
                 eprintln!("{report}");
                 report
@@ -167,16 +173,22 @@ impl<M: 'static> Simulation<M> {
         }
     }
 
-    /// Like [`Simulation::run`], but returns the failure.
+    /// Like [`Simulation::run`], but returns the failure and does not print it.
     ///
     /// # Panics
     ///
     /// Without a generator, or if no command has changed anything that is compared.
     #[track_caller]
     pub fn try_run(&self) -> Result<Report, Error> {
+        self.run_as(self.test.clone())
+    }
+
+    #[track_caller]
+    fn run_as(&self, test: Test) -> Result<Report, Error> {
+        let test = default_shrink_time(test, SHRINK_TIME);
         let (service, has_changed) = (self.service(), AtomicBool::new(false));
         // Each seed draws only some kinds of faults.
-        let report = self.test.clone().allow_unfired_faults().try_run(|| async {
+        let report = test.allow_unfired_faults().try_run(|| async {
             let coverage = run::run(service.clone(), &|_| true).await;
             has_changed.fetch_or(coverage.contains_key(&Seen::StateChanged), Relaxed);
         })?;

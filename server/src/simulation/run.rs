@@ -4,6 +4,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use std::{env, fmt};
 
+use afterimage_madsim::__private::quietly;
 use afterimage_madsim::{NodeDisk, step};
 use madsim::task::{JoinHandle, spawn};
 use madsim::time::{sleep, timeout};
@@ -47,7 +48,7 @@ pub async fn run(service: Service, is_wanted: Wanted<'_>) -> Coverage {
         let episodes = async move { repair::run(&in_world).await };
         world.add_client_machine().spawn(episodes).await.unwrap();
     } else {
-        let watch = spawn(availability::watch(world.clone()));
+        let watch = spawn(quietly(availability::watch(world.clone())));
         nemesis.run(FAULTS_LAST).await;
         watch.abort();
     }
@@ -80,7 +81,7 @@ fn start_clients(world: &Arc<World>) -> Vec<JoinHandle<()>> {
     let mut tasks = Vec::new();
     for number in 0..3 {
         let client = workload::call_remotely(world.clone(), number);
-        tasks.push(world.add_client_machine().spawn(client));
+        tasks.push(world.add_client_machine().spawn(quietly(client)));
     }
     let machine = world.add_probe_machine();
     if pick(&[true, true, false])

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use afterimage_madsim::__private::quietly;
 use afterimage_madsim::{NodeDisk, blocking, disk};
 use madsim::rand::{Rng, thread_rng};
 use madsim::runtime::{Handle, NodeHandle};
@@ -85,7 +86,7 @@ impl World {
         for id in world.ids() {
             // Weak, or the runtime and the world would keep each other alive.
             let (weak, config) = (Arc::downgrade(&world), world.config(id));
-            let init = move || serve(weak.upgrade().unwrap(), config.clone());
+            let init = move || quietly(serve(weak.upgrade().unwrap(), config.clone()));
             let ip = IpAddr::V4(Ipv4Addr::new(10, 0, 0, id.0 as u8));
             let node = Handle::current().create_node().ip(ip).init(init).build();
             world.servers.lock().unwrap().insert(id, node.id());

@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::collections::HashMap;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use afterimage_madsim::Failure;
 use afterimage_server::simulation::{Error, Simulation, Test};
@@ -125,7 +125,7 @@ fn a_workload_that_changes_nothing_does_not_pass() {
 #[test]
 fn a_failure_is_shrunk_and_replays_in_another_process() {
     let failure = failure(
-        jobs("take any").with(Test::new()),
+        jobs("take any").with(Test::new().shrink_time(Duration::MAX)),
         &["replicas differ", "`take any`: its answer"],
     );
     let shrunk = failure.shrunk.unwrap();
@@ -146,6 +146,39 @@ fn a_failure_is_shrunk_and_replays_in_another_process() {
         String::from_utf8(output.unwrap().stdout)
             .unwrap()
             .contains(&shrunk.message)
+    );
+}
+
+#[test]
+fn shrinking_ends_with_its_time() {
+    let hasty = jobs("take any").with(Test::new().shrink_time(Duration::ZERO));
+    let shrunk = failure(hasty, &["replicas differ"]).shrunk.unwrap();
+    assert!(!shrunk.is_minimal && shrunk.faults == shrunk.faults_before);
+}
+
+#[test]
+fn a_failure_is_printed_before_it_is_shrunk() {
+    const CHILD: &str = "AFTERIMAGE_TEST_CHILD";
+    if std::env::var_os(CHILD).is_some() {
+        let test = Test::new().shrink_runs(4).shrink_time(Duration::MAX);
+        jobs("take any").with(test).run();
+        return;
+    }
+    let output = Command::new(std::env::current_exe().unwrap())
+        .env(CHILD, "1")
+        .env_remove("RUST_TEST_NOCAPTURE")
+        .args(["--exact", std::thread::current().name().unwrap()])
+        .output()
+        .unwrap();
+    // The harness prints what it has captured to standard output, at the end.
+    let [early, late] = [output.stderr, output.stdout].map(|it| String::from_utf8(it).unwrap());
+    let mut lines = early.lines();
+    for part in ["replicas differ", "MADSIM_TEST_SEED=", "shrinking: "] {
+        assert!(lines.next().is_some_and(|it| it.contains(part)), "{early}");
+    }
+    assert!(
+        late.contains("replicas differ") && !late.contains("context: "),
+        "{late}"
     );
 }
 
@@ -175,7 +208,8 @@ impl State for Forgetful {
 fn the_tutorials_bug_is_reported_as_its_page_shows() {
     let simulation = Simulation::new(InMemory::<Forgetful>::default)
         .commands(|dice| dice.pick(&["1", "7", "-3", "9223372036854775807", "many"]))
-        .queries(|_| "");
+        .queries(|_| "")
+        .with(Test::new().shrink_time(Duration::MAX));
     let report = failure(simulation, &[]).to_string();
     let (_, shown) = include_str!("../../../docs/replicate.md")
         .split_once("```text\n")
