@@ -22,6 +22,7 @@ struct Jobs {
     /// Its order makes the snapshots of two replicas differ, which is allowed.
     jobs: HashMap<u64, String>,
     deadline: u128,
+    held_until: Duration,
     #[serde(skip)]
     tickets: u64,
     shared: Arc<Mutex<u64>>,
@@ -45,6 +46,14 @@ impl State for Jobs {
             "ticket" => {
                 self.tickets += 1;
                 return self.tickets.to_string().into();
+            }
+            hold if hold.starts_with("hold ") => {
+                let now = UNIX_EPOCH.elapsed().unwrap();
+                let is_free = now > self.held_until;
+                if is_free {
+                    self.held_until = now + Duration::from_secs(hold[5..].parse().unwrap());
+                }
+                return is_free.to_string().into();
             }
             job => drop(self.jobs.insert(index.0, job.to_owned())),
         }
@@ -111,6 +120,17 @@ fn each_kind_of_bug_is_found_without_a_model() {
         jobs("take").check_history(|calls| assert!(calls.len() < 9, "long")),
         &["long"],
     );
+}
+
+#[test]
+fn a_lease_on_the_wall_clock_fails_in_any_seed() {
+    for (seed, command) in (0..).zip(["hold 30", "hold 600", "hold 43200", "hold 604800"]) {
+        let test = Test::new().first_seed(seed).seeds(1).shrink_runs(0);
+        failure(
+            jobs(command).with(test),
+            &["replicas differ", "whose clock gains"],
+        );
+    }
 }
 
 #[test]
