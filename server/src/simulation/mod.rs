@@ -4,13 +4,14 @@
 // A run (`run`) starts 3 or 5 servers and a spare one (`world`), with finite `resources`. Clients
 // (`workload`, `load`, `probes`) and an `operator` use them while faults strike (`nemesis`). Every
 // eighth seed damages disks instead (`repair`). Each state machine is wrapped (`checked`). A run
-// fails if `replicas` differ, if no serial order explains the `history`, if Raft's invariants break
+// fails if `replicas` differ, even a `late` one, if no serial order explains the `history`, if Raft's invariants break
 // (`monitor`), or if healthy servers do not serve (`availability`).
 mod availability;
 mod checked;
 mod dice;
 mod health;
 mod history;
+mod late;
 mod load;
 #[allow(missing_docs, reason = "only `__private` exports it")]
 mod monitor;

@@ -16,7 +16,7 @@ use super::nemesis::Nemesis;
 use super::resources::Resources;
 use super::service::Service;
 use super::world::{ELECTION_TIMEOUT, World, now, pick};
-use super::{dice, load, operator, probes, repair, workload};
+use super::{dice, late, load, operator, probes, repair, workload};
 use crate::{Index, Membership, NodeId};
 
 pub type Wanted<'a> = &'a (dyn Fn(&Resources) -> bool + Sync);
@@ -74,7 +74,9 @@ pub async fn run(service: Service, is_wanted: Wanted<'_>) -> Coverage {
         );
     }
     world.handles.lock().unwrap().clear();
-    coverage(&world)
+    let coverage = coverage(&world);
+    late::check(world.clone()).await;
+    coverage
 }
 
 fn start_clients(world: &Arc<World>) -> Vec<JoinHandle<()>> {
