@@ -84,6 +84,8 @@ impl Server {
 
     /// Like [`Server::start`], with a socket that is already bound, for example to port 0. Give
     /// it a long backlog: that of `TcpListener::bind` may be only 128.
+    ///
+    /// The listener is tokio's, and madsim's only under `--cfg madsim`.
     pub async fn start_on(
         listener: TcpListener,
         config: Config,
