@@ -19,49 +19,59 @@ pub struct Bug {
     name: &'static str,
     pub plant: fn() -> Broken,
     seed: u64,
-    /// A part of the failure's message.
-    symptom: &'static str,
+    /// The failure's message has one of these.
+    symptoms: &'static [&'static str],
     /// The seeds that are worth trying.
     is_wanted: fn(&Resources) -> bool,
 }
 
 macro_rules! bugs {
-    ($($rules:ident::$rule:ident, $seed:literal, $symptom:literal, $is_wanted:ident;)*) => {
+    ($($rules:ident::$rule:ident, $seed:literal, $symptoms:expr, $is_wanted:ident;)*) => {
         const BUGS: &[Bug] = &[$(Bug {
             name: stringify!($rule),
             plant: || $rules::$rule.broken(),
             seed: $seed,
-            symptom: $symptom,
+            symptoms: $symptoms,
             is_wanted: $is_wanted,
         },)*];
     };
 }
 
+/// A member has lost what it had stored, on a disk that no fault has damaged.
+const LOST_FILES: &[&str] = &["a repair without damage"];
+/// A member was elected without a committed entry. Whoever has that entry notices first.
+const LOST_COMMIT: &[&str] = &[
+    "two terms of committed entry",
+    "two applied entries",
+    "what is committed or verified",
+    "it acknowledges entries that were never sent",
+];
+
 bugs! {
-    Rule::FailedSyncsAreFinal, 896, "", quick;
-    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 282, "", quick;
-    Rule::CleaningWaitsForTheSnapshot, 1015, "", quick;
-    Rule::OneVoteATerm, 256, "", quick;
-    Rule::FollowersAcknowledgeWhatIsDurable, 395, "", quick;
-    Rule::ReadsAskAQuorum, 1007, "", quick;
-    Rule::InstallsBringTheirMembers, 62, "", quick;
-    LaterRule::MachinesRunOutsideTheNode, 6, "does not report its status", slow;
-    LaterRule::StalledLeadersHandOver, 457, "the disk of leader", quick;
-    LaterRule::PiecesFollowTheLink, 2774, "unavailable", thin;
-    LaterRule::LogsAreKeptForCatchingUp, 375, "does not catch up", thin;
-    LaterRule::LearnersThatKeepUpArePromoted, 250, "is not promoted", distant;
-    LaterRule::ChangesKeepAWorkingMajority, 1614, "accepts the voters", quick;
-    LaterRule::RemovedMembersAreTold, 92, "is not told of its removal", quick;
-    LaterRule::SnapshotsFollowFreeSpace, 289, "out of space", finite;
-    LaterRule::TrailsFollowFreeSpace, 409, "out of space", finite;
-    LaterRule::FollowersCatchUpToRead, 1, "not linearizable", quick;
-    LaterRule::LostForwardsAreUnknown, 74, "", quick;
-    LaterRule::DamagedTailsAreNotTorn, 693, "", damaged;
-    LaterRule::DamagedFilesAreKept, 21, "no repair", damaged;
-    LaterRule::LostEntriesStillCountInVotes, 405, "", damaged;
-    LaterRule::ForgetfulMembersDoNotVote, 61, "", damaged;
-    LaterRule::PeersRememberIncarnations, 61, "", damaged;
-    LaterRule::EntriesAreGatheredWithoutALeader, 21, "no repair", damaged;
+    Rule::FailedSyncsAreFinal, 896, LOST_FILES, quick;
+    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 282, LOST_FILES, quick;
+    Rule::CleaningWaitsForTheSnapshot, 1015, LOST_FILES, quick;
+    Rule::OneVoteATerm, 256, &["two leaders of term"], quick;
+    Rule::FollowersAcknowledgeWhatIsDurable, 395, &["remembers more of it"], quick;
+    Rule::ReadsAskAQuorum, 1007, &["not linearizable"], quick;
+    Rule::InstallsBringTheirMembers, 62, &["two memberships at"], quick;
+    LaterRule::MachinesRunOutsideTheNode, 6, &["does not report its status"], slow;
+    LaterRule::StalledLeadersHandOver, 457, &["the disk of leader"], quick;
+    LaterRule::PiecesFollowTheLink, 2774, &["unavailable"], thin;
+    LaterRule::LogsAreKeptForCatchingUp, 375, &["does not catch up"], thin;
+    LaterRule::LearnersThatKeepUpArePromoted, 250, &["is not promoted"], distant;
+    LaterRule::ChangesKeepAWorkingMajority, 1614, &["accepts the voters"], quick;
+    LaterRule::RemovedMembersAreTold, 92, &["is not told of its removal"], quick;
+    LaterRule::SnapshotsFollowFreeSpace, 289, &["out of space"], finite;
+    LaterRule::TrailsFollowFreeSpace, 409, &["out of space"], finite;
+    LaterRule::FollowersCatchUpToRead, 1, &["not linearizable"], quick;
+    LaterRule::LostForwardsAreUnknown, 74, &["reported as without effect", "two indexes of the write"], quick;
+    LaterRule::DamagedTailsAreNotTorn, 693, &["no repair", "two terms of committed entry"], damaged;
+    LaterRule::DamagedFilesAreKept, 21, &["no repair"], damaged;
+    LaterRule::LostEntriesStillCountInVotes, 405, LOST_COMMIT, damaged;
+    LaterRule::ForgetfulMembersDoNotVote, 61, LOST_COMMIT, damaged;
+    LaterRule::PeersRememberIncarnations, 61, LOST_COMMIT, damaged;
+    LaterRule::EntriesAreGatheredWithoutALeader, 21, &["no repair"], damaged;
 }
 
 fn damaged(resources: &Resources) -> bool {
@@ -112,10 +122,12 @@ fn seeded_bugs_are_detected() {
                 &mut Coverage::default(),
             )
         };
+        let is_symptom = |message: &str| bug.symptoms.iter().any(|it| message.contains(it));
+        assert!(!is_symptom(""), "{name} accepts any failure");
         // A change to the server or the disk changes all runs. A later seed may then detect the
         // bug: note the one that is printed, to keep this test quick.
         let failure = (seed..seed + SEEDS_MAX).find_map(|seed| match run(seed, Some(bug)) {
-            Err(Error::Failed(failure)) if failure.message.contains(bug.symptom) => Some(failure),
+            Err(Error::Failed(failure)) if is_symptom(&failure.message) => Some(failure),
             _ => None,
         });
         let failure = failure.unwrap_or_else(|| panic!("no seed detects a broken {name}"));
