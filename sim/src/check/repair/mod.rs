@@ -103,7 +103,10 @@ impl MemberModel {
     fn boot(&mut self, incarnation: u64) {
         let noticed = std::mem::take(&mut self.noticed);
         if self.barred.take().is_some() {
-            self.gaps.extend(noticed);
+            self.gaps.extend(noticed.into_iter().map(|gap| Gap {
+                may_be_on_record: true,
+                ..gap
+            }));
         } else if self.doubt == Some(Doubt::Votes) {
             // The end of its doubt may have just become durable.
             self.lost = None;
@@ -287,10 +290,12 @@ impl RepairCheck {
                 said: member.earlier_word,
                 in_reach: BTreeSet::new(),
                 has_met_witness: false,
+                may_be_on_record: false,
             });
         }
         for gap in &mut member.gaps {
             gap.in_reach.clone_from(&peers);
+            gap.may_be_on_record = false;
         }
         if let Some(entry) = contents.entries.iter().find(|e| !self.appended.contains(e)) {
             let (term, index) = (entry.term, entry.index);

@@ -41,6 +41,9 @@ pub(super) struct Gap {
     pub in_reach: BTreeSet<NodeId>,
     /// A witness has completed its handshake with the member.
     pub has_met_witness: bool,
+    /// The member had noticed the loss when it stopped. Only the end of its open shows whether the
+    /// doubt was durable, and a message that it sent in doubt may arrive before that.
+    pub may_be_on_record: bool,
 }
 
 impl Gap {
@@ -91,7 +94,8 @@ impl RepairCheck {
                 continue;
             }
             gap.has_met_witness = true;
-            if gap.is_proven_by(earlier) && word.incarnation < gap.resumed + STARTS_REMEMBERED {
+            let is_recent = word.incarnation < gap.resumed + STARTS_REMEMBERED;
+            if gap.is_proven_by(earlier) && is_recent && !gap.may_be_on_record {
                 return Err(format!(
                     "it remembers more of n{from} than that member's disk has, and takes its word"
                 ));
