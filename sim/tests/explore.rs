@@ -210,6 +210,26 @@ fn a_salvage_that_forgets_or_destroys_is_found() {
     }
 }
 
+/// The intact slot has a later term than the log, so nothing else could bring that term back.
+#[test]
+fn an_interrupted_salvage_keeps_the_term_of_a_damaged_hard_state() {
+    for sector in 0..2 {
+        let plan = format!(
+            "plan 1\nscenario member-store\ns1 append 1/1:24\ns2 hard_state term=2 vote=n2\n\
+             s3 hard_state term=3 vote=n3\ns4 rot file=hardstate sector={sector} bit=200\n\
+             s5 evict\ns6 restart\n"
+        );
+        let bounds = Bounds {
+            depth: 2,
+            violations: 1,
+            ..Bounds::default()
+        };
+        let explored = explore(&plan.parse().unwrap(), None, bounds, &mut |_| true);
+        assert_eq!(describe(&explored), "");
+        assert!(explored.complete);
+    }
+}
+
 #[test]
 fn a_members_store_survives_generated_faults() {
     let mut salvages = 0;

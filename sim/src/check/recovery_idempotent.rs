@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::hash::Hash;
 
-use afterimage_engine::{HardState, NodeId};
+use afterimage_engine::NodeId;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
@@ -50,18 +50,6 @@ impl Checker for RecoveryIdempotent {
             boot.first_open = None;
         }
         let was_ever_damaged = node.disk_damage != DiskDamage::None;
-        // An interrupted salvage may lose a damaged hard state. `corruption-reported` then demands
-        // a doubt.
-        if let TraceEvent::Up(later)
-        | TraceEvent::Reopened {
-            contents: Ok(later),
-        } = what
-            && let Some(first) = &mut boot.first_open
-            && was_ever_damaged
-            && later.hard_state == HardState::default()
-        {
-            first.hard_state = later.hard_state;
-        }
         match what {
             TraceEvent::Boot { .. } => {
                 boot.opens_must_agree = !boot.is_changed;
@@ -175,6 +163,15 @@ mod tests {
         cut.up(1, long()).breaks(RULE);
         cut.lost_write(1).up(1, long()).passes();
         cut.rotten(1).up(1, long()).passes();
+    }
+
+    #[test]
+    fn earlier_damage_lets_no_hard_state_vanish_between_two_opens() {
+        let cut = ran().submitted(1, 1, None).rotten(1).reboot(1);
+        let with_term = || voted(short(), 1, None);
+        cut.up(1, with_term()).reopened(1, with_term()).passes();
+        cut.up(1, with_term()).reopened(1, short()).breaks(RULE);
+        cut.reopened(1, with_term()).up(1, short()).breaks(RULE);
     }
 
     #[test]

@@ -22,7 +22,7 @@ use crate::mutants::wrap;
 use crate::panics;
 use crate::plan::{NODE, StoreEntry};
 use crate::rng::hash;
-use crate::single::{Ledger, STEPS_MAX, entry, open_store, opens_alike, term_to_enter};
+use crate::single::{Ledger, STEPS_MAX, entry, open_store, term_to_enter};
 use crate::trace::{Contents, Record, TraceEvent};
 use crate::verdict::{Invariant, Violation};
 
@@ -200,7 +200,7 @@ impl Run<'_> {
         if let Some((mut checkers, ledger)) = before_open {
             // `Reopened`: if the power is cut during this open, the next must find these contents.
             // Not after a kill: this open saw unsynced data, which such a cut may still lose.
-            if matches!(crash_kind, CrashKind::Cut(_)) && opens_alike(&store) {
+            if matches!(crash_kind, CrashKind::Cut(_)) {
                 let contents = Ok(contents.clone());
                 checkers.record(&record_of(TraceEvent::Reopened { contents }));
             }

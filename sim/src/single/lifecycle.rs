@@ -5,7 +5,7 @@ use afterimage_engine::job::yield_now;
 use afterimage_engine::{Error, Host, Job};
 
 use super::open_store::OpenStore;
-use super::{STEPS_MAX, Single, open_store, opens_alike, store_options};
+use super::{STEPS_MAX, Single, open_store, store_options};
 use crate::blame::{self, Blame};
 use crate::disk::{OpRecord, Pattern};
 use crate::recovery_probe::RecoveryProbe;
@@ -102,9 +102,8 @@ impl Single {
         if let Ok(contents) = &contents {
             self.check_salvage(&store, contents);
         }
-        let opens_alike = opens_alike(&store);
         self.up = Some(OpenStore::new(store, hint));
-        if self.record_contents(contents, TraceEvent::Up) && opens_alike {
+        if self.record_contents(contents, TraceEvent::Up) {
             let reopened = probe.reopen(&mut self.recorder, async |host| {
                 let (store, _) = open(host).await?;
                 // The probe can cut the power here, before everything is read.

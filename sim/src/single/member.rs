@@ -6,7 +6,6 @@ use std::path::Path;
 
 use afterimage_engine::__private::MemberStore;
 use afterimage_engine::raft::LogView;
-use afterimage_engine::repair::Doubt;
 use afterimage_engine::store::{Options, Report, SnapshotSource, Store};
 use afterimage_engine::{Error, HardState, Host, Index, Job, SnapshotMeta, Step, Term};
 
@@ -50,12 +49,6 @@ pub(crate) fn open_store(
 /// otherwise take the term for lost.
 pub(crate) fn term_to_enter(store: &Store, term: Term) -> Option<HardState> {
     (store.hard_state().term < term).then_some(HardState { term, vote: None })
-}
-
-/// Whether an open that a crash interrupts must lead to the same contents. A member that doubts its
-/// votes may lose a damaged hard state sooner or later, and its doubt covers either.
-pub(crate) fn opens_alike(store: &Store) -> bool {
-    MemberStore(store).doubt() != Some(Doubt::Votes)
 }
 
 impl Single {

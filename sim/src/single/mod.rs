@@ -37,7 +37,7 @@ pub(crate) use checkpoint::{Checkpoint, checkpoints, recorded_checkpoints};
 pub(crate) use data::entry;
 pub(crate) use ledger::Ledger;
 use lifecycle::ArmedKill;
-pub(crate) use member::{open_store, opens_alike, term_to_enter};
+pub(crate) use member::{open_store, term_to_enter};
 use open_store::OpenStore;
 
 /// A task that still has work after this many steps is in an endless loop.
