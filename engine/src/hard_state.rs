@@ -142,6 +142,11 @@ impl HardStateFile {
         Self::publish(dir, log_id, sequence | 1, hard_state, tmp).await
     }
 
+    /// Replaces a damaged or missing file, in one step, by one that does not count as new.
+    pub async fn replace(dir: &Dir, log_id: u64, hard_state: HardState, tmp: &str) -> Result<Self> {
+        Self::publish(dir, log_id, FIRST_SEQUENCE + 2, hard_state, tmp).await
+    }
+
     /// `sequence` is that of the second slot, and so is odd.
     async fn publish(
         dir: &Dir,

@@ -125,12 +125,12 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
     };
     if !has_votes || term < kept_end.term {
         if has(hard_state::NAME) {
-            mover.set_aside(hard_state::NAME, true).await?;
+            // It keeps its name until it is replaced, or a crash would lose the term that it has left.
+            mover.link_aside(hard_state::NAME).await?;
         }
         let tmp = format!("{}-{:016x}.tmp", hard_state::NAME, host.env.random());
-        let mut file = HardStateFile::create(dir, log_id, &tmp).await?;
         let (term, vote) = (term.max(kept_end.term), None);
-        file.write(HardState { term, vote }).await?;
+        HardStateFile::replace(dir, log_id, HardState { term, vote }, &tmp).await?;
     }
     if kept.last() != live.last() {
         let last = kept.last().map(|at| &segments[*at]);
@@ -157,6 +157,14 @@ struct Mover<'a> {
 }
 
 impl Mover<'_> {
+    async fn link_aside(&self, name: &str) -> Result<()> {
+        // An interrupted salvage or `prepare_repair` may have used the new name.
+        let new_name = aside::name_for(name, self.incarnation, true);
+        self.dir.unlink(&new_name).await?;
+        aside::link(self.dir, &*self.host.env, name, self.incarnation).await;
+        Ok(())
+    }
+
     async fn set_aside(&self, name: &str, is_damaged: bool) -> Result<()> {
         let new_name = aside::name_for(name, self.incarnation, is_damaged);
         if rule!(DamagedFilesAreKept) {
