@@ -110,7 +110,8 @@ impl Protocol {
         if !self.accepts(&envelope, cx.raft) {
             return Ok(None);
         }
-        self.is_starting = false;
+        // A hello binds it to nothing, and its own set-aside entries may yet name another witness.
+        self.is_starting &= hello.is_some();
         match envelope.content {
             Content::Raft(message) => {
                 if matches!(message.body, Body::HeartbeatReply { .. }) {

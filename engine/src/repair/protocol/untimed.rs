@@ -16,7 +16,7 @@ impl Protocol {
         }
         let now = LONG_AGO_TIMEOUTS * timeout + old % timeout;
         let shift = |tick: &mut u64| *tick = now + *tick - old;
-        self.ticks = now;
+        (self.ticks, self.is_starting) = (now, false);
         for session in self.sessions.values_mut() {
             session.greet_tick = now + session.greet_tick.saturating_sub(old);
         }
