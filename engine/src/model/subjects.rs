@@ -286,3 +286,40 @@ pub(super) const DEAD_REMOVAL: Bounds = Bounds {
     more: &[(Restarts, 1)],
     ..THREE
 };
+
+/// Member 2 knows of its removal. The sole voter may add it again, and go back to before that.
+pub(super) const ADDED_AGAIN: Bounds = Bounds {
+    members: 2,
+    voters: 1,
+    opening: &[
+        "1 campaigns [1]",
+        "1 adds 2 [1 2]",
+        "1 removes 2 [1 2]",
+        "1 proposes [1], backup before 1 writes",
+    ],
+    steps: 3,
+    victims: &[1],
+    damages: Damage::is_silent,
+    limits: &[(Changes, 1), (Cuts, 1), (Damages, 1)],
+    more: &[(Elections, 1), (Restarts, 1)],
+    ..THREE
+};
+
+/// Member 2 has missed its removal, and is added again by a sole voter that its log does not name.
+pub(super) const ADDED_BY_STRANGER: Bounds = Bounds {
+    voters: 1,
+    opening: &[
+        "1 campaigns [1]",
+        "1 adds 2 [1 2]",
+        "1 removes 2 [1]",
+        "1 adds 3 [1 3]",
+        "1 promotes 3 [1 3]",
+        "1 removes 1 [1 3]",
+        "3 adds 2 [3], backup before 3 writes",
+    ],
+    victims: &[3],
+    damages: Damage::is_silent,
+    limits: &[(Cuts, 1), (Damages, 1)],
+    more: &[(Elections, 1), (Restarts, 1)],
+    ..THREE
+};

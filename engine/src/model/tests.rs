@@ -48,6 +48,8 @@ searches! {
     accepted_loss: ACCEPTED_LOSS,
     lost_majority: LOST_MAJORITY,
     dead_removal: DEAD_REMOVAL,
+    added_again: ADDED_AGAIN,
+    added_by_stranger: ADDED_BY_STRANGER,
 }
 
 #[cfg(feature = "mutants")]

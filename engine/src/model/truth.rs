@@ -129,9 +129,13 @@ impl Witnesses {
         let (ever, log) = (before.truth.ever, &after.files().log);
         let lacks_entry = before.files().log.has(ever.entry) && !log.has(ever.entry);
         if is_silent && (is_broken(ever) || lacks_entry) {
-            // A server that was removed, or that has removed this one, no longer talks to it.
-            let told = cluster.members(table);
-            let told = told.filter(|other| other.counts_in(other.id()) && other.counts_in(id));
+            // A member that has removed this one, and is not behind it, no longer talks to it.
+            let has_parted = |other: &Member| {
+                other.counts_in(other.id())
+                    && !other.counts_in(id)
+                    && other.truth.told[place(id)].entry <= other.files().log.end()
+            };
+            let told = cluster.members(table).filter(|other| !has_parted(other));
             let told = told.filter(|other| is_broken(other.truth.told[place(id)]));
             self.awaited[place(id)] = Some(told.map(Member::id).collect());
         }

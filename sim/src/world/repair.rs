@@ -114,19 +114,20 @@ impl<M: Member> World<M> {
             return;
         }
         self.judge_repair(Some(node), |check, world| {
-            check.keep_in_reach(node, |peer| world.is_in_reach(node, peer));
+            let parted = check.parted_from(node, world.recorder.model());
+            check.keep_in_reach(node, |peer| {
+                world.is_in_reach(node, peer) && !parted.contains(&peer)
+            });
             Ok(())
         });
     }
 
     fn is_in_reach(&self, node: NodeId, peer: NodeId) -> bool {
-        let (machine, model) = (&self.machines[peer.0 as usize - 1], self.recorder.model());
+        let machine = &self.machines[peer.0 as usize - 1];
         machine.is_up()
             && machine.paused_until_us.max(machine.busy_until_us) <= self.now_us
             && !self.net.is_cut(node, peer)
             && !self.net.is_cut(peer, node)
-            && (model.lists_as_member(node, peer)
-                || (model.lists_as_member(peer, node) && model.lists_as_member(peer, peer)))
     }
 
     /// What a message that `from` sends now could tell its receiver.

@@ -8,7 +8,7 @@ use afterimage_engine::repair::{Doubt, Position};
 use afterimage_engine::{NodeId, Term};
 
 use super::witness::Word;
-use super::{Judged, RepairCheck};
+use super::{Judged, RepairCheck, last_position};
 use crate::check::ClusterModel;
 use crate::fault_model::UnnoticedLoss;
 use crate::verdict::{Invariant, Violation};
@@ -108,6 +108,19 @@ impl RepairCheck {
     pub fn awaits_witnesses(&self, id: NodeId) -> bool {
         let member = self.members.get(&id);
         member.is_some_and(|it| !it.gaps.is_empty() && it.telling.ticks <= self.timeout_ticks)
+    }
+
+    /// The peers that need not talk to this server. Each is a member, has a log that reaches all that
+    /// the server has told it, and neither of the two lists the other.
+    pub fn parted_from(&self, id: NodeId, model: &ClusterModel) -> Vec<NodeId> {
+        let has_parted = |&(peer, word): &(NodeId, Word)| {
+            model.lists_as_member(peer, peer)
+                && word.entry <= last_position(&model.node(peer).store)
+                && !model.lists_as_member(peer, id)
+                && !model.lists_as_member(id, peer)
+        };
+        let parted = self.witnesses.of(id).filter(has_parted);
+        parted.map(|(peer, _)| peer).collect()
     }
 
     /// Only these peers can talk to the member now.

@@ -4,7 +4,7 @@
 use afterimage_engine::repair::{Doubt, Position};
 use afterimage_engine::{Index, NodeId, Term};
 
-use super::{Judged, RepairCheck, durable_position};
+use super::{Judged, RepairCheck, durable_position, last_position};
 use crate::check::ClusterModel;
 use crate::check::model::is_majority;
 use crate::member::Claim;
@@ -58,10 +58,8 @@ impl RepairCheck {
     ) -> Judged {
         self.review(id, model);
         let member = self.member(id);
-        let store = &model.node(id).store;
         let last = if candidate == id {
-            let index = store.last_index().max(store.snapshot_index());
-            Position::new(store.term(index).unwrap_or_default(), index)
+            last_position(&model.node(id).store)
         } else {
             member.candidate
         };
