@@ -217,14 +217,29 @@ fn an_election_that_is_itself_the_violation_is_explained_by_its_voters_losses() 
     assert_eq!(cause, Some(UnnoticedLoss::WitnessesAway));
 }
 
-/// n2 knows of its removal and greets nobody, and n1 has gone back to before it knew n2.
+/// n2 knows of its removal, and n1 has gone back to before it knew n2.
 #[test]
-fn a_removed_server_is_no_witness() {
+fn a_removed_server_is_a_witness_while_it_runs() {
     let plan = "plan 3\nscenario repair\nseed 0x2cf5\ncluster nodes=1 spares=1 duration_ms=1000\n\
         workload clients=0\ns18 @358 add_learner n2 for=0\ns1 @422 remove n2 for=0\n\
         s20 @437 roll_back n1 down=0 by=79\n";
-    let cause = try_run(plan, false).outside_fault_model();
+    assert_eq!(run(plan, false).faults["founder-replaced"], 1);
+    let plan = format!("{plan}s21 @437 kill n2 down=500\n");
+    let cause = try_run(&plan, false).outside_fault_model();
     assert_eq!(cause, Some(UnnoticedLoss::FounderAlone));
+}
+
+/// n3 leads alone. It meets n1, which left before the copy was made, sooner than its witness n2.
+#[test]
+fn a_server_that_left_long_ago_is_no_peer_of_a_founder() {
+    let plan = include_str!("../../seeds/added-again-by-an-unknown-leader.plan").replace(
+        "scenario repair",
+        "scenario repair\nseed 2\nworkload clients=2 timeout_ms=20 think_ms_max=20",
+    );
+    let report = try_run(&format!("{plan}s11 @4000 partition n2 for=900\n"), false);
+    let cause = report.outside_fault_model();
+    assert_eq!(cause, Some(UnnoticedLoss::FounderAlone));
+    assert_eq!(report.faults["founder-replaced"], 1);
 }
 
 /// n2 takes a message that n1 sent before its rollback, while n1 leads alone.

@@ -319,9 +319,9 @@ impl Raft {
             && (has_it(&self.config.membership) || self.members.all().any(has_it))
     }
 
-    /// Whether this node is no member by its own log, and does not know of a removal.
-    pub(crate) fn is_joining(&self) -> bool {
-        !quorum::is_member(self.membership(), self.config.id) && !self.is_removed()
+    /// Whether this node is a voter or a learner by its own log.
+    pub(crate) fn is_member(&self) -> bool {
+        quorum::is_member(self.membership(), self.config.id)
     }
 
     /// The first entry that a member needs which is catching up.

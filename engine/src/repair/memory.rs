@@ -37,7 +37,7 @@ pub(crate) struct Promised {
 }
 
 impl Promised {
-    fn position(self) -> Position {
+    pub fn position(self) -> Position {
         Position::new(self.term, self.index)
     }
 

@@ -225,8 +225,16 @@ impl Protocol {
             session.hellos = 0;
         }
         self.note_commits(cx.raft);
-        let tells = !cx.raft.is_removed() && rule!(FollowersTellEachOther);
-        for id in self.peers(cx.raft) {
+        let mut ids = self.peers(cx.raft);
+        for (id, peer) in &self.memory.peers {
+            // A peer that is ahead may be a member by an entry that this log lacks. The log's end
+            // is unknown only if an install has just moved it.
+            if !ids.contains(id) && Some(peer.promised.position()) > cx.log_end().ok() {
+                ids.insert(*id);
+            }
+        }
+        let tells = rule!(FollowersTellEachOther);
+        for id in ids {
             let session = self.sessions.entry(id).or_default();
             if self.ticks >= session.greet_tick && (tells || !session.is_confirmed) {
                 let wants_reply = !session.is_confirmed;

@@ -53,6 +53,13 @@ pub(crate) struct Context<'a> {
     pub random: &'a dyn Fn() -> u64,
 }
 
+impl Context<'_> {
+    fn log_end(&self) -> Result<Position> {
+        let last = self.log.last_index();
+        Ok(Position::new(self.log.term(last)?, last))
+    }
+}
+
 #[derive(Debug, Clone, Default)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct Outputs {
@@ -88,8 +95,7 @@ pub(crate) struct Protocol {
 impl Protocol {
     /// `memory` has begun this incarnation, durably.
     pub fn start(config: &Config, memory: Memory, cx: &mut Context<'_>) -> Result<Self> {
-        let last = cx.log.last_index();
-        let last = Position::new(cx.log.term(last)?, last);
+        let last = cx.log_end()?;
         let has_votes = memory.doubt != Some(Doubt::Votes);
         let mut protocol = Protocol {
             outputs: Outputs::default(),
@@ -209,10 +215,10 @@ impl Protocol {
     }
 
     /// The other members. One that has lost its snapshot, or whose log does not yet reach the entry
-    /// that added it, may know them only from its memory.
+    /// that added it, may know them only from its memory. A removed server may have been added again.
     fn peers(&self, raft: &Raft) -> BTreeSet<NodeId> {
         let mut ids = self.members(raft);
-        if self.is_repairing || raft.is_joining() {
+        if self.is_repairing || !raft.is_member() {
             ids.extend(self.memory.peers.keys());
         }
         ids
