@@ -76,11 +76,13 @@ impl<M: Member> World<M> {
         }
     }
 
-    /// A peer takes a message of `from`.
+    /// `to` takes a message of `from`. A server that has left before the copy was made has nothing
+    /// to tell the founder.
     #[inline]
-    pub(super) fn founder_is_heard(&mut self, from: NodeId) {
+    pub(super) fn founder_is_heard(&mut self, from: NodeId, to: NodeId) {
         if let Some(founder) = self.lone_founder.as_mut().filter(|it| it.id == from) {
-            founder.has_met_peer = true;
+            founder.has_met_peer |= self.recorder.model().is_member(to)
+                || (self.repair.as_ref()).is_some_and(|it| it.is_witness(to, from));
         }
     }
 

@@ -159,7 +159,7 @@ impl<M: Member> World<M> {
             return Claim::Nothing;
         }
         if (self.repair.as_ref()).is_some_and(|check| check.is_current(from, word)) {
-            self.founder_is_heard(from);
+            self.founder_is_heard(from, to);
         }
         self.recorder.observe(to, Fact::Takes(envelope, number));
         let last = envelope.message().and_then(|message| match message.body {
