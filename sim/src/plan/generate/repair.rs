@@ -326,7 +326,9 @@ impl Ordeal {
         let at_ms = from_ms + for_ms;
         for (side, at_ms, for_ms) in [(others, from_ms, for_ms), (&majority[1..], at_ms, 3000)] {
             if !side.is_empty() {
-                let side = Side::Nodes(side.iter().filter_map(id).collect());
+                // The plan's text requires ascending order.
+                let ids = BTreeSet::from_iter(side.iter().filter_map(id));
+                let side = Side::Nodes(Vec::from_iter(ids));
                 self.generator.cut_off(at_ms, side, false, for_ms);
             }
         }

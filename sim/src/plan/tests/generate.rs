@@ -8,7 +8,7 @@ use afterimage_engine::NodeId;
 use super::{SCENARIOS, drawn};
 use crate::disk::FaultKind;
 use crate::plan::action_text::cluster_actions;
-use crate::plan::generate::{STORM, generate_for, generate_unbounded};
+use crate::plan::generate::{STORM, generate_for, generate_full, generate_unbounded};
 use crate::plan::store_op_text::store_actions;
 use crate::plan::{Action, Heal, Side, Step, StoreOp, Target, generate};
 
@@ -16,6 +16,17 @@ use crate::plan::{Action, Heal, Side, Step, StoreOp, Target, generate};
 fn never_drawn(known: &[Action], drawn: &BTreeSet<&str>) -> BTreeSet<&'static str> {
     let names = known.iter().map(Action::name);
     names.filter(|name| !drawn.contains(name)).collect()
+}
+
+/// Otherwise the seed file of a failure could not be replayed.
+#[test]
+fn a_drawn_plan_of_repair_or_serving_is_read_back_from_its_text() {
+    for scenario in ["repair", "serving"] {
+        for seed in 0..2000 {
+            let plan = generate_full(scenario, seed, false).unwrap();
+            assert_eq!(plan.to_string().parse(), Ok(plan), "{scenario} {seed}");
+        }
+    }
 }
 
 #[test]
