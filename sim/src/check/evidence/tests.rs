@@ -216,6 +216,18 @@ fn a_leader_says_only_what_is_true_of_its_log_and_its_follower() {
 }
 
 #[test]
+fn an_append_of_a_later_term_that_is_put_off_leaves_the_earlier_ones_valid() {
+    let holds = elected()
+        .takes(2, 1, 2, append((0, 0), 0))
+        .takes(2, 3, 3, append((2, 1), 0));
+    let has_it = holds.then(|it| it.append(2, "2/1"));
+    has_it.sends(2, 1, 2, accepted(1)).is_founded();
+    has_it
+        .sends(2, 1, 2, accepted(2))
+        .is_unfounded("acknowledges 2");
+}
+
+#[test]
 fn a_follower_appends_and_acknowledges_only_what_its_leader_has_offered() {
     let appends = |run: Run| run.then(|it| it.append(2, "2/1"));
     let has_it = appends(elected().takes(2, 1, 2, append((0, 0), 0)));
