@@ -49,8 +49,8 @@ pub(super) struct Replication {
     acks: BTreeMap<NodeId, InTerm>,
     /// What it has acknowledged itself.
     acked: InTerm,
-    /// The end of the appends that it has taken.
-    compared: InTerm,
+    /// The end of the appends that it has taken, by term. One that it puts off does not end its term.
+    compared: BTreeMap<Term, Index>,
     /// How far a leader has said that its log is committed.
     told_commit: Index,
     /// The appends that may still add entries. A member may put one off until it has applied more.
@@ -79,14 +79,15 @@ impl Replication {
                     Position::new(prev_term, prev_index),
                     prev_index + entries.len() as u64,
                 );
-                let is_spent = |it: &mut Offer| it.term < *term || it.end <= cx.node.commit;
+                let is_spent = |it: &mut Offer| it.term < cx.term || it.end <= cx.node.commit;
                 while self.offers.pop_front_if(is_spent).is_some() {}
                 self.offers.push_back(Offer {
                     term: *term,
                     prev,
                     end,
                 });
-                self.compared.raise(*term, end);
+                let compared = self.compared.entry(*term).or_default();
+                *compared = end.max(*compared);
                 commit.min(end)
             }
             Body::Heartbeat { commit, .. } => commit,
@@ -151,7 +152,7 @@ impl Replication {
 
     fn acknowledges(&mut self, to: NodeId, index: Index, cx: Context) -> Judged {
         self.acked.raise(cx.term, index);
-        let compared = self.compared.get(cx.term);
+        let compared = self.compared.get(&cx.term).copied().unwrap_or_default();
         if index > compared.max(cx.model.committed.last()) {
             let does = format!(
                 "acknowledges {index}, and has compared its log with n{to}'s up to {compared}"
