@@ -56,18 +56,20 @@ fn on_plain_nodes(name: &str) -> FullPlan {
     own.parse().expect("a plan")
 }
 
-fn run(plan: &FullPlan, seed: u64, mutant: Option<&str>) -> RunReport {
+fn run(plan: &FullPlan, seed: u64) -> RunReport {
+    run_with(plan, seed, RunOptions::default().traced(Detail::Story))
+}
+
+fn run_with(plan: &FullPlan, seed: u64, options: RunOptions) -> RunReport {
     let mut base = plan.base.clone();
     base.seed = seed;
-    let mutant = mutant.map(|name| mutants::find(name).expect("a mutant"));
-    let options = RunOptions::with_mutant(mutant).traced(Detail::Story);
     Runner::new(None).for_plan(plan).run_with(&base, options)
 }
 
 #[track_caller]
 fn check_course(plan: &FullPlan, expected: &[Expected]) {
     for seed in SEEDS {
-        let report = run(plan, seed, None);
+        let report = run(plan, seed);
         let trace = report.trace.as_deref().expect("asked for");
         let violation = &report.violation;
         assert_eq!(report.verdict, Verdict::Pass, "{plan}{seed}: {violation:?}");
@@ -88,7 +90,7 @@ fn check(name: &str, expected: &[Expected], members: &[&str], files: Option<&str
 fn check_plain(name: &str, expected: &[Expected], members: &[&str], files: Option<&str>) {
     let plan = on_plain_nodes(name);
     check_course(&plan, expected);
-    let report = run(&plan, 1, None);
+    let report = run(&plan, 1);
     let again = run_fresh(&report.resolved, RunOptions::default());
     assert_eq!(again.digest, report.digest, "{name} replays differently");
     let trace = shorten(&report.trace.expect("asked for"), members, files);
@@ -513,8 +515,9 @@ fn each_kills_its_mutant() {
         assert!(names.contains(&story.name), "{} has no mutant", story.name);
     }
     let check = |plan: FullPlan, mutant, invariants: &[Invariant]| {
+        let bug = mutants::find(mutant).expect("a mutant");
         for seed in SEEDS {
-            let report = run(&plan, seed, Some(mutant));
+            let report = run_with(&plan, seed, RunOptions::with_mutant(Some(bug)));
             let fails = matches!(report.verdict, Verdict::Fail(rule) if invariants.contains(&rule));
             let violation = report.violation;
             assert!(fails, "{plan}with {mutant}, seed {seed}: {violation:?}");
