@@ -742,7 +742,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "members",
         plant: Plant::Rule(Rule::OneChangeAtATime),
         scenario: MEMBERSHIP_5,
-        seeds: 2,
+        seeds: 4,
     },
     MutantInfo {
         name: "change-before-own-commit",
