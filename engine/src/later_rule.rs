@@ -42,6 +42,8 @@ pub enum LaterRule {
     RemovedMembersAreTold,
     /// A host that asks for it writes a leader's snapshot without holding the node.
     InstallsRunOutsideTheNode,
+    /// It also reads the log and the snapshot without holding the node.
+    ReadsRunOutsideTheNode,
     /// The core is told when the node drops the pieces of a snapshot.
     DroppedPiecesAreReported,
 
@@ -130,6 +132,22 @@ pub enum LaterRule {
     TheBestLogWinsAfterALoss,
     /// That includes a member whose removal is not known to be committed.
     UncommittedRemovalsAreAwaited,
+
+    // --- the server's state machine
+    /// A leader whose state machine or reads hang gives way.
+    StuckServersHandOver,
+    /// A server that can't work does not announce that it leads.
+    StuckServersClaimNoLeadership,
+    /// A query that panics fails only its own call.
+    QueriesFailAlone,
+    /// A server tells its client that a slow query still runs.
+    SlowQueriesRunOnce,
+    /// A server whose state differs from a majority's answers no call until it agrees again.
+    OutvotedServersDoNotServe,
+    /// It does not rebuild its state from its own snapshot.
+    OutvotedSnapshotsAreSetAside,
+    /// A backup is sent only after its server's state was compared.
+    BackupsAreCompared,
 
     // --- the server's network and sessions
     /// A command is refused if its session has expired, or has had it before.

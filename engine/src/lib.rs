@@ -112,6 +112,7 @@ pub use membership::Membership;
 pub mod __private {
     pub use crate::later_rule::LaterRule;
     pub use crate::node::builder::ServerPreset;
+    pub use crate::repair::file::OUTVOTED;
     pub use crate::store::lone_member::MemberStore;
 }
 

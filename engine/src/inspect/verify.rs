@@ -244,6 +244,7 @@ impl Inspector {
                 commit_hint::NAME,
                 file::NAME,
                 file::SUSPECT,
+                file::OUTVOTED,
             ];
             let is_needed = known.contains(&name.as_str())
                 || name == reserve::NAME

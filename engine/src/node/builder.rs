@@ -24,6 +24,7 @@ pub struct NodeBuilder {
     pub(super) config: NodeConfig,
     pub(super) backlog_max: Option<u64>,
     pub(super) keeps_serving: bool,
+    pub(super) lends_reads: bool,
     snapshot_bytes: Option<u64>,
     session_limits: Limits,
     pub(super) repair: Option<RepairOptions>,
@@ -59,6 +60,7 @@ impl NodeBuilder {
             config,
             backlog_max: None,
             keeps_serving: false,
+            lends_reads: false,
             snapshot_bytes: None,
             session_limits: Limits::DEFAULT,
             repair: None,
@@ -72,6 +74,13 @@ impl NodeBuilder {
     /// ones only as fast as it applies them. An entry counts once more for each 16 KiB of its data.
     pub fn lend_machine(mut self, backlog_max: u64) -> Self {
         self.backlog_max = rule!(MachinesRunOutsideTheNode).then_some(backlog_max);
+        self
+    }
+
+    /// After the open, the node reads neither its log nor its snapshot for a peer. The host must do
+    /// that, with [`Node::lend_read`]. A state machine that is lent reads its entries in its loan.
+    pub fn lend_reads(mut self) -> Self {
+        self.lends_reads = rule!(ReadsRunOutsideTheNode);
         self
     }
 
@@ -176,6 +185,9 @@ impl NodeBuilder {
         let config = self.config.raft.clone();
         let (snapshot, entropy) = (report.snapshot.as_ref(), host.env.random());
         let mut raft = Raft::new(config, report.hard_state, snapshot, store, entropy)?;
+        if self.lends_reads {
+            store.remember_terms()?;
+        }
         raft.recover_commit(report.commit_hint, store);
         if report.snapshot.is_some() && self.backlog_max.is_none() {
             host.env.observe(replica.restored_event());

@@ -12,6 +12,7 @@ use crate::error::{Error, Result};
 use crate::ids::{Index, Term};
 use crate::store::{SnapshotSource, Store};
 
+use super::ready::APPLY_BYTES;
 use super::receive::Receiving;
 use super::replica::{Replica, Restore};
 use super::request::Reply;
@@ -101,6 +102,8 @@ enum Purpose {
     Serve {
         answers: Vec<(u64, Vec<u8>)>,
         applied: Vec<(Entry, Reply)>,
+        /// The entries up to this one are not in memory, and the first step reads some.
+        unread: Option<(Index, Store)>,
     },
     Freeze(Option<Box<dyn SnapshotSource>>),
     /// The restore is `None` once it is complete.
@@ -137,7 +140,17 @@ impl<S: StateMachine> Loan<S> {
             entries,
         } = &mut *self.assigned;
         match &mut self.purpose {
-            Purpose::Serve { answers, applied } => {
+            Purpose::Serve {
+                answers,
+                applied,
+                unread,
+            } => {
+                if let Some((goal, store)) = unread.take() {
+                    // None, if a leader's snapshot has just replaced them.
+                    let read =
+                        store.entries_if_present(replica.applied_index().next(), APPLY_BYTES)?;
+                    entries.extend(read.into_iter().take_while(|entry| entry.index <= goal));
+                }
                 // Reads can't starve the entries: a later read needs those that are committed.
                 if let Some((context, query)) = reads.pop_front() {
                     answers.push((context, replica.machine().query(&query)));
@@ -193,10 +206,19 @@ impl<S: StateMachine> Node<S> {
             Purpose::Freeze(None)
         } else {
             self.clients.hand_out(applied, &mut assigned.reads);
+            let (goal, mut unread) = (self.applicable_index(), None);
             if assigned.entries.is_empty() {
-                assigned.entries = self.entries_to_apply()?.into();
+                let at_hand = match self.reads {
+                    Some(_) => self
+                        .store
+                        .cached_entries(applied.next(), goal.next(), APPLY_BYTES),
+                    None => Some(self.entries_to_apply()?),
+                };
+                unread = at_hand.is_none().then(|| (goal, self.store.clone()));
+                assigned.entries = at_hand.unwrap_or_default().into();
             }
             Purpose::Serve {
+                unread,
                 answers: Vec::new(),
                 applied: Vec::with_capacity(assigned.entries.len().min(APPLIED_RESERVED)),
             }
@@ -217,7 +239,9 @@ impl<S: StateMachine> Node<S> {
             return Err(error);
         }
         match loan.purpose {
-            Purpose::Serve { answers, applied } => {
+            Purpose::Serve {
+                answers, applied, ..
+            } => {
                 for (context, answer) in answers {
                     self.clients.answered(context, answer, &mut self.outputs);
                 }

@@ -20,4 +20,9 @@ pub trait StateMachine: Send + 'static {
     fn restore(&mut self, piece: &[u8]);
     /// Ends the loading of a snapshot. Returns an error if its data is not valid.
     fn restored(&mut self) -> Result<(), String>;
+    /// Like `snapshot`, for a server that compares its state with its peers'. Equal states must give
+    /// equal bytes, so replace this if a snapshot follows the order of a hash map. They are only hashed.
+    fn canonical_snapshot(&self) -> Box<dyn SnapshotSource> {
+        self.snapshot()
+    }
 }

@@ -46,6 +46,13 @@ impl<S: StateMachine> Node<S> {
         Ok(answer)
     }
 
+    /// For a leader that can't work: it asks its best follower to take over, and stops leading at
+    /// once. An error is fatal for this node.
+    pub fn step_down(&mut self) -> Result<()> {
+        self.raft.step_down();
+        self.drain()
+    }
+
     /// The membership in effect here: the newest one in the log, committed or not.
     pub fn membership(&self) -> &Membership {
         self.raft.membership()

@@ -25,6 +25,7 @@ mod clients;
 mod lend;
 mod machine;
 mod members;
+mod reads;
 mod ready;
 mod receive;
 mod repair;
@@ -39,12 +40,14 @@ pub use self::builder::NodeBuilder;
 pub use self::checkpoint::Checkpoint;
 pub use self::lend::Loan;
 pub use self::machine::StateMachine;
+pub use self::reads::ReadLoan;
 pub use self::receive::InstallLoan;
 pub use self::request::{Input, Output, Reply, Request, RequestKind};
 
 use self::backlog::Backlog;
 use self::clients::Clients;
 use self::lend::Lender;
+use self::reads::Reads;
 use self::ready::InFlight;
 use self::receive::Receiving;
 use self::repair::Repairer;
@@ -132,6 +135,8 @@ pub struct Node<S> {
     /// For how long the host has had an `InstallLoan`.
     install_lent_ticks: Option<u64>,
     transfers: Transfers,
+    /// `None` unless the node lends them.
+    reads: Option<Reads>,
     /// What the store was last told to keep for followers that are catching up.
     retained_from: Option<Index>,
     clients: Clients,
@@ -187,6 +192,7 @@ impl<S: StateMachine> Node<S> {
             receiving,
             install_lent_ticks: None,
             transfers: Transfers::default(),
+            reads: settings.lends_reads.then(Reads::default),
             retained_from: None,
             clients: Clients::default(),
             outputs: Vec::new(),

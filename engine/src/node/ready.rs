@@ -12,11 +12,12 @@ use crate::raft::{LogView, Message, Ready};
 use crate::repair::protocol::Protocol;
 use crate::store::{Batch, Ticket};
 
+use super::reads::{Found, InMemory};
 use super::receive::Receiving;
 use super::{Node, Output, Reply, StateMachine};
 
 /// How much data of entries is read from the log at once to apply them, in bytes.
-const APPLY_BYTES: usize = 1 << 20;
+pub(super) const APPLY_BYTES: usize = 1 << 20;
 
 /// A batch that the core wants persisted, before it is submitted to the store. Once it is durable,
 /// the node sends `after_persist`, and reports the batch's number `seq` to the core.
@@ -44,7 +45,10 @@ impl<S: StateMachine> Node<S> {
     /// Does what the core asks for, until it asks for nothing more.
     pub(super) fn drain(&mut self) -> Result<()> {
         loop {
-            let ready = self.raft.lend_ready(&self.store)?;
+            let ready = match &self.reads {
+                Some(reads) => self.raft.lend_ready(&InMemory(&self.store, reads))?,
+                None => self.raft.lend_ready(&self.store)?,
+            };
             let is_done = ready.is_none();
             // Report the events before the first commit now, and the rest after the append. The
             // observer must see a leader before its first entry, and an entry before its commit.
@@ -95,10 +99,9 @@ impl<S: StateMachine> Node<S> {
             self.send(message);
         }
         for read in ready.snapshot_reads.drain(..) {
-            let (id, bytes) = (self.settings.config.raft.id, self.raft.piece_bytes(read.to));
-            let message = self.transfers.read(&self.store, id, &read, bytes)?;
             self.retain_log();
-            self.send(message);
+            let bytes = self.raft.piece_bytes(read.to);
+            self.send_piece(read, bytes, Found::Piece)?;
         }
         for read in ready.reads.drain(..) {
             self.clients.confirmed(read);

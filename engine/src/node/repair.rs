@@ -1,10 +1,12 @@
 //! Connects the repair protocol (`repair/protocol`) to a node: carries out its decisions, schedules
 //! the scrub, and stops the node when it has met damage.
 
+use std::sync::Arc;
+
 use crate::entry::Entry;
 use crate::error::{Error, Result};
 use crate::host::Host;
-use crate::ids::Index;
+use crate::ids::{Index, NodeId};
 use crate::job::Job;
 use crate::raft::{InvalidMessage, Message, Raft};
 use crate::repair::aside::Aside;
@@ -14,6 +16,7 @@ use crate::repair::{Doubt, Envelope, Position, RepairOptions, RepairStatus, Span
 use crate::rule::rule;
 use crate::store::Store;
 
+use super::reads::{Found, Reads, Wanted};
 use super::{Loan, Node, NodeBuilder, Output, StateMachine};
 
 const SCRUB_PAUSE_TIMEOUTS: u64 = 10;
@@ -22,7 +25,7 @@ const SCRUB_PAUSE_TIMEOUTS: u64 = 10;
 pub(super) struct Repairer {
     protocol: Protocol,
     options: RepairOptions,
-    aside: Aside,
+    aside: Arc<Aside>,
     /// The end of the log at the open.
     opened_index: Index,
     scrub_passes: u64,
@@ -31,7 +34,8 @@ pub(super) struct Repairer {
 
 struct Files<'a> {
     store: &'a Store,
-    aside: &'a Aside,
+    aside: &'a Arc<Aside>,
+    reads: Option<&'a Reads>,
 }
 
 impl Disk for Files<'_> {
@@ -54,6 +58,22 @@ impl Disk for Files<'_> {
 
     fn entries_aside(&self, first: Position) -> Result<Vec<Entry>> {
         self.aside.entries(&self.store.directory(), first)
+    }
+
+    fn defers_fetch(&self, to: NodeId, first: Position, bytes_max: usize) -> bool {
+        let Some(reads) = self.reads else {
+            return false;
+        };
+        let (store, aside) = (self.store.clone(), self.aside.clone());
+        reads.want(Wanted::Fetch(to, first), move || {
+            let of_log = store.entries_if_present(first.index, bytes_max);
+            let aside = || aside.entries(&store.directory(), first);
+            Ok(Found::Fetch(
+                to,
+                Protocol::fetched(first, bytes_max, of_log, aside)?,
+            ))
+        });
+        true
     }
 }
 
@@ -82,9 +102,11 @@ impl Repairer {
             return Ok(None);
         };
         let (config, memory) = (&settings.config.raft, store.saved_memory());
+        let aside = Arc::new(aside);
         let files = Files {
             store,
             aside: &aside,
+            reads: None,
         };
         let protocol = files.lend(raft, host, |cx| Protocol::start(config, memory, cx))?;
         if !protocol.memory().is_upgrading {
@@ -203,8 +225,12 @@ impl<S: StateMachine> Node<S> {
         else {
             return Ok(T::default());
         };
-        let store = &self.store;
-        let files = Files { store, aside };
+        let (store, reads) = (&self.store, self.reads.as_ref());
+        let files = Files {
+            store,
+            aside,
+            reads,
+        };
         let answer = files.lend(&mut self.raft, &self.host, |cx| call(protocol, cx))?;
         self.pass_on_repairs()?;
         Ok(answer)
@@ -219,12 +245,16 @@ impl<S: StateMachine> Node<S> {
         for event in protocol.outputs.events.drain(..) {
             self.host.env.observe_repair(event);
         }
-        while let Some(read) = protocol.outputs.snapshot_reads.pop() {
-            let id = self.settings.config.raft.id;
-            let piece = self.transfers.read(&self.store, id, &read, None)?;
-            protocol.send_piece(piece, &self.raft);
+        for read in std::mem::take(&mut protocol.outputs.snapshot_reads) {
+            self.send_piece(read, None, Found::GatheredPiece)?;
         }
         Ok(())
+    }
+
+    pub(super) fn send_gathered_piece(&mut self, piece: Message) {
+        if let Some(repairer) = &mut self.repairer {
+            repairer.protocol.send_piece(piece, &self.raft);
+        }
     }
 
     pub(super) fn send(&mut self, message: Message) {
@@ -273,11 +303,12 @@ impl<S: StateMachine> Node<S> {
         if ticks >= repairer.scrub_from_tick && has_other_copy && rule!(MembersScrub) {
             self.store.allow_scrub(options.scrub_bytes_per_tick);
         }
-        if ticks.is_multiple_of(timeout) {
+        // A read that is lent would take the removal of its file for damage.
+        if ticks.is_multiple_of(timeout) && Arc::strong_count(&repairer.aside) == 1 {
             // During a repair they may be the only copies, unless a leader has the entries.
             let needs_room = self.store.is_short_of_space();
             if !protocol.is_repairing() || (needs_room && self.raft.is_in_lease()) {
-                repairer.aside = Aside::default();
+                repairer.aside = Arc::default();
                 self.store.trim_aside(if needs_room {
                     0
                 } else {

@@ -35,16 +35,8 @@ struct Transfer {
 }
 
 impl Transfers {
-    /// Builds the `Snapshot` message that the Raft core asked for, with `bytes` of data, or else
-    /// one chunk. If the requested snapshot is no longer available, starts the current one from
-    /// offset 0.
-    pub fn read(
-        &mut self,
-        store: &Store,
-        from: NodeId,
-        read: &SnapshotRead,
-        bytes: Option<usize>,
-    ) -> Result<Message> {
+    /// The requested snapshot, or the current one if that is no longer available.
+    pub fn reader(&mut self, store: &Store, read: &SnapshotRead) -> Result<SnapshotReader> {
         let held = self
             .open
             .remove(&read.to)
@@ -57,34 +49,13 @@ impl Transfers {
             // The beginning of the log was purged, otherwise the core would send entries.
             current.expect("what was purged from the log is in a snapshot")
         };
-        let can_resume =
-            reader.meta().last_index == read.last_index && read.offset <= reader.data_len();
-        let offset = if can_resume { read.offset } else { 0 };
-        let mut data = reader.read(offset)?;
-        if let Some(bytes) = bytes {
-            while data.len() < bytes && offset + (data.len() as u64) < reader.data_len() {
-                data.extend(reader.read(offset + data.len() as u64)?);
-            }
-            data.truncate(bytes);
-        }
-        let body = Body::Snapshot {
-            meta: reader.meta().clone(),
-            offset,
-            done: offset + data.len() as u64 == reader.data_len(),
-            data,
-        };
         // Kept open even after the last piece, because that piece may get lost.
         let transfer = Transfer {
-            reader,
+            reader: reader.clone(),
             idle_ticks: 0,
         };
         self.open.insert(read.to, transfer);
-        Ok(Message {
-            from,
-            to: read.to,
-            term: read.term,
-            body,
-        })
+        Ok(reader)
     }
 
     /// Called once per tick. Closes snapshots that were idle for over `idle_ticks_max` ticks: an
@@ -95,4 +66,36 @@ impl Transfers {
             transfer.idle_ticks <= idle_ticks_max
         });
     }
+}
+
+/// Builds the `Snapshot` message that the Raft core asked for, with `bytes` of data, or else one
+/// chunk. Another snapshot than the requested one starts from offset 0.
+pub(super) fn read_piece(
+    reader: &SnapshotReader,
+    from: NodeId,
+    read: &SnapshotRead,
+    bytes: Option<usize>,
+) -> Result<Message> {
+    let can_resume =
+        reader.meta().last_index == read.last_index && read.offset <= reader.data_len();
+    let offset = if can_resume { read.offset } else { 0 };
+    let mut data = reader.read(offset)?;
+    if let Some(bytes) = bytes {
+        while data.len() < bytes && offset + (data.len() as u64) < reader.data_len() {
+            data.extend(reader.read(offset + data.len() as u64)?);
+        }
+        data.truncate(bytes);
+    }
+    let body = Body::Snapshot {
+        meta: reader.meta().clone(),
+        offset,
+        done: offset + data.len() as u64 == reader.data_len(),
+        data,
+    };
+    Ok(Message {
+        from,
+        to: read.to,
+        term: read.term,
+        body,
+    })
 }

@@ -209,9 +209,10 @@ impl Raft {
                 let with_entries = progress.has_room(self.config.inflight_max)
                     && (rule!(FollowersCommitWhatWasCompared) || !progress.is_probe());
                 match next_append(progress, with_entries, bytes_max, self.commit_index, &view)? {
-                    Some(append) => send(append),
+                    NextAppend::Ready(append) => send(append),
+                    NextAppend::Unread => break,
                     // Send a snapshot instead. No append is due then, so the loop ends.
-                    None => progress.start_transfer(),
+                    NextAppend::Purged => progress.start_transfer(),
                 }
             }
             if let Some((last_index, offset)) = progress.take_piece() {
@@ -347,28 +348,39 @@ impl Raft {
     }
 }
 
-/// Builds the next `Append`, and notes it as sent. `None` if a snapshot has replaced its entries.
+enum NextAppend {
+    Ready(Body),
+    /// The host is reading its entries: see `node/reads.rs`.
+    Unread,
+    /// A snapshot has replaced its entries.
+    Purged,
+}
+
+/// Builds the next `Append`, and notes it as sent.
 fn next_append(
     progress: &mut Progress,
     with_entries: bool,
     bytes_max: usize,
     commit: Index,
     view: &View<'_>,
-) -> Result<Option<Body>> {
+) -> Result<NextAppend> {
     let next = progress.next_index();
     let Some(prev_term) = view.term_if_kept(next.prev())? else {
-        return Ok(None);
+        return Ok(NextAppend::Purged);
     };
     let entries = if with_entries && next <= view.last_index() {
         let Some(entries) = view.entries_if_kept(next, bytes_max)? else {
-            return Ok(None);
+            return Ok(NextAppend::Purged);
         };
+        if entries.is_empty() {
+            return Ok(NextAppend::Unread);
+        }
         entries
     } else {
         Vec::new()
     };
     progress.append_sent(&entries);
-    Ok(Some(Body::Append {
+    Ok(NextAppend::Ready(Body::Append {
         prev_index: next.prev(),
         prev_term,
         commit,

@@ -213,6 +213,14 @@ impl Raft {
         })
     }
 
+    /// See `Node::step_down`.
+    pub(crate) fn step_down(&mut self) {
+        if self.is_leader() {
+            self.abstain_ticks = self.timeouts(STUCK_TIMEOUTS);
+            self.abdicate(None);
+        }
+    }
+
     fn resign(&mut self) {
         self.abstain_ticks = self.timeouts(STUCK_TIMEOUTS);
         // `Why` is released, and has no variant for this.

@@ -85,7 +85,9 @@ pub(super) async fn find_or_salvage(
         return Err(crate::Error::divergence(dir.path()));
     }
     let had_file = names.iter().any(|name| name == file::NAME);
-    let is_suspect = names.iter().any(|name| name == file::SUSPECT);
+    let is_suspect = names
+        .iter()
+        .any(|name| name == file::SUSPECT || name == file::OUTVOTED);
     let is_alone = began_alone && member.memory.peers.is_empty() && member.memory.doubt.is_none();
     let mut intact = None;
     if !is_suspect {

@@ -21,7 +21,7 @@ use crate::host::Host;
 use crate::ids::Index;
 use crate::job::yield_now;
 use crate::log::segment::{self, Link, SegmentHeader};
-use crate::repair::file::SUSPECT;
+use crate::repair::file::{OUTVOTED, SUSPECT};
 use crate::repair::memory::Promised;
 use crate::repair::survey::{
     Survey, corrected, persistently, read_tolerantly, survey, unless_damaged,
@@ -60,7 +60,8 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
     let slot = opened.as_ref().map(|(file, _)| file.current);
     let has_votes = opened.is_some_and(|(_, bad_slot)| bad_slot.is_none());
     let snapshot = if has(snapshot::NAME) {
-        Some(read_snapshot(dir).await?)
+        let is_wrong = has(OUTVOTED) && rule!(OutvotedSnapshotsAreSetAside);
+        Some(read_snapshot(dir, is_wrong).await?)
     } else {
         None
     };
@@ -193,8 +194,8 @@ pub(crate) async fn is_snapshot_intact(dir: &Dir) -> Result<bool> {
     Ok(unless_damaged(persistently(read_all).await)?.is_some())
 }
 
-async fn read_snapshot(dir: &Dir) -> Result<Snapshot> {
-    let is_intact = is_snapshot_intact(dir).await?;
+async fn read_snapshot(dir: &Dir, is_wrong: bool) -> Result<Snapshot> {
+    let is_intact = !is_wrong && is_snapshot_intact(dir).await?;
     let sector = first_sector(dir, snapshot::NAME).await?;
     let header = sector.and_then(|sector| snapshot::Header::decode(&sector).ok()?);
     Ok(Snapshot { header, is_intact })

@@ -19,6 +19,8 @@ use crate::ids::NodeId;
 pub(crate) const NAME: &str = "member";
 /// An empty file. While it exists, the next open reads everything.
 pub(crate) const SUSPECT: &str = "suspect";
+/// The host has found its state wrong. While this file exists, an open takes the snapshot as damaged.
+pub const OUTVOTED: &str = "outvoted";
 const MAGIC: &[u8; 8] = b"AFTIM-ME";
 const BODY_AT: usize = 32;
 const PEERS_PER_SECTOR: usize = 8;

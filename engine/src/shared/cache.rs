@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use super::terms::Terms;
 use crate::entry::Entry;
 use crate::ids::Index;
 
@@ -27,6 +28,8 @@ pub(crate) struct Cache {
     /// their CRCs, so it is deferred until no caller is waiting.
     evicted: Vec<Entry>,
     evicted_bytes: usize,
+    /// Those of the evicted entries too, for a node that lends its reads.
+    pub terms: Option<Terms>,
 }
 
 impl Cache {
@@ -38,6 +41,7 @@ impl Cache {
             limit,
             evicted: Vec::new(),
             evicted_bytes: 0,
+            terms: None,
         }
     }
 
@@ -63,6 +67,9 @@ impl Cache {
     }
 
     pub fn extend(&mut self, entries: &[Entry]) {
+        if let Some(terms) = &mut self.terms {
+            terms.extend(entries);
+        }
         self.bytes += entries.iter().map(|e| e.data.len()).sum::<usize>();
         self.entries.extend(entries.iter().cloned());
     }
@@ -99,6 +106,9 @@ impl Cache {
 
     /// Drops all entries from `from` on.
     pub fn cut(&mut self, from: Index) {
+        if let Some(terms) = &mut self.terms {
+            terms.cut(from);
+        }
         while let Some(entry) = self.entries.pop_back_if(|e| e.index >= from) {
             self.bytes -= entry.data.len();
         }
@@ -106,14 +116,16 @@ impl Cache {
 
     /// Drops all entries before `first`.
     pub fn purge(&mut self, first: Index) {
+        if let Some(terms) = &mut self.terms {
+            terms.purge(first);
+        }
         while let Some(entry) = self.entries.pop_front_if(|e| e.index < first) {
             self.bytes -= entry.data.len();
         }
     }
 
     pub fn clear(&mut self) {
-        self.entries.clear();
-        self.bytes = 0;
+        self.cut(Index(0));
     }
 
     /// How many of the oldest entries, up to `settled`, are over the limit, and the size of their

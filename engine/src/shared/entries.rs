@@ -80,6 +80,9 @@ impl Shared {
             if let Some(entry) = cached.and_then(|at| state.cache.iter_from(at).next()) {
                 return Ok(entry.term);
             }
+            if let Some(terms) = &state.cache.terms {
+                return state.locate(index).and_then(|_| terms.get(index));
+            }
         }
         self.visit(index, |entry| entry.term)
     }

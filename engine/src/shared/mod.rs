@@ -8,6 +8,7 @@ mod pins;
 pub(crate) mod reserve;
 pub(crate) mod space;
 mod state;
+pub(crate) mod terms;
 mod unsynced;
 mod upkeep;
 

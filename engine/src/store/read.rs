@@ -2,9 +2,10 @@
 
 use super::{LogScan, Store};
 use crate::entry::{Entry, EntryRef, fitting};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::ids::{Index, Term};
 use crate::raft::LogView;
+use crate::shared::terms::Terms;
 
 impl Store {
     /// Passes one entry to `visit` without copying its data: the fastest way to read it.
@@ -40,6 +41,21 @@ impl Store {
         }
         let cached = state.cache.iter_from(state.cache.position(from)?);
         Some(fitting(cached.take_while(|e| e.index < end), max_bytes))
+    }
+
+    /// From now on, [`LogView::term`] needs no I/O. Nothing may change the log during this call.
+    pub(crate) fn remember_terms(&self) -> Result<()> {
+        let terms = Terms::read(self, self.status().snapshot_index)?;
+        self.shared.state().cache.terms = Some(terms);
+        Ok(())
+    }
+
+    /// Like [`LogView::entries`], while another thread may change the log. Empty if `from` is gone.
+    pub(crate) fn entries_if_present(&self, from: Index, max_bytes: usize) -> Result<Vec<Entry>> {
+        match self.reader(from).and_then(|mut it| it.read(max_bytes)) {
+            Err(Error::Purged { .. } | Error::Unavailable { .. }) => Ok(Vec::new()),
+            read => read,
+        }
     }
 }
 

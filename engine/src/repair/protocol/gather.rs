@@ -152,8 +152,7 @@ impl Protocol {
             let holder = self.next_holder(|held| held.spans.iter().any(|span| span.has(first)));
             self.gather.asked = Some((Asked::Entries(first), self.ticks));
             if holder == self.memory.id {
-                let entries = self.read_entries(first, cx)?;
-                self.take_entries(holder, entries, cx)?;
+                self.serve_fetch(holder, first, cx)?;
             } else {
                 self.send_note(holder, Note::Fetch(first), cx.raft);
             }
@@ -184,17 +183,52 @@ impl Protocol {
         holders[self.gather.attempts % holders.len()]
     }
 
+    /// Reads the entries from `first` on for `to`, which may be this member.
+    pub(super) fn serve_fetch(
+        &mut self,
+        to: NodeId,
+        first: Position,
+        cx: &mut Context<'_>,
+    ) -> Result<()> {
+        let bytes_max = self.fetch_bytes_max;
+        if cx.disk.defers_fetch(to, first, bytes_max) {
+            return Ok(());
+        }
+        let of_log = cx.log.entries(first.index, bytes_max);
+        let entries = Self::fetched(first, bytes_max, of_log, || cx.disk.entries_aside(first))?;
+        self.pass_on_entries(to, entries, cx)
+    }
+
     /// Entries of one term from `first` on, from the log or the files set aside.
-    pub(super) fn read_entries(&self, first: Position, cx: &Context<'_>) -> Result<Vec<Entry>> {
-        let mut entries = match cx.log.entries(first.index, self.fetch_bytes_max) {
+    pub fn fetched(
+        first: Position,
+        bytes_max: usize,
+        of_log: Result<Vec<Entry>>,
+        aside: impl FnOnce() -> Result<Vec<Entry>>,
+    ) -> Result<Vec<Entry>> {
+        let mut entries = match of_log {
             Err(Error::Purged { .. } | Error::Unavailable { .. }) => Vec::new(),
             entries => entries?,
         };
         if entries.first().map(Position::of) != Some(first) {
-            entries = cx.disk.entries_aside(first)?;
+            entries = aside()?;
         }
         let of_term = entries.iter().take_while(|entry| entry.term == first.term);
-        Ok(fitting(of_term, self.fetch_bytes_max))
+        Ok(fitting(of_term, bytes_max))
+    }
+
+    pub fn pass_on_entries(
+        &mut self,
+        to: NodeId,
+        entries: Vec<Entry>,
+        cx: &mut Context<'_>,
+    ) -> Result<()> {
+        if to == self.memory.id {
+            self.take_entries(to, entries, cx)?;
+        } else if !entries.is_empty() {
+            self.send_note(to, Note::Entries(entries), cx.raft);
+        }
+        Ok(())
     }
 
     pub(super) fn take_entries(

@@ -43,6 +43,10 @@ pub(crate) trait Disk {
     fn spans_aside(&self) -> Vec<Span>;
     /// Some of those, of one term, from `first` on.
     fn entries_aside(&self, first: Position) -> Result<Vec<Entry>>;
+    /// Whether the host reads this later, and then calls [`Protocol::pass_on_entries`].
+    fn defers_fetch(&self, _to: NodeId, _first: Position, _bytes_max: usize) -> bool {
+        false
+    }
 }
 
 /// The rest of the member. The host must handle the core's `Ready` after each call with this.
@@ -243,12 +247,7 @@ impl Protocol {
                 restores_vote,
             } => self.take_clearance(from, last, restores_vote, cx),
             Note::Holdings(holdings) => self.take_holdings(from, holdings, cx)?,
-            Note::Fetch(first) => {
-                let entries = self.read_entries(first, cx)?;
-                if !entries.is_empty() {
-                    self.send_note(from, Note::Entries(entries), cx.raft);
-                }
-            }
+            Note::Fetch(first) => self.serve_fetch(from, first, cx)?,
             Note::Entries(entries) => self.take_entries(from, entries, cx)?,
             Note::FetchPiece { last_index, offset } => {
                 self.read_piece(from, last_index, offset, cx);
