@@ -15,6 +15,7 @@ mod diagnostic;
 pub mod disk;
 pub mod explain;
 pub mod explore;
+mod health;
 mod interposer;
 #[doc(hidden)]
 pub mod lines;
@@ -53,6 +54,7 @@ pub mod __private {
     pub use crate::explore::own::saved::SavedResult;
     pub use crate::explore::own::schedule::{Schedule, Switch};
     pub use crate::explore::own::schedules::{explore_schedules, forwarding_acks};
+    pub use crate::health::{Ailment, HealthRecord};
     pub use crate::interposer::{
         INTERPOSER, Interposer, begin_run, report_escape, take_escape, write_back_maps,
     };

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use afterimage_disk::__private::Ailment;
 use afterimage_engine::NodeId;
 
 use super::machine::Machine;
@@ -97,27 +98,24 @@ impl<M: Member> World<M> {
         self.report_condition(Condition::Faults { sick, broken });
     }
 
-    /// What keeps a machine from working or writing, as the end of a sentence.
-    fn sickness(&self, machine: &Machine<M>) -> Option<&'static str> {
+    /// What keeps a machine from working or writing.
+    fn sickness(&self, machine: &Machine<M>) -> Option<Ailment> {
         if machine.paused_until_us > self.now_us {
-            Some("is paused")
+            Some(Ailment::Paused)
         } else if !machine.full_steps.is_empty() && !machine.has_enough_space {
-            Some("has a full disk")
+            Some(Ailment::DiskFull)
         } else if machine.slow_factor() > 1 {
-            Some("has a slow disk")
+            Some(Ailment::DiskSlow)
         } else if self
             .repair
             .as_ref()
             .is_some_and(|it| it.doubt(machine.id).is_some())
         {
-            Some("is being repaired")
+            Some(Ailment::BeingRepaired)
         } else if !self.recorder.model().is_healthy(machine.id) {
-            Some("has a damaged disk")
+            Some(Ailment::Damaged)
         } else {
-            machine
-                .disk
-                .is_read_only()
-                .then_some("has a read-only disk")
+            machine.disk.is_read_only().then_some(Ailment::DiskReadOnly)
         }
     }
 

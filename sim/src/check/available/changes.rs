@@ -34,7 +34,7 @@ pub(super) fn check_proposal(scene: &Scene, id: NodeId, proposed: &Membership) -
     let is_old = |since_us: Option<u64>| since_us.is_some_and(|us| scene.now_us - us >= notice_us);
     let mut dead = proposed.voters.clone();
     dead.retain(|voter| is_old(scene.health.down_since_us(*voter)));
-    if is_majority(proposed, |voter| !dead.contains(&voter)) || !is_old(scene.healthy_since_us(id))
+    if is_majority(proposed, |voter| !dead.contains(&voter)) || !is_old(scene.group_since_us(&[id]))
     {
         return Ok(());
     }

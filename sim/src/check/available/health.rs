@@ -2,7 +2,9 @@
 //! worked, and how long each member has been *idle*: without work that it must wait for.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use afterimage_disk::__private::{Ailment, HealthRecord};
 use afterimage_engine::NodeId;
 
 use super::{Link, Resources, Scene};
@@ -13,20 +15,15 @@ use crate::trace::TraceEvent;
 pub(super) struct Health {
     /// By ID.
     nodes: Vec<NodeHealth>,
-    sick: BTreeMap<NodeId, &'static str>,
-    broken: BTreeSet<Link>,
-    mended_us: BTreeMap<Link, u64>,
+    faults: HealthRecord<NodeId>,
+    /// As last reported.
+    sick: BTreeMap<NodeId, Ailment>,
     /// Waits overlap, so their sum may run ahead of the time only by this much.
     backlog_us_max: u64,
 }
 
 #[derive(Clone, Copy, Default)]
 struct NodeHealth {
-    is_up: bool,
-    /// When `is_up` last changed.
-    changed_us: u64,
-    /// When its last fault ended.
-    recovered_us: u64,
     waits_until_us: u64,
     /// The sum of its waits, up to `waits_until_us`.
     waited_us: u64,
@@ -37,8 +34,7 @@ impl Health {
         Health {
             nodes: Vec::new(),
             sick: BTreeMap::new(),
-            broken: BTreeSet::new(),
-            mended_us: BTreeMap::new(),
+            faults: HealthRecord::default(),
             backlog_us_max: 4 * resources.timeout_us,
         }
     }
@@ -57,36 +53,38 @@ impl Health {
 
     #[inline]
     pub fn record(&mut self, id: NodeId, event: &TraceEvent, now_us: u64) {
-        let is_up = match event {
-            TraceEvent::Up(_) => true,
-            TraceEvent::Killed | TraceEvent::Died { .. } | TraceEvent::PowerCut(_) => false,
+        let now = || Duration::from_micros(now_us);
+        match event {
+            TraceEvent::Up(_) => self.faults.start(id, now()),
+            TraceEvent::Killed | TraceEvent::Died { .. } | TraceEvent::PowerCut(_) => {
+                self.faults.afflict(id, Ailment::Down, now());
+            }
             TraceEvent::Disk(op) => {
                 // Whether a lack of space is an excuse is for `set_faults` to say.
                 let is_excuse = |fault| !matches!(fault, FaultKind::Short | FaultKind::Enospc);
                 if matches!(op.outcome, OpOutcome::Injected(fault) if is_excuse(fault)) {
-                    self.node_mut(id).recovered_us = now_us;
+                    self.faults.trouble(id, now());
                 }
-                return;
             }
-            _ => return,
-        };
-        let node = self.node_mut(id);
-        if node.is_up != is_up {
-            (node.is_up, node.changed_us) = (is_up, now_us);
+            _ => {}
         }
     }
 
     pub fn set_faults(
         &mut self,
         now_us: u64,
-        sick: BTreeMap<NodeId, &'static str>,
+        sick: BTreeMap<NodeId, Ailment>,
         broken: BTreeSet<Link>,
     ) {
-        for id in std::mem::replace(&mut self.sick, sick).into_keys() {
-            self.node_mut(id).recovered_us = now_us;
+        let now = Duration::from_micros(now_us);
+        for (id, ailment) in std::mem::replace(&mut self.sick, sick) {
+            self.faults.cure(id, ailment, now);
         }
-        for link in std::mem::replace(&mut self.broken, broken) {
-            self.mended_us.insert(link, now_us);
+        for (id, ailment) in &self.sick {
+            self.faults.afflict(*id, *ailment, now);
+        }
+        for link in self.faults.cut_links() ^ &broken {
+            self.faults.set_link(link, broken.contains(&link), now);
         }
     }
 
@@ -106,49 +104,48 @@ impl Health {
     }
 
     pub fn down_since_us(&self, id: NodeId) -> Option<u64> {
-        let node = self.node(id);
-        (!node.is_up).then_some(node.changed_us)
+        self.faults.ailing_since(id, Ailment::Down).map(as_us)
     }
 }
 
+fn as_us(time: Duration) -> u64 {
+    time.as_micros() as u64
+}
+
 impl Scene<'_> {
-    pub(super) fn healthy_since_us(&self, id: NodeId) -> Option<u64> {
-        let node = self.health.node(id);
-        self.sickness(id)
-            .is_none()
-            .then_some(node.changed_us.max(node.recovered_us))
+    /// Why the member is not healthy. The model knows of damage before the world reports it.
+    pub(super) fn sickness(&self, id: NodeId) -> Option<Ailment> {
+        let reported = self.health.faults.ailments(id).map(|(ailment, _)| ailment);
+        reported
+            .chain((!self.model.is_healthy(id)).then_some(Ailment::Damaged))
+            .min()
     }
 
-    /// Why the member is not healthy, as the end of a sentence.
-    pub(super) fn sickness(&self, id: NodeId) -> Option<&'static str> {
-        if !self.health.node(id).is_up {
-            Some("is down")
-        } else if !self.model.is_healthy(id) {
-            Some("has a damaged disk")
-        } else {
-            self.health.sick.get(&id).copied()
-        }
+    /// Whether messages pass fast enough to keep a leader.
+    fn is_fast(&self, from: NodeId, to: NodeId) -> bool {
+        from == to || self.resources.round_trips_us.contains_key(&(from, to))
     }
 
-    /// Since when messages have passed in both directions, fast enough to keep a leader.
+    /// Since when messages have passed in both directions.
     pub(super) fn linked_since_us(&self, a: NodeId, b: NodeId) -> Option<u64> {
-        let since_us = |link| {
-            let is_fast = self.resources.round_trips_us.contains_key(&link);
-            (is_fast && !self.health.broken.contains(&link))
-                .then(|| self.health.mended_us.get(&link).copied().unwrap_or(0))
+        let since = |from, to| {
+            self.health
+                .faults
+                .linked_since((from, to))
+                .filter(|_| self.is_fast(from, to))
         };
-        Some(since_us((a, b))?.max(since_us((b, a))?))
+        Some(as_us(since(a, b)?.max(since(b, a)?)))
     }
 
     /// Since when all of these have been healthy, and linked with each other.
     pub(super) fn group_since_us(&self, group: &[NodeId]) -> Option<u64> {
-        let mut since_us = 0;
-        for (at, &id) in group.iter().enumerate() {
-            since_us = since_us.max(self.healthy_since_us(id)?);
-            for &other in &group[..at] {
-                since_us = since_us.max(self.linked_since_us(id, other)?);
-            }
-        }
-        Some(since_us)
+        let counts = |&id: &NodeId| {
+            self.model.is_healthy(id) && group.iter().all(|to| self.is_fast(id, *to))
+        };
+        self.health
+            .faults
+            .healthy_since(group)
+            .filter(|_| group.iter().all(counts))
+            .map(as_us)
     }
 }

@@ -18,6 +18,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use afterimage_disk::__private::Ailment;
 use afterimage_engine::{Event, Index, NodeId};
 
 use self::calls::Calls;
@@ -45,7 +46,7 @@ pub(crate) enum Condition {
     /// The faults in force. Members that are down are known from the records.
     Faults {
         /// Each with the reason, as the end of a sentence.
-        sick: BTreeMap<NodeId, &'static str>,
+        sick: BTreeMap<NodeId, Ailment>,
         broken: BTreeSet<Link>,
     },
     /// The member waits this long for its disk, its state machine, or a message that got lost or
