@@ -23,6 +23,7 @@ pub use sim::{
 #[cfg(madsim)]
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::sim::hangs::{compute_on_disk, hang_reads, reads};
     pub use crate::sim::{default_shrink_time, quietly, show_progress};
 }
 

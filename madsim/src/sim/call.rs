@@ -15,6 +15,7 @@ use madsim::task::JoinHandle;
 use madsim::time::TimeHandle;
 
 use super::faults::duration;
+use super::hangs::DiskUse;
 use super::log::Site;
 use super::machine::Machine;
 use super::{Disks, lock};
@@ -153,10 +154,9 @@ async fn run<T>(cost: Cost, work: impl FnOnce() -> T) -> T {
     sleep(before).await;
 
     let earlier = machine.state().stats;
-    let (result, spent) =
-        measure(|| catch_unwind(AssertUnwindSafe(|| std_fs::on(process.std, work))));
+    let work = || catch_unwind(AssertUnwindSafe(|| std_fs::on(process.std, work)));
+    let ((result, used), spent) = measure(|| DiskUse::of(work));
     after += spent;
-    let has_used_disk = machine.state().stats.operations > earlier.operations;
     let died_first = {
         let state = &mut *machine.state();
         if cost == Cost::Measured {
@@ -179,13 +179,11 @@ async fn run<T>(cost: Cost, work: impl FnOnce() -> T) -> T {
     }
     let value = result.unwrap_or_else(|panic| resume_unwind(panic));
     sleep(after).await;
-    while has_used_disk && machine.state().faults.is_hung {
-        machine.thawed.notified().await;
-    }
+    used.wait_while_hung(&machine).await;
     value
 }
 
-fn current_machine() -> Arc<Machine> {
+pub(super) fn current_machine() -> Arc<Machine> {
     Disks::current().machine(madsim::plugin::node())
 }
 

@@ -56,6 +56,7 @@ pub(super) struct Faults {
     space: Space,
     /// No operation returns.
     pub is_hung: bool,
+    pub are_reads_hung: bool,
 }
 
 #[derive(Debug, Clone, Copy)]

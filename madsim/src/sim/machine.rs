@@ -13,6 +13,7 @@ use madsim::time::TimeHandle;
 use tokio::sync::Notify;
 
 use super::faults::{Faults, Fired, Rates, is_sync, outage};
+use super::hangs::DiskUse;
 use super::log::{Log, Site};
 use super::plan::Choice;
 use super::process::Process;
@@ -328,6 +329,7 @@ impl Machine {
                 OpOutcome::Ok | OpOutcome::Refused(_) => {}
             }
             state.stats.operations += 1;
+            DiskUse::count(op.kind);
             state.stats.syncs += u64::from(is_sync(op.kind));
             if log.stacks.is_some() && op.kind.mutates() {
                 state.sites.insert((state.boots, op.n), log.site());

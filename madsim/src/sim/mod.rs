@@ -10,6 +10,7 @@ mod damage;
 mod direct;
 mod explain;
 mod faults;
+pub(crate) mod hangs;
 mod log;
 mod machine;
 mod node_disk;
