@@ -39,8 +39,15 @@ pub struct Buffers {
     answer_bytes: AtomicUsize,
     /// The reads that wait. The node would collect the answers of a whole batch before it hands
     /// out any, so each is counted here as soon as it is made.
-    reads: Mutex<BTreeMap<u64, Option<Held>>>,
+    reads: Mutex<BTreeMap<u64, Read>>,
     last_ticket: AtomicU64,
+}
+
+#[derive(Debug)]
+struct Read {
+    /// The server's own handle takes its answer at once, whatever its size.
+    is_local: bool,
+    answer: Option<Held>,
 }
 
 impl Default for Buffers {
@@ -91,17 +98,34 @@ impl Buffers {
         Held(Answer::Done(body), Some(share))
     }
 
-    pub fn begin_read(self: &Arc<Self>) -> Ticket {
+    pub fn begin_read(self: &Arc<Self>, is_local: bool) -> Ticket {
         let number = self.last_ticket.fetch_add(1, Relaxed);
-        lock(&self.reads).insert(number, None);
+        lock(&self.reads).insert(
+            number,
+            Read {
+                is_local,
+                answer: None,
+            },
+        );
         Ticket(self.clone(), number)
     }
 
-    /// Keeps the answer for the holder of the ticket, if it still waits.
-    pub fn answer_read(self: &Arc<Self>, ticket: u64, query: impl FnOnce() -> Vec<u8>) {
-        let held = self.hold(query(), READS_BYTES_MAX, Answer::Busy);
-        if let Some(slot) = lock(&self.reads).get_mut(&ticket) {
-            *slot = Some(held);
+    /// Runs the query and keeps its answer or refusal, if the holder of the ticket still waits.
+    pub fn answer_read(
+        self: &Arc<Self>,
+        ticket: u64,
+        query: impl FnOnce() -> Result<Vec<u8>, String>,
+    ) {
+        let Some(is_local) = lock(&self.reads).get(&ticket).map(|read| read.is_local) else {
+            return;
+        };
+        let held = match query() {
+            Ok(body) if is_local => Held(Answer::Done(body), None),
+            Ok(body) => self.hold(body, READS_BYTES_MAX, Answer::Busy),
+            Err(why) => Held(Answer::Refused(why), None),
+        };
+        if let Some(read) = lock(&self.reads).get_mut(&ticket) {
+            read.answer = Some(held);
         }
     }
 }
@@ -116,7 +140,7 @@ impl Ticket {
     }
 
     pub fn take(&self) -> Option<Held> {
-        lock(&self.0.reads).remove(&self.1).flatten()
+        lock(&self.0.reads).remove(&self.1)?.answer
     }
 }
 

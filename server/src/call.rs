@@ -54,6 +54,9 @@ pub enum Call {
     /// The answers to these two are the pieces of a backup file. An empty one ends it.
     BeginBackup,
     NextPiece,
+    // From version 5 on.
+    /// Has the leader commit the marker of a comparison, whose index is the answer.
+    Compare,
 }
 
 impl Call {
@@ -122,7 +125,7 @@ impl Call {
         self.is_change()
             || matches!(
                 self,
-                Call::Snapshot { .. } | Call::BeginBackup | Call::NextPiece
+                Call::Snapshot { .. } | Call::BeginBackup | Call::NextPiece | Call::Compare
             )
     }
 
@@ -130,6 +133,7 @@ impl Call {
     pub fn version(&self) -> Version {
         match self {
             Call::Command { .. } | Call::Read(_) | Call::Status => Version::V1,
+            Call::Compare => Version::V5,
             _ if self.is_change() => Version::V1,
             _ if self.needs_sessions() => Version::V2,
             _ => Version::V4,
@@ -229,6 +233,9 @@ pub enum Answer {
     Index(u64),
     /// A snapshot that covers this entry is not saved yet.
     Saving(u64),
+    // From version 5 on.
+    /// The read waits for a slow query, perhaps its own. Another answer follows.
+    Working,
 }
 
 impl Answer {
@@ -275,6 +282,7 @@ impl Answer {
             | Answer::Registered
             | Answer::NoSessions
             | Answer::Index(_)
+            | Answer::Working
             | Answer::Saving(_) => unanswered("the answer is that of another call".to_owned()),
         })
     }

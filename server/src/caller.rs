@@ -7,32 +7,40 @@ use tokio::sync::oneshot;
 use crate::Index;
 use crate::buffers::{Buffers, Held, Ticket};
 use crate::call::{Answer, Call};
-use crate::machine::Outcome;
+use crate::machine::{Outcome, user_query};
 
 pub struct Caller {
     sender: oneshot::Sender<Held>,
     /// `None` for the server's own handle, which takes its answer at once.
     buffers: Option<Arc<Buffers>>,
-    /// For a client's read.
+    /// For a read.
     pub ticket: Option<Ticket>,
     /// The state machine's answer ends with an [`Outcome`].
     is_in_session: bool,
-    /// The answer, once the leadership is confirmed.
+    /// The answer, once the leadership is confirmed or the entry is committed.
     pub read_index: Option<Index>,
 }
 
 impl Caller {
     pub fn new(call: &Call, buffers: Option<&Arc<Buffers>>) -> (Self, oneshot::Receiver<Held>) {
         let (sender, receiver) = oneshot::channel();
-        let is_read = call.is_read();
         let caller = Caller {
             sender,
             buffers: buffers.cloned(),
-            ticket: buffers.filter(|_| is_read).map(Buffers::begin_read),
+            ticket: None,
             read_index: None,
             is_in_session: call.needs_sessions(),
         };
         (caller, receiver)
+    }
+
+    /// Returns the query for the node.
+    pub fn begin_read(&mut self, buffers: &Arc<Buffers>, body: &[u8]) -> Vec<u8> {
+        user_query(
+            body,
+            self.ticket
+                .insert(buffers.begin_read(self.buffers.is_none())),
+        )
     }
 
     /// Whether these bytes of the state machine answer a user's command.

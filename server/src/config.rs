@@ -15,6 +15,8 @@ use afterimage_engine::{Event, Membership, NodeId, raft};
 use crate::Error;
 
 pub(crate) const ELECTION_TICKS: u32 = 20;
+/// A thread that is held up for this long counts as stuck.
+pub(crate) const STUCK_TICKS: u32 = 2 * ELECTION_TICKS;
 const HEARTBEAT_TICKS: u32 = 2;
 /// With the overhead of the smallest entries, a message of this much data still fits in a frame.
 const MESSAGE_DATA_BYTES_MAX: usize = 4 << 20;
@@ -91,6 +93,16 @@ pub struct Config {
     pub scrub_bytes_per_second: u64,
     /// How much of the damaged files is kept after a repair. Default: 256 MiB.
     pub damaged_bytes_max: u64,
+    /// Once one call of the state machine has taken this long, the server reports that, and hands the
+    /// leadership to a voter that has got further. Default: `None`, which is two election timeouts.
+    pub machine_timeout: Option<Duration>,
+    /// Compare the members' states this often, on command, and for each backup. A server that a
+    /// majority outvotes rebuilds its state. Set it on every server, and only if equal states give equal
+    /// [canonical snapshots](crate::StateMachine::canonical_snapshot). Default: `None`, never.
+    pub compare_every: Option<Duration>,
+    /// Only members with the same number compare their states. Raise it in a program whose canonical
+    /// snapshots differ from the last one's. Default: 0.
+    pub state_version: u32,
     /// Sees the decisions of Raft and of the store. Default: none.
     pub observer: Option<Observer>,
     /// How many sessions a cluster keeps if this server switches them on.
@@ -130,6 +142,9 @@ impl Config {
             },
             scrub_bytes_per_second: 8 << 20,
             damaged_bytes_max: RepairOptions::default().aside_bytes_max,
+            machine_timeout: None,
+            compare_every: None,
+            state_version: 0,
             observer: None,
             sessions_max: SESSIONS_MAX,
             answers: Limits::DEFAULT,
@@ -149,6 +164,8 @@ impl Config {
             && matches!(self.security, Security::Loopback | Security::Plaintext)
         {
             "`operators_only` needs TLS".to_owned()
+        } else if [self.machine_timeout, self.compare_every].contains(&Some(Duration::ZERO)) {
+            "`machine_timeout` and `compare_every` must not be 0".to_owned()
         } else if self.snapshot_every == 0 {
             "`snapshot_every` must not be 0".to_owned()
         } else {
@@ -159,6 +176,17 @@ impl Config {
 
     pub(crate) fn tick(&self) -> Duration {
         self.election_timeout / ELECTION_TICKS
+    }
+
+    /// How often a server asks its peers for their status, while it waits for them.
+    pub(crate) fn poll_period(&self) -> Duration {
+        self.election_timeout / 4
+    }
+
+    pub(crate) fn machine_ticks(&self) -> u32 {
+        // One more, because the first tick may come at once.
+        let ticks = |time: Duration| (time.div_duration_f64(self.tick()).ceil() + 1.0) as u32;
+        self.machine_timeout.map_or(STUCK_TICKS, ticks)
     }
 
     pub(crate) fn repair_options(&self) -> RepairOptions {

@@ -90,7 +90,8 @@ pub enum Error {
         /// What is wrong with it.
         why: String,
     },
-    /// A thread of the server has panicked, for example in the state machine.
+    /// A thread of the server has panicked, for example in the state machine. If that was in `apply`,
+    /// the log and [`Server::failed_entry`](crate::Server::failed_entry) name the entry.
     #[error("a thread of the server panicked")]
     Panicked,
 }

@@ -2,8 +2,9 @@
 #![warn(missing_docs)]
 
 // `server` is the handle, and starts two halves. `net` runs on the runtime and only moves bytes.
-// `workers` are four threads that share the `core`: the engine's node, and the calls that wait for
+// `workers` are the threads that share the `core`: the engine's node, and the calls that wait for
 // it. `rt` is the only module that differs under `--cfg madsim`, which adds `simulation`.
+mod activity;
 mod addresses;
 #[cfg(feature = "admin")]
 mod admin;
@@ -13,6 +14,7 @@ mod call;
 mod caller;
 mod client;
 mod cluster;
+mod compare;
 mod config;
 mod core;
 mod correction;
@@ -42,6 +44,7 @@ pub use afterimage_engine::{Index, Membership, NodeId, Role, Term};
 pub use backup::{Backup, Survivor};
 pub use call::Freshness;
 pub use client::{Client, SharedClient};
+pub use compare::{Comparison, Verdict};
 pub use config::{ClientConfig, Config, Observer, Security};
 pub use error::Error;
 pub use found::found;

@@ -11,6 +11,7 @@ mod platform {
     use std::io;
     use std::net::SocketAddr;
     use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+    use std::panic::{AssertUnwindSafe, catch_unwind};
     use std::path::Path;
     use std::sync::{Arc, Mutex};
 
@@ -94,6 +95,21 @@ mod platform {
         work()
     }
 
+    /// The error is the panic's message, which the panic hook has reported too.
+    pub fn catch_panic<T>(work: impl FnOnce() -> T) -> Result<T, String> {
+        const CHARS_MAX: usize = 1000;
+        catch_unwind(AssertUnwindSafe(work)).map_err(|panic| {
+            let text = panic.downcast_ref::<String>().map(String::as_str);
+            let text = text.or(panic.downcast_ref::<&str>().copied());
+            text.unwrap_or_default().chars().take(CHARS_MAX).collect()
+        })
+    }
+
+    /// Runs code that must read no file, which the simulation checks.
+    pub fn without_reads<T>(work: impl FnOnce() -> T) -> T {
+        work()
+    }
+
     /// A lock between futures of [`spawn_thread`]. `None`: a holder has panicked.
     pub struct Lock<T>(Mutex<T>);
 
@@ -118,11 +134,15 @@ mod platform {
 
 #[cfg(madsim)]
 mod platform {
+    use std::panic::{AssertUnwindSafe, catch_unwind};
     use std::path::Path;
     use std::sync::Arc;
 
+    use afterimage_engine::__private::LaterRule;
     use afterimage_engine::fs::{File, Fs};
-    pub use afterimage_madsim::{blocking, compute, disk, disk as read_only_disk};
+    pub use afterimage_madsim::__private::compute_on_disk as compute;
+    use afterimage_madsim::__private::reads;
+    pub use afterimage_madsim::{blocking, disk, disk as read_only_disk};
     pub use madsim::net::{TcpListener, TcpStream, lookup_host};
     pub use madsim::task::{JoinHandle, spawn, yield_now};
     pub use madsim::time::{Instant, sleep, timeout};
@@ -132,6 +152,30 @@ mod platform {
 
     pub fn unconstrained<F>(work: F) -> F {
         work
+    }
+
+    /// The payload of a panic that the simulation causes on purpose.
+    pub struct InjectedPanic;
+
+    /// Any other panic fails the test.
+    pub fn catch_panic<T>(work: impl FnOnce() -> T) -> Result<T, String> {
+        catch_unwind(AssertUnwindSafe(work)).map_err(|panic| {
+            match panic.downcast::<InjectedPanic>() {
+                Ok(_) => "injected".to_owned(),
+                Err(other) => std::panic::resume_unwind(other),
+            }
+        })
+    }
+
+    pub fn without_reads<T>(work: impl FnOnce() -> T) -> T {
+        let (before, value) = (reads(), work());
+        // That seeded bug is to show by the harm that it does.
+        let is_checked = LaterRule::MachinesRunOutsideTheNode.is_kept();
+        assert!(
+            reads() == before || !is_checked,
+            "a file is read under the core's lock"
+        );
+        value
     }
 
     // A simulated disk has no other users.
@@ -169,7 +213,7 @@ mod platform {
 
         pub async fn compute<R>(&self, work: impl FnOnce(&mut T) -> R) -> Option<R> {
             let mut guard = self.0.lock().await;
-            Some(compute(|| work(&mut guard)).await)
+            Some(afterimage_madsim::compute(|| work(&mut guard)).await)
         }
 
         pub async fn blocking<R: Send + 'static>(

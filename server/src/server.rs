@@ -11,6 +11,7 @@ use crate::addresses::Addresses;
 use crate::backup::{BACKUPS_MAX, SNAPSHOT_POLL};
 use crate::call::{Answer, Call, Session};
 use crate::cluster::Cluster;
+use crate::compare::Comparisons;
 use crate::machine::{OnDisk, User};
 use crate::net::{self, Lines, Links, Shared};
 use crate::rt::{self, TcpListener};
@@ -92,7 +93,7 @@ impl Server {
         machine: impl StateMachine,
     ) -> Result<Self, Error> {
         config.validate()?;
-        let machine = User::Plain(Box::new(machine));
+        let machine = User::Plain(Box::new(machine), None);
         Server::launch(listener, config, machine, CancellationToken::new()).await
     }
 
@@ -113,6 +114,11 @@ impl Server {
             addresses: Arc::new(Addresses::new(config.members.clone())),
             cluster: Arc::new(Cluster::new(config.id)),
             lines: Lines::new(2 * config.election_timeout),
+            comparisons: Arc::new(Comparisons::new(&config)),
+            activities: Arc::default(),
+            needs_successor: Notify::new(),
+            failed_entry: OnceLock::new(),
+            raft_leadership: Mutex::default(),
             config,
             buffers: Arc::default(),
             counters: Arc::new(Counters::register(&telemetry.labels)),
@@ -260,6 +266,11 @@ impl Server {
             .get()
             .cloned()
             .unwrap_or(Err(Error::Stopped))
+    }
+
+    /// The entry whose `apply` has panicked or failed, if that has stopped the server.
+    pub fn failed_entry(&self) -> Option<Index> {
+        self.0.shared.failed_entry.get().copied()
     }
 
     async fn call(&self, call: Call) -> Result<Vec<u8>, Error> {

@@ -6,6 +6,8 @@ use std::time::{Duration, SystemTime};
 use afterimage_engine::repair::RepairStatus;
 use afterimage_engine::{Index, Membership, NodeId, Role, Term};
 
+use crate::Comparison;
+
 /// One server's view at one moment. It may be behind the cluster's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -50,6 +52,20 @@ pub struct Status {
     pub certificate_expiry: Option<SystemTime>,
     /// Why its TLS files can't be reloaded. It would not start with them.
     pub certificate_error: Option<String>,
+    /// The call of its state machine, or the read of its disk, that is overdue.
+    pub stuck: Option<String>,
+    /// What a comparison of the members' states has found, until a majority agrees with this one.
+    pub state_alarm: Option<String>,
+    /// A majority has outvoted its state, and has not confirmed a new one. It answers no call.
+    pub is_rebuilding: bool,
+    /// Its last few comparisons, oldest first.
+    pub comparisons: Vec<Comparison>,
+}
+
+impl Status {
+    pub(crate) fn can_work(&self) -> bool {
+        self.stuck.is_none() && !self.is_disk_stalled && !self.is_rebuilding
+    }
 }
 
 /// A member, as the leader sees it.
@@ -81,7 +97,7 @@ pub struct Leadership {
     pub term: Term,
     /// The leader of that term, if known.
     pub leader: Option<NodeId>,
-    /// Whether that is this server.
+    /// Whether that is this server. A leader that can't work names no leader.
     pub is_leader: bool,
 }
 
@@ -164,6 +180,10 @@ metrics! {
     entries_fetched,
     /// Bytes of its log and snapshot that it has read in the background, and found intact.
     scrubbed_bytes,
+    /// Reads that have failed, because the query panicked.
+    query_panics,
+    /// How often it has discarded a state that a majority had outvoted.
+    state_rebuilds,
 }
 
 #[derive(Debug)]

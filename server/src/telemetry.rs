@@ -7,15 +7,19 @@ use std::time::UNIX_EPOCH;
 
 use metrics::{Gauge, Histogram, Label};
 
-use crate::{Config, MemberStatus, NodeId, Role, Status, lock};
+use crate::{Config, MemberStatus, NodeId, Role, Status, Verdict, lock};
 
 /// A gauge's name, description and value.
 type Reading<T> = (&'static str, &'static str, fn(&T) -> f64);
 
 #[rustfmt::skip]
-const OF_SERVER: [Reading<Status>; 13] = [
-    ("is_leader", "1 while it leads.", |it| (it.role == Role::Leader).into()),
-    ("has_leader", "1 while it knows a leader.", |it| it.leader.is_some().into()),
+const OF_SERVER: [Reading<Status>; 16] = [
+    ("is_leader", "1 while it leads, and can work.", |it| {
+        (it.role == Role::Leader && it.can_work()).into()
+    }),
+    ("has_leader", "1 while it knows a leader.", |it| {
+        it.leader.is_some_and(|id| id != it.id || it.can_work()).into()
+    }),
     ("term", "Its current term.", |it| it.term.0 as f64),
     ("voters", "The number of voters.", |it| it.membership.voters.len() as f64),
     ("last_index", "The last entry of its log.", |it| it.last_index.0 as f64),
@@ -24,6 +28,12 @@ const OF_SERVER: [Reading<Status>; 13] = [
     ("snapshot_index", "The last entry of its snapshot.", |it| it.snapshot_index.0 as f64),
     ("is_disk_full", "1 while writes wait for space.", |it| it.is_disk_full.into()),
     ("is_disk_stalled", "1 while a write is overdue.", |it| it.is_disk_stalled.into()),
+    ("is_stuck", "1 while its state machine or a read is overdue.", |it| it.stuck.is_some().into()),
+    ("has_state_alarm", "1 while its state is in question.", |it| it.state_alarm.is_some().into()),
+    ("agreed_index", "The last entry at which a majority had its state.", |it| {
+        let agreed = it.comparisons.iter().rfind(|it| it.verdict == Verdict::Agreed);
+        agreed.map_or(0.0, |it| it.index.0 as f64)
+    }),
     ("is_repairing", "1 while it repairs itself.", |it| it.repair.doubt.is_some().into()),
     ("has_certificate_error", "1 while its TLS files can't be reloaded.", |it| {
         it.certificate_error.is_some().into()
@@ -49,6 +59,7 @@ pub struct Telemetry {
     pub log_sync: Histogram,
     pub machine: Histogram,
     pub snapshot_save: Histogram,
+    pub digest: Histogram,
     of_server: Vec<Gauge>,
     of_members: Mutex<BTreeMap<NodeId, Vec<Gauge>>>,
 }
@@ -70,6 +81,7 @@ impl Telemetry {
             log_sync: histogram("log_sync", "Writing and syncing a group of entries."),
             machine: histogram("machine", "A batch of calls of the state machine."),
             snapshot_save: histogram("snapshot_save", "Saving a snapshot."),
+            digest: histogram("digest", "Hashing the state for a comparison."),
             of_server: register(&OF_SERVER, &labels),
             of_members: Mutex::default(),
             labels,
@@ -93,7 +105,7 @@ impl Telemetry {
         });
     }
 
-    /// For a server that has stopped, in a process that goes on.
+    /// For a server that has stopped or does not answer, in a process that goes on.
     pub fn publish_stop(&self) {
         // `is_leader` and `has_leader`.
         set(&self.of_server[..2], &OF_SERVER, None);

@@ -9,7 +9,7 @@ const ID: NodeId = NodeId(1);
 const OTHER: NodeId = NodeId(2);
 
 /// Its exit status, and all that it prints.
-async fn admin(servers: &[String], command: &str) -> (i32, String) {
+pub async fn admin(servers: &[String], command: &str) -> (i32, String) {
     let mut admin = Command::new(env!("CARGO_BIN_EXE_afterimage-admin"));
     admin.args(["--cluster", "test", "--servers", &servers.join(",")]);
     let output = admin.args(command.split(' ')).output().await.unwrap();

@@ -29,6 +29,7 @@ impl StateMachine for Chain {
         self.0.len().to_string().into()
     }
     fn query(&self, query: &[u8]) -> Vec<u8> {
+        assert_ne!(query, b"panic", "the test has asked for this panic");
         let len = String::from_utf8_lossy(query).parse();
         len.map_or_else(|_| self.0.clone(), |len| vec![0; len])
     }

@@ -4,12 +4,14 @@
 mod admin;
 mod backups;
 mod cluster;
+mod comparing;
 mod crowding;
 mod founding;
 mod golden;
 mod insight;
 mod logs;
 mod machines;
+mod poison;
 mod processes;
 mod refusing;
 mod restores;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use afterimage_server::{Index, NodeId, Server, SnapshotSource, StateMachine};
+use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -116,7 +117,9 @@ async fn elections_and_status_wait_for_no_apply_query_or_snapshot() {
     for (call, threads) in [("apply", 3), ("query", 1), ("snapshot", 3)] {
         let (mut cluster, gate) = (Cluster::stopped(3), Gate::new(call));
         for id in IDS {
-            let (listener, config) = (cluster.ports[&id].listen(), cluster.config(id));
+            let (listener, mut config) = (cluster.ports[&id].listen(), cluster.config(id));
+            // Or the server that is held up would pass its leadership on before the test has seen it.
+            config.machine_timeout = Some(PATIENCE);
             let server = Server::start_on(listener, config, gate.machine()).await;
             cluster.servers.insert(id, server.unwrap());
         }
@@ -165,4 +168,54 @@ async fn servers_elect_a_leader_while_they_restore() {
         cluster.servers.insert(id, start.await.unwrap().unwrap());
     }
     assert_eq!(client.read("all").await.unwrap(), [b'x'; 30]);
+}
+
+async fn with_one_gated(founders: u64, gate: &Gate) -> Cluster {
+    let mut cluster = Cluster::stopped(founders);
+    let (listener, config) = (cluster.ports[&IDS[0]].listen(), cluster.config(IDS[0]));
+    let server = Server::start_on(listener, config, gate.machine()).await;
+    cluster.servers.insert(IDS[0], server.unwrap());
+    for id in (2..=founders).map(NodeId) {
+        cluster.start(cluster.config(id)).await;
+    }
+    cluster.client().transfer_leadership(IDS[0]).await.unwrap();
+    cluster
+}
+
+#[tokio::test]
+async fn a_leader_whose_machine_hangs_hands_over_and_says_why() {
+    let gate = Gate::new("apply");
+    let cluster = with_one_gated(3, &gate).await;
+    assert_eq!(cluster.client().propose("x").await.unwrap(), b"1");
+    cluster.until(IDS[0], |it| it.stuck.is_some()).await;
+    let (_, printed) = crate::admin::admin(&[cluster.address(IDS[0])], "status").await;
+    assert!(printed.contains("`apply` of entry"), "{printed}");
+    drop(gate);
+    cluster.until(IDS[0], |it| it.stuck.is_none()).await;
+}
+
+#[tokio::test]
+async fn a_leader_that_hangs_without_a_successor_claims_no_leadership() {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let gate = Gate::new("query");
+    let cluster = with_one_gated(1, &gate).await;
+    let shows = async |is_leader: bool| {
+        let line = format!(
+            "afterimage_is_leader{{cluster=\"test\",node=\"1\"}} {}",
+            u8::from(is_leader)
+        );
+        let watch = cluster.servers[&IDS[0]].leadership();
+        let is_shown =
+            || watch.borrow().is_leader == is_leader && recorder.handle().render().contains(&line);
+        cluster.until(IDS[0], |_| is_shown()).await;
+    };
+    shows(true).await;
+    let meanwhile = async {
+        shows(false).await;
+        drop(gate);
+    };
+    let mut client = cluster.client();
+    tokio::join!(client.read(""), meanwhile).0.unwrap();
+    shows(true).await;
 }

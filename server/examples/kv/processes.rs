@@ -23,6 +23,8 @@ pub async fn node(options: &Options, id: NodeId, joins: bool) -> Result {
     std::fs::create_dir_all(&options.dir).map_err(|e| format!("{}: {e}", options.dir.display()))?;
     let dir = options.dir.join(id.0.to_string());
     let mut config = Config::new(CLUSTER, id, dir, options.members());
+    // Both maps are sorted, so equal ones give equal bytes.
+    config.compare_every = Some(Duration::from_hours(1));
     config.election_timeout = Duration::from_millis(options.election_ms);
     config.joins = joins;
     config.security = options.security(&format!("node-{id}"))?;

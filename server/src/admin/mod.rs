@@ -1,15 +1,18 @@
 //! The operator's commands. They know nothing of the state machine.
 
+mod compare;
 mod overview;
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use afterimage_engine::fs::{FileExt, SyncMode};
 use clap::{Args, Subcommand};
 
 use self::overview::{Overview, ask_each};
-use crate::{Backup, Client, ClientConfig, Error, NodeId, Survivor};
+use crate::workers::on_thread;
+use crate::{Backup, Client, ClientConfig, Error, Index, NodeId, Survivor, rt};
 
 /// Operate a cluster: status, members, snapshots, backups and recovery
 // To embed it, make it a variant of a `clap::Subcommand`. clap shows the line above as its help.
@@ -82,6 +85,16 @@ enum Action {
     Transfer { id: u64 },
     /// Have a member save a snapshot now
     Snapshot { id: u64 },
+    /// Compare the members' states now. Fails unless all agree
+    Compare,
+    /// Save the command of one entry in a stopped member's log to a new file
+    Entry {
+        /// The member's directory, which is not changed
+        dir: PathBuf,
+        index: u64,
+        #[arg(long, value_name = "FILE")]
+        to: PathBuf,
+    },
     /// Write a backup of the running cluster to a new file
     Backup { file: PathBuf },
     /// Check a backup, offline
@@ -115,6 +128,9 @@ enum Action {
         /// Add this to the first term, which is at least the time in milliseconds since 1970
         #[arg(long, value_name = "TERMS", default_value_t = 0)]
         term_margin: u64,
+        /// Leave out the commands of these entries, which the state machine can't apply
+        #[arg(long, value_name = "LIST", value_delimiter = ',')]
+        skip: Vec<u64>,
     },
 }
 
@@ -183,6 +199,8 @@ impl Admin {
                 let index = client().await?.snapshot(NodeId(*id)).await?;
                 format!("node {id} has a snapshot up to entry {index}")
             }
+            Action::Compare => return compare::run(client().await?, config()?, print).await,
+            Action::Entry { dir, index, to } => save_entry(dir, Index(*index), to).await?,
             Action::Backup { file } => format!("wrote {}", client().await?.backup(file).await?),
             Action::Verify { file } => format!("verified {}", Backup::verify(file).await?),
             Action::Restore {
@@ -203,8 +221,12 @@ impl Admin {
                 to,
                 accept_loss,
                 term_margin,
+                skip,
             } => {
-                let survivor = Survivor::examine(survivor).await?.term_margin(*term_margin);
+                let mut survivor = Survivor::examine(survivor).await?.term_margin(*term_margin);
+                for index in skip {
+                    survivor.skip(Index(*index)).await?;
+                }
                 print(&survivor.to_string())?;
                 let (id, Some(to)) = (survivor.id.0, to) else {
                     return print("nothing was changed; to recover, add --to DIR --accept-loss");
@@ -262,6 +284,24 @@ impl Admin {
         }
         Ok(config)
     }
+}
+
+async fn save_entry(dir: &Path, index: Index, to: &Path) -> Result<String, Error> {
+    let command = Survivor::examine(dir).await?.command(index).await?;
+    let (fs, to) = (rt::disk().await, to.to_owned());
+    on_thread(move || {
+        let written = rt::create_private_file(&*fs, &to).and_then(|file| {
+            file.write_all_at(&command, 0)?;
+            file.sync(SyncMode::All)
+        });
+        written.map_err(Error::io(format!("write {}", to.display())))?;
+        Ok(format!(
+            "wrote the {} bytes of entry {index} to {}",
+            command.len(),
+            to.display()
+        ))
+    })
+    .await
 }
 
 impl Change {

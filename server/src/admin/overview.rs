@@ -18,6 +18,8 @@ pub struct Overview {
     cluster_id: Option<String>,
     leader: Option<u64>,
     members: Vec<Row>,
+    #[serde(skip)]
+    pub answers: Answers,
 }
 
 #[derive(Serialize)]
@@ -37,7 +39,7 @@ struct Row {
     counters: BTreeMap<&'static str, u64>,
 }
 
-type Answers = BTreeMap<NodeId, Result<Status, Error>>;
+pub type Answers = BTreeMap<NodeId, Result<Status, Error>>;
 
 fn ids(status: &Status) -> BTreeSet<NodeId> {
     let members = &status.membership;
@@ -143,6 +145,10 @@ impl Overview {
             cluster_id: view.cluster_id.map(|id| format!("{id:016x}")),
             leader: (view.role == Role::Leader).then_some(view.id.0),
             members: rows.collect(),
+            answers: {
+                answers.retain(|id, _| ids(&view).contains(id));
+                answers
+            },
         })
     }
 
@@ -277,6 +283,8 @@ fn problems(own: &Status, seen: Option<&MemberStatus>, view: &Status) -> Vec<Str
         .map(|(_, text)| text.to_owned());
     flags
         .chain((own.repair != RepairStatus::default()).then(|| own.repair.to_string()))
+        .chain(own.stuck.clone())
+        .chain(own.state_alarm.clone())
         .chain(own.certificate_error.clone())
         .chain(expiry.map(|expiry| format!("its certificate is valid until {}", date(expiry))))
         .collect()

@@ -203,7 +203,7 @@ impl Founding {
                     entry.data = self.upgrade(entry.index, sessions_max);
                 }
                 (EntryKind::Membership, _)
-                | (_, Some(Command::Address(..) | Command::ClusterId(_))) => {
+                | (_, Some(Command::Address(..) | Command::ClusterId(_) | Command::Compare(_))) => {
                     (entry.kind, entry.data) = (EntryKind::Blank, Arc::default());
                 }
                 _ => {}

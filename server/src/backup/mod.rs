@@ -5,6 +5,7 @@
 
 mod file;
 mod found;
+mod skip;
 mod survivor;
 mod transfer;
 

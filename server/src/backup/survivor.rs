@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use afterimage_engine::format::decode_membership;
@@ -13,6 +14,7 @@ use afterimage_engine::{Entry, EntryKind};
 use super::date;
 use super::file::PIECE_BYTES;
 use super::found::{Founding, Target, TermBump};
+use super::skip::{Skipped, user_command};
 use crate::identity::Identity;
 use crate::workers::on_thread;
 use crate::{Error, Index, Membership, NodeId, Term, rt};
@@ -37,7 +39,8 @@ pub struct Survivor {
     pub doubt: Option<Doubt>,
     term_margin: u64,
     identity: Identity,
-    contents: Contents,
+    contents: Arc<Contents>,
+    skipped: Skipped,
     _lock: Inspector,
 }
 
@@ -97,7 +100,8 @@ impl Survivor {
             doubt: member.and_then(|member| member.doubt),
             term_margin: 0,
             identity,
-            contents,
+            contents: Arc::new(contents),
+            skipped: Skipped::default(),
             _lock: inspector,
         })
     }
@@ -107,6 +111,28 @@ impl Survivor {
     pub fn term_margin(mut self, margin: u64) -> Self {
         self.term_margin = margin;
         self
+    }
+
+    /// The bytes that the state machine's `apply` gets for this entry.
+    pub async fn command(&self, index: Index) -> Result<Vec<u8>, Error> {
+        Ok(user_command(&self.entry(index).await?)?.1.to_vec())
+    }
+
+    /// Has the recovery leave out the command of this entry, and its client's retries of it.
+    pub async fn skip(&mut self, index: Index) -> Result<(), Error> {
+        let entry = self.entry(index).await?;
+        self.skipped.add(&entry)
+    }
+
+    async fn entry(&self, index: Index) -> Result<Entry, Error> {
+        let (contents, last) = (self.contents.clone(), self.last_index);
+        let covered = (contents.report.snapshot.as_ref()).map_or(Index(0), |meta| meta.last_index);
+        if !(covered.next()..=last).contains(&index) {
+            return Err(Error::Refused(format!(
+                "entry {index} is not in this log, which goes from after entry {covered} to entry {last}"
+            )));
+        }
+        on_thread(move || Ok(contents.entries(index, 0)?.swap_remove(0))).await
     }
 
     /// Creates `dir` with the survivor's snapshot and whole log, as
@@ -119,6 +145,7 @@ impl Survivor {
                 last_term,
                 identity,
                 contents,
+                skipped,
                 _lock,
                 ..
             } = self;
@@ -135,7 +162,9 @@ impl Survivor {
                     let meta = snapshot.meta();
                     founding.install(meta.last_index, meta.last_term, pieces(snapshot))?;
                 }
-                visit_entries(&contents, |entries| founding.append(entries))
+                visit_entries(&contents, |entries| {
+                    founding.append(skipped.leave_out(entries))
+                })
             })
         })
         .await
@@ -202,6 +231,9 @@ impl fmt::Display for Survivor {
             f,
             "\nmay take effect: commands in its log that were never acknowledged"
         )?;
+        for index in self.skipped.indexes() {
+            write!(f, "\nleft out: the command of entry {index}")?;
+        }
         if let Some(doubt) = self.doubt {
             write!(f, "\nits repair was not finished: it {doubt}")?;
         }

@@ -8,21 +8,70 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use afterimage_engine::__private::LaterRule;
 use afterimage_engine::fs::{Advice, File, FileExt, Fs, SyncMode};
 use afterimage_engine::store::SnapshotReader;
+use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
 use super::file::{Header, PIECE_BYTES, Reader};
 use super::{BACKUPS_MAX, Backup, beside, failed};
-use crate::call::Answer;
+use crate::call::{Answer, Call};
+use crate::compare::rounds::vouch_for_snapshot;
 use crate::net::Shared;
 use crate::workers::{Thread, Work, on_thread};
 use crate::{Error, Index, rt};
 
 /// The backup that a server sends on one connection.
 #[derive(Default)]
-pub struct Outgoing(Option<mpsc::Receiver<Answer>>);
+pub struct Outgoing {
+    /// The snapshot that is to be sent, while the members compare their states.
+    comparing: Option<(SnapshotReader, oneshot::Receiver<Result<(), Error>>)>,
+    compared: Option<SnapshotReader>,
+    pieces: Option<mpsc::Receiver<Answer>>,
+}
+
+async fn open_snapshot(shared: &Shared) -> Result<Option<SnapshotReader>, Error> {
+    let (sender, opened) = oneshot::channel();
+    shared.inbox.send(Work::OpenSnapshot(sender)).await?;
+    Ok(opened.await.ok().flatten())
+}
 
 impl Outgoing {
+    /// Serves the calls that save the snapshot. To a client, of whichever version, the comparison
+    /// looks like a part of the save.
+    pub async fn prepare(&mut self, shared: &Shared, save: Call) -> Result<Answer, Error> {
+        if let Some((snapshot, mut verdict)) = self.comparing.take() {
+            let index = snapshot.meta().last_index.0;
+            return Ok(match verdict.try_recv() {
+                Ok(Ok(())) => {
+                    self.compared = Some(snapshot);
+                    Answer::Index(index)
+                }
+                Ok(Err(Error::Unavailable(why))) => Answer::Elsewhere(why),
+                Ok(Err(error)) => Answer::Elsewhere(error.to_string()),
+                Err(TryRecvError::Closed) => return Err(Error::Stopped),
+                Err(TryRecvError::Empty) => {
+                    self.comparing = Some((snapshot, verdict));
+                    Answer::Saving(index)
+                }
+            });
+        }
+        let compares =
+            shared.config.compare_every.is_some() && LaterRule::BackupsAreCompared.is_kept();
+        match shared.call(save, None).await?.0 {
+            Answer::Index(index) if compares => {
+                if let Some(snapshot) = open_snapshot(shared).await? {
+                    let saved = snapshot.meta().last_index;
+                    let vouch = move |shared: Arc<Shared>| async move {
+                        vouch_for_snapshot(&shared, saved).await
+                    };
+                    self.comparing = Some((snapshot, shared.begin_errand(vouch).await?));
+                }
+                Ok(Answer::Saving(index))
+            }
+            answer => Ok(answer),
+        }
+    }
+
     #[allow(clippy::disallowed_methods, reason = "madsim simulates the clock")]
     pub async fn begin(&mut self, shared: &Shared) -> Result<Answer, Error> {
         let Ok(permit) = shared.backups.clone().try_acquire_owned() else {
@@ -30,9 +79,11 @@ impl Outgoing {
                 "it is sending {BACKUPS_MAX} backups already"
             )));
         };
-        let (sender, opened) = oneshot::channel();
-        shared.inbox.send(Work::OpenSnapshot(sender)).await?;
-        let Ok(Some(snapshot)) = opened.await else {
+        let snapshot = match self.compared.take() {
+            None => open_snapshot(shared).await?,
+            compared => compared,
+        };
+        let Some(snapshot) = snapshot else {
             return Ok(Answer::Busy("it has no snapshot".to_owned()));
         };
         let header = Header {
@@ -53,12 +104,12 @@ impl Outgoing {
             let _permit = permit;
             Ok(send(header, snapshot, sender).await)
         })?;
-        self.0 = Some(pieces);
+        self.pieces = Some(pieces);
         Ok(self.next().await)
     }
 
     pub async fn next(&mut self) -> Answer {
-        let next = async { self.0.as_mut()?.recv().await };
+        let next = async { self.pieces.as_mut()?.recv().await };
         next.await
             .unwrap_or_else(|| Answer::Refused("no backup is being sent".to_owned()))
     }

@@ -20,7 +20,7 @@ use self::pin::ClusterPin;
 use self::session::Sessions;
 use crate::addresses::PEERS_MAX;
 use crate::call::{Answer, Call, validate_body};
-use crate::net::{Dial, Line, Lines, Purpose};
+use crate::net::{Dial, Line, Lines, Purpose, Working, unless_silent};
 use crate::wire::{Version, WireError};
 use crate::{ClientConfig, Error, Freshness, NodeId, lock, rt};
 
@@ -242,16 +242,14 @@ impl Client {
         let mut backoff = BACKOFF_MIN;
         let mut may_follow_at_once = true;
         while let Some((asked, connected)) = self.connect(&mut attempts).await {
-            let left = self.time_left(attempts.began).unwrap_or_default();
             let patience = self.patience(&attempts, asked);
             let (mut was_sent, mut is_redirected) = (false, false);
             let connected = connected.and_then(|line| self.pin.check(&line).map(|()| line));
             attempts.note(asked, &connected);
             let result = match connected {
                 Ok(line) => {
-                    let attempt = self.attempt(asked, line, call, &mut was_sent);
-                    let result = rt::timeout(left.min(patience), attempt).await;
-                    result.unwrap_or(Err(NO_ANSWER))
+                    self.attempt_within(&mut attempts, (asked, line), call, &mut was_sent)
+                        .await
                 }
                 Err(why) => Err(why),
             };
@@ -276,7 +274,9 @@ impl Client {
                 }
                 Ok(Answer::Expired) if !may_have_effect => "the session had expired".to_owned(),
                 // The refusal is that of this attempt, and says nothing about an earlier one.
-                Ok(Answer::Refused(why)) if may_have_effect => return Err(unanswered(why)),
+                Ok(Answer::Refused(why)) if may_have_effect && !call.is_some_and(Call::is_read) => {
+                    return Err(unanswered(why));
+                }
                 Ok(answer) => {
                     self.leader = Some(asked);
                     if let Some(command) = self.unsettled.as_mut().filter(|_| call.is_none()) {
@@ -432,6 +432,30 @@ impl Client {
         self.turn
     }
 
+    /// Gives up on a silent server, but waits for a slow query until the call's time is over.
+    async fn attempt_within(
+        &mut self,
+        attempts: &mut Attempts,
+        (to, line): (NodeId, Line),
+        call: Option<&Call>,
+        was_sent: &mut bool,
+    ) -> Result<Answer, WireError> {
+        let (left, patience) = (
+            self.time_left(attempts.began).unwrap_or_default(),
+            self.patience(attempts, to),
+        );
+        let working = (call.is_some_and(Call::is_read) && patience < left).then(Working::default);
+        let attempt = self.attempt(to, line, call, was_sent, working.as_ref());
+        let attempt = unless_silent(left.min(patience), working.as_ref(), attempt);
+        let answer = match working {
+            None => attempt.await,
+            Some(_) => rt::timeout(left, attempt)
+                .await
+                .or(Err(WireError::TimedOut("while a query runs")))?,
+        };
+        answer.unwrap_or(Err(NO_ANSWER))
+    }
+
     /// Sets `was_sent` once the server may have received the call.
     async fn attempt(
         &mut self,
@@ -439,6 +463,7 @@ impl Client {
         mut line: Line,
         call: Option<&Call>,
         was_sent: &mut bool,
+        working: Option<&Working>,
     ) -> Result<Answer, WireError> {
         let at_leader;
         let call = match (call, &mut self.unsettled) {
@@ -467,7 +492,7 @@ impl Client {
                     self.pin.set(&line)?;
                 }
                 *was_sent = true;
-                let answer = line.exchange(call).await?;
+                let answer = line.exchange_reporting(call, working).await?;
                 if matches!(
                     answer,
                     Answer::Done(_) | Answer::TooLarge(_) | Answer::Index(_)

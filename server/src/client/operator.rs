@@ -68,6 +68,19 @@ impl Client {
         }
     }
 
+    /// Has the members compare their states, if they have
+    /// [`Config::compare_every`](crate::Config::compare_every). Returns the entry after which they do
+    /// that. Each then shows its result in [`Status::comparisons`], or that of a later comparison.
+    pub async fn compare_states(&mut self) -> Result<Index, Error> {
+        match self
+            .persist(Some(&Call::Compare), Error::Unavailable)
+            .await?
+        {
+            Answer::Index(index) => Ok(Index(index)),
+            other => Err(other.into_error()),
+        }
+    }
+
     /// Writes a backup with every command that was answered before. The first member that is up to
     /// date saves a snapshot and sends it. The timeout applies to each piece.
     ///

@@ -87,6 +87,24 @@ impl Core {
         Ok(())
     }
 
+    /// Proposes the marker of a comparison, and answers with its index once it is committed.
+    pub(super) fn compare(&mut self, mut caller: Caller) -> Result<()> {
+        let answer = match self.shared.cluster.id() {
+            _ if !self.node.is_leader() => self.shared.redirect(self.node.leader()),
+            None => Answer::Busy("the cluster has no ID yet".to_owned()),
+            Some(id) if self.propose_own(Command::Compare(id))? => {
+                let (index, term) = (self.node.store().status().last_index, self.node.term());
+                self.shared.comparisons.note_marker(index);
+                caller.read_index = Some(index);
+                self.pending.push((Pending::Change { index, term }, caller));
+                return Ok(());
+            }
+            Some(_) => Answer::Busy("the leader takes no commands now".to_owned()),
+        };
+        drop(caller.send(answer));
+        Ok(())
+    }
+
     pub(super) fn transfer(&mut self, to: NodeId, caller: Caller) -> Result<()> {
         if self.node.is_leader() && to == self.shared.config.id {
             self.confirm(caller);

@@ -5,8 +5,9 @@ use afterimage_engine::node::{Request, RequestKind};
 use afterimage_engine::raft::LogView;
 
 use super::{Caller, Core};
+use crate::Index;
+use crate::activity::Doing;
 use crate::call::Answer;
-use crate::{Index, machine};
 
 impl Core {
     /// The leader's part of a follower's read (Raft thesis, 6.4).
@@ -23,14 +24,19 @@ impl Core {
         Ok(())
     }
 
-    pub(super) fn read_after(&mut self, index: Index, query: &[u8], caller: Caller) -> Result<()> {
-        if let Some(why) = self.why_not_at(index) {
+    pub(super) fn read_after(
+        &mut self,
+        index: Index,
+        query: &[u8],
+        mut caller: Caller,
+    ) -> Result<()> {
+        if let Some(why) = self.why_no_reads().or_else(|| self.why_not_at(index)) {
             drop(caller.send(Answer::Elsewhere(why)));
             return Ok(());
         }
         let (name, body) = (
             self.reads.advance(),
-            machine::user_query(query, caller.ticket.as_ref()),
+            caller.begin_read(&self.shared.buffers, query),
         );
         self.waiting.insert(name, caller);
         self.node.read_applied(Request {
@@ -49,6 +55,9 @@ impl Core {
     }
 
     pub(super) fn snapshot(&mut self, covering: Index) -> Answer {
+        if let Some(why) = self.distrust() {
+            return Answer::Elsewhere(why);
+        }
         let wanted = match covering {
             Index(0) => self.node.applied_index().max(Index(1)),
             index => index,
@@ -57,10 +66,11 @@ impl Core {
         if saved >= wanted {
             return Answer::Index(saved.0);
         }
-        let stalled = || {
-            self.node
-                .is_disk_stalled()
-                .then(|| "its disk is full or hangs".to_owned())
+        let stalled = || match self.stuck {
+            Some(doing @ (Doing::Apply(_) | Doing::Query(_) | Doing::Loading)) => {
+                Some(format!("{doing} does not return"))
+            }
+            _ => (self.node.is_disk_stalled()).then(|| "its disk is full or hangs".to_owned()),
         };
         if let Some(why) = self
             .save_failure

@@ -1,7 +1,8 @@
 //! The engine's node, and the calls that wait for it. The workers share it behind a lock. Nothing
-//! here waits, except for reads of the log and the snapshot.
+//! here waits.
 
 mod admin;
+mod fitness;
 mod local;
 mod report;
 mod upgrade;
@@ -17,10 +18,11 @@ use tracing::{info, warn};
 
 use self::admin::Pending;
 use self::upgrade::Upgrade;
+use crate::activity::Doing;
 use crate::call::{Answer, Call, READ_CLIENT, Session};
 use crate::caller::Caller;
 use crate::config::ELECTION_TICKS;
-use crate::machine::{self, Command, Machine};
+use crate::machine::{Command, Machine};
 use crate::net::{Links, Shared};
 use crate::workers::Work;
 use crate::{Index, Membership, NodeId};
@@ -48,6 +50,7 @@ pub struct Core {
     /// As of the last tick.
     was_stalled: bool,
     was_removed: bool,
+    stuck: Option<Doing>,
 }
 
 impl Core {
@@ -71,6 +74,7 @@ impl Core {
             save_failure: None,
             was_stalled: false,
             was_removed: false,
+            stuck: None,
         }
     }
 
@@ -100,6 +104,7 @@ impl Core {
             self.links
                 .retain(self.node.membership(), self.node.leader());
         }
+        self.review_fitness()?;
         self.node.handle(Input::Tick)?;
         self.retry_transfers()?;
         self.notice_changes();
@@ -161,7 +166,15 @@ impl Core {
         Ok(())
     }
 
-    fn call(&mut self, call: Call, caller: Caller) -> Result<()> {
+    fn call(&mut self, call: Call, mut caller: Caller) -> Result<()> {
+        let needs_state = call.is_command() || call.is_read();
+        if let Some(why) = self
+            .distrust()
+            .filter(|_| needs_state && self.node.is_leader())
+        {
+            drop(caller.send(Answer::Elsewhere(why)));
+            return Ok(());
+        }
         match call {
             Call::Command { session, body } => {
                 let body = Command::User(&body).encode();
@@ -179,7 +192,7 @@ impl Core {
                 self.call_in_session(session, Command::InSession(session, &body), caller);
             }
             Call::Read(body) | Call::ReadHere(body) => {
-                self.read(machine::user_query(&body, caller.ticket.as_ref()), caller);
+                self.read(caller.begin_read(&self.shared.buffers, &body), caller);
             }
             Call::ReadIndex | Call::CatchUp => self.read_index(caller)?,
             Call::ReadAfter(index, query) => self.read_after(Index(index), &query, caller)?,
@@ -192,6 +205,7 @@ impl Core {
                 drop(caller.send(Answer::Status(Box::new(self.status()))));
             }
             Call::AddLearner(id, address) => self.add_learner(NodeId(id), address, caller)?,
+            Call::Compare => self.compare(caller)?,
             Call::Promote(id) => self.promote(NodeId(id), caller)?,
             Call::Remove(id) => self.remove(NodeId(id), caller)?,
             Call::TransferLeadership(to) => self.transfer(NodeId(to), caller)?,
@@ -241,9 +255,7 @@ impl Core {
         let leading = self.node.is_leader().then(|| self.node.term());
         if std::mem::replace(&mut self.leading, leading) != leading && leading.is_none() {
             // The node would answer once it learns of their fate, which a partition can prevent.
-            for caller in std::mem::take(&mut self.waiting).into_values() {
-                let _ = caller.send(Answer::Unknown("the leader has stepped down".to_owned()));
-            }
+            self.dismiss_callers(&Answer::Unknown("the leader has stepped down".to_owned()));
         }
         Ok(())
     }
@@ -293,6 +305,7 @@ impl Core {
         };
         let counters = &self.shared.counters;
         let answer = match reply {
+            Reply::Done(_) if let Some(why) = self.distrust() => Answer::Unknown(why),
             Reply::Done(answer) => {
                 match session.client {
                     READ_CLIENT => counters.reads.add(caller.read_index.is_none().into()),

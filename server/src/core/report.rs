@@ -7,11 +7,14 @@ use crate::{Leadership, MemberStatus, NodeId, Status, lock};
 
 impl Core {
     pub(super) fn announce(&self) {
-        self.shared.set_leadership(Leadership {
-            term: self.node.term(),
-            leader: self.node.leader(),
-            is_leader: self.node.is_leader(),
-        });
+        self.shared.set_leadership(
+            Leadership {
+                term: self.node.term(),
+                leader: self.node.leader(),
+                is_leader: self.node.is_leader(),
+            },
+            !self.is_unfit(),
+        );
         let index = self.node.applied_index();
         if std::mem::replace(&mut *lock(&self.shared.applied), index) != index {
             self.shared.applied_changed.notify_waiters();
@@ -64,6 +67,10 @@ impl Core {
             snapshot_index: store.snapshot_index,
             is_disk_full: store.is_stalled,
             is_disk_stalled: self.node.is_disk_stalled(),
+            stuck: self.stuck.map(|doing| format!("{doing} does not return")),
+            state_alarm: self.shared.comparisons.alarm(),
+            is_rebuilding: self.shared.comparisons.is_distrusted(),
+            comparisons: self.shared.comparisons.recent(),
             is_removed: self.node.is_removed(),
             cluster_id: self.shared.cluster.id(),
             has_sessions: self.shared.cluster.has_sessions(),

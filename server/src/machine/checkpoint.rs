@@ -10,6 +10,7 @@ use serde_bytes::Bytes;
 use tracing::{info, warn};
 
 use super::{Head, Machine, OnDisk, User};
+use crate::activity::Doing;
 use crate::{Config, Error, Index, Term};
 
 const VERSION: u8 = 1;
@@ -43,7 +44,7 @@ fn decode(bytes: &[u8]) -> Option<(u64, Checkpoint, Head)> {
 impl Machine {
     fn on_disk(&self) -> Option<&OnDisk> {
         match &self.user {
-            User::Plain(_) => None,
+            User::Plain(..) => None,
             User::OnDisk(machine) => Some(machine),
         }
     }
@@ -60,6 +61,7 @@ impl Machine {
 
     pub fn commit(&mut self, at: Checkpoint) {
         if let Some(machine) = self.on_disk() {
+            self.begin(Doing::Call("commit"));
             machine.uncommitted.set(0);
             machine.call(|user| user.commit(&encode(self.cluster.id(), &at, &self.to_head())));
         }

@@ -3,7 +3,7 @@
 //! ```text
 //! version 1   0 the user's bytes
 //!             1 node, its address
-//! version 2   2 cluster ID
+//! version 2   2 cluster ID, and `c` if the states are to be compared here
 //!             3 cluster ID, the most sessions
 //!             4 client
 //!             5 client
@@ -24,6 +24,8 @@ pub enum Command<'a> {
     User(&'a [u8]),
     Address(NodeId, &'a str),
     ClusterId(u64),
+    /// The marker of a comparison. To a server that makes none, it is a `ClusterId` without news.
+    Compare(u64),
     /// Switches on the sessions. The limit is here because all replicas must use the same.
     Upgrade {
         cluster_id: u64,
@@ -40,6 +42,7 @@ impl<'a> Command<'a> {
             Command::User(body) => (0, &[], body),
             Command::Address(id, address) => (1, &[id.0], address.as_bytes()),
             Command::ClusterId(id) => (2, &[id], &[]),
+            Command::Compare(id) => (2, &[id], b"c"),
             Command::Upgrade {
                 cluster_id,
                 sessions_max,
@@ -67,6 +70,7 @@ impl<'a> Command<'a> {
         Some(match tag {
             0 => Command::User(rest),
             1 => Command::Address(NodeId(number()?), str::from_utf8(rest).ok()?),
+            2 if bytes.get(9..) == Some(b"c") => Command::Compare(number()?),
             2 => Command::ClusterId(number()?),
             3 => Command::Upgrade {
                 cluster_id: number()?,

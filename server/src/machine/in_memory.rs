@@ -34,6 +34,12 @@ pub trait State: Clone + Default + Serialize + DeserializeOwned + Send + 'static
     fn migrate(_snapshot: &[u8]) -> Result<Self, String> {
         Err("another `StateMachine` has written it: implement `State::migrate`".to_owned())
     }
+    /// For [`Config::compare_every`](crate::Config::compare_every). Equal states must give equal
+    /// bytes, which are only hashed. The default is what serde writes, so replace it if the state has
+    /// a hash map or a hash set.
+    fn write_canonical(&self, to: &mut dyn Write) -> io::Result<()> {
+        rmp_serde::encode::write(to, self).map_err(io::Error::other)
+    }
 }
 
 /// The [`StateMachine`] of a [`State`]. Make it with `default`.
@@ -61,11 +67,41 @@ fn join<T>(helper: Helper<T>) -> io::Result<T> {
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-fn write<S: State>(state: &S, to: impl Write) -> io::Result<()> {
-    let mut to = BufWriter::with_capacity(BUFFER_BYTES, to);
+type Buffered<'a> = BufWriter<&'a mut dyn Write>;
+
+fn write<S: State>(state: &S, to: &mut Buffered<'_>) -> io::Result<()> {
     to.write_all(MAGIC)?;
-    rmp_serde::encode::write_named(&mut to, state).map_err(io::Error::other)?;
-    to.flush()
+    rmp_serde::encode::write_named(to, state).map_err(io::Error::other)
+}
+
+fn encoded<S: State>(
+    state: S,
+    encode: fn(&S, &mut Buffered<'_>) -> io::Result<()>,
+) -> Box<dyn SnapshotSource> {
+    let write = move |state: &S, to: &mut dyn Write| {
+        let mut to = BufWriter::with_capacity(BUFFER_BYTES, to);
+        encode(state, &mut to)?;
+        to.flush()
+    };
+    let (mut frozen, mut writer) = (Some(state), None);
+    let mut bytes: Box<dyn Read + Send> = Box::new(io::empty());
+    Box::new(Fallible(move |out: &mut Vec<u8>, max| {
+        if let Some(state) = frozen.take() {
+            bytes = if rt::HAS_THREADS {
+                let (from, mut to) = io::pipe()?;
+                writer = Some(spawn(move || write(&state, &mut to))?);
+                Box::new(from)
+            } else {
+                let mut all = Vec::new();
+                write(&state, &mut all)?;
+                Box::new(Cursor::new(all))
+            };
+        }
+        let has_more = read_piece(&mut bytes, out, max)?;
+        // The pipe also ends if the writer fails.
+        writer.take_if(|_| !has_more).map_or(Ok(()), join)?;
+        Ok(has_more)
+    }))
 }
 
 fn read<S: State>(from: impl Read) -> io::Result<S> {
@@ -100,25 +136,11 @@ impl<S: State> StateMachine for InMemory<S> {
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
-        let (mut frozen, mut writer) = (Some(self.state.clone()), None);
-        let mut bytes: Box<dyn Read + Send> = Box::new(io::empty());
-        Box::new(Fallible(move |out: &mut Vec<u8>, max| {
-            if let Some(state) = frozen.take() {
-                bytes = if rt::HAS_THREADS {
-                    let (from, to) = io::pipe()?;
-                    writer = Some(spawn(move || write(&state, to))?);
-                    Box::new(from)
-                } else {
-                    let mut all = Vec::new();
-                    write(&state, &mut all)?;
-                    Box::new(Cursor::new(all))
-                };
-            }
-            let has_more = read_piece(&mut bytes, out, max)?;
-            // The pipe also ends if the writer fails.
-            writer.take_if(|_| !has_more).map_or(Ok(()), join)?;
-            Ok(has_more)
-        }))
+        encoded(self.state.clone(), write)
+    }
+
+    fn canonical_snapshot(&self) -> Box<dyn SnapshotSource> {
+        encoded(self.state.clone(), |state, to| state.write_canonical(to))
     }
 
     fn reset(&mut self) {

@@ -3,6 +3,7 @@
 
 mod checkpoint;
 mod command;
+mod discard;
 mod head;
 mod in_memory;
 mod on_disk;
@@ -23,25 +24,22 @@ pub use self::in_memory::{InMemory, State};
 pub use self::on_disk::{DiskMachine, OnDisk};
 
 use self::sessions::Sessions;
+use crate::activity::{Activities, Doing};
 use crate::addresses::Addresses;
 use crate::buffers::{Buffers, Ticket};
 use crate::cluster::Cluster;
-use crate::{Index, NodeId, SnapshotSource, StateMachine};
+use crate::compare::Comparisons;
+use crate::{Index, NodeId, SnapshotSource, StateMachine, rt};
 
-const LOCAL_QUERY: u8 = 0;
-const REMOTE_QUERY: u8 = 1;
-
-/// A query for the user's state machine. With a ticket, its answer is left in the [`Buffers`]. An
-/// empty query only confirms the leadership.
-pub fn user_query(body: &[u8], ticket: Option<&Ticket>) -> Vec<u8> {
-    match ticket {
-        None => [&[LOCAL_QUERY], body].concat(),
-        Some(ticket) => [&[REMOTE_QUERY][..], &ticket.number().to_le_bytes(), body].concat(),
-    }
+/// A query for the user's state machine. Its answer is left in the [`Buffers`], for the holder of the
+/// ticket. An empty query only confirms the leadership.
+pub fn user_query(body: &[u8], ticket: &Ticket) -> Vec<u8> {
+    [&ticket.number().to_le_bytes(), body].concat()
 }
 
 pub enum User {
-    Plain(Box<dyn StateMachine>),
+    /// With a snapshot of its initial state, if it may have to go back to that.
+    Plain(Box<dyn StateMachine>, Option<Vec<u8>>),
     OnDisk(OnDisk),
 }
 
@@ -50,7 +48,7 @@ impl Deref for User {
 
     fn deref(&self) -> &Self::Target {
         match self {
-            User::Plain(machine) => &**machine,
+            User::Plain(machine, _) => &**machine,
             User::OnDisk(machine) => machine,
         }
     }
@@ -59,7 +57,7 @@ impl Deref for User {
 impl DerefMut for User {
     fn deref_mut(&mut self) -> &mut Self::Target {
         match self {
-            User::Plain(machine) => &mut **machine,
+            User::Plain(machine, _) => &mut **machine,
             User::OnDisk(machine) => machine,
         }
     }
@@ -75,6 +73,8 @@ pub struct Machine {
     addresses: Arc<Addresses>,
     cluster: Arc<Cluster>,
     buffers: Arc<Buffers>,
+    pub activities: Arc<Activities>,
+    pub comparisons: Arc<Comparisons>,
     /// While a snapshot is restored, its bytes until the head is complete, or why it is unreadable.
     head: Option<Result<Vec<u8>, String>>,
 }
@@ -94,6 +94,8 @@ impl Machine {
             addresses,
             cluster,
             buffers,
+            activities: Arc::default(),
+            comparisons: Arc::default(),
             head: None,
         }
     }
@@ -102,6 +104,19 @@ impl Machine {
     pub fn into_user(mut self) -> User {
         self.user.reset();
         self.user
+    }
+
+    fn begin(&self, doing: Doing) {
+        self.activities.machine.specify(doing);
+    }
+
+    /// A query changes nothing, so the state outlasts its panic.
+    fn ask(&self, request: &[u8]) -> Result<Vec<u8>, String> {
+        if !LaterRule::QueriesFailAlone.is_kept() {
+            return Ok(self.user.query(request));
+        }
+        let answer = rt::catch_panic(|| self.user.query(request));
+        answer.map_err(|panic| format!("the query has panicked: {panic:?}"))
     }
 
     fn to_head(&self) -> Head {
@@ -134,6 +149,7 @@ impl Machine {
 
 impl StateMachine for Machine {
     fn apply(&mut self, index: Index, command: &[u8]) -> Vec<u8> {
+        self.begin(Doing::Apply(index));
         self.has_state = true;
         let sessions = self.upgraded.as_mut().map(|(_, sessions)| sessions);
         match (Command::decode(command), sessions) {
@@ -156,6 +172,11 @@ impl StateMachine for Machine {
                 return outcome.after(Vec::new());
             }
             (Some(Command::Address(id, address)), _) => self.add(id, address.to_owned()),
+            (Some(Command::Compare(_)), _) => {
+                self.begin(Doing::Call("canonical_snapshot"));
+                self.comparisons
+                    .begin(index, || self.user.canonical_snapshot());
+            }
             (Some(Command::ClusterId(id)), _) => self.cluster.learn_id(id),
             (
                 Some(Command::Upgrade {
@@ -170,19 +191,16 @@ impl StateMachine for Machine {
     }
 
     fn query(&self, request: &[u8]) -> Vec<u8> {
-        if let [LOCAL_QUERY, request @ ..] = request {
-            return self.user.query(request);
-        }
-        if let [REMOTE_QUERY, rest @ ..] = request
-            && let Some((ticket, request)) = rest.split_first_chunk()
-        {
-            let query = || self.user.query(request);
-            self.buffers.answer_read(u64::from_le_bytes(*ticket), query);
+        if let Some((ticket, request)) = request.split_first_chunk() {
+            let ticket = u64::from_le_bytes(*ticket);
+            self.begin(Doing::Query(ticket));
+            self.buffers.answer_read(ticket, || self.ask(request));
         }
         Vec::new()
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
+        self.begin(Doing::Call("snapshot"));
         Box::new(Frozen {
             head: Some(Cursor::new(self.to_head().encode())),
             user: self.user.snapshot(),
@@ -190,6 +208,8 @@ impl StateMachine for Machine {
     }
 
     fn reset(&mut self) {
+        self.begin(Doing::Call("reset"));
+        self.comparisons.abandon_hashing();
         self.cluster.set_restoring(true);
         self.added.clear();
         self.upgraded = None;
@@ -198,6 +218,7 @@ impl StateMachine for Machine {
     }
 
     fn restore(&mut self, piece: &[u8]) {
+        self.begin(Doing::Call("restore"));
         let mut bytes = match self.head.take() {
             None => return self.user.restore(piece),
             Some(Ok(bytes)) => bytes,
@@ -216,6 +237,7 @@ impl StateMachine for Machine {
     }
 
     fn restored(&mut self) -> Result<(), String> {
+        self.begin(Doing::Call("restored"));
         if self.head.take().transpose()?.is_some() {
             return Err("the snapshot does not begin with the members' addresses".to_owned());
         }

@@ -36,6 +36,11 @@ pub trait DiskMachine: Send + 'static {
     fn restore(&mut self, piece: &[u8]) -> io::Result<()>;
     /// Ends the loading of a snapshot.
     fn restored(&mut self) -> io::Result<()>;
+    /// Like `snapshot`, for [`Config::compare_every`](crate::Config::compare_every). Equal states
+    /// must give equal bytes, which are only hashed. A snapshot may be read at the same time.
+    fn canonical_snapshot(&self) -> io::Result<Box<dyn Read + Send>> {
+        self.snapshot()
+    }
 }
 
 /// The engine's calls can't fail. So the first error is kept here, where it blocks all later calls
@@ -90,6 +95,17 @@ impl OnDisk {
         self.fuse.run(|| self.user.borrow_mut().applied())
     }
 
+    fn source(&self, frozen: Option<Box<dyn Read + Send>>) -> Box<dyn SnapshotSource> {
+        let (mut frozen, fuse) = (
+            frozen.unwrap_or_else(|| Box::new(io::empty())),
+            self.fuse.clone(),
+        );
+        Box::new(Fallible(move |out: &mut Vec<u8>, max| {
+            fuse.run(|| read_piece(&mut frozen, out, max))
+                .map_err(io::Error::other)
+        }))
+    }
+
     pub(super) fn keep_data(&self) {
         self.is_outdated.set(false);
     }
@@ -101,8 +117,10 @@ impl OnDisk {
     ) -> Option<T> {
         let user = &mut **self.user.borrow_mut();
         let call = || {
-            if self.is_outdated.take() {
+            if self.is_outdated.get() {
                 user.reset()?;
+                // Only now: the server outlasts a panic during a query.
+                self.is_outdated.set(false);
             }
             call(user)
         };
@@ -123,15 +141,11 @@ impl StateMachine for OnDisk {
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
         self.uncommitted.set(u64::MAX);
-        let frozen = self.call(|user| user.snapshot());
-        let (mut frozen, fuse) = (
-            frozen.unwrap_or_else(|| Box::new(io::empty())),
-            self.fuse.clone(),
-        );
-        Box::new(Fallible(move |out: &mut Vec<u8>, max| {
-            fuse.run(|| read_piece(&mut frozen, out, max))
-                .map_err(io::Error::other)
-        }))
+        self.source(self.call(|user| user.snapshot()))
+    }
+
+    fn canonical_snapshot(&self) -> Box<dyn SnapshotSource> {
+        self.source(self.call(|user| user.canonical_snapshot()))
     }
 
     fn reset(&mut self) {

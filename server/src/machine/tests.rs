@@ -29,7 +29,7 @@ fn machine() -> Machine {
     let addresses = Arc::new(Addresses::new(BTreeMap::new()));
     let cluster = Arc::new(Cluster::new(NodeId(1)));
     Machine::new(
-        User::Plain(Box::new(Last::default())),
+        User::Plain(Box::new(Last::default()), None),
         addresses,
         cluster,
         Arc::default(),
@@ -94,7 +94,7 @@ fn a_snapshot_is_restored_from_pieces_of_any_size() {
     for (golden, cluster_id) in [(SNAPSHOT_V1, None), (SNAPSHOT_V2, Some(9))] {
         for size in 1..=golden.len() {
             let machine = restore(golden, size).unwrap();
-            assert_eq!(machine.query(&user_query(b"", None)), b"user");
+            assert_eq!(machine.ask(b"").unwrap(), b"user");
             assert_eq!(machine.addresses.get(NodeId(7)).unwrap(), "h:1");
             assert_eq!(machine.cluster.id(), cluster_id);
             assert_eq!(snapshot(&machine), golden);
@@ -136,4 +136,12 @@ fn the_least_recently_used_session_expires_for_good() {
             assert_eq!(Outcome::pop(&mut answer), Some(expected), "{command:?}");
         }
     }
+}
+
+#[test]
+fn a_marker_begins_as_the_entry_of_a_cluster_id_does() {
+    let golden = b"\x02\x09\0\0\0\0\0\0\0c";
+    assert_eq!(Command::Compare(9).encode(), golden);
+    assert_eq!(Command::decode(golden), Some(Command::Compare(9)));
+    assert_eq!(Command::decode(&golden[..9]), Some(Command::ClusterId(9)));
 }

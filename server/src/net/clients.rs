@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::{TryStreamExt, stream};
@@ -11,11 +12,12 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
 use super::handshake::Access;
 use super::slots::{Slot, Slots, TOO_MANY_CLIENTS};
-use super::{CALLS_MAX, Shared, Stream, forward};
+use super::working::until_report;
+use super::{CALLS_MAX, Shared, Stream, Working, forward};
 use crate::backup::Outgoing;
 use crate::buffers::Held;
 use crate::call::{Answer, Call};
-use crate::wire::{self, Field, Fields, Framed, WireError};
+use crate::wire::{self, Field, Fields, Framed, Version, WireError};
 use crate::{Role, rt};
 
 /// A client's connection is closed if it takes longer to send a call, or to take an answer.
@@ -49,20 +51,39 @@ pub async fn serve(
             call = exchange => call?,
             () = replaced => return Err(WireError::Refused(TOO_MANY_CLIENTS.to_owned())),
         };
-        let answer = tokio::select! {
-            biased;
-            held = answer(shared, slots, &mut slot, access, &mut backup, call) => {
-                held.map_err(|_| WireError::Closed)?
+        let working = working_for(&call, framed.version);
+        let mut held = pin!(answer(
+            shared,
+            slots,
+            &mut slot,
+            access,
+            &mut backup,
+            call,
+            working.as_ref()
+        ));
+        let answer = loop {
+            let held = tokio::select! {
+                biased;
+                held = until_report(working.as_ref(), &mut held) => held,
+                // Notices a client that has given up, and frees its slot.
+                next = framed.next_len() => {
+                    next?;
+                    return Err(WireError::Refused("a call came before the last answer".to_owned()));
+                }
+            };
+            if let Some(held) = held {
+                break held.map_err(|_| WireError::Closed)?;
             }
-            // Notices a client that has given up, and frees its slot.
-            next = framed.next_len() => {
-                next?;
-                return Err(WireError::Refused("a call came before the last answer".to_owned()));
-            }
+            framed.push(&Answer::Working);
+            unless_idle(framed.flush()).await?;
         };
         framed.push_with(&answer.0, &access.answer_fields(shared, &answer.0));
         share = answer.1;
     }
+}
+
+fn working_for(call: &Call, version: Version) -> Option<Working> {
+    (call.is_read() && version >= Version::V5).then(Working::default)
 }
 
 pub async fn serve_shared(
@@ -76,6 +97,8 @@ pub async fn serve_shared(
     // A call holds its permits until its answer is sent. One call needs none of the common ones,
     // so that clients which read no answers can't stop the others.
     let (own, first) = (&Semaphore::new(CALLS_MAX), &Semaphore::new(1));
+    // Bounds the words of slow queries that wait for a client which does not read.
+    let reports = Semaphore::new(CALLS_MAX);
     let (done, mut answers) = mpsc::unbounded_channel();
     let calls = stream::try_unfold(reader, |mut reader| async move {
         // A client that waits for an answer is not idle.
@@ -93,15 +116,23 @@ pub async fn serve_shared(
             permit = slots.shared_calls.acquire() => permit,
         };
         let call = unless_idle(receive(shared, &mut reader)).await?;
-        Ok(Some(((call, [own, common]), reader)))
+        Ok(Some(((call, [own.ok(), common.ok()]), reader)))
     });
-    let done = &done;
+    let (done, version, reports) = (&done, writer.version, &reports);
     let serve =
         calls.try_for_each_concurrent(None, |((call, fields, memory), permits)| async move {
             let number: u64 = fields.get(Field::CallNumber)?;
-            let held = forward::route(shared, access, call)
-                .await
-                .map_err(|_| WireError::Closed)?;
+            let working = working_for(&call, version);
+            let mut held = pin!(forward::route(shared, access, call, working.as_ref()));
+            let held = loop {
+                if let Some(held) = until_report(working.as_ref(), &mut held).await {
+                    break held.map_err(|_| WireError::Closed)?;
+                }
+                if let Ok(permit) = reports.try_acquire() {
+                    let report = (number, Held(Answer::Working, None), [Some(permit), None]);
+                    done.send(report).map_err(|_| WireError::Closed)?;
+                }
+            };
             drop(memory);
             done.send((number, held, permits))
                 .map_err(|_| WireError::Closed)
@@ -143,6 +174,7 @@ async fn answer(
     access: Access,
     backup: &mut Outgoing,
     call: Call,
+    working: Option<&Working>,
 ) -> Result<Held, crate::Error> {
     let mut _guest_call = None;
     if let Slot::Guest(_) = slot {
@@ -158,7 +190,10 @@ async fn answer(
     match call {
         Call::BeginBackup if access.may_operate => Ok(Held(backup.begin(shared).await?, None)),
         Call::NextPiece if access.may_operate => Ok(Held(backup.next().await, None)),
-        call => forward::route(shared, access, call).await,
+        Call::Snapshot { node: None, .. } if access.may_operate => {
+            Ok(Held(backup.prepare(shared, call).await?, None))
+        }
+        call => forward::route(shared, access, call, working).await,
     }
 }
 

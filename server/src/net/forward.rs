@@ -1,21 +1,30 @@
 //! The calls for which a server asks another: those of a client behind a load balancer, and the
 //! linearizable reads of a follower. A call is forwarded at most once, so it never goes in circles.
 
+use std::convert::Infallible;
+
 use afterimage_engine::__private::LaterRule;
 
 use super::handshake::{Access, Purpose};
-use super::{Dial, Line, Shared};
+use super::{Dial, Line, Shared, Working, unless_silent};
+use crate::activity::Doing;
 use crate::buffers::Held;
 use crate::call::{Answer, Call};
 use crate::wire::WireError;
-use crate::{Error, Index, NodeId, lock, rt};
+use crate::{Error, Index, NodeId, Status, lock, rt};
 
 /// How many election timeouts a server waits for another's answer, and for its own state machine.
 const ANSWER_TIMEOUTS: u32 = 10;
 const CATCH_UP_TIMEOUTS: u32 = 2;
+const STATUS_TIMEOUTS: u32 = 2;
 
 /// Serves a client's call, here or at the member that it is for.
-pub async fn route(shared: &Shared, access: Access, call: Call) -> Result<Held, Error> {
+pub async fn route(
+    shared: &Shared,
+    access: Access,
+    call: Call,
+    working: Option<&Working>,
+) -> Result<Held, Error> {
     if call.is_privileged() && !access.may_operate {
         let why = format!(
             "only a certificate for `operator.{}` may do this",
@@ -24,23 +33,51 @@ pub async fn route(shared: &Shared, access: Access, call: Call) -> Result<Held, 
         return Ok(Held(Answer::Refused(why), None));
     }
     let forwards = access.purpose.is_balanced && call.validate().is_ok();
-    let is_for_leader = call.is_command() || call.is_change() || matches!(call, Call::Read(_));
+    let is_for_leader =
+        call.is_command() || call.is_change() || matches!(call, Call::Read(_) | Call::Compare);
     // Boxed, or every call would move their large states.
     let answer = match call {
         Call::StatusOf(id) | Call::Snapshot { node: Some(id), .. }
             if forwards && id != shared.config.id.0 =>
         {
-            Box::pin(ask(shared, NodeId(id), &call)).await
+            Box::pin(ask(shared, NodeId(id), &call, None)).await
         }
         _ if forwards && is_for_leader && !shared.is_leader() => {
-            Box::pin(ask_leader(shared, &call)).await
+            Box::pin(ask_leader(shared, &call, working)).await
         }
-        call => return shared.call(call, Some(&shared.buffers)).await,
+        call => {
+            return tokio::select! {
+                biased;
+                held = shared.call(call, Some(&shared.buffers)) => held,
+                never = report_slow_queries(shared, working) => match never {},
+            };
+        }
     };
     Ok(match answer {
         Answer::Done(body) => shared.buffers.hold_command_answer(body),
         answer => Held(answer, None),
     })
+}
+
+async fn report_slow_queries(shared: &Shared, working: Option<&Working>) -> Infallible {
+    let Some(working) = working.filter(|_| LaterRule::SlowQueriesRunOnce.is_kept()) else {
+        return std::future::pending().await;
+    };
+    loop {
+        rt::sleep(shared.config.tick()).await;
+        if let Some(Doing::Query(_)) = shared.activities.machine.lasting(1) {
+            working.report();
+        }
+    }
+}
+
+/// `None` if the peer gives none in time.
+pub async fn status_of(shared: &Shared, id: NodeId) -> Option<Status> {
+    let limit = STATUS_TIMEOUTS * shared.config.election_timeout;
+    match rt::timeout(limit, ask(shared, id, &Call::Status, None)).await {
+        Ok(Answer::Status(status)) => Some(*status),
+        _ => None,
+    }
 }
 
 /// Waits until this follower has applied every command that was answered before. Returns an index
@@ -49,7 +86,7 @@ pub async fn catch_up(shared: &Shared) -> Result<u64, String> {
     if !LaterRule::FollowersCatchUpToRead.is_kept() {
         return Ok(1);
     }
-    let index = match ask_leader(shared, &Call::ReadIndex).await {
+    let index = match ask_leader(shared, &Call::ReadIndex, None).await {
         Answer::Index(index) => index,
         Answer::Elsewhere(why) | Answer::Unknown(why) | Answer::Busy(why) => return Err(why),
         _ => return Err("the leader has changed".to_owned()),
@@ -71,19 +108,31 @@ pub async fn catch_up(shared: &Shared) -> Result<u64, String> {
     }
 }
 
-async fn ask_leader(shared: &Shared, call: &Call) -> Answer {
+pub async fn ask_leader(shared: &Shared, call: &Call, working: Option<&Working>) -> Answer {
     let changed = shared.leadership_changed.notified();
-    let Some(leader) = shared.leadership.borrow().leader else {
+    let Some(leader) = lock(&shared.raft_leadership).leader else {
         return Answer::Elsewhere("it knows no leader".to_owned());
+    };
+    let is_gone = async {
+        changed.await;
+        // A former leader still answers the query that it is running.
+        if working.is_some() {
+            unless_silent(
+                shared.config.election_timeout / 2,
+                working,
+                std::future::pending::<()>(),
+            )
+            .await;
+        }
     };
     tokio::select! {
         biased;
-        answer = ask(shared, leader, call) => answer,
-        () = changed => lost("the leader has changed".to_owned()),
+        answer = ask(shared, leader, call, working) => answer,
+        () = is_gone => lost("the leader has changed".to_owned()),
     }
 }
 
-async fn ask(shared: &Shared, to: NodeId, call: &Call) -> Answer {
+async fn ask(shared: &Shared, to: NodeId, call: &Call, working: Option<&Working>) -> Answer {
     let line = connect(shared, to).await;
     let mut line = match line.and_then(|line| line.check_has(call).map(|()| line)) {
         Ok(line) => line,
@@ -95,10 +144,10 @@ async fn ask(shared: &Shared, to: NodeId, call: &Call) -> Answer {
         }
     };
     let limit = ANSWER_TIMEOUTS * shared.config.election_timeout;
-    match rt::timeout(limit, line.exchange(call)).await {
-        Ok(Ok(answer)) => answer,
-        Ok(Err(why)) => lost(format!("node {to} has not answered: {why}")),
-        Err(_) => lost(format!("node {to} has not answered in {limit:?}")),
+    match unless_silent(limit, working, line.exchange_reporting(call, working)).await {
+        Some(Ok(answer)) => answer,
+        Some(Err(why)) => lost(format!("node {to} has not answered: {why}")),
+        None => lost(format!("node {to} has not answered in {limit:?}")),
     }
 }
 

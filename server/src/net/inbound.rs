@@ -97,6 +97,7 @@ async fn serve_peer(
                 rt::sleep(shared.config.tick()).await;
             }
             notice_upgrade(shared, message.entries());
+            notice_marker(shared, message.entries());
             let sent = shared.inbox.send(Work::Message(message, refuse.clone()));
             sent.await.map_err(|_| WireError::Closed)?;
         }
@@ -121,5 +122,14 @@ fn notice_upgrade(shared: &Shared, entries: &[Entry]) {
     let is_upgrade = |entry| matches!(Command::of_entry(entry), Some(Command::Upgrade { .. }));
     if !shared.cluster.has_sessions() && entries.iter().any(is_upgrade) {
         shared.cluster.set_needs_new_peers();
+    }
+}
+
+fn notice_marker(shared: &Shared, entries: &[Entry]) {
+    let is_marker = |entry: &&Entry| matches!(Command::of_entry(entry), Some(Command::Compare(_)));
+    if shared.config.compare_every.is_some()
+        && let Some(marker) = entries.iter().rfind(is_marker)
+    {
+        shared.comparisons.note_marker(marker.index);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Dial, Stream};
+use super::{Dial, Stream, Working};
 use crate::call::{Answer, Call};
 use crate::rt::{self, Task};
 use crate::wire::{self, Field, Fields, Framed, Version, WireError};
@@ -93,22 +93,37 @@ impl Line {
 
     /// If this fails or is cancelled, drop the line: a late answer must not meet another call.
     pub async fn exchange(&mut self, call: &Call) -> Result<Answer, WireError> {
+        self.exchange_reporting(call, None).await
+    }
+
+    pub async fn exchange_reporting(
+        &mut self,
+        call: &Call,
+        working: Option<&Working>,
+    ) -> Result<Answer, WireError> {
         self.check_has(call)?;
         match self {
-            Line::Shared(shared) => shared.exchange(call.clone()).await,
+            Line::Shared(shared) => shared.exchange(call.clone(), working.cloned()).await,
             Line::Own(framed, cluster) => {
                 framed.allow(wire::FRAME_BYTES_MAX);
                 framed.push(call);
                 framed.flush().await?;
-                let (answer, fields) = framed.receive::<Answer>().await?;
-                *cluster = cluster.after(&fields)?;
-                answer.complete(&fields)
+                loop {
+                    match framed.receive::<Answer>().await? {
+                        (Answer::Working, _) => working.into_iter().for_each(Working::report),
+                        (answer, fields) => {
+                            *cluster = cluster.after(&fields)?;
+                            return answer.complete(&fields);
+                        }
+                    }
+                }
             }
         }
     }
 }
 
-type Queued = (Call, oneshot::Sender<Answer>);
+type Waiter = (oneshot::Sender<Answer>, Option<Working>);
+type Queued = (Call, Waiter);
 
 pub struct Multiplexer {
     version: Version,
@@ -120,7 +135,7 @@ pub struct Multiplexer {
 
 #[derive(Default)]
 struct Calls {
-    waiting: BTreeMap<u64, oneshot::Sender<Answer>>,
+    waiting: BTreeMap<u64, Waiter>,
     /// Since when calls have waited, and no answer has come.
     silent_since: Option<rt::Instant>,
     is_retired: bool,
@@ -165,10 +180,10 @@ impl Multiplexer {
         !(calls.is_retired || is_silent || self.queue.is_closed())
     }
 
-    async fn exchange(&self, call: Call) -> Result<Answer, WireError> {
+    async fn exchange(&self, call: Call, working: Option<Working>) -> Result<Answer, WireError> {
         let (sender, answer) = oneshot::channel();
         // A closed queue drops the sender.
-        drop(self.queue.send((call, sender)).await);
+        drop(self.queue.send((call, (sender, working))).await);
         answer.await.map_err(|_| {
             lock(&self.calls)
                 .failure
@@ -187,12 +202,12 @@ async fn carry(
     let (mut reader, mut writer) = framed.split();
     let write = async {
         let mut number = 0u64;
-        while let Some((call, sender)) = queued.recv().await {
+        while let Some((call, (sender, working))) = queued.recv().await {
             if !sender.is_closed() {
                 number += 1;
                 writer.push_with(&call, &Fields::default().with(Field::CallNumber, &number));
                 let mut calls = lock(calls);
-                calls.waiting.insert(number, sender);
+                calls.waiting.insert(number, (sender, working));
                 calls.silent_since.get_or_insert_with(rt::now);
             }
             if writer.unflushed_bytes() >= WRITE_BYTES || queued.is_empty() {
@@ -207,7 +222,12 @@ async fn carry(
             let (number, answer) = (fields.get(Field::CallNumber)?, answer.complete(&fields)?);
             let mut calls = lock(calls);
             calls.cluster = calls.cluster.after(&fields)?;
-            let Some(caller) = calls.waiting.remove(&number) else {
+            if let (Answer::Working, Some((_, working))) = (&answer, calls.waiting.get(&number)) {
+                working.iter().for_each(Working::report);
+                calls.silent_since = Some(rt::now());
+                continue;
+            }
+            let Some((caller, _)) = calls.waiting.remove(&number) else {
                 return Err(WireError::Garbage("it answers no call".to_owned()));
             };
             calls.silent_since = (!calls.waiting.is_empty()).then(rt::now);

@@ -4,19 +4,22 @@
 //! is read in `inbound`.
 
 mod clients;
-mod forward;
+pub mod forward;
 mod handshake;
 mod inbound;
 mod line;
 mod link;
 mod security;
 mod slots;
+mod succession;
 mod throttle;
 mod vet;
+mod working;
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use afterimage_engine::__private::LaterRule;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
@@ -26,13 +29,17 @@ use tracing::warn;
 pub use self::handshake::{Dial, Purpose};
 pub use self::line::{CALLS_MAX, Line, Lines, NamedCluster};
 pub use self::link::{Links, NewLink};
+pub use self::working::{Working, unless_silent};
 
 use self::slots::Slots;
 use self::throttle::Throttle;
+use crate::activity::Activities;
 use crate::addresses::Addresses;
 use crate::buffers::{Buffers, Held};
 use crate::call::{Answer, Call};
 use crate::cluster::{Cluster, Origin, Standing};
+use crate::compare::{self, Comparisons};
+use crate::config::STUCK_TICKS;
 use crate::rt::{self, Task, TcpListener};
 use crate::status::Counters;
 use crate::telemetry::Telemetry;
@@ -57,6 +64,11 @@ pub struct Shared {
     pub cluster: Arc<Cluster>,
     pub buffers: Arc<Buffers>,
     pub counters: Arc<Counters>,
+    pub activities: Arc<Activities>,
+    pub comparisons: Arc<Comparisons>,
+    pub failed_entry: OnceLock<Index>,
+    /// This server leads, and can't work.
+    pub needs_successor: Notify,
     pub inbox: Inbox,
     pub errands: mpsc::Sender<Errand>,
     pub telemetry: Telemetry,
@@ -69,6 +81,8 @@ pub struct Shared {
     /// madsim's seed does not decide.
     pub applied_changed: Notify,
     pub leadership_changed: Notify,
+    /// Where calls go. The user's channel differs while this server leads and can't work.
+    pub raft_leadership: Mutex<Leadership>,
     pub leadership: watch::Receiver<Leadership>,
     /// `None` once the server stops, which closes the channel.
     pub announcer: Mutex<Option<watch::Sender<Leadership>>>,
@@ -110,7 +124,14 @@ impl Shared {
             }
             call => call,
         };
+        let is_read = call.is_read();
         let held = self.inbox.call(call, buffers).await?;
+        if let (true, Answer::Refused(why)) = (is_read, &held.0) {
+            self.counters.query_panics.add(1);
+            if lock(&self.warnings).allows(why) {
+                warn!(node = self.config.id.0, "{why}");
+            }
+        }
         if let (Some(histogram), Answer::Done(_)) = (histogram, &held.0) {
             histogram.record(began.elapsed());
         }
@@ -122,6 +143,17 @@ impl Shared {
         &self,
         work: impl FnOnce(Arc<Shared>) -> F + Send + 'static,
     ) -> Result<F::Output, Error> {
+        self.begin_errand(work)
+            .await?
+            .await
+            .map_err(|_| Error::Stopped)
+    }
+
+    /// The work is cancelled if the receiver of its result is dropped.
+    pub async fn begin_errand<F: Future<Output: Send> + Send + 'static>(
+        &self,
+        work: impl FnOnce(Arc<Shared>) -> F + Send + 'static,
+    ) -> Result<oneshot::Receiver<F::Output>, Error> {
         let (mut sender, result) = oneshot::channel();
         let errand: Errand = Box::new(|shared| {
             Box::pin(async move {
@@ -136,7 +168,7 @@ impl Shared {
             .send(errand)
             .await
             .map_err(|_| Error::Stopped)?;
-        result.await.map_err(|_| Error::Stopped)
+        Ok(result)
     }
 
     pub fn redirect(&self, leader: Option<NodeId>) -> Answer {
@@ -144,16 +176,33 @@ impl Shared {
         Answer::NotLeader(leader.map(|id| id.0), address)
     }
 
-    fn is_leader(&self) -> bool {
-        self.leadership.borrow().is_leader
+    pub fn is_leader(&self) -> bool {
+        lock(&self.raft_leadership).is_leader
     }
 
-    pub fn set_leadership(&self, now: Leadership) {
-        if let Some(announcer) = &*lock(&self.announcer)
-            && announcer.send_if_modified(|last| std::mem::replace(last, now) != now)
-        {
+    pub fn set_leadership(&self, mut now: Leadership, can_work: bool) {
+        if std::mem::replace(&mut *lock(&self.raft_leadership), now) != now {
             self.leadership_changed.notify_waiters();
         }
+        if now.is_leader && !can_work && LaterRule::StuckServersClaimNoLeadership.is_kept() {
+            (now.leader, now.is_leader) = (None, false);
+        }
+        if let Some(announcer) = &*lock(&self.announcer) {
+            announcer.send_if_modified(|last| std::mem::replace(last, now) != now);
+        }
+    }
+
+    /// For when the core no longer reports. A thread that hangs may keep it so for ever.
+    fn withdraw_leadership(&self) {
+        let term = lock(&self.raft_leadership).term;
+        self.set_leadership(
+            Leadership {
+                term,
+                ..Leadership::default()
+            },
+            false,
+        );
+        self.telemetry.publish_stop();
     }
 
     pub async fn status(&self) -> Result<Status, Error> {
@@ -203,7 +252,11 @@ pub async fn run(
     let mut tasks = vec![
         Task::spawn(tick(shared.clone())),
         Task::spawn(report_suppressed(shared.clone())),
+        Task::spawn(succession::run(shared.clone())),
     ];
+    if let Some(every) = shared.config.compare_every {
+        tasks.push(Task::spawn(compare::rounds::run(shared.clone(), every)));
+    }
     #[cfg(feature = "tls")]
     if let crate::Security::Tls(tls) = &shared.config.security {
         let period = 5 * shared.config.election_timeout;
@@ -241,6 +294,7 @@ pub async fn run(
     for task in tasks {
         task.cancel().await;
     }
+    shared.withdraw_leadership();
     shared.lines.close();
 }
 
@@ -273,11 +327,26 @@ async fn report_suppressed(shared: Arc<Shared>) {
 async fn tick(shared: Arc<Shared>) {
     loop {
         rt::sleep(shared.config.tick()).await;
-        let (taken, wait) = oneshot::channel();
-        if shared.inbox.send(Work::Tick(taken)).await.is_err() {
+        let mut taken = std::pin::pin!(async {
+            let (taken, wait) = oneshot::channel();
+            shared.inbox.send(Work::Tick(taken)).await?;
+            // A node that has met damage drops the tick, and is opened again.
+            let _ = wait.await;
+            Ok::<(), Error>(())
+        });
+        let limit = STUCK_TICKS * shared.config.tick();
+        let result = if let Ok(result) = rt::timeout(limit, &mut taken).await {
+            result
+        } else {
+            warn!(
+                node = shared.config.id.0,
+                "its threads have taken no work for {limit:?}"
+            );
+            shared.withdraw_leadership();
+            taken.await
+        };
+        if result.is_err() {
             return;
         }
-        // A node that has met damage drops the tick, and is opened again.
-        let _ = wait.await;
     }
 }

@@ -1,5 +1,5 @@
 //! Checks at every moment of a run that the healthy servers do their duty, whatever the others
-//! suffer. A server is *healthy* while it runs and no fault strikes it or its disk.
+//! suffer. A server is *healthy* while it runs and no fault strikes it, its disk or its state machine.
 //!
 //! | What must happen | Once these have been healthy and linked pairwise | For |
 //! |---|---|---|
@@ -8,7 +8,7 @@
 //! | A learner is promoted | The same | The same |
 //! | A removed voter learns of that, and stops campaigning | The same | The same |
 //! | `status` is answered | That server, though its disk may hang or be full | `STATUS_TIME` |
-//! | A leader stays, unless an operator acts | All servers | `SETTLED` |
+//! | A leader stays, unless an operator acts or its state machine is overdue | All servers | `SETTLED` |
 //!
 //! The time for a call begins again while a server of the majority is catching up, but not for
 //! longer than that may take. And no change of members may count on voters that are long gone.
@@ -79,10 +79,28 @@ pub async fn watch(world: Arc<World>) {
                 health.afflict(id, Ailment::Down);
             }
             note_lag(health, id, resources);
+            check_claim(&world, health, id);
         }
         note_removals(&mut world.monitor.state());
         check(&world.monitor.state(), &world.resources);
         sleep(INTERVAL).await;
+    }
+}
+
+/// A server whose state machine hangs must not tell its program that it leads.
+fn check_claim(world: &World, health: &Health, id: NodeId) {
+    let Some(hung_at) = health.members[&id].process.hung_at else {
+        return;
+    };
+    let runs = !health.has(id, Ailment::Down) && !health.has(id, Ailment::Paused);
+    let since = hung_at.max(health.faults.troubled_at(id));
+    let is_overdue = now() > since + STATUS_TIME + 2 * world.resources.machine_time();
+    let server = world.handles.lock().unwrap().get(&id).cloned();
+    if runs && is_overdue && server.is_some_and(|it| it.leadership().borrow().is_leader) {
+        fail(
+            &format!("node {id} claims to lead, but hangs since {hung_at:.3?}"),
+            health,
+        );
     }
 }
 
@@ -148,18 +166,18 @@ pub fn group(state: &State, duty: Duty) -> Option<Group> {
     match duty {
         Duty::Write | Duty::Read => health.majority(&state.members(), &[]),
         Duty::Status(id) => {
-            let member = health.members.get(&id)?;
-            let opened_at = member.process.opened_at?;
+            let opened_at = health.members.get(&id)?.process.opened_at?;
+            let troubled_at = health.faults.troubled_at(id);
             // A bad disk may keep a server from starting or restarting, but not from reporting.
-            let is_excused = |(ailment, since): (&Ailment, &Duration)| {
+            let is_excused = |(ailment, since): (Ailment, Duration)| {
                 matches!(ailment, Ailment::Down | Ailment::Paused)
-                    || *since < opened_at + 2 * ELECTION_TIMEOUT
-                    || member.troubled_at > opened_at
+                    || since < opened_at + 2 * ELECTION_TIMEOUT
+                    || troubled_at > opened_at
             };
-            if member.ailments.iter().any(is_excused) {
+            if health.faults.ailments(id).any(is_excused) {
                 return None;
             }
-            let since = match member.troubled_at {
+            let since = match troubled_at {
                 // A fault may have stopped it, and it restarts only once a slow call has returned.
                 troubled_at if troubled_at > opened_at => troubled_at + SLOW_CALL,
                 _ => opened_at,
@@ -281,6 +299,7 @@ pub fn check_event(state: &State, id: NodeId, event: &Event) {
         Event::RoleChanged { why, .. } => {
             let ids: Vec<_> = health.members.keys().copied().collect();
             let quiet_since = leads_since.max(health.operated_at.unwrap_or_default());
+            let quiet_since = quiet_since.max(health.members[&id].process.overdue_until);
             if let Some(since) = health.since(&ids)
                 && since.max(quiet_since) + SETTLED <= now()
             {
@@ -298,8 +317,8 @@ pub fn check_event(state: &State, id: NodeId, event: &Event) {
 }
 
 pub fn is_long_gone(health: &Health, id: NodeId) -> bool {
-    let down_at = (health.members.get(&id)).and_then(|m| m.ailments.get(&Ailment::Down));
-    down_at.is_some_and(|at| *at + LONG_GONE < now())
+    let down_at = health.faults.ailing_since(id, Ailment::Down);
+    down_at.is_some_and(|at| at + LONG_GONE < now())
 }
 
 fn check_change(health: &Health, leader: NodeId, index: Index, membership: &Membership) {

@@ -14,13 +14,14 @@ use afterimage_madsim::{NodeDisk, Stats, spend};
 
 use super::Fs;
 use super::dice::{Dice, Stream};
+use super::machine_faults::{self, FLAW, FLAW_KEY, Method, POISON};
 use super::monitor::{Monitor, Seen};
 use super::replicas::{Reading, Readings, show};
 use super::resources::{Resources, SLOW_CALL, Slow};
 use super::service::{Subject, reader};
-use super::world::World;
+use super::world::{World, now};
 use crate::machine::{Fallible, read_piece};
-use crate::{DiskMachine, Index, SnapshotSource};
+use crate::{DiskMachine, Index, NodeId, SnapshotSource};
 
 /// Reading it is a slow call.
 pub const SLOW_KEY: &str = "slow";
@@ -40,6 +41,9 @@ pub struct Checked {
     monitor: Arc<Monitor>,
     resources: Resources,
     has_saved: Cell<bool>,
+    /// `None` in a serial replay.
+    pub server: Option<NodeId>,
+    is_flawed: Cell<bool>,
 }
 
 /// Turns a panic of the user's code, or an error that no fault explains, into a failure of the run.
@@ -123,11 +127,48 @@ impl Checked {
             monitor: world.monitor.clone(),
             resources,
             has_saved: Cell::new(false),
+            server: None,
+            is_flawed: Cell::new(false),
         };
         if !world.service.is_durable {
             checked.compare("replicas differ", None)?;
         }
         Ok(checked)
+    }
+
+    fn suffer(&self, method: Method) {
+        if self
+            .server
+            .is_some_and(|id| machine_faults::strike(&self.monitor, id, method))
+        {
+            self.take_flaw(FLAW);
+        }
+    }
+
+    fn flaw(&self) -> &'static [u8] {
+        if self.is_flawed.get() { FLAW } else { &[] }
+    }
+
+    /// The state is now as flawed as this data. Returns the rest of it.
+    fn take_flaw<'a>(&self, data: &'a [u8]) -> &'a [u8] {
+        let rest = data.strip_prefix(FLAW);
+        self.is_flawed.set(rest.is_some());
+        self.monitor.state().flawed.extend(rest.and(self.server));
+        rest.unwrap_or(data)
+    }
+
+    /// What a snapshot or a checkpoint begins with.
+    fn stamped(&self, bytes: &[u8]) -> Vec<u8> {
+        [self.flaw(), &after_index(self.last, bytes)].concat()
+    }
+
+    fn spend(&self, time: Duration) {
+        let is_overdue =
+            time >= SLOW_CALL && self.resources.slow.is_some() && !self.resources.is_patient;
+        if let Some(id) = self.server.filter(|_| is_overdue) {
+            self.monitor.state().health.member(id).process.overdue_until = now() + time;
+        }
+        spend(time);
     }
 
     fn place(&self) -> String {
@@ -216,7 +257,7 @@ impl DiskMachine for Checked {
             || "at a start".to_owned(),
             || self.user.get_mut().machine().applied(),
         )?;
-        let Some((last, checkpoint)) = split_index(&stored) else {
+        let Some((last, checkpoint)) = split_index(self.take_flaw(&stored)) else {
             return Ok((applied, stored));
         };
         // Otherwise the server does not use the data.
@@ -237,7 +278,11 @@ impl DiskMachine for Checked {
         let mut words = rest.splitn(3, |byte| *byte == b' ');
         let [time_us, name] = [(); 2].map(|()| str::from_utf8(words.next().unwrap()).unwrap());
         let slowness = self.resources.slow.map_or(Duration::ZERO, |_| APPLY_TIME);
-        spend(slowness + Duration::from_micros(time_us.parse().unwrap()));
+        if name == POISON {
+            machine_faults::panic();
+        }
+        self.suffer(Method::Apply);
+        self.spend(slowness + Duration::from_micros(time_us.parse().unwrap()));
         self.monitor.applied(index, name);
         let mut rest = words.next().unwrap();
         io::BufRead::skip_until(&mut rest, b'\n')?;
@@ -250,8 +295,15 @@ impl DiskMachine for Checked {
     }
 
     fn query(&self, request: &[u8]) -> io::Result<Vec<u8>> {
-        if request == SLOW_KEY.as_bytes() {
-            spend(SLOW_CALL);
+        self.suffer(Method::Query);
+        match str::from_utf8(request) {
+            Ok(SLOW_KEY) => {
+                self.monitor.state().slow_queries += 1;
+                self.spend(SLOW_CALL);
+            }
+            Ok(POISON) => machine_faults::panic(),
+            Ok(FLAW_KEY) => return Ok(self.flaw().to_vec()),
+            _ => {}
         }
         let Some(packed) = request.strip_prefix(b"\n") else {
             return Ok(Vec::new());
@@ -261,20 +313,23 @@ impl DiskMachine for Checked {
     }
 
     fn commit(&mut self, checkpoint: &[u8]) -> io::Result<()> {
-        self.call("`commit`", |user| {
-            user.commit(&after_index(self.last, checkpoint))
-        })
+        self.suffer(Method::Other);
+        self.call("`commit`", |user| user.commit(&self.stamped(checkpoint)))
     }
 
     fn snapshot(&self) -> io::Result<Box<dyn Read + Send>> {
+        self.suffer(Method::Other);
         // Only the first: snapshots are so frequent here that no time would be left for calls.
-        if self.resources.slow == Some(Slow::Snapshot) && !self.has_saved.replace(true) {
-            spend(SLOW_CALL);
+        if self.resources.slow == Some(Slow::Snapshot)
+            && self.last > Index(0)
+            && !self.has_saved.replace(true)
+        {
+            self.spend(SLOW_CALL);
             self.monitor.count(Seen::SlowSnapshot);
         }
         let mut frozen = self.call("`snapshot`", |user| user.snapshot())?;
         let (guard, monitor, last) = (self.guard.clone(), self.monitor.clone(), self.last);
-        let front = io::Cursor::new(after_index(last, &vec![b'#'; self.resources.ballast_bytes]));
+        let front = io::Cursor::new(self.stamped(&vec![b'#'; self.resources.ballast_bytes]));
         // It is read as late as the server would, which shows a view that is not frozen.
         let rest = Fallible(move |out: &mut Vec<u8>, _| {
             let mut bytes = Vec::new();
@@ -289,12 +344,18 @@ impl DiskMachine for Checked {
         Ok(Box::new(front.chain(reader(Box::new(rest)))))
     }
 
+    /// Without the user's bytes, which need not be canonical: `compare` checks that state.
+    fn canonical_snapshot(&self) -> io::Result<Box<dyn Read + Send>> {
+        Ok(Box::new(io::Cursor::new(self.stamped(&[]))))
+    }
+
     fn reset(&mut self) -> io::Result<()> {
         self.call("`reset`", |user| user.reset())?;
         self.restoring.clear();
         (self.last, self.label) = (Index(0), format!("{} (reset)", self.guard.name));
         // A plain one may keep its state until the restore replaces it.
         if self.guard.disk.is_some() {
+            self.is_flawed.set(false);
             self.compare("replicas differ", None)?;
         }
         Ok(())
@@ -307,10 +368,11 @@ impl DiskMachine for Checked {
 
     fn restored(&mut self) -> io::Result<()> {
         if self.resources.slow == Some(Slow::Restore) {
-            spend(SLOW_CALL);
+            self.spend(SLOW_CALL);
             self.monitor.count(Seen::SlowRestore);
         }
-        let (last, rest) = split_index(&self.restoring).expect("a snapshot is cut off");
+        let (last, rest) =
+            split_index(self.take_flaw(&self.restoring)).expect("a snapshot is cut off");
         let packed = rest
             .strip_prefix(&*vec![b'#'; self.resources.ballast_bytes])
             .expect("the ballast is damaged");
@@ -346,6 +408,9 @@ impl crate::StateMachine for Infallible {
         Box::new(Fallible(move |out: &mut Vec<u8>, max| {
             read_piece(&mut frozen, out, max)
         }))
+    }
+    fn canonical_snapshot(&self) -> Box<dyn SnapshotSource> {
+        Box::new(io::Cursor::new(self.0.stamped(&[])))
     }
     fn reset(&mut self) {
         self.0.reset().unwrap();

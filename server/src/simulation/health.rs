@@ -1,30 +1,22 @@
 //! The records from which availability is checked: the faults that each server and link suffers,
 //! and how far each server has come, by its own events.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 use std::time::Duration;
 
+pub use afterimage_disk::__private::Ailment;
+use afterimage_disk::__private::HealthRecord;
+
+use super::machine_faults::MachineFault;
 use super::world::now;
 use crate::engine::{Event, Phase};
 use crate::{Index, Membership, NodeId, Role, Term};
 
-/// A fault that lasts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Ailment {
-    Down,
-    Paused,
-    DiskHangs,
-    DiskFull,
-    Damaged,
-}
-
 #[derive(Default)]
 pub struct Health {
     pub members: BTreeMap<NodeId, Member>,
-    /// By sender and receiver.
-    cut_links: BTreeSet<(NodeId, NodeId)>,
-    links_repaired_at: BTreeMap<(NodeId, NodeId), Duration>,
+    pub faults: HealthRecord<NodeId>,
     /// Each rise of the cluster's commit index.
     commits: Vec<(Duration, Index)>,
     /// When an operator's call last began or ended.
@@ -33,10 +25,8 @@ pub struct Health {
 
 #[derive(Default)]
 pub struct Member {
-    /// Each with its beginning.
-    pub ailments: BTreeMap<Ailment, Duration>,
-    /// When it last had a fault.
-    pub troubled_at: Duration,
+    /// What the next call of its state machine suffers.
+    pub machine_fault: Option<MachineFault>,
     /// When it was last seen far behind the cluster.
     pub behind_at: Duration,
     /// When it was last seen close to the cluster.
@@ -58,6 +48,10 @@ pub struct Process {
     pub membership: (Index, Membership),
     pub installs: u64,
     pub is_out_of_space: bool,
+    /// Since when its state machine hangs for good.
+    pub hung_at: Option<Duration>,
+    /// The end of a call that takes longer than its `machine_timeout`.
+    pub overdue_until: Duration,
 }
 
 /// Servers that are healthy, and linked pairwise in both directions.
@@ -72,26 +66,24 @@ impl Health {
     }
 
     pub fn afflict(&mut self, id: NodeId, ailment: Ailment) {
-        self.member(id).ailments.entry(ailment).or_insert(now());
+        self.faults.afflict(id, ailment, now());
     }
 
     pub fn cure(&mut self, id: NodeId, ailment: Ailment) {
-        if self.member(id).ailments.remove(&ailment).is_some() {
-            self.trouble(id);
-        }
+        self.faults.cure(id, ailment, now());
     }
 
     /// A fault that is over at once, such as a failed sync.
     pub fn trouble(&mut self, id: NodeId) {
-        self.member(id).troubled_at = now();
+        self.faults.trouble(id, now());
     }
 
     pub fn set_link(&mut self, from: NodeId, to: NodeId, is_cut: bool) {
-        if is_cut {
-            self.cut_links.insert((from, to));
-        } else if self.cut_links.remove(&(from, to)) {
-            self.links_repaired_at.insert((from, to), now());
-        }
+        self.faults.set_link((from, to), is_cut, now());
+    }
+
+    pub fn has(&self, id: NodeId, ailment: Ailment) -> bool {
+        self.faults.ailing_since(id, ailment).is_some()
     }
 
     pub fn observe(&mut self, id: NodeId, event: &Event) {
@@ -141,8 +133,7 @@ impl Health {
 
     /// The running server that leads in the highest term, and since when.
     pub fn leader(&self) -> Option<(NodeId, Duration)> {
-        let running =
-            (self.members.iter()).filter(|(_, m)| !m.ailments.contains_key(&Ailment::Down));
+        let running = (self.members.iter()).filter(|(id, _)| !self.has(**id, Ailment::Down));
         let leaders =
             running.filter_map(|(id, m)| Some((m.process.term, *id, m.process.leads_since?)));
         leaders.max().map(|(_, id, since)| (id, since))
@@ -150,18 +141,7 @@ impl Health {
 
     /// Since when these servers have been a [`Group`].
     pub fn since(&self, ids: &[NodeId]) -> Option<Duration> {
-        let mut since = Duration::ZERO;
-        for &from in ids {
-            let member = self.members.get(&from).filter(|m| m.ailments.is_empty())?;
-            since = since.max(member.troubled_at);
-            for &to in ids {
-                if self.cut_links.contains(&(from, to)) {
-                    return None;
-                }
-                since = since.max(*self.links_repaired_at.get(&(from, to)).unwrap_or(&since));
-            }
-        }
-        Some(since)
+        self.faults.healthy_since(ids)
     }
 
     /// The oldest group that has `with`, and a majority of the committed voters and of each change
@@ -196,7 +176,7 @@ impl Health {
         if leader.is_out_of_space {
             return format!("the disk of leader {id}, which is out of space");
         }
-        if self.members[&id].ailments.contains_key(&Ailment::DiskHangs) {
+        if self.has(id, Ailment::DiskHangs) || self.has(id, Ailment::ReadsHang) {
             return format!("the disk of leader {id}, which hangs");
         }
         let has_next = |id: &&NodeId| self.members[*id].process.durable > commit;
@@ -215,11 +195,15 @@ impl fmt::Display for Health {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (id, member) in &self.members {
             let mut state = String::new();
-            for (ailment, since) in &member.ailments {
+            for (ailment, since) in self.faults.ailments(*id) {
                 write!(state, "{ailment:?} since {since:.3?}; ")?;
             }
             if state.is_empty() {
-                write!(state, "healthy since {:.3?}; ", member.troubled_at)?;
+                write!(
+                    state,
+                    "healthy since {:.3?}; ",
+                    self.faults.troubled_at(*id)
+                )?;
             }
             let process = &member.process;
             if let Some(since) = process.leads_since {
@@ -234,7 +218,7 @@ impl fmt::Display for Health {
                 process.term, process.durable, process.commit, process.applied, process.installs
             )?;
         }
-        for (from, to) in &self.cut_links {
+        for (from, to) in self.faults.cut_links() {
             writeln!(f, "  the link from node {from} to node {to} is cut")?;
         }
         Ok(())

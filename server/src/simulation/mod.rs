@@ -14,6 +14,8 @@ mod history;
 mod late;
 mod load;
 #[allow(missing_docs, reason = "only `__private` exports it")]
+mod machine_faults;
+#[allow(missing_docs, reason = "only `__private` exports it")]
 mod monitor;
 mod nemesis;
 mod operator;
@@ -51,6 +53,7 @@ const SHRINK_TIME: Duration = Duration::from_secs(20);
 /// For the tests of Afterimage. The promise of compatibility does not cover it.
 #[doc(hidden)]
 pub mod __private {
+    pub use super::machine_faults::{MachineFault, POISON, diverge};
     pub use super::monitor::{Coverage, Seen};
     pub use super::resources::{CROWD, Resources, SLOW_CALL};
     pub use super::run::{Wanted, narrate, run};

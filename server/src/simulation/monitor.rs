@@ -1,7 +1,7 @@
 //! Watches all servers of a run, across their restarts. It panics as soon as they disagree, and
 //! counts what has happened.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -66,6 +66,12 @@ seen! {
     DiskFullForGood,
     OneWayLinkForGood,
     DeadForGood,
+    ReadsHangForGood,
+    MachineHangsForGood,
+    MachineStalled,
+    StoppedByPanic,
+    QueryPanicked,
+    StatesAgreed,
     ServedByAMajorityAlone,
     RecoveredWithoutRepair,
     StatusDone,
@@ -89,6 +95,8 @@ seen! {
     WriteLost,
     OnlyOtherCopyLost,
     DamageScattered,
+    StateRebuilt,
+    FlawedBackupRefused,
 }
 
 pub type Coverage = BTreeMap<Seen, u64>;
@@ -108,6 +116,10 @@ pub struct State {
     pub waits: Waits,
     pub replicas: Replicas,
     pub history: History,
+    /// The servers whose state has had a flaw.
+    pub flawed: BTreeSet<NodeId>,
+    /// How often a slow query has begun.
+    pub slow_queries: u64,
     committed: BTreeMap<Index, Term>,
     entries: BTreeMap<Index, EntryId>,
 }

@@ -3,6 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use afterimage_madsim::__private::hang_reads;
 use afterimage_madsim::{Crash, CrashPoint, DiskConfig, NodeDisk, step, stop_faults};
 use madsim::net::NetSim;
 use madsim::runtime::Handle;
@@ -12,6 +13,7 @@ use madsim::time::{sleep, timeout};
 use super::availability;
 use super::dice::{draw, pick, sleep_ms};
 use super::health::Ailment;
+use super::machine_faults::MachineFault;
 use super::monitor::Seen;
 use super::world::{ELECTION_TIMEOUT, World};
 use crate::NodeId;
@@ -28,9 +30,11 @@ enum Fault {
     CrashInWrite,
     CrashBeforeRename,
     Shutdown,
+    MachineStalls,
+    MachinePanics,
 }
 
-const FAULTS: [Fault; 9] = [
+const FAULTS: [Fault; 11] = [
     Fault::Partition,
     Fault::OneWayPartition,
     Fault::Pause,
@@ -40,12 +44,16 @@ const FAULTS: [Fault; 9] = [
     Fault::CrashInWrite,
     Fault::CrashBeforeRename,
     Fault::Shutdown,
+    Fault::MachineStalls,
+    Fault::MachinePanics,
 ];
 
 /// A fault that is not repaired while availability is checked.
 #[derive(Debug, Clone)]
 enum Endless {
     DiskHangs,
+    ReadsHang,
+    MachineHangs,
     DiskFull,
     /// The links, by sender and receiver.
     OneWay(Vec<(NodeId, NodeId)>),
@@ -205,6 +213,8 @@ impl<'a> Nemesis<'a> {
         };
         let (fault, seen) = pick(&[
             (Endless::DiskHangs, Seen::DiskHangsForGood),
+            (Endless::ReadsHang, Seen::ReadsHangForGood),
+            (Endless::MachineHangs, Seen::MachineHangsForGood),
             (Endless::DiskFull, Seen::DiskFullForGood),
             (
                 Endless::OneWay(peers.into_iter().map(link).collect()),
@@ -227,6 +237,15 @@ impl<'a> Nemesis<'a> {
             Endless::DiskHangs => {
                 disk.hang();
                 Ailment::DiskHangs
+            }
+            Endless::ReadsHang => {
+                hang_reads(&disk);
+                Ailment::ReadsHang
+            }
+            Endless::MachineHangs => {
+                world.monitor.state().health.member(victim).machine_fault =
+                    Some(MachineFault::HangsForGood);
+                Ailment::MachineHangs
             }
             Endless::DiskFull => {
                 disk.limit_space(Some(0));
@@ -288,6 +307,8 @@ impl<'a> Nemesis<'a> {
                     .afflict(victim, Ailment::Paused);
                 world.monitor.count(Seen::Pause);
             }
+            Fault::MachineStalls => self.arm(victim, MachineFault::Stalls(2 * duration)),
+            Fault::MachinePanics => self.arm(victim, MachineFault::PanicsOnce),
             Fault::PowerCut => disk.kill(Crash::PowerCut),
             Fault::ProcessCrash => disk.kill(Crash::Process),
             Fault::PowerCutOfAll => {
@@ -316,6 +337,28 @@ impl<'a> Nemesis<'a> {
             }
         }
         sleep(duration).await;
+    }
+
+    fn arm(&self, victim: NodeId, fault: MachineFault) {
+        self.world
+            .monitor
+            .state()
+            .health
+            .member(victim)
+            .machine_fault
+            .get_or_insert(fault);
+    }
+
+    /// Only a restart ends a call that hangs for good.
+    fn free_machine(&self, id: NodeId) {
+        let mut state = self.world.monitor.state();
+        state.health.cure(id, Ailment::MachineHangs);
+        let member = state.health.member(id);
+        member.machine_fault = None;
+        if member.process.hung_at.take().is_some() {
+            drop(state);
+            NodeDisk::of(self.world.machine(id)).kill(Crash::Process);
+        }
     }
 
     /// Separates the victim, and some other victims and clients, from the rest.
@@ -363,6 +406,8 @@ impl<'a> Nemesis<'a> {
             if endless.is_empty() {
                 cure(Ailment::DiskHangs);
                 cure(Ailment::DiskFull);
+                cure(Ailment::ReadsHang);
+                self.free_machine(id);
             }
             let is_dead = |(victim, fault): &(NodeId, Endless)| {
                 *victim == id && matches!(fault, Endless::Dead)

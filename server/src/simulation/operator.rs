@@ -57,8 +57,7 @@ async fn operate(world: &World, client: &mut Client) {
         pick(&world.ids()),
         NodeId(world.founders + 1),
     ]);
-    let is_down =
-        |id| (world.monitor.state().health.member(id).ailments).contains_key(&Ailment::Down);
+    let is_down = |id| world.monitor.state().health.has(id, Ailment::Down);
     let has_dead_voter = members.voters.iter().copied().any(is_down);
     let may_remove = members.voters.len() as u64 >= world.founders;
     let live_voters: Vec<_> = (members.voters.iter().copied())

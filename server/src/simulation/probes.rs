@@ -2,6 +2,7 @@
 //! checks how long they wait.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::availability::{self, Duty, Wait};
 use super::history::{self, Kind};
@@ -9,6 +10,8 @@ use super::monitor::Seen;
 use super::workload;
 use super::world::{ELECTION_TIMEOUT, World, now, pick, sleep_ms};
 use crate::{Error, NodeId, Role, Status};
+
+pub const CALL_TIMEOUT: Duration = ELECTION_TIMEOUT.saturating_mul(10);
 
 /// Records a duty as open, until it is dropped.
 pub struct Waiting<'a>(&'a World, Duty);
@@ -37,11 +40,7 @@ impl Drop for Waiting<'_> {
 }
 
 pub async fn call(world: Arc<World>, duty: Duty) {
-    let config = world.client_config(
-        world.founders + 1,
-        10 * ELECTION_TIMEOUT,
-        2 * ELECTION_TIMEOUT,
-    );
+    let config = world.client_config(world.founders + 1, CALL_TIMEOUT, 2 * ELECTION_TIMEOUT);
     let mut client = workload::any_clients(&world, config).remove(0);
     let kind = if duty == Duty::Read {
         pick(&[Kind::Read, Kind::Read, Kind::ReadAnywhere])

@@ -11,6 +11,7 @@ use madsim::time::{sleep, timeout};
 use super::availability::fail;
 use super::dice::{begin_episode, draw, pick, sleep_ms};
 use super::health::Ailment;
+use super::machine_faults::diverge;
 use super::monitor::Seen;
 use super::run::narrate;
 use super::world::{ELECTION_TIMEOUT, World};
@@ -22,7 +23,7 @@ const SCRUB_TIMEOUTS: u32 = 12;
 
 pub async fn run(world: &World) {
     await_repair(world).await;
-    for episode in 0..2 {
+    for episode in 0..2 + u64::from(world.resources.compares) {
         begin_episode(episode);
         sleep_ms(200..800).await;
         let victim = pick(&founders(world));
@@ -36,6 +37,7 @@ pub async fn run(world: &World) {
             .health
             .afflict(victim, Ailment::Damaged);
         match draw(0..7) {
+            _ if episode == 2 => diverge(world, victim).await,
             0 | 1 => harm(world, victim).await,
             2 => harm_during_the_repair(world, victim).await,
             3 | 4 => harm_the_only_other_copy(world).await,
@@ -47,11 +49,11 @@ pub async fn run(world: &World) {
     }
 }
 
-fn founders(world: &World) -> Vec<NodeId> {
+pub fn founders(world: &World) -> Vec<NodeId> {
     (1..=world.founders).map(NodeId).collect()
 }
 
-fn restart_all(world: &World) {
+pub fn restart_all(world: &World) {
     for machine in founders(world).into_iter().map(|id| world.machine(id)) {
         if Handle::current().is_exit(machine) {
             Handle::current().restart(machine);

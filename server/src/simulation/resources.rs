@@ -41,6 +41,10 @@ pub struct Resources {
     pub command_bytes: &'static [usize],
     /// The faults are those of `repair`.
     pub has_damage: bool,
+    /// The servers compare their states.
+    pub compares: bool,
+    /// Their `machine_timeout` is longer than a slow call.
+    pub is_patient: bool,
 }
 
 impl Resources {
@@ -52,6 +56,7 @@ impl Resources {
         if Resources::has_damage() {
             return Resources {
                 has_damage: true,
+                compares: !one_in(4),
                 ballast_bytes: CHUNK_BYTES * pick(&[0, 4]),
                 ..Resources::default()
             };
@@ -78,6 +83,8 @@ impl Resources {
                 None => pick(&[&[0][..], &[0], &[0, 0, 0, 0, 0, 0, 0, 0, 3000, 40_000]]),
             },
             has_damage: false,
+            compares: one_in(3),
+            is_patient: one_in(2),
         }
     }
 
@@ -121,6 +128,10 @@ impl Resources {
     }
 
     pub fn adjust(&self, config: &mut Config) {
+        config.compare_every = self.compares.then_some(3 * ELECTION_TIMEOUT);
+        if self.slow.is_some() && self.is_patient {
+            config.machine_timeout = Some(SLOW_CALL + 2 * ELECTION_TIMEOUT);
+        }
         if self.is_thin() {
             config.store.chunk_bytes = 2 * THIN_BYTES;
         } else if self.ballast_bytes > 0 {

@@ -16,7 +16,7 @@ use super::nemesis::Nemesis;
 use super::resources::Resources;
 use super::service::Service;
 use super::world::{ELECTION_TIMEOUT, World, now, pick};
-use super::{dice, late, load, operator, probes, repair, workload};
+use super::{dice, late, load, machine_faults, operator, probes, repair, workload};
 use crate::{Index, Membership, NodeId};
 
 pub type Wanted<'a> = &'a (dyn Fn(&Resources) -> bool + Sync);
@@ -107,6 +107,9 @@ fn start_clients(world: &Arc<World>) -> Vec<JoinHandle<()>> {
     for number in 0..world.resources.writers {
         tasks.push(machine.spawn(load::write(world.clone(), number)));
     }
+    if pick(&[true, false, false]) && step("fault", "a query that panics") {
+        tasks.push(machine.spawn(machine_faults::ask_for_poison(world.clone())));
+    }
     tasks.push(machine.spawn(load::slow_down(world.clone())));
     tasks
 }
@@ -162,6 +165,7 @@ async fn recover(world: Arc<World>, is_degraded: bool) {
                 continue;
             }
             let status = client.status(id).await;
+            let status = status.inspect(|status| machine_faults::check_alarms(&world, status));
             if !status.is_ok_and(|status| status.applied_index >= goal) {
                 sleep(ELECTION_TIMEOUT / 4).await;
                 continue 'all;

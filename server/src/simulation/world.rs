@@ -16,7 +16,6 @@ use madsim::time::{TimeHandle, sleep};
 
 use super::checked::{Checked, Infallible};
 use super::dice::{Dice, Stream};
-use super::health::Ailment;
 use super::monitor::{Monitor, Seen};
 use super::relay;
 use super::resources::Resources;
@@ -193,9 +192,10 @@ impl World {
 async fn start(world: &Arc<World>, config: Config) -> Result<Server, Error> {
     let (in_world, name, fs) = (world.clone(), format!("node {}", config.id), disk().await);
     let machine = blocking(move || Checked::open(&in_world, name, in_world.resources.clone(), fs));
-    let machine = machine
+    let mut machine = machine
         .await
         .map_err(|error| Error::Machine(error.into()))?;
+    machine.server = Some(config.id);
     if world.service.is_durable {
         Server::start_durable(config, machine).await
     } else {
@@ -206,7 +206,8 @@ async fn start(world: &Arc<World>, config: Config) -> Result<Server, Error> {
 /// Runs a server as a supervisor would: it starts it again whenever it has stopped.
 async fn serve(world: Arc<World>, mut config: Config) {
     let (id, monitor) = (config.id, &world.monitor);
-    monitor.state().health.cure(id, Ailment::Down);
+    monitor.state().health.faults.start(id, now());
+    world.handles.lock().unwrap().remove(&id);
     monitor.state().health.trouble(id);
     if let Some((_, link)) = world
         .resources
@@ -228,6 +229,13 @@ async fn serve(world: Arc<World>, mut config: Config) {
                 };
                 monitor.count(match stopped {
                     Ok(()) => Seen::CleanShutdown,
+                    Err(Error::Panicked) => {
+                        assert!(
+                            server.failed_entry().is_some(),
+                            "node {id} stops over a panic, and names no entry"
+                        );
+                        Seen::StoppedByPanic
+                    }
                     Err(_) => Seen::StoppedByDiskError,
                 });
                 stopped.err()
@@ -241,9 +249,10 @@ async fn serve(world: Arc<World>, mut config: Config) {
         match error {
             // The injected error itself, and not only its consequence, `Poisoned`.
             None | Some(Error::Store(engine::Error::Io { .. })) => {}
-            Some(Error::Io { what, .. }) if what.contains("identity") => {}
+            Some(Error::Io { what, .. })
+                if what.contains("identity") || what.contains("outvoted") => {}
             // `Checked` has seen the fault that explains it.
-            Some(Error::Machine(_)) => {}
+            Some(Error::Machine(_) | Error::Panicked) => {}
             // It could not save its state before the repair.
             Some(Error::Store(error)) if error.is_damage() && world.resources.has_damage => {}
             Some(error) => panic!("node {id} has failed for good: {error}"),

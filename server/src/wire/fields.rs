@@ -57,6 +57,14 @@ pub enum Field {
     ListsReceiver = 20,
     /// In a peer's hello or welcome: its log has never had an entry.
     IsUnused = 21,
+    /// In a status.
+    Stuck = 22,
+    /// In a status.
+    StateAlarm = 23,
+    /// In a status.
+    IsRebuilding = 24,
+    /// In a status.
+    Comparisons = 25,
 }
 
 /// A frame can't make its reader remember more fields than this.

@@ -74,7 +74,9 @@ impl Version {
     pub const V3: Version = Version(3);
     /// Adds shared and balanced connections, reads at followers, snapshots and backups.
     pub const V4: Version = Version(4);
-    pub const NEWEST: Version = Version::V4;
+    /// Adds comparisons of the states, and the word that a query still runs.
+    pub const V5: Version = Version(5);
+    pub const NEWEST: Version = Version::V5;
 
     /// Reads a frame of this version.
     pub fn decode<'a, T: Deserialize<'a>>(self, frame: &'a [u8]) -> Result<(T, Fields), WireError> {

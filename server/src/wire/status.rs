@@ -8,7 +8,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::message::{IndexDef, MembershipDef};
 use super::{Field, Fields, WireError};
-use crate::{Index, MemberStatus, Membership, Metrics, NodeId, Role, Status, Term};
+use crate::{
+    Comparison, Index, MemberStatus, Membership, Metrics, NodeId, Role, Status, Term, Verdict,
+};
 
 #[derive(Serialize, Deserialize)]
 struct Fixed {
@@ -57,6 +59,30 @@ struct MemberDef {
 #[serde(remote = "NodeId")]
 struct NodeIdDef(u64);
 
+#[derive(PartialEq, Serialize, Deserialize)]
+struct Compared(#[serde(with = "ComparisonDef")] Comparison);
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Comparison")]
+struct ComparisonDef {
+    #[serde(with = "IndexDef")]
+    index: Index,
+    state_version: u32,
+    digest: Option<u128>,
+    #[serde(with = "VerdictDef")]
+    verdict: Verdict,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Verdict")]
+enum VerdictDef {
+    Pending,
+    Agreed,
+    Unconfirmed,
+    Disputed,
+    Outvoted,
+}
+
 pub fn serialize<S: Serializer>(status: &Status, to: S) -> Result<S::Ok, S::Error> {
     let fixed = Fixed {
         id: status.id.0,
@@ -95,6 +121,10 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Box<Status>, D:
         members: Vec::new(),
         certificate_expiry: None,
         certificate_error: None,
+        stuck: None,
+        state_alarm: None,
+        is_rebuilding: false,
+        comparisons: Vec::new(),
         metrics: Metrics::from_values(fixed.metrics),
     }))
 }
@@ -120,6 +150,13 @@ pub fn to_fields(status: &Status) -> Fields {
         )
         .with(Field::CertificateExpiry, &status.certificate_expiry)
         .with(Field::CertificateError, &status.certificate_error)
+        .with(Field::Stuck, &status.stuck)
+        .with(Field::StateAlarm, &status.state_alarm)
+        .with(Field::IsRebuilding, &status.is_rebuilding)
+        .with(
+            Field::Comparisons,
+            &Vec::from_iter(status.comparisons.iter().cloned().map(Compared)),
+        )
 }
 
 pub fn complete(status: &mut Status, fields: &Fields) -> Result<(), WireError> {
@@ -131,6 +168,11 @@ pub fn complete(status: &mut Status, fields: &Fields) -> Result<(), WireError> {
     status.members = members.into_iter().map(|member| member.0).collect();
     status.certificate_expiry = fields.get(Field::CertificateExpiry)?;
     status.certificate_error = fields.get(Field::CertificateError)?;
+    status.stuck = fields.get(Field::Stuck)?;
+    status.state_alarm = fields.get(Field::StateAlarm)?;
+    status.is_rebuilding = fields.get(Field::IsRebuilding)?;
+    let comparisons: Vec<Compared> = fields.get(Field::Comparisons)?;
+    status.comparisons = comparisons.into_iter().map(|it| it.0).collect();
     if let bytes @ [_, ..] = fields.bytes(Field::Repair) {
         let garbage = || WireError::Garbage("the state of its repair is invalid".to_owned());
         status.repair = RepairStatus::from_bytes(bytes).ok_or_else(garbage)?;

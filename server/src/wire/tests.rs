@@ -155,6 +155,10 @@ fn answers() {
         members: Vec::new(),
         certificate_expiry: None,
         certificate_error: None,
+        stuck: None,
+        state_alarm: None,
+        is_rebuilding: false,
+        comparisons: Vec::new(),
         metrics: Metrics {
             commands: 1,
             reads: 2,
@@ -174,8 +178,8 @@ fn answers() {
     let metrics = [11, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11];
     let released: Answer = decode(&[&fields[..], &metrics].concat()).unwrap();
     assert_eq!(released, Answer::Status(Box::new(status.clone())));
-    // The list of counters has grown by five.
-    let golden = [&fields[..], &[16], &metrics[1..], &[0; 5]].concat();
+    // The list of counters has grown by seven.
+    let golden = [&fields[..], &[18], &metrics[1..], &[0; 7]].concat();
     check(Answer::Status(Box::new(status.clone())), &golden);
 
     let answer = Answer::Status(Box::new(Status {
@@ -201,6 +205,13 @@ fn answers() {
     assert_eq!(answer.fields().encode(Vec::new()), members);
     let shown = "id: 2, address: Some(\"h:1\"), match_index: 7, lag: 1, last_contact: Some(5s), \
                  needs_snapshot: true, is_repairing: false";
+    assert!(format!("{answer:?}").contains(shown), "{answer:?}");
+
+    let alarms = b"\x16\x03\x01\x01s\x17\x03\x01\x01a\x18\x01\x01\x19\x06\x01\x07\x02\x01\x09\x04";
+    let answer = answer.complete(&Fields::decode(alarms).unwrap()).unwrap();
+    assert_eq!(answer.fields().encode(Vec::new()), alarms);
+    let shown = "stuck: Some(\"s\"), state_alarm: Some(\"a\"), is_rebuilding: true, comparisons: \
+                 [Comparison { index: 7, state_version: 2, digest: Some(9), verdict: Outvoted }]";
     assert!(format!("{answer:?}").contains(shown), "{answer:?}");
 }
 
@@ -322,4 +333,10 @@ fn calls_and_answers_of_version_4() {
     check(Answer::Elsewhere("x".to_owned()), b"\x0b\x01x");
     check(Answer::Index(7), &[12, 7]);
     check(Answer::Saving(7), &[13, 7]);
+}
+
+#[test]
+fn calls_and_answers_of_version_5() {
+    check(Call::Compare, &[18]);
+    check(Answer::Working, &[14]);
 }

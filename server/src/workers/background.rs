@@ -1,4 +1,5 @@
-//! The thread for the disk work beside the log. It looks for work at each tick.
+//! The threads for the disk work beside the log. They are three, so that a read which hangs stops no
+//! snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,16 +9,18 @@ use afterimage_engine::store::{Cleaner, CommitHintWriter, Preallocator, Upkeep};
 use afterimage_engine::{Result as StoreResult, Step};
 
 use super::{Workers, run_step};
+use crate::activity::Doing;
 use crate::config::ELECTION_TICKS;
 use crate::core::Core;
 use crate::{Error, lock, rt};
 
+/// Saves and installs snapshots, preallocates segments and deletes old ones. It looks for work at
+/// each tick.
 pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
     let (store, stop) = (&workers.store, &workers.stop);
     let mut preallocator = Chore::new(store.preallocator());
     let mut cleaner = Chore::new(store.cleaner());
     let mut hint_writer = Chore::new(store.hint_writer());
-    let mut upkeep = Chore::new(store.upkeep());
     let mut save = None;
     // Unfinished work is left to the next start.
     while !stop.is_cancelled() {
@@ -29,7 +32,6 @@ pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
         ran |= hint_writer
             .step(CommitHintWriter::has_work, CommitHintWriter::step)
             .await?;
-        ran |= upkeep.step(Upkeep::has_work, Upkeep::step).await?;
         let begin = || Some((lock(&workers.due.save).take()?, rt::now()));
         if let Some((mut job, began)) = save.take().or_else(begin) {
             ran = true;
@@ -61,10 +63,43 @@ pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
                 &mut preallocator.pause,
                 &mut cleaner.pause,
                 &mut hint_writer.pause,
-                &mut upkeep.pause,
             ] {
                 *pause = pause.saturating_sub(1);
             }
+        }
+    }
+    Ok(())
+}
+
+/// Scrubs, and writes the file `member`.
+pub async fn keep_up(workers: Arc<Workers>) -> Result<(), Error> {
+    let (activity, stop) = (&workers.shared.activities.upkeep, &workers.stop);
+    let mut upkeep = Chore::new(workers.store.upkeep());
+    while !stop.is_cancelled() {
+        let step = upkeep.step(Upkeep::has_work, Upkeep::step);
+        if !activity.during(Doing::Upkeep, step).await? {
+            stop.run_until_cancelled(workers.due.upkeep.notified())
+                .await;
+            upkeep.pause = upkeep.pause.saturating_sub(1);
+        }
+    }
+    Ok(())
+}
+
+/// Reads what the peers need of the log and the snapshot.
+pub async fn read(workers: Arc<Workers>) -> Result<(), Error> {
+    let (activity, stop) = (&workers.shared.activities.reads, &workers.stop);
+    while let Some(()) = stop.run_until_cancelled(workers.due.reads.notified()).await {
+        if let Some(mut loan) = workers.with_core(|core| Ok(core.node.lend_read())).await? {
+            let run = rt::blocking(move || {
+                loan.run();
+                loan
+            });
+            let loan = activity.during(Doing::Sending, run).await;
+            workers
+                .with_core(|core| core.node.take_read_back(loan))
+                .await?;
+            wake_the_others(&workers);
         }
     }
     Ok(())
@@ -86,11 +121,15 @@ async fn step_install(workers: &Workers) -> Result<(), Error> {
         let step = move |core: &mut Core| due.after(core, |core| core.node.step(Task::Install));
         workers.core.blocking(step).await.ok_or(Error::Panicked)??;
     }
-    // The other threads write what the install has held back, and restore the state machine.
+    wake_the_others(workers);
+    Ok(())
+}
+
+/// They write what the node has submitted, and run the state machine.
+fn wake_the_others(workers: &Workers) {
     if workers.due.machine.load(Relaxed) || workers.store.status().queued > 0 {
         workers.shared.inbox.wake_control();
     }
-    Ok(())
 }
 
 /// A task of the store that pauses after it has stalled, as on a full disk.

@@ -1,24 +1,26 @@
-//! The four threads of a server, which alone touch the disk and the state machine. One runs
-//! `background`, which saves and installs snapshots, preallocates segments, deletes old ones and
-//! scrubs. The other three share three duties, each with at most one thread at a time (see `lanes`):
+//! The threads of a server, which alone touch the disk and the state machine. Those in `background`
+//! and `digest` have one job each. Three more share three duties, each with at most one thread at a
+//! time (see `lanes`):
 //!
 //! - `log` takes what needs a sync: commands, and a leader's entries. It proposes all that has
 //!   queued up as one batch, which goes to the followers at once, and then writes and syncs it.
 //! - `control` takes all else, so that heartbeats and acknowledgements wait for no sync.
 //! - `run_machine` borrows the state machine from the node, so that nothing else waits for it.
 //!
-//! None holds the core's lock while it changes a file.
+//! None holds the core's lock while it reads or changes a file.
 
 mod background;
+mod digest;
 mod identity;
 mod inbox;
 mod lanes;
+mod machine;
 mod open;
+mod outvoted;
 mod repair;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use afterimage_engine::node::{Loan, Task};
 use afterimage_engine::store::{Store, Writer};
@@ -38,9 +40,6 @@ use crate::core::Core;
 use crate::machine::Machine;
 use crate::net::Shared;
 use crate::{Error, lock, rt};
-
-/// How long the state machine runs before its answers are sent, unless one call takes longer.
-const LOAN_TIME: Duration = Duration::from_millis(1);
 
 /// The result of a thread.
 pub struct Thread<T>(oneshot::Receiver<Result<T, Error>>);
@@ -100,6 +99,8 @@ struct Due {
     /// A leader's snapshot has work for the background thread.
     install: AtomicBool,
     background: Notify,
+    upkeep: Notify,
+    reads: Notify,
 }
 
 impl Due {
@@ -123,6 +124,9 @@ impl Due {
         let may_install = core.node.has_work(Task::Install);
         if !self.install.swap(may_install, Relaxed) && may_install {
             self.background.notify_one();
+        }
+        if core.node.has_read_work() {
+            self.reads.notify_one();
         }
         self.machine.store(core.node.has_machine_work(), Relaxed);
         Ok(value)
@@ -151,12 +155,17 @@ impl Workers {
         });
         // A snapshot may wait to be restored.
         workers.shared.inbox.wake_control();
-        let threads = vec![
+        let mut threads = vec![
             workers.spawn("raft-1", workers.clone().work())?,
             workers.spawn("raft-2", workers.clone().work())?,
             workers.spawn("raft-3", workers.clone().work())?,
             workers.spawn("raft-background", background::run(workers.clone()))?,
+            workers.spawn("raft-upkeep", background::keep_up(workers.clone()))?,
+            workers.spawn("raft-reads", background::read(workers.clone()))?,
         ];
+        if workers.shared.config.compare_every.is_some() {
+            threads.push(workers.spawn("raft-digest", digest::run(workers.clone()))?);
+        }
         Ok(Running { workers, threads })
     }
 
@@ -183,7 +192,10 @@ impl Workers {
         &self,
         act: impl FnOnce(&mut Core) -> afterimage_engine::Result<T>,
     ) -> Result<T, Error> {
-        let result = self.core.compute(|core| self.due.after(core, act)).await;
+        let result = self
+            .core
+            .compute(|core| rt::without_reads(|| self.due.after(core, act)))
+            .await;
         result.unwrap_or(Err(Error::Panicked))
     }
 
@@ -252,6 +264,10 @@ impl Workers {
             if core.node.is_disk_stalled() {
                 self.queues.0.fill(Kind::Log, batch);
             }
+            if has_ticked && self.shared.comparisons.trust().is_outvoted() {
+                core.node.step_down()?;
+                self.stop.cancel();
+            }
             if core.must_reopen() {
                 self.stop.cancel();
             }
@@ -267,47 +283,7 @@ impl Workers {
         }
         if has_ticked {
             self.due.background.notify_one();
-        }
-        Ok(())
-    }
-
-    /// Runs the state machine while it has work, unless another thread does.
-    async fn run_machine(&self) -> Result<(), Error> {
-        let mut loan = None;
-        while loan.is_some() || self.due.machine.load(Relaxed) {
-            let is_running = !self.stop.is_cancelled();
-            let exchanged = self.with_core(|core| {
-                if let Some(loan) = loan.take() {
-                    core.node.take_machine_back(loan)?;
-                    Starting::end_if_restored(&self.starting, &self.shared, &core.node);
-                }
-                if is_running {
-                    loan = core.node.lend_machine()?;
-                }
-                Ok(())
-            });
-            if let Err(error) = exchanged.await {
-                if loan.is_some() {
-                    *lock(&self.loan) = loan;
-                }
-                return Err(error);
-            }
-            if let Some(loan) = &mut loan {
-                let began = rt::now();
-                while rt::compute(|| loan.step()).await && began.elapsed() < LOAN_TIME {}
-                if loan
-                    .machine_mut()
-                    .is_commit_due(self.shared.config.commit_every)
-                    && let Some(checkpoint) = loan.checkpoint()
-                {
-                    rt::compute(|| loan.machine_mut().commit(checkpoint)).await;
-                }
-                // The loan has the answers. After a failure it is dropped, so nobody gets them.
-                loan.machine_mut().check()?;
-                self.shared.telemetry.machine.record(began.elapsed());
-            } else if !is_running {
-                break;
-            }
+            self.due.upkeep.notify_one();
         }
         Ok(())
     }

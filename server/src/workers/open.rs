@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tracing::{info, warn};
 
 use super::identity::store_id;
-use super::{Queues, Running, Thread, Workers};
+use super::{Queues, Running, Thread, Workers, outvoted};
 use crate::core::Core;
 use crate::host::ServerEnv;
 use crate::identity::Identity;
@@ -154,7 +154,12 @@ fn open_node(
     shared.cluster.set_stored(identity.origin.clone());
     let (addresses, cluster) = (shared.addresses.clone(), shared.cluster.clone());
     let mut machine = Machine::new(machine, addresses, cluster, shared.buffers.clone());
+    (machine.activities, machine.comparisons) =
+        (shared.activities.clone(), shared.comparisons.clone());
     machine.has_state = needs_snapshot.is_some();
+    if config.compare_every.is_some() {
+        machine.remember_initial_state()?;
+    }
     rt::create_private_dir(dir).map_err(Error::io(format!("create {}", dir.display())))?;
     let preset = ServerPreset {
         backlog_max: config.backlog_max,
@@ -164,9 +169,15 @@ fn open_node(
     };
     let (mut node, report) = preset
         .builder(config.for_node(&identity.founders()))
+        .lend_reads()
         .open(host(shared, fs.clone()), dir, machine)
         .run()?;
-    if let (Some(damage), None) = (needs_snapshot, &report.snapshot) {
+    if outvoted::is_marked(&*fs, dir)? {
+        node.machine_mut().discard_state()?;
+        outvoted::unmark(&*fs, dir)?;
+        shared.comparisons.set_rebuilt();
+        shared.counters.state_rebuilds.add(1);
+    } else if let (Some(damage), None) = (needs_snapshot, &report.snapshot) {
         return Err(damage.into());
     }
 
@@ -216,6 +227,7 @@ fn scan_log(shared: &Shared, node: &Node<Machine>) -> Result<Vec<(NodeId, String
             next = entry.index.next();
             match Command::of_entry(&entry) {
                 Some(Command::Address(id, address)) => addresses.push((id, address.to_owned())),
+                Some(Command::Compare(_)) => shared.comparisons.note_marker(entry.index),
                 Some(Command::Upgrade { .. }) => shared.cluster.set_needs_new_peers(),
                 _ => {}
             }

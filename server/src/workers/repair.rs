@@ -1,6 +1,7 @@
 //! Waits for the end of a server's threads. If they have met damage, it closes the node and opens it
 //! again, which sets the damage aside (`docs/repair.md`). Connections and queued calls stay. It does
-//! the same for a joiner that has learned that it is a founder, and for a correction.
+//! the same for a joiner that has learned that it is a founder, for a correction, and for a state that
+//! was outvoted.
 
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ use tracing::warn;
 
 use super::identity::{correct, restore_if_deleted, store_founders};
 use super::open::{Parts, open};
-use super::{Thread, Workers};
+use super::{Thread, Workers, outvoted};
+use crate::compare::Trust;
 use crate::core::Core;
 use crate::{Error, lock, rt};
 
@@ -50,7 +52,21 @@ async fn close(workers: Workers, cause: Option<Error>) -> Result<Option<Parts>, 
     if matches!(cause, Some(Error::Store(_))) {
         restore_if_deleted(&workers.shared).await;
     }
+    let comparisons = workers.shared.comparisons.clone();
+    comparisons.abandon_hashing();
+    let trust = comparisons.trust();
+    if trust.is_outvoted() {
+        let (fs, dir) = (rt::disk().await, workers.shared.config.dir.clone());
+        rt::blocking(move || outvoted::mark(&*fs, &dir)).await?;
+    }
     let damage = match cause {
+        _ if matches!(trust, Trust::OutvotedAgain(_)) => {
+            let why = std::io::Error::other(comparisons.alarm().unwrap_or_default());
+            return Err(Error::Machine(Arc::new(why)));
+        }
+        None if trust.is_outvoted() && !workers.shared.stop.is_cancelled() => {
+            return into_parts(workers, StoreError::Misuse("the state machine is lent")).map(Some);
+        }
         Some(Error::Store(error)) if error.is_damage() => error,
         Some(cause) => return Err(cause),
         None if !workers.shared.stop.is_cancelled() => {

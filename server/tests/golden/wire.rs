@@ -174,7 +174,7 @@ async fn a_server_that_hears_nothing_speaks_version_1() {
 }
 
 #[tokio::test]
-async fn a_server_speaks_versions_2_to_4_with_its_clients() {
+async fn a_server_speaks_versions_2_to_5_with_its_clients() {
     let (parent, own, peer) = (tempfile::tempdir().unwrap(), Port::new(), Port::new());
     let mut config = config(parent.path(), 1, &[nowhere(1)]);
     let timeout = Duration::from_millis(150);
@@ -183,5 +183,6 @@ async fn a_server_speaks_versions_2_to_4_with_its_clients() {
     let server = server.unwrap();
     until(&server, |status| status.has_sessions).await;
     converse("v3/clients.txt", &server, &peer, &peer.listen(), timeout).await;
+    converse("v5/clients.txt", &server, &peer, &peer.listen(), timeout).await;
     server.shutdown().await.unwrap();
 }

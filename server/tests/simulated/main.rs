@@ -17,6 +17,7 @@ mod insight;
 mod kv;
 #[path = "../logs.rs"]
 mod logs;
+mod machine_faults;
 #[path = "../../examples/kv/on_redb.rs"]
 mod on_redb;
 #[path = "../../examples/kv/redb_file.rs"]

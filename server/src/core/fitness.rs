@@ -1,0 +1,80 @@
+//! Notices that this server can't work, says so, and sends its callers elsewhere. `net/succession.rs`
+//! finds the member that takes over from such a leader.
+
+use afterimage_engine::__private::LaterRule;
+use afterimage_engine::Result;
+use tracing::{info, warn};
+
+use super::Core;
+use crate::activity::Doing;
+use crate::call::Answer;
+use crate::config::STUCK_TICKS;
+
+impl Core {
+    /// Call it at each tick.
+    pub(super) fn review_fitness(&mut self) -> Result<()> {
+        let (config, activities) = (&self.shared.config, &self.shared.activities);
+        let overdue = [
+            (&activities.reads, STUCK_TICKS),
+            (&activities.machine, config.machine_ticks()),
+            (&activities.upkeep, STUCK_TICKS),
+        ]
+        .map(|(activity, ticks_max)| {
+            activity.tick();
+            activity.lasting(ticks_max)
+        });
+        let (node, stuck) = (config.id.0, overdue.into_iter().flatten().next());
+        match (std::mem::replace(&mut self.stuck, stuck), stuck) {
+            (before, Some(now)) if before != stuck => warn!(node, "{now} does not return"),
+            (Some(before), None) => info!(node, "{before} has returned"),
+            _ => {}
+        }
+        if !self.node.is_leader() {
+            if let Some(why) = self.why_no_reads() {
+                self.dismiss_callers(&Answer::Unknown(why));
+            }
+        } else if LaterRule::StuckServersHandOver.is_kept() {
+            if stuck == Some(Doing::Sending) && self.node.membership().voters.len() > 1 {
+                // A handover would have to read what the successor lacks.
+                self.node.step_down()?;
+            } else if self.is_unfit() && !self.node.is_disk_stalled() {
+                // The engine hands over for a stalled log.
+                self.shared.needs_successor.notify_one();
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_unfit(&self) -> bool {
+        self.stuck.is_some()
+            || self.node.is_disk_stalled()
+            || self.shared.comparisons.is_distrusted()
+    }
+
+    /// Why this server's own state is not to be asked. A leader that is stuck lets its callers wait,
+    /// because it stays only while no other member does better.
+    pub(super) fn why_no_reads(&self) -> Option<String> {
+        let ticks_max = self.shared.config.machine_ticks();
+        let stuck = self.shared.activities.machine.lasting(ticks_max);
+        let stuck = stuck.filter(|_| !self.node.is_leader());
+        self.distrust()
+            .or(stuck.map(|doing| format!("{doing} does not return")))
+    }
+
+    pub(super) fn distrust(&self) -> Option<String> {
+        let comparisons = &self.shared.comparisons;
+        (comparisons.is_distrusted() && LaterRule::OutvotedServersDoNotServe.is_kept())
+            .then(|| comparisons.alarm())?
+    }
+
+    /// Answers all that wait, except for the one whose query is running: it would run again elsewhere.
+    pub(super) fn dismiss_callers(&mut self, answer: &Answer) {
+        let running = self.shared.activities.machine.lasting(0);
+        let others = self.waiting.extract_if(.., |_, caller| {
+            (caller.ticket.as_ref()).is_none_or(|it| running != Some(Doing::Query(it.number())))
+        });
+        for (_, caller) in others {
+            let _ = caller.send(answer.clone());
+        }
+    }
+}

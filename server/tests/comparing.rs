@@ -1,0 +1,237 @@
+//! Members whose states differ.
+#![allow(
+    clippy::disallowed_types,
+    reason = "a hash set is what is not canonical"
+)]
+
+use std::collections::{BTreeSet, HashSet};
+use std::io::{self, Cursor, Write};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use afterimage_server::{
+    Client, Config, Error, Freshness, InMemory, Index, NodeId, Server, SnapshotSource, State,
+    StateMachine, Verdict,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::admin::admin;
+use crate::cluster::Cluster;
+
+const IDS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+/// Concatenates its commands, where the test can change them. `reset` leaves the
+/// state for `restored` to replace.
+#[derive(Clone, Default)]
+struct Exposed {
+    text: Arc<Mutex<Vec<u8>>>,
+    arriving: Vec<u8>,
+    has_bug: bool,
+}
+
+impl Exposed {
+    fn flip(&self, bits: u8) {
+        self.text.lock().unwrap()[0] ^= bits;
+    }
+}
+
+impl StateMachine for Exposed {
+    fn apply(&mut self, _: Index, command: &[u8]) -> Vec<u8> {
+        self.text.lock().unwrap().extend(command);
+        self.flip(self.has_bug.into());
+        Vec::new()
+    }
+    fn query(&self, _: &[u8]) -> Vec<u8> {
+        self.text.lock().unwrap().clone()
+    }
+    fn snapshot(&self) -> Box<dyn SnapshotSource> {
+        Box::new(Cursor::new(self.query(b"")))
+    }
+    fn reset(&mut self) {
+        self.arriving.clear();
+    }
+    fn restore(&mut self, piece: &[u8]) {
+        self.arriving.extend(piece);
+    }
+    fn restored(&mut self) -> Result<(), String> {
+        *self.text.lock().unwrap() = std::mem::take(&mut self.arriving);
+        Ok(())
+    }
+}
+
+/// Each member has applied the commands on return.
+async fn start(
+    machines: [impl StateMachine; 3],
+    commands: &[String],
+    adjust: impl Fn(&mut Config),
+) -> Cluster {
+    let mut cluster = Cluster::stopped(3);
+    for (id, machine) in IDS.into_iter().zip(machines) {
+        let mut config = cluster.config(id);
+        config.compare_every = Some(Duration::MAX);
+        // A peer that is silent for two of these is left out of a comparison.
+        config.election_timeout = Duration::from_millis(500);
+        adjust(&mut config);
+        let server = Server::start_on(cluster.ports[&id].listen(), config, machine).await;
+        cluster.servers.insert(id, server.unwrap());
+    }
+    let mut client = cluster.client();
+    for command in commands {
+        client.propose(&**command).await.unwrap();
+    }
+    let last = cluster
+        .until(client.leader().unwrap(), |_| true)
+        .await
+        .commit_index;
+    for id in IDS {
+        cluster.until(id, |it| it.applied_index >= last).await;
+    }
+    cluster
+}
+
+async fn compare(cluster: &Cluster) -> (i32, String) {
+    admin(&IDS.map(|id| cluster.address(id)), "--timeout 1m compare").await
+}
+
+async fn state_after_rebuild(cluster: &Cluster, id: NodeId) -> Vec<u8> {
+    cluster
+        .until(id, |it| {
+            it.metrics.state_rebuilds == 1 && it.state_alarm.is_none()
+        })
+        .await;
+    cluster.servers[&id]
+        .read_local("", Freshness::Stale)
+        .await
+        .unwrap()
+}
+
+#[tokio::test]
+async fn an_outvoted_leader_rebuilds_from_its_log_or_from_a_peer() {
+    for count in [1, 45] {
+        let (machines, commands) = (<[Exposed; 3]>::default(), vec!["a".repeat(300); count]);
+        let cluster = start(machines.clone(), &commands, |_| {}).await;
+        assert_eq!(compare(&cluster).await.0, 0);
+        cluster.client().transfer_leadership(IDS[0]).await.unwrap();
+        machines[0].flip(1);
+        cluster.servers[&IDS[0]].snapshot().await.unwrap();
+        let (status, printed) = compare(&cluster).await;
+        let differ = Vec::from_iter(printed.lines().filter(|line| line.contains("DIFFERS")));
+        assert!(
+            status == 1 && matches!(differ[..], [line] if line.starts_with("node 1")),
+            "{printed}"
+        );
+        assert_eq!(
+            state_after_rebuild(&cluster, IDS[0]).await,
+            commands.concat().as_bytes()
+        );
+        assert_eq!(compare(&cluster).await.0, 0);
+    }
+}
+
+#[tokio::test]
+async fn a_difference_is_found_without_a_command() {
+    let machines = <[Exposed; 3]>::default();
+    let often = |config: &mut Config| config.compare_every = Some(Duration::from_millis(200));
+    let cluster = start(machines.clone(), &["a".into()], often).await;
+    machines[2].flip(1);
+    assert_eq!(state_after_rebuild(&cluster, IDS[2]).await, b"a");
+}
+
+#[tokio::test]
+async fn a_wrong_state_gives_no_backup() {
+    let machines = <[Exposed; 3]>::default();
+    let cluster = start(machines.clone(), &["a".into()], |_| {}).await;
+    let (mut config, file) = (cluster.client_config(), cluster.dir.path().join("backup"));
+    config.members.retain(|id, _| *id == IDS[2]);
+    let mut client = Client::new(config).unwrap();
+    machines[2].flip(1);
+    let error = client.backup(&file).await.unwrap_err();
+    assert!(error.to_string().contains("sends no backup"), "{error}");
+    assert_eq!(state_after_rebuild(&cluster, IDS[2]).await, b"a");
+    client.backup(&file).await.unwrap();
+}
+
+#[tokio::test]
+async fn without_a_majority_there_is_only_the_alarm() {
+    let machines = <[Exposed; 3]>::default();
+    let cluster = start(machines.clone(), &["a".into()], |_| {}).await;
+    machines[1].flip(2);
+    machines[2].flip(3);
+    assert_eq!(compare(&cluster).await.0, 1);
+    for (id, state) in IDS.into_iter().zip([b"a", b"c", b"b"]) {
+        cluster.until(id, |it| it.state_alarm.is_some()).await;
+        assert_eq!(
+            cluster.servers[&id]
+                .read_local("", Freshness::Stale)
+                .await
+                .unwrap(),
+            state
+        );
+    }
+    let (_, printed) = admin(&[cluster.address(IDS[0])], "status").await;
+    assert!(printed.contains("no majority agrees"), "{printed}");
+
+    machines[1].flip(2);
+    cluster.client().compare_states().await.unwrap();
+    assert_eq!(state_after_rebuild(&cluster, IDS[2]).await, b"a");
+    cluster.until(IDS[0], |it| it.state_alarm.is_none()).await;
+}
+
+#[tokio::test]
+async fn a_member_that_differs_again_stops_and_its_next_start_rebuilds() {
+    let mut machines = <[Exposed; 3]>::default();
+    machines[2].has_bug = true;
+    let mut cluster = start(machines, &["a".into()], |_| {}).await;
+    cluster.client().compare_states().await.unwrap();
+    let error = cluster.servers[&IDS[2]].stopped().await.unwrap_err();
+    assert!(matches!(&error, Error::Machine(why) if why.to_string().contains("also differs")));
+    let mut config = cluster.config(IDS[2]);
+    config.compare_every = Some(Duration::MAX);
+    config.election_timeout = Duration::from_millis(500);
+    cluster.start(config).await;
+    assert_eq!(state_after_rebuild(&cluster, IDS[2]).await, b"a");
+}
+
+#[tokio::test]
+async fn members_of_another_version_or_without_the_setting_are_not_compared() {
+    let machines = <[Exposed; 3]>::default();
+    let mixed = |config: &mut Config| {
+        config.state_version = config.id.0 as u32;
+        config.compare_every.take_if(|_| config.id == IDS[2]);
+    };
+    let cluster = start(machines.clone(), &["a".into()], mixed).await;
+    machines[0].flip(1);
+    let (status, printed) = compare(&cluster).await;
+    assert!(
+        status == 1 && printed.contains("node 3: not compared"),
+        "{printed}"
+    );
+    let status = cluster.until(IDS[0], |_| true).await;
+    assert_eq!(
+        (status.comparisons[0].verdict, status.state_alarm),
+        (Verdict::Unconfirmed, None)
+    );
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Unordered(HashSet<Vec<u8>>);
+
+impl State for Unordered {
+    fn apply(&mut self, _: Index, command: &[u8]) -> Vec<u8> {
+        vec![self.0.insert(command.into()).into()]
+    }
+    fn query(&self, key: &[u8]) -> Vec<u8> {
+        vec![self.0.contains(key).into()]
+    }
+    fn write_canonical(&self, to: &mut dyn Write) -> io::Result<()> {
+        write!(to, "{:?}", BTreeSet::from_iter(&self.0))
+    }
+}
+
+#[tokio::test]
+async fn a_state_with_a_hash_set_raises_no_false_alarm() {
+    let commands = Vec::from_iter((0..15).map(|number| number.to_string()));
+    let cluster = start(<[InMemory<Unordered>; 3]>::default(), &commands, |_| {}).await;
+    let (status, printed) = compare(&cluster).await;
+    assert_eq!(status, 0, "{printed}");
+}
