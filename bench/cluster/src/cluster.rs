@@ -203,6 +203,27 @@ impl Cluster {
         Ok(kib.ok_or("no VmHWM in /proc's status")?.parse::<u64>()? * 1024 / 1_000_000)
     }
 
+    /// How often a thread of the three processes has gone to sleep so far.
+    pub fn sleeps(&self) -> Result<u64> {
+        let mut count = 0;
+        for child in &self.children {
+            for thread in std::fs::read_dir(format!("/proc/{}/task", child.id()))? {
+                // A thread may end meanwhile.
+                let Ok(status) = std::fs::read_to_string(thread?.path().join("status")) else {
+                    continue;
+                };
+                let line = status
+                    .lines()
+                    .find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+                count += line
+                    .ok_or("no switches in /proc's status")?
+                    .trim()
+                    .parse::<u64>()?;
+            }
+        }
+        Ok(count)
+    }
+
     /// The CPU time of the three processes so far.
     pub fn cpu_time(&self) -> Result<Duration> {
         self.children.iter().map(|child| cpu_time(child.id())).sum()

@@ -23,6 +23,7 @@ pub struct Turn {
     pub latencies: Vec<Duration>,
     pub took: Duration,
     pub nodes_cpu: Duration,
+    pub nodes_sleeps: u64,
     pub generator_cpu: Duration,
 }
 
@@ -65,6 +66,7 @@ pub async fn calls(
         connected.push(client);
     }
 
+    let sleeps = cluster.sleeps()?;
     let (nodes_cpu, generator_cpu) = (cluster.cpu_time()?, cpu_time(std::process::id())?);
     let began = Instant::now();
     let mut tasks = JoinSet::<Result<_>>::new();
@@ -91,6 +93,7 @@ pub async fn calls(
         latencies: latencies.into_iter().collect::<Result<Vec<_>>>()?.concat(),
         took,
         nodes_cpu: cluster.cpu_time()? - nodes_cpu,
+        nodes_sleeps: cluster.sleeps()?.saturating_sub(sleeps),
         generator_cpu: cpu_time(std::process::id())? - generator_cpu,
     })
 }
@@ -99,15 +102,16 @@ pub fn key(number: usize) -> String {
     format!("{number:0KEY_BYTES$}")
 }
 
-/// One write of a key and a value and one fdatasync at a time, over synced zeros.
-pub fn bare_syncs(dir: &Path, length: Duration) -> Result<Turn> {
+/// One write of a key and a value and one fdatasync at a time, over synced zeros. `goes_on` gets the
+/// time so far.
+pub fn bare_syncs(dir: &Path, goes_on: impl Fn(Duration) -> bool) -> Result<Turn> {
     const FILE_BYTES: usize = 1 << 20;
     let file = tempfile::tempfile_in(dir)?;
     file.write_all_at(&vec![0; FILE_BYTES], 0)?;
     file.sync_all()?;
     let record = [b'v'; KEY_BYTES + VALUE_BYTES];
     let (began, mut latencies) = (Instant::now(), Vec::new());
-    while began.elapsed() < length {
+    while goes_on(began.elapsed()) {
         let offset = latencies.len() % (FILE_BYTES / record.len()) * record.len();
         let sent = Instant::now();
         file.write_all_at(&record, offset as u64)?;
@@ -118,6 +122,7 @@ pub fn bare_syncs(dir: &Path, length: Duration) -> Result<Turn> {
         latencies,
         took: began.elapsed(),
         nodes_cpu: Duration::ZERO,
+        nodes_sleeps: 0,
         generator_cpu: Duration::ZERO,
     })
 }

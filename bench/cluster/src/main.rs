@@ -171,7 +171,9 @@ async fn calls(
         // The order rotates, so that no one always pays for work left over from another's turn.
         for at in (0..rows.len()).map(|turn| (round + turn) % contestants.len()) {
             let turn = match contestants[at] {
-                Contestant::BareLoop => load::bare_syncs(&settings.dir, length / 4),
+                Contestant::BareLoop => {
+                    load::bare_syncs(&settings.dir, |so_far| so_far < length / 4)
+                }
                 Contestant::Cluster(cluster, shares) => {
                     load::calls(kind, &mut clusters[cluster], clients, shares, length).await
                 }

@@ -32,8 +32,16 @@ pub fn print_calls(kind: Calls, clients: usize, rows: &[Row], base: &Row) {
         base.name
     );
     println!(
-        "  {:<27}{:>9}{:>7}{:>15}{:>8}{:>8}{:>16}{:>11}",
-        "", "calls/s", "ratio", "min..max", "p50 ms", "p99 ms", "nodes µs/call", "generator"
+        "  {:<27}{:>9}{:>7}{:>15}{:>8}{:>8}{:>16}{:>11}{:>15}",
+        "",
+        "calls/s",
+        "ratio",
+        "min..max",
+        "p50 ms",
+        "p99 ms",
+        "nodes µs/call",
+        "generator",
+        "switches/call"
     );
     for Row { name, turns } in rows {
         let ratios = || {
@@ -57,7 +65,9 @@ pub fn print_calls(kind: Calls, clients: usize, rows: &[Row], base: &Row) {
         if nodes > 0.0 {
             let per_write_us = nodes * 1e3 / latencies().count() as f64;
             let share = 100.0 * generator / (generator + nodes);
-            print!("{per_write_us:>16.1}{share:>10.0}%");
+            let sleeps: u64 = turns.iter().map(|turn| turn.nodes_sleeps).sum();
+            let switches = sleeps as f64 / latencies().count() as f64;
+            print!("{per_write_us:>16.1}{share:>10.0}%{switches:>15.2}");
         }
         println!();
     }
