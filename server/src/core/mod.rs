@@ -261,11 +261,7 @@ impl Core {
     }
 
     fn send_envelopes(&mut self) {
-        for envelope in self.node.drain_envelopes() {
-            if !self.links.send(envelope) {
-                self.shared.counters.messages_dropped.add(1);
-            }
-        }
+        self.links.send(&self.shared, self.node.drain_envelopes());
     }
 
     /// Whether a peer, or else the state machine, has what the disk may have lost.

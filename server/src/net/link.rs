@@ -5,30 +5,29 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use afterimage_engine::raft::Body;
 use afterimage_engine::repair::Envelope;
 use tokio::sync::mpsc::{self, error::TryRecvError};
 use tracing::{debug, info, warn};
 
+use super::outlet::{Outlet, Rack, WRITE_BYTES};
 use super::{Shared, Stream, handshake};
 use crate::addresses::PEERS_MAX;
 use crate::cluster::Origin;
-use crate::wire::{Framed, Version, WireError};
+use crate::wire::{Framed, WireError};
 use crate::{Membership, NodeId, rt};
 
 const QUEUE_MAX: usize = 256;
-/// Messages that are queued together are written together, up to about this many bytes.
-const WRITE_BYTES: usize = 64 << 10;
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 
 pub struct NewLink {
     to: NodeId,
     queue: mpsc::Receiver<Envelope>,
+    rack: Arc<Rack>,
 }
 
 /// The sending ends of the queues. It never waits, and works outside the runtime.
 pub struct Links {
-    queues: BTreeMap<NodeId, mpsc::Sender<Envelope>>,
+    queues: BTreeMap<NodeId, (mpsc::Sender<Envelope>, Arc<Rack>)>,
     new: mpsc::Sender<NewLink>,
 }
 
@@ -39,20 +38,32 @@ impl Links {
         (Links { queues, new }, receiver)
     }
 
-    /// Returns `false` if the message was dropped.
-    pub fn send(&mut self, message: Envelope) -> bool {
-        let to = message.receiver();
-        self.open(to) && self.queues[&to].try_send(message).is_ok()
+    pub fn send(&mut self, shared: &Shared, messages: impl Iterator<Item = Envelope>) {
+        let mut has_sent = false;
+        for message in messages {
+            let to = message.receiver();
+            let link = self.open(to).then(|| &self.queues[&to]);
+            if link.is_some_and(|(queue, rack)| rack.send(shared, message, queue)) {
+                has_sent = true;
+            } else {
+                shared.counters.messages_dropped.add(1);
+            }
+        }
+        for (_, rack) in self.queues.values().filter(|_| has_sent) {
+            rack.flush();
+        }
     }
 
     /// Connects to a peer, unless there is a link to it. Returns whether there is one now.
     pub fn open(&mut self, to: NodeId) -> bool {
         if !self.queues.contains_key(&to) {
             let (sender, queue) = mpsc::channel(QUEUE_MAX);
-            if self.new.try_send(NewLink { to, queue }).is_err() {
+            let rack = Arc::<Rack>::default();
+            let link = (sender, rack.clone());
+            if self.new.try_send(NewLink { to, queue, rack }).is_err() {
                 return false;
             }
-            self.queues.insert(to, sender);
+            self.queues.insert(to, link);
         }
         true
     }
@@ -66,7 +77,14 @@ impl Links {
 }
 
 /// Connects at once, and again whenever there is something to send.
-pub async fn run(shared: Arc<Shared>, NewLink { to, mut queue }: NewLink) {
+pub async fn run(
+    shared: Arc<Shared>,
+    NewLink {
+        to,
+        mut queue,
+        rack,
+    }: NewLink,
+) {
     let (node, peer) = (shared.config.id.0, to.0);
     // A peer that has restarted hears from the leader before it starts an election.
     let backoff_max = shared.config.election_timeout / 4;
@@ -79,7 +97,8 @@ pub async fn run(shared: Arc<Shared>, NewLink { to, mut queue }: NewLink) {
                 info!(node, peer, "connected to a peer");
                 last_failure = None;
                 let began = rt::now();
-                let Err(failure) = send(&shared, to, connection, first, &mut queue).await else {
+                let Err(failure) = send(&shared, to, connection, first, &mut queue, &rack).await
+                else {
                     return;
                 };
                 if began.elapsed() > backoff_max {
@@ -131,11 +150,12 @@ async fn dial(shared: &Shared, to: NodeId) -> Result<(Framed<Stream>, Origin), W
 async fn send(
     shared: &Shared,
     to: NodeId,
-    (framed, mut announced): (Framed<Stream>, Origin),
+    (framed, announced): (Framed<Stream>, Origin),
     first: Option<Envelope>,
     queue: &mut mpsc::Receiver<Envelope>,
+    rack: &Rack,
 ) -> Result<(), WireError> {
-    let (mut reader, mut writer) = framed.split();
+    let (mut reader, writer) = framed.split();
     let mut next = first;
     // A link that was opened only for its handshake may stay unused.
     while next.is_none() {
@@ -149,22 +169,14 @@ async fn send(
         }
     }
     let write = async {
+        let mut outlet = Outlet { writer, announced };
         while let Some(message) = next {
-            shared.check_version(to, writer.version)?;
-            let body = message.message().map(|message| &message.body);
-            let is_wanted = match body {
-                Some(Body::PreVote { .. } | Body::Vote { .. }) => shared.cluster.may_campaign(),
-                Some(_) => true,
-                None => writer.version >= Version::V3,
-            };
-            if is_wanted {
-                writer.push_envelope(message, shared.cluster.announce(&mut announced));
-                shared.counters.messages_sent.add(1);
+            shared.check_version(to, outlet.writer.version)?;
+            outlet.push(shared, message);
+            if outlet.writer.unflushed_bytes() >= WRITE_BYTES || queue.is_empty() {
+                outlet.writer.flush().await?;
             }
-            if writer.unflushed_bytes() >= WRITE_BYTES || queue.is_empty() {
-                writer.flush().await?;
-            }
-            next = queue.recv().await;
+            (outlet, next) = rack.wait(outlet, queue).await?;
         }
         Ok::<(), WireError>(())
     };

@@ -9,6 +9,7 @@ mod handshake;
 mod inbound;
 mod line;
 mod link;
+mod outlet;
 mod security;
 mod slots;
 mod succession;
