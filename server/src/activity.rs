@@ -75,4 +75,5 @@ pub struct Activities {
     pub machine: Activity,
     pub reads: Activity,
     pub upkeep: Activity,
+    pub digest: Activity,
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use afterimage_server::{
     Client, Config, Error, Freshness, InMemory, Index, NodeId, Server, SnapshotSource, State,
-    StateMachine, Verdict,
+    StateMachine, Survivor, Verdict,
 };
 use serde::{Deserialize, Serialize};
 
@@ -185,6 +185,10 @@ async fn a_member_that_differs_again_stops_and_its_next_start_rebuilds() {
     cluster.client().compare_states().await.unwrap();
     let error = cluster.servers[&IDS[2]].stopped().await.unwrap_err();
     assert!(matches!(&error, Error::Machine(why) if why.to_string().contains("also differs")));
+    let refusal = Survivor::examine(cluster.config(IDS[2]).dir)
+        .await
+        .unwrap_err();
+    assert!(refusal.to_string().contains("outvoted"), "{refusal}");
     let mut config = cluster.config(IDS[2]);
     config.compare_every = Some(Duration::MAX);
     config.election_timeout = Duration::from_millis(500);
@@ -224,6 +228,10 @@ impl State for Unordered {
         vec![self.0.contains(key).into()]
     }
     fn write_canonical(&self, to: &mut dyn Write) -> io::Result<()> {
+        assert!(
+            !self.0.contains(&b"panic"[..]),
+            "the test has asked for this panic"
+        );
         write!(to, "{:?}", BTreeSet::from_iter(&self.0))
     }
 }
@@ -234,4 +242,66 @@ async fn a_state_with_a_hash_set_raises_no_false_alarm() {
     let cluster = start(<[InMemory<Unordered>; 3]>::default(), &commands, |_| {}).await;
     let (status, printed) = compare(&cluster).await;
     assert_eq!(status, 0, "{printed}");
+}
+
+#[tokio::test]
+async fn a_digest_that_panics_is_an_alarm_and_stops_no_member() {
+    let cluster = start(
+        <[InMemory<Unordered>; 3]>::default(),
+        &["panic".into()],
+        |_| {},
+    )
+    .await;
+    assert_eq!(compare(&cluster).await.0, 1);
+    for id in IDS {
+        let alarm = cluster
+            .until(id, |it| it.state_alarm.is_some())
+            .await
+            .state_alarm;
+        assert!(alarm.unwrap().contains("asked for this panic"));
+    }
+    cluster.client().propose("a").await.unwrap();
+}
+
+#[tokio::test]
+#[allow(clippy::disallowed_methods, reason = "a test's own files are real")]
+async fn a_copy_of_the_leader_settles_no_dispute_but_the_operator_does() {
+    let machines = <[Exposed; 3]>::default();
+    let mut cluster = start(machines.clone(), &["a".into()], |_| {}).await;
+    let restart = async |cluster: &mut Cluster, id| {
+        let mut config = cluster.config(id);
+        config.compare_every = Some(Duration::MAX);
+        config.election_timeout = Duration::from_millis(500);
+        cluster.start(config).await;
+    };
+    let ([wrong, right, away], mut client) = (IDS, cluster.client());
+    cluster.stop(away).await;
+    machines[0].flip(1);
+    client.compare_states().await.unwrap();
+    cluster.until(right, |it| it.state_alarm.is_some()).await;
+    for _ in 0..45 {
+        client.propose("a".repeat(300)).await.unwrap();
+    }
+    client.transfer_leadership(wrong).await.unwrap();
+    restart(&mut cluster, away).await;
+    cluster.until(away, |it| it.applied_index.0 > 45).await;
+    let (_, printed) = compare(&cluster).await;
+    let status = cluster.until(right, |_| true).await;
+    assert_eq!(
+        status.comparisons.last().unwrap().verdict,
+        Verdict::Disputed,
+        "{printed}"
+    );
+
+    for id in [wrong, away] {
+        cluster.stop(id).await;
+        std::fs::write(cluster.config(id).dir.join("outvoted"), "").unwrap();
+    }
+    for id in [wrong, away] {
+        restart(&mut cluster, id).await;
+    }
+    for id in [wrong, away] {
+        assert_eq!(state_after_rebuild(&cluster, id).await[0], b'a');
+    }
+    cluster.until(right, |it| it.state_alarm.is_none()).await;
 }

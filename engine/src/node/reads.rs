@@ -79,6 +79,8 @@ impl LogView for InMemory<'_> {
         if let Some(cached) = store.cached_entries(from, Index(u64::MAX), max_bytes) {
             return Ok(cached);
         }
+        // An entry whose term is not known counts as purged.
+        store.term(from)?;
         let brought = reads.entries.iter().skip_while(|entry| entry.index != from);
         let brought = fitting(brought, max_bytes);
         if brought.is_empty() {

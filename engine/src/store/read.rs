@@ -50,9 +50,13 @@ impl Store {
         Ok(())
     }
 
-    /// Like [`LogView::entries`], while another thread may change the log. Empty if `from` is gone.
+    /// Like [`LogView::entries`], while another thread may change the log. Empty if it has.
     pub(crate) fn entries_if_present(&self, from: Index, max_bytes: usize) -> Result<Vec<Entry>> {
-        match self.reader(from).and_then(|mut it| it.read(max_bytes)) {
+        // Not a `LogReader`: while this hangs, its pin would keep the log from being purged.
+        let replacements = self.shared.state().replacements;
+        match self.shared.entries(from, max_bytes) {
+            _ if self.shared.state().replacements != replacements => Ok(Vec::new()),
+            Err(_) if from < self.first_index() => Ok(Vec::new()),
             Err(Error::Purged { .. } | Error::Unavailable { .. }) => Ok(Vec::new()),
             read => read,
         }

@@ -16,7 +16,7 @@ use super::file::PIECE_BYTES;
 use super::found::{Founding, Target, TermBump};
 use super::skip::{Skipped, user_command};
 use crate::identity::Identity;
-use crate::workers::on_thread;
+use crate::workers::{on_thread, outvoted};
 use crate::{Error, Index, Membership, NodeId, Term, rt};
 
 /// The directory of a stopped member. It stays locked while this exists, and is never changed.
@@ -51,6 +51,10 @@ impl Survivor {
         let (fs, dir) = (rt::read_only_disk().await, dir.as_ref().to_owned());
         on_thread(move || {
             let inspector = Inspector::open(fs.clone(), &dir)?;
+if outvoted::is_marked(&*fs, &dir)? {
+return Err(Error::Refused(format!("a majority has found the state in {} wrong. To use it all the same, delete its \
+                     file `outvoted`", dir.display())));
+}
             Survivor::read(inspector, Identity::find(&*fs, &dir)?)
         })
         .await

@@ -59,10 +59,11 @@ impl Outgoing {
             shared.config.compare_every.is_some() && LaterRule::BackupsAreCompared.is_kept();
         match shared.call(save, None).await?.0 {
             Answer::Index(index) if compares => {
+                let epoch = shared.comparisons.epoch();
                 if let Some(snapshot) = open_snapshot(shared).await? {
                     let saved = snapshot.meta().last_index;
                     let vouch = move |shared: Arc<Shared>| async move {
-                        vouch_for_snapshot(&shared, saved).await
+                        vouch_for_snapshot(&shared, saved, epoch).await
                     };
                     self.comparing = Some((snapshot, shared.begin_errand(vouch).await?));
                 }

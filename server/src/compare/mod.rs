@@ -16,7 +16,7 @@ use tracing::{error, info};
 
 pub use self::verdict::Verdict;
 
-use crate::{Config, Index, NodeId, SnapshotSource, Status, lock};
+use crate::{Config, Index, NodeId, SnapshotSource, Status, lock, rt};
 
 /// So many digests stay in the status, for the peers that hash more slowly.
 const KEPT: usize = 8;
@@ -71,6 +71,12 @@ struct Ledger {
     rounds: VecDeque<(Comparison, BTreeMap<NodeId, u128>)>,
     /// The last marker at which the state was frozen.
     begun: Index,
+    /// How often the state was replaced.
+    epoch: u64,
+    /// The members that had a digest when the dispute began.
+    disputants: Vec<NodeId>,
+    /// Why the last hashing gave no digest.
+    failure: Option<String>,
 }
 
 impl Comparisons {
@@ -100,7 +106,10 @@ impl Comparisons {
         };
         let overtaken = lock(&self.frozen).take();
         let overtaken = overtaken.map(|(index, _)| index);
-        let frozen = freeze();
+        let frozen = match rt::catch_panic(freeze) {
+            Ok(frozen) => frozen,
+            Err(panic) => return self.fail_hashing(&format!("it has panicked: {panic:?}")),
+        };
         let mut ledger = lock(&self.ledger);
         ledger.begun = index;
         ledger
@@ -132,9 +141,11 @@ impl Comparisons {
     }
 
     pub fn hashed(&self, index: Index, digest: u128) {
-        let rounds = &mut lock(&self.ledger).rounds;
+        let Ledger {
+            rounds, failure, ..
+        } = &mut *lock(&self.ledger);
         if let Some((own, digests)) = rounds.iter_mut().find(|(own, _)| own.index == index) {
-            own.digest = Some(digest);
+            (own.digest, *failure) = (Some(digest), None);
             digests.insert(NodeId(self.node), digest);
         }
     }
@@ -142,14 +153,36 @@ impl Comparisons {
     /// The state is about to be replaced, which a frozen view need not outlast.
     pub fn abandon_hashing(&self) {
         drop(self.take_frozen());
-        lock(&self.ledger)
-            .rounds
-            .retain(|(own, _)| own.digest.is_some());
+        let mut ledger = lock(&self.ledger);
+        ledger.epoch += 1;
+        ledger.rounds.retain(|(own, _)| own.digest.is_some());
+    }
+
+    /// A comparison says nothing about a snapshot of another epoch.
+    pub fn epoch(&self) -> u64 {
+        lock(&self.ledger).epoch
+    }
+
+    /// Only an alarm: the cause may be a bug that would stop all members at each marker.
+    pub fn fail_hashing(&self, why: &str) {
+        let mut ledger = lock(&self.ledger);
+        ledger.rounds.retain(|(own, _)| own.digest.is_some());
+        let alarm = format!("its canonical snapshot gives no digest: {why}");
+        if ledger.failure.as_ref() != Some(&alarm) {
+            error!(node = self.node, "{alarm}");
+        }
+        ledger.failure = Some(alarm);
     }
 
     /// Takes a peer's digests.
     fn hear(&self, peer: &Status) {
-        for (own, digests) in &mut lock(&self.ledger).rounds {
+        let ledger = &mut *lock(&self.ledger);
+        // One that returns and is sent the leader's snapshot would settle any dispute for the leader.
+        let is_copy = peer.metrics.snapshots_installed > 0 && !ledger.disputants.contains(&peer.id);
+        if is_copy && matches!(ledger.trust, Trust::Disputed(_)) {
+            return;
+        }
+        for (own, digests) in &mut ledger.rounds {
             let mut theirs = peer.comparisons.iter();
             let same =
                 theirs.find(|it| (it.index, it.state_version) == (own.index, own.state_version));
@@ -159,7 +192,12 @@ impl Comparisons {
 
     /// Judges what is open. Without a majority, it waits while more digests of a marker `may_come`.
     fn judge(&self, voters: &[NodeId], may_come: impl Fn(Index) -> bool) {
-        let Ledger { trust, rounds, .. } = &mut *lock(&self.ledger);
+        let Ledger {
+            trust,
+            rounds,
+            disputants,
+            ..
+        } = &mut *lock(&self.ledger);
         let before = *trust;
         for at in 0..rounds.len() {
             let is_outdated = rounds.range(at..).any(|(own, _)| own.verdict.is_final());
@@ -171,6 +209,9 @@ impl Comparisons {
             let verdict = Verdict::of(digest, &of_voters);
             if verdict.is_final() || !may_come(own.index) {
                 own.verdict = verdict;
+                if (*trust, verdict) == (Trust::Whole, Verdict::Disputed) {
+                    *disputants = digests.keys().copied().collect();
+                }
                 // A snapshot may have kept a wrong state that later commands have overwritten.
                 if !is_outdated || verdict == Verdict::Outvoted {
                     *trust = trust.after(verdict, own.index);
@@ -213,7 +254,8 @@ impl Comparisons {
     }
 
     pub fn alarm(&self) -> Option<String> {
-        self.trust().alarm()
+        let ledger = lock(&self.ledger);
+        ledger.trust.alarm().or_else(|| ledger.failure.clone())
     }
 
     pub fn recent(&self) -> Vec<Comparison> {

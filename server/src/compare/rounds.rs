@@ -101,7 +101,7 @@ async fn confirm_rebuilds(shared: &Shared, every: Duration) {
             continue;
         }
         match compare_after(shared, Index(0)).await {
-            Ok(verdict) if verdict.is_final() => {}
+            Ok(Some(verdict)) if verdict.is_final() => {}
             Ok(_) => {
                 rt::sleep(pause).await;
                 pause = pause.saturating_mul(2).min(every);
@@ -115,23 +115,25 @@ async fn confirm_rebuilds(shared: &Shared, every: Duration) {
 }
 
 /// Fails if the state from which this snapshot was saved may be wrong.
-pub async fn vouch_for_snapshot(shared: &Shared, saved: Index) -> Result<(), Error> {
-    let mut verdict = Verdict::Unconfirmed;
+pub async fn vouch_for_snapshot(shared: &Shared, saved: Index, epoch: u64) -> Result<(), Error> {
+    let mut verdict = Some(Verdict::Unconfirmed);
     // The backup has just asked the leader for its commit index, so there is a connection.
     let leader = lock(&shared.raft_leadership).leader;
     let line = leader.and_then(|id| shared.lines.get(id));
     let has_old_leader = line.is_some_and(|line| line.check_has(&Call::Compare).is_err());
     for _ in 0..BACKUP_ATTEMPTS {
-        if verdict == Verdict::Unconfirmed && !has_old_leader {
+        if verdict.is_none_or(|it| it == Verdict::Unconfirmed) && !has_old_leader {
             verdict = compare_after(shared, saved).await?;
         }
     }
     let node = shared.config.id.0;
     let why = match (verdict, shared.comparisons.alarm()) {
         (_, Some(alarm)) => alarm,
-        (Verdict::Agreed, _) => return Ok(()),
+        _ if shared.comparisons.epoch() != epoch => "its state was replaced meanwhile".to_owned(),
+        (None, _) => "its state was not hashed".to_owned(),
+        (Some(Verdict::Agreed), _) => return Ok(()),
         // As in an upgrade, which is when a backup is wanted most.
-        (Verdict::Unconfirmed, _) => {
+        (Some(Verdict::Unconfirmed), _) => {
             warn!(node, "too few voters can compare the state of this backup");
             return Ok(());
         }
@@ -155,7 +157,8 @@ async fn commit_marker(shared: &Shared) -> Result<Index, Error> {
 }
 
 /// Begins a comparison, and returns this member's verdict on a state after the entry `floor`.
-async fn compare_after(shared: &Shared, floor: Index) -> Result<Verdict, Error> {
+/// `None` if it has hashed none.
+async fn compare_after(shared: &Shared, floor: Index) -> Result<Option<Verdict>, Error> {
     let marker = commit_marker(shared).await?;
     let (mut applied, mut since) = (Index(0), rt::now());
     loop {
@@ -166,8 +169,8 @@ async fn compare_after(shared: &Shared, floor: Index) -> Result<Verdict, Error> 
         }
         let mut recent = shared.comparisons.recent().into_iter();
         match recent.find(|it| it.index >= marker && it.index > floor) {
-            Some(it) if it.verdict != Verdict::Pending => return Ok(it.verdict),
-            None if applied >= marker => return Ok(Verdict::Unconfirmed),
+            Some(it) if it.verdict != Verdict::Pending => return Ok(Some(it.verdict)),
+            None if applied >= marker.max(shared.comparisons.last_marker()) => return Ok(None),
             None if since.elapsed() > IDLE_TIMEOUTS * shared.config.election_timeout => {
                 return Err(Error::Unavailable(format!("entry {marker} is not applied")));
             }

@@ -10,6 +10,9 @@ use crate::activity::Doing;
 use crate::call::Answer;
 use crate::config::STUCK_TICKS;
 
+/// In machine timeouts. The first read of a canonical snapshot may have to sort the whole state.
+const HASHING_TIMEOUTS: u32 = 15;
+
 impl Core {
     /// Call it at each tick.
     pub(super) fn review_fitness(&mut self) -> Result<()> {
@@ -23,6 +26,13 @@ impl Core {
             activity.tick();
             activity.lasting(ticks_max)
         });
+        activities.digest.tick();
+        let ticks_max = config.machine_ticks().saturating_mul(HASHING_TIMEOUTS);
+        if activities.digest.lasting(ticks_max).is_some() {
+            self.shared
+                .comparisons
+                .fail_hashing("a read of it does not return");
+        }
         let (node, stuck) = (config.id.0, overdue.into_iter().flatten().next());
         match (std::mem::replace(&mut self.stuck, stuck), stuck) {
             (before, Some(now)) if before != stuck => warn!(node, "{now} does not return"),

@@ -54,6 +54,11 @@ impl Machine {
         self.on_disk().map_or(Ok(()), OnDisk::check)
     }
 
+    pub fn has_apply_failed(&self) -> bool {
+        self.on_disk()
+            .is_some_and(|machine| machine.has_apply_failed.get())
+    }
+
     pub fn is_commit_due(&self, every: u64) -> bool {
         self.on_disk()
             .is_some_and(|machine| machine.uncommitted.get() >= every.max(1))

@@ -37,7 +37,8 @@ pub trait DiskMachine: Send + 'static {
     /// Ends the loading of a snapshot.
     fn restored(&mut self) -> io::Result<()>;
     /// Like `snapshot`, for [`Config::compare_every`](crate::Config::compare_every). Equal states
-    /// must give equal bytes, which are only hashed. A snapshot may be read at the same time.
+    /// must give equal bytes, which are only hashed. A snapshot may be read at the same time. An
+    /// error of this one raises an alarm, and does not stop the server.
     fn canonical_snapshot(&self) -> io::Result<Box<dyn Read + Send>> {
         self.snapshot()
     }
@@ -71,6 +72,8 @@ pub struct OnDisk {
     /// The commands since the last commit. A snapshot counts as infinitely many: a checkpoint from
     /// before it is useless.
     pub(super) uncommitted: Cell<u64>,
+    /// The error is that of `apply`, and not that of a snapshot which was read meanwhile.
+    pub(super) has_apply_failed: Cell<bool>,
     fuse: Fuse,
 }
 
@@ -80,6 +83,7 @@ impl OnDisk {
             user: RefCell::new(Box::new(user)),
             is_outdated: Cell::new(true),
             uncommitted: Cell::new(0),
+            has_apply_failed: Cell::new(false),
             fuse: Fuse {
                 error: Arc::default(),
                 stop,
@@ -93,17 +97,6 @@ impl OnDisk {
 
     pub(super) fn applied(&self) -> Result<(Index, Vec<u8>), Error> {
         self.fuse.run(|| self.user.borrow_mut().applied())
-    }
-
-    fn source(&self, frozen: Option<Box<dyn Read + Send>>) -> Box<dyn SnapshotSource> {
-        let (mut frozen, fuse) = (
-            frozen.unwrap_or_else(|| Box::new(io::empty())),
-            self.fuse.clone(),
-        );
-        Box::new(Fallible(move |out: &mut Vec<u8>, max| {
-            fuse.run(|| read_piece(&mut frozen, out, max))
-                .map_err(io::Error::other)
-        }))
     }
 
     pub(super) fn keep_data(&self) {
@@ -131,8 +124,11 @@ impl OnDisk {
 impl StateMachine for OnDisk {
     fn apply(&mut self, index: Index, command: &[u8]) -> Vec<u8> {
         self.uncommitted.update(|count| count.saturating_add(1));
-        self.call(|user| user.apply(index, command))
-            .unwrap_or_default()
+        self.call(|user| {
+            user.apply(index, command)
+                .inspect_err(|_| self.has_apply_failed.set(true))
+        })
+        .unwrap_or_default()
     }
 
     fn query(&self, request: &[u8]) -> Vec<u8> {
@@ -141,11 +137,25 @@ impl StateMachine for OnDisk {
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
         self.uncommitted.set(u64::MAX);
-        self.source(self.call(|user| user.snapshot()))
+        let frozen = self.call(|user| user.snapshot());
+        let (mut frozen, fuse) = (
+            frozen.unwrap_or_else(|| Box::new(io::empty())),
+            self.fuse.clone(),
+        );
+        Box::new(Fallible(move |out: &mut Vec<u8>, max| {
+            fuse.run(|| read_piece(&mut frozen, out, max))
+                .map_err(io::Error::other)
+        }))
     }
 
     fn canonical_snapshot(&self) -> Box<dyn SnapshotSource> {
-        self.source(self.call(|user| user.canonical_snapshot()))
+        // Its errors bypass the fuse, and end only the comparison.
+        let mut frozen = self.call(|user| Ok(user.canonical_snapshot()));
+        Box::new(Fallible(move |out: &mut Vec<u8>, max| match &mut frozen {
+            Some(Ok(frozen)) => read_piece(frozen, out, max),
+            Some(Err(error)) => Err(io::Error::other(error.to_string())),
+            None => Err(io::Error::other("the state machine has failed")),
+        }))
     }
 
     fn reset(&mut self) {

@@ -96,6 +96,8 @@ impl Shared {
     /// call was not taken.
     pub async fn call(&self, call: Call, buffers: Option<&Arc<Buffers>>) -> Result<Held, Error> {
         let objection = match call.validate() {
+            // A backup begins with it, and then goes to another member.
+            Ok(()) if call == Call::CatchUp => self.comparisons.alarm().map(Answer::Elsewhere),
             Ok(()) => vet::objection(self, &call).await?,
             Err(why) => Some(Answer::Refused(why)),
         };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Workers;
+use crate::activity::Doing;
 use crate::{Error, Index, SnapshotSource, rt};
 
 const PIECE_BYTES: usize = 256 << 10;
@@ -16,34 +17,41 @@ pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
         .await
     {
         if let Some((index, state)) = comparisons.take_frozen() {
-            hash(&workers, index, state).await?;
+            hash(&workers, index, state).await;
         }
     }
     Ok(())
 }
 
-async fn hash(
-    workers: &Workers,
-    index: Index,
-    mut state: Box<dyn SnapshotSource>,
-) -> Result<(), Error> {
+async fn hash(workers: &Workers, index: Index, mut state: Box<dyn SnapshotSource>) {
     let (shared, began) = (&workers.shared, rt::now());
     let (mut hasher, mut piece) = (Box::new(Xxh3::new()), Vec::new());
-    while !workers.stop.is_cancelled() && shared.comparisons.is_wanted(index) {
+    let is_wanted = || !workers.stop.is_cancelled() && shared.comparisons.is_wanted(index);
+    while is_wanted() {
         piece.clear();
-        let read = move || (state.try_read(&mut piece, PIECE_BYTES), state, piece);
+        let read = rt::blocking(move || {
+            (
+                rt::catch_panic(|| state.try_read(&mut piece, PIECE_BYTES)),
+                state,
+                piece,
+            )
+        });
         let has_more;
-        (has_more, state, piece) = rt::blocking(read).await;
+        let doing = Doing::Call("canonical_snapshot");
+        (has_more, state, piece) = shared.activities.digest.during(doing, read).await;
         hasher.update(&piece);
-        if !has_more.map_err(|error| {
-            error
-                .downcast()
-                .unwrap_or_else(|error| Error::Machine(Arc::new(error)))
-        })? {
-            shared.comparisons.hashed(index, hasher.digest128());
-            shared.telemetry.digest.record(began.elapsed());
-            break;
+        match has_more {
+            // A view may fail once its state is reset.
+            _ if !is_wanted() => {}
+            Ok(Ok(true)) => {}
+            Ok(Ok(false)) => {
+                shared.telemetry.digest.record(began.elapsed());
+                return shared.comparisons.hashed(index, hasher.digest128());
+            }
+            Ok(Err(error)) => shared.comparisons.fail_hashing(&error.to_string()),
+            Err(panic) => shared
+                .comparisons
+                .fail_hashing(&format!("it has panicked: {panic:?}")),
         }
     }
-    Ok(())
 }

@@ -71,7 +71,9 @@ impl Workers {
         let activity = &self.shared.activities.machine;
         activity.begin(Doing::Loading);
         let result = rt::compute(|| rt::catch_panic(|| step(loan))).await;
-        let doing = activity.end();
+        let doing = activity
+            .end()
+            .filter(|_| result.is_err() || loan.machine_mut().has_apply_failed());
         let (why, error) = match (result, loan.machine_mut().check()) {
             (Ok(value), Ok(())) => return Ok(value),
             (Err(panic), _) => (

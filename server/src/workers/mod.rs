@@ -16,7 +16,7 @@ mod inbox;
 mod lanes;
 mod machine;
 mod open;
-mod outvoted;
+pub mod outvoted;
 mod repair;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -258,13 +258,14 @@ impl Workers {
 
     async fn control(&self, batch: &mut Vec<Queued>) -> Result<(), Error> {
         let has_ticked = batch.iter().any(|(work, _)| matches!(work, Work::Tick(_)));
+        let is_outvoted = has_ticked && self.shared.comparisons.trust().is_outvoted();
         self.with_core(|core| {
             // The log's thread may hang in a sync. The callers behind it are sent on to the new
             // leader from here, and a full queue does not block the heartbeats on its socket.
             if core.node.is_disk_stalled() {
                 self.queues.0.fill(Kind::Log, batch);
             }
-            if has_ticked && self.shared.comparisons.trust().is_outvoted() {
+            if is_outvoted {
                 core.node.step_down()?;
                 self.stop.cancel();
             }
@@ -274,6 +275,10 @@ impl Workers {
             batch.drain(..).try_for_each(|(work, _)| core.take(work))
         })
         .await?;
+        if is_outvoted {
+            // Already now, because the node is not closed while a thread hangs.
+            outvoted::mark(&self.shared).await?;
+        }
         let status = self.store.status();
         if status.is_poisoned {
             return Err(afterimage_engine::Error::Poisoned.into());

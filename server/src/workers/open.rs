@@ -6,6 +6,7 @@ use afterimage_engine::__private::ServerPreset;
 use afterimage_engine::fs::Fs;
 use afterimage_engine::node::Node;
 use afterimage_engine::raft::LogView;
+use afterimage_engine::repair::Doubt;
 use afterimage_engine::store::Report;
 use afterimage_engine::{HardState, Host, Step};
 use tokio::sync::oneshot;
@@ -208,7 +209,8 @@ fn open_node(
         );
     }
     info!(node = id, term = %node.term(), last_index = %report.last_index, "opened the log");
-    if report.last_index > Index(0) {
+    // A member whose whole log was set aside still belongs to its cluster.
+    if report.last_index > Index(0) || matches!(node.doubt(), Some(Doubt::Entries(_))) {
         shared.cluster.set_used();
     }
     let founds_alone = report.last_index == Index(0) && identity.founders() == [config.id];

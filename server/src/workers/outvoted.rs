@@ -7,9 +7,15 @@ use std::path::Path;
 use afterimage_engine::__private::OUTVOTED;
 use afterimage_engine::fs::Fs;
 
-use crate::Error;
+use crate::net::Shared;
+use crate::{Error, rt};
 
-pub fn mark(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
+pub async fn mark(shared: &Shared) -> Result<(), Error> {
+    let (fs, dir) = (rt::disk().await, shared.config.dir.clone());
+    rt::blocking(move || create(&*fs, &dir)).await
+}
+
+fn create(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
     match fs.create_new(&dir.join(OUTVOTED)) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
         _ => fs.sync_dir(dir),

@@ -56,8 +56,7 @@ async fn close(workers: Workers, cause: Option<Error>) -> Result<Option<Parts>, 
     comparisons.abandon_hashing();
     let trust = comparisons.trust();
     if trust.is_outvoted() {
-        let (fs, dir) = (rt::disk().await, workers.shared.config.dir.clone());
-        rt::blocking(move || outvoted::mark(&*fs, &dir)).await?;
+        outvoted::mark(&workers.shared).await?;
     }
     let damage = match cause {
         _ if matches!(trust, Trust::OutvotedAgain(_)) => {
