@@ -40,16 +40,23 @@ pub struct ServerPreset {
     pub snapshot_bytes: u64,
     pub repair: RepairOptions,
     pub session_limits: Limits,
+    /// Off only for a plan that must replay as it was stored.
+    pub lends_reads: bool,
 }
 
 impl ServerPreset {
     pub fn builder(self, config: NodeConfig) -> NodeBuilder {
-        NodeBuilder::new(config)
+        let builder = NodeBuilder::new(config)
             .keep_serving()
             .lend_machine(self.backlog_max)
             .follow_space(self.snapshot_bytes)
             .repair_itself(self.repair)
-            .session_limits(self.session_limits)
+            .session_limits(self.session_limits);
+        if self.lends_reads {
+            builder.lend_reads()
+        } else {
+            builder
+        }
     }
 }
 

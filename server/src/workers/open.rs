@@ -167,10 +167,10 @@ fn open_node(
         snapshot_bytes: config.snapshot_bytes,
         repair: config.repair_options(),
         session_limits: config.answers,
+        lends_reads: true,
     };
     let (mut node, report) = preset
         .builder(config.for_node(&identity.founders()))
-        .lend_reads()
         .open(host(shared, fs.clone()), dir, machine)
         .run()?;
     if outvoted::is_marked(&*fs, dir)? {

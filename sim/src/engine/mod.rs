@@ -16,7 +16,9 @@ use std::task::{Context, Poll, Waker};
 use afterimage_engine::__private::ServerPreset;
 use afterimage_engine::job::yield_now;
 use afterimage_engine::node::session::Limits;
-use afterimage_engine::node::{self, InstallLoan, Loan, Node, NodeBuilder, NodeConfig, Task};
+use afterimage_engine::node::{
+    self, InstallLoan, Loan, Node, NodeBuilder, NodeConfig, ReadLoan, Task,
+};
 use afterimage_engine::raft::{self, Change};
 use afterimage_engine::repair::{Doubt, Envelope, RepairOptions};
 use afterimage_engine::store::{Options, Store};
@@ -39,6 +41,7 @@ pub(crate) const DIR: &str = "/raft";
 
 /// The task after those of the node, which runs a lent state machine.
 pub(crate) const MACHINE_TASK: usize = Task::ALL.len();
+const READ_TASK: usize = MACHINE_TASK + 1;
 /// A loan is given back after this many steps at the latest.
 const LOAN_STEPS_MAX: u32 = 4;
 
@@ -66,6 +69,7 @@ pub struct Engine {
     loan: Option<(Loan<TimedKv>, u32)>,
     /// Its file operation has been run, and the time for that is passing.
     install_loan: Option<InstallLoan>,
+    read_loan: Option<ReadLoan>,
     checkpoints: Checkpoints,
     /// What the open has read back, on a node that repairs itself.
     contents: Option<Contents>,
@@ -100,6 +104,7 @@ impl Engine {
             machine,
             loan: None,
             install_loan: None,
+            read_loan: None,
             checkpoints,
             contents: None,
             closing: None,
@@ -133,7 +138,7 @@ impl Engine {
         let value = match result {
             Err(error) if error.is_damage() && self.contents.is_some() => {
                 let loan = self.loan.take().map(|(loan, _)| loan);
-                self.install_loan = None;
+                (self.install_loan, self.read_loan) = (None, None);
                 self.closing = Some((self.node.prepare_repair(&error, loan), error));
                 None
             }
@@ -180,6 +185,17 @@ impl Engine {
         Ok(Step::Ran)
     }
 
+    fn step_read(&mut self) -> afterimage_engine::Result<Step> {
+        if let Some(loan) = self.read_loan.take() {
+            self.node.take_read_back(loan)?;
+        } else if let Some(loan) = self.node.lend_read() {
+            self.read_loan.insert(loan).run();
+        } else {
+            return Ok(Step::Idle);
+        }
+        Ok(Step::Ran)
+    }
+
     /// The server would drop a message that the node refuses. Here no peer sends a bad one.
     fn check_and_handle(&mut self, envelope: Envelope) -> afterimage_engine::Result<()> {
         if let Err(why) = self.node.check_envelope(&envelope)? {
@@ -209,7 +225,7 @@ impl Engine {
 impl Member for Engine {
     const NAME: &'static str = "raft";
     type Message = Envelope;
-    const TASKS: usize = MACHINE_TASK + 1;
+    const TASKS: usize = READ_TASK + 1;
 
     async fn open(start: Start) -> Result<Self, Error> {
         let mut engine = Self::open_node(start).await?;
@@ -268,6 +284,7 @@ impl Member for Engine {
             _ if self.closing.is_some() => task == 0,
             Some(Task::Install) if self.install_loan.is_some() => true,
             Some(task) => self.node.has_work(*task),
+            None if task == READ_TASK => self.read_loan.is_some() || self.node.has_read_work(),
             None => self.loan.is_some() || self.node.has_machine_work(),
         }
     }
@@ -278,6 +295,7 @@ impl Member for Engine {
             _ if self.closing.is_some() => Ok(Step::Idle),
             Some(Task::Install) if SETUP.get().is_server() => self.step_install(),
             Some(task) => self.node.step(*task),
+            None if task == READ_TASK => self.step_read(),
             None => self.step_machine(),
         };
         Ok(self.finish(step, out)?.unwrap_or(Step::Ran))
@@ -346,6 +364,7 @@ fn builder(config: NodeConfig, setup: NodeSetup) -> NodeBuilder {
             backlog_max: setup.backlog_max,
             snapshot_bytes: setup.snapshot_bytes,
             repair,
+            lends_reads: setup.lends_reads,
             session_limits: Limits {
                 clients_max: setup.sessions_max as usize,
                 ..Limits::DEFAULT

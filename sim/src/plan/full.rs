@@ -46,6 +46,8 @@ pub struct NodeSetup {
     /// Unless it is 0, the state machine stores its state after this many commands, and goes on
     /// from there after a restart.
     pub(crate) checkpoint_every: u64,
+    /// For `lend_reads`. It changes when messages are sent, so a stored plan has it only if it says so.
+    pub(crate) lends_reads: bool,
     pub(crate) kind: NodeKind,
 }
 
@@ -81,6 +83,7 @@ impl NodeSetup {
             zeros: false,
             sessions_max: 1 << 16,
             checkpoint_every: 0,
+            lends_reads: false,
             kind: NodeKind::Server,
         }
     }
@@ -130,6 +133,7 @@ impl Line for NodeSetup {
         if self.kind == NodeKind::Server {
             v.number("sessions_max", &mut self.sessions_max, 1..=1 << 30);
             v.number("checkpoint_every", &mut self.checkpoint_every, 0..=1 << 30);
+            v.flag("lends_reads", &mut self.lends_reads);
         }
     }
 }

@@ -166,6 +166,7 @@ impl<M: Member> World<M> {
         // The whole node waits for a state machine that it has not lent, and while it reads the
         // entries for one that it lends.
         let (disk_us, blocked_us) = match (ran, used_disk) {
+            (Some(MACHINE_TASK), true) if self.setup.lends_reads => (disk_us, 0),
             (Some(MACHINE_TASK), true) => (disk_us, disk_us),
             (Some(MACHINE_TASK), false) => (WAKE_US, 0),
             _ => (disk_us, machine_us),
