@@ -164,6 +164,12 @@ fn a_second_run_in_the_same_process_is_the_same() {
     simulate(test, None, &|_| true, &mut Coverage::default()).unwrap();
 }
 
+/// In this seed a server is outvoted while it publishes a snapshot.
+#[test]
+fn a_save_that_is_cut_short_stops_no_rebuild() {
+    pass(629..630, &mut Coverage::default());
+}
+
 /// The campaign has found a client that gave up each attempt just before its answer, for ever.
 #[test]
 fn a_client_outlasts_a_leader_that_is_slower_than_one_attempt() {
