@@ -68,6 +68,10 @@ pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
             }
         }
     }
+    // Dropping it may poison the store, which the other threads would take for a failure.
+    if let Some((job, _)) = save {
+        *lock(&workers.due.save) = Some(job);
+    }
     Ok(())
 }
 
