@@ -40,7 +40,7 @@ pub struct ServerPreset {
     pub snapshot_bytes: u64,
     pub repair: RepairOptions,
     pub session_limits: Limits,
-    /// Off only for a plan that must replay as it was stored.
+    /// Off only for a plan or a seed that must keep its run.
     pub lends_reads: bool,
 }
 

@@ -47,7 +47,6 @@ pub(super) fn draw_node(seed: u64) -> NodeSetup {
         node.sessions_max = rng.between(1, 4) as u32;
     }
     node.checkpoint_every = draw_sometimes(seed, "plan/checkpoint", &[1, 10, 50]);
-    node.lends_reads = true;
     node
 }
 
