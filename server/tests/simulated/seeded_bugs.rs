@@ -48,29 +48,29 @@ const LOST_COMMIT: &[&str] = &[
 ];
 
 bugs! {
-    Rule::FailedSyncsAreFinal, 896, LOST_FILES, quick;
-    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 282, LOST_FILES, quick;
-    Rule::CleaningWaitsForTheSnapshot, 1015, LOST_FILES, quick;
-    Rule::OneVoteATerm, 256, &["two leaders of term"], quick;
-    Rule::FollowersAcknowledgeWhatIsDurable, 395, &["remembers more of it"], quick;
-    Rule::ReadsAskAQuorum, 1007, &["not linearizable"], quick;
-    Rule::InstallsBringTheirMembers, 62, &["two memberships at"], quick;
+    Rule::FailedSyncsAreFinal, 910, LOST_FILES, quick;
+    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 283, LOST_FILES, quick;
+    Rule::CleaningWaitsForTheSnapshot, 1024, LOST_FILES, quick;
+    Rule::OneVoteATerm, 265, &["two leaders of term"], quick;
+    Rule::FollowersAcknowledgeWhatIsDurable, 410, &["remembers more of it"], quick;
+    Rule::ReadsAskAQuorum, 1156, &["not linearizable"], quick;
+    Rule::InstallsBringTheirMembers, 80, &["two memberships at"], quick;
     LaterRule::MachinesRunOutsideTheNode, 6, &["does not report its status"], slow;
-    LaterRule::StalledLeadersHandOver, 457, &["the disk of leader"], quick;
+    LaterRule::StalledLeadersHandOver, 859, &["the disk of leader"], quick;
     LaterRule::PiecesFollowTheLink, 2774, &["unavailable"], thin;
-    LaterRule::LogsAreKeptForCatchingUp, 375, &["does not catch up"], thin;
+    LaterRule::LogsAreKeptForCatchingUp, 386, &["does not catch up"], thin;
     LaterRule::LearnersThatKeepUpArePromoted, 250, &["is not promoted"], distant;
-    LaterRule::ChangesKeepAWorkingMajority, 1614, &["accepts the voters"], quick;
+    LaterRule::ChangesKeepAWorkingMajority, 2303, &["accepts the voters"], quick;
     LaterRule::RemovedMembersAreTold, 92, &["is not told of its removal"], quick;
     LaterRule::SnapshotsFollowFreeSpace, 289, &["out of space"], finite;
     LaterRule::TrailsFollowFreeSpace, 409, &["out of space"], finite;
-    LaterRule::FollowersCatchUpToRead, 1, &["not linearizable"], quick;
+    LaterRule::FollowersCatchUpToRead, 2, &["not linearizable"], quick;
     LaterRule::LostForwardsAreUnknown, 74, &["reported as without effect", "two indexes of the write"], quick;
-    LaterRule::DamagedTailsAreNotTorn, 693, &["no repair", "two terms of committed entry"], damaged;
+    LaterRule::DamagedTailsAreNotTorn, 725, &["no repair", "two terms of committed entry"], damaged;
     LaterRule::DamagedFilesAreKept, 21, &["no repair"], damaged;
-    LaterRule::LostEntriesStillCountInVotes, 405, LOST_COMMIT, damaged;
-    LaterRule::ForgetfulMembersDoNotVote, 61, LOST_COMMIT, damaged;
-    LaterRule::PeersRememberIncarnations, 61, LOST_COMMIT, damaged;
+    LaterRule::LostEntriesStillCountInVotes, 605, LOST_COMMIT, damaged;
+    LaterRule::ForgetfulMembersDoNotVote, 109, LOST_COMMIT, damaged;
+    LaterRule::PeersRememberIncarnations, 109, LOST_COMMIT, damaged;
     LaterRule::EntriesAreGatheredWithoutALeader, 21, &["no repair"], damaged;
 }
 
