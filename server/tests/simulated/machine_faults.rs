@@ -49,7 +49,7 @@ where
     for (rule, symptom) in rules {
         match run(Some(*rule)) {
             Err(Error::Failed(it)) => {
-                assert!(it.message.contains(symptom), "{rule:?}: {}", it.message)
+                assert!(it.message.contains(symptom), "{rule:?}: {}", it.message);
             }
             _ => panic!("a broken {rule:?} is not detected"),
         }
