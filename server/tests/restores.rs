@@ -4,7 +4,7 @@
 use std::fs;
 
 use afterimage_server::{
-    Admin, Backup, Client, ClientConfig, Error, Freshness, NodeId, SharedClient, Survivor,
+    Admin, Backup, Client, ClientConfig, Error, Freshness, NodeId, SharedClient, Status, Survivor,
 };
 use clap::Parser;
 
@@ -146,7 +146,9 @@ async fn a_joiner_that_an_old_member_has_called_joins_the_recovered_cluster() {
     for id in IDS {
         join(&mut cluster, id).await;
     }
-    let misled = cluster.until(joiner, |it| it.repair.doubt.is_some()).await;
+    // The doubt may come before the ID.
+    let is_misled = |it: &Status| it.repair.doubt.is_some() && it.cluster_id.is_some();
+    let misled = cluster.until(joiner, is_misled).await;
     assert_eq!(misled.cluster_id, backup.cluster_id);
 
     let (mut client, address) = (client_of(&cluster, heir), cluster.address(joiner));
