@@ -201,6 +201,30 @@ fn a_founder_that_has_led_alone_must_stop_when_its_peers_are_back() {
     );
 }
 
+#[test]
+fn a_founder_is_checked_against_entries_that_all_members_have_purged() {
+    let plan = "plan 3\nscenario repair\nseed 13\n\
+        cluster nodes=1 spares=2 snapshot_every=5 duration_ms=4000\n\
+        workload clients=1 reads=1/2 think_ms_max=300 timeout_ms=100\n\
+        s1 @400 add_learner n2\ns4 @450 promote n2\ns5 @500 add_learner n3\ns6 @550 promote n3\n\
+        s2 @2500 wipe n1 down=0\ns3 @2500 partition n1 for=450\n";
+    let report = try_run(plan, false);
+    assert!(report.detail().starts_with("n1: 1/2 is two entries"));
+    let cause = report.outside_fault_model();
+    assert_eq!(cause, Some(UnnoticedLoss::FounderAlone));
+}
+
+/// n1 is wiped while its first append stalls, so it has sent and committed nothing.
+#[test]
+fn a_founder_can_lose_its_vote_for_itself() {
+    let plan = "plan 3\nscenario repair\nseed 0x89907b\ncluster nodes=1 duration_ms=398\n\
+        disk stall=1/100\nworkload clients=2\ns12 @342 wipe n1 down=0\n";
+    let report = try_run(plan, false);
+    assert!(report.detail().contains("lost its votes up to term 1, and"));
+    let cause = report.outside_fault_model();
+    assert_eq!(cause, Some(UnnoticedLoss::FounderAlone));
+}
+
 /// n2 and n3 found the cluster again, in a term before the last one of n1.
 #[test]
 fn an_election_that_is_itself_the_violation_is_explained_by_its_voters_losses() {

@@ -93,6 +93,13 @@ mod tests {
     }
 
     #[test]
+    fn an_entry_outlasts_the_snapshots_of_all_nodes() {
+        let purged = start().saved(1, "3/3");
+        purged.append(2, "1/1..2").passes();
+        purged.append(2, "1/1 1/2-forged").breaks(RULE);
+    }
+
+    #[test]
     fn index_and_term_name_everything_before() {
         start().append(2, "1/1..2 3/3").passes();
         start().append(2, "1/1 2/2 3/3").breaks(RULE);

@@ -205,6 +205,14 @@ mod tests {
     }
 
     #[test]
+    fn a_commit_outlasts_the_snapshots_of_all_nodes() {
+        let committed = Stream::new().append(1, "1/1..3").committed(1, 3, 1);
+        let purged = committed.saved(1, "1/3").append(2, "1/1 2/2");
+        purged.committed(2, 1, 2).passes();
+        purged.committed(2, 2, 2).breaks(RULE);
+    }
+
+    #[test]
     fn entries_are_applied_in_order() {
         start().applied(1, "1/1").applied(1, "1/2").passes();
         start().applied(1, "1/2").breaks(RULE);
