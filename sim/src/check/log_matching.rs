@@ -10,7 +10,6 @@ use crate::trace::TraceEvent;
 
 /// By induction it is enough that an entry's index and term determine its content and the term of
 /// the entry before it. (Recovered entries were appended before, or they break `no-resurrection`.)
-/// Entries that every node has in a snapshot are forgotten.
 #[derive(Default, Clone)]
 pub struct LogMatching {
     known: BTreeMap<(Index, Term), Known>,
@@ -30,11 +29,6 @@ impl Checker for LogMatching {
         match what {
             TraceEvent::Engine(Event::Appended { entries }) => {
                 self.check_appended(&node().store, entries)
-            }
-            TraceEvent::Engine(Event::SnapshotSaved { .. } | Event::SnapshotInstalled { .. }) => {
-                let keep = (model.snapshot_everywhere(), Term(0));
-                self.known = self.known.split_off(&keep);
-                Ok(())
             }
             _ => Ok(()),
         }

@@ -14,8 +14,8 @@ use crate::trace::{Record, TraceEvent};
 #[derive(Debug, Default, Clone)]
 pub struct ClusterModel {
     pub nodes: BTreeMap<NodeId, NodeModel>,
-    /// Every committed entry, and the term of the leader that committed it. Entries that every node
-    /// has in a snapshot are forgotten.
+    /// Every committed entry, and the term of the leader that committed it. That includes those
+    /// that all snapshots cover: a node that joins, or whose disk goes back, begins below them.
     pub committed: Span<Committed>,
     /// The newest committed membership, and the log index at which it took effect. `None` if the
     /// trace has no `Members` record.
@@ -233,13 +233,7 @@ impl ClusterModel {
                     self.committed.push(Committed { entry, term: *term });
                 }
             }
-            TraceEvent::Engine(event) => {
-                node.store.apply(event);
-                if let Event::SnapshotSaved { .. } | Event::SnapshotInstalled { .. } = event {
-                    let keep = self.snapshot_everywhere();
-                    self.committed.forget_below(keep);
-                }
-            }
+            TraceEvent::Engine(event) => node.store.apply(event),
             _ => {}
         }
     }

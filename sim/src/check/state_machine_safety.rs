@@ -9,7 +9,7 @@ use super::{CheckResult, Checker, ClusterModel, NodeModel, ViolationDetail, brok
 use crate::trace::{Contents, TraceEvent};
 
 /// Nodes must also agree on committed entries and on snapshots, apply entries in order without a
-/// gap, and never truncate a committed entry. Indexes below every node's snapshot are forgotten.
+/// gap, and never truncate a committed entry.
 #[derive(Default, Clone)]
 pub struct StateMachineSafety {
     /// The entry that nodes have applied at each index.
@@ -58,12 +58,6 @@ impl StateMachineSafety {
             } => {
                 self.last_applied.insert(id, *last_index);
                 check_restored(model, *last_index, *last_term)
-            }
-            Event::SnapshotSaved { .. } | Event::SnapshotInstalled { .. } => {
-                let keep = model.snapshot_everywhere();
-                self.applied = self.applied.split_off(&keep);
-                self.snapshots = self.snapshots.split_off(&keep);
-                Ok(())
             }
             _ => Ok(()),
         }

@@ -45,7 +45,6 @@ pub(crate) type Link = (NodeId, NodeId);
 pub(crate) enum Condition {
     /// The faults in force. Members that are down are known from the records.
     Faults {
-        /// Each with the reason, as the end of a sentence.
         sick: BTreeMap<NodeId, Ailment>,
         broken: BTreeSet<Link>,
     },

@@ -401,10 +401,14 @@ impl RepairCheck {
                 self.survivors.saves_snapshot(id, meta.last_index);
             }
             TraceEvent::Engine(Event::RoleChanged { .. }) => {
-                self.member(id).telling.changes_role();
-                self.member(id).leads = record.event.leads();
-                self.leaders
-                    .extend(record.event.leads().map(|term| (term, id)));
+                let member = self.member(id);
+                member.telling.changes_role();
+                member.leads = record.event.leads();
+                if let Some(term) = member.leads {
+                    // A sole voter's vote for itself is in no message.
+                    member.word.term = member.word.term.max(term);
+                    self.leaders.insert((term, id));
+                }
             }
             TraceEvent::Engine(Event::Voted { term, candidate }) => {
                 return self.votes(id, (*term, *candidate), model);
