@@ -64,6 +64,8 @@ pub(super) struct Client {
     puts: u64,
     /// The puts that it has given up on a timeout since the faults ended.
     given_up: u64,
+    /// The repeated requests that members have worked off since then, after the first answer.
+    pub surplus_answers: u64,
 }
 
 impl Client {
@@ -78,6 +80,7 @@ impl Client {
             rng: SimRng::new(hash(&[seed, id]), "client"),
             puts: 0,
             given_up: 0,
+            surplus_answers: 0,
         }
     }
 
@@ -272,8 +275,11 @@ impl<M: Member> World<M> {
     }
 
     fn receive_reply(&mut self, index: usize, node: NodeId, sequence: u64, reply: Reply) {
+        let was_work = self.is_healed() && !matches!(reply, Reply::NotLeader { .. });
         let client = &mut self.clients[index];
         if client.sequence != sequence || client.outstanding.is_none() {
+            let repeats = client.attempt.saturating_sub(client.sequence);
+            client.surplus_answers = repeats.min(client.surplus_answers + u64::from(was_work));
             return; // another attempt was answered first
         }
         let (delay_us, event) = match &reply {

@@ -98,7 +98,7 @@ impl<M: Member> World<M> {
         let since_us = self.now_us - healed_us;
         let unmet = self.converged().err();
         let has_converged = unmet.is_none();
-        if !has_converged && since_us < self.plan.cluster.converge_ms * 1000 {
+        if !has_converged && since_us < self.converge_us() {
             self.queue_in(CHECK_EVERY_US, SimEvent::CheckConverged);
             return;
         }
@@ -150,6 +150,15 @@ impl<M: Member> World<M> {
             self.record(Some(id), TraceEvent::Final { status, state });
         }
         self.is_finished = true;
+    }
+
+    /// The time limit. Each repeated put may be an entry of its own, and a plan may allow only one
+    /// entry per round trip, so a backlog of them takes as long as the clients have made it.
+    fn converge_us(&self) -> u64 {
+        let (net, disk) = (&self.plan.net, &self.plan.disk);
+        let round_trip_us = 2 * net.latency_us_max * net.uneven.max(1) + disk.sync_us_max;
+        let surplus: u64 = self.clients.iter().map(|it| it.surplus_answers).sum();
+        (self.plan.cluster.converge_ms * 1000).saturating_add(surplus.saturating_mul(round_trip_us))
     }
 
     /// Whether this member is healed. Without a core, all are.
