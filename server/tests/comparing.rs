@@ -93,6 +93,12 @@ async fn compare(cluster: &Cluster) -> (i32, String) {
     admin(&IDS.map(|id| cluster.address(id)), "--timeout 1m compare").await
 }
 
+fn client_of(cluster: &Cluster, member: NodeId) -> Client {
+    let mut config = cluster.client_config();
+    config.members.retain(|id, _| *id == member);
+    Client::new(config).unwrap()
+}
+
 async fn state_after_rebuild(cluster: &Cluster, id: NodeId) -> Vec<u8> {
     cluster
         .until(id, |it| {
@@ -141,9 +147,10 @@ async fn a_difference_is_found_without_a_command() {
 async fn a_wrong_state_gives_no_backup() {
     let machines = <[Exposed; 3]>::default();
     let cluster = start(machines.clone(), &["a".into()], |_| {}).await;
-    let (mut config, file) = (cluster.client_config(), cluster.dir.path().join("backup"));
-    config.members.retain(|id, _| *id == IDS[2]);
-    let mut client = Client::new(config).unwrap();
+    let (mut client, file) = (
+        client_of(&cluster, IDS[2]),
+        cluster.dir.path().join("backup"),
+    );
     machines[2].flip(1);
     let error = client.backup(&file).await.unwrap_err();
     assert!(error.to_string().contains("sends no backup"), "{error}");
@@ -278,7 +285,9 @@ async fn a_copy_of_the_leader_settles_no_dispute_but_the_operator_does() {
     cluster.stop(away).await;
     machines[0].flip(1);
     client.compare_states().await.unwrap();
-    cluster.until(right, |it| it.state_alarm.is_some()).await;
+    for id in [wrong, right] {
+        cluster.until(id, |it| it.state_alarm.is_some()).await;
+    }
     for _ in 0..45 {
         client.propose("a".repeat(300)).await.unwrap();
     }
@@ -292,6 +301,9 @@ async fn a_copy_of_the_leader_settles_no_dispute_but_the_operator_does() {
         Verdict::Disputed,
         "{printed}"
     );
+    let file = cluster.dir.path().join("backup");
+    let error = client_of(&cluster, away).backup(&file).await.unwrap_err();
+    assert!(error.to_string().contains("sends no backup"), "{error}");
 
     for id in [wrong, away] {
         cluster.stop(id).await;
@@ -304,4 +316,5 @@ async fn a_copy_of_the_leader_settles_no_dispute_but_the_operator_does() {
         assert_eq!(state_after_rebuild(&cluster, id).await[0], b'a');
     }
     cluster.until(right, |it| it.state_alarm.is_none()).await;
+    client_of(&cluster, away).backup(&file).await.unwrap();
 }

@@ -1,6 +1,7 @@
 //! While a call of the state machine has not returned, the servers still answer and elect.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use afterimage_server::{Index, NodeId, Server, SnapshotSource, StateMachine};
 use metrics_exporter_prometheus::PrometheusBuilder;
@@ -49,9 +50,9 @@ impl Drop for Gate {
 
 struct Gated(Chain, Arc<Counts>);
 
-impl Gated {
-    fn pass(&self, call: &str) {
-        let counts = self.1.clone();
+impl Counts {
+    fn pass(self: &Arc<Self>, call: &str) {
+        let counts = self.clone();
         if call == counts.call {
             counts.arrived.add_permits(1);
             let wait = async move { counts.shut.acquire().await.is_err() };
@@ -62,26 +63,39 @@ impl Gated {
 
 impl StateMachine for Gated {
     fn apply(&mut self, index: Index, command: &[u8]) -> Vec<u8> {
-        self.pass("apply");
+        self.1.pass("apply");
         self.0.apply(index, command)
     }
     fn query(&self, query: &[u8]) -> Vec<u8> {
-        self.pass("query");
+        self.1.pass("query");
         self.0.query(query)
     }
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
-        self.pass("snapshot");
-        self.0.snapshot()
+        // A server that compares states copies the initial one as it starts.
+        if self.0.query(&[]) == Chain::default().query(&[]) {
+            return self.0.snapshot();
+        }
+        self.1.pass("snapshot");
+        Box::new(GatedView(self.0.snapshot(), self.1.clone()))
     }
     fn reset(&mut self) {
         self.0.reset();
     }
     fn restore(&mut self, piece: &[u8]) {
-        self.pass("restore");
+        self.1.pass("restore");
         self.0.restore(piece);
     }
     fn restored(&mut self) -> Result<(), String> {
         self.0.restored()
+    }
+}
+
+struct GatedView(Box<dyn SnapshotSource>, Arc<Counts>);
+
+impl SnapshotSource for GatedView {
+    fn read(&mut self, out: &mut Vec<u8>, max: usize) -> bool {
+        self.1.pass("read");
+        self.0.read(out, max)
     }
 }
 
@@ -218,4 +232,58 @@ async fn a_leader_that_hangs_without_a_successor_claims_no_leadership() {
     let mut client = cluster.client();
     tokio::join!(client.read(""), meanwhile).0.unwrap();
     shows(true).await;
+}
+
+/// The gate comes last, so that a test that fails drops it first: a server waits for its threads.
+async fn alone_with_a_command(call: &'static str) -> (Cluster, Gate) {
+    let (mut cluster, gate) = (Cluster::stopped(1), Gate::new(call));
+    let (listener, mut config) = (cluster.ports[&IDS[0]].listen(), cluster.config(IDS[0]));
+    config.machine_timeout = Some(Duration::from_millis(200));
+    config.compare_every = Some(Duration::MAX);
+    let server = Server::start_on(listener, config, gate.machine()).await;
+    cluster.servers.insert(IDS[0], server.unwrap());
+    cluster.client().propose("x").await.unwrap();
+    (cluster, gate)
+}
+
+#[tokio::test]
+async fn a_snapshot_that_hangs_fails_its_caller_and_shows_in_the_status() {
+    for (call, cause) in [("snapshot", "`snapshot`"), ("read", "saving a snapshot")] {
+        let (cluster, gate) = alone_with_a_command(call).await;
+        let server = &cluster.servers[&IDS[0]];
+        let error = timeout(PATIENCE, server.snapshot()).await.expect(call);
+        let error = error.unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+        let names_it = |stuck: &String| stuck.contains(cause);
+        cluster
+            .until(IDS[0], |it| it.stuck.as_ref().is_some_and(names_it))
+            .await;
+        drop(gate);
+        cluster
+            .until(IDS[0], |it| {
+                it.stuck.is_none() && it.snapshot_index > Index(0)
+            })
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn a_digest_that_hangs_is_an_alarm_until_another_succeeds() {
+    let (cluster, gate) = alone_with_a_command("read").await;
+    let (status, printed) = crate::admin::admin(&[cluster.address(IDS[0])], "compare").await;
+    assert!(
+        status == 1 && printed.contains("does not return"),
+        "{printed}"
+    );
+    drop(gate);
+    // The first may begin before the hung read has returned.
+    let is_cleared = async {
+        while crate::admin::admin(&[cluster.address(IDS[0])], "compare")
+            .await
+            .0
+            != 0
+        {}
+    };
+    timeout(PATIENCE, is_cleared).await.unwrap();
+    cluster.until(IDS[0], |it| it.state_alarm.is_none()).await;
 }
