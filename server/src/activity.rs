@@ -17,6 +17,8 @@ pub enum Doing {
     /// Reading them for a peer.
     Sending,
     Upkeep,
+    /// Reading a frozen state, or writing it.
+    Saving,
 }
 
 impl fmt::Display for Doing {
@@ -27,6 +29,7 @@ impl fmt::Display for Doing {
             Doing::Call(name) => write!(f, "the state machine's `{name}`"),
             Doing::Loading | Doing::Sending => f.write_str("a read of the log or the snapshot"),
             Doing::Upkeep => f.write_str("the scrub, or a write of the file `member`,"),
+            Doing::Saving => f.write_str("a step of saving a snapshot"),
         }
     }
 }
@@ -76,4 +79,5 @@ pub struct Activities {
     pub reads: Activity,
     pub upkeep: Activity,
     pub digest: Activity,
+    pub save: Activity,
 }

@@ -189,6 +189,12 @@ impl Config {
         self.machine_timeout.map_or(STUCK_TICKS, ticks)
     }
 
+    /// The limit for a call that may have to copy, sort or sync the whole state.
+    pub(crate) fn whole_state_ticks(&self) -> u32 {
+        const MACHINE_TIMEOUTS: u32 = 15;
+        self.machine_ticks().saturating_mul(MACHINE_TIMEOUTS)
+    }
+
     pub(crate) fn repair_options(&self) -> RepairOptions {
         let per_tick = self.scrub_bytes_per_second as f64 * self.tick().as_secs_f64();
         let mut options = RepairOptions::default();

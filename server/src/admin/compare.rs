@@ -37,6 +37,14 @@ pub async fn run(
                 agreeing += usize::from(*verdict == Verdict::Agreed);
                 format!("{digest:032x} after entry {index}, {}", describe(*verdict))
             }
+            Ok(_)
+                if let Ok(Status {
+                    state_alarm: Some(alarm),
+                    ..
+                }) = answer =>
+            {
+                format!("not compared: {alarm}")
+            }
             Ok(_) => "not compared: it is behind, or `compare_every` is not set".to_owned(),
             Err(error) => format!("not compared: {error}"),
         };

@@ -75,6 +75,8 @@ struct Ledger {
     epoch: u64,
     /// The members that had a digest when the dispute began.
     disputants: Vec<NodeId>,
+    /// The last marker during whose comparison a peer was in a dispute.
+    peer_disputed: Index,
     /// Why the last hashing gave no digest.
     failure: Option<String>,
 }
@@ -163,6 +165,11 @@ impl Comparisons {
         lock(&self.ledger).epoch
     }
 
+    /// A copy of one side of a dispute sees a majority, and learns of the dispute only from its peers.
+    pub fn has_heard_of_dispute_after(&self, index: Index) -> bool {
+        lock(&self.ledger).peer_disputed > index
+    }
+
     /// Only an alarm: the cause may be a bug that would stop all members at each marker.
     pub fn fail_hashing(&self, why: &str) {
         let mut ledger = lock(&self.ledger);
@@ -177,6 +184,11 @@ impl Comparisons {
     /// Takes a peer's digests.
     fn hear(&self, peer: &Status) {
         let ledger = &mut *lock(&self.ledger);
+        let mut verdicts = peer.comparisons.iter().map(|it| it.verdict);
+        if verdicts.rfind(|it| it.is_final() || *it == Verdict::Disputed) == Some(Verdict::Disputed)
+        {
+            ledger.peer_disputed = ledger.begun;
+        }
         // One that returns and is sent the leader's snapshot would settle any dispute for the leader.
         let is_copy = peer.metrics.snapshots_installed > 0 && !ledger.disputants.contains(&peer.id);
         if is_copy && matches!(ledger.trust, Trust::Disputed(_)) {

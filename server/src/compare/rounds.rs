@@ -130,6 +130,9 @@ pub async fn vouch_for_snapshot(shared: &Shared, saved: Index, epoch: u64) -> Re
     let why = match (verdict, shared.comparisons.alarm()) {
         (_, Some(alarm)) => alarm,
         _ if shared.comparisons.epoch() != epoch => "its state was replaced meanwhile".to_owned(),
+        _ if shared.comparisons.has_heard_of_dispute_after(saved) => {
+            "the states of other members differ, and no majority has settled that".to_owned()
+        }
         (None, _) => "its state was not hashed".to_owned(),
         (Some(Verdict::Agreed), _) => return Ok(()),
         // As in an upgrade, which is when a backup is wanted most.

@@ -10,9 +10,6 @@ use crate::activity::Doing;
 use crate::call::Answer;
 use crate::config::STUCK_TICKS;
 
-/// In machine timeouts. The first read of a canonical snapshot may have to sort the whole state.
-const HASHING_TIMEOUTS: u32 = 15;
-
 impl Core {
     /// Call it at each tick.
     pub(super) fn review_fitness(&mut self) -> Result<()> {
@@ -21,13 +18,14 @@ impl Core {
             (&activities.reads, STUCK_TICKS),
             (&activities.machine, config.machine_ticks()),
             (&activities.upkeep, STUCK_TICKS),
+            (&activities.save, config.whole_state_ticks()),
         ]
         .map(|(activity, ticks_max)| {
             activity.tick();
             activity.lasting(ticks_max)
         });
         activities.digest.tick();
-        let ticks_max = config.machine_ticks().saturating_mul(HASHING_TIMEOUTS);
+        let ticks_max = config.whole_state_ticks();
         if activities.digest.lasting(ticks_max).is_some() {
             self.shared
                 .comparisons

@@ -66,22 +66,25 @@ impl Core {
         if saved >= wanted {
             return Answer::Index(saved.0);
         }
-        let stalled = || match self.stuck {
-            Some(doing @ (Doing::Apply(_) | Doing::Query(_) | Doing::Loading)) => {
-                Some(format!("{doing} does not return"))
-            }
-            _ => (self.node.is_disk_stalled()).then(|| "its disk is full or hangs".to_owned()),
+        let failure = self.save_failure.take();
+        let stalled = || match self.blocks_save() {
+            Some(doing) => Some(format!("{doing} does not return")),
+            None => (self.node.is_disk_stalled()).then(|| "its disk is full or hangs".to_owned()),
         };
-        if let Some(why) = self
-            .save_failure
-            .take()
-            .or_else(stalled)
-            .or_else(|| self.why_not_at(wanted))
-        {
+        if let Some(why) = failure.or_else(stalled).or_else(|| self.why_not_at(wanted)) {
             return Answer::Elsewhere(format!("the snapshot is not saved: {why}"));
         }
         self.node.request_snapshot(wanted);
         Answer::Saving(wanted.0)
+    }
+
+    fn blocks_save(&self) -> Option<Doing> {
+        let (config, activities) = (&self.shared.config, &self.shared.activities);
+        let machine = match activities.machine.lasting(config.machine_ticks()) {
+            Some(Doing::Call(_)) => activities.machine.lasting(config.whole_state_ticks()),
+            doing => doing,
+        };
+        machine.or(activities.save.lasting(config.whole_state_ticks()))
     }
 
     pub fn end_save(&mut self, result: Result<bool>) -> Result<()> {

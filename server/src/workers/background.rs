@@ -21,7 +21,7 @@ pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
     let mut preallocator = Chore::new(store.preallocator());
     let mut cleaner = Chore::new(store.cleaner());
     let mut hint_writer = Chore::new(store.hint_writer());
-    let mut save = None;
+    let (mut save, saving) = (None, &workers.shared.activities.save);
     // Unfinished work is left to the next start.
     while !stop.is_cancelled() {
         // One step of each in turn: the next segment may be needed while a snapshot is saved.
@@ -35,7 +35,8 @@ pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
         let begin = || Some((lock(&workers.due.save).take()?, rt::now()));
         if let Some((mut job, began)) = save.take().or_else(begin) {
             ran = true;
-            match rt::blocking(move || job.step().ok_or(job)).await {
+            let step = rt::blocking(move || job.step().ok_or(job));
+            match saving.during(Doing::Saving, step).await {
                 // The core may have met the consequence first, and then takes no result.
                 Ok(Err(cause)) if store.is_poisoned() => return Err(cause.into()),
                 Ok(result) => {
