@@ -31,13 +31,18 @@ impl<M: Member> World<M> {
             return false;
         };
         let has_diverged = error.downcast_ref().is_some_and(EngineError::is_divergence);
+        let machine = &self.machines[node.0 as usize - 1];
+        // A read that has failed once may work at the next start.
+        let is_damaged = Blame::of(&**error) == Blame::Corruption
+            || (machine.failed_opens > 0
+                && error.downcast_ref().is_some_and(EngineError::is_damage));
         // It refuses damage on a copy from before it had a peer.
-        let has_outgrown_disk = Blame::of(&**error) == Blame::Corruption
-            && !self.machines[node.0 as usize - 1].is_up()
+        let has_outgrown_disk = is_damaged
+            && !machine.is_up()
             && self.plan.cluster.nodes == 1
             && node == NodeId(1)
             && check.has_gone_back(node)
-            && self.recorder.model().is_quorum(|id| id != node);
+            && !self.recorder.model().is_quorum(|id| id == node);
         if !(has_diverged && check.may_have_led_alone(node) || has_outgrown_disk) {
             return false;
         }
