@@ -257,16 +257,18 @@ impl<M: Member> World<M> {
                 && !is_stranded
         };
         let is_gone = |id: &NodeId| model.is_member(*id) && !is_there(*id);
-        let survivors = &check.survivors;
+        let (survivors, held) = (&check.survivors, self.held_with(check));
         if model.is_quorum(|id| is_there(id) && check.doubt(id).is_none()) {
             None
         } else if self.ids().iter().any(is_gone) {
             Some(WaitCause::MemberGone)
-        } else if survivors.lack_an_entry(&self.held_with(check)) {
+        } else if survivors.lack_an_entry(&held) {
             Some(WaitCause::NoIntactCopy)
-        } else if model.is_quorum(|id| !survivors.without_identities.contains(&id)) {
+        } else if survivors.can_elect(&held, model, |id| {
+            !survivors.without_identities.contains(&id)
+        }) {
             None
-        } else if model.is_quorum(|id| check.doubt(id) != Some(Doubt::Votes)) {
+        } else if survivors.can_elect(&held, model, |id| check.doubt(id) != Some(Doubt::Votes)) {
             Some(WaitCause::LogEndsUnknown)
         } else {
             Some(WaitCause::VotesForgotten)

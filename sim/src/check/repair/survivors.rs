@@ -8,6 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use afterimage_engine::repair::Position;
 use afterimage_engine::{Index, NodeId, Term};
 
+use crate::check::ClusterModel;
+use crate::check::model::is_majority;
+
 /// What the members' disks together have intact.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
@@ -95,13 +98,38 @@ impl Survivors {
 
     /// Whether the highest log lacks an entry. A lost entry of a lower branch blocks no election.
     pub fn lack_an_entry(&self, held: &Held) -> bool {
-        let lost = BTreeSet::from_iter(self.lost.iter().filter(|entry| !held.has(entry)));
-        let ends = [lost.last().copied(), held.entries.last()];
+        self.highest_log(held)
+            .any(|entry| self.lost.contains(&entry) && !held.has(&entry))
+    }
+
+    /// Whether these members are a quorum for the highest log, which the others must fetch. Its last
+    /// change of members may be known only to damaged ones.
+    pub fn can_elect(
+        &self,
+        held: &Held,
+        model: &ClusterModel,
+        belongs: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let committed_at = model.members.as_ref().map(|(at, _)| *at);
+        let mut pending = model.nodes.values().filter_map(|node| {
+            let (at, members) = node.membership.as_ref()?;
+            let change = Position::new(node.store.term(*at)?, *at);
+            (Some(*at) > committed_at && self.highest_log(held).any(|it| it == change))
+                .then_some(members)
+        });
+        model.is_quorum(&belongs) && pending.all(|members| is_majority(members, &belongs))
+    }
+
+    fn highest_log(&self, held: &Held) -> impl Iterator<Item = Position> {
+        let ends = [
+            self.lost.iter().rfind(|entry| !held.has(entry)),
+            held.entries.last(),
+        ];
         let highest = ends
             .into_iter()
             .flatten()
             .fold(held.covered, |a, b| a.max(*b));
-        self.log_up_to(highest).any(|entry| lost.contains(&entry))
+        self.log_up_to(highest)
     }
 }
 
