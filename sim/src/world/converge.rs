@@ -131,7 +131,7 @@ impl<M: Member> World<M> {
         if let (Some(unmet), Some(violation)) =
             (unmet, self.recorder.violation().cloned().or(demanded))
         {
-            let ms = self.plan.cluster.converge_ms;
+            let ms = self.converge_us() / 1000;
             self.recorder.violate(Violation {
                 detail: format!("the cluster did not converge within {ms} ms: {unmet}"),
                 ..violation
