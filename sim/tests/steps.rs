@@ -1,4 +1,4 @@
-//! The step `hold` and the target `any`, as a trace shows them.
+//! The step `hold`, the target `any` and threads that lag, as a trace shows them.
 
 use afterimage_sim::plan::FullPlan;
 use afterimage_sim::report::RunReport;
@@ -84,4 +84,23 @@ fn any_is_the_member_that_ended_the_wait_and_its_message_is_still_held() {
     let arrivals = leaders.map(|id| times(&report, &format!("{id} receive {voter} vote-reply")));
     let first = arrivals.concat().into_iter().min().unwrap();
     assert!((50..54).contains(&(first - awaited)), "{first} {awaited}");
+}
+
+#[test]
+fn a_thread_that_lags_delays_its_work_by_up_to_the_limit() {
+    let longest_ms = |node: &str| {
+        let delays = (1..=20).flat_map(|seed| {
+            let report = run(&format!("seed {seed}\n{node}\ns1 @1400 kill n1"));
+            ["n1", "n2", "n3"].map(|id| {
+                let first = |what| times(&report, &format!("{id} {what}"))[0];
+                first("apply") - first("commit")
+            })
+        });
+        delays.max().unwrap()
+    };
+    let (without, with) = (longest_ms(""), longest_ms("node lag_us_max=50000"));
+    assert!(
+        without < 10 && (10..150).contains(&with),
+        "{without} {with}"
+    );
 }

@@ -48,6 +48,8 @@ pub struct NodeSetup {
     pub(crate) checkpoint_every: u64,
     /// For `lend_reads`. It changes when messages are sent, so a stored plan has it only if it says so.
     pub(crate) lends_reads: bool,
+    /// The longest time for which one background thread is held up; 0: none is.
+    pub(crate) lag_us_max: u64,
     pub(crate) kind: NodeKind,
 }
 
@@ -84,6 +86,7 @@ impl NodeSetup {
             sessions_max: 1 << 16,
             checkpoint_every: 0,
             lends_reads: false,
+            lag_us_max: 0,
             kind: NodeKind::Server,
         }
     }
@@ -134,6 +137,7 @@ impl Line for NodeSetup {
             v.number("sessions_max", &mut self.sessions_max, 1..=1 << 30);
             v.number("checkpoint_every", &mut self.checkpoint_every, 0..=1 << 30);
             v.flag("lends_reads", &mut self.lends_reads);
+            v.number("lag_us_max", &mut self.lag_us_max, 0..=1_000_000);
         }
     }
 }

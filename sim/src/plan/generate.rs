@@ -17,6 +17,7 @@ mod generator;
 mod kind;
 mod lasting;
 mod members;
+mod openings;
 mod partitions;
 mod protocol;
 mod repair;

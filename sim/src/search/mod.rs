@@ -226,12 +226,7 @@ impl Learner {
         let percent = rng.below(100);
         let way = (percent >= NEW_PERCENT).then(|| self.corpus.choose(&mut rng));
         match (way.flatten(), percent) {
-            (None, _) => {
-                // Not in the generators, whose seeds must keep their runs.
-                let mut plan = vocabulary.draw(seed);
-                plan.node.lends_reads = plan.node.is_server();
-                plan
-            }
+            (None, _) => vocabulary.draw_for_search(seed),
             (Some(way), 90..) => mutate::varied(&way, vocabulary, rng),
             (Some(way), 80..) if let Some(other) = self.corpus.choose(&mut rng) => {
                 mutate::spliced(&way, &other, vocabulary, rng)

@@ -150,7 +150,8 @@ impl<M: Member> World<M> {
                 Some(ran) if ran == task => took_us,
                 _ => WAKE_US,
             };
-            self.queue_for(node, delay_us, ProcessEvent::TaskStep(task));
+            let lag_us = self.draw_lag_us(node, task);
+            self.queue_for(node, delay_us + lag_us, ProcessEvent::TaskStep(task));
         }
     }
 

@@ -36,6 +36,8 @@ pub(super) struct Machine<M> {
     pub shows_log: bool,
     /// For each background task: whether its next turn is in the world's event queue.
     pub task_queued: [bool; TASKS_MAX],
+    /// For each background task: see `lag.rs`.
+    pub lag_free_until_us: [u64; TASKS_MAX],
     /// The index of the plan step whose power cut is armed.
     pub armed_crash: Option<usize>,
     /// The indexes of plan steps that cut the power during recovery. Each boot arms the next one.
@@ -107,6 +109,7 @@ impl<M> Machine<M> {
             status: Status::default(),
             shows_log: false,
             task_queued: Default::default(),
+            lag_free_until_us: Default::default(),
             armed_crash: None,
             recovery_crashes: VecDeque::new(),
             waiting_crash: None,

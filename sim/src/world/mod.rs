@@ -17,6 +17,7 @@ mod effects;
 mod founder;
 mod health;
 mod holds;
+mod lag;
 mod lifecycle;
 mod losses;
 mod machine;

@@ -6,6 +6,7 @@
 use afterimage_engine::NodeId;
 
 use super::generator::{FaultGenerator, Focus};
+use super::openings::{OPENINGS, Opening};
 use super::protocol::{add_lasting_faults, generate_with, keep_chosen_rates};
 use super::settings::{draw_disk, draw_net, draw_node, draw_sometimes};
 use super::strikes::{self, Strike, Striker};
@@ -149,6 +150,43 @@ impl Vocabulary {
         self.adapt(FullPlan { base: plan, node })
     }
 
+    /// Adds what the seeds of `dense` do not draw, because they must keep their runs.
+    pub fn draw_for_search(&self, seed: u64) -> FullPlan {
+        let (mut plan, mut rng) = (self.draw(seed), SimRng::new(seed, "dense/search"));
+        if self.protocol.is_some() {
+            return plan;
+        }
+        plan.node.lends_reads = true;
+        plan.node.lag_us_max = *rng.pick(&[0, 0, 30_000, 200_000]);
+        if plan.base.cluster.nodes >= 3 && rng.chance(ratio(2, 3)) {
+            self.begin_with_one_of(&OPENINGS, &mut plan.base, rng);
+        }
+        plan
+    }
+
+    /// Replaces the plan's steps.
+    pub(super) fn begin_with_one_of(&self, openings: &[Opening], plan: &mut Plan, rng: SimRng) {
+        let mut striker = self.striker(rng, &plan.cluster);
+        // As in any dense plan, the first step is sure to have an effect.
+        let (target, down_ms) = (Target::Node(NodeId(1)), 0);
+        striker.generator.push(20, Action::Kill { target, down_ms });
+        let at_ms = striker.timeout_ms;
+        striker.wait(at_ms, Target::Node(ANY), Milestone::Commits);
+        let at_ms = at_ms + striker.gap_ms();
+        let at_ms = (*striker.rng().pick(openings))(&mut striker, plan, at_ms);
+        plan.steps.clear();
+        let faults = striker.rng().between(1, 4);
+        self.strike(plan, striker, at_ms, Some(ANY), faults);
+    }
+
+    fn striker(&self, rng: SimRng, cluster: &Cluster) -> Striker<'_> {
+        Striker {
+            generator: FaultGenerator::new(rng, cluster, Focus::None),
+            timeout_ms: timeout_ms(cluster),
+            messages: &self.messages,
+        }
+    }
+
     /// Takes out of a plan what the campaign has not asked for.
     pub fn adapt(&self, mut plan: FullPlan) -> FullPlan {
         plan.base.disk.profile = self.profile;
@@ -245,16 +283,23 @@ impl Vocabulary {
         &self,
         plan: &mut Plan,
         rng: SimRng,
+        at_ms: u64,
+        focus: Option<NodeId>,
+        faults: u64,
+    ) {
+        let striker = self.striker(rng, &plan.cluster);
+        self.strike(plan, striker, at_ms, focus, faults);
+    }
+
+    fn strike(
+        &self,
+        plan: &mut Plan,
+        mut striker: Striker,
         mut at_ms: u64,
         focus: Option<NodeId>,
         faults: u64,
     ) {
-        let timeout_ms = timeout_ms(&plan.cluster);
-        let mut striker = Striker {
-            generator: FaultGenerator::new(rng, &plan.cluster, Focus::None),
-            timeout_ms,
-            messages: &self.messages,
-        };
+        let timeout_ms = striker.timeout_ms;
         let kinds = self.draw_strikes(&mut striker.generator.rng, &plan.cluster);
         let mut last = focus.map(Target::Node);
         for _ in 0..faults {

@@ -52,7 +52,7 @@ pub(super) struct Striker<'a> {
 }
 
 impl Striker<'_> {
-    fn rng(&mut self) -> &mut SimRng {
+    pub fn rng(&mut self) -> &mut SimRng {
         &mut self.generator.rng
     }
 
@@ -79,9 +79,13 @@ impl Striker<'_> {
         }
     }
 
-    fn member(&mut self) -> Side {
+    pub fn member(&mut self) -> Side {
         let machines = self.generator.machines;
         Side::Nodes(vec![NodeId(self.rng().between(1, machines))])
+    }
+
+    pub fn everybody(&self) -> Side {
+        Side::Nodes((1..=self.generator.machines).map(NodeId).collect())
     }
 
     /// A side can't name a follower.
@@ -96,7 +100,7 @@ impl Striker<'_> {
     /// Some of the member's links, in one direction.
     fn filter(&mut self, at_ms: u64, target: Target, handling: Handling) {
         let (side, other) = (self.side(target), self.member());
-        let all = Side::Nodes((1..=self.generator.machines).map(NodeId).collect());
+        let all = self.everybody();
         let (from, to) = match self.rng().below(4) {
             0 => (side, None),
             1 => (all, Some(side)),
@@ -232,7 +236,7 @@ fn jump(it: &mut Striker, at_ms: u64, target: Target) {
     );
 }
 
-fn slow(it: &mut Striker, at_ms: u64, target: Target) {
+pub(super) fn slow(it: &mut Striker, at_ms: u64, target: Target) {
     let (factor, for_ms) = (*it.rng().pick(&[5, 30, 200]), it.for_ms());
     it.generator.push(
         at_ms,
@@ -244,7 +248,7 @@ fn slow(it: &mut Striker, at_ms: u64, target: Target) {
     );
 }
 
-fn fill(it: &mut Striker, at_ms: u64, target: Target) {
+pub(super) fn fill(it: &mut Striker, at_ms: u64, target: Target) {
     let (bytes, for_ms) = (*it.rng().pick(&[0, 512, 1024, 4096]), it.for_ms());
     it.generator.push(
         at_ms,
@@ -275,7 +279,7 @@ fn fail_a_sync(it: &mut Striker, at_ms: u64, target: Target) {
     }
 }
 
-fn transfer(it: &mut Striker, at_ms: u64, target: Target) {
+pub(super) fn transfer(it: &mut Striker, at_ms: u64, target: Target) {
     let target = if target == Target::Leader {
         it.generator.any_machine()
     } else {

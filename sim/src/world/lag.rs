@@ -1,0 +1,37 @@
+//! Holds up one background thread of a node while its others go on, as a scheduler or a slow call of
+//! the state machine does. A slow disk holds up all of them alike, and so changes few orders.
+
+use afterimage_engine::NodeId;
+
+use super::World;
+use crate::check::available::Condition;
+use crate::member::Member;
+use crate::rng::hash;
+
+/// In a run, one in so many tasks lags, at one in so many of its steps.
+const TASKS_PER_LAGGING: u64 = 3;
+const STEPS_PER_LAG: u64 = 8;
+/// A task then runs freely for so many times as long, or a busy one would hardly run at all.
+const FREE_PER_LAG: u64 = 3;
+
+impl<M: Member> World<M> {
+    /// How much later than otherwise the task takes its next step.
+    #[inline]
+    pub(super) fn draw_lag_us(&mut self, node: NodeId, task: usize) -> u64 {
+        let (seed, now_us, most_us) = (self.plan.seed, self.now_us, self.setup.lag_us_max);
+        let draw = |nth: u64| hash(&[seed, task as u64, node.0, now_us, nth]);
+        if most_us == 0
+            || self.is_healed()
+            || now_us < self.machine(node).lag_free_until_us[task]
+            || !hash(&[seed, task as u64]).is_multiple_of(TASKS_PER_LAGGING)
+            || !draw(0).is_multiple_of(STEPS_PER_LAG)
+        {
+            return 0;
+        }
+        let us = 1 + draw(1) % most_us;
+        self.machine(node).lag_free_until_us[task] = now_us + (1 + FREE_PER_LAG) * us;
+        self.recorder.fault("thread-lag");
+        self.report_condition(Condition::Waits { node, us });
+        us
+    }
+}
