@@ -180,7 +180,12 @@ impl<S: StateMachine> Node<S> {
             Found::Fetch(to, entries) => {
                 self.ask_protocol(|protocol, cx| protocol.pass_on_entries(to, entries, cx))?;
             }
-            Found::Piece(message) => self.send(message),
+            Found::Piece(message) => {
+                // It may have been deposed during the read.
+                if self.raft.is_leader() && self.raft.term() == message.term {
+                    self.send(message);
+                }
+            }
             Found::GatheredPiece(message) => self.send_gathered_piece(message),
         }
         Ok(())
