@@ -122,6 +122,16 @@ pub enum LaterRule {
     StartsWaitForPeers,
     /// A sole voter that finds its disk rolled back never follows its old cluster.
     SoleVotersStopWhenRolledBack,
+    /// A server that is no member by its own log greets the peers that it remembers.
+    NonMembersGreetTheirPeers,
+    /// A member greets a peer whose promise is beyond the end of its own log.
+    PeersAheadAreGreeted,
+    /// A message counts only if it is of its sender's newest known incarnation.
+    EarlierIncarnationsAreIgnored,
+    /// A doubt ends only when the entries that make it good are durable.
+    DoubtsEndWhenDurable,
+    /// A member that takes a snapshot without a leader also takes its sender's term.
+    GatheredSnapshotsRaiseTheTerm,
     /// Members without a leader take snapshots from each other too.
     SnapshotsAreGatheredWithoutALeader,
     /// A dead tail is replaced by older entries that lead to a newer one.

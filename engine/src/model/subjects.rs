@@ -305,6 +305,19 @@ pub(super) const ADDED_AGAIN: Bounds = Bounds {
     ..THREE
 };
 
+/// Members 2 and 3 are removed, and know it. Member 3 may go back to before it knew member 2.
+pub(super) const REMOVED_WITNESS: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1]",
+        "1 adds 3 [1 3]",
+        "1 proposes [1 3], backup before 3 writes",
+        "1 adds 2 [1 2 3]",
+        "1 removes 3 [1 2 3]",
+        "1 removes 2 [1 2]",
+    ],
+    ..ADDED_BY_STRANGER
+};
+
 /// Member 2 has missed its removal, and is added again by a sole voter that its log does not name.
 pub(super) const ADDED_BY_STRANGER: Bounds = Bounds {
     voters: 1,

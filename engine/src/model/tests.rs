@@ -49,6 +49,7 @@ searches! {
     lost_majority: LOST_MAJORITY,
     dead_removal: DEAD_REMOVAL,
     added_again: ADDED_AGAIN,
+    removed_witness: REMOVED_WITNESS,
     added_by_stranger: ADDED_BY_STRANGER,
 }
 
@@ -112,6 +113,8 @@ mod seeded {
         SoleVotersStopWhenRolledBack: DIVERGED_FOUNDER => DivergedFollower,
         TheBestLogWinsAfterALoss: ACCEPTED_LOSS => IncompleteLeader,
         UncommittedRemovalsAreAwaited: DEAD_REMOVAL => IncompleteLeader,
+        NonMembersGreetTheirPeers: REMOVED_WITNESS => Unnoticed,
+        PeersAheadAreGreeted: ADDED_BY_STRANGER => Unnoticed,
     }
 
     #[test]

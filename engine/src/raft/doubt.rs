@@ -113,7 +113,11 @@ impl Raft {
         if let Some(Doubt::Entries(bound)) = self.doubt
             && !self.is_finishing_install()
         {
-            let index = self.durable_index();
+            let index = if rule!(DoubtsEndWhenDurable) {
+                self.durable_index()
+            } else {
+                self.view(log).last_index()
+            };
             let term = self.view(log).term_if_kept(index)?;
             if term.is_some_and(|term| Position::new(term, index) >= bound) {
                 self.doubt = None;

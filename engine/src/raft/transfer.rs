@@ -95,7 +95,8 @@ impl Raft {
         }
         // A request for a snapshot that its holder has replaced gets the start of the new one.
         self.receiving.take_if(|known| known.meta != *meta);
-        self.become_follower(piece.term.max(self.term()), None, None);
+        let is_newer = piece.term > self.term() && rule!(GatheredSnapshotsRaiseTheTerm);
+        self.become_follower(if is_newer { piece.term } else { self.term() }, None, None);
         Ok(self.receive_piece(SnapshotPiece {
             from,
             meta: piece.meta,

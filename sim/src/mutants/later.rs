@@ -356,6 +356,30 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         ),
     ),
     (
+        LaterRule::EarlierIncarnationsAreIgnored,
+        in_repair(
+            "late-message-outlives-restart",
+            "a late message counts although its sender has restarted since, perhaps with fewer entries",
+            9,
+        ),
+    ),
+    (
+        LaterRule::DoubtsEndWhenDurable,
+        in_repair(
+            "doubt-ends-before-sync",
+            "a doubt ends when the lost entries are appended again, and not when they are durable",
+            1,
+        ),
+    ),
+    (
+        LaterRule::GatheredSnapshotsRaiseTheTerm,
+        in_repair(
+            "fetched-snapshot-keeps-term",
+            "without a leader, a member installs a snapshot of a later term than its own",
+            5,
+        ),
+    ),
+    (
         LaterRule::DoubtsAreRecordedFirst,
         MutantInfo {
             scenario: "salvage",

@@ -66,7 +66,12 @@ impl Protocol {
             _ if self.memory.is_diverged => false,
             Some(_) if is_from_unknown_leader(envelope, raft) => false,
             Some(stamp) => {
-                self.is_in_session(envelope.from, stamp)
+                let takes_any = || {
+                    !rule!(EarlierIncarnationsAreIgnored)
+                        && envelope.message().is_some()
+                        && self.is_confirmed(envelope.from)
+                };
+                (self.is_in_session(envelope.from, stamp) || takes_any())
                     && !self.awaits_witness(envelope.from, raft)
             }
             // An older leader would count the answers of a member that has forgotten its votes.
@@ -229,7 +234,10 @@ impl Protocol {
         for (id, peer) in &self.memory.peers {
             // A peer that is ahead may be a member by an entry that this log lacks. The log's end
             // is unknown only if an install has just moved it.
-            if !ids.contains(id) && Some(peer.promised.position()) > cx.log_end().ok() {
+            if !ids.contains(id)
+                && Some(peer.promised.position()) > cx.log_end().ok()
+                && rule!(PeersAheadAreGreeted)
+            {
                 ids.insert(*id);
             }
         }

@@ -27,6 +27,7 @@ use crate::entry::Entry;
 use crate::error::Result;
 use crate::ids::NodeId;
 use crate::raft::{Config, LogView, Raft, SnapshotRead};
+use crate::rule::rule;
 
 const FETCH_BYTES_MAX: usize = 256 << 10;
 
@@ -222,7 +223,7 @@ impl Protocol {
     /// that added it, may know them only from its memory. A removed server may have been added again.
     fn peers(&self, raft: &Raft) -> BTreeSet<NodeId> {
         let mut ids = self.members(raft);
-        if self.is_repairing || !raft.is_member() {
+        if self.is_repairing || (!raft.is_member() && rule!(NonMembersGreetTheirPeers)) {
             ids.extend(self.memory.peers.keys());
         }
         ids

@@ -188,6 +188,9 @@ impl Replication {
                 let last = meta.last_index;
                 check_committed(last, cx, || format!("saves a snapshot up to {last}"))
             }
+            Event::SnapshotInstalled { ref meta, .. } => {
+                check_term(meta.last_term, cx, "installs a snapshot")
+            }
             Event::Committed { index, .. } => self.commits(index, cx),
             Event::Appended { ref entries } => match (entries.first(), entries.last()) {
                 (Some(first), Some(last)) => self.appends(*first, *last, cx),
@@ -217,6 +220,7 @@ impl Replication {
     }
 
     fn appends(&self, first: EntryId, last: EntryId, cx: Context) -> Judged {
+        check_term(last.term, cx, "appends an entry")?;
         let (term, index) = (first.term, first.index);
         let is_own = self.led == Some(term) && index > cx.node.store.last_index();
         let is_offered = self
@@ -249,6 +253,15 @@ impl Replication {
             format!("drops its log from {from} on, and has acknowledged {acked} in this term");
         Err((LogMatching, does))
     }
+}
+
+/// With a log that is newer than its term, a member would let a deposed leader overwrite it.
+fn check_term(term: Term, cx: Context, does: &str) -> Judged {
+    if term <= cx.term {
+        return Ok(());
+    }
+    let does = format!("{does} of term {term}, and is itself in term {}", cx.term);
+    Err((LogMatching, does))
 }
 
 fn check_committed(index: Index, cx: Context, does: impl FnOnce() -> String) -> Judged {

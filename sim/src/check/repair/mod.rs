@@ -97,6 +97,8 @@ struct MemberModel {
     leads: Option<Term>,
     /// Whose messages have reached this incarnation. `None` once it has taken one.
     greeted_by: Option<BTreeSet<NodeId>>,
+    /// The newest incarnation of each peer from which this one has taken a message.
+    newest_heard: BTreeMap<NodeId, u64>,
 }
 
 impl MemberModel {
@@ -114,6 +116,7 @@ impl MemberModel {
         (self.incarnation, self.doubt, self.leads) = (incarnation, None, None);
         self.telling = Telling::default();
         self.greeted_by = Some(BTreeSet::new());
+        self.newest_heard.clear();
         self.earlier_word.raise(std::mem::take(&mut self.word));
         self.word.incarnation = incarnation;
     }
@@ -501,6 +504,7 @@ impl RepairCheck {
         if let Some(last) = last {
             self.member(to).candidate = last;
         }
+        self.is_of_newest(to, from, word.incarnation)?;
         self.takes_word(to, from, word)
     }
 }

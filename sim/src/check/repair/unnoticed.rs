@@ -246,6 +246,7 @@ impl RepairCheck {
         let member = self.member(id);
         member.may_have_led_alone |=
             doubt == Some(Doubt::Votes) && member.has_gone_back && model.is_only_voter(id);
+        self.may_lower_doubt(id, doubt, model)?;
         self.says(id, doubt)
     }
 

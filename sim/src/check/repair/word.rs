@@ -19,6 +19,36 @@ impl RepairCheck {
         member.lost.take_if(|lost| *lost <= has || is_settled);
     }
 
+    /// The sender may have lost, at its restart, what an earlier message acknowledges.
+    pub(super) fn is_of_newest(&mut self, to: NodeId, from: NodeId, incarnation: u64) -> Judged {
+        match self.member(to).newest_heard.insert(from, incarnation) {
+            Some(newest) if newest > incarnation => Err(format!(
+                "it has heard n{from} after a restart, and takes a message from before that"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// A doubt stands in for a committed entry until that is on the member's disk again.
+    pub(super) fn may_lower_doubt(
+        &mut self,
+        id: NodeId,
+        doubt: Option<Doubt>,
+        model: &ClusterModel,
+    ) -> Judged {
+        self.review(id, model);
+        let member = self.member(id);
+        if let Some(Doubt::Entries(lost)) = member.lost
+            && (doubt < member.lost && member.lost <= member.doubt)
+            && is_committed(lost, model)
+        {
+            return Err(format!(
+                "it has lost the committed {lost}, and ends its doubt before that is durable again"
+            ));
+        }
+        Ok(())
+    }
+
     #[inline]
     pub(super) fn sends(
         &mut self,
@@ -70,7 +100,7 @@ impl RepairCheck {
         }
         let is_unnoticed = !member.gaps.is_empty() && member.lost > member.doubt;
         if let Some(Doubt::Entries(lost)) = member.lost.filter(|_| !is_unnoticed)
-            && model.committed.get(lost.index).map(|it| it.entry.term) == Some(lost.term)
+            && is_committed(lost, model)
             && candidate != id
             && last < lost
         {
@@ -109,4 +139,8 @@ impl RepairCheck {
             _ => Ok(()),
         }
     }
+}
+
+fn is_committed(entry: Position, model: &ClusterModel) -> bool {
+    model.committed.get(entry.index).map(|it| it.entry.term) == Some(entry.term)
 }
