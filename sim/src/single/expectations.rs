@@ -75,10 +75,12 @@ impl Expected {
 impl Single {
     /// Checks the result of a batch, unless it still waits for space.
     pub(super) fn expect_written(&mut self, expected: &Expected) {
-        let Some(up) = &self.up else { return };
+        let Some(up) = &mut self.up else { return };
+        up.last_synced = up.last_synced.max(expected.persisted);
         if !up.is_stalled() {
             let reported = &self.recorder.model().node(NODE).store;
-            self.report_problem(expected.problem(up.store(), reported));
+            let problem = expected.problem(up.store(), reported);
+            self.report_problem(problem);
         }
     }
 
@@ -128,6 +130,13 @@ impl Single {
                         "a batch waits for space, and {unsynced} written before it wait with it"
                     )
                 })
+            }
+            (Task::Writer, Step::Idle) => {
+                let expected = Expected {
+                    persisted: up.last_synced,
+                    ..Expected::default()
+                };
+                expected.problem(up.store(), &self.recorder.model().node(NODE).store)
             }
             (Task::Save, Step::Idle) => up.save_upto.take().and_then(|upto| {
                 let newest = up.store().snapshot().map_or(Index(0), |s| s.last_index);

@@ -3,13 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_engine::store::Store;
+use afterimage_engine::store::{Store, Ticket};
 use afterimage_engine::{Index, Result, Step};
 
 use crate::driver::{Driver, Task};
 
 pub(super) struct OpenStore {
     pub driver: Driver,
+    /// The last batch that asked for a sync. It may still wait for space.
+    pub last_synced: Ticket,
     /// The last index of the snapshot that is being saved.
     pub save_upto: Option<Index>,
     /// Whether the save fits into the space reserved for a full disk, so that it must succeed.
@@ -28,6 +30,7 @@ impl OpenStore {
         let snapshot_index = store.snapshot().map_or(Index(0), |s| s.last_index);
         OpenStore {
             driver: Driver::new(store),
+            last_synced: 0,
             save_upto: None,
             save_fits_reserve: false,
             next_read: Index(0),
