@@ -5,6 +5,10 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LaterRule {
+    // --- the log
+    /// A group of batches is synced if any of them asks for that.
+    GroupsKeepTheirSyncs,
+
     // --- recovery
     /// An open looks for proof of durable entries in the segments after the end of the log too.
     TornSegmentsAreRead,
@@ -46,6 +50,10 @@ pub enum LaterRule {
     ReadsRunOutsideTheNode,
     /// The core is told when the node drops the pieces of a snapshot.
     DroppedPiecesAreReported,
+    /// The batches that were held for an install are submitted even if it fails.
+    HeldBatchesOutliveAFailedInstall,
+    /// A snapshot that could not be saved is tried again.
+    FailedSavesAreRepeated,
 
     // --- clients
     /// A read waits for a round of heartbeats that begins after it has arrived.

@@ -469,13 +469,32 @@ fn a_follower_that_drops_its_pieces_takes_the_next_leaders() {
     check_course(&on_servers("dropped-piece"), &expected);
 }
 
+#[test]
+fn a_term_that_waits_for_an_install_is_stored_when_that_fails() {
+    let expected = [
+        Then("n3 receive n1 snapshot"),
+        Then("n3 role follower term=2"),
+        Not("n3 hard_state"),
+        Then("n3 put_off"),
+        Then("n3 hard_state term=2"),
+    ];
+    check_course(&on_servers("failed-install"), &expected);
+    check_course(&on_plain_nodes("failed-install"), &expected);
+}
+
+#[test]
+fn a_save_that_fails_is_repeated() {
+    let expected = [Not("n1 saved"), Then("n1 put_off"), Then("n1 saved")];
+    check_course(&on_servers("failed-save"), &expected);
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn each_kills_its_mutant() {
     use afterimage_sim::verdict::Invariant::{self, *};
     // Recovery is also tried on a copy of the disk, so either rule may catch the bug first.
     const RECOVERY: &[Invariant] = &[RecoveryAvailable, RecoveryIdempotent];
-    let written_for: [(&str, &str, &[Invariant]); 13] = [
+    let written_for: [(&str, &str, &[Invariant]); 15] = [
         ("figure-8", "commit-old-term", &[LeaderCompleteness]),
         (
             "deposed-leader",
@@ -509,6 +528,8 @@ fn each_kills_its_mutant() {
         ("stale-read", "read-without-quorum", &[FreshReads]),
         ("missed-repair", "repaired-again", &[CorruptionReported]),
         ("dropped-piece", "dropped-piece-awaited", &[Converges]),
+        ("failed-install", "failed-install-drops-term", &[Converges]),
+        ("failed-save", "failed-save-never-ends", &[Converges]),
     ];
     let names: Vec<&str> = written_for.iter().map(|(story, ..)| *story).collect();
     for story in afterimage_sim::plan::STORIES {
@@ -524,7 +545,7 @@ fn each_kills_its_mutant() {
         }
     };
     for (story, mutant, invariants) in written_for {
-        if !["missed-repair", "dropped-piece"].contains(&story) {
+        if !["missed-repair", "dropped-piece", "failed-save"].contains(&story) {
             check(on_plain_nodes(story), mutant, invariants);
         }
         let (mutant, invariants): (_, &[_]) = match story {

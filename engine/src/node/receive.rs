@@ -241,6 +241,9 @@ impl<S: StateMachine> Node<S> {
             // room.
             Err(error) => {
                 self.report_if_retryable(error)?;
+                if !rule!(HeldBatchesOutliveAFailedInstall) {
+                    self.receiving = Receiving::Nothing;
+                }
                 self.release_held()?;
                 self.raft.snapshot_failed();
                 self.drain()?;

@@ -4,6 +4,7 @@ use crate::entry::SnapshotMeta;
 use crate::error::{Error, Result};
 use crate::ids::Index;
 use crate::job::{Job, Step};
+use crate::rule::rule;
 
 use super::receive::Receiving;
 use super::{Node, StateMachine};
@@ -74,6 +75,9 @@ impl<S: StateMachine> Node<S> {
             Err(error) => {
                 self.requested_index = Index(0);
                 self.report_if_retryable(error)?;
+                if !rule!(FailedSavesAreRepeated) {
+                    self.save = Saving::AtHost;
+                }
                 Ok(Step::Stalled)
             }
         }

@@ -4,6 +4,7 @@
 use crate::entry::{Entry, HardState};
 use crate::ids::Index;
 use crate::log::record;
+use crate::rule::rule;
 use crate::shared::{QueuedBatch, Shared, Ticket};
 use crate::sometimes::sometimes;
 
@@ -89,6 +90,7 @@ impl Group {
         sometimes!(GroupOfBatches, !self.is_empty());
         self.ticket = batch.ticket;
         self.hard_state = batch.hard_state.or(self.hard_state);
+        self.needs_sync = self.needs_sync && rule!(GroupsKeepTheirSyncs);
         self.needs_sync |= batch.needs_sync || batch.truncate_from.is_some();
         if let Some(from) = batch.truncate_from {
             let keep = self.entries.partition_point(|e| e.index < from);

@@ -447,6 +447,42 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         },
     ),
     (
+        LaterRule::HeldBatchesOutliveAFailedInstall,
+        MutantInfo {
+            scenario: "failed-install",
+            cause: "snapshot",
+            ..in_serving(
+                "failed-install-drops-term",
+                "a term that begins during an install is never stored if the install fails",
+                1,
+            )
+        },
+    ),
+    (
+        LaterRule::FailedSavesAreRepeated,
+        MutantInfo {
+            scenario: "failed-save",
+            cause: "snapshot",
+            ..in_serving(
+                "failed-save-never-ends",
+                "after one snapshot has failed, no other is saved",
+                1,
+            )
+        },
+    ),
+    (
+        LaterRule::GroupsKeepTheirSyncs,
+        MutantInfo {
+            scenario: "unsynced-group",
+            cause: "append",
+            ..in_serving(
+                "group-forgets-sync",
+                "a batch is not synced if one that needs no sync is written with it",
+                1,
+            )
+        },
+    ),
+    (
         LaterRule::TornSegmentsAreRead,
         MutantInfo {
             scenario: STORE,

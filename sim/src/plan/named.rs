@@ -39,6 +39,8 @@ pub const STORIES: &[NamedPlan] = named_plans![in "stories":
     "stale-read",
     "missed-repair",
     "dropped-piece",
+    "failed-install",
+    "failed-save",
 ];
 
 /// The plans for one store that `afterimage explore` crashes at every file operation, in the order
@@ -50,6 +52,7 @@ pub const WORKLOADS: &[NamedPlan] = named_plans![in "workloads":
     "direct",
     "unsynced",
     "unsynced-cut",
+    "unsynced-group",
     "truncate",
     "truncate-across",
     "snapshot",
