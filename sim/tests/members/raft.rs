@@ -452,6 +452,13 @@ fn the_checkers_of_raft_see_a_late_sync_at_once() {
 }
 
 #[test]
+fn a_short_search_finds_a_forgotten_vote() {
+    let campaign = Campaign::new().search().seeds(40).mutant(FORGETS_VOTE);
+    let failure = campaign.run::<Raft<false>>().failure.expect("it is found");
+    assert_eq!(failure.verdict.to_string(), "fail(election-safety)");
+}
+
+#[test]
 fn a_forgotten_vote_is_found_in_the_default_seeds() {
     let failure = super::paxos::first_failure::<Raft<false>>(FORGETS_VOTE).expect("it is found");
     assert_eq!(failure.verdict.to_string(), "fail(election-safety)");
