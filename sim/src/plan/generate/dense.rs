@@ -10,7 +10,7 @@ use super::openings::{OPENINGS, Opening};
 use super::protocol::{add_lasting_faults, generate_with, keep_chosen_rates};
 use super::settings::{draw_disk, draw_net, draw_node, draw_sometimes};
 use super::strikes::{self, Strike, Striker};
-use super::{Fault, ratio};
+use super::{Fault, ratio, rivals};
 use crate::disk::Profile;
 use crate::plan::{
     ANY, Action, Cluster, Disk, FullPlan, Heal, MessageKind, Milestone, Net, NodeSetup, Plan, Step,
@@ -20,8 +20,9 @@ use crate::rng::SimRng;
 
 pub(crate) const DENSE: &str = "dense";
 
-/// Of a protocol's seeds, one in this many has a plan of the usual, long kind.
-const USUAL_EVERY: u64 = 8;
+/// Of a protocol's seeds, one in this many has a plan of the usual, long kind. It is odd, because
+/// those plans choose their faults by the low bits of the seed.
+const USUAL_EVERY: u64 = 15;
 
 const ENGINE_MESSAGES: [&str; 16] = [
     "pre-vote",
@@ -153,7 +154,11 @@ impl Vocabulary {
     /// Adds what the seeds of `dense` do not draw, because they must keep their runs.
     pub fn draw_for_search(&self, seed: u64) -> FullPlan {
         let (mut plan, mut rng) = (self.draw(seed), SimRng::new(seed, "dense/search"));
-        if self.protocol.is_some() {
+        if let Some(it) = &self.protocol {
+            let fits = rivals::fit(it.members, it.has_leader, &it.faults);
+            if fits && seed % USUAL_EVERY != 1 && rng.chance(ratio(1, 2)) {
+                rivals::draw_short(&mut plan.base, it.has_leader, &it.faults);
+            }
             return plan;
         }
         plan.node.lends_reads = true;

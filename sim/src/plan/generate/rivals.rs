@@ -22,6 +22,8 @@ use crate::rng::SimRng;
 
 /// The length of the fault phase, in election timeouts: about nine rounds.
 const DURATION: u64 = 60;
+/// The same for a search, which goes on from there: about two rounds.
+const SHORT_DURATION: u64 = 16;
 /// Long enough for a member to time out and win, in election timeouts.
 const ELECTION: u64 = 3;
 /// The time after a round in which the cluster settles on one leader, in election timeouts.
@@ -110,6 +112,25 @@ pub(super) fn draw_leaderless(plan: &mut Plan, chosen: &[Fault]) {
         plan.steps.push(Step { id, at_ms, action });
         at_ms += rng.between(20, 60);
     }
+}
+
+/// Replaces the steps of a dense plan.
+pub(super) fn draw_short(plan: &mut Plan, has_leader: bool, chosen: &[Fault]) {
+    let end_ms = SHORT_DURATION * u64::from(plan.cluster.tick_ms * plan.cluster.election_ticks);
+    plan.cluster.duration_ms = end_ms;
+    if has_leader {
+        draw(plan, chosen);
+    } else {
+        draw_leaderless(plan, chosen);
+        plan.cluster.duration_ms = end_ms;
+        plan.steps.retain(|step| step.at_ms < end_ms);
+    }
+    // There may be no leader in so short a time. The first step must be sure to have an effect.
+    let mut rng = SimRng::new(plan.seed, "plan/rivals/first");
+    let action = restart(&mut rng, Target::Node(NodeId(1)), chosen);
+    let (id, at_ms) = (plan.steps.len() as u32 + 1, 20);
+    plan.steps.push(Step { id, at_ms, action });
+    plan.steps.sort_by_key(|step| step.at_ms);
 }
 
 fn partition(side: Side, for_ms: u64) -> Action {
