@@ -328,6 +328,14 @@ impl Vocabulary {
             .generator
             .rng
             .between(timeout_ms / 2, 4 * timeout_ms);
+        // A protocol may be in a rare state before its plan's first kill, and all else may miss.
+        let is_kill = |step: &Step| matches!(step.action, Action::Kill { .. });
+        if self.protocol.is_some() && !plan.steps.iter().any(is_kill) {
+            let (target, down_ms) = (striker.generator.any_machine(), 0);
+            striker
+                .generator
+                .push(at_ms + rest_ms - 1, Action::Kill { target, down_ms });
+        }
         if plan.cluster.heal == Heal::Core {
             // Outside the core it stays down, and the others must do without it.
             let (target, down_ms) = (striker.generator.target(), rest_ms + 1);
@@ -407,4 +415,21 @@ fn end_with(plan: &mut Plan, mut planned: Vec<(u64, Action)>, end_ms: u64) {
         _ => 0,
     });
     plan.cluster.duration_ms = end_ms + waits.sum::<u64>() + 1;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_that_goes_on_from_before_its_first_step_still_has_a_kill() {
+        let vocabulary =
+            Vocabulary::of_protocol(("p", true), 3, &[Fault::Kill, Fault::IoError], None);
+        for seed in 0..20 {
+            let mut plan = vocabulary.draw(seed).base;
+            plan.steps.clear();
+            vocabulary.extend(&mut plan, SimRng::new(seed, "test"), 5, None, 1);
+            assert!(plan.to_string().contains(" kill n"), "{plan}");
+        }
+    }
 }
