@@ -14,7 +14,7 @@ use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::runner::Runner;
 use afterimage_sim::walkthrough::{Note, Story, Tone};
 
-const SERVING: &str = "serving";
+const SERVING: [&str; 2] = ["serving", "failed-save"];
 const REPAIRS: [&str; 2] = ["repair", "missed-repair"];
 
 /// Plans that fail with a planted bug: name, plan and bug. They come from `seeds/`. For a bug
@@ -52,7 +52,8 @@ fn planted_failures() -> Vec<(String, FullPlan, &'static MutantInfo)> {
 fn nearly_every_story_contains_the_cause() {
     let (mut missed, mut unmarked) = (Vec::new(), Vec::new());
     let mut failures = planted_failures();
-    failures.retain(|(.., bug)| bug.scenario != SERVING && !REPAIRS.contains(&bug.scenario));
+    failures
+        .retain(|(.., bug)| !SERVING.contains(&bug.scenario) && !REPAIRS.contains(&bug.scenario));
     let all = failures.len();
     assert!(all > 90, "only {all} failures");
     for (name, plan, mutant) in failures {
@@ -82,7 +83,7 @@ fn nearly_every_story_contains_the_cause() {
 #[test]
 fn a_story_of_unavailability_says_why_more_was_expected() {
     let mut failures = planted_failures();
-    failures.retain(|(.., bug)| bug.scenario == SERVING);
+    failures.retain(|(.., bug)| SERVING.contains(&bug.scenario));
     assert!(failures.len() >= 12);
     for (name, plan, mutant) in failures {
         let story = story_in(&run_traced(&plan, mutant.name));
