@@ -23,6 +23,8 @@ pub(crate) const DENSE: &str = "dense";
 /// Of a protocol's seeds, one in this many has a plan of the usual, long kind. It is odd, because
 /// those plans choose their faults by the low bits of the seed.
 const USUAL_EVERY: u64 = 15;
+/// With an availability check, so has one in this many. Those seeds are odd, and so get lasting faults.
+const LASTING_EVERY: u64 = 8;
 
 const ENGINE_MESSAGES: [&str; 16] = [
     "pre-vote",
@@ -79,6 +81,12 @@ struct Protocol {
     deadline_ms: Option<u64>,
 }
 
+impl Protocol {
+    fn has_long_plan(&self, seed: u64) -> bool {
+        seed % USUAL_EVERY == 1 || (self.deadline_ms.is_some() && seed % LASTING_EVERY == 1)
+    }
+}
+
 impl Vocabulary {
     pub fn of_engine(is_unbounded: bool) -> Self {
         Vocabulary {
@@ -117,7 +125,7 @@ impl Vocabulary {
     }
 
     pub fn draw(&self, seed: u64) -> FullPlan {
-        if let Some(it) = self.protocol.as_ref().filter(|_| seed % USUAL_EVERY == 1) {
+        if let Some(it) = self.protocol.as_ref().filter(|it| it.has_long_plan(seed)) {
             let mut plan = generate_with(it.name, it.has_leader, it.members, seed, &it.faults);
             if let Some(deadline_ms) = it.deadline_ms {
                 add_lasting_faults(&mut plan, &it.faults, deadline_ms);
@@ -156,7 +164,7 @@ impl Vocabulary {
         let (mut plan, mut rng) = (self.draw(seed), SimRng::new(seed, "dense/search"));
         if let Some(it) = &self.protocol {
             let fits = rivals::fit(it.members, it.has_leader, &it.faults);
-            if fits && seed % USUAL_EVERY != 1 && rng.chance(ratio(1, 2)) {
+            if fits && !it.has_long_plan(seed) && rng.chance(ratio(1, 2)) {
                 rivals::draw_short(&mut plan.base, it.has_leader, &it.faults);
             }
             return plan;
@@ -420,6 +428,15 @@ fn end_with(plan: &mut Plan, mut planned: Vec<(u64, Action)>, end_ms: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_new_plan_in_eight_outlasts_the_deadline_of_an_availability_check() {
+        let (faults, deadline_ms) = ([Fault::Kill, Fault::Partition], 100_000);
+        let vocabulary = Vocabulary::of_protocol(("p", true), 3, &faults, Some(deadline_ms));
+        let plans = (0..240).map(|seed| vocabulary.draw_for_search(seed).base);
+        let lasting = plans.filter(|plan| plan.cluster.duration_ms > deadline_ms);
+        assert!(lasting.count() >= 30);
+    }
 
     #[test]
     fn a_plan_that_goes_on_from_before_its_first_step_still_has_a_kill() {
