@@ -87,7 +87,7 @@ fn any_is_the_member_that_ended_the_wait_and_its_message_is_still_held() {
 }
 
 #[test]
-fn a_thread_that_lags_delays_its_work_by_up_to_the_limit() {
+fn a_thread_that_lags_delays_its_work() {
     let longest_ms = |node: &str| {
         let delays = (1..=20).flat_map(|seed| {
             let report = run(&format!("seed {seed}\n{node}\ns1 @1400 kill n1"));
