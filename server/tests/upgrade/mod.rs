@@ -23,6 +23,7 @@ const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const SPARE: NodeId = NodeId(4);
 const FIRST: &str = "0.1.0";
 const SECOND: &str = "0.1.1";
+const THIRD: &str = "0.1.2";
 
 fn released_program(version: &str) -> Result<PathBuf, &'static str> {
     let name = format!("../target/released/program-{version}");
@@ -312,11 +313,9 @@ async fn upgrade(dir: &Path) {
     cluster.finish().await;
 }
 
-#[tokio::test]
-async fn a_cluster_that_repairs_itself_is_upgraded_and_repairs_wiped_members_meanwhile() {
-    require!(released_program(SECOND));
+async fn upgrade_with_wipes(version: &'static str) {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Mixed::start(SECOND, dir.path()).await;
+    let mut cluster = Mixed::start(version, dir.path()).await;
     let [one, two, three] = NODES;
     for id in NODES {
         cluster.until(id, |status| status.has_sessions).await;
@@ -330,6 +329,18 @@ async fn a_cluster_that_repairs_itself_is_upgraded_and_repairs_wiped_members_mea
     // What the first open in the new version has stored must cause no doubt either.
     cluster.restart(two, three, true).await;
     cluster.finish().await;
+}
+
+#[tokio::test]
+async fn a_cluster_of_0_1_1_is_upgraded_and_repairs_wiped_members_meanwhile() {
+    require!(released_program(SECOND));
+    upgrade_with_wipes(SECOND).await;
+}
+
+#[tokio::test]
+async fn a_cluster_of_0_1_2_is_upgraded_and_repairs_wiped_members_meanwhile() {
+    require!(released_program(THIRD));
+    upgrade_with_wipes(THIRD).await;
 }
 
 #[tokio::test]
