@@ -64,7 +64,11 @@ async fn the_status_keeps_its_released_fields() {
     cluster.client().propose("a").await.unwrap();
     let (status, printed) = admin(&[cluster.address(ID)], "--timeout 1m status --json").await;
     assert_eq!(status, 0, "{printed}");
-    for field in include_str!("golden/v3/status-fields.txt").split_whitespace() {
+    let released = concat!(
+        include_str!("golden/v3/status-fields.txt"),
+        include_str!("golden/v5/status-fields.txt")
+    );
+    for field in released.split_whitespace() {
         assert!(printed.contains(&format!("\"{field}\": ")), "{field}");
     }
 }
