@@ -1,4 +1,4 @@
-//! Tests against the files in `v1` to `v3`, which released programs wrote (see `write`). They must
+//! Tests against the files in `v1` to `v4`, which released programs wrote (see `write`). They must
 //! keep opening, and each report must keep its fields. Never change them to make a test pass.
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
@@ -16,9 +16,16 @@ use crate::machine::recorder;
 use crate::shell::Shell;
 
 /// The sets of golden files, oldest first.
-const SETS: [&str; 3] = ["v1", "v2", "v3"];
+const SETS: [&str; 4] = ["v1", "v2", "v3", "v4"];
 /// Objects whose keys depend on what a run happened to do.
-const MAPS: [&str; 5] = ["faults", "kinds", "reached", "sometimes", "watermarks"];
+const MAPS: [&str; 6] = [
+    "faults",
+    "kinds",
+    "reached",
+    "sometimes",
+    "waited",
+    "watermarks",
+];
 /// Fields whose values scripts compare with a fixed word. Other texts may be reworded.
 const KEYWORDS: &str = "action by call comparison effect f format header invariant kind model \
                         mutant name ph positions profile role scenario state type verdict";
@@ -201,7 +208,8 @@ fn released_shard_reports_merge_to_the_same_values() {
 
 #[test]
 fn released_seed_files_and_plans_are_read_whole() {
-    let later = fs::read_dir(golden("v3/plans-2")).expect("a directory");
+    let later = ["v3/plans-2", "v4/plans-3"].into_iter();
+    let later = later.flat_map(|name| fs::read_dir(golden(name)).expect(name));
     let later = later.map(|entry| entry.unwrap().path()).collect();
     for path in [files("seeds", "toml"), files("plans", "toml"), later].concat() {
         let text = read(&path);
