@@ -22,6 +22,7 @@ use crate::idle_steps::{idle_steps, is_hand_written, require_effects};
 use crate::member::{Member, interned};
 use crate::plan::Plan;
 use crate::plan::generate::{Fault, Vocabulary, add_lasting_faults, generate_with};
+use crate::protocol::Protocol;
 use crate::runner::seeds::Source;
 use crate::runner::{Explained, Runner, SeedRun};
 use crate::search::Search;
@@ -208,8 +209,13 @@ impl Campaign {
     /// corpus can't be read or written.
     #[track_caller]
     pub fn run<M: Member>(&self) -> Campaigned {
-        let runner = self.runner::<M>();
-        let search = self.searches.then(|| self.new_search::<M>());
+        self.run_protocol(Protocol::of::<M>())
+    }
+
+    #[track_caller]
+    fn run_protocol(&self, protocol: &'static Protocol) -> Campaigned {
+        let runner = self.runner(protocol);
+        let search = self.searches.then(|| self.new_search(protocol));
         let stored = match (&search, &self.corpus) {
             (Some(search), Some(dir)) => search.load(dir).unwrap_or_else(|error| panic!("{error}")),
             _ => 0,
@@ -219,15 +225,15 @@ impl Campaign {
                 panic!("{REPLAY}={seed}: the seed must be a decimal number");
             };
             let plan = match &search {
-                Some(search) => self.plan_of_search::<M>(runner, search, seed),
-                None => self.plan::<M>(seed),
+                Some(search) => self.plan_of_search(protocol, runner, search, seed),
+                None => self.plan(protocol, seed),
             };
             return self.conclude(runner.explain(&plan, replay_command(Some(seed))));
         }
         let mut campaigned = Campaigned::default();
         let (mut failed, mut vacuous) = (None, Vec::new());
         let mut checked_ms = 0;
-        let mut progress = Progress::new(M::NAME);
+        let mut progress = Progress::new(protocol.name);
         let default = if self.searches {
             SEEDS_OF_A_SEARCH
         } else {
@@ -240,7 +246,7 @@ impl Campaign {
             search.as_ref().as_slice(),
             seeds,
             self.time,
-            |number| Ok::<_, Infallible>(self.source::<M>(search.as_ref(), number)),
+            |number| Ok::<_, Infallible>(self.source(protocol, search.as_ref(), number)),
             |plan, run| Ok(runner.spot_check(plan, run)),
             |run| {
                 campaigned.count(&run.report);
@@ -277,11 +283,11 @@ impl Campaign {
                     "no planned fault had an effect in {count} of {all} seeds, so these tested \
                      nothing. Choose more kinds of faults."
                 );
-                Some(Failure::vacuous(self.plan::<M>(first), what))
+                Some(Failure::vacuous(self.plan(protocol, first), what))
             }
             (None, None) if campaigned.seeds == 0 => {
                 let what = outcome::NO_SEEDS.to_owned();
-                Some(Failure::vacuous(self.plan::<M>(self.first_seed), what))
+                Some(Failure::vacuous(self.plan(protocol, self.first_seed), what))
             }
             (None, None) if self.deadline_us.is_some_and(|us| checked_ms < us / 1000) => {
                 let what = format!(
@@ -289,7 +295,7 @@ impl Campaign {
                      less than the deadline, so availability was not tested. It needs at least \
                      three members, and kills, partitions, or full or slow disks."
                 );
-                Some(Failure::vacuous(self.plan::<M>(self.first_seed), what))
+                Some(Failure::vacuous(self.plan(protocol, self.first_seed), what))
             }
             (None, None) => None,
         };
@@ -305,11 +311,16 @@ impl Campaign {
     /// If `plan` can't be parsed, or the protocol does not have the chosen mutant.
     #[track_caller]
     pub fn replay<M: Member>(&self, plan: &str) -> Campaigned {
+        self.replay_protocol(Protocol::of::<M>(), plan)
+    }
+
+    #[track_caller]
+    fn replay_protocol(&self, protocol: &'static Protocol, plan: &str) -> Campaigned {
         let parsed = match plan.trim().parse() {
             Ok(parsed) => parsed,
             Err(error) => panic!("invalid plan: {error}"),
         };
-        let mut explained = self.runner::<M>().explain(&parsed, replay_command(None));
+        let mut explained = self.runner(protocol).explain(&parsed, replay_command(None));
         if is_hand_written(plan) {
             require_effects(&mut explained.report);
         }
@@ -317,17 +328,17 @@ impl Campaign {
     }
 
     #[track_caller]
-    fn runner<M: Member>(&self) -> Runner {
+    fn runner(&self, protocol: &'static Protocol) -> Runner {
         let mutant = self.mutant.as_ref().map(|name| {
-            let known = M::MUTANTS.iter().find(|mutant| mutant.name == name);
-            known.unwrap_or_else(|| panic!("{} has no mutant {name}", M::NAME))
+            let known = protocol.mutants.iter().find(|mutant| mutant.name == name);
+            known.unwrap_or_else(|| panic!("{} has no mutant {name}", protocol.name))
         });
-        Runner::of::<M>(mutant, self.deadline_us).jobs(self.jobs)
+        Runner::of(protocol, mutant, self.deadline_us).jobs(self.jobs)
     }
 
-    fn new_search<M: Member>(&self) -> Search {
+    fn new_search(&self, protocol: &'static Protocol) -> Search {
         let (protocol, deadline_ms) = (
-            (M::NAME, M::HAS_LEADER),
+            (protocol.name, protocol.has_leader),
             self.deadline_us.map(|us| us / 1000),
         );
         let mut vocabulary =
@@ -336,22 +347,32 @@ impl Campaign {
         Search::new(vocabulary, self.first_seed)
     }
 
-    fn source<'a, M: Member>(
+    fn source<'a>(
         &self,
+        protocol: &'static Protocol,
         search: Option<&'a Search>,
         nth: u64,
     ) -> (&'static str, Source<'a>) {
         let seed = self.first_seed.wrapping_add(nth);
         let source = match search {
             Some(search) => Source::Search { search, nth, seed },
-            None => Source::Plan(Box::new(self.plan::<M>(seed).into())),
+            None => Source::Plan(Box::new(self.plan(protocol, seed).into())),
         };
-        (interned(&format!("{}-{}", M::NAME, self.members)), source)
+        (
+            interned(&format!("{}-{}", protocol.name, self.members)),
+            source,
+        )
     }
 
     /// Repeats the search up to this seed.
     #[track_caller]
-    fn plan_of_search<M: Member>(&self, runner: Runner, search: &Search, seed: u64) -> Plan {
+    fn plan_of_search(
+        &self,
+        protocol: &'static Protocol,
+        runner: Runner,
+        search: &Search,
+        seed: u64,
+    ) -> Plan {
         let Some(before) = seed.checked_sub(self.first_seed) else {
             panic!(
                 "{REPLAY}={seed}: the search begins with seed {}",
@@ -362,15 +383,21 @@ impl Campaign {
             &[search],
             Some(before),
             None,
-            |number| Ok::<_, Infallible>(self.source::<M>(Some(search), number)),
+            |number| Ok::<_, Infallible>(self.source(protocol, Some(search), number)),
             |_, _| Ok(None),
             |_| Ok(ControlFlow::Continue(())),
         );
         search.plan(before).expect("the search is not closed").base
     }
 
-    fn plan<M: Member>(&self, seed: u64) -> Plan {
-        let mut plan = generate_with(M::NAME, M::HAS_LEADER, self.members, seed, &self.faults);
+    fn plan(&self, protocol: &'static Protocol, seed: u64) -> Plan {
+        let mut plan = generate_with(
+            protocol.name,
+            protocol.has_leader,
+            self.members,
+            seed,
+            &self.faults,
+        );
         plan.disk.profile = self.profile;
         if let Some(deadline_us) = self.deadline_us {
             add_lasting_faults(&mut plan, &self.faults, deadline_us / 1000);

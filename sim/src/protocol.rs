@@ -1,20 +1,50 @@
 //! Lets a user's build of the command line test their own replicated protocol instead of the
 //! engine. Scenario lookup, plan generation and the list of planted bugs all consult [`custom`].
 
+use std::marker::PhantomData;
 use std::sync::OnceLock;
 
+use crate::member::Member;
+use crate::member::erased::{FactoryOf, MemberFactory};
 use crate::mutants::MutantInfo;
+use crate::plan::NodeSetup;
 
-/// The constants of an implementation of `Member`, as a value that a `static` can hold.
+/// An implementation of [`Member`] as a value. The fields are named after its constants.
 #[derive(Debug, Clone, Copy)]
-pub struct Protocol {
+pub(crate) struct Protocol {
     pub name: &'static str,
     pub has_leader: bool,
     /// Bugs that can be planted in it.
     pub mutants: &'static [MutantInfo],
+    pub tasks: usize,
+    pub deduplicates: bool,
+    pub ordered: bool,
+    pub panics_on_io_error: bool,
+    pub keeps_client_contract: bool,
+    /// Whether it is a user's protocol, and not the engine.
+    pub is_foreign: bool,
+    /// Called once for each run. Only the engine has a use for the argument.
+    pub factory: fn(NodeSetup) -> Box<dyn MemberFactory>,
 }
 
 impl Protocol {
+    pub const fn of<M: Member>() -> &'static Self {
+        &const {
+            Protocol {
+                name: M::NAME,
+                has_leader: M::HAS_LEADER,
+                mutants: M::MUTANTS,
+                tasks: M::TASKS,
+                deduplicates: M::DEDUPLICATES,
+                ordered: M::ORDERED,
+                panics_on_io_error: M::PANICS_ON_IO_ERROR,
+                keeps_client_contract: M::KEEPS_CLIENT_CONTRACT,
+                is_foreign: true,
+                factory: |_| Box::new(FactoryOf::<M>(PhantomData)),
+            }
+        }
+    }
+
     /// The cluster size in a scenario name such as `raft-3`. `None` if the name is not this
     /// protocol's, or the size is out of range.
     pub fn members(&self, scenario: &str) -> Option<u32> {
@@ -40,15 +70,7 @@ mod tests {
 
     #[test]
     fn a_scenario_has_as_many_members_as_a_plan_can_have() {
-        let (name, has_leader, mutants) = ("raft", true, &[]);
-        let members = |scenario| {
-            Protocol {
-                name,
-                has_leader,
-                mutants,
-            }
-            .members(scenario)
-        };
+        let members = |scenario| crate::engine::ENGINE.members(scenario);
         assert_eq!(members("raft-1"), Some(1));
         assert_eq!(members("raft-0"), None);
         assert_eq!(members("raft-8"), None);

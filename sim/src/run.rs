@@ -1,8 +1,6 @@
 //! The simulator's entry point for the command line and the tests: runs one *plan* (settings and a
 //! schedule of faults), and returns a report with the verdict.
 
-use std::sync::OnceLock;
-
 use crate::member::Member;
 use crate::plan::{NodeSetup, Plan};
 use crate::protocol::Protocol;
@@ -12,9 +10,6 @@ pub use crate::scenario::{ENOUGH_SEEDS, SCENARIOS, Scenario, is_known};
 pub use crate::watchdog::RUN_MAX as WATCHDOG;
 use crate::{protocol, watchdog};
 
-/// Runs a cluster of the user's own protocol, if one was set.
-static CUSTOM_RUN: OnceLock<watchdog::Run> = OnceLock::new();
-
 /// Makes this program test the members of another protocol instead of the engine. All names of
 /// scenarios and planted bugs are then those of that protocol. Must be called before any of them is
 /// used: see `afterimage::main_of`.
@@ -23,14 +18,8 @@ static CUSTOM_RUN: OnceLock<watchdog::Run> = OnceLock::new();
 ///
 /// If it is called twice.
 pub fn set_protocol<M: Member>() {
-    let custom = Protocol {
-        name: M::NAME,
-        has_leader: M::HAS_LEADER,
-        mutants: M::MUTANTS,
-    };
-    let is_first = protocol::CUSTOM.set(custom).is_ok();
+    let is_first = protocol::CUSTOM.set(*Protocol::of::<M>()).is_ok();
     assert!(is_first, "a program is about one protocol");
-    CUSTOM_RUN.get_or_init(|| crate::world::run::<M>);
 }
 
 /// Carries out `plan` on this thread. The run is reproducible only on a new thread, because std
@@ -40,8 +29,8 @@ pub fn run(plan: &Plan, options: &RunOptions) -> RunReport {
 }
 
 pub(crate) fn run_with_nodes(plan: &Plan, node: NodeSetup, options: &RunOptions) -> RunReport {
-    if let Some(run) = CUSTOM_RUN.get() {
-        run(plan, options)
+    if let Some(custom) = protocol::custom() {
+        crate::world::run_cluster(custom, plan, options, None, NodeSetup::default())
     } else if plan.is_for_a_store() {
         crate::single::run(plan, options)
     } else {

@@ -83,9 +83,6 @@ impl Calls {
     }
 }
 
-/// Carries out a plan on this thread.
-pub type Run = fn(&Plan, &RunOptions) -> RunReport;
-
 /// Carries out `plan` on a thread of its own. std draws the keys of its hash maps once per thread,
 /// so on a used thread a run would depend on the runs before it.
 pub(crate) fn run_fresh(

@@ -4,6 +4,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use afterimage_engine::node::{Checkpoint, Loan, Node};
 use afterimage_engine::{NodeId, Result};
@@ -12,15 +13,8 @@ use super::machine::TimedKv;
 use crate::kv::Kv;
 use crate::plan::NodeSetup;
 
-thread_local! {
-    /// Those of the run on this thread.
-    static STORED: RefCell<BTreeMap<NodeId, (Checkpoint, Kv)>> = RefCell::default();
-}
-
-/// A new run begins on this thread.
-pub(super) fn clear() {
-    STORED.take();
-}
+/// The latest checkpoint of each member of a run.
+pub(super) type StoredCheckpoints = Rc<RefCell<BTreeMap<NodeId, (Checkpoint, Kv)>>>;
 
 /// The access of one process to its member's checkpoint.
 pub(super) struct Checkpoints {
@@ -29,14 +23,16 @@ pub(super) struct Checkpoints {
     every: u64,
     /// [`TimedKv::commands`] at the last checkpoint.
     stored_at: u64,
+    stored: StoredCheckpoints,
 }
 
 impl Checkpoints {
-    pub fn new(id: NodeId, setup: NodeSetup) -> Self {
+    pub fn new(id: NodeId, setup: NodeSetup, stored: StoredCheckpoints) -> Self {
         Checkpoints {
             id,
             every: setup.checkpoint_every,
             stored_at: 0,
+            stored,
         }
     }
 
@@ -46,18 +42,18 @@ impl Checkpoints {
             && let Some(at) = loan.checkpoint()
         {
             self.stored_at = machine.commands();
-            STORED.with_borrow_mut(|stored| stored.insert(self.id, (at, machine.kv().clone())));
+            let checkpoint = (at, machine.kv().clone());
+            self.stored.borrow_mut().insert(self.id, checkpoint);
         }
     }
 
     /// Right after the open. A checkpoint that the node turns down is deleted.
     pub fn resume(&self, node: &mut Node<TimedKv>, machine: &TimedKv) -> Result<()> {
-        STORED.with_borrow_mut(|stored| {
-            match stored.get(&self.id) {
-                Some((at, kv)) if node.resume(at)? => *machine.kv() = kv.clone(),
-                _ => _ = stored.remove(&self.id),
-            }
-            Ok(())
-        })
+        let mut stored = self.stored.borrow_mut();
+        match stored.get(&self.id) {
+            Some((at, kv)) if node.resume(at)? => *machine.kv() = kv.clone(),
+            _ => _ = stored.remove(&self.id),
+        }
+        Ok(())
     }
 }

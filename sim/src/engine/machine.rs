@@ -1,6 +1,5 @@
 //! The key-value state machine, with calls that take simulated time.
 
-use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -13,13 +12,18 @@ use crate::kv::Kv;
 /// Freezing the state takes as long as this many commands: several election timeouts.
 const SNAPSHOT_COMMANDS: u64 = 30;
 
-thread_local! {
-    static SPENT_US: Cell<u64> = const { Cell::new(0) };
-}
+/// The simulated time that the state machines of a run have taken. Clones share it.
+#[derive(Clone, Default)]
+pub(super) struct MachineTime(Arc<AtomicU64>);
 
-/// The time that state machines have taken on this thread since the last call.
-pub(crate) fn take_machine_us() -> u64 {
-    SPENT_US.take()
+impl MachineTime {
+    /// The time since the last call.
+    pub fn take_us(&self) -> u64 {
+        // A run has one thread, so this needs no atomic swap, which each event would pay for.
+        let spent_us = self.0.load(Relaxed);
+        self.0.store(0, Relaxed);
+        spent_us
+    }
 }
 
 /// Clones share the state, so that it can be looked at while the node has lent it.
@@ -28,14 +32,16 @@ pub(super) struct TimedKv {
     kv: Arc<Mutex<Kv>>,
     commands: Arc<AtomicU64>,
     apply_us: u64,
+    time: MachineTime,
 }
 
 impl TimedKv {
-    pub fn new(apply_us: u64) -> Self {
+    pub fn new(apply_us: u64, time: MachineTime) -> Self {
         TimedKv {
             kv: Arc::new(Mutex::new(Kv::new())),
             commands: Arc::default(),
             apply_us,
+            time,
         }
     }
 
@@ -49,7 +55,7 @@ impl TimedKv {
     }
 
     fn spend(&self, commands: u64) {
-        SPENT_US.set(SPENT_US.get() + commands * self.apply_us);
+        self.time.0.fetch_add(commands * self.apply_us, Relaxed);
     }
 }
 

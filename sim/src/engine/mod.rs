@@ -1,36 +1,34 @@
-//! Adapts the engine's Raft `Node`, with a key-value state machine, to the trait `Member`, through
+//! Adapts the engine's Raft `Node`, with a key-value state machine, to the trait `AnyMember`, through
 //! which the simulated cluster drives any protocol.
 
 mod checkpoints;
 pub(crate) mod copies;
+mod factory;
 mod machine;
 mod message;
 #[cfg(test)]
 mod tests;
 
-use std::cell::Cell;
 use std::path::Path;
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use afterimage_engine::__private::ServerPreset;
 use afterimage_engine::job::yield_now;
-use afterimage_engine::node::session::Limits;
-use afterimage_engine::node::{
-    self, InstallLoan, Loan, Node, NodeBuilder, NodeConfig, ReadLoan, Task,
-};
-use afterimage_engine::raft::{self, Change};
-use afterimage_engine::repair::{Doubt, Envelope, RepairOptions};
+use afterimage_engine::node::{self, InstallLoan, Loan, Node, ReadLoan, Task};
+use afterimage_engine::raft::Change;
+use afterimage_engine::repair::{Doubt, Envelope};
 use afterimage_engine::store::{Options, Store};
-use afterimage_engine::{Host, Job, Membership, NodeId, Step};
-
-pub(crate) use self::machine::take_machine_us;
+use afterimage_engine::{Host, Job, NodeId, Step};
 
 use self::checkpoints::Checkpoints;
+use self::factory::EngineFactory;
 use self::machine::TimedKv;
 use crate::check::available::DEADLINE_TIMEOUTS;
-use crate::member::{Answer, Error, Input, Member, Operate, Out, Start, Status};
-use crate::plan::{Cluster, Heal, NodeKind, NodeSetup, Plan};
+use crate::member::erased::{AnyMember, AnyMessage, AnyOut, TASKS_MAX};
+use crate::member::{Answer, Error, Input, Operate, Status};
+use crate::plan::{Cluster, Heal, NodeSetup, Plan};
+use crate::protocol::Protocol;
 use crate::report::RunReport;
 use crate::run_options::RunOptions;
 use crate::trace::{Complaint, Contents};
@@ -45,24 +43,31 @@ const READ_TASK: usize = MACHINE_TASK + 1;
 /// A loan is given back after this many steps at the latest.
 const LOAN_STEPS_MAX: u32 = 4;
 
-thread_local! {
-    /// That of the run on this thread. `Start` is released, and can't bring it to `open`.
-    static SETUP: Cell<NodeSetup> = Cell::default();
-}
+pub(crate) const ENGINE: Protocol = Protocol {
+    name: "raft",
+    has_leader: true,
+    mutants: &[],
+    tasks: READ_TASK + 1,
+    deduplicates: true,
+    ordered: false,
+    panics_on_io_error: false,
+    keeps_client_contract: false,
+    is_foreign: false,
+    factory: |setup| Box::new(EngineFactory::new(setup)),
+};
 
 /// Carries out a plan with the engine's nodes.
 pub(crate) fn run(plan: &Plan, setup: NodeSetup, options: &RunOptions) -> RunReport {
     let setup = setup.for_run(&plan.scenario, options.mutant);
-    SETUP.set(setup);
-    checkpoints::clear();
     let deadline_us = DEADLINE_TIMEOUTS * world::timeout_us(plan);
     // `--unbounded` heals nobody, and checks safety alone.
     let must_serve = !setup.plain && plan.cluster.heal != Heal::Nobody;
     let deadline_us = must_serve.then_some(deadline_us);
-    world::run_nodes::<Engine>(plan, options, deadline_us, setup, setup.repairs())
+    world::run_cluster(&ENGINE, plan, options, deadline_us, setup)
 }
 
 pub struct Engine {
+    setup: NodeSetup,
     node: Node<TimedKv>,
     machine: TimedKv,
     /// With the number of steps that it may still take.
@@ -90,31 +95,6 @@ impl Engine {
         self.closing.is_none() && self.node.knows_sender(envelope)
     }
 
-    async fn open_node(start: Start) -> Result<Self, Error> {
-        let setup = SETUP.get();
-        let (machine, checkpoints) = (
-            TimedKv::new(setup.apply_us),
-            Checkpoints::new(start.id, setup),
-        );
-        let (node, _report) = builder(config(&start), setup)
-            .open(start.host, Path::new(DIR), machine.clone())
-            .await?;
-        let mut engine = Engine {
-            node,
-            machine,
-            loan: None,
-            install_loan: None,
-            read_loan: None,
-            checkpoints,
-            contents: None,
-            closing: None,
-        };
-        if setup.repairs() {
-            engine.read_back().await?;
-        }
-        Ok(engine)
-    }
-
     /// The checkers need all that the store has. Damage found this way is met as any other.
     async fn read_back(&mut self) -> Result<(), Error> {
         match Contents::read_unless_damaged(self.node.store()) {
@@ -133,7 +113,7 @@ impl Engine {
     fn finish<T>(
         &mut self,
         result: afterimage_engine::Result<T>,
-        out: &mut Out<Envelope>,
+        out: &mut AnyOut,
     ) -> Result<Option<T>, Error> {
         let value = match result {
             Err(error) if error.is_damage() && self.contents.is_some() => {
@@ -205,13 +185,15 @@ impl Engine {
         self.node.handle_envelope(envelope)
     }
 
-    fn pass_on_outputs(&mut self, out: &mut Out<Envelope>) {
+    fn pass_on_outputs(&mut self, out: &mut AnyOut) {
         for envelope in self.node.drain_envelopes() {
-            out.send(envelope.receiver(), envelope);
+            out.send(envelope.receiver(), Arc::new(envelope));
         }
         for output in self.node.drain_outputs() {
             match output {
-                node::Output::Send(message) => out.send(message.to, message.into()),
+                node::Output::Send(message) => {
+                    out.send(message.to, Arc::new(Envelope::from(message)))
+                }
                 node::Output::Reply {
                     client,
                     sequence,
@@ -222,32 +204,12 @@ impl Engine {
     }
 }
 
-impl Member for Engine {
-    const NAME: &'static str = "raft";
-    type Message = Envelope;
-    const TASKS: usize = READ_TASK + 1;
-
-    async fn open(start: Start) -> Result<Self, Error> {
-        let mut engine = Self::open_node(start).await?;
-        (engine.checkpoints).resume(&mut engine.node, &engine.machine)?;
-        Ok(engine)
-    }
-
-    async fn recover(start: Start) -> Result<Contents, Error> {
-        if !SETUP.get().repairs() {
-            return recover(start.host, store_options(&start.cluster)).await;
-        }
-        let contents = Self::open_node(start).await?.contents;
-        // No time passes on a copy of the disk.
-        take_machine_us();
-        Ok(contents.expect("the open has read them"))
-    }
-
-    fn handle(&mut self, input: Input<Envelope>, out: &mut Out<Envelope>) -> Result<(), Error> {
-        let handled = match input {
+impl AnyMember for Engine {
+    fn handle(&mut self, input: Input<AnyMessage>, out: &mut AnyOut) -> Result<(), Error> {
+        let handled = match input.downcast() {
             _ if self.closing.is_some() => Ok(()),
             Input::Tick => self.node.handle(node::Input::Tick),
-            Input::Message { message, .. } if SETUP.get().is_server() => {
+            Input::Message { message, .. } if self.setup.is_server() => {
                 self.check_and_handle(message)
             }
             Input::Message { message, .. } => self.node.handle_envelope(message),
@@ -278,22 +240,22 @@ impl Member for Engine {
         doubt << 1 | u64::from(self.node.is_disk_stalled())
     }
 
-    #[inline]
-    fn has_work(&self, task: usize) -> bool {
-        match Task::ALL.get(task) {
+    fn pending_tasks(&self) -> [bool; TASKS_MAX] {
+        std::array::from_fn(|task| match Task::ALL.get(task) {
             _ if self.closing.is_some() => task == 0,
             Some(Task::Install) if self.install_loan.is_some() => true,
             Some(task) => self.node.has_work(*task),
             None if task == READ_TASK => self.read_loan.is_some() || self.node.has_read_work(),
-            None => self.loan.is_some() || self.node.has_machine_work(),
-        }
+            None if task == MACHINE_TASK => self.loan.is_some() || self.node.has_machine_work(),
+            None => false,
+        })
     }
 
-    fn step(&mut self, task: usize, out: &mut Out<Envelope>) -> Result<Step, Error> {
+    fn step(&mut self, task: usize, out: &mut AnyOut) -> Result<Step, Error> {
         let step = match Task::ALL.get(task) {
             _ if self.closing.is_some() && task == 0 => return self.step_closing(),
             _ if self.closing.is_some() => Ok(Step::Idle),
-            Some(Task::Install) if SETUP.get().is_server() => self.step_install(),
+            Some(Task::Install) if self.setup.is_server() => self.step_install(),
             Some(task) => self.node.step(*task),
             None if task == READ_TASK => self.step_read(),
             None => self.step_machine(),
@@ -308,10 +270,10 @@ impl Member for Engine {
         }
     }
 
-    fn operate(&mut self, ask: Operate, out: &mut Out<Envelope>) -> Result<Option<Answer>, Error> {
+    fn operate(&mut self, ask: Operate, out: &mut AnyOut) -> Result<Option<Answer>, Error> {
         // `Refused` has no variant for this. Without an answer, the operator asks again.
         if let Operate::Change(Change::Remove(id)) = ask
-            && !SETUP.get().plain
+            && !self.setup.plain
             && self.node.check_removal(id).is_err()
         {
             return Ok(None);
@@ -355,52 +317,6 @@ pub(crate) async fn recover(host: Host, options: Options) -> Result<Contents, Er
     // The caller can cut the power here, after the recovery and before everything is read.
     yield_now().await;
     Ok(Contents::read(&store)?)
-}
-
-fn builder(config: NodeConfig, setup: NodeSetup) -> NodeBuilder {
-    let repair = RepairOptions::default();
-    if setup.is_server() {
-        let preset = ServerPreset {
-            backlog_max: setup.backlog_max,
-            snapshot_bytes: setup.snapshot_bytes,
-            repair,
-            lends_reads: setup.lends_reads,
-            session_limits: Limits {
-                clients_max: setup.sessions_max as usize,
-                ..Limits::DEFAULT
-            },
-        };
-        return preset.builder(config);
-    }
-    // Plain nodes, and those of older plans. They get no further switch.
-    let mut builder = NodeBuilder::new(config);
-    if !setup.plain {
-        builder = builder.keep_serving().follow_space(setup.snapshot_bytes);
-    }
-    if setup.kind != NodeKind::Server && setup.backlog_max > 0 {
-        builder = builder.lend_machine(setup.backlog_max);
-    }
-    if setup.repairs() {
-        builder = builder.repair_itself(repair);
-    }
-    builder
-}
-
-fn config(start: &Start) -> NodeConfig {
-    let cluster = &start.cluster;
-    NodeConfig {
-        raft: raft::Config {
-            id: start.id,
-            // Empty for a node that joins later: it learns the members from a leader.
-            membership: Membership::of(start.members.clone()),
-            election_ticks: cluster.election_ticks,
-            heartbeat_ticks: cluster.heartbeat_ticks,
-            append_bytes_max: cluster.append_bytes_max as usize,
-            inflight_max: cluster.inflight_max as usize,
-        },
-        store: store_options(cluster),
-        snapshot_every: cluster.snapshot_every,
-    }
 }
 
 /// The options of the engine's store, as a plan sets them.

@@ -5,6 +5,7 @@
 //! lose power, a network that loses messages, clients, and the checkers.
 
 mod command;
+pub(crate) mod erased;
 mod journal;
 mod service;
 mod wire;

@@ -12,9 +12,9 @@ pub use self::seeds::{Difference, SeedRun, fingerprint};
 
 use std::sync::PoisonError;
 
-use crate::member::Member;
 use crate::mutants::MutantInfo;
 use crate::plan::{FullPlan, NodeSetup, Plan};
+use crate::protocol::Protocol;
 use crate::report::RunReport;
 use crate::run_options::{Detail, RunOptions};
 use crate::search::states::{Reached, Sink, Watch};
@@ -24,7 +24,8 @@ use crate::{protocol, run, world};
 /// Runs plans with the members of one protocol, and one seeded bug or none.
 #[derive(Debug, Clone, Copy)]
 pub struct Runner {
-    run: fn(&Runner, &Plan, &RunOptions) -> RunReport,
+    /// `None`: the protocol of this program.
+    protocol: Option<&'static Protocol>,
     node: NodeSetup,
     /// Within which a healthy majority of a user's members must answer.
     deadline_us: Option<u64>,
@@ -38,7 +39,7 @@ impl Runner {
     /// For the protocol of this program: the engine, unless [`run::set_protocol`] was called.
     pub fn new(mutant: Option<&'static MutantInfo>) -> Self {
         Runner {
-            run: |runner, plan, options| run::run_with_nodes(plan, runner.node, options),
+            protocol: None,
             node: NodeSetup::default(),
             deadline_us: None,
             is_engine: protocol::custom().is_none(),
@@ -48,14 +49,13 @@ impl Runner {
         }
     }
 
-    pub(crate) fn of<M: Member>(
+    pub(crate) fn of(
+        protocol: &'static Protocol,
         mutant: Option<&'static MutantInfo>,
         deadline_us: Option<u64>,
     ) -> Self {
         Runner {
-            run: |runner, plan, options| {
-                world::run_with_deadline::<M>(plan, options, runner.deadline_us)
-            },
+            protocol: Some(protocol),
             deadline_us,
             is_engine: false,
             ..Runner::new(mutant)
@@ -101,7 +101,7 @@ impl Runner {
     /// Carries out a plan on a thread of its own. `options` says which bug is seeded.
     pub fn run_with(&self, plan: &Plan, options: RunOptions) -> RunReport {
         let runner = *self;
-        let run = move |plan: &Plan, options: &RunOptions| (runner.run)(&runner, plan, options);
+        let run = move |plan: &Plan, options: &RunOptions| runner.run_here(plan, options);
         run_fresh(run, plan, options)
     }
 
@@ -111,11 +111,24 @@ impl Runner {
         let own_sink = sink.clone();
         let run = move |plan: &Plan, options: &RunOptions| {
             Watch::request(own_sink);
-            (runner.run)(&runner, plan, options)
+            runner.run_here(plan, options)
         };
         let report = run_fresh(run, plan, self.options());
         let mut reached = sink.lock().unwrap_or_else(PoisonError::into_inner);
         (report, std::mem::take(&mut reached))
+    }
+
+    fn run_here(&self, plan: &Plan, options: &RunOptions) -> RunReport {
+        match self.protocol {
+            Some(protocol) => world::run_cluster(
+                protocol,
+                plan,
+                options,
+                self.deadline_us,
+                NodeSetup::default(),
+            ),
+            None => run::run_with_nodes(plan, self.node, options),
+        }
     }
 
     fn run(&self, plan: &Plan) -> RunReport {

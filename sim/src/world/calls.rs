@@ -11,8 +11,9 @@ use super::{SimEvent, World};
 use crate::blame::AfterFault;
 use crate::check::available::Condition;
 use crate::disk::{OpKind, OpRecord};
-use crate::engine::{MACHINE_TASK, take_machine_us};
-use crate::member::{Input, Member, Output, Status};
+use crate::engine::MACHINE_TASK;
+use crate::member::erased::AnyMessage;
+use crate::member::{Input, Output, Status};
 use crate::plan::CountFrom;
 use crate::rng::hash;
 use crate::trace::TraceEvent;
@@ -23,9 +24,9 @@ pub(super) const WAKE_US: u64 = 2;
 /// The time until a task that found the disk full tries again.
 const STALLED_US: u64 = 20_000;
 
-/// An event that the world has queued for a process. `W` is the member's message type.
+/// An event that the world has queued for a process.
 #[derive(Debug)]
-pub(super) enum ProcessEvent<W> {
+pub(super) enum ProcessEvent {
     Tick,
     /// It continues to open its store.
     BootStep,
@@ -33,11 +34,11 @@ pub(super) enum ProcessEvent<W> {
     TaskStep(usize),
     /// The file operations of a call are done, so its outputs can leave. Only members without
     /// background tasks wait for this.
-    SendOutputs(Vec<Output<W>>),
+    SendOutputs(Vec<Output<AnyMessage>>),
 }
 
-impl<M: Member> World<M> {
-    pub(super) fn resume(&mut self, node: NodeId, event: ProcessEvent<M::Message>) {
+impl World {
+    pub(super) fn resume(&mut self, node: NodeId, event: ProcessEvent) {
         match event {
             ProcessEvent::Tick => {
                 let tick_us = self.machine(node).tick_us;
@@ -56,7 +57,7 @@ impl<M: Member> World<M> {
     }
 
     /// Calls the process under the watchdog. The outcome is not acted on here: see `after_call`.
-    pub(super) fn call(&mut self, node: NodeId, command: Command<M>) -> CallResult<M> {
+    pub(super) fn call(&mut self, node: NodeId, command: Command) -> CallResult {
         if let Some(walkthrough) = self.recorder.walkthrough() {
             walkthrough.call(
                 node,
@@ -68,10 +69,14 @@ impl<M: Member> World<M> {
         machine.env.set_now(now_us, machine.clock_ahead_ms);
         let mut outcome = CallResult::default();
         watched(node, command.function(), || {
-            let call = || machine.process.call(command, &mut self.out, &mut outcome);
+            let call = || {
+                machine
+                    .process
+                    .call(&*self.factory, command, &mut self.out, &mut outcome)
+            };
             machine.scope.enter(call);
         });
-        if Self::is_foreign() {
+        if self.protocol.is_foreign {
             self.assign_blame(node, &mut outcome);
         }
         outcome
@@ -79,12 +84,12 @@ impl<M: Member> World<M> {
 
     /// An injected error can't be recognized once it has become a panic, or an errno of
     /// `afterimage-libc`. The disk's records of this call tell instead.
-    fn assign_blame(&mut self, node: NodeId, outcome: &mut CallResult<M>) {
+    fn assign_blame(&mut self, node: NodeId, outcome: &mut CallResult) {
         if let Some(escape) = take_escape() {
             self.recorder.fail(Some(node), format!("n{node}: {escape}"));
         }
         let text = match (&outcome.panic, &outcome.error) {
-            (Some(panic), _) if M::PANICS_ON_IO_ERROR => panic_in_words(panic),
+            (Some(panic), _) if self.protocol.panics_on_io_error => panic_in_words(panic),
             (_, Some(error)) if INTERPOSER.get().is_some() => error.to_string(),
             _ => return,
         };
@@ -94,17 +99,17 @@ impl<M: Member> World<M> {
         }
     }
 
-    pub(super) fn handle(&mut self, node: NodeId, input: Input<M::Message>) {
+    pub(super) fn handle(&mut self, node: NodeId, input: Input<AnyMessage>) {
         let outcome = self.call(node, Command::Handle(input));
         self.after_call(node, outcome, None);
     }
 
     /// Acts on the outcome of a call: ends the process if it crashed, or else sends its outputs and
     /// schedules its tasks. `ran` is the background task that the call stepped, if any.
-    pub(super) fn after_call(&mut self, node: NodeId, outcome: CallResult<M>, ran: Option<usize>) {
+    pub(super) fn after_call(&mut self, node: NodeId, outcome: CallResult, ran: Option<usize>) {
         let fs_ops = self.fs_ops;
         let mut took_us = self.take_records(node);
-        if !Self::is_foreign() {
+        if !self.protocol.is_foreign {
             took_us = self.charge_machine(node, ran, took_us, self.fs_ops > fs_ops);
         }
         if self.machine(node).disk.crash_fired() {
@@ -121,9 +126,9 @@ impl<M: Member> World<M> {
             self.died(node, &error);
             return;
         }
-        // `TASKS` is the number of background tasks. A member that has some never waits for its
+        // A member with background tasks never waits for its
         // disk here. One without gets no further event until `busy_until_us`.
-        if M::TASKS > 0 {
+        if self.protocol.tasks > 0 {
             self.send_outputs(node, outcome.outputs);
         } else {
             // The call took as long as its file operations.
@@ -138,7 +143,7 @@ impl<M: Member> World<M> {
         self.update_status(node, status);
         self.judge_doubt(node);
         self.check_invariant(node);
-        for task in 0..M::TASKS {
+        for task in 0..self.protocol.tasks {
             let machine = self.machine(node);
             if !outcome.has_work[task] || machine.task_queued[task] {
                 continue;
@@ -163,7 +168,7 @@ impl<M: Member> World<M> {
         disk_us: u64,
         used_disk: bool,
     ) -> u64 {
-        let (machine_us, now_us) = (take_machine_us(), self.now_us);
+        let (machine_us, now_us) = (self.factory.take_machine_us(), self.now_us);
         // The whole node waits for a state machine that it has not lent, and while it reads the
         // entries for one that it lends.
         let (disk_us, blocked_us) = match (ran, used_disk) {
@@ -205,7 +210,7 @@ impl<M: Member> World<M> {
         }
     }
 
-    fn send_outputs(&mut self, node: NodeId, mut outputs: Vec<Output<M::Message>>) {
+    fn send_outputs(&mut self, node: NodeId, mut outputs: Vec<Output<AnyMessage>>) {
         if outputs.is_empty() {
             return;
         }

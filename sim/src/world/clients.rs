@@ -9,7 +9,7 @@ use afterimage_engine::node::{Reply, Request};
 use super::{SimEvent, World};
 use crate::kv;
 use crate::kv::Operation;
-use crate::member::{Input, Member};
+use crate::member::Input;
 use crate::plan::Workload;
 use crate::rng::{SimRng, hash};
 use crate::trace::TraceEvent;
@@ -124,7 +124,7 @@ impl Client {
     }
 }
 
-impl<M: Member> World<M> {
+impl World {
     pub(super) fn handle_client(&mut self, index: usize, event: ClientEvent) {
         match event {
             ClientEvent::Invoke => {
@@ -177,7 +177,7 @@ impl<M: Member> World<M> {
     /// A step that holds copies of all messages to a member also holds those of its clients' puts.
     /// Only a member that keeps the client's contract has to recognise them.
     fn copy_put(&mut self, index: usize, node: NodeId, request: &Request) {
-        if (self.setup.is_server() || M::KEEPS_CLIENT_CONTRACT)
+        if (self.setup.is_server() || self.protocol.keeps_client_contract)
             && let Some(held_us) = self.copies_held_for(node)
             && self.may_repeat_puts()
             && let Some(Operation::Put { .. }) = Operation::of(request)
@@ -221,7 +221,7 @@ impl<M: Member> World<M> {
     /// Members that remember too few clients may apply a repeated command again.
     fn may_repeat_puts(&self) -> bool {
         let writers = self.plan.workload.clients + LAST_WRITERS;
-        M::DEDUPLICATES && !(self.setup.is_server() && self.setup.sessions_max < writers)
+        self.protocol.deduplicates && !(self.setup.is_server() && self.setup.sessions_max < writers)
     }
 
     fn retry(&mut self, index: usize) {

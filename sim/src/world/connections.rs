@@ -1,4 +1,4 @@
-//! Connections, for members that are [`Member::ORDERED`]. Each end receives `Opened`, a prefix of
+//! Connections, for members that are `Member::ORDERED`. Each end receives `Opened`, a prefix of
 //! what the other sent, and `Broken`. Whatever would lose a message breaks the connection instead.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -9,7 +9,7 @@ use super::mail::Mail;
 use super::net::Link;
 use super::process::Command;
 use super::{SimEvent, World};
-use crate::member::{Claim, Connection, Member, Output};
+use crate::member::{Claim, Connection, Output};
 use crate::rng::hash;
 use crate::trace::TraceEvent;
 
@@ -18,10 +18,11 @@ const CONNECT_US: u64 = 20_000;
 /// The longest time until an end learns of a break.
 const NOTICE_US_MAX: u64 = 50_000;
 
-pub(super) type Streams<W> = BTreeMap<Link, Stream<W>>;
+pub(super) type Streams = BTreeMap<Link, Stream>;
 
 /// One direction of the connections between two members. They are numbered from 1.
-pub(super) struct Stream<W> {
+#[derive(Default)]
+pub(super) struct Stream {
     latest: u64,
     is_open: bool,
     /// The connection that the sender believes it has.
@@ -30,36 +31,23 @@ pub(super) struct Stream<W> {
     cut_off: u64,
     /// What is on its way. An event only says that the first one is due: the world's queue reorders
     /// the events that a busy machine delays.
-    in_flight: VecDeque<Segment<W>>,
+    in_flight: VecDeque<Segment>,
     last_arrival_us: u64,
 }
 
-impl<W> Default for Stream<W> {
-    fn default() -> Self {
-        Stream {
-            latest: 0,
-            is_open: false,
-            used: None,
-            cut_off: 0,
-            in_flight: VecDeque::new(),
-            last_arrival_us: 0,
-        }
-    }
-}
-
-struct Segment<W> {
+struct Segment {
     connection: u64,
     /// That of the receiver. A later process gets nothing of this connection.
     incarnation: u64,
-    content: Content<W>,
+    content: Content,
 }
 
-enum Content<W> {
-    Mail(Mail<W>),
+enum Content {
+    Mail(Mail),
     Notice(Connection),
 }
 
-impl<M: Member> World<M> {
+impl World {
     /// Connects the members that are up and can reach each other.
     pub(super) fn connect(&mut self) {
         let up = self.machines.iter().filter(|machine| machine.is_up());
@@ -87,7 +75,7 @@ impl<M: Member> World<M> {
         self.stream(link).used = Some(connection);
     }
 
-    pub(super) fn send_in_order(&mut self, delay_us: u64, mail: Mail<M::Message>) {
+    pub(super) fn send_in_order(&mut self, delay_us: u64, mail: Mail) {
         self.transmit((mail.from, mail.to), delay_us, Content::Mail(mail));
     }
 
@@ -145,7 +133,7 @@ impl<M: Member> World<M> {
         }
     }
 
-    fn transmit(&mut self, link: Link, delay_us: u64, content: Content<M::Message>) {
+    fn transmit(&mut self, link: Link, delay_us: u64, content: Content) {
         let (due_us, incarnation) = (self.now_us + delay_us, self.machine(link.1).incarnation);
         let stream = self.stream(link);
         stream.in_flight.push_back(Segment {
@@ -165,7 +153,7 @@ impl<M: Member> World<M> {
         }
     }
 
-    fn stream(&mut self, link: Link) -> &mut Stream<M::Message> {
+    fn stream(&mut self, link: Link) -> &mut Stream {
         self.streams.entry(link).or_default()
     }
 }

@@ -19,7 +19,7 @@ use super::process::Command;
 use super::{SimEvent, World};
 use crate::disk::Fates;
 use crate::fault_model::{WAITS_FOR_REPAIR, WaitCause};
-use crate::member::{Member, Status};
+use crate::member::Status;
 use crate::plan::Heal;
 use crate::rng::hash;
 use crate::trace::TraceEvent;
@@ -27,7 +27,7 @@ use crate::verdict::{Invariant, Violation};
 
 const CHECK_EVERY_US: u64 = 20_000;
 
-impl<M: Member> World<M> {
+impl World {
     /// Ends the faults, and skips the plan's remaining steps. `Heal::Nobody` also ends the run.
     pub(super) fn end_faults(&mut self) {
         match self.plan.cluster.heal {
@@ -225,8 +225,8 @@ impl<M: Member> World<M> {
         if let Some(down) = members().find(|m| !m.is_up()) {
             return Err(format!("n{} is not up", down.id));
         }
-        let leader = self.leader().filter(|_| M::HAS_LEADER);
-        if M::HAS_LEADER && leader.is_none() {
+        let leader = self.leader().filter(|_| self.protocol.has_leader);
+        if self.protocol.has_leader && leader.is_none() {
             let explained = members().try_for_each(|member| self.is_repaired(member));
             explained.map_err(|why| format!("no member leads, and {why}"))?;
             return Err("no member leads (a protocol without a leader must set \
@@ -248,11 +248,11 @@ impl<M: Member> World<M> {
             members().try_for_each(|member| follows(member, leader))?;
         }
         members().try_for_each(|member| self.is_repaired(member))?;
-        ask(members(), M::converged)
+        ask(members(), |up| self.factory.converged(up))
     }
 }
 
-fn follows<M>(member: &Machine<M>, leader: &Machine<M>) -> Result<(), String> {
+fn follows(member: &Machine, leader: &Machine) -> Result<(), String> {
     let (id, own) = (member.id, member.status);
     let (leader, Status { term, commit, .. }) = (leader.id, leader.status);
     Err(if own.term != term {

@@ -4,10 +4,9 @@
 use std::collections::BTreeSet;
 
 use super::World;
-use crate::member::Member;
 use crate::trace::{Record, TraceEvent};
 
-impl<M: Member> World<M> {
+impl World {
     /// Notes that the step at this place in the plan had an effect.
     pub(super) fn credit_step(&mut self, step_index: usize) {
         self.recorder.credit_step(self.plan.steps[step_index].id);

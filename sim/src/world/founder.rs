@@ -8,7 +8,7 @@ use afterimage_engine::node::Reply;
 use super::{World, timeout_us};
 use crate::check::repair::Act;
 use crate::fault_model::UnnoticedLoss;
-use crate::member::{Claim, Member};
+use crate::member::Claim;
 use crate::plan::Heal;
 use crate::verdict::{Invariant, Violation};
 
@@ -22,7 +22,7 @@ pub(super) struct LoneFounder {
     has_met_peer: bool,
 }
 
-impl<M: Member> World<M> {
+impl World {
     /// Brings the peers back, and goes on with the run. Returns whether the founder has kept the
     /// promise.
     pub(super) fn watch_lone_founder(&mut self, act: &Act) -> bool {

@@ -9,7 +9,6 @@ use afterimage_engine::NodeId;
 use super::machine::Machine;
 use super::{SimEvent, World};
 use crate::check::available::{CHECKED, Condition, Resources};
-use crate::member::Member;
 use crate::plan::Plan;
 use crate::trace::TraceEvent;
 
@@ -21,7 +20,7 @@ pub(crate) fn timeout_us(plan: &Plan) -> u64 {
     u64::from(plan.cluster.tick_ms) * u64::from(plan.cluster.election_ticks) * 1000
 }
 
-impl<M: Member> World<M> {
+impl World {
     /// From now on, a healthy majority must answer each call within `deadline_us`.
     pub(super) fn check_availability(&mut self, deadline_us: u64) {
         let Plan {
@@ -64,7 +63,7 @@ impl<M: Member> World<M> {
             },
             is_reliable: rates.iter().all(|rate| rate.is_never())
                 && net.latency_us_min == net.latency_us_max,
-            is_engine: !Self::is_foreign(),
+            is_engine: !self.protocol.is_foreign,
         };
         self.recorder.check_availability(resources);
         self.queue_in(timeout_us, SimEvent::CheckAvailable);
@@ -99,7 +98,7 @@ impl<M: Member> World<M> {
     }
 
     /// What keeps a machine from working or writing.
-    fn sickness(&self, machine: &Machine<M>) -> Option<Ailment> {
+    fn sickness(&self, machine: &Machine) -> Option<Ailment> {
         if machine.paused_until_us > self.now_us {
             Some(Ailment::Paused)
         } else if !machine.full_steps.is_empty() && !machine.has_enough_space {
@@ -131,7 +130,7 @@ impl<M: Member> World<M> {
         let (checked_ms, overdue) = (availability.checked_ms(), availability.overdue().cloned());
         self.recorder.raise(CHECKED, checked_ms);
         if let Some(overdue) = overdue.filter(|_| self.recorder.violation().is_none()) {
-            let leader = self.leader().filter(|_| M::HAS_LEADER);
+            let leader = self.leader().filter(|_| self.protocol.has_leader);
             for client in overdue.clients {
                 self.redirect(client, leader.unwrap_or(overdue.majority[0]));
             }

@@ -5,10 +5,9 @@ use afterimage_engine::NodeId;
 
 use super::net::{Fate, Filter, Link};
 use super::{SimEvent, World};
-use crate::member::Member;
 use crate::plan::{Handling, MessageKind, NET_HOLD};
 
-impl<M: Member> World<M> {
+impl World {
     /// Delays a message that is being sent, or its copy.
     #[inline]
     pub(super) fn hold(&mut self, link: Link, kind: &str, fate: &mut Fate) {
@@ -21,7 +20,7 @@ impl<M: Member> World<M> {
         let held_us = Some(delay_us + hold.until_us.saturating_sub(self.now_us));
         match hold.kind.1 {
             // A connection delivers each message once.
-            Handling::HoldCopies if M::ORDERED => return,
+            Handling::HoldCopies if self.protocol.ordered => return,
             Handling::HoldCopies => fate.duplicate_us = held_us,
             _ => (fate.delay_us, fate.duplicate_us) = (held_us, None),
         }

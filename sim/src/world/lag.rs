@@ -5,7 +5,6 @@ use afterimage_engine::NodeId;
 
 use super::World;
 use crate::check::available::Condition;
-use crate::member::Member;
 use crate::rng::hash;
 
 /// In a run, one in so many tasks lags, at one in so many of its steps.
@@ -14,7 +13,7 @@ const STEPS_PER_LAG: u64 = 8;
 /// A task then runs freely for so many times as long, or a busy one would hardly run at all.
 const FREE_PER_LAG: u64 = 3;
 
-impl<M: Member> World<M> {
+impl World {
     /// How much later than otherwise the task takes its next step.
     #[inline]
     pub(super) fn draw_lag_us(&mut self, node: NodeId, task: usize) -> u64 {

@@ -8,8 +8,9 @@ use super::machine::{Duty, ProcessState};
 use super::process::{CallResult, Command};
 use super::{SimEvent, World};
 use crate::blame::{self, Blame};
-use crate::member::{Error, Member, Start};
+use crate::member::{Error, Start};
 use crate::panics;
+use crate::protocol::Protocol;
 use crate::recovery_probe::RecoveryProbe;
 use crate::rng::hash;
 use crate::run_options::Safeguard;
@@ -24,14 +25,14 @@ const RESTART_US_MAX: u64 = 500_000;
 /// About one restart in this many is *probed*: its recovery is compared with one on a disk copy.
 const PROBE_EVERY: u64 = 3;
 
-impl<M: Member> World<M> {
+impl World {
     pub(super) fn boot_in(&mut self, node: NodeId, after_us: u64) {
         self.queue_in(after_us, SimEvent::Boot(node));
     }
 
     /// Starts the process: it begins to open its store. Each start is a new *incarnation*.
     pub(super) fn boot(&mut self, node: NodeId) {
-        let mutant = self.options.mutant;
+        let (protocol, mutant) = (self.protocol, self.options.mutant);
         let seed = self.plan.seed;
         let now_us = self.now_us;
         let honest_cache = self.options.safeguard == Some(Safeguard::HonestCache);
@@ -66,7 +67,7 @@ impl<M: Member> World<M> {
             fs: crate::mutants::wrap(machine.disk.boot(), mutant),
             env: machine.env.clone(),
         };
-        machine.scope = Self::scope_of(&host);
+        machine.scope = Self::scope_of(protocol, &host);
         let start = self.start_parameters(node, host);
         // Until the faults end, each boot arms the next power cut that the plan aims at a recovery.
         if !self.is_healed()
@@ -83,8 +84,8 @@ impl<M: Member> World<M> {
                 ..start.clone()
             };
             let recover = |host: Host| {
-                let scope = Self::scope_of(&host);
-                let recovery = scope.enter(|| M::recover(start_on(host)));
+                let scope = Self::scope_of(protocol, &host);
+                let recovery = scope.enter(|| self.factory.recover(start_on(host)));
                 scope.around(recovery)
             };
             let reopen = || probe.reopen(&mut self.recorder, recover);
@@ -103,8 +104,8 @@ impl<M: Member> World<M> {
         self.queue_for(node, WAKE_US, ProcessEvent::BootStep);
     }
 
-    fn scope_of(host: &Host) -> DiskScope {
-        if Self::is_foreign() {
+    fn scope_of(protocol: &Protocol, host: &Host) -> DiskScope {
+        if protocol.is_foreign {
             DiskScope::of(&host.fs)
         } else {
             DiskScope::default()
@@ -151,7 +152,7 @@ impl<M: Member> World<M> {
 
     /// Records the recovered log for the checkers, and schedules the first tick. `outcome` is that
     /// of the open's last step.
-    fn finish_boot(&mut self, node: NodeId, outcome: CallResult<M>) {
+    fn finish_boot(&mut self, node: NodeId, outcome: CallResult) {
         let inspected = self.call(node, Command::Inspect);
         if inspected.panic.is_some() {
             self.after_call(node, inspected, None);
@@ -162,12 +163,12 @@ impl<M: Member> World<M> {
             self.died(node, &error);
             return;
         }
-        let now_us = self.now_us;
+        let (now_us, tasks) = (self.now_us, self.protocol.tasks);
         let machine = self.machine(node);
         machine.state = ProcessState::Up;
         machine.failed_opens = 0;
         // A member without background tasks blocks on its disk.
-        if M::TASKS == 0 {
+        if tasks == 0 {
             machine.busy_until_us = now_us + took_us;
         }
         machine.shows_log = inspected.contents.is_some();
@@ -232,7 +233,7 @@ impl<M: Member> World<M> {
         // Disconnect the disk first, so that the process's destructors can't write to it.
         machine.disk.kill();
         machine.drop_process();
-        if M::ORDERED {
+        if self.protocol.ordered {
             for peer in self.ids() {
                 self.disconnect((node, peer));
             }

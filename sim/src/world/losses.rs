@@ -14,7 +14,6 @@ use crate::check::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
 use crate::disk::{Damage, DamageKind, Fates, OpKind, Pattern, SimFs};
 use crate::engine::DIR;
 use crate::engine::copies::{HEADER, SECTOR, copies, current_copies, has_intact_header, names};
-use crate::member::Member;
 use crate::plan::Loss;
 use crate::rng::hash;
 use crate::trace::TraceEvent;
@@ -22,7 +21,7 @@ use crate::trace::TraceEvent;
 /// The disks for a `roll_back` step, each with its machine's incarnation.
 pub(super) type Backup = Vec<(SimFs, u64)>;
 
-impl<M: Member> World<M> {
+impl World {
     /// All disks are copied, because the step may not know its target yet.
     pub(super) fn back_up(&mut self, step_id: u32) {
         let copies = self.machines.iter().map(|m| (m.disk.fork(), m.incarnation));

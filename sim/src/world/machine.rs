@@ -7,19 +7,20 @@ use std::sync::Arc;
 
 use afterimage_engine::NodeId;
 
-use super::process::{Process, TASKS_MAX};
+use super::process::Process;
 use crate::disk::SimFs;
 use crate::env::SimEnv;
 use crate::member::Status;
+use crate::member::erased::TASKS_MAX;
 use crate::plan::{CountFrom, Plan};
 use crate::rng::{Ratio, hash};
 use crate::scope::DiskScope;
 
-pub(super) struct Machine<M> {
+pub(super) struct Machine {
     pub id: NodeId,
     pub disk: SimFs,
     pub env: Arc<SimEnv>,
-    pub process: Process<M>,
+    pub process: Process,
     /// That of the latest process.
     pub scope: DiskScope,
     /// Counts the boots. Queued events of an earlier boot are ignored.
@@ -89,7 +90,7 @@ pub(super) enum ProcessState {
     Up,
 }
 
-impl<M> Machine<M> {
+impl Machine {
     pub fn new(plan: &Plan, id: NodeId) -> Self {
         Machine {
             id,
@@ -174,7 +175,7 @@ impl<M> Machine<M> {
     }
 }
 
-impl<M> Drop for Machine<M> {
+impl Drop for Machine {
     fn drop(&mut self) {
         self.drop_process();
     }

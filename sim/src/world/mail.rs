@@ -1,15 +1,14 @@
 //! Carries messages between members. `send` asks the network ([`net`](super::net)) for a message's
 //! *fate* (whether and when it arrives) and queues it. The event loop then calls `deliver`.
 
-use std::sync::Arc;
-
 use afterimage_engine::NodeId;
 
 use super::net::{Fate, Link};
 use super::{SimEvent, World};
 use crate::check::available::Condition;
 use crate::check::repair::Word;
-use crate::member::{Claim, Input, Member, Sent, Wire};
+use crate::member::erased::AnyMessage;
+use crate::member::{Claim, Input, Sent};
 use crate::run_options::Safeguard;
 use crate::trace::TraceEvent;
 use crate::walkthrough::events::About;
@@ -19,10 +18,10 @@ const DISCONNECTED: &str = "disconnected";
 
 /// A message on its way.
 #[derive(Debug)]
-pub(super) struct Mail<W> {
+pub(super) struct Mail {
     pub from: NodeId,
     pub to: NodeId,
-    message: Arc<W>,
+    message: AnyMessage,
     /// Identifies the message in the trace. A duplicate has the same number.
     number: u64,
     /// The sender's incarnation: how often it had booted.
@@ -33,16 +32,15 @@ pub(super) struct Mail<W> {
     word: Word,
 }
 
-impl<W: Wire> Mail<W> {
+impl Mail {
     pub fn kind(&self) -> &'static str {
         self.message.kind()
     }
 }
 
-impl<M: Member> World<M> {
-    pub(super) fn send(&mut self, from: NodeId, to: NodeId, message: M::Message) {
+impl World {
+    pub(super) fn send(&mut self, from: NodeId, to: NodeId, message: AnyMessage) {
         let kind = message.kind();
-        let message = Arc::new(message);
         let sent = Sent {
             from,
             to,
@@ -58,7 +56,7 @@ impl<M: Member> World<M> {
         let mut fate = self.net.send(self.now_us, (from, to), message.bytes());
         let is_cut = self.net.is_cut(from, to);
         let is_lost = is_cut || self.net.loses(from, to, kind);
-        if M::ORDERED {
+        if self.protocol.ordered {
             fate = self.fate_in_connection((from, to), fate, is_lost);
         }
         if is_lost {
@@ -107,7 +105,7 @@ impl<M: Member> World<M> {
                 to_incarnation,
                 word,
             };
-            if M::ORDERED {
+            if self.protocol.ordered {
                 self.send_in_order(delay, mail);
             } else {
                 self.queue_in(delay, SimEvent::Deliver(mail));
@@ -135,7 +133,7 @@ impl<M: Member> World<M> {
         }
     }
 
-    pub(super) fn drop_disconnected(&mut self, mail: &Mail<M::Message>) {
+    pub(super) fn drop_disconnected(&mut self, mail: &Mail) {
         self.record_drop(
             mail.number,
             (mail.from, mail.to),
@@ -145,7 +143,7 @@ impl<M: Member> World<M> {
     }
 
     /// Returns whether the message arrived.
-    pub(super) fn deliver(&mut self, mail: Mail<M::Message>) -> bool {
+    pub(super) fn deliver(&mut self, mail: Mail) -> bool {
         let (from, to, message) = (mail.from, mail.to, mail.message);
         let kind = message.kind();
         let incarnation = self.machine(to).incarnation;
@@ -174,7 +172,6 @@ impl<M: Member> World<M> {
         let claim = self.judge_delivery((from, to), (mail.word, mail.number), &message, claim);
         self.recorder.annotate(About::Message(mail.number));
         self.record(Some(to), TraceEvent::Delivered { from, kind, claim });
-        let message = Arc::unwrap_or_clone(message);
         self.handle(to, Input::Message { from, message });
         true
     }
@@ -193,7 +190,7 @@ impl<M: Member> World<M> {
 
     /// What a message asserts about its sender, for the Raft checkers. They can verify that only if
     /// the sender exposes its log to them.
-    fn claim(&self, from: NodeId, to: NodeId, message: &M::Message) -> Claim {
+    fn claim(&self, from: NodeId, to: NodeId, message: &AnyMessage) -> Claim {
         if self.machines[from.0 as usize - 1].shows_log {
             message.claim(from, to)
         } else {

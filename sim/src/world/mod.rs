@@ -36,7 +36,6 @@ mod remedies;
 mod repair;
 mod schedule;
 
-use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::mem;
 
@@ -60,9 +59,10 @@ use self::schedule::Schedule;
 use crate::check::Checkers;
 use crate::check::repair::RepairCheck;
 use crate::disk::OpRecord;
-use crate::engine::Engine;
-use crate::member::{InvariantCheck, Member, Out};
+use crate::member::Member;
+use crate::member::erased::{AnyInvariant, AnyOut, MemberFactory};
 use crate::plan::{NodeKind, NodeSetup, Plan};
+use crate::protocol::Protocol;
 use crate::recorder::Recorder;
 use crate::report::RunReport;
 use crate::run_options::RunOptions;
@@ -73,16 +73,16 @@ use crate::trace::{Record, Style, TraceEvent};
 const EVENTS_MAX: u64 = 20_000_000;
 const CLIENTS_START_US: u64 = 100_000;
 
-/// An event in the queue. `W` is the type of the members' messages.
+/// An event in the queue.
 #[derive(Debug)]
-enum SimEvent<W> {
-    Deliver(Mail<W>),
+enum SimEvent {
+    Deliver(Mail),
     /// The next message or notice of a connection arrives.
     Receive(Link),
     Connect,
     Boot(NodeId),
     /// For one [`Machine::incarnation`] of this node. It is ignored if that process has ended.
-    Process(NodeId, u64, ProcessEvent<W>),
+    Process(NodeId, u64, ProcessEvent),
     Client {
         /// The client's place in `World::clients`.
         index: usize,
@@ -99,7 +99,7 @@ enum SimEvent<W> {
     CheckConverged,
 }
 
-impl<W> SimEvent<W> {
+impl SimEvent {
     /// The machine that handles this event, and delays it while it is paused or busy.
     fn machine(&self) -> Option<NodeId> {
         match self {
@@ -119,30 +119,27 @@ impl<W> SimEvent<W> {
 
 /// Carries out `plan` with members of this kind, on this thread.
 pub fn run<M: Member>(plan: &Plan, options: &RunOptions) -> RunReport {
-    run_with_deadline::<M>(plan, options, None)
+    run_cluster(
+        Protocol::of::<M>(),
+        plan,
+        options,
+        None,
+        NodeSetup::default(),
+    )
 }
 
 /// With a deadline, a healthy majority must answer each call within it, also during the faults.
-pub(crate) fn run_with_deadline<M: Member>(
-    plan: &Plan,
-    options: &RunOptions,
-    deadline_us: Option<u64>,
-) -> RunReport {
-    run_nodes::<M>(plan, options, deadline_us, NodeSetup::default(), false)
-}
-
-/// For the engine's nodes. `repairs`: they repair themselves.
-pub(crate) fn run_nodes<M: Member>(
+pub(crate) fn run_cluster(
+    protocol: &'static Protocol,
     plan: &Plan,
     options: &RunOptions,
     deadline_us: Option<u64>,
     setup: NodeSetup,
-    repairs: bool,
 ) -> RunReport {
     // If a bug is planted in the engine, it is active as long as this guard lives.
     let _mutant_guard = options.mutant.and_then(|mutant| mutant.broken());
-    let mut world = World::<M>::new(plan, options, setup);
-    if repairs {
+    let mut world = World::new(protocol, plan, options, setup);
+    if !protocol.is_foreign && setup.repairs() {
         let has_ambiguous_tails = !plan.disk.short.is_never();
         let check = RepairCheck::new(has_ambiguous_tails, plan.cluster.election_ticks.into());
         world.repair = Some(Box::new(check));
@@ -154,20 +151,22 @@ pub(crate) fn run_nodes<M: Member>(
     world.report()
 }
 
-pub(super) struct World<M: Member> {
+pub(super) struct World {
     /// The plan. Choices made during the run, such as a fault's target, are written back into it.
     plan: Plan,
     options: RunOptions,
+    protocol: &'static Protocol,
+    factory: Box<dyn MemberFactory>,
     setup: NodeSetup,
     now_us: u64,
-    queue: Queue<SimEvent<M::Message>>,
+    queue: Queue<SimEvent>,
     net: SimNet,
-    streams: Streams<M::Message>,
+    streams: Streams,
     /// The members at the beginning, then the spares: machines that can join later.
-    machines: Vec<Machine<M>>,
+    machines: Vec<Machine>,
     clients: Vec<Client>,
     recorder: Recorder,
-    invariant: Option<InvariantCheck<M>>,
+    invariant: Option<AnyInvariant>,
     /// Only for members that repair themselves.
     repair: Option<Box<RepairCheck>>,
     /// Only after the run has left the fault model.
@@ -188,29 +187,35 @@ pub(super) struct World<M: Member> {
     /// Buffers for what a call of a member produces. They are empty between calls, and reused.
     events: Vec<Event>,
     ops: Vec<OpRecord>,
-    out: Out<M::Message>,
+    out: AnyOut,
 }
 
-impl<M: Member> World<M> {
-    fn new(plan: &Plan, options: &RunOptions, setup: NodeSetup) -> Self {
+impl World {
+    fn new(
+        protocol: &'static Protocol,
+        plan: &Plan,
+        options: &RunOptions,
+        setup: NodeSetup,
+    ) -> Self {
         let ids = (1..=u64::from(plan.cluster.nodes + plan.cluster.spares)).map(NodeId);
         let writers = u64::from(plan.workload.clients);
         let clients = (1..=writers + u64::from(plan.workload.readers))
             .map(|id| Client::new(plan.seed, id, id > writers))
             .collect();
-        let mut checkers = if M::HAS_LEADER {
+        let mut checkers = if protocol.has_leader {
             Checkers::of_a_cluster()
         } else {
             Checkers::of_a_leaderless_cluster()
         };
         // Older plans keep the verdicts that their files expect.
         let is_current = setup.kind == NodeKind::Server;
-        if is_current || M::KEEPS_CLIENT_CONTRACT {
+        if is_current || protocol.keeps_client_contract {
             checkers.check_contract();
         }
         if is_current {
             checkers.check_evidence();
         }
+        let factory = (protocol.factory)(setup);
         let mut world = World {
             plan: plan.clone(),
             options: *options,
@@ -222,7 +227,9 @@ impl<M: Member> World<M> {
             clients,
             streams: Streams::new(),
             recorder: Recorder::new(options, Style::CLUSTER, checkers),
-            invariant: M::invariant(),
+            invariant: factory.invariant(),
+            protocol,
+            factory,
             repair: None,
             lone_founder: None,
             backups: BTreeMap::new(),
@@ -236,11 +243,11 @@ impl<M: Member> World<M> {
             is_finished: false,
             events: Vec::new(),
             ops: Vec::new(),
-            out: Out::default(),
+            out: AnyOut::default(),
         };
         if let Some(walkthrough) = world.recorder.walkthrough() {
-            walkthrough.is_foreign = Self::is_foreign();
-            for machine in world.machines.iter().filter(|_| Self::is_foreign()) {
+            walkthrough.is_foreign = protocol.is_foreign;
+            for machine in world.machines.iter().filter(|_| protocol.is_foreign) {
                 walkthrough
                     .callers
                     .push((machine.id, Callers::of(&machine.disk)));
@@ -256,7 +263,7 @@ impl<M: Member> World<M> {
             let event = ClientEvent::Invoke;
             world.queue_in(CLIENTS_START_US, SimEvent::Client { index, event });
         }
-        if M::ORDERED {
+        if protocol.ordered {
             world.connect();
         }
         let heal_us = plan.cluster.duration_ms * 1000;
@@ -297,7 +304,7 @@ impl<M: Member> World<M> {
         }
     }
 
-    fn dispatch(&mut self, event: SimEvent<M::Message>) {
+    fn dispatch(&mut self, event: SimEvent) {
         if let Some(node) = event.machine()
             && let Some(until_us) = self.blocked_until_us(node)
         {
@@ -354,12 +361,12 @@ impl<M: Member> World<M> {
         self.machines.iter().map(|m| m.id).collect()
     }
 
-    fn queue_in(&mut self, after_us: u64, event: SimEvent<M::Message>) {
+    fn queue_in(&mut self, after_us: u64, event: SimEvent) {
         self.queue.push(self.now_us + after_us, event);
     }
 
     /// Queues an event for the process that runs on this machine now.
-    fn queue_for(&mut self, node: NodeId, after_us: u64, event: ProcessEvent<M::Message>) {
+    fn queue_for(&mut self, node: NodeId, after_us: u64, event: ProcessEvent) {
         let incarnation = self.machine(node).incarnation;
         self.queue_in(after_us, SimEvent::Process(node, incarnation, event));
     }
@@ -368,21 +375,16 @@ impl<M: Member> World<M> {
         Membership::of((1..=u64::from(self.plan.cluster.nodes)).map(NodeId))
     }
 
-    fn machine(&mut self, id: NodeId) -> &mut Machine<M> {
+    fn machine(&mut self, id: NodeId) -> &mut Machine {
         &mut self.machines[id.0 as usize - 1]
-    }
-
-    /// Whether the members are those of a user's protocol, not the engine's.
-    fn is_foreign() -> bool {
-        TypeId::of::<M>() != TypeId::of::<Engine>()
     }
 
     /// The leader of the highest term, if there is a leader. In a protocol without one, a member
     /// that serves a client stands in for it, or else any that could.
     fn leader(&self) -> Option<NodeId> {
-        if !M::HAS_LEADER {
+        if !self.protocol.has_leader {
             let can_serve = |id: &NodeId| {
-                let is_up = |m: &Machine<M>| m.id == *id && m.is_up();
+                let is_up = |m: &Machine| m.id == *id && m.is_up();
                 self.is_in_core(*id) && self.machines.iter().any(is_up)
             };
             let serving = self.clients.iter().filter_map(|client| client.leader);

@@ -14,7 +14,6 @@ use super::capacity::Needs;
 use super::machine::Duty;
 use super::{SimEvent, World};
 use crate::disk::Damage;
-use crate::member::Member;
 use crate::plan::generate::{DENSE, REPAIR};
 use crate::plan::{ANY, Action, CountFrom, Heal, Target};
 use crate::trace::TraceEvent;
@@ -36,7 +35,7 @@ const US_PER_MS: u64 = 1000;
 /// The reason for skipping a step that would leave no quorum of voters with healthy disks.
 pub(super) const TOO_FEW: &str = "too few healthy voters";
 
-impl<M: Member> World<M> {
+impl World {
     /// Begins a step of the plan, and records what it did or why it was skipped. Once the faults
     /// have ended, the remaining steps do nothing.
     pub(super) fn begin_step(&mut self, step_index: usize) {
@@ -107,10 +106,9 @@ impl<M: Member> World<M> {
                 format!("n{node}: a file operation will fail")
             }
             Action::Full { bytes, for_ms, .. } => {
-                let needs = Needs::of(&self.plan);
+                let (needs, is_foreign) = (Needs::of(&self.plan), self.protocol.is_foreign);
                 let machine = self.machine(node);
-                machine.has_enough_space =
-                    !Self::is_foreign() && needs.are_met(&machine.disk, bytes);
+                machine.has_enough_space = !is_foreign && needs.are_met(&machine.disk, bytes);
                 machine.full_steps.insert(step_id);
                 machine.disk.limit_space(Some(bytes));
                 self.follow_up_in(for_ms, Followup::Mend { step_id });
@@ -287,7 +285,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::engine::Engine;
+    use crate::engine::ENGINE;
     use crate::plan::Plan;
     use crate::run::{RunOptions, run_fresh};
     use crate::verdict::Verdict;
@@ -302,7 +300,8 @@ mod tests {
 
     /// Member 1's disk after `ms` milliseconds: (whether its space is limited, slowdown factor).
     fn disk_after(plan: &Plan, ms: u64) -> (bool, u64) {
-        let mut world: World<Engine> = World::new(
+        let mut world = World::new(
+            &ENGINE,
             plan,
             &RunOptions::default(),
             crate::plan::NodeSetup::default(),

@@ -9,15 +9,15 @@ use afterimage_engine::node::{Reply, Request};
 use super::World;
 use super::process::Process;
 use crate::check::Fact;
-use crate::member::Member;
+use crate::member::erased::AnyMessage;
 use crate::search::states::{Moment, Seen, Trigger};
 use crate::trace::{Record, TraceEvent};
 use crate::walkthrough::events::About;
 
-impl<M: Member> World<M> {
+impl World {
     #[inline]
-    pub(super) fn observe_send(&mut self, from: NodeId, message: &M::Message) {
-        if let Some(envelope) = (message as &dyn Any).downcast_ref() {
+    pub(super) fn observe_send(&mut self, from: NodeId, message: &AnyMessage) {
+        if let Some(envelope) = (&**message as &dyn Any).downcast_ref() {
             self.recorder.observe(from, Fact::Sends(envelope));
         }
     }

@@ -18,7 +18,7 @@ use super::process::Command;
 use super::{SimEvent, World};
 use crate::check::DISK_LOST;
 use crate::check::available::Condition;
-use crate::member::{Member, Operate};
+use crate::member::Operate;
 use crate::mutants::{OperatorBug, Plant};
 use crate::plan::{Action, Ask, Loss};
 use crate::rng::hash;
@@ -52,7 +52,7 @@ enum Attempt {
     Over(String),
 }
 
-impl<M: Member> World<M> {
+impl World {
     pub(super) fn begin_ask(&mut self, step_index: usize, ask: Ask, node: NodeId) -> String {
         let Action::Ask { for_ms, stop, .. } = self.plan.steps[step_index].action else {
             unreachable!("the step is an `Ask`");

@@ -1,5 +1,5 @@
 //! Checks the rules that a protocol states itself, over the states of its members:
-//! [`Member::invariant`] and [`Member::converged`].
+//! `Member::invariant` and `Member::converged`.
 
 use afterimage_engine::NodeId;
 
@@ -7,11 +7,11 @@ use super::World;
 use super::calls::panic_in_words;
 use super::machine::Machine;
 use super::process::Process;
-use crate::member::{Member, Members};
+use crate::member::erased::AnyMembers;
 use crate::panics;
 use crate::verdict::{Invariant, Violation};
 
-impl<M: Member> World<M> {
+impl World {
     /// Called after each call of `node` that it has survived.
     pub(super) fn check_invariant(&mut self, node: NodeId) {
         let Some(invariant) = &mut self.invariant else {
@@ -32,9 +32,9 @@ impl<M: Member> World<M> {
 }
 
 /// Applies the rule to the members that are up. A failed assertion in it counts as an error.
-pub(super) fn ask<'a, M: Member>(
-    machines: impl Iterator<Item = &'a Machine<M>>,
-    rule: impl FnOnce(&Members<'a, M>) -> Result<(), String>,
+pub(super) fn ask<'a>(
+    machines: impl Iterator<Item = &'a Machine>,
+    rule: impl FnOnce(&AnyMembers<'a>) -> Result<(), String>,
 ) -> Result<(), String> {
     let members = machines.filter_map(|machine| match &machine.process {
         Process::Up(member) if machine.is_up() => Some((machine.id, &**member)),

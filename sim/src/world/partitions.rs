@@ -8,11 +8,10 @@ use afterimage_engine::NodeId;
 use super::World;
 use super::nemesis::Followup;
 use super::net::{Filter, Link};
-use crate::member::Member;
 use crate::plan::{Action, Handling, MessageKind, Side};
 use crate::trace::TraceEvent;
 
-impl<M: Member> World<M> {
+impl World {
     pub(super) fn partition(
         &mut self,
         step_index: usize,

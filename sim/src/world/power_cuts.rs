@@ -8,7 +8,6 @@ use afterimage_engine::{Event, NodeId};
 
 use super::World;
 use crate::disk::{CrashTrigger, Fates};
-use crate::member::Member;
 use crate::plan::{Action, CountFrom};
 use crate::rng::hash;
 use crate::run_options::Safeguard;
@@ -17,7 +16,7 @@ use crate::trace::TraceEvent;
 /// The downtime after a power cut that no step of the plan asked for.
 const DOWN_MS: u64 = 500;
 
-impl<M: Member> World<M> {
+impl World {
     /// Cuts a member's power at its `nth` matching file operation, or now if `nth` is 0. With
     /// `during`, counting starts at that moment. Returns the step's note for the trace.
     pub(super) fn crash(
@@ -135,7 +134,7 @@ impl<M: Member> World<M> {
         };
         // The recorder counts only a cut that finds unsynced writes. A user's protocol may never
         // have any between two calls, and still loses its memory.
-        if Self::is_foreign() && was_running && report.lost + report.kept == 0 {
+        if self.protocol.is_foreign && was_running && report.lost + report.kept == 0 {
             self.recorder.fault("power-cut");
         }
         self.record(Some(node), TraceEvent::PowerCut(report));

@@ -1,26 +1,22 @@
 //! The process of a member, as a value that the dispatcher gives one command at a time. Dropping it
 //! kills the process.
 
-use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use afterimage_engine::{NodeId, Step};
 
-use crate::member::{
-    Answer, Connection, Error, Input, Member, Operate, Out, Output, Start, Status,
-};
+use crate::member::erased::{AnyMember, AnyMessage, AnyOut, MemberFactory, Recovery, TASKS_MAX};
+use crate::member::{Answer, Connection, Error, Input, Operate, Output, Start, Status};
 use crate::panics;
 use crate::trace::Contents;
 use crate::watchdog::Function;
 
-pub(super) const TASKS_MAX: usize = 8;
-
-pub(super) enum Command<M: Member> {
+pub(super) enum Command {
     /// Begin to open the store.
     Boot(Box<Start>),
     /// One step of the open.
     BootStep,
-    Handle(Input<M::Message>),
+    Handle(Input<AnyMessage>),
     Connection(NodeId, Connection),
     /// One step of a background task.
     Step(usize),
@@ -32,7 +28,7 @@ pub(super) enum Command<M: Member> {
     Status,
 }
 
-impl<M: Member> Command<M> {
+impl Command {
     /// The member's function that this calls.
     pub fn function(&self) -> Function {
         match self {
@@ -47,10 +43,11 @@ impl<M: Member> Command<M> {
     }
 }
 
-pub(super) struct CallResult<M: Member> {
+#[derive(Default)]
+pub(super) struct CallResult {
     pub error: Option<Error>,
     pub panic: Option<String>,
-    pub outputs: Vec<Output<M::Message>>,
+    pub outputs: Vec<Output<AnyMessage>>,
     /// The background task can't go on for now, for example because the disk is full.
     pub is_stalled: bool,
     /// This and `answer` are boxed, because few calls have them, and every call's result is moved.
@@ -62,39 +59,24 @@ pub(super) struct CallResult<M: Member> {
     pub has_work: [bool; TASKS_MAX],
 }
 
-impl<M: Member> Default for CallResult<M> {
-    fn default() -> Self {
-        const { assert!(M::TASKS <= TASKS_MAX, "Member::TASKS must be at most 8") };
-        CallResult {
-            error: None,
-            panic: None,
-            outputs: Vec::new(),
-            is_stalled: false,
-            contents: None,
-            answer: None,
-            status: None,
-            has_work: [false; TASKS_MAX],
-        }
-    }
-}
-
-pub(super) enum Process<M> {
+pub(super) enum Process {
     Off,
     /// It recovers its store. Each poll does about one file operation.
-    Opening(Pin<Box<dyn Future<Output = Result<M, Error>>>>),
-    Up(Box<M>),
+    Opening(Recovery<Box<dyn AnyMember>>),
+    Up(Box<dyn AnyMember>),
 }
 
-impl<M: Member> Process<M> {
+impl Process {
     /// Carries out a command. A panic is caught and reported in the outcome. `out` is an empty
     /// buffer, which moves into the outcome if the member has outputs.
     pub fn call(
         &mut self,
-        command: Command<M>,
-        out: &mut Out<M::Message>,
-        outcome: &mut CallResult<M>,
+        factory: &dyn MemberFactory,
+        command: Command,
+        out: &mut AnyOut,
+        outcome: &mut CallResult,
     ) {
-        if let Err(panic) = panics::caught(|| self.carry_out(command, out, outcome)) {
+        if let Err(panic) = panics::caught(|| self.carry_out(factory, command, out, outcome)) {
             out.0.clear();
             *outcome = CallResult {
                 panic: Some(panic),
@@ -105,22 +87,21 @@ impl<M: Member> Process<M> {
 
     fn carry_out(
         &mut self,
-        command: Command<M>,
-        out: &mut Out<M::Message>,
-        outcome: &mut CallResult<M>,
+        factory: &dyn MemberFactory,
+        command: Command,
+        out: &mut AnyOut,
+        outcome: &mut CallResult,
     ) {
         let result = match (command, &mut *self) {
             (Command::Boot(start), _) => {
-                *self = Process::Opening(Box::pin(M::open(*start)));
+                *self = Process::Opening(factory.open(*start));
                 Ok(())
             }
             (Command::BootStep, Process::Opening(opening)) => {
                 let mut context = Context::from_waker(Waker::noop());
                 match opening.as_mut().poll(&mut context) {
                     Poll::Pending => Ok(()),
-                    Poll::Ready(opened) => {
-                        opened.map(|member| *self = Process::Up(Box::new(member)))
-                    }
+                    Poll::Ready(opened) => opened.map(|member| *self = Process::Up(member)),
                 }
             }
             (Command::Handle(input), Process::Up(member)) => member.handle(input, out),
@@ -145,9 +126,7 @@ impl<M: Member> Process<M> {
                 std::mem::swap(&mut outcome.outputs, &mut out.0);
             }
             outcome.status = Some(member.status());
-            for task in 0..M::TASKS {
-                outcome.has_work[task] = member.has_work(task);
-            }
+            outcome.has_work = member.pending_tasks();
         }
     }
 

@@ -14,7 +14,7 @@ use crate::blame::Blame;
 use crate::check::DISK_WIPED;
 use crate::disk::Fates;
 use crate::engine::{DIR, Engine};
-use crate::member::{Error, Member};
+use crate::member::Error;
 use crate::rng::hash;
 use crate::trace::{Complaint, TraceEvent};
 use crate::verdict::{Invariant, Violation};
@@ -23,7 +23,7 @@ const REPLACE_US: u64 = 200_000;
 /// The time between two starts after an accepted loss is enough for an election, or far too short.
 const START_GAP_TIMEOUTS_MAX: u64 = 8;
 
-impl<M: Member> World<M> {
+impl World {
     /// Starts a sole voter whose disk went back again, as a joiner with an empty disk, if it has
     /// stopped for that. Returns whether it has. For any other member, the error fails the run.
     pub(super) fn replace_founder(&mut self, node: NodeId, error: &Error) -> bool {

@@ -19,14 +19,15 @@ use crate::disk::SimFs;
 use crate::engine::{Engine, recover, store_options, unreadable_file};
 use crate::env::SimEnv;
 use crate::fault_model::WaitCause;
-use crate::member::{Claim, Member};
+use crate::member::Claim;
+use crate::member::erased::AnyMessage;
 use crate::trace::Contents;
 use crate::verdict::{Invariant, Violation};
 
 /// A handshake takes three messages, which must fit into less than half an election timeout.
 const LATE_PER_TIMEOUT: u64 = 10;
 
-pub(super) fn engine<M: Member>(machine: &Machine<M>) -> Option<&Engine> {
+pub(super) fn engine(machine: &Machine) -> Option<&Engine> {
     match &machine.process {
         Process::Up(member) => (&**member as &dyn Any).downcast_ref(),
         _ => None,
@@ -38,7 +39,7 @@ fn host_on(copy: &SimFs) -> Host {
     Host { fs, env }
 }
 
-impl<M: Member> World<M> {
+impl World {
     /// Nothing is judged after the first violation.
     #[inline]
     pub(super) fn judge_repair<T>(
@@ -148,10 +149,10 @@ impl<M: Member> World<M> {
         &mut self,
         (from, to): (NodeId, NodeId),
         (word, number): (Word, u64),
-        message: &M::Message,
+        message: &AnyMessage,
         claim: Claim,
     ) -> Claim {
-        let envelope: Option<&Envelope> = (message as &dyn Any).downcast_ref();
+        let envelope: Option<&Envelope> = (&**message as &dyn Any).downcast_ref();
         let Some((envelope, receiver)) = envelope.zip(engine(self.machine(to))) else {
             return claim;
         };
@@ -220,7 +221,7 @@ impl<M: Member> World<M> {
     }
 
     /// The error says what is left to do.
-    pub(super) fn is_repaired(&self, machine: &Machine<M>) -> Result<(), String> {
+    pub(super) fn is_repaired(&self, machine: &Machine) -> Result<(), String> {
         let id = machine.id;
         if let Some(doubt) = self.repair.as_ref().and_then(|check| check.doubt(id)) {
             return Err(format!("n{id} says that it {doubt}"));

@@ -6,7 +6,6 @@ use afterimage_engine::NodeId;
 
 use super::nemesis::Followup;
 use super::{SimEvent, World};
-use crate::member::Member;
 use crate::plan::{ANY, Action, Loss, Milestone};
 use crate::trace::TraceEvent;
 
@@ -40,7 +39,7 @@ struct Awaited {
     since_us: u64,
 }
 
-impl<M: Member> World<M> {
+impl World {
     /// Queues the steps from index `from` up to and including the next `await`.
     pub(super) fn queue_steps(&mut self, from: usize) {
         for (step_index, step) in self.plan.steps.iter().enumerate().skip(from) {
