@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use crate::plan::Plan;
+use crate::model::Plan;
 
 thread_local! {
     /// What to print if this thread aborts. It has no destructor, so a signal handler may read it.

@@ -20,11 +20,10 @@ use crate::check::available::CHECKED;
 use crate::disk::Profile;
 use crate::idle_steps::{idle_steps, is_hand_written, require_effects};
 use crate::member::{Member, interned};
-use crate::plan::Plan;
+use crate::model::{Explained, Plan, Runner, SeedRun};
 use crate::plan::generate::{Fault, Vocabulary, add_lasting_faults, generate_with};
 use crate::protocol::Protocol;
 use crate::runner::seeds::Source;
-use crate::runner::{Explained, Runner, SeedRun};
 use crate::search::Search;
 use crate::verdict::Verdict;
 
@@ -316,7 +315,7 @@ impl Campaign {
 
     #[track_caller]
     fn replay_protocol(&self, protocol: &'static Protocol, plan: &str) -> Campaigned {
-        let parsed = match plan.trim().parse() {
+        let parsed = match Plan::parse_without_nodes(plan.trim()) {
             Ok(parsed) => parsed,
             Err(error) => panic!("invalid plan: {error}"),
         };
@@ -356,7 +355,7 @@ impl Campaign {
         let seed = self.first_seed.wrapping_add(nth);
         let source = match search {
             Some(search) => Source::Search { search, nth, seed },
-            None => Source::Plan(Box::new(self.plan(protocol, seed).into())),
+            None => Source::Plan(Box::new(self.plan(protocol, seed))),
         };
         (
             interned(&format!("{}-{}", protocol.name, self.members)),
@@ -387,7 +386,7 @@ impl Campaign {
             |_, _| Ok(None),
             |_| Ok(ControlFlow::Continue(())),
         );
-        search.plan(before).expect("the search is not closed").base
+        search.plan(before).expect("the search is not closed")
     }
 
     fn plan(&self, protocol: &'static Protocol, seed: u64) -> Plan {

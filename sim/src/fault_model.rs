@@ -1,11 +1,9 @@
 //! The two ends of a run at which the faults were more than any protocol can bear.
 //! `docs/fault-model.md` defines them.
 //!
-//! [`RunReport`] can't grow, so both are among its `faults`, under the names here.
+//! A report also counts both among its `faults`, under the names here.
 
 use std::fmt;
-
-use crate::report::RunReport;
 
 /// Counted beside the name of the [`UnnoticedLoss`].
 pub(crate) const UNNOTICED_LOSS: &str = "unnoticed-loss";
@@ -99,28 +97,5 @@ impl fmt::Display for WaitCause {
             Self::VotesForgotten => "no majority knows its votes",
             Self::LogEndsUnknown => "no majority knows where its log ended",
         })
-    }
-}
-
-impl RunReport {
-    /// `Some` if the run has a `violation` that no protocol could have prevented. It has then proven
-    /// nothing, so its `verdict` is [`Vacuous`](crate::verdict::Verdict::Vacuous).
-    pub fn outside_fault_model(&self) -> Option<UnnoticedLoss> {
-        let mut all = UnnoticedLoss::ALL.iter().copied();
-        all.find(|cause| self.faults.contains_key(cause.name()))
-    }
-
-    /// `Some` if the cluster could not recover without an operator, and was right to wait.
-    pub fn waited(&self) -> Option<WaitCause> {
-        let mut all = WaitCause::ALL.iter().copied();
-        all.find(|cause| self.faults.contains_key(cause.name()))
-    }
-
-    /// The verdict as reports show it: `outside-fault-model`, or the text of `verdict`.
-    pub fn verdict_name(&self) -> String {
-        match self.outside_fault_model() {
-            Some(_) => "outside-fault-model".to_owned(),
-            None => self.verdict.to_string(),
-        }
     }
 }

@@ -10,8 +10,8 @@ use afterimage_engine::NodeId;
 use serde::{Serialize, Serializer};
 
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord, Pattern};
-use crate::plan::{Action, FullPlan, Loss, NODE, Step, StoreOp, Target};
-use crate::report::RunReport;
+use crate::model::{Action, Outcome, Plan, Step};
+use crate::plan::{Loss, NODE, StoreOp, Target};
 use crate::trace::{Record, TraceEvent};
 use crate::verdict::Verdict;
 
@@ -75,7 +75,7 @@ impl fmt::Display for IdleStep {
 }
 
 /// The idle steps of a traced run. A run that fails ends early, so none is named for it.
-pub fn idle_steps(report: &RunReport) -> Vec<IdleStep> {
+pub fn idle_steps(report: &Outcome) -> Vec<IdleStep> {
     let (Some(walkthrough), None) = (&report.walkthrough, &report.violation) else {
         return Vec::new();
     };
@@ -93,7 +93,7 @@ pub fn idle_steps(report: &RunReport) -> Vec<IdleStep> {
 /// Whether the text is a bare plan, other than as the simulator prints it. A generated or shrunk
 /// plan may have idle steps by chance. In a hand-written plan, each step is meant to happen.
 pub fn is_hand_written(text: &str) -> bool {
-    text.parse::<FullPlan>().is_ok_and(|plan| {
+    text.parse::<Plan>().is_ok_and(|plan| {
         let lines = text
             .lines()
             .map(|line| line.trim_start_matches('\u{feff}').trim());
@@ -103,7 +103,7 @@ pub fn is_hand_written(text: &str) -> bool {
 }
 
 /// Makes the pass of a traced run vacuous if a step was idle that should not be.
-pub fn require_effects(report: &mut RunReport) {
+pub fn require_effects(report: &mut Outcome) {
     if report.verdict == Verdict::Pass && idle_steps(report).iter().any(|idle| !idle.may_be_idle) {
         report.verdict = Verdict::Vacuous;
     }
@@ -279,11 +279,6 @@ impl StepEffects {
         if let Some(why) = note.strip_prefix("skip: ") {
             return Some(Reason::Skipped(why.to_owned()));
         }
-        match step.action.loss() {
-            Some((Loss::Delete { file }, _)) => return Some(Reason::NoSuchFile(file)),
-            Some((Loss::RotEntries { mask, .. }, _)) => return Some(Reason::NoSuchEntries(mask)),
-            Some((Loss::Wipe | Loss::RollBack { .. }, _)) | None => {}
-        }
         let unfired = |pattern: &Pattern, nth: u64| match *matches {
             0 => Reason::NoMatch(pattern.clone()),
             seen if seen < nth => Reason::TooFewMatches { seen, nth },
@@ -307,6 +302,11 @@ impl StepEffects {
             Action::Slow { .. } | Action::Pause { .. } => Reason::NothingDelayed,
             Action::Await { .. } => Reason::StillWaiting,
             Action::Ask { .. } => Reason::NotAccepted(note.clone()),
+            Action::LoseData { loss, .. } => match *loss {
+                Loss::Delete { file } => Reason::NoSuchFile(file),
+                Loss::RotEntries { mask, .. } => Reason::NoSuchEntries(mask),
+                Loss::Wipe | Loss::RollBack { .. } => return None,
+            },
             // These act at once, or are skipped.
             Action::Kill { .. }
             | Action::Damage { .. }

@@ -8,6 +8,7 @@ mod blame;
 mod campaign;
 #[doc(hidden)]
 pub mod check;
+mod compat;
 mod contents;
 mod deprecated;
 #[doc(hidden)]
@@ -22,13 +23,16 @@ pub mod kv;
 #[doc(hidden)]
 pub mod linear;
 pub mod member;
+mod model;
 pub mod mutants;
+mod outcome;
 pub mod plan;
 mod protocol;
 mod recorder;
 mod recovery_probe;
 #[doc(hidden)]
 pub mod report;
+mod rule;
 #[doc(hidden)]
 pub mod run;
 mod run_options;

@@ -66,8 +66,6 @@ pub(crate) fn custom() -> Option<&'static Protocol> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
     #[test]
     fn a_scenario_has_as_many_members_as_a_plan_can_have() {
         let members = |scenario| crate::engine::ENGINE.members(scenario);

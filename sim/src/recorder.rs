@@ -5,22 +5,22 @@
 use afterimage_engine::{Event, Index, NodeId, Role};
 
 use crate::check::available::{Condition, Resources};
-use crate::check::{Checkers, ClusterModel, Fact};
+use crate::check::{ClusterModel, Fact};
 use crate::disk::OpOutcome;
-use crate::fault_model::{UNNOTICED_LOSS, UnnoticedLoss};
+use crate::fault_model::{UNNOTICED_LOSS, UnnoticedLoss, WAITS_FOR_REPAIR, WaitCause};
 use crate::idle_steps::StepEffects;
-use crate::plan::{Plan, Step};
-use crate::report::{Activity, RunReport};
+use crate::model::{Checkers, Finding, Outcome, Plan, RuleId, Step};
+use crate::report::Activity;
 use crate::run_options::{Detail, RunOptions};
 use crate::trace::text::line;
 use crate::trace::{Contents, Digest, History, Record, Sometimes, Style, TraceEvent, Watermarks};
-use crate::verdict::{Invariant, Verdict, Violation};
+use crate::verdict::{Invariant, Verdict};
 use crate::walkthrough::events::{About, Walkthrough};
 
 pub(crate) struct Recorder {
     digest: Digest,
     /// The counters so far. [`Recorder::into_report`] fills in the rest.
-    report: RunReport,
+    report: Outcome,
     /// How often each kind of fault had an effect. A search of this short list mostly compares
     /// lengths, where a map would compare text.
     faults: Vec<(&'static str, u64)>,
@@ -30,9 +30,7 @@ pub(crate) struct Recorder {
     watermarks: Watermarks,
     checkers: Checkers,
     /// A violation that was seen outside the checkers, such as a panic or an endless run.
-    own_violation: Option<Violation>,
-    /// The violation is outside the fault model, for this reason.
-    outside: Option<UnnoticedLoss>,
+    own_violation: Option<Finding>,
     text: Option<String>,
     /// The events as data, to explain a failure.
     walkthrough: Option<Walkthrough>,
@@ -45,13 +43,12 @@ impl Recorder {
     pub fn new(options: &RunOptions, usual_style: Style, checkers: Checkers) -> Self {
         Recorder {
             digest: Digest::default(),
-            report: RunReport::empty(Plan::default(), Verdict::Vacuous),
+            report: Outcome::empty(Plan::default(), Verdict::Vacuous),
             faults: Vec::new(),
             sometimes: Sometimes::new(),
             watermarks: Watermarks::default(),
             checkers,
             own_violation: None,
-            outside: None,
             text: options.trace.is_some().then(String::new),
             walkthrough: options.trace.map(|_| Walkthrough::new(usual_style.time)),
             last_message_number: 0,
@@ -119,11 +116,18 @@ impl Recorder {
 
     /// No protocol could have prevented the checkers' violation. `how` it came about is added to it.
     pub fn leave_fault_model(&mut self, cause: UnnoticedLoss, how: &str) {
-        self.own_violation = self.checkers.violation().map(|violation| Violation {
+        self.own_violation = self.checkers.violation().map(|violation| Finding {
             detail: format!("{}; {how}", violation.detail),
             ..violation.clone()
         });
-        self.outside = Some(cause);
+        self.report.outside_fault_model = Some(cause);
+    }
+
+    /// The cluster can't recover without an operator.
+    pub fn wait_for_operator(&mut self, cause: WaitCause) {
+        self.fault(WAITS_FOR_REPAIR);
+        self.fault(cause.name());
+        self.report.waited = Some(cause);
     }
 
     /// Whether there is a violation that the checkers of the records have not found.
@@ -132,7 +136,7 @@ impl Recorder {
     }
 
     /// Like [`Recorder::violate`], some time after a checker's violation.
-    pub fn overrule(&mut self, violation: Violation) {
+    pub fn overrule(&mut self, violation: Finding) {
         if let (Some(walkthrough), None) = (&mut self.walkthrough, &self.own_violation) {
             walkthrough.broken_at = walkthrough.events.len().checked_sub(1);
         }
@@ -245,25 +249,24 @@ impl Recorder {
     /// Ends the run with a violation that no checker sees. `node` is the node at fault, if it is a
     /// single one.
     pub fn fail(&mut self, node: Option<NodeId>, detail: String) {
-        let mut violation = Violation::new(Invariant::NoPanic, detail);
+        let mut violation = Finding::new(Invariant::NoPanic, detail);
         violation.about.node = node;
         self.own_violation.get_or_insert(violation);
     }
 
     /// Like [`Recorder::fail`], for a store that did not do what it was asked to do.
     pub fn fail_expectation(&mut self, node: NodeId, detail: String) {
-        let mut violation = Violation::new(Invariant::NoPanic, detail);
-        violation.breaks_expectation = true;
+        let mut violation = Finding::new(RuleId::StoreObeys, detail);
         violation.about.node = Some(node);
         self.own_violation.get_or_insert(violation);
     }
 
     /// Ends the run with this violation, in place of any that a checker has found.
-    pub fn violate(&mut self, violation: Violation) {
+    pub fn violate(&mut self, violation: Finding) {
         self.own_violation.get_or_insert(violation);
     }
 
-    pub fn violation(&self) -> Option<&Violation> {
+    pub fn violation(&self) -> Option<&Finding> {
         self.own_violation
             .as_ref()
             .or_else(|| self.checkers.violation())
@@ -271,20 +274,23 @@ impl Recorder {
 
     /// Ends the run. `resolved` is the plan with the run's choices filled in, for a replay. Without
     /// a violation, the verdict is `Vacuous` if no fault had an effect.
-    pub fn into_report(mut self, resolved: Plan, fs_ops: u64, simulated_us: u64) -> RunReport {
+    pub fn into_report(mut self, resolved: Plan, fs_ops: u64, simulated_us: u64) -> Outcome {
         let violation = self.own_violation.or(self.checkers.finish());
-        if let Some(cause) = self.outside {
+        if let Some(cause) = self.report.outside_fault_model {
             self.faults.extend([(UNNOTICED_LOSS, 1), (cause.name(), 1)]);
         }
         let verdict = match &violation {
-            Some(_) if self.outside.is_some() => Verdict::Vacuous,
-            Some(violation) => Verdict::Fail(violation.invariant),
+            Some(_) if self.report.outside_fault_model.is_some() => Verdict::Vacuous,
+            Some(violation) => Verdict::Fail(violation.rule.invariant()),
             None if self.faults.is_empty() => Verdict::Vacuous,
             None => Verdict::Pass,
         };
+        if let Some(walkthrough) = &mut self.walkthrough {
+            walkthrough.broken_rule = violation.as_ref().map(|found| found.rule);
+        }
         let is_single_store = resolved.is_for_a_store();
         let faults = self.faults.into_iter().collect();
-        RunReport {
+        Outcome {
             verdict,
             violation,
             digest: self.digest.value(),

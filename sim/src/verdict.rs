@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use afterimage_engine::NodeId;
 
+pub use crate::compat::report::Violation;
 use crate::trace::names::EntryName;
 
 // An entry is `Variant = "name" "promise"`. Its doc comment is printed too, by `about`.
@@ -140,29 +141,6 @@ impl FromStr for Verdict {
                 .ok_or_else(|| format!("unknown verdict `{s}`"))?
                 .parse()
                 .map(Verdict::Fail),
-        }
-    }
-}
-
-/// A broken rule, and what was seen.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Violation {
-    pub invariant: Invariant,
-    pub detail: String,
-    /// A single store did not do what a step of the plan asked for. That is reported under
-    /// `no-panic`; this flag distinguishes it from a real panic. It also marks a protocol's own
-    /// invariant, which is reported under `state-machine-safety`.
-    pub breaks_expectation: bool,
-    pub about: Box<Particulars>,
-}
-
-impl Violation {
-    pub(crate) fn new(invariant: Invariant, detail: impl Into<String>) -> Self {
-        Violation {
-            invariant,
-            detail: detail.into(),
-            breaks_expectation: false,
-            about: Box::default(),
         }
     }
 }

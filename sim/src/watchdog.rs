@@ -11,11 +11,10 @@ use afterimage_engine::NodeId;
 
 use crate::abort;
 use crate::ambient::Ambient;
+use crate::model::{Finding, Outcome, Plan};
 use crate::panics;
-use crate::plan::Plan;
-use crate::report::RunReport;
 use crate::run_options::RunOptions;
-use crate::verdict::{Invariant, Verdict, Violation};
+use crate::verdict::{Invariant, Verdict};
 
 /// A run that takes longer than this in real time must be in an endless loop.
 pub const RUN_MAX: Duration = Duration::from_mins(2);
@@ -86,19 +85,19 @@ impl Calls {
 /// Carries out `plan` on a thread of its own. std draws the keys of its hash maps once per thread,
 /// so on a used thread a run would depend on the runs before it.
 pub(crate) fn run_fresh(
-    run: impl FnOnce(&Plan, &RunOptions) -> RunReport + Send + 'static,
+    run: impl FnOnce(&Plan, &RunOptions) -> Outcome + Send + 'static,
     plan: &Plan,
     options: RunOptions,
-) -> RunReport {
+) -> Outcome {
     run_within(CALL_MAX, run, plan, options)
 }
 
 fn run_within(
     call_max: Duration,
-    run: impl FnOnce(&Plan, &RunOptions) -> RunReport + Send + 'static,
+    run: impl FnOnce(&Plan, &RunOptions) -> Outcome + Send + 'static,
     plan: &Plan,
     options: RunOptions,
-) -> RunReport {
+) -> Outcome {
     // Here, so that the wait for another run does not look like a hang.
     let _run = afterimage_disk::__private::begin_run(|| plan.seed);
     let (sender, receiver) = mpsc::channel();
@@ -140,11 +139,11 @@ fn run_within(
 }
 
 /// The report for a run that panicked, hung or could not start.
-fn failed(plan: &Plan, detail: String) -> RunReport {
-    let violation = Violation::new(Invariant::NoPanic, detail);
-    RunReport {
+fn failed(plan: &Plan, detail: String) -> Outcome {
+    let violation = Finding::new(Invariant::NoPanic, detail);
+    Outcome {
         violation: Some(violation),
-        ..RunReport::empty(plan.clone(), Verdict::Fail(Invariant::NoPanic))
+        ..Outcome::empty(plan.clone(), Verdict::Fail(Invariant::NoPanic))
     }
 }
 
@@ -154,8 +153,8 @@ mod tests {
 
     #[test]
     fn a_call_that_never_returns_is_named() {
-        fn hangs(_: &Plan, _: &RunOptions) -> RunReport {
-            let (_sender, receiver) = mpsc::channel::<RunReport>();
+        fn hangs(_: &Plan, _: &RunOptions) -> Outcome {
+            let (_sender, receiver) = mpsc::channel::<Outcome>();
             watched(NodeId(2), Function::Handle, || receiver.recv().unwrap())
         }
         let plan = "plan 1\nscenario raft-3".parse().expect("a plan");

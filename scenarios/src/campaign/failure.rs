@@ -2,7 +2,7 @@
 //! first failure of each *kind* (scenario and invariant) is also explained, in text and in HTML.
 
 use afterimage_disk::numbers::plural;
-use afterimage_sim::plan::Plan;
+use afterimage_sim::__private::Plan;
 use afterimage_sim::shrink::StopReason;
 use afterimage_sim::verdict::Invariant;
 use serde::{Deserialize, Serialize};
@@ -70,8 +70,8 @@ impl Failure {
             ..report.resolved.clone()
         };
         let mut path = args.out.join(seed::file::name(&named, mutant));
-        let (mut runner, can_be_repeated) = (run.runner, run.can_be_repeated());
-        files::write(&path, &seed::file::of_failure(&runner, &report, mutant))?;
+        let (runner, can_be_repeated) = (run.runner, run.can_be_repeated());
+        files::write(&path, &seed::file::of_failure(&report, mutant))?;
 
         let mut shrunk = None;
         if can_be_repeated && !args.no_shrink {
@@ -80,7 +80,7 @@ impl Failure {
             } else {
                 CANDIDATES_LATER
             };
-            (runner, report) = runner.simplest(report, &[]);
+            report = runner.simplest(report, &[]);
             let smallest = runner.smallest(report, &[], budget, |steps| {
                 let left = plural(steps as u64, "step");
                 progress.set_note(|| format!(", shrinking a failure: {left} left"));
@@ -93,7 +93,7 @@ impl Failure {
                 original: path.display().to_string(),
             });
             path = seed::file::path_of_shrunk(&path);
-            files::write(&path, &seed::file::of_failure(&runner, &report, mutant))?;
+            files::write(&path, &seed::file::of_failure(&report, mutant))?;
         }
 
         let mut failure = Failure {

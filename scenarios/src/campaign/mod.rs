@@ -21,10 +21,8 @@ use std::time::Duration;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::rng::hash;
 use afterimage_disk::shard::Shard;
-use afterimage_sim::__private::{Search, Source, campaign_with_searches};
+use afterimage_sim::__private::{Plan, Runner, Search, SeedRun, Source};
 use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::plan::Plan;
-use afterimage_sim::runner::{Runner, SeedRun};
 
 use self::turns::Shares;
 use crate::error::Error;
@@ -114,8 +112,7 @@ impl Campaign {
             }
         };
         let searches = Vec::from_iter(searches.values());
-        campaign_with_searches(
-            &runner,
+        runner.campaign_with_searches(
             &searches,
             self.total(),
             self.time,

@@ -34,7 +34,7 @@ impl OutsideRun {
         OutsideRun {
             seed: Number(run.seed),
             scenario: run.scenario.into(),
-            invariant: violation.map(|it| it.invariant.name().into()),
+            invariant: violation.map(|it| it.rule.invariant().name().into()),
             detail: run.report.detail().to_owned(),
             cause: cause.name().into(),
         }

@@ -105,7 +105,7 @@ impl Totals {
             (kind.into(), Planned { on: 1, effect })
         });
         let (has_passed, outside) = (run.verdict() == Verdict::Pass, run.outside_fault_model());
-        let waited = report.waited().filter(|_| has_passed);
+        let waited = report.waited.filter(|_| has_passed);
         Totals {
             seeds: 1,
             passed: has_passed.into(),

@@ -14,14 +14,11 @@ use afterimage_sim::verdict::Verdict;
 
 use super::digest::CampaignDigest;
 use super::failure::Failure;
-use super::github;
 use super::junit::Junit;
 use super::labels::{self, Reached};
-use super::outside;
 use super::report::{CampaignReport, ShardRuns, Totals};
-use super::summary;
 use super::turns::Shares;
-use super::{Campaign, Searches, SeedRun};
+use super::{Campaign, Searches, SeedRun, github, outside, summary};
 use crate::cli::{self, RunArgs};
 use crate::clock::Stopwatch;
 use crate::error::Error;
@@ -226,7 +223,7 @@ fn print_failures(
 fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> Result<String, Error> {
     let mutant = cli::option("mutant", campaign.mutant.map(|mutant| mutant.name));
     if run.is_of_a_search {
-        let plan = seed::file::pack(&run.runner.full_plan(&run.report.resolved))?;
+        let plan = seed::file::pack(&run.report.resolved)?;
         return Ok(format!("{} replay {plan}{mutant}", cli::base_name()));
     }
     let twice = run.verdict() == Verdict::Nondeterministic;

@@ -5,10 +5,11 @@ use std::io::{self, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Command, Stdio};
 
+use afterimage_sim::__private::{Plan, Runner, SeedRun, fingerprint};
 use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::plan::{Heal, Plan};
+use afterimage_sim::plan::Heal;
 use afterimage_sim::run::{Detail, RunOptions};
-use afterimage_sim::runner::{Difference, Runner, SeedRun, fingerprint};
+use afterimage_sim::runner::Difference;
 use afterimage_sim::verdict::Verdict;
 
 use crate::cli::AgainArgs;
@@ -31,9 +32,7 @@ pub fn compare(
     mutant: Option<&'static MutantInfo>,
     run: &SeedRun,
 ) -> Result<Option<Difference>, Error> {
-    let whole = run
-        .is_of_a_search
-        .then(|| file::pack(&run.runner.full_plan(plan)));
+    let whole = run.is_of_a_search.then(|| file::pack(plan));
     let whole = whole.transpose()?;
     let again = |trace: Option<Detail>| {
         let mut options = Vec::from_iter(trace.map(|_| "--trace"));
@@ -99,8 +98,8 @@ pub fn again(args: &AgainArgs) -> Result<Status, Error> {
     };
     let mut options = RunOptions::with_mutant(args.mutant);
     options.trace = args.trace.then_some(Detail::Everything);
-    let runner = Runner::new(args.mutant).for_plan(&plan);
-    let report = runner.run_with(&plan.base, options);
+    let runner = Runner::new(args.mutant);
+    let report = runner.run_with(&plan, options);
     let mut out = Out::stdout();
     writeln!(out, "{}", fingerprint(&report))?;
     if let Some(trace) = &report.trace {

@@ -8,13 +8,12 @@ use std::io::Write;
 use std::path::Path;
 
 use afterimage_disk::numbers::{grouped, seconds};
-use afterimage_sim::__private::{IdleStep, idle_steps, require_effects};
+use afterimage_sim::__private::{
+    Explained, IdleStep, Outcome, Plan, Runner, idle_steps, require_effects,
+};
 use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::Expectation;
-use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
-use afterimage_sim::runner::{Explained, Runner};
 use afterimage_sim::verdict::{Invariant, Verdict};
 use serde::Serialize;
 use serde_json::Value;
@@ -59,8 +58,8 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     let mut options = RunOptions::with_mutant(mutant).traced(Detail::Story);
     options.history = history.is_some();
     let clock = Stopwatch::start();
-    let runner = Runner::new(mutant).for_plan(&loaded.plan);
-    let mut report = runner.run_with(&loaded.plan.base, options);
+    let runner = Runner::new(mutant);
+    let mut report = runner.run_with(&loaded.plan, options);
     let wall = clock.elapsed();
     if loaded.is_hand_written {
         require_effects(&mut report);
@@ -70,12 +69,15 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         sink.write(history.to_string().as_bytes())?;
     }
 
-    let invariant = report.violation.as_ref().map(|found| found.invariant);
+    let invariant = report
+        .violation
+        .as_ref()
+        .map(|found| found.rule.invariant());
     let has_failed = matches!(report.verdict, Verdict::Fail(_));
     // Save a failing plan that has no file yet. `report.resolved` is the plan as it actually ran.
     let (command, file) = if loaded.file.is_none() && has_failed {
         let path = Path::new(DEFAULT_DIR).join(seed::file::name(&report.resolved, mutant));
-        files::write(&path, &seed::file::of_failure(&runner, &report, mutant))?;
+        files::write(&path, &seed::file::of_failure(&report, mutant))?;
         // The file includes the disk profile, so the command needs no `--profile`.
         (cli::replay_command(&path, mutant_name), Some(path))
     } else {
@@ -106,11 +108,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         writeln!(out, "  replay    {}", run.replay)?;
         if loaded.file.is_some() && has_failed {
             // The file is local, so also print a command that works on any machine.
-            writeln!(
-                out,
-                "  portable  {}",
-                packed_command(&runner, report, mutant)?
-            )?;
+            writeln!(out, "  portable  {}", packed_command(report, mutant)?)?;
         }
     }
     write_events(&run, page, events, perfetto)?;
@@ -120,8 +118,8 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         scenario: &report.resolved.scenario,
         seed: loaded.seed,
         verdict: report.verdict_name(),
-        outside_fault_model: report.outside_fault_model().map(|cause| cause.name()),
-        waited: report.waited().map(|cause| cause.name()),
+        outside_fault_model: report.outside_fault_model.map(|cause| cause.name()),
+        waited: report.waited.map(|cause| cause.name()),
         invariant: invariant.map(Invariant::name),
         digest: hex(report.digest),
         events: report.events,
@@ -225,12 +223,8 @@ fn json_lines(document: &Value) -> String {
 }
 
 /// The command that contains the whole plan of a failed run, as one word.
-fn packed_command(
-    runner: &Runner,
-    failed: &RunReport,
-    mutant: Option<&MutantInfo>,
-) -> Result<String, Error> {
-    let word = packed::word(&seed::file::of_failure(runner, failed, mutant).to_string())?;
+fn packed_command(failed: &Outcome, mutant: Option<&MutantInfo>) -> Result<String, Error> {
+    let word = packed::word(&seed::file::of_failure(failed, mutant).to_string())?;
     let mutant = cli::option("mutant", mutant.map(|mutant| mutant.name));
     Ok(format!(
         "{} replay {PACKED_PREFIX}{word}{mutant}",
@@ -240,7 +234,7 @@ fn packed_command(
 
 fn print(
     out: &mut Out,
-    report: &RunReport,
+    report: &Outcome,
     expected: Option<Verdict>,
     took: &str,
 ) -> Result<(), Error> {
@@ -269,15 +263,15 @@ fn print(
     }
     if let Some(violation) = &report.violation {
         writeln!(out, "  observed  {}", violation.detail)?;
-        if let Some(cause) = report.outside_fault_model() {
-            let rule = violation.invariant;
+        if let Some(cause) = report.outside_fault_model {
+            let rule = violation.rule.invariant();
             writeln!(
                 out,
                 "  reason    {rule} is violated outside the fault model: {cause}"
             )?;
         }
     }
-    if let Some(cause) = report.waited() {
+    if let Some(cause) = report.waited {
         writeln!(out, "  waited    for an operator: {cause}")?;
     }
     if let Some(expected) =

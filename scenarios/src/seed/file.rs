@@ -6,13 +6,10 @@ use std::path::{Path, PathBuf};
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::recording;
-use afterimage_sim::__private::is_hand_written;
+use afterimage_sim::__private::{Outcome, Plan, StoredPlan, is_hand_written};
 use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::plan::seed_file::{Expectation, FullSeedFile};
-use afterimage_sim::plan::{FullPlan, Plan};
-use afterimage_sim::report::RunReport;
+use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::is_known;
-use afterimage_sim::runner::Runner;
 
 use super::{PACKED_PREFIX, SeedOrFile};
 use crate::error::{Error, one_line};
@@ -21,7 +18,7 @@ use crate::out::packed;
 
 /// A seed file or a bare plan, as read from a file.
 pub struct PlanFile {
-    pub file: FullSeedFile,
+    pub file: StoredPlan,
     /// Whether a step without an effect makes its run vacuous.
     pub is_hand_written: bool,
 }
@@ -55,7 +52,7 @@ pub fn scenario_of(source: &SeedOrFile) -> Option<String> {
         SeedOrFile::Packed(word) => packed::unpack(word).ok()?,
         _ => return None,
     };
-    Some(text.parse::<FullSeedFile>().ok()?.plan.base.scenario)
+    Some(text.parse::<StoredPlan>().ok()?.plan.scenario)
 }
 
 /// What a directory of seed files holds, in the order of the names.
@@ -95,7 +92,7 @@ pub fn list(dir: &Path) -> Result<Listing, Error> {
 }
 
 /// The plan as one argument of `replay`.
-pub fn pack(plan: &FullPlan) -> Result<String, Error> {
+pub fn pack(plan: &Plan) -> Result<String, Error> {
     let word = packed::word(&plan.to_string()).map_err(Error::io("write", "the plan"))?;
     Ok(format!("{PACKED_PREFIX}{word}"))
 }
@@ -110,9 +107,9 @@ pub fn unpack(word: &str) -> Result<PlanFile, Error> {
 fn parse(text: &str, path: &Path) -> Result<PlanFile, Error> {
     let bad = |what: String| Error::in_file(path, what);
     let file = text
-        .parse::<FullSeedFile>()
+        .parse::<StoredPlan>()
         .map_err(|error| bad(error.to_string()))?;
-    let scenario = &file.plan.base.scenario;
+    let scenario = &file.plan.scenario;
     if is_known(scenario) {
         let is_hand_written = is_hand_written(text);
         Ok(PlanFile {
@@ -125,17 +122,13 @@ fn parse(text: &str, path: &Path) -> Result<PlanFile, Error> {
 }
 
 /// The plan of a failed run as it was carried out, in a seed file that expects this failure.
-pub fn of_failure(
-    runner: &Runner,
-    failed: &RunReport,
-    mutant: Option<&MutantInfo>,
-) -> FullSeedFile {
+pub fn of_failure(failed: &Outcome, mutant: Option<&MutantInfo>) -> StoredPlan {
     let Plan { scenario, seed, .. } = &failed.resolved;
     let (verdict, detail) = (failed.verdict, failed.detail());
     let about = one_line(&format!("{scenario}, seed {seed:#x}: {verdict}: {detail}"));
     let mutant = mutant.map(|mutant| mutant.name.to_owned());
-    let plan = runner.full_plan(&failed.resolved);
-    FullSeedFile::new(about, vec![Expectation { mutant, verdict }], plan)
+    let plan = failed.resolved.clone();
+    StoredPlan::new(about, vec![Expectation { mutant, verdict }], plan)
 }
 
 /// The file name for a failure of this plan. There is one for each scenario, seed, profile and

@@ -5,10 +5,9 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::numbers::plural;
-use afterimage_sim::plan::Plan;
-use afterimage_sim::plan::seed_file::{Expectation, FullSeedFile};
+use afterimage_sim::__private::{Plan, Runner, StoredPlan};
+use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::RunOptions;
-use afterimage_sim::runner::Runner;
 use afterimage_sim::verdict::Verdict;
 use clap::Parser;
 
@@ -50,8 +49,8 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     let what = args.seed_or_file.parse().map_err(Error::Other)?;
     let loaded = load_plan(&what, args.scenario.as_deref(), args.profile)?;
     let mutant = args.mutant;
-    let runner = Runner::new(mutant).for_plan(&loaded.plan);
-    let failed = runner.run_with(&loaded.plan.base, RunOptions::with_mutant(mutant));
+    let runner = Runner::new(mutant);
+    let failed = runner.run_with(&loaded.plan, RunOptions::with_mutant(mutant));
     let Verdict::Fail(invariant) = failed.verdict else {
         let how = match failed.verdict {
             Verdict::Pass => "the run passes".to_owned(),
@@ -72,12 +71,11 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     if passes_without_mutant {
         goal.others.push((None, Verdict::Pass));
     }
-    let (runner, smallest) =
-        smallest_with_progress(runner, &goal, failed, cli::jobs(args.jobs), args.budget);
+    let smallest = smallest_with_progress(runner, &goal, failed, cli::jobs(args.jobs), args.budget);
 
     let detail = smallest.report.detail();
     let plan = &smallest.report.resolved;
-    let mut file = file::of_failure(&runner, &smallest.report, mutant);
+    let mut file = file::of_failure(&smallest.report, mutant);
     // `file` expects this failure. Keep that only for a planted bug: a real one is to be fixed.
     file.expect.retain(|expected| expected.mutant.is_some());
     if mutant.is_none() || passes_without_mutant {
@@ -111,7 +109,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
 }
 
 /// Finds a file that already has this plan and these expectations, whatever its seed.
-fn find_duplicate(dir: &Path, file: &FullSeedFile) -> Result<Option<PathBuf>, Error> {
+fn find_duplicate(dir: &Path, file: &StoredPlan) -> Result<Option<PathBuf>, Error> {
     if !dir.exists() {
         return Ok(None);
     }
@@ -121,7 +119,7 @@ fn find_duplicate(dir: &Path, file: &FullSeedFile) -> Result<Option<PathBuf>, Er
     };
     for path in existing.seed_files {
         let mut other = file::read(&path)?.file;
-        other.plan.base.seed = file.plan.base.seed;
+        other.plan.seed = file.plan.seed;
         if other.plan == file.plan && file.expect.iter().all(|e| other.expect.contains(e)) {
             return Ok(Some(path));
         }

@@ -4,9 +4,7 @@
 use std::path::PathBuf;
 
 use afterimage_disk::disk::Profile;
-use afterimage_sim::__private::Search;
-use afterimage_sim::plan::FullPlan;
-use afterimage_sim::plan::generate::generate_full;
+use afterimage_sim::__private::{Plan, Search, plan_of_seed};
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::SCENARIOS;
 
@@ -16,7 +14,7 @@ use crate::error::Error;
 
 /// A plan to run, and where it came from.
 pub struct LoadedPlan {
-    pub plan: FullPlan,
+    pub plan: Plan,
     pub seed: Seed,
     pub file: Option<PathBuf>,
     /// The seed file's description, and the verdicts that it expects. Both are empty for a seed.
@@ -55,19 +53,19 @@ pub fn load_plan(
             });
         }
     };
-    if let Some(asked) = scenario.filter(|asked| *asked != file.plan.base.scenario) {
+    if let Some(asked) = scenario.filter(|asked| *asked != file.plan.scenario) {
         return Err(Error::OtherScenario {
-            of: file.plan.base.scenario,
+            of: file.plan.scenario,
             asked: asked.to_owned(),
         });
     }
-    if let Some(other) = profile.filter(|asked| *asked != file.plan.base.disk.profile) {
-        file.plan.base.disk.profile = other;
+    if let Some(other) = profile.filter(|asked| *asked != file.plan.disk.profile) {
+        file.plan.disk.profile = other;
         // The expected verdicts hold only for the file's own profile.
         file.expect.clear();
     }
     Ok(LoadedPlan {
-        seed: Seed::Number(file.plan.base.seed),
+        seed: Seed::Number(file.plan.seed),
         plan: file.plan,
         file: path,
         about: file.about,
@@ -77,19 +75,14 @@ pub fn load_plan(
 }
 
 /// Generates the plan of a seed. `unbounded` lets any number of disks go bad.
-pub fn draw(
-    scenario: &str,
-    seed: u64,
-    profile: Profile,
-    unbounded: bool,
-) -> Result<FullPlan, Error> {
+pub fn draw(scenario: &str, seed: u64, profile: Profile, unbounded: bool) -> Result<Plan, Error> {
     if Search::named(scenario, seed, profile, unbounded).is_some() {
         let what =
             "a plan of a search depends on the runs before it; give its file instead of a seed";
         return Err(Error::Generate(what.to_owned()));
     }
-    let drawn = generate_full(scenario, seed, unbounded);
+    let drawn = plan_of_seed(scenario, seed, unbounded);
     let mut plan = drawn.map_err(|error| Error::Generate(error.to_string()))?;
-    plan.base.disk.profile = profile;
+    plan.disk.profile = profile;
     Ok(plan)
 }

@@ -6,11 +6,10 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{IdleStep, idle_steps, on_nodes_of, require_effects};
+use afterimage_sim::__private::{IdleStep, Plan, Runner, idle_steps, on_nodes_of, require_effects};
 use afterimage_sim::mutants::{self, MutantInfo};
-use afterimage_sim::plan::FullPlan;
 use afterimage_sim::run::{Detail, RunOptions};
-use afterimage_sim::runner::{Runner, pool};
+use afterimage_sim::runner::pool;
 use afterimage_sim::verdict::Verdict;
 use serde::Serialize;
 
@@ -136,14 +135,14 @@ pub(super) fn verdict_of(
     mutant: Option<&'static MutantInfo>,
     expected: Verdict,
 ) -> (String, Vec<IdleStep>) {
-    let run = |plan: &FullPlan| {
+    let run = |plan: &Plan| {
         let mut options = RunOptions::with_mutant(mutant);
         // Only a traced run knows its idle steps, and a run that fails has none.
         if !matches!(expected, Verdict::Fail(_)) {
             options = options.traced(Detail::Story);
         }
-        let runner = Runner::new(mutant).for_plan(plan);
-        let mut report = runner.run_with(&plan.base, options);
+        let runner = Runner::new(mutant);
+        let mut report = runner.run_with(plan, options);
         if file.is_hand_written {
             require_effects(&mut report);
         }

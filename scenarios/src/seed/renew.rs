@@ -6,12 +6,10 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{near, with_plan};
+use afterimage_sim::__private::{Outcome, Plan, Runner, near, with_plan};
 use afterimage_sim::mutants;
-use afterimage_sim::plan::FullPlan;
-use afterimage_sim::report::RunReport;
 use afterimage_sim::run::RunOptions;
-use afterimage_sim::runner::{Runner, pool};
+use afterimage_sim::runner::pool;
 use afterimage_sim::verdict::Verdict;
 
 use super::load::draw;
@@ -81,14 +79,14 @@ fn renew_file(path: &Path, args: &RenewArgs) -> Result<Result<String, String>, E
             "left as it is: no plan fails with {invariant} (budget: {plans})"
         )));
     };
-    let (runner, shrunk) = smallest_with_progress(runner, &goal, failed, jobs, SHRINK_RUNS_MAX);
-    let plan = runner.full_plan(&shrunk.report.resolved);
+    let shrunk = smallest_with_progress(runner, &goal, failed, jobs, SHRINK_RUNS_MAX);
+    let plan = shrunk.report.resolved.clone();
     let text =
         with_plan(&file::text_of(path)?, &plan).map_err(|error| Error::in_file(path, error))?;
     files::replace(path, &text)?;
     let (tried, steps) = (
         plural(tried, "plan"),
-        plural(plan.base.steps.len() as u64, "step"),
+        plural(plan.steps.len() as u64, "step"),
     );
     Ok(Ok(format!(
         "renewed after {tried}; {steps}, {invariant}: {}",
@@ -97,23 +95,15 @@ fn renew_file(path: &Path, args: &RenewArgs) -> Result<Result<String, String>, E
 }
 
 /// The first plan that meets the goal, with the number of plans up to it.
-fn find(old: &FullPlan, goal: &Goal, budget: u64, jobs: usize) -> Option<(u64, Runner, RunReport)> {
+fn find(old: &Plan, goal: &Goal, budget: u64, jobs: usize) -> Option<(u64, Runner, Outcome)> {
     let try_plan = |number: u64| {
         let seed = number + 1;
-        let new = || {
-            draw(
-                &old.base.scenario,
-                seed / NEW_EVERY,
-                old.base.disk.profile,
-                false,
-            )
-            .ok()
-        };
+        let new = || draw(&old.scenario, seed / NEW_EVERY, old.disk.profile, false).ok();
         let plan = seed.is_multiple_of(NEW_EVERY).then(new).flatten();
         let plan = plan.unwrap_or_else(|| near(old, seed));
-        let runner = Runner::new(goal.mutant).for_plan(&plan);
+        let runner = Runner::new(goal.mutant);
         let run = |plan, mutant| runner.run_with(plan, RunOptions::with_mutant(mutant));
-        let report = run(&plan.base, goal.mutant);
+        let report = run(&plan, goal.mutant);
         let is_met = report.verdict == Verdict::Fail(goal.invariant)
             && (goal.others.iter())
                 .all(|(mutant, verdict)| run(&report.resolved, *mutant).verdict == *verdict);

@@ -8,13 +8,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use afterimage_disk::numbers::{plural, seconds};
+use afterimage_sim::__private::{Outcome, Plan, Runner, Shrunk, StoredPlan};
 use afterimage_sim::mutants;
-use afterimage_sim::plan::seed_file::{Expectation, FullSeedFile};
-use afterimage_sim::plan::{FullPlan, Plan};
-use afterimage_sim::report::RunReport;
+use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::RunOptions;
-use afterimage_sim::runner::Runner;
-use afterimage_sim::shrink::{Shrunk, StopReason};
+use afterimage_sim::shrink::StopReason;
 use afterimage_sim::verdict::Verdict;
 use serde::Serialize;
 
@@ -43,12 +41,11 @@ pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
 
     let clock = Stopwatch::start();
     let before = failed.resolved.clone();
-    let runner = Runner::new(goal.mutant).for_plan(&loaded.plan);
-    let (runner, shrunk) =
-        smallest_with_progress(runner, &goal, failed, cli::jobs(args.jobs), args.budget);
+    let runner = Runner::new(goal.mutant);
+    let shrunk = smallest_with_progress(runner, &goal, failed, cli::jobs(args.jobs), args.budget);
     let wall = clock.elapsed();
 
-    let file = seed_file(&runner, &loaded, &goal, &shrunk.report);
+    let file = seed_file(&loaded, &goal, &shrunk.report);
     sink.write(file.to_string().as_bytes())?;
     print(&mut out, &goal, &before, &file.plan, &shrunk, wall)?;
     let command = cli::replay_command(&path, goal.mutant.map(|mutant| mutant.name));
@@ -94,7 +91,7 @@ struct JsonReport<'a> {
 
 /// Runs the plan with the mutant `asked` to find the failure to shrink. If none was asked for and
 /// the plan does not fail, tries each mutant with which the seed file expects a failure.
-fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, RunReport), Error> {
+fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, Outcome), Error> {
     let mut expected = Vec::new();
     for expectation in &loaded.expect {
         expected.push((expected_mutant(expectation)?, expectation.verdict));
@@ -104,10 +101,10 @@ fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, RunReport), 
         let fails = |(_, verdict): &&(Mutant, Verdict)| matches!(verdict, Verdict::Fail(_));
         suspects.extend(expected.iter().filter(fails).map(|(mutant, _)| *mutant));
     }
-    let runner = Runner::new(None).for_plan(&loaded.plan);
+    let runner = Runner::new(None);
     let mut how = String::new();
     for mutant in suspects {
-        let report = runner.run_with(&loaded.plan.base, RunOptions::with_mutant(mutant));
+        let report = runner.run_with(&loaded.plan, RunOptions::with_mutant(mutant));
         if let Verdict::Fail(invariant) = report.verdict {
             // Shrinking must also preserve the file's other expectations, if they hold now.
             let name = mutant.map(|mutant| mutant.name);
@@ -125,7 +122,7 @@ fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, RunReport), 
             _ => format!("is {}", report.verdict_name()),
         };
     }
-    let (scenario, seed) = (&loaded.plan.base.scenario, loaded.plan.base.seed);
+    let (scenario, seed) = (&loaded.plan.scenario, loaded.plan.seed);
     let with = asked.map_or(String::new(), |mutant| {
         format!(" with seeded bug {}", mutant.name)
     });
@@ -160,19 +157,14 @@ fn default_path(loaded: &LoadedPlan, mutant: Mutant) -> Result<PathBuf, Error> {
     files::prepare_dir(dir)?;
     let name = match loaded.file.as_deref().and_then(Path::file_name) {
         Some(name) => dir.join(name),
-        None => dir.join(seed::file::name(&loaded.plan.base, mutant)),
+        None => dir.join(seed::file::name(&loaded.plan, mutant)),
     };
     Ok(seed::file::path_of_shrunk(&name))
 }
 
 /// The original file with the smaller plan, or a new file if there was only a seed.
-fn seed_file(
-    runner: &Runner,
-    loaded: &LoadedPlan,
-    goal: &Goal,
-    smallest: &RunReport,
-) -> FullSeedFile {
-    let mut file = seed::file::of_failure(runner, smallest, goal.mutant);
+fn seed_file(loaded: &LoadedPlan, goal: &Goal, smallest: &Outcome) -> StoredPlan {
+    let mut file = seed::file::of_failure(smallest, goal.mutant);
     if !loaded.about.is_empty() {
         file.about.clone_from(&loaded.about);
     }
@@ -195,7 +187,7 @@ fn print(
     out: &mut Out,
     goal: &Goal,
     before: &Plan,
-    smallest: &FullPlan,
+    smallest: &Plan,
     shrunk: &Shrunk,
     wall: Duration,
 ) -> Result<(), Error> {

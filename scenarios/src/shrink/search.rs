@@ -1,10 +1,8 @@
 //! Shrinks a failure for `shrink` and `keep`, with a progress bar.
 
 use afterimage_disk::numbers::plural;
+use afterimage_sim::__private::{Outcome, Runner, Shrunk};
 use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::report::RunReport;
-use afterimage_sim::runner::Runner;
-use afterimage_sim::shrink::Shrunk;
 use afterimage_sim::verdict::{Invariant, Verdict};
 
 use crate::interrupt;
@@ -22,28 +20,26 @@ pub struct Goal {
     pub others: Vec<(Mutant, Verdict)>,
 }
 
-/// Shrinks the plan of a failed run, trying at most `budget` candidates. Also returns the runner
-/// that repeats the smaller one.
+/// Shrinks the plan of a failed run, trying at most `budget` candidates.
 pub fn smallest_with_progress(
     runner: Runner,
     goal: &Goal,
-    failed: RunReport,
+    failed: Outcome,
     jobs: usize,
     budget: u64,
-) -> (Runner, Shrunk) {
+) -> Shrunk {
     let mut progress = Progress::new("candidates", None);
     let runner = runner.jobs(jobs).until(interrupt::requested);
-    let (runner, failed) = runner.simplest(failed, &goal.others);
-    let shrunk = runner.smallest(failed, &goal.others, budget, |steps| {
+    let failed = runner.simplest(failed, &goal.others);
+    runner.smallest(failed, &goal.others, budget, |steps| {
         progress.advance(|| format!(", {} left", plural(steps as u64, "step")));
-    });
-    (runner, shrunk)
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use afterimage_sim::mutants;
-    use afterimage_sim::run::{RunOptions, run_fresh};
+    use afterimage_sim::run::RunOptions;
 
     use super::*;
 
@@ -57,7 +53,7 @@ mod tests {
         let plan = plan.parse().expect("a plan");
         // No mutant causes both kinds of failure. So the first one breaks an expectation, and the
         // candidates run with a second one, which can make them panic.
-        let failed = run_fresh(
+        let failed = Runner::new(None).run_with(
             &plan,
             RunOptions::with_mutant(mutants::find("newest-by-name")),
         );

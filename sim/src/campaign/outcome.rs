@@ -5,10 +5,9 @@ use std::{fmt, thread};
 
 use afterimage_disk::lines::safe_for_logs;
 
+pub use crate::compat::report::Failure;
+use crate::model::{Explained, Outcome, Plan};
 use crate::numbers::plural;
-use crate::plan::Plan;
-use crate::report::RunReport;
-use crate::runner::Explained;
 use crate::verdict::Verdict;
 
 /// The environment variable with a single seed to run. The whole trace of that seed is printed.
@@ -34,7 +33,7 @@ pub struct Campaigned {
 }
 
 impl Campaigned {
-    pub(super) fn count(&mut self, report: &RunReport) {
+    pub(super) fn count(&mut self, report: &Outcome) {
         self.seeds += 1;
         self.client_ops += report.activity.client_ops;
         self.power_cuts += report.activity.crashes;
@@ -74,27 +73,6 @@ impl fmt::Display for Campaigned {
     }
 }
 
-/// A seed that broke a rule, that tested nothing, or whose second run differed from the first.
-#[derive(Debug)]
-pub struct Failure {
-    pub seed: u64,
-    /// The rule that was broken.
-    pub verdict: Verdict,
-    /// A description of the violation.
-    pub what: String,
-    /// The number of steps in the seed's plan, before it was made smaller.
-    pub steps: usize,
-    /// The smallest plan that breaks the same rule. [`replay`](super::Campaign::replay) runs
-    /// its text.
-    pub plan: Plan,
-    /// The trace of the smallest plan and then its [`explanation`](Failure::explanation), or the
-    /// first difference between two runs.
-    pub trace: String,
-    /// The kind of mistake, if the records of the run show it and the plan passes without the hazard
-    /// that it needs. The explanation has the details.
-    pub hint: Option<&'static str>,
-}
-
 impl Failure {
     /// The few events that led to the failure, in words, and where the HTML report is. `None` if
     /// the run hung, or broke no rule.
@@ -107,13 +85,13 @@ impl Failure {
         Some(Path::new(self.explanation()?.rsplit_once(REPORT)?.1))
     }
 
-    pub(super) fn new(report: RunReport) -> Self {
+    pub(super) fn new(report: Outcome) -> Self {
         Failure {
             seed: report.resolved.seed,
             verdict: report.verdict,
             what: report.violation.map_or(String::new(), |v| v.detail),
             steps: report.resolved.steps.len(),
-            plan: report.resolved,
+            plan: report.resolved.into(),
             trace: report.trace.unwrap_or_default(),
             hint: None,
         }
@@ -132,7 +110,7 @@ impl Failure {
     }
 
     pub(super) fn vacuous(plan: Plan, what: String) -> Self {
-        let report = RunReport::empty(plan, Verdict::Vacuous);
+        let report = Outcome::empty(plan, Verdict::Vacuous);
         Failure {
             what,
             ..Failure::new(report)
@@ -149,7 +127,7 @@ impl Failure {
                    and no randomness that does not come from libc (`fastrand`, `rand` before 0.9)."
                 .to_owned(),
             steps: plan.steps.len(),
-            plan,
+            plan: plan.into(),
             trace: difference,
             hint: None,
         }

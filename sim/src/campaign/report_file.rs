@@ -5,7 +5,7 @@ use std::{env, fs};
 
 use super::Campaign;
 use super::outcome::test_name;
-use crate::runner::Explained;
+use crate::model::Explained;
 
 /// Returns the file's path, or why it could not be written.
 #[allow(clippy::disallowed_methods)] // The report is a real file.

@@ -1,5 +1,5 @@
-//! Checks what a member promises its clients besides the answers `Done`: each request gets an answer
-//! (under `converges`), and one that is refused has no effect (under `linearizable`).
+//! Checks what a member promises its clients besides the answers `Done`: each request gets an answer,
+//! and one that is refused has no effect.
 //!
 //! A client repeats a request under one sequence number, so a reply does not say which *attempt* it
 //! answers. Attempts and replies are therefore counted.
@@ -11,11 +11,8 @@ use afterimage_engine::{Index, NodeId, Term};
 
 use super::{ClusterModel, Fact};
 use crate::kv::{Operation, answered_value};
+use crate::model::{Finding, RuleId};
 use crate::trace::TraceEvent;
-use crate::verdict::{Invariant, Violation};
-
-pub(super) const UNANSWERED: &str = "has taken and never answered";
-pub(super) const REFUSED: &str = "has taken effect, although it was refused";
 
 /// The client and the sequence number.
 type RequestId = (u64, u64);
@@ -53,7 +50,7 @@ impl Contract {
         id: NodeId,
         fact: Fact,
         model: &ClusterModel,
-    ) -> Result<(), Box<Violation>> {
+    ) -> Result<(), Box<Finding>> {
         match fact {
             Fact::Sends(_) | Fact::Takes(..) | Fact::StartsInDoubt => Ok(()),
             Fact::Request(request) => {
@@ -81,7 +78,7 @@ impl Contract {
         request_id: RequestId,
         reply: &Reply,
         model: &ClusterModel,
-    ) -> Result<(), Box<Violation>> {
+    ) -> Result<(), Box<Finding>> {
         let (version, value) = answered_value(reply);
         let read = value.and_then(|value| self.by_value.get(&value));
         let request_id = *read.unwrap_or(&request_id);
@@ -112,17 +109,19 @@ impl Contract {
                 format!("by n{id}, which appended it")
             });
             let (client, sequence) = request_id;
-            let detail = format!("the put c{client}#{sequence} {REFUSED} {by}");
-            return Err(Box::new(Violation::new(Invariant::Linearizable, detail)));
+            let detail = format!(
+                "the put c{client}#{sequence} has taken effect, although it was refused {by}"
+            );
+            return Err(Box::new(Finding::new(RuleId::RefusalHasNoEffect, detail)));
         }
         Ok(())
     }
 
     pub fn has_answered(&self, id: NodeId) -> Result<(), String> {
         match self.unanswered.keys().find(|(node, _)| *node == id) {
-            Some((_, (client, sequence))) => {
-                Err(format!("n{id} {UNANSWERED} c{client}#{sequence}"))
-            }
+            Some((_, (client, sequence))) => Err(format!(
+                "n{id} has taken and never answered c{client}#{sequence}"
+            )),
             None => Ok(()),
         }
     }

@@ -2,7 +2,7 @@
 //! append to it reached (Raft, figure 2: min(leaderCommit, index of last new entry)).
 //!
 //! A later entry may be stale and about to be replaced. Random runs rarely go on to apply a wrong
-//! entry, so this checker catches the cause. It reports a violation of `state-machine-safety`.
+//! entry, so this checker catches the cause.
 
 use std::collections::BTreeMap;
 

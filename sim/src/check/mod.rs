@@ -6,6 +6,7 @@
 //! shared [`ClusterModel`], built from the same records.
 
 mod acked_durable;
+pub(crate) mod all;
 pub(crate) mod available;
 mod contract;
 mod converges;
@@ -35,25 +36,19 @@ mod store_model;
 #[cfg(test)]
 pub(crate) mod testing;
 
-use std::hash::Hash;
-
+pub use crate::compat::checkers::Checkers;
 pub use model::{ClusterModel, Committed, DISK_LOST, DiskDamage, NodeModel, NodeState};
 pub(crate) use model::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
 pub use span::Span;
 pub use store_model::{Snapshot, StoreModel};
 
+use afterimage_engine::NodeId;
 use afterimage_engine::node::{Reply, Request};
 use afterimage_engine::repair::Envelope;
-use afterimage_engine::{Event, Index, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
-use self::available::{Availability, Condition, Resources};
-use self::contract::Contract;
 use self::detail::{CheckResult, ViolationDetail, broken};
-use self::evidence::Evidence;
-use crate::trace::names::short;
-use crate::trace::{Contents, Record, TraceEvent};
-use crate::verdict::{Invariant, Particulars, Violation};
+use crate::trace::{Record, TraceEvent};
 
 /// Watches a run and reports when its rule is broken. Each checker implements the methods that it
 /// needs. `model` is the state before the record.
@@ -83,61 +78,6 @@ trait Checker {
     fn hash_memory(&self, _hasher: &mut Xxh3) {}
 }
 
-/// Defines a struct of checkers, each with the rule under whose name it reports. They are fields
-/// and not boxes, and their methods are inlined, because most ignore most records: a call then costs
-/// more than the check.
-macro_rules! checkers {
-    ($(#[$doc:meta])* $list:ident: $($module:ident::$checker:ident => $rule:ident,)*) => {
-        $(#[$doc])*
-        #[derive(Clone, Default)]
-        struct $list {
-            $($module: $module::$checker,)*
-        }
-
-        impl $list {
-            /// Asks the checkers in their order, until one finds its rule broken.
-            #[inline]
-            fn ask(&mut self, ask: impl Fn(&mut dyn Checker) -> CheckResult) -> Result<(), Box<Violation>> {
-                $(ask(&mut self.$module).map_err(|detail| violation(Invariant::$rule, detail))?;)*
-                Ok(())
-            }
-
-            fn hash_memory(&self, hasher: &mut Xxh3) {
-                $(self.$module.hash_memory(hasher);)*
-            }
-        }
-    };
-}
-
-checkers! {
-    /// The checkers that look at one store at a time. They judge before the others, and in this
-    /// order: if one record breaks several rules, the first checker names the failure.
-    StoreCheckers:
-    corruption_reported::CorruptionReported => CorruptionReported,
-    acked_durable::AckedDurable => AckedDurable,
-    no_resurrection::NoResurrection => NoResurrection,
-    log_contiguous::LogContiguous => LogContiguous,
-    snapshot_covers_log::SnapshotCoversLog => SnapshotCoversLog,
-    recovery_idempotent::RecoveryIdempotent => RecoveryIdempotent,
-    recovery_available::RecoveryAvailable => RecoveryAvailable,
-    hard_state_monotonic::HardStateMonotonic => HardStateMonotonic,
-}
-
-checkers! {
-    ClusterCheckers:
-    persist_before_send::PersistBeforeSend => PersistBeforeSend,
-    election_safety::ElectionSafety => ElectionSafety,
-    log_matching::LogMatching => LogMatching,
-    leader_completeness::LeaderCompleteness => LeaderCompleteness,
-    membership_safety::MembershipSafety => MembershipSafety,
-    state_machine_safety::StateMachineSafety => StateMachineSafety,
-    follower_commit::FollowerCommit => StateMachineSafety,
-    newer_term::NewerTerm => HardStateMonotonic,
-    fresh_reads::FreshReads => FreshReads,
-    converges::Converges => Converges,
-    linearizable::Linearizable => Linearizable,
-}
-
 /// What a member gets or gives, in more detail than a record has.
 #[derive(Clone, Copy)]
 pub(crate) enum Fact<'a> {
@@ -149,293 +89,4 @@ pub(crate) enum Fact<'a> {
     Request(&'a Request),
     /// With the client and the sequence number.
     Replies((u64, u64), &'a Reply),
-}
-
-/// Whether `contract` or `evidence` has found this. It names the faulty step itself, and no harm.
-pub(crate) fn names_its_cause(violation: &Violation) -> bool {
-    let marks = [contract::UNANSWERED, contract::REFUSED, evidence::UNFOUNDED];
-    marks.iter().any(|mark| violation.detail.contains(mark))
-}
-
-/// All checkers and their shared model. Only the first violation is kept: a run is not judged any
-/// further after that, because one broken rule breaks others.
-#[derive(Clone)]
-pub struct Checkers {
-    of_stores: StoreCheckers,
-    of_cluster: Option<Box<ClusterCheckers>>,
-    availability: Option<Box<Availability>>,
-    contract: Option<Box<Contract>>,
-    evidence: Option<Box<Evidence>>,
-    /// Shown by a fact. It is reported with the next record, unless that breaks a rule itself.
-    observed: Option<Box<Violation>>,
-    model: ClusterModel,
-    violation: Option<Violation>,
-}
-
-impl Checkers {
-    pub fn of_a_cluster() -> Self {
-        Checkers {
-            of_cluster: Some(Box::default()),
-            ..Checkers::of_a_store()
-        }
-    }
-
-    pub(crate) fn of_a_leaderless_cluster() -> Self {
-        let of_cluster = ClusterCheckers {
-            converges: converges::Converges::leaderless(),
-            ..ClusterCheckers::default()
-        };
-        Checkers {
-            of_cluster: Some(Box::new(of_cluster)),
-            ..Checkers::of_a_store()
-        }
-    }
-
-    /// Without the checkers that compare members of a cluster.
-    pub fn of_a_store() -> Self {
-        Checkers {
-            of_stores: StoreCheckers::default(),
-            of_cluster: None,
-            availability: None,
-            contract: None,
-            evidence: None,
-            observed: None,
-            model: ClusterModel::default(),
-            violation: None,
-        }
-    }
-
-    /// A hash of the state that verdicts on a single store with an undamaged disk depend on: its
-    /// promises, and what earlier opens have shown. Equal fingerprints and equal disks get the same
-    /// verdicts from the next open on, so the crash explorer can skip duplicates.
-    pub fn fingerprint(&self) -> u64 {
-        let mut memory = Xxh3::new();
-        for (id, node) in &self.model.nodes {
-            id.hash(&mut memory);
-            node.store.hash(&mut memory);
-            node.disk_damage.hash(&mut memory);
-        }
-        self.of_stores.hash_memory(&mut memory);
-        if let Some(of_cluster) = &self.of_cluster {
-            of_cluster.hash_memory(&mut memory);
-        }
-        memory.digest()
-    }
-
-    /// Judges one record, unless an earlier one broke a rule. Returns the run's first violation.
-    pub fn record(&mut self, record: &Record) -> Option<&Violation> {
-        if self.violation.is_some() {
-            return self.violation.as_ref();
-        }
-        let available = match &mut self.availability {
-            Some(availability) => availability.record(record, &self.model),
-            None => Ok(()),
-        };
-        if let (
-            Some(id),
-            TraceEvent::Engine(_)
-            | TraceEvent::Boot { .. }
-            | TraceEvent::Up(_)
-            | TraceEvent::Leads { .. },
-        ) = (record.node, &record.event)
-        {
-            self.check_causes(id, &record.event);
-        }
-        // Messages, file operations and phases are most of the records. Few checkers need them, and
-        // they do not change the model.
-        let checked = match &record.event {
-            TraceEvent::Sent(_) | TraceEvent::Delivered { .. } | TraceEvent::Dropped { .. } => {
-                let of_cluster = self.of_cluster.as_mut()?;
-                of_cluster.ask(|checker| checker.message(record, &self.model))
-            }
-            TraceEvent::Disk(_) if DiskDamage::of(&record.event) == DiskDamage::None => Ok(()),
-            TraceEvent::Engine(Event::Begin(_) | Event::End(_)) => Ok(()),
-            _ => self
-                .ask_all(|checker, model| checker.record(record, model))
-                .map(|()| self.model.apply(record)),
-        };
-        let mut violation = *checked.and(available).err().or(self.observed.take())?;
-        let about = particulars(record);
-        // Prefer the entry that the checker named to the record's own.
-        let entry = violation.about.entry.or(about.entry);
-        *violation.about = Particulars { entry, ..about };
-        Some(self.violation.insert(violation))
-    }
-
-    fn check_causes(&mut self, id: NodeId, event: &TraceEvent) {
-        if let Some(contract) = &mut self.contract {
-            contract.record(id, event);
-        }
-        if let Some(evidence) = &mut self.evidence
-            && let Err(violation) = evidence.record(id, event, &self.model)
-        {
-            self.observed.get_or_insert(violation);
-        }
-    }
-
-    /// Returns whether the next record will show a violation. `messages`: how many were sent so far.
-    #[inline]
-    pub(crate) fn observe(&mut self, id: NodeId, fact: Fact, messages: u64) -> bool {
-        if self.violation.is_some() {
-            return false;
-        }
-        let model = &self.model;
-        let contract = (self.contract.as_mut()).and_then(|it| it.observe(id, fact, model).err());
-        let evidence =
-            (self.evidence.as_mut()).and_then(|it| it.observe(id, fact, messages, model).err());
-        self.observed = self.observed.take().or(contract).or(evidence);
-        self.observed.is_some()
-    }
-
-    /// From now on, each request must get an answer, and each refusal must be true.
-    pub(crate) fn check_contract(&mut self) {
-        self.contract = Some(Box::default());
-    }
-
-    /// From now on, each step of the engine's Raft must rest on what its member has been told.
-    pub(crate) fn check_evidence(&mut self) {
-        self.evidence = Some(Box::default());
-        if let Some(of_cluster) = &mut self.of_cluster {
-            of_cluster.membership_safety.checks_followers = true;
-        }
-    }
-
-    /// The error names a request that the member's process has taken and not answered.
-    pub(crate) fn has_answered(&self, id: NodeId) -> Result<(), String> {
-        self.contract
-            .as_ref()
-            .map_or(Ok(()), |it| it.has_answered(id))
-    }
-
-    /// The node has lost data, as `repair` permits. Its store is judged from these contents on.
-    pub(crate) fn begin_store_anew(&mut self, id: NodeId, contents: &Contents) {
-        let node = self.model.nodes.entry(id).or_default();
-        // A torn record that looks like damage has the same consequences.
-        node.disk_damage = node.disk_damage.max(DiskDamage::Detectable);
-        node.store = StoreModel::default();
-        node.store.recovered(contents);
-        self.of_stores.corruption_reported.forget(id);
-    }
-
-    /// The node is healthy again, or has a new doubt. Checksums must still reveal any damage that is
-    /// left where no data is.
-    pub(crate) fn set_repaired(&mut self, id: NodeId, is_repaired: bool) {
-        let node = self.model.nodes.entry(id).or_default();
-        node.is_repaired = is_repaired;
-        if is_repaired {
-            node.disk_damage = node.disk_damage.min(DiskDamage::Detectable);
-        }
-    }
-
-    /// An operator has accepted a loss. The terms that no member knows can be used again.
-    pub(crate) fn give_up_terms(&mut self) {
-        let members = (self.model.nodes.iter()).filter(|(id, _)| self.model.is_member(**id));
-        let known = members.map(|(_, node)| node.store.hard_state().term).max();
-        if let (Some(known), Some(of_cluster)) = (known, &mut self.of_cluster) {
-            of_cluster.election_safety.forget_after(known);
-            of_cluster.log_matching.forget_after(known);
-        }
-    }
-
-    /// An operator has given up the committed entries from this one on.
-    pub(crate) fn give_up_entries(&mut self, first: Index) {
-        self.model.committed.cut_from(first);
-        if let Some(of_cluster) = &mut self.of_cluster {
-            of_cluster.state_machine_safety.give_up(first);
-            of_cluster.fresh_reads.is_over = true;
-            of_cluster.linearizable.is_over = true;
-        }
-    }
-
-    /// Too little has survived: see `repair`.
-    pub(crate) fn need_not_converge(&mut self) {
-        if let Some(of_cluster) = &mut self.of_cluster {
-            of_cluster.converges = converges::Converges::default();
-        }
-    }
-
-    /// From now on, a healthy majority must keep serving.
-    pub(crate) fn check_availability(&mut self, resources: Resources) {
-        self.availability = Some(Box::new(Availability::new(resources)));
-    }
-
-    pub(crate) fn availability(&self) -> Option<&Availability> {
-        self.availability.as_deref()
-    }
-
-    /// Returns whether this is the run's first violation.
-    #[inline]
-    pub(crate) fn condition(&mut self, now_us: u64, condition: Condition) -> bool {
-        let (Some(availability), None) = (&mut self.availability, &self.violation) else {
-            return false;
-        };
-        let Err(violation) = availability.condition(now_us, condition, &self.model) else {
-            return false;
-        };
-        self.violation = Some(*violation);
-        true
-    }
-
-    /// Ends the run. Returns its first violation.
-    pub fn finish(mut self) -> Option<Violation> {
-        if self.violation.is_some() {
-            return self.violation;
-        }
-        let checked = self.ask_all(|checker, model| checker.finish(model));
-        Some(*checked.err()?)
-    }
-
-    fn ask_all(
-        &mut self,
-        ask: impl Fn(&mut dyn Checker, &ClusterModel) -> CheckResult,
-    ) -> Result<(), Box<Violation>> {
-        self.of_stores.ask(|checker| ask(checker, &self.model))?;
-        match &mut self.of_cluster {
-            Some(of_cluster) => of_cluster.ask(|checker| ask(checker, &self.model)),
-            None => Ok(()),
-        }
-    }
-
-    /// The cluster's state as derived from the records, up to but excluding the first violation.
-    pub fn model(&self) -> &ClusterModel {
-        &self.model
-    }
-
-    /// The first violation so far.
-    pub fn violation(&self) -> Option<&Violation> {
-        self.violation.as_ref()
-    }
-}
-
-#[cold]
-fn violation(invariant: Invariant, detail: ViolationDetail) -> Box<Violation> {
-    let mut violation = Violation::new(invariant, detail.text);
-    violation.about.entry = detail.entry;
-    Box::new(violation)
-}
-
-/// The node, message or other details that a record is about.
-fn particulars(record: &Record) -> Particulars {
-    let mut about = Particulars {
-        node: record.node,
-        ..Particulars::default()
-    };
-    match &record.event {
-        TraceEvent::Sent(sent) => about.message = Some((sent.message.kind(), sent.to)),
-        TraceEvent::Reply {
-            client, sequence, ..
-        } => about.request = Some((*client, *sequence)),
-        TraceEvent::Disk(op) => about.file = Some(short(&op.path).into_owned()),
-        TraceEvent::OpenFailed { error, .. }
-        | TraceEvent::Died { error, .. }
-        | TraceEvent::Reopened {
-            contents: Err(error),
-        } => {
-            let blamed = error.blamed.as_ref();
-            about.file = blamed.map(|blamed| short(&blamed.path).into_owned());
-        }
-        TraceEvent::Engine(Event::Applied { entry }) => about.entry = Some(entry.into()),
-        _ => {}
-    }
-    about
 }

@@ -1,4 +1,4 @@
-//! A second check of the rule `hard-state-monotonic`: a node that got an answer in a newer term
+//! Checks the rule `heeds-newer-term`: a node that got an answer in a newer term
 //! does not act as the leader of an older one (Raft, 5.1).
 //!
 //! The other members ignore such a leader, so no other checker would notice it. But it accepts

@@ -12,10 +12,11 @@ use afterimage_engine::{
     EntryId, Event, HardState, Index, Membership, NodeId, Role, SnapshotMeta, Term,
 };
 
-use super::{Checkers, ClusterModel};
+use super::ClusterModel;
 use crate::disk::{CrashReport, DamageKind, FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::kv::Operation;
 use crate::member::{Claim, Sent, Status};
+use crate::model::Checkers;
 use crate::trace::{Contents, Record, TraceEvent};
 use crate::verdict::Invariant;
 
@@ -172,13 +173,20 @@ impl Stream {
         let mut checkers = accepted(before);
         checkers.record(last);
         let found = checkers.finish();
-        assert_eq!(found.as_ref().map(|v| v.invariant), Some(rule), "{found:?}");
+        assert_eq!(
+            found.as_ref().map(|v| v.rule.invariant()),
+            Some(rule),
+            "{found:?}"
+        );
     }
 
     /// Asserts that the rule is broken, and that this shows only when the run is over.
     #[track_caller]
     pub fn breaks_at_the_end(&self, rule: Invariant) {
-        assert_eq!(accepted(&self.0).finish().map(|v| v.invariant), Some(rule));
+        assert_eq!(
+            accepted(&self.0).finish().map(|v| v.rule.invariant()),
+            Some(rule)
+        );
     }
 
     /// The model after all records of the stream.

@@ -24,15 +24,11 @@ use afterimage_engine::{Host, Job, NodeId, Step};
 use self::checkpoints::Checkpoints;
 use self::factory::EngineFactory;
 use self::machine::TimedKv;
-use crate::check::available::DEADLINE_TIMEOUTS;
 use crate::member::erased::{AnyMember, AnyMessage, AnyOut, TASKS_MAX};
 use crate::member::{Answer, Error, Input, Operate, Status};
-use crate::plan::{Cluster, Heal, NodeSetup, Plan};
+use crate::plan::{Cluster, NodeSetup};
 use crate::protocol::Protocol;
-use crate::report::RunReport;
-use crate::run_options::RunOptions;
 use crate::trace::{Complaint, Contents};
-use crate::world;
 
 /// Where a node keeps its files.
 pub(crate) const DIR: &str = "/raft";
@@ -55,16 +51,6 @@ pub(crate) const ENGINE: Protocol = Protocol {
     is_foreign: false,
     factory: |setup| Box::new(EngineFactory::new(setup)),
 };
-
-/// Carries out a plan with the engine's nodes.
-pub(crate) fn run(plan: &Plan, setup: NodeSetup, options: &RunOptions) -> RunReport {
-    let setup = setup.for_run(&plan.scenario, options.mutant);
-    let deadline_us = DEADLINE_TIMEOUTS * world::timeout_us(plan);
-    // `--unbounded` heals nobody, and checks safety alone.
-    let must_serve = !setup.plain && plan.cluster.heal != Heal::Nobody;
-    let deadline_us = must_serve.then_some(deadline_us);
-    world::run_cluster(&ENGINE, plan, options, deadline_us, setup)
-}
 
 pub struct Engine {
     setup: NodeSetup,
@@ -192,7 +178,7 @@ impl Engine {
         for output in self.node.drain_outputs() {
             match output {
                 node::Output::Send(message) => {
-                    out.send(message.to, Arc::new(Envelope::from(message)))
+                    out.send(message.to, Arc::new(Envelope::from(message)));
                 }
                 node::Output::Reply {
                     client,

@@ -1,17 +1,16 @@
 //! Tests that the nodes of a plan are those that it names, and do what the server's do.
 
+use crate::model::{Plan, Runner};
 use crate::mutants::find;
-use crate::plan::FullPlan;
 use crate::run::{Detail, RunOptions};
-use crate::runner::Runner;
 use crate::verdict::Verdict;
 
 /// The lines of a run that passes, without their times and the numbers of file operations.
 fn trace(text: &str, bug: Option<&str>) -> Vec<String> {
-    let plan: FullPlan = text.parse().unwrap();
+    let plan: Plan = text.parse().unwrap();
     let options = RunOptions::with_mutant(bug.map(|name| find(name).unwrap()));
-    let runner = Runner::new(None).for_plan(&plan);
-    let report = runner.run_with(&plan.base, options.traced(Detail::Story));
+    let runner = Runner::new(None);
+    let report = runner.run_with(&plan, options.traced(Detail::Story));
     assert_eq!(report.verdict, Verdict::Pass, "{:?}", report.violation);
     let words = |line: &str| {
         let words = line.split_whitespace().skip(1);

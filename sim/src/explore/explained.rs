@@ -12,8 +12,8 @@ use super::{StoreUnderTest, recovery_run};
 use crate::disk::{Keep, SimFs};
 use crate::explain::{CrashChecker, Explained, Options, explain};
 use crate::explore::{CrashKind, Level};
+use crate::model::Plan;
 use crate::mutants::MutantInfo;
-use crate::plan::Plan;
 use crate::recording::{Event, Op, Recording};
 use crate::run_options::RunOptions;
 use crate::single;
@@ -27,7 +27,7 @@ const FINDINGS_MAX: usize = 12;
 /// # Errors
 ///
 /// If the recorded file operations can't be repeated.
-pub fn explained(
+pub fn explain_workload(
     workload: &Plan,
     mutant: Option<&'static MutantInfo>,
     level: Level,
@@ -128,7 +128,7 @@ impl CrashChecker for Promises<'_> {
         match run.violation {
             None => Ok(()),
             Some(FoundViolation { violation, .. }) => {
-                let name = violation.invariant.name();
+                let name = violation.rule.invariant().name();
                 Err(format!("{name}: {}", violation.detail))
             }
         }

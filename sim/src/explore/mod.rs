@@ -11,18 +11,19 @@ use std::sync::Arc;
 
 use afterimage_engine::store::Options;
 
+pub use crate::compat::explore::{Counterexample, explained, explore};
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use crate::deprecated::{Acks, Explore, Failure, Outcome};
 use crate::disk::SimFs;
+use crate::model::{Finding, Plan};
 use crate::mutants::MutantInfo;
-use crate::plan::{Plan, StoreEntry};
+use crate::plan::StoreEntry;
 use crate::run_options::RunOptions;
 use crate::single;
-use crate::verdict::{Verdict, Violation};
 pub use afterimage_disk::explore::{Bounds, Counts, CrashKind, Level, Op, Place};
 use afterimage_disk::explore::{FailedRecovery, Point, RecoveryRun, SystemUnderTest, search};
-pub use explained::explained;
+pub(crate) use explained::explain_workload;
 use recovery_run::{FoundViolation, Promised};
 
 /// The result of an exploration.
@@ -32,20 +33,6 @@ pub struct Explored {
     pub violations: Vec<Counterexample>,
     /// False if the exploration ended early: it was stopped, or found too many violations.
     pub complete: bool,
-}
-
-/// A broken rule, and the plan that shows it.
-#[derive(Debug)]
-pub struct Counterexample {
-    pub violation: Violation,
-    /// Where each crash came and whether it was a power cut or a kill, in order.
-    pub crashes: Vec<(Place, CrashKind)>,
-    pub plan: Plan,
-    /// The verdict of a replay of `plan`. It should name the same invariant as `violation`.
-    pub replayed: Verdict,
-    /// The plan without its last crash, to be [`explained()`]. `None` if the power was also cut
-    /// before that crash, or the disk is damaged: a recording does not contain what those leave.
-    pub plan_before_crash: Option<Plan>,
 }
 
 impl Counterexample {
@@ -99,7 +86,7 @@ impl SystemUnderTest for StoreUnderTest {
 /// # Panics
 ///
 /// If `workload` is not a plan for one store.
-pub fn explore(
+pub(crate) fn explore_store(
     workload: &Plan,
     mutant: Option<&'static MutantInfo>,
     bounds: Bounds,
@@ -168,12 +155,12 @@ fn crash_points(checkpoints: Vec<single::Checkpoint>) -> Vec<Point<Promised>> {
 fn counterexample(
     workload: &Plan,
     options: &RunOptions,
-    violation: &Violation,
+    violation: &Finding,
     crashes: Vec<(Place, CrashKind)>,
     appended: &[Option<StoreEntry>],
 ) -> Counterexample {
     let plan = replay::plan_of(workload, &crashes, appended);
-    let report = single::run(&plan, options);
+    let report = single::run_store(&plan, options);
     let mut plan_before_crash = None;
     if let Some((_, before)) = crashes.split_last()
         && before
@@ -184,10 +171,10 @@ fn counterexample(
         plan_before_crash = Some(replay::plan_of(workload, before, &appended[..before.len()]));
     }
     Counterexample {
-        violation: violation.clone(),
+        violation: violation.clone().into(),
         crashes,
         replayed: report.verdict,
-        plan: report.resolved,
-        plan_before_crash,
+        plan: report.resolved.into(),
+        plan_before_crash: plan_before_crash.map(Into::into),
     }
 }

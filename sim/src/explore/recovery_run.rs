@@ -13,18 +13,18 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::StoreUnderTest;
 use crate::blame::{self, Blame};
-use crate::check::Checkers;
 use crate::disk::{CrashReport, SimFs};
 use crate::driver::{Driver, Task};
 use crate::env::SimEnv;
 use crate::explore::{CrashKind, Place, Point, RecoveryRun};
+use crate::model::{Checkers, Finding};
 use crate::mutants::wrap;
 use crate::panics;
 use crate::plan::{NODE, StoreEntry};
 use crate::rng::hash;
 use crate::single::{Ledger, STEPS_MAX, entry, open_store, term_to_enter};
 use crate::trace::{Contents, Record, TraceEvent};
-use crate::verdict::{Invariant, Violation};
+use crate::verdict::Invariant;
 
 /// The size of the entry that is appended after a recovery. It is shorter than most entries of a
 /// workload: if a store writes it over a discarded entry, the rest of that one still follows it.
@@ -78,7 +78,7 @@ impl Promised {
 
 /// A violation, with the entries that the recoveries up to then appended.
 pub(super) struct FoundViolation {
-    pub violation: Violation,
+    pub violation: Finding,
     pub appended: Vec<Option<StoreEntry>>,
 }
 
@@ -108,7 +108,7 @@ pub(super) fn recover(
         with_points,
     };
     let checked = panics::caught(|| run.open_append_and_read(under_test, crash_kind));
-    let panicked = |detail: String| Err(Violation::new(Invariant::NoPanic, detail));
+    let panicked = |detail: String| Err(Finding::new(Invariant::NoPanic, detail));
     let violation = checked.unwrap_or_else(panicked).err();
     RecoveryRun {
         points: run.points,
@@ -134,7 +134,7 @@ struct Run<'a> {
     with_points: bool,
 }
 
-type Checked<T = ()> = Result<T, Violation>;
+type Checked<T = ()> = Result<T, Finding>;
 
 impl Run<'_> {
     fn open_append_and_read(
@@ -300,16 +300,16 @@ fn check_acknowledged(store: &Store, ticket: Ticket, index: Index) -> Checked {
         "the append of {index} came to its end, but batch {persisted} of {ticket} is persisted \
          and {durable} durable"
     );
-    Err(Violation::new(Invariant::RecoveryAvailable, what))
+    Err(Finding::new(Invariant::RecoveryAvailable, what))
 }
 
 /// On a disk without faults a store has no reason to fail.
-fn failed(what: &str, error: &Error) -> Violation {
+fn failed(what: &str, error: &Error) -> Finding {
     let detail = format!("{what} failed: {error}");
-    Violation::new(Invariant::RecoveryAvailable, detail)
+    Finding::new(Invariant::RecoveryAvailable, detail)
 }
 
 /// A hang counts as a violation of the same invariant as a panic.
-fn hang(what: &str) -> Violation {
-    Violation::new(Invariant::NoPanic, what)
+fn hang(what: &str) -> Finding {
+    Finding::new(Invariant::NoPanic, what)
 }

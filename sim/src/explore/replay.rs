@@ -5,7 +5,8 @@
 
 use crate::disk::{CrashPoint, Pattern};
 use crate::explore::{CrashKind, Place};
-use crate::plan::{Plan, StoreEntry, StoreOp};
+use crate::model::Plan;
+use crate::plan::{StoreEntry, StoreOp};
 
 use super::recovery_run::{APPEND, OPEN};
 

@@ -25,13 +25,13 @@ pub fn why_masked(bug: &MutantInfo) -> Option<&'static str> {
 mod tests {
     use super::*;
     use crate::mutants::catalogue;
-    use crate::plan::generate::generate_full;
+    use crate::plan::generate::plan_of_seed;
 
     #[test]
     fn all_other_bugs_of_a_cluster_are_found_on_the_servers_nodes() {
         for bug in catalogue().filter(|bug| why_masked(bug).is_none()) {
-            let plan = generate_full(bug.scenario, bug.seeds, false).unwrap();
-            let is_of_a_store = plan.base.is_for_a_store();
+            let plan = plan_of_seed(bug.scenario, bug.seeds, false).unwrap();
+            let is_of_a_store = plan.is_for_a_store();
             assert!(is_of_a_store || plan.node.is_server(), "{}", bug.name);
         }
     }
@@ -39,9 +39,9 @@ mod tests {
     #[cfg(feature = "mutants")]
     #[test]
     fn a_masked_bug_fails_a_plan_only_on_plain_nodes() {
-        use crate::plan::FullPlan;
+        use crate::model::Plan;
+        use crate::model::Runner;
         use crate::run::RunOptions;
-        use crate::runner::Runner;
         use crate::verdict::Verdict;
 
         let steps: [&str; MASKED.len()] = [
@@ -56,10 +56,10 @@ mod tests {
                     "plan 3\nscenario raft-3\nseed 2\nnode {node}\n\
                      cluster commit_hint_every=1 duration_ms=3000\n{steps}"
                 );
-                let plan: FullPlan = text.parse().unwrap();
+                let plan: Plan = text.parse().unwrap();
                 let options = RunOptions::with_mutant(crate::mutants::find(name));
-                let runner = Runner::new(None).for_plan(&plan);
-                runner.run_with(&plan.base, options).verdict
+                let runner = Runner::new(None);
+                runner.run_with(&plan, options).verdict
             };
             assert!(matches!(verdict("plain"), Verdict::Fail(_)), "{name}");
             assert_eq!(verdict(""), Verdict::Pass, "{name}");

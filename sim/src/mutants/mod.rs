@@ -167,9 +167,9 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::plan::generate::generate_full;
+    use crate::model::Runner;
+    use crate::plan::generate::plan_of_seed;
     use crate::run::RunOptions;
-    use crate::runner::Runner;
     use crate::verdict::Verdict;
 
     /// The number of rows in the list of `docs/mutants.md`.
@@ -205,13 +205,10 @@ mod tests {
         let quick = catalogue().filter(|bug| (1..=40).contains(&bug.seeds));
         let missed: Vec<&str> = quick
             .filter(|bug| {
-                let plan = generate_full(bug.scenario, bug.seeds, false).unwrap();
+                let plan = plan_of_seed(bug.scenario, bug.seeds, false).unwrap();
                 let options = RunOptions::with_mutant(Some(*bug));
-                let runner = Runner::new(None).for_plan(&plan);
-                !matches!(
-                    runner.run_with(&plan.base, options).verdict,
-                    Verdict::Fail(_)
-                )
+                let runner = Runner::new(None);
+                !matches!(runner.run_with(&plan, options).verdict, Verdict::Fail(_))
             })
             .map(|bug| bug.name)
             .collect();

@@ -3,6 +3,7 @@
 
 use afterimage_engine::{NodeId, Phase};
 
+use super::loss::Loss;
 use super::milestone::{MessageKind, Milestone};
 use super::store_op::StoreOp;
 use crate::disk::{CrashPoint, Damage, FailTrigger, FaultKind, Keep, Pattern};
@@ -58,9 +59,13 @@ pub enum Action {
     Evict { target: Target },
     /// A durable sector of the target goes bad. Details that the plan leaves open are chosen by
     /// hash(seed, step id), and recorded in the plan for replays.
-    ///
-    /// It also stands for `wipe`, `roll_back`, `delete` and `rot_entries`: see [`Action::name`].
     Damage { target: Target, damage: Damage },
+    /// The target is stopped, loses data from its disk, and starts again.
+    LoseData {
+        target: Target,
+        loss: Loss,
+        down_ms: u64,
+    },
     /// Disk operations of the target take `factor` times as long, for a while.
     Slow {
         target: Target,
@@ -151,9 +156,8 @@ impl Action {
             Action::Slow { .. } => "disk-slow",
             Action::Jump { .. } => "clock-jump",
             Action::LoseDisk { .. } => "disk-lost",
-            Action::Damage { damage, .. } => {
-                (self.loss()).map_or(damage.kind.observed(), |(loss, _)| loss.observed())
-            }
+            Action::Damage { damage, .. } => damage.kind.observed(),
+            Action::LoseData { loss, .. } => loss.observed(),
             Action::Ask { ask, .. } => ask.observed(),
             Action::Partition { .. } | Action::Kill { .. } | Action::Pause { .. } => self.name(),
         };
@@ -199,6 +203,7 @@ impl Action {
             | Action::Full { target, .. }
             | Action::Evict { target }
             | Action::Damage { target, .. }
+            | Action::LoseData { target, .. }
             | Action::Slow { target, .. }
             | Action::Pause { target, .. }
             | Action::Jump { target, .. }
@@ -249,7 +254,7 @@ impl Side {
     }
 }
 
-/// The moment from which [`Action::Crash`] counts operations.
+/// The moment from which a `crash` step counts operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CountFrom {
     /// From the next boot on. If the recovery has fewer operations, the crash comes after it.

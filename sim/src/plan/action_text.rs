@@ -4,20 +4,18 @@
 use afterimage_engine::NodeId;
 
 use super::disk_fault_text::{damage_in, damage_name, next_sync_fails};
-use super::fields::{Line, Visit};
+use super::fields::{self, Line, Visit};
 use super::problem::Problem;
 use super::store_op_text::check_entries;
 use super::words::{HOUR_MS, NTH_MAX, SPACE_BYTES_MAX, Word};
-use super::{Action, Ask, Cluster, Handling, Loss, MessageKind, Milestone, Side, StoreOp, Target};
+use super::{Ask, Cluster, Handling, Loss, MessageKind, Milestone, Side, StoreOp, Target};
 use crate::disk::{CrashPoint, DamageKind, Pattern};
+use crate::model::Action;
 
 impl Action {
     /// The action's name in text. Some names, such as `kill`, also exist for a single store. The
     /// plan's scenario decides which is meant.
     pub fn name(&self) -> &'static str {
-        if let Some((loss, _)) = self.loss() {
-            return loss.name();
-        }
         match self {
             Action::Partition { .. } => "partition",
             Action::Crash { .. } => "crash",
@@ -32,6 +30,7 @@ impl Action {
             Action::Await { .. } => "await",
             Action::Heal => "heal",
             Action::Damage { damage, .. } => damage_name(damage),
+            Action::LoseData { loss, .. } => loss.name(),
             Action::Ask { ask, .. } => match ask {
                 Ask::AddLearner => "add_learner",
                 Ask::Promote => "promote",
@@ -43,6 +42,19 @@ impl Action {
             Action::Jump { .. } => "jump",
             Action::Store(op) => op.name(),
         }
+    }
+
+    /// The words of its text after the name.
+    pub(crate) fn words(&self) -> Vec<String> {
+        fields::print(self)
+    }
+
+    /// The cluster's action with this name and these [`Action::words`].
+    pub(crate) fn from_words(name: &str, words: &[&str]) -> Option<Action> {
+        let mut all = cluster_actions().into_iter().chain(loss_actions());
+        let mut action = all.find(|action| action.name() == name)?;
+        fields::read(&mut action, words).ok()?;
+        Some(action)
     }
 
     /// Checks what the bounds of single fields can't express, for example that a target exists in
@@ -170,11 +182,6 @@ impl Line for Action {
         if let Some(target) = self.target_mut() {
             v.word("target", target);
         }
-        if let (Some(mut line), Some(target)) = (self.loss(), self.target()) {
-            line.visit(v);
-            *self = line.0.action(target, line.1);
-            return;
-        }
         match self {
             Action::Partition {
                 side,
@@ -217,6 +224,10 @@ impl Line for Action {
                 v.number("for", for_ms, 0..=HOUR_MS);
             }
             Action::Damage { damage, .. } => damage.visit(v),
+            Action::LoseData { loss, down_ms, .. } => {
+                v.number("down", down_ms, 0..=HOUR_MS);
+                loss.visit(v);
+            }
             Action::Slow { factor, for_ms, .. } => {
                 v.number("factor", factor, 1..=1_000_000);
                 v.number("for", for_ms, 0..=HOUR_MS);

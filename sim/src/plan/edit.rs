@@ -6,7 +6,7 @@
 
 use super::fields::{self, Bounds, Line, Number, Visit};
 use super::words::Word;
-use super::{Action, Plan};
+use crate::model::{Action, Plan};
 
 /// A field of a section. `section` is 0 to 3, for `cluster`, `net`, `disk` and `workload`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -37,13 +37,15 @@ pub(crate) use self::protocol::{add_lasting_faults, generate_with};
 pub(crate) use self::repair::REPAIR;
 pub(crate) use self::serving::SERVING;
 pub use self::storm::STORM;
+pub use crate::compat::plan::{generate, generate_for, generate_full, generate_unbounded};
 
 use self::generator::Focus;
 use self::kind::Kind;
 use self::settings::{
     draw_cluster, draw_disk, draw_net, draw_node, draw_workload, with_store_options,
 };
-use super::{FullPlan, Heal, MEMBER_STORE, NamedPlan, Plan, STORE, STORIES, WORKLOADS};
+use super::{Heal, MEMBER_STORE, NamedPlan, STORE, STORIES, WORKLOADS};
+use crate::model::Plan;
 use crate::protocol::{Protocol, custom};
 use crate::rng::{Ratio, SimRng};
 
@@ -76,25 +78,15 @@ fn known_names() -> String {
     names.join(", ")
 }
 
-/// The base of the plan of `seed`: see [`generate_full`].
-pub fn generate(scenario: &str, seed: u64) -> Result<Plan, UnknownScenario> {
-    Ok(generate_full(scenario, seed, /* unbounded */ false)?.base)
-}
-
-/// Like [`generate`], with `unbounded`.
-pub fn generate_unbounded(scenario: &str, seed: u64) -> Result<Plan, UnknownScenario> {
-    Ok(generate_full(scenario, seed, /* unbounded */ true)?.base)
-}
-
 /// The plan of `seed`. It always has at least one step.
 ///
 /// `unbounded`: any number of disks may go bad, and the cluster need not converge at the end. This
 /// tests safety alone. It changes only the drawn plans for clusters of the engine.
-pub fn generate_full(
+pub(crate) fn plan_of_seed(
     scenario: &str,
     seed: u64,
     unbounded: bool,
-) -> Result<FullPlan, UnknownScenario> {
+) -> Result<Plan, UnknownScenario> {
     let unknown = || UnknownScenario {
         name: scenario.to_string(),
     };
@@ -104,25 +96,31 @@ pub fn generate_full(
         let Protocol {
             name, has_leader, ..
         } = *protocol;
-        return Ok(generate_with(name, has_leader, members, seed, Fault::DEFAULT).into());
+        return Ok(generate_with(
+            name,
+            has_leader,
+            members,
+            seed,
+            Fault::DEFAULT,
+        ));
     }
     if let Some(workload) = NamedPlan::workload(scenario) {
-        return Ok(workload::draw(workload, seed).into());
+        return Ok(workload::draw(workload, seed));
     }
-    if let Some(mut story) = NamedPlan::story(scenario).map(NamedPlan::full_plan) {
-        story.base.seed = seed;
+    if let Some(mut story) = NamedPlan::story(scenario).map(NamedPlan::parse) {
+        story.seed = seed;
         return Ok(story);
     }
-    let with_nodes = |base| FullPlan {
-        base,
+    let with_nodes = |plan| Plan {
         node: draw_node(seed),
+        ..plan
     };
     Ok(match scenario {
-        STORE => store::draw(seed).into(),
-        MEMBER_STORE => store::draw_for_a_member(seed).into(),
-        SWARM => FullPlan {
-            base: swarm::draw(seed, unbounded),
+        STORE => store::draw(seed),
+        MEMBER_STORE => store::draw_for_a_member(seed),
+        SWARM => Plan {
             node: swarm::node_setup(seed),
+            ..swarm::draw(seed, unbounded)
         },
         SERVING => serving::draw(seed, unbounded),
         REPAIR => repair::draw(seed, unbounded),
@@ -134,13 +132,6 @@ pub fn generate_full(
             with_nodes(draw_plan(scenario, seed, nodes, more_kinds, unbounded))
         }
     })
-}
-
-/// The plan of `seed` for a protocol other than the engine's. Unsynced data can be lost, but no
-/// disk corrupts data, because not every protocol has checksums.
-pub fn generate_for(protocol: &str, members: u32, seed: u64) -> Plan {
-    let has_leader = true;
-    generate_with(protocol, has_leader, members, seed, Fault::DEFAULT)
 }
 
 /// The plan for a cluster of `nodes` members. `more_kinds` are membership faults: with them, the
@@ -167,6 +158,7 @@ fn draw_plan(scenario: &str, seed: u64, nodes: u32, more_kinds: &[Kind], unbound
         workload: draw_workload(&mut stream("workload")),
         steps: faults::draw(seed, &cluster, &kinds, gap_factor, Focus::None),
         cluster,
+        ..Plan::default()
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Plan;
+use crate::model::Plan;
 
 impl Plan {
     /// Each kind of fault in the plan, and whether it had an effect in a run that `observed` these
@@ -38,7 +38,7 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
-    use crate::plan::Plan;
+    use crate::model::Plan;
 
     #[test]
     fn a_kind_had_an_effect_if_it_was_observed() {

@@ -1,20 +1,16 @@
 //! The steps that stop a member and take data from its disk: `wipe`, `roll_back`, `delete` and
 //! `rot_entries`.
-//!
-//! [`Action`] is released and can get no variant. So each is an [`Action::Damage`] that has the
-//! step's text, such as `wipe down=200`, in place of a file's name. No name in a plan has a space.
-//! Only this file knows that: others use [`Loss::action`] and [`Action::loss`].
 
-use super::disk_fault_text::damage_in;
-use super::fields::{self, Line, Visit};
+use super::Target;
+use super::fields::{Line, Visit};
 use super::words::HOUR_MS;
-use super::{Action, Target};
 use crate::check::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
 use crate::disk::DamageKind;
 use crate::member::interned;
+use crate::model::Action;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Loss {
+pub enum Loss {
     /// The member starts on an empty disk.
     Wipe,
     /// It starts on a copy of its disk from this long ago.
@@ -59,30 +55,17 @@ impl Loss {
 
     /// The step in which `target` loses this, and starts again after `down_ms`.
     pub fn action(self, target: Target, down_ms: u64) -> Action {
-        let fields = fields::print(&(self, down_ms)).join(" ");
-        let damage = damage_in(&format!("{} {fields}", self.name()), DamageKind::Rot);
-        Action::Damage { target, damage }
+        Action::LoseData {
+            target,
+            loss: self,
+            down_ms,
+        }
     }
 }
 
-impl Action {
-    /// The arguments of [`Loss::action`], if the step is such a one.
-    pub(crate) fn loss(&self) -> Option<(Loss, u64)> {
-        let Action::Damage { damage, .. } = self else {
-            return None;
-        };
-        let (name, fields) = damage.file.split_once(' ')?;
-        let mut line = (Loss::ALL.into_iter().find(|it| it.name() == name)?, 0);
-        fields::read(&mut line, &Vec::from_iter(fields.split(' '))).ok()?;
-        Some(line)
-    }
-}
-
-/// With the time for which the member is down.
-impl Line for (Loss, u64) {
+impl Line for Loss {
     fn visit(&mut self, v: &mut impl Visit) {
-        v.number("down", &mut self.1, 0..=HOUR_MS);
-        match &mut self.0 {
+        match self {
             Loss::Wipe => {}
             Loss::RollBack { by_ms } => v.number("by", by_ms, 0..=HOUR_MS),
             Loss::Delete { file } => {

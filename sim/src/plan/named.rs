@@ -3,7 +3,7 @@
 
 use afterimage_disk::explore::Level;
 
-use super::{FullPlan, Plan, STORE};
+use crate::model::Plan;
 
 #[derive(Debug, Clone, Copy)]
 pub struct NamedPlan {
@@ -83,24 +83,12 @@ impl NamedPlan {
         WORKLOADS.iter().find(|workload| workload.name == name)
     }
 
-    /// The base of [`NamedPlan::full_plan`]. Run by itself, that of a story has plain nodes.
-    pub fn plan(&self) -> Plan {
-        self.full_plan().base
-    }
-
     /// Parses the text. It is built in, so a syntax error is a bug and panics.
-    pub fn full_plan(&self) -> FullPlan {
+    pub(crate) fn parse(&self) -> Plan {
         match self.text.parse() {
             Ok(plan) => plan,
             Err(e) => unreachable!("{}: {e}", self.name),
         }
-    }
-
-    /// A workload's plan for the store of `Store::open`. `None` if it damages the disk, after which
-    /// only a member's store opens.
-    pub fn plain_plan(&self) -> Option<Plan> {
-        let (plan, scenario) = (self.plan(), STORE.to_owned());
-        (!plan.damages_its_store()).then_some(Plan { scenario, ..plan })
     }
 
     /// What it is about: the comment at the beginning of its text.

@@ -8,8 +8,9 @@ use super::disk_fault_text::{damage_in, damage_name, next_sync_fails};
 use super::fields::{Line, Visit};
 use super::problem::Problem;
 use super::words::{DATA_BYTES_MAX, NTH_MAX, POSITION_MAX, SPACE_BYTES_MAX, Word};
-use super::{Action, StoreEntry, StoreOp};
+use super::{StoreEntry, StoreOp};
 use crate::disk::{CrashPoint, DamageKind, Pattern};
+use crate::model::Action;
 
 impl StoreOp {
     pub(super) fn name(&self) -> &'static str {

@@ -25,10 +25,10 @@
 //! `follower.0` and so on, at the moment when the step is carried out.
 //!
 //! `plan 2` adds the section `node`, such as `node backlog_max=16 apply_us=2000`, and the steps
-//! `wipe`, `roll_back`, `delete` and `rot_entries`. Only a [`FullPlan`] can have that section.
+//! `wipe`, `roll_back`, `delete` and `rot_entries`. Only a `FullPlan` can have that section.
 //!
 //! In `plan 3`, the nodes are those of `afterimage-server` unless that section says otherwise. It
-//! always needs a [`FullPlan`].
+//! always needs a `FullPlan`.
 //!
 //! A plan of the scenario `store` drives one store, step by step:
 //!
@@ -48,11 +48,11 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::action_text::{cluster_actions, loss_actions};
-use super::fields;
 use super::problem::{PlanError, Problem, quote};
 use super::store_op_text::store_actions;
 use super::words::HOUR_MS;
-use super::{Action, Cluster, FullPlan, NodeKind, NodeSetup, Plan, STORE, Step, VERSION};
+use super::{Cluster, NodeKind, NodeSetup, STORE, VERSION, fields};
+use crate::model::{Action, Plan, Step};
 use crate::protocol;
 
 const SCENARIO_BYTES_MAX: usize = 64;
@@ -62,14 +62,11 @@ const SECTIONS: [&str; 7] = [
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        FullPlan::from(self.clone()).fmt(f)
-    }
-}
-
-impl fmt::Display for FullPlan {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let FullPlan { base, node } = self;
-        let has_losses = base.steps.iter().any(|step| step.action.loss().is_some());
+        let node = &self.node;
+        let has_losses = self
+            .steps
+            .iter()
+            .any(|step| matches!(step.action, Action::LoseData { .. }));
         let node_fields = fields::changed_from(node, &node.defaults());
         let version = match node.kind {
             NodeKind::Server => 3,
@@ -77,14 +74,14 @@ impl fmt::Display for FullPlan {
             _ => 1,
         };
         writeln!(f, "plan {version}")?;
-        writeln!(f, "scenario {}", base.scenario)?;
-        writeln!(f, "seed {:#x}", base.seed)?;
-        write_section(f, "cluster", &fields::changed(&base.cluster))?;
+        writeln!(f, "scenario {}", self.scenario)?;
+        writeln!(f, "seed {:#x}", self.seed)?;
+        write_section(f, "cluster", &fields::changed(&self.cluster))?;
         write_section(f, "node", &node_fields)?;
-        write_section(f, "net", &fields::changed(&base.net))?;
-        write_section(f, "disk", &fields::changed(&base.disk))?;
-        write_section(f, "workload", &fields::changed(&base.workload))?;
-        base.steps.iter().try_for_each(|step| writeln!(f, "{step}"))
+        write_section(f, "net", &fields::changed(&self.net))?;
+        write_section(f, "disk", &fields::changed(&self.disk))?;
+        write_section(f, "workload", &fields::changed(&self.workload))?;
+        self.steps.iter().try_for_each(|step| writeln!(f, "{step}"))
     }
 }
 
@@ -107,24 +104,22 @@ impl fmt::Display for Step {
     }
 }
 
-impl FromStr for Plan {
-    type Err = PlanError;
-
-    /// Reads a plan. Never panics, and uses memory only in proportion to the text. One that needs a
-    /// [`FullPlan`] is refused.
-    fn from_str(text: &str) -> Result<Plan, PlanError> {
+impl Plan {
+    /// Reads a plan for a caller that would drop its nodes, and so refuses one that names them.
+    pub(crate) fn parse_without_nodes(text: &str) -> Result<Plan, PlanError> {
         let parser = Parser {
             is_base_only: true,
             ..Parser::default()
         };
-        Ok(parser.read(text)?.base)
+        parser.read(text)
     }
 }
 
-impl FromStr for FullPlan {
+impl FromStr for Plan {
     type Err = PlanError;
 
-    fn from_str(text: &str) -> Result<FullPlan, PlanError> {
+    /// Never panics, and uses memory only in proportion to the text.
+    fn from_str(text: &str) -> Result<Plan, PlanError> {
         Parser::default().read(text)
     }
 }
@@ -148,13 +143,12 @@ struct Parser {
     version: u32,
     /// The plan so far. Sections that were not read have their defaults.
     plan: Plan,
-    node: NodeSetup,
     sections_read: BTreeSet<&'static str>,
     step_ids: BTreeSet<u32>,
 }
 
 impl Parser {
-    fn read(mut self, text: &str) -> Result<FullPlan, PlanError> {
+    fn read(mut self, text: &str) -> Result<Plan, PlanError> {
         let text = text.trim_start_matches('\u{feff}');
         let in_line = |line| move |problem| PlanError { line, problem };
         for (number, line) in (1..).zip(text.lines()) {
@@ -176,7 +170,7 @@ impl Parser {
         if self.version == 0 {
             self.version = read_version(first, rest)?;
             if self.version >= 3 {
-                self.node = NodeSetup::server();
+                self.plan.node = NodeSetup::server();
             }
             return Ok(());
         }
@@ -192,7 +186,7 @@ impl Parser {
             "scenario" => plan.scenario = read_scenario(only_word(name, rest)?)?,
             "seed" => plan.seed = read_seed(only_word(name, rest)?)?,
             "cluster" => plan.cluster = read_cluster(rest)?,
-            "node" => fields::read(&mut self.node, rest)?,
+            "node" => fields::read(&mut plan.node, rest)?,
             "net" => fields::read(&mut plan.net, rest)?,
             "disk" => fields::read(&mut plan.disk, rest)?,
             "workload" => fields::read(&mut plan.workload, rest)?,
@@ -228,7 +222,7 @@ impl Parser {
         Err(Problem::invalid(what, name, allowed))
     }
 
-    /// Refuses what a `Plan` would drop.
+    /// Refuses what the released `Plan` would drop.
     fn check_is_full(&self, what: &str, name: &str) -> Result<(), Problem> {
         if self.is_base_only {
             return Err(Problem::invalid(what, name, "only in a `FullPlan`"));
@@ -272,7 +266,7 @@ impl Parser {
         Ok(())
     }
 
-    fn finish(self) -> Result<FullPlan, Problem> {
+    fn finish(self) -> Result<Plan, Problem> {
         if self.version == 0 {
             return Err(Problem::Header {
                 found: "nothing".to_string(),
@@ -283,13 +277,13 @@ impl Parser {
             return Err(Problem::Missing { what });
         }
         if !self.has_engine_nodes() {
-            return Ok(self.plan.into());
+            let node = NodeSetup::default();
+            return Ok(Plan { node, ..self.plan });
         }
-        if self.node.kind == NodeKind::Server {
+        if self.plan.node.kind == NodeKind::Server {
             self.check_is_full("the version", "3")?;
         }
-        let (base, node) = (self.plan, self.node);
-        Ok(FullPlan { base, node })
+        Ok(self.plan)
     }
 }
 

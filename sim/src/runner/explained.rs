@@ -4,10 +4,9 @@
 use afterimage_disk::lines::wrapped;
 use serde_json::Value;
 
-use super::{Runner, page};
+use super::page;
 use crate::disk::Keep;
-use crate::plan::Plan;
-use crate::report::RunReport;
+use crate::model::{Outcome, Plan, Runner};
 use crate::run_options::{Detail, RunOptions, Safeguard};
 use crate::verdict::Verdict;
 use crate::walkthrough::{PassingRun, Story, Tone};
@@ -16,9 +15,9 @@ use crate::walkthrough::{PassingRun, Story, Tone};
 const TIMINGS: u64 = 8;
 
 /// A run with its trace and, if it failed, the explanation.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Explained {
-    pub report: RunReport,
+    pub report: Outcome,
     /// The command that repeats the run.
     pub replay: String,
     /// `None` if the run did not fail.
@@ -35,9 +34,9 @@ impl Runner {
     }
 
     /// `report` must include the trace.
-    pub fn explain_report(&self, report: RunReport, replay: String) -> Explained {
+    pub fn explain_report(&self, report: Outcome, replay: String) -> Explained {
         let walkthrough = report.walkthrough.as_ref();
-        let mut story = walkthrough.and_then(|walkthrough| walkthrough.story(&report));
+        let mut story = walkthrough.and_then(|walkthrough| walkthrough.story_of(&report));
         let (mut hint, mut source_line) = (None, None);
         if let (Some(walkthrough), Some(story)) = (walkthrough, &mut story) {
             let mut suspects = walkthrough.suspects(&report, story).into_iter();
@@ -58,7 +57,7 @@ impl Runner {
     }
 
     /// Whether the failure needs the hazard that `safeguard` removes.
-    fn depends_on(&self, failed: &RunReport, safeguard: Safeguard) -> bool {
+    fn depends_on(&self, failed: &Outcome, safeguard: Safeguard) -> bool {
         let mut plan = failed.resolved.clone();
         if safeguard == Safeguard::NothingLost {
             // If it needs a write that is only partly lost, the mistake may be in the recovery.
@@ -156,16 +155,13 @@ impl Explained {
             None => None,
         };
         let planted = mutant.map(|mutant| mutant.name);
-        let mut document = walkthrough.data(
+        walkthrough.document(
             &self.report,
             self.story.as_ref(),
             passing_run.as_ref(),
             &self.replay,
             planted,
-        );
-        let plan = self.runner.full_plan(&self.report.resolved).to_string();
-        document["run"]["plan"] = plan.trim_end().into();
-        document
+        )
     }
 
     /// The HTML report. `run.js` draws it from `document`, the result of [`Explained::document`].

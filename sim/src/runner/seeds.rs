@@ -4,13 +4,11 @@ use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use super::{Runner, pool};
+use super::pool;
 use crate::fault_model::UnnoticedLoss;
-use crate::plan::{FullPlan, Plan};
-use crate::report::RunReport;
+use crate::model::{Outcome, Plan, Runner};
 use crate::run_options::Detail;
 use crate::search::Search;
-use crate::search::states::Reached;
 use crate::trace::first_difference;
 use crate::verdict::Verdict;
 use crate::watchdog::CALL_MAX;
@@ -20,14 +18,13 @@ const REPEATED_RUNS: u64 = 2;
 
 /// The run of one seed.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct SeedRun {
     /// Its number in the campaign, from 0.
     pub number: u64,
     pub scenario: &'static str,
     pub seed: u64,
-    pub report: RunReport,
-    /// The one that repeats it: see [`Runner::for_plan`].
+    pub report: Outcome,
+    /// The runner that repeats it.
     pub runner: Runner,
     pub wall: Duration,
     /// How the second run differed.
@@ -38,7 +35,7 @@ pub struct SeedRun {
 
 /// Where the plan of a run comes from.
 pub enum Source<'a> {
-    Plan(Box<FullPlan>),
+    Plan(Box<Plan>),
     /// A search's runs must come in the order of `nth`, from 0 and without gaps. `seed` only names
     /// the run.
     Search {
@@ -69,9 +66,9 @@ impl SeedRun {
         }
     }
 
-    /// See [`RunReport::outside_fault_model`]. A second run that differed takes precedence.
+    /// See [`Outcome::outside_fault_model`]. A second run that differed takes precedence.
     pub fn outside_fault_model(&self) -> Option<UnnoticedLoss> {
-        let cause = self.report.outside_fault_model();
+        let cause = self.report.outside_fault_model;
         cause.filter(|_| self.difference.is_none())
     }
 
@@ -93,8 +90,8 @@ pub struct Difference {
 }
 
 /// The values in which two runs of a seed must agree.
-pub fn fingerprint(report: &RunReport) -> String {
-    let RunReport {
+pub fn fingerprint(report: &Outcome) -> String {
+    let Outcome {
         verdict,
         digest,
         events,
@@ -104,27 +101,13 @@ pub fn fingerprint(report: &RunReport) -> String {
 }
 
 impl Runner {
-    /// Runs `plan_of(0)`, `plan_of(1)` and so on, each a scenario's name and a plan. Hands each run
-    /// to `take` in that order, whatever the number of threads. Ends at `Break` or an error, after
-    /// `runs` runs, when `time` is up, or when interrupted. Runs under way are always finished.
+    /// Runs the plans of `source_of(0)`, `source_of(1)` and so on. Hands each run to `take` in that
+    /// order, whatever the number of threads. Ends at `Break` or an error, after `runs` runs, when
+    /// `time` is up, or when interrupted. Runs under way are always finished.
     ///
     /// `repeat` is called for each run, on its thread: see [`Runner::spot_check`].
-    pub fn campaign_of_full_plans<E: Send>(
-        &self,
-        runs: Option<u64>,
-        time: Option<Duration>,
-        plan_of: impl Fn(u64) -> Result<(&'static str, FullPlan), E> + Sync,
-        repeat: impl Fn(&Plan, &SeedRun) -> Result<Option<Difference>, E> + Sync,
-        take: impl FnMut(SeedRun) -> Result<ControlFlow<()>, E>,
-    ) -> Result<(), E> {
-        let source_of =
-            |number| plan_of(number).map(|(name, plan)| (name, Source::Plan(Box::new(plan))));
-        self.campaign_with_searches(&[], runs, time, source_of, repeat, take)
-    }
-
-    /// Like [`Runner::campaign_of_full_plans`], but a plan may come from one of the `searches`.
     #[allow(clippy::disallowed_methods)] // The limit is in real time, and no run reads it.
-    pub(crate) fn campaign_with_searches<'a, E: Send>(
+    pub fn campaign_with_searches<'a, E: Send>(
         &self,
         searches: &[&'a Search],
         runs: Option<u64>,
@@ -144,24 +127,25 @@ impl Runner {
             };
             let Some(plan) = plan else { return Ok(None) };
             let began = Instant::now();
-            let (runner, plan) = (self.for_plan(&plan), plan.base);
-            let (report, reached) = match search {
-                Some(_) => runner.watched(&plan),
-                None => (runner.run(&plan), Reached::default()),
-            };
+            let collects_states = search.is_some();
+            let report = Runner {
+                collects_states,
+                ..*self
+            }
+            .run(&plan);
             let mut run = SeedRun {
                 number,
                 scenario,
                 seed: seed.unwrap_or(plan.seed),
                 report,
-                runner,
+                runner: *self,
                 wall: began.elapsed(),
                 difference: None,
                 is_of_a_search: search.is_some(),
             };
             run.difference = repeat(&plan, &run)?;
             std::mem::forget(unwinding);
-            Ok(Some((run, search, reached)))
+            Ok(Some((run, search)))
         };
         let began = Instant::now();
         let stopped = pool::in_order(
@@ -172,8 +156,8 @@ impl Runner {
             |_, result| {
                 let unwinding = CloseOnDrop(searches);
                 let flow = match result {
-                    Ok(Some((run, search, reached))) => {
-                        search.inspect(|search| search.learn(&run, &reached));
+                    Ok(Some((run, search))) => {
+                        search.inspect(|search| search.learn(&run, &run.report.reached));
                         take(run)
                     }
                     // Its search was closed by a later run, whose error or panic is still to come.
@@ -190,22 +174,9 @@ impl Runner {
         stopped.unwrap_or(Ok(()))
     }
 
-    /// [`Runner::campaign_of_full_plans`] for plans that have only a base.
-    pub fn campaign<E: Send>(
-        &self,
-        runs: Option<u64>,
-        time: Option<Duration>,
-        plan_of: impl Fn(u64) -> Result<(&'static str, Plan), E> + Sync,
-        repeat: impl Fn(&Plan, &SeedRun) -> Result<Option<Difference>, E> + Sync,
-        take: impl FnMut(SeedRun) -> Result<ControlFlow<()>, E>,
-    ) -> Result<(), E> {
-        let plan_of = |number| plan_of(number).map(|(name, plan)| (name, self.full_plan(&plan)));
-        self.campaign_of_full_plans(runs, time, plan_of, repeat, take)
-    }
-
     /// Repeats the run in this process if it failed, or is one of the first of a user's protocol.
     pub fn spot_check(&self, plan: &Plan, run: &SeedRun) -> Option<Difference> {
-        let is_early = !self.is_engine && run.number < REPEATED_RUNS;
+        let is_early = self.protocol.is_foreign && run.number < REPEATED_RUNS;
         let has_failed = matches!(run.report.verdict, Verdict::Fail(_));
         if !(is_early || has_failed) || !run.can_be_repeated() {
             return None;
@@ -224,7 +195,7 @@ impl Runner {
     pub fn compare<E>(
         &self,
         plan: &Plan,
-        report: &RunReport,
+        report: &Outcome,
         again: impl Fn(Option<Detail>) -> Result<(String, String), E>,
     ) -> Result<Option<Difference>, E> {
         let first = fingerprint(report);

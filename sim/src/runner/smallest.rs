@@ -2,30 +2,30 @@
 
 use std::ops::ControlFlow;
 
-use super::{Runner, pool};
-use crate::check::available::is_unavailability;
+use super::pool;
+use crate::model::{Outcome, Plan, Runner, Shrunk, Tried, shrink};
 use crate::mutants::MutantInfo;
-use crate::plan::Plan;
-use crate::report::RunReport;
 use crate::run_options::RunOptions;
-use crate::shrink::{Shrunk, Tried, shrink};
 use crate::verdict::Verdict;
 
 impl Runner {
     /// Resets the keys of the section `node`, if the run fails without them as `smallest`
     /// demands. Call this before that.
     pub fn simplest(
-        self,
-        failed: RunReport,
+        &self,
+        failed: Outcome,
         others: &[(Option<&'static MutantInfo>, Verdict)],
-    ) -> (Runner, RunReport) {
-        let node = self.node.defaults();
-        let bare = Runner { node, ..self };
-        let goal = kind_of_failure(&failed);
-        let report = (self.node != node).then(|| bare.fails_alike(&failed.resolved, goal, others));
-        report
-            .flatten()
-            .map_or((self, failed), |report| (bare, report))
+    ) -> Outcome {
+        let node = failed.resolved.node.defaults();
+        if node == failed.resolved.node {
+            return failed;
+        }
+        let bare = Plan {
+            node,
+            ..failed.resolved.clone()
+        };
+        self.fails_alike(&bare, kind_of_failure(&failed), others)
+            .unwrap_or(failed)
     }
 
     fn fails_alike(
@@ -33,7 +33,7 @@ impl Runner {
         candidate: &Plan,
         goal: (Verdict, bool, bool),
         others: &[(Option<&'static MutantInfo>, Verdict)],
-    ) -> Option<RunReport> {
+    ) -> Option<Outcome> {
         let report = self.run(candidate);
         let as_expected = |(mutant, verdict): &(_, Verdict)| {
             let options = RunOptions::with_mutant(*mutant);
@@ -47,7 +47,7 @@ impl Runner {
     /// called after each candidate, with the lowest step count so far.
     pub fn smallest(
         &self,
-        failed: RunReport,
+        failed: Outcome,
         others: &[(Option<&'static MutantInfo>, Verdict)],
         budget: u64,
         mut on_progress: impl FnMut(usize),
@@ -88,12 +88,12 @@ impl Runner {
 
 /// A broken expectation shares its verdict with another kind of failure, and so does unavailability.
 /// The verdict alone would let shrinking drift from one to the other.
-fn kind_of_failure(report: &RunReport) -> (Verdict, bool, bool) {
+fn kind_of_failure(report: &Outcome) -> (Verdict, bool, bool) {
     let violation = report.violation.as_ref();
-    let breaks_expectation = violation.is_some_and(|found| found.breaks_expectation);
+    let breaks_expectation = violation.is_some_and(|found| found.rule.breaks_expectation());
     (
         report.verdict,
         breaks_expectation,
-        violation.is_some_and(is_unavailability),
+        violation.is_some_and(|found| found.rule.is_availability()),
     )
 }

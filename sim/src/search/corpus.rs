@@ -6,7 +6,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::states::{Moment, State};
-use crate::plan::FullPlan;
+use crate::model::Plan;
 use crate::rng::SimRng;
 
 /// A state that takes longer to reach is not worth going on from.
@@ -20,12 +20,12 @@ const EVENTS_AFTER: u64 = 2000;
 /// A resolved plan, and the hash of its text.
 #[derive(Debug)]
 pub(super) struct Entry {
-    pub plan: FullPlan,
+    pub plan: Plan,
     pub name: u64,
 }
 
 impl Entry {
-    pub fn new(plan: FullPlan) -> Self {
+    pub fn new(plan: Plan) -> Self {
         let name = xxh3_64(plan.to_string().as_bytes());
         Entry { plan, name }
     }
@@ -103,7 +103,7 @@ impl Corpus {
     }
 
     /// The plans that are the best way to some state, by their names.
-    pub fn plans(&self) -> BTreeMap<u64, &FullPlan> {
+    pub fn plans(&self) -> BTreeMap<u64, &Plan> {
         let entries = self.states.iter().map(|state| &state.way.entry);
         entries.map(|entry| (entry.name, &entry.plan)).collect()
     }

@@ -8,7 +8,7 @@ use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use crate::plan::FullPlan;
+use crate::model::Plan;
 
 /// With the version, the first line of each file that a search writes. It removes no other.
 const HEADER: &str = "# corpus ";
@@ -33,7 +33,7 @@ fn at<E: ToString>(path: &Path) -> impl FnOnce(E) -> CorpusError {
 }
 
 pub(super) struct Stored {
-    pub plan: FullPlan,
+    pub plan: Plan,
     /// `None` if someone else has put it there.
     pub own_path: Option<PathBuf>,
 }
@@ -81,17 +81,15 @@ fn read_file(path: &Path, scenario: &str) -> Result<Option<Stored>, String> {
             "this is of a corpus of version {other}; this program reads version {VERSION}"
         ));
     }
-    let mut plan = text
-        .parse::<FullPlan>()
-        .map_err(|error| error.to_string())?;
-    if plan.base.scenario != scenario {
+    let mut plan = text.parse::<Plan>().map_err(|error| error.to_string())?;
+    if plan.scenario != scenario {
         return Err(format!(
             "this is a plan of {}, not of {scenario}",
-            plan.base.scenario
+            plan.scenario
         ));
     }
     // A search takes the steps up to a moment for the first ones of the list.
-    plan.base.steps.sort_by_key(|step| step.at_ms);
+    plan.steps.sort_by_key(|step| step.at_ms);
     let own_path = version.map(|_| path.to_owned());
     Ok(Some(Stored { plan, own_path }))
 }
@@ -100,12 +98,11 @@ fn read_file(path: &Path, scenario: &str) -> Result<Option<Stored>, String> {
 #[allow(clippy::disallowed_methods)] // The corpus is real files.
 pub(super) fn write(
     dir: &Path,
-    plans: &BTreeMap<u64, &FullPlan>,
+    plans: &BTreeMap<u64, &Plan>,
     replayed: &[PathBuf],
 ) -> Result<(), CorpusError> {
-    let path_of = |(name, plan): (&u64, &&FullPlan)| {
-        (dir.join(format!("{name:016x}.plan")), plan.to_string())
-    };
+    let path_of =
+        |(name, plan): (&u64, &&Plan)| (dir.join(format!("{name:016x}.plan")), plan.to_string());
     let kept = BTreeMap::from_iter(plans.iter().map(path_of));
     let temporary = dir.join(format!(".{}.tmp", std::process::id()));
     for (path, plan) in kept.iter().filter(|(path, _)| !path.exists()) {

@@ -22,11 +22,11 @@ use self::directory::Stored;
 pub use self::mutate::near;
 use self::states::Reached;
 use crate::disk::Profile;
+use crate::model::{Plan, SeedRun};
 use crate::numbers::{grouped, plural};
+use crate::plan::MessageKind;
 use crate::plan::generate::Vocabulary;
-use crate::plan::{FullPlan, MessageKind};
 use crate::rng::{SimRng, hash};
-use crate::runner::SeedRun;
 use crate::verdict::Verdict;
 use crate::{Fault, protocol};
 
@@ -47,13 +47,13 @@ struct Learner {
     seed: u64,
     corpus: Corpus,
     /// The plans that are made and not taken yet, by their numbers.
-    planned: BTreeMap<u64, FullPlan>,
+    planned: BTreeMap<u64, Plan>,
     next_plan: u64,
     next_result: u64,
     is_closed: bool,
     dir: Option<PathBuf>,
     /// The stored plans, which are the first to run, and their files.
-    to_replay: VecDeque<FullPlan>,
+    to_replay: VecDeque<Plan>,
     files: Vec<Option<PathBuf>>,
 }
 
@@ -163,7 +163,7 @@ impl Search {
     }
 
     /// Waits until the plan can be made. `None` if the search is closed before that.
-    pub(crate) fn plan(&self, number: u64) -> Option<FullPlan> {
+    pub(crate) fn plan(&self, number: u64) -> Option<Plan> {
         let mut learner = self.learner();
         while learner.next_plan < AHEAD {
             learner.plan_next();
@@ -182,7 +182,7 @@ impl Search {
         let number = learner.next_result;
         learner.next_result += 1;
         if run.report.violation.is_none() && run.verdict() != Verdict::Nondeterministic {
-            let entry = Entry::new(run.runner.full_plan(&run.report.resolved));
+            let entry = Entry::new(run.report.resolved.clone());
             learner.corpus.add(number, entry, &reached.states);
         } else if let Some(file) = learner.files.get_mut(number as usize) {
             // It is to fail again until the bug is fixed.
@@ -221,7 +221,7 @@ impl Learner {
         self.next_plan += 1;
     }
 
-    fn draw(&mut self, seed: u64) -> FullPlan {
+    fn draw(&mut self, seed: u64) -> Plan {
         let (vocabulary, mut rng) = (&self.vocabulary, SimRng::new(seed, "search"));
         let percent = rng.below(100);
         let way = (percent >= NEW_PERCENT).then(|| self.corpus.choose(&mut rng));

@@ -3,8 +3,9 @@
 use afterimage_engine::NodeId;
 
 use super::corpus::Way;
+use crate::model::{Action, Plan, Step};
+use crate::plan::ANY;
 use crate::plan::generate::Vocabulary;
-use crate::plan::{ANY, Action, FullPlan, Plan, Step};
 use crate::rng::SimRng;
 
 /// The most faults that extend a plan.
@@ -13,83 +14,76 @@ const ADDED_MAX: u64 = 5;
 const SPLICED_MAX: u64 = 6;
 
 /// The steps up to the moment stay as they are, so the run gets there again. New faults follow.
-pub(super) fn extended(way: &Way, vocabulary: &Vocabulary, mut rng: SimRng) -> FullPlan {
+pub(super) fn extended(way: &Way, vocabulary: &Vocabulary, mut rng: SimRng) -> Plan {
     let mut plan = prefix(way);
     let (at_ms, faults) = (after(way, &mut rng), rng.between(1, ADDED_MAX));
-    vocabulary.extend(&mut plan.base, rng, at_ms, Some(way.moment.node), faults);
+    vocabulary.extend(&mut plan, rng, at_ms, Some(way.moment.node), faults);
     plan
 }
 
 /// After the moment come the last steps that led to another state.
-pub(super) fn spliced(
-    way: &Way,
-    other: &Way,
-    vocabulary: &Vocabulary,
-    mut rng: SimRng,
-) -> FullPlan {
-    let (mut plan, donor) = (prefix(way), prefix(other).base.steps);
-    let base = &mut plan.base;
+pub(super) fn spliced(way: &Way, other: &Way, vocabulary: &Vocabulary, mut rng: SimRng) -> Plan {
+    let (mut plan, donor) = (prefix(way), prefix(other).steps);
     let taken = &donor[donor
         .len()
         .saturating_sub(rng.between(1, SPLICED_MAX) as usize)..];
-    let machines = u64::from(base.cluster.nodes + base.cluster.spares);
+    let machines = u64::from(plan.cluster.nodes + plan.cluster.spares);
     // The member that got to the other state becomes the one that got to this.
     let shift = way.moment.node.0 + machines - other.moment.node.0 % machines;
     let (from_ms, mut at_ms) = (after(way, &mut rng), way.moment.at_ms + 1);
-    let first_id = base.steps.iter().map(|step| step.id).max().unwrap_or(0) + 1;
+    let first_id = plan.steps.iter().map(|step| step.id).max().unwrap_or(0) + 1;
     for (id, step) in (first_id..).zip(taken) {
         let mut action = step.action.clone();
         rotate(&mut action, shift, machines);
         action.set_keep(None);
         at_ms = from_ms + step.at_ms - taken[0].at_ms;
         if !matches!(action, Action::Mend { .. }) {
-            base.steps.push(Step { id, at_ms, action });
+            plan.steps.push(Step { id, at_ms, action });
         }
     }
     let faults = rng.below(3);
-    vocabulary.extend(base, rng, at_ms, None, faults);
+    vocabulary.extend(&mut plan, rng, at_ms, None, faults);
     plan
 }
 
 /// One of the last steps before the moment comes at another time, or hits another member.
-pub(super) fn varied(way: &Way, vocabulary: &Vocabulary, mut rng: SimRng) -> FullPlan {
+pub(super) fn varied(way: &Way, vocabulary: &Vocabulary, mut rng: SimRng) -> Plan {
     let mut plan = prefix(way);
-    let count = plan.base.steps.len() as u64;
+    let count = plan.steps.len() as u64;
     if count > 1 {
         // Not the first, which is sure to have an effect.
         let back = rng.below((count - 1).min(4));
-        vary(&mut plan.base, (count - 1 - back) as usize, &mut rng);
+        vary(&mut plan, (count - 1 - back) as usize, &mut rng);
     }
-    let last_ms = plan.base.steps.last().map_or(0, |step| step.at_ms);
+    let last_ms = plan.steps.last().map_or(0, |step| step.at_ms);
     let (at_ms, faults) = (after(way, &mut rng).max(last_ms), rng.below(4));
-    vocabulary.extend(&mut plan.base, rng, at_ms, Some(way.moment.node), faults);
+    vocabulary.extend(&mut plan, rng, at_ms, Some(way.moment.node), faults);
     plan
 }
 
 /// A plan like this one, for a regression test that no longer reaches its bug. The higher `seed` is,
 /// the more may differ.
-pub fn near(plan: &FullPlan, seed: u64) -> FullPlan {
+pub fn near(plan: &Plan, seed: u64) -> Plan {
     let (mut plan, mut rng) = (plan.clone(), SimRng::new(seed, "search/near"));
-    let base = &mut plan.base;
-    base.seed = base.seed.wrapping_add(seed);
-    for step in &mut base.steps {
+    plan.seed = plan.seed.wrapping_add(seed);
+    for step in &mut plan.steps {
         step.action.set_keep(None);
     }
-    if base.is_for_a_store() || base.steps.is_empty() {
+    if plan.is_for_a_store() || plan.steps.is_empty() {
         return plan;
     }
     // A shrunk plan ends at its violation, which may now come later.
-    base.cluster.duration_ms += rng.below(1000);
+    plan.cluster.duration_ms += rng.below(1000);
     for _ in 0..rng.below(1 + u64::from(seed.max(1).ilog2() / 2)) {
-        let index = rng.below(base.steps.len() as u64) as usize;
-        vary(base, index, &mut rng);
+        let index = rng.below(plan.steps.len() as u64) as usize;
+        vary(&mut plan, index, &mut rng);
     }
     plan
 }
 
-fn prefix(way: &Way) -> FullPlan {
+fn prefix(way: &Way) -> Plan {
     let mut plan = way.entry.plan.clone();
-    plan.base.steps.truncate(way.moment.steps);
+    plan.steps.truncate(way.moment.steps);
     plan
 }
 

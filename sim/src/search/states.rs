@@ -5,11 +5,9 @@
 //! others. The cluster's has each member's role, and whether its term, its log's last term or its
 //! membership is behind, or its log behind a snapshot.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::mem::{Discriminant, discriminant};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use afterimage_engine::node::RequestKind;
 use afterimage_engine::{Event, Index, NodeId, Phase, Role, Term};
@@ -19,18 +17,11 @@ use crate::member::Status;
 use crate::rng::hash;
 use crate::trace::TraceEvent;
 
-thread_local! {
-    /// Where the run on this thread leaves its states. `RunReport` is released, and can't carry them.
-    static SINK: RefCell<Option<Sink>> = const { RefCell::new(None) };
-}
-
-pub(crate) type Sink = Arc<Mutex<Reached>>;
-
 /// Two hashes: that of the kind of event, and that of everything.
 pub(crate) type State = (u64, u64);
 
 /// What one run has reached.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Reached {
     /// Each with the first time that it was.
     pub states: BTreeMap<State, Moment>,
@@ -75,31 +66,13 @@ struct Doing {
     is_installing: bool,
 }
 
+#[derive(Default)]
 pub(crate) struct Watch {
-    sink: Sink,
-    reached: Reached,
+    pub reached: Reached,
     doing: BTreeMap<NodeId, Doing>,
 }
 
 impl Watch {
-    /// The next run on this thread is watched.
-    pub fn request(sink: Sink) {
-        SINK.set(Some(sink));
-    }
-
-    pub fn of_this_thread() -> Option<Box<Watch>> {
-        let (sink, reached, doing) = (SINK.take()?, Reached::default(), BTreeMap::new());
-        Some(Box::new(Watch {
-            sink,
-            reached,
-            doing,
-        }))
-    }
-
-    pub fn hand_over(self) {
-        *self.sink.lock().unwrap_or_else(PoisonError::into_inner) = self.reached;
-    }
-
     /// `None` if the event makes no new state.
     pub fn trigger(&mut self, node: NodeId, event: &TraceEvent) -> Option<Trigger> {
         use TraceEvent::{Delivered, Died, Engine, Killed, Leads, OpenFailed, PowerCut, Up};

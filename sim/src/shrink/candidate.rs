@@ -1,7 +1,7 @@
 //! Helpers for the shrinking strategies, which propose *candidates*: smaller variants of a failing
 //! plan. The shrinker runs them, and keeps the first that still fails.
 
-use crate::plan::Plan;
+use crate::model::Plan;
 
 /// A number is also lowered by one if it is at most this far from its minimum.
 const ONE_BY_ONE_MAX: u64 = 32;

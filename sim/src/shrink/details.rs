@@ -1,13 +1,13 @@
-//! Proposes plans with one simpler step, for the shrinker in `mod.rs` to try: a lower number, a
+//! Proposes plans with one simpler step, for the shrinker in `reduce.rs` to try: a lower number, a
 //! flag removed, or a power cut moved to an earlier point of its file operation.
 
 use super::candidate::{edited, lower_values};
 use crate::disk::CrashPoint;
-use crate::plan::{Action, Plan, StoreOp};
-use crate::report::RunReport;
+use crate::model::{Action, Outcome, Plan};
+use crate::plan::StoreOp;
 
 /// Candidates in which one detail of one step is lower. A flag is a quantity, too: 1 if it is set.
-pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
+pub(super) fn lower(failed: &Outcome) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
     for (position, step) in plan.steps.iter().enumerate() {

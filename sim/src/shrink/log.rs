@@ -1,4 +1,4 @@
-//! Proposes plans for one store with a smaller log, for the shrinker in `mod.rs` to try: fewer
+//! Proposes plans for one store with a smaller log, for the shrinker in `reduce.rs` to try: fewer
 //! appends and entries, lower indexes and terms, less data. If an entry is removed, the indexes in
 //! later steps are lowered, so that these steps stay valid. A candidate need not be smaller or
 //! valid: the shrinker drops those that are not, and a run skips steps that do not apply.
@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use afterimage_engine::{Index, Term};
 
 use super::candidate::lower_values;
-use crate::plan::{Action, Plan, Step, StoreEntry, StoreOp};
-use crate::report::RunReport;
+use crate::model::{Action, Outcome, Plan, Step};
+use crate::plan::{StoreEntry, StoreOp};
 
 /// Candidates without one append or install, with two appends joined, and without one entry.
-pub(super) fn shorter(failed: &RunReport) -> Vec<Plan> {
+pub(super) fn shorter(failed: &Outcome) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
     for position in (0..plan.steps.len()).rev() {
@@ -29,7 +29,7 @@ pub(super) fn shorter(failed: &RunReport) -> Vec<Plan> {
 }
 
 /// Candidates with lower terms, with lower indexes from one step on, and with less data.
-pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
+pub(super) fn lower(failed: &Outcome) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = vec![with_ranked_terms(plan)];
     for (position, step) in plan.steps.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Proposes plans with a smaller cluster, for the shrinker in `mod.rs` to try: fewer members, and
+//! Proposes plans with a smaller cluster, for the shrinker in `reduce.rs` to try: fewer members, and
 //! fewer *spares* (machines that may join later). The remaining nodes are renumbered without gaps,
 //! and steps that need a removed node are dropped.
 
@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::NodeId;
 
-use crate::plan::{ANY, Action, Plan, Side, Step, Target};
-use crate::report::RunReport;
+use crate::model::{Action, Outcome, Plan, Step};
+use crate::plan::{ANY, Side, Target};
 
 /// The candidate plans, in order: only the member that the steps name most often, only the top two,
 /// and so on; then all but one member; then all but one spare.
-pub(super) fn fewer(failed: &RunReport) -> Vec<Plan> {
+pub(super) fn fewer(failed: &Outcome) -> Vec<Plan> {
     let plan = &failed.resolved;
     if plan.is_for_a_store() {
         return Vec::new();

@@ -1,12 +1,11 @@
-//! Proposes smaller versions of a failing plan by leaving out steps. `mod.rs` runs these
+//! Proposes smaller versions of a failing plan by leaving out steps. `reduce.rs` runs these
 //! *candidates*, and continues with the first that breaks the same invariant.
 
-use crate::plan::Plan;
-use crate::report::RunReport;
+use crate::model::{Outcome, Plan};
 
 /// Splits the steps into chunks of this size, and makes one candidate without each chunk. It begins
 /// with the last chunk, because later steps depend on earlier ones.
-pub(super) fn fewer(failed: &RunReport, chunk: usize) -> Vec<Plan> {
+pub(super) fn fewer(failed: &Outcome, chunk: usize) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
     for end in (1..=plan.steps.len()).rev().step_by(chunk) {
@@ -21,7 +20,7 @@ pub(super) fn fewer(failed: &RunReport, chunk: usize) -> Vec<Plan> {
 ///
 /// Removing a step shifts the timing of later events. So the candidates get more time, and each is
 /// also tried without its lists of the changes that survive each power cut.
-pub(super) fn ranges_and_pairs(failed: &RunReport) -> Vec<Plan> {
+pub(super) fn ranges_and_pairs(failed: &Outcome) -> Vec<Plan> {
     let plan = super::time::with_slack(failed);
     let n = plan.steps.len();
     let mut candidates = Vec::new();

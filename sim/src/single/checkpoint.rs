@@ -4,11 +4,9 @@
 use afterimage_engine::Event;
 
 use super::{Ledger, Single, TapeState};
-use crate::check::Checkers;
 use crate::disk::{Capture, SimFs};
-use crate::plan::Plan;
+use crate::model::{Checkers, Outcome, Plan};
 use crate::recording::Recording;
-use crate::report::RunReport;
 use crate::run_options::RunOptions;
 
 /// The disk before a mutating file operation, and what the store had promised by then.
@@ -25,7 +23,7 @@ pub(crate) struct Checkpoint {
     pub promises: Vec<String>,
 }
 
-pub(crate) fn checkpoints(plan: &Plan, options: &RunOptions) -> (Vec<Checkpoint>, RunReport) {
+pub(crate) fn checkpoints(plan: &Plan, options: &RunOptions) -> (Vec<Checkpoint>, Outcome) {
     let mut single = Single::new(plan, options);
     let checkpoints = single.collect_checkpoints();
     (checkpoints, single.report())

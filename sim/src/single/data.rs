@@ -45,7 +45,7 @@ mod tests {
     fn a_snapshot_has_the_same_data_with_chunks_of_any_size() {
         let plan = "plan 1\nscenario store\ncluster chunk_bytes=100\n\
                     s1 append 1/1:8\ns2 save upto=1 bytes=300\ns3 restart\ns4 check";
-        let report = crate::single::run(&plan.parse().unwrap(), &RunOptions::default());
+        let report = crate::single::run_store(&plan.parse().unwrap(), &RunOptions::default());
         assert_eq!(report.violation, None);
     }
 }

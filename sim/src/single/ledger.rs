@@ -16,8 +16,8 @@ use afterimage_engine::{EntryId, Index};
 use crate::check::StoreModel;
 use crate::disk::SimFs;
 use crate::engine::copies::{EntryCopy, copies, names};
+use crate::model::{Finding, RuleId};
 use crate::trace::Contents;
-use crate::verdict::{Invariant, Violation};
 
 /// What the damage to a member's disk has taken, and what it has left.
 #[derive(Debug, Clone, Default, Hash)]
@@ -76,9 +76,9 @@ impl Ledger {
         contents: &Contents,
         acked: &StoreModel,
         disk: &SimFs,
-    ) -> Result<bool, Violation> {
+    ) -> Result<bool, Finding> {
         self.check(MemberStore(store).doubt(), contents, acked, disk)
-            .map_err(|detail| Violation::new(Invariant::CorruptionReported, detail))
+            .map_err(|detail| Finding::new(RuleId::SalvageReportsLoss, detail))
     }
 
     fn check(

@@ -8,11 +8,12 @@ use super::open_store::OpenStore;
 use super::{STEPS_MAX, Single, open_store, store_options};
 use crate::blame::{self, Blame};
 use crate::disk::{OpRecord, Pattern};
+use crate::model::Finding;
 use crate::recovery_probe::RecoveryProbe;
 use crate::rng::hash;
 use crate::run_options::Detail;
 use crate::trace::{Contents, TraceEvent};
-use crate::verdict::{Invariant, Violation};
+use crate::verdict::Invariant;
 
 /// A kill that comes after a certain file operation.
 pub(super) struct ArmedKill {
@@ -87,7 +88,7 @@ impl Single {
                 self.record(blame::open_failed(&e, Blame::of(&e)));
                 if ledger.is_some() && Blame::of(&e) == Blame::Corruption {
                     let detail = format!("a member refuses its directory: {e}");
-                    self.violate(Violation::new(Invariant::RecoveryAvailable, detail));
+                    self.violate(Finding::new(Invariant::RecoveryAvailable, detail));
                 }
                 self.disk.kill();
                 return;

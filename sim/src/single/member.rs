@@ -11,9 +11,9 @@ use afterimage_engine::{Error, HardState, Host, Index, Job, SnapshotMeta, Step, 
 
 use super::data::{meta, snapshot};
 use super::{DIR, Ledger, NODE, STEPS_MAX, Single};
+use crate::model::Finding;
 use crate::plan::NodeSetup;
 use crate::trace::Contents;
-use crate::verdict::Violation;
 
 /// The size of the state that a member saves when it meets damage.
 const STATE_BYTES: u64 = 300;
@@ -70,7 +70,7 @@ impl Single {
         }
     }
 
-    pub(super) fn violate(&mut self, mut violation: Violation) {
+    pub(super) fn violate(&mut self, mut violation: Finding) {
         violation.about.node = Some(NODE);
         self.recorder.violate(violation);
     }

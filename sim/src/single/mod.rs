@@ -22,15 +22,15 @@ use afterimage_engine::fs::Fs;
 use afterimage_engine::rule::Broken;
 use afterimage_engine::store::Options;
 
-use crate::check::Checkers;
+pub use crate::compat::run::run_store as run;
 use crate::disk::{CrashTrigger, SimFs};
 use crate::engine::{self, DIR};
 use crate::env::SimEnv;
+use crate::model::{Action, Checkers, Outcome, Plan};
 use crate::panics;
-use crate::plan::{Action, MEMBER_STORE, NODE, Plan, StoreOp};
+use crate::plan::{MEMBER_STORE, NODE, StoreOp};
 use crate::recorder::Recorder;
 use crate::recording::Tape;
-use crate::report::RunReport;
 use crate::run_options::RunOptions;
 use crate::trace::{Record, Style, TraceEvent};
 pub(crate) use checkpoint::{Checkpoint, checkpoints, recorded_checkpoints};
@@ -44,7 +44,7 @@ use open_store::OpenStore;
 pub(crate) const STEPS_MAX: u32 = 100_000;
 
 /// Carries out a plan for one store.
-pub fn run(plan: &Plan, options: &RunOptions) -> RunReport {
+pub(crate) fn run_store(plan: &Plan, options: &RunOptions) -> Outcome {
     let mut single = Single::new(plan, options);
     // A panic is a failure like any other: the trace must show what led to it.
     if let Err(panic) = panics::caught(|| single.run_plan()) {
@@ -276,7 +276,7 @@ impl Single {
         self.recorder.add_line(&format!("  {result:<16}{detail}"));
     }
 
-    fn report(mut self) -> RunReport {
+    fn report(mut self) -> Outcome {
         self.skip_unfired();
         let unfired = self.disk.disarm_fails();
         if unfired > 0 {
@@ -285,7 +285,10 @@ impl Single {
         match self.recorder.violation().cloned() {
             Some(v) => {
                 let detail = v.detail.strip_prefix("n1: ").unwrap_or(&v.detail);
-                self.trace_result("FAIL", &format!("{:<19} {detail}", v.invariant.name()));
+                self.trace_result(
+                    "FAIL",
+                    &format!("{:<19} {detail}", v.rule.invariant().name()),
+                );
                 self.recorder.add_line("FAIL");
             }
             None => self.recorder.add_line("PASS"),

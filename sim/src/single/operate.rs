@@ -17,7 +17,8 @@ use super::open_store::OpenStore;
 use super::{NODE, Single};
 use crate::disk::Damage;
 use crate::driver::{READ_BYTES, Task};
-use crate::plan::{Action, StoreEntry, StoreOp};
+use crate::model::Action;
+use crate::plan::{StoreEntry, StoreOp};
 use crate::trace::{Contents, TraceEvent};
 
 /// The error is the reason why the step is skipped.

@@ -15,19 +15,19 @@ use crate::disk::{OpOutcome, OpRecord};
 use crate::idle_steps::idle_steps;
 use crate::kv::{Operation, answered_value};
 use crate::member::{Claim, Sent};
-use crate::report::RunReport;
+use crate::model::Outcome;
 use crate::trace::names::{entry_ranges, role_name, short};
 use crate::trace::{Contents, TraceEvent};
-use crate::verdict::{Invariant, Particulars, Violation};
+use crate::verdict::Particulars;
 
 const VERSION: u32 = 1;
 
 impl Walkthrough {
     /// The JSON document. `story` is the few events that explain the failure, `beside` a similar
     /// run that passes, `replay` the command that repeats this run, and `planted` the planted bug.
-    pub fn data(
+    pub(crate) fn document(
         &self,
-        report: &RunReport,
+        report: &Outcome,
         story: Option<&Story>,
         beside: Option<&PassingRun>,
         replay: &str,
@@ -63,11 +63,11 @@ impl Walkthrough {
                 "scenario": report.resolved.scenario,
                 "seed": format!("{:#x}", report.resolved.seed),
                 "verdict": report.verdict_name(),
-                "outside_fault_model": report.outside_fault_model().map(|cause| cause.to_string()),
-                "waited": report.waited().map(|cause| cause.to_string()),
+                "outside_fault_model": report.outside_fault_model.map(|cause| cause.to_string()),
+                "waited": report.waited.map(|cause| cause.to_string()),
                 "idle_steps": idle,
-                "invariant": violation.map(|found| found.invariant.name()),
-                "promise": violation.map(promise),
+                "invariant": violation.map(|found| found.rule.invariant().name()),
+                "promise": violation.map(|found| found.rule.promise()),
                 "seen": violation.map(|found| &found.detail),
                 "about": violation.map(|found| particulars_json(&found.about)),
                 "planted": planted,
@@ -89,15 +89,6 @@ impl Walkthrough {
             },
             "events": events,
         })
-    }
-}
-
-fn promise(violation: &Violation) -> &'static str {
-    match violation.invariant {
-        Invariant::StateMachineSafety if violation.breaks_expectation => {
-            "The protocol's own invariant holds."
-        }
-        invariant => invariant.promise(),
     }
 }
 

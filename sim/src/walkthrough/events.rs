@@ -8,6 +8,7 @@ use afterimage_engine::NodeId;
 
 use super::calls::Calls;
 use crate::idle_steps::StepEffects;
+use crate::model::RuleId;
 use crate::trace::text::line;
 use crate::trace::{Record, Style, TraceEvent};
 
@@ -59,6 +60,7 @@ pub struct Walkthrough {
     copy: Vec<TraceEvent>,
     /// The event that broke a rule.
     pub(crate) broken_at: Option<usize>,
+    pub(crate) broken_rule: Option<RuleId>,
     /// The members are those of a user's protocol, for which the engine's rules need not hold.
     pub(crate) is_foreign: bool,
     /// Only for such members. They are no records, because they depend on the build.

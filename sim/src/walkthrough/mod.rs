@@ -14,11 +14,11 @@ pub use passing_run::PassingRun;
 pub(crate) use story::Suspect;
 pub use story::{Note, Story, Tone};
 
-use crate::report::RunReport;
+use crate::model::Outcome;
 
 impl Walkthrough {
     /// The events that explain the failure of this run; `None` if it did not fail.
-    pub fn story(&self, report: &RunReport) -> Option<Story> {
+    pub(crate) fn story_of(&self, report: &Outcome) -> Option<Story> {
         let violation = report.violation.as_ref()?;
         let last = self.events.len().checked_sub(1)?;
         let end = self.broken_at.unwrap_or(last);
@@ -26,7 +26,7 @@ impl Walkthrough {
     }
 
     /// The mistakes of a user's protocol that the records show, if `story` names no cause yet.
-    pub(crate) fn suspects(&self, report: &RunReport, story: &Story) -> Vec<Suspect> {
+    pub(crate) fn suspects(&self, report: &Outcome, story: &Story) -> Vec<Suspect> {
         let has_cause = story.notes.iter().any(|note| note.tone == Tone::Mistake);
         if !self.is_foreign || has_cause {
             return Vec::new();

@@ -4,11 +4,9 @@
 use serde_json::{Value, json};
 
 use super::events::{TraceLine, Walkthrough};
+use crate::model::{Outcome, Plan, Runner};
 use crate::mutants::MutantInfo;
-use crate::plan::Plan;
-use crate::report::RunReport;
 use crate::run::{Detail, RunOptions};
-use crate::runner::Runner;
 use crate::trace::TraceEvent;
 
 /// A plan with more steps was probably not shrunk, so leaving one out explains little.
@@ -30,20 +28,18 @@ pub struct PassingRun {
 impl PassingRun {
     /// Reruns the plan without the planted bug or, if there is none, without each step in turn.
     /// Returns the passing run that diverges last. `None` if none passes, or with too many steps.
-    pub fn nearest(failed: &RunReport, mutant: Option<&'static MutantInfo>) -> Option<PassingRun> {
-        PassingRun::nearest_by(Runner::new(mutant), failed, mutant)
-    }
-
-    /// The same for the protocol and the nodes of `runner`.
     pub(crate) fn nearest_by(
         runner: Runner,
-        failed: &RunReport,
+        failed: &Outcome,
         mutant: Option<&'static MutantInfo>,
     ) -> Option<PassingRun> {
         let failing = failed.walkthrough.as_ref()?;
-        let plan = &failed.resolved;
         // Only the bug may differ between the two runs.
-        let runner = runner.on_nodes_of_bug(&plan.scenario);
+        let node = (failed.resolved.node).for_run(&failed.resolved.scenario, mutant);
+        let plan = &Plan {
+            node,
+            ..failed.resolved.clone()
+        };
         if let Some(mutant) = mutant {
             let without = format!("the bug `{}`", mutant.name);
             return PassingRun::run(runner, without, failing, plan);

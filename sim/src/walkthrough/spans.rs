@@ -4,7 +4,8 @@
 use serde_json::{Value, json};
 
 use super::events::TraceLine;
-use crate::plan::{Action, Plan, Side, Step, Target};
+use crate::model::{Action, Plan, Step};
+use crate::plan::{Side, Target};
 use crate::trace::TraceEvent;
 
 /// One span per fault and affected node. A `mend` step or the final healing may end it early.

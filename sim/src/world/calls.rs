@@ -72,7 +72,7 @@ impl World {
             let call = || {
                 machine
                     .process
-                    .call(&*self.factory, command, &mut self.out, &mut outcome)
+                    .call(&*self.factory, command, &mut self.out, &mut outcome);
             };
             machine.scope.enter(call);
         });

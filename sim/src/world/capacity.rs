@@ -2,7 +2,7 @@
 //! is large enough for the plan, and only the member's own log fills it.
 
 use crate::disk::SimFs;
-use crate::plan::Plan;
+use crate::model::Plan;
 
 /// More than what the engine adds to a value in a record, or to a key or client in a snapshot.
 const OVERHEAD_BYTES: u64 = 128;

@@ -18,14 +18,28 @@ use super::own_rules::ask;
 use super::process::Command;
 use super::{SimEvent, World};
 use crate::disk::Fates;
-use crate::fault_model::{WAITS_FOR_REPAIR, WaitCause};
+use crate::fault_model::WaitCause;
 use crate::member::Status;
+use crate::model::{Finding, RuleId};
 use crate::plan::Heal;
 use crate::rng::hash;
 use crate::trace::TraceEvent;
-use crate::verdict::{Invariant, Violation};
+use crate::verdict::Invariant;
 
 const CHECK_EVERY_US: u64 = 20_000;
+
+/// A condition of convergence that is not met.
+struct Unmet {
+    /// `None` unless the condition is a rule of its own.
+    rule: Option<RuleId>,
+    what: String,
+}
+
+impl From<String> for Unmet {
+    fn from(what: String) -> Self {
+        Unmet { rule: None, what }
+    }
+}
 
 impl World {
     /// Ends the faults, and skips the plan's remaining steps. `Heal::Nobody` also ends the run.
@@ -114,8 +128,7 @@ impl World {
         } else if self.start_unheard() {
             return;
         } else if let Some(cause) = self.wait_cause() {
-            self.recorder.fault(WAITS_FOR_REPAIR);
-            self.recorder.fault(cause.name());
+            self.recorder.wait_for_operator(cause);
             if cause != WaitCause::MemberGone && self.accept_loss() {
                 return;
             }
@@ -127,13 +140,14 @@ impl World {
         let demanded = self
             .repair
             .as_ref()
-            .map(|_| Violation::new(Invariant::Converges, ""));
-        if let (Some(unmet), Some(violation)) =
+            .map(|_| Finding::new(Invariant::Converges, ""));
+        if let (Some(Unmet { rule, what }), Some(violation)) =
             (unmet, self.recorder.violation().cloned().or(demanded))
         {
             let ms = self.converge_us() / 1000;
-            self.recorder.violate(Violation {
-                detail: format!("the cluster did not converge within {ms} ms: {unmet}"),
+            self.recorder.violate(Finding {
+                detail: format!("the cluster did not converge within {ms} ms: {what}"),
+                rule: rule.unwrap_or(violation.rule),
                 ..violation
             });
         }
@@ -216,14 +230,14 @@ impl World {
     }
 
     /// The error is the first condition that is not met.
-    fn converged(&self) -> Result<(), String> {
+    fn converged(&self) -> Result<(), Unmet> {
         let model = self.recorder.model();
         // A member with a bad disk need not come up again, unless it repairs itself.
         let is_fit = |id| model.is_healthy(id) || self.must_repair(id);
         let must_agree = |id| model.is_member(id) && is_fit(id) && self.is_in_core(id);
         let members = || self.machines.iter().filter(|m| must_agree(m.id));
         if let Some(down) = members().find(|m| !m.is_up()) {
-            return Err(format!("n{} is not up", down.id));
+            return Err(format!("n{} is not up", down.id).into());
         }
         let leader = self.leader().filter(|_| self.protocol.has_leader);
         if self.protocol.has_leader && leader.is_none() {
@@ -231,24 +245,32 @@ impl World {
             explained.map_err(|why| format!("no member leads, and {why}"))?;
             return Err("no member leads (a protocol without a leader must set \
                         `Member::HAS_LEADER` to false)"
-                .to_owned());
+                .to_owned()
+                .into());
         }
         // Every client must have its answer, including the last one.
         if let Some(client) = self.clients.iter().find(|c| c.outstanding.is_some()) {
-            return Err(format!("c{}#{} has no answer", client.id, client.sequence));
+            return Err(format!("c{}#{} has no answer", client.id, client.sequence).into());
         }
-        members().try_for_each(|member| self.recorder.checkers().has_answered(member.id))?;
+        members()
+            .try_for_each(|member| self.recorder.checkers().has_answered(member.id))
+            .map_err(|what| Unmet {
+                rule: Some(RuleId::RequestAnswered),
+                what,
+            })?;
         if let Some(leader) = leader {
             let newest_membership = model.members.as_ref().map(|(_, membership)| membership);
             let leaders_membership = model.node(leader).membership.as_ref().map(|(_, m)| m);
             if newest_membership != leaders_membership {
-                return Err("a change of the membership is not finished".to_owned());
+                return Err("a change of the membership is not finished"
+                    .to_owned()
+                    .into());
             }
             let leader = &self.machines[leader.0 as usize - 1];
             members().try_for_each(|member| follows(member, leader))?;
         }
         members().try_for_each(|member| self.is_repaired(member))?;
-        ask(members(), |up| self.factory.converged(up))
+        ask(members(), |up| self.factory.converged(up)).map_err(Unmet::from)
     }
 }
 

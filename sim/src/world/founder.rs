@@ -9,8 +9,8 @@ use super::{World, timeout_us};
 use crate::check::repair::Act;
 use crate::fault_model::UnnoticedLoss;
 use crate::member::Claim;
+use crate::model::{Finding, RuleId};
 use crate::plan::Heal;
-use crate::verdict::{Invariant, Violation};
 
 /// The founder must have stopped when its peers have been back for this many election timeouts.
 const STOP_TIMEOUTS: u64 = 20;
@@ -98,7 +98,7 @@ impl World {
 
     fn founder_fails(&mut self, id: NodeId, does: &str) {
         let detail = format!("n{id} has led alone after its disk went back, and {does}");
-        let mut violation = Violation::new(Invariant::StateMachineSafety, detail);
+        let mut violation = Finding::new(RuleId::LoneFounderStops, detail);
         violation.about.node = Some(id);
         self.recorder.overrule(violation);
     }

@@ -9,7 +9,7 @@ use afterimage_engine::NodeId;
 use super::machine::Machine;
 use super::{SimEvent, World};
 use crate::check::available::{CHECKED, Condition, Resources};
-use crate::plan::Plan;
+use crate::model::Plan;
 use crate::trace::TraceEvent;
 
 /// The approximate size of an entry in a message, without the padding of its value.

@@ -12,7 +12,8 @@ use crate::disk::SimFs;
 use crate::env::SimEnv;
 use crate::member::Status;
 use crate::member::erased::TASKS_MAX;
-use crate::plan::{CountFrom, Plan};
+use crate::model::Plan;
+use crate::plan::CountFrom;
 use crate::rng::{Ratio, hash};
 use crate::scope::DiskScope;
 

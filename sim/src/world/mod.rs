@@ -5,7 +5,7 @@
 //! simulated time: a message, a tick, a step of a disk job, a client's request, a fault. A member's
 //! process is a value that the dispatcher calls, and a kill drops it.
 //!
-//! A run starts in [`run`]. After the plan's duration the faults end (the cluster is *healed*), and
+//! A run starts in `run_cluster`. After the plan's duration the faults end (the cluster is *healed*), and
 //! the members must *converge* on one state. The first violation of an invariant stops the run.
 
 mod calls;
@@ -56,15 +56,15 @@ use self::op_stats::OpStats;
 use self::operator::PendingAsk;
 use self::queue::Queue;
 use self::schedule::Schedule;
-use crate::check::Checkers;
+use crate::check::available::DEADLINE_TIMEOUTS;
 use crate::check::repair::RepairCheck;
+pub use crate::compat::run::run_members as run;
 use crate::disk::OpRecord;
-use crate::member::Member;
 use crate::member::erased::{AnyInvariant, AnyOut, MemberFactory};
-use crate::plan::{NodeKind, NodeSetup, Plan};
+use crate::model::{Checkers, Outcome, Plan};
+use crate::plan::{Heal, NodeKind, NodeSetup};
 use crate::protocol::Protocol;
 use crate::recorder::Recorder;
-use crate::report::RunReport;
 use crate::run_options::RunOptions;
 use crate::search::states::Watch;
 use crate::trace::{Record, Style, TraceEvent};
@@ -117,25 +117,26 @@ impl SimEvent {
     }
 }
 
-/// Carries out `plan` with members of this kind, on this thread.
-pub fn run<M: Member>(plan: &Plan, options: &RunOptions) -> RunReport {
-    run_cluster(
-        Protocol::of::<M>(),
-        plan,
-        options,
-        None,
-        NodeSetup::default(),
-    )
-}
-
-/// With a deadline, a healthy majority must answer each call within it, also during the faults.
+/// Carries out `plan` on this thread. With a deadline, a healthy majority of a user's members must
+/// answer each call within it, also during the faults. The engine has a deadline of its own.
 pub(crate) fn run_cluster(
     protocol: &'static Protocol,
     plan: &Plan,
     options: &RunOptions,
     deadline_us: Option<u64>,
-    setup: NodeSetup,
-) -> RunReport {
+    collects_states: bool,
+) -> Outcome {
+    let (setup, deadline_us) = if protocol.is_foreign {
+        (NodeSetup::default(), deadline_us)
+    } else {
+        let setup = plan.node.for_run(&plan.scenario, options.mutant);
+        // `--unbounded` heals nobody, and checks safety alone.
+        let must_serve = !setup.plain && plan.cluster.heal != Heal::Nobody;
+        (
+            setup,
+            must_serve.then(|| DEADLINE_TIMEOUTS * timeout_us(plan)),
+        )
+    };
     // If a bug is planted in the engine, it is active as long as this guard lives.
     let _mutant_guard = options.mutant.and_then(|mutant| mutant.broken());
     let mut world = World::new(protocol, plan, options, setup);
@@ -147,6 +148,7 @@ pub(crate) fn run_cluster(
     if let Some(deadline_us) = deadline_us {
         world.check_availability(deadline_us);
     }
+    world.states = collects_states.then(Box::default);
     world.run();
     world.report()
 }
@@ -233,7 +235,7 @@ impl World {
             repair: None,
             lone_founder: None,
             backups: BTreeMap::new(),
-            states: Watch::of_this_thread(),
+            states: None,
             fs_ops: 0,
             op_stats: OpStats::default(),
             schedule: Schedule::default(),
@@ -421,17 +423,18 @@ impl World {
         }
     }
 
-    fn report(mut self) -> RunReport {
+    fn report(mut self) -> Outcome {
         if let Some(check) = &self.repair {
             for _ in 0..check.doubts_without_damage {
                 self.recorder.fault("doubt-without-damage");
             }
         }
-        if let Some(states) = self.states.take() {
-            states.hand_over();
-        }
         self.recorder.raise("queue", self.queue_len_max); // one of the maxima in the report
-        self.recorder
-            .into_report(self.plan, self.fs_ops, self.now_us)
+        Outcome {
+            reached: self.states.map(|it| it.reached).unwrap_or_default(),
+            ..self
+                .recorder
+                .into_report(self.plan, self.fs_ops, self.now_us)
+        }
     }
 }

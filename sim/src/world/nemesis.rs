@@ -14,8 +14,9 @@ use super::capacity::Needs;
 use super::machine::Duty;
 use super::{SimEvent, World};
 use crate::disk::Damage;
+use crate::model::Action;
 use crate::plan::generate::{DENSE, REPAIR};
-use crate::plan::{ANY, Action, CountFrom, Heal, Target};
+use crate::plan::{ANY, CountFrom, Heal, Target};
 use crate::trace::TraceEvent;
 
 /// What is to be done for a step at another time than its own.
@@ -94,10 +95,6 @@ impl World {
     /// Carries out a step that aims at one member. Returns the step's note.
     fn apply_to_node(&mut self, node: NodeId, step_index: usize, action: Action) -> String {
         let step_id = self.plan.steps[step_index].id;
-        if let Some((loss, down_ms)) = action.loss() {
-            self.boot_in(node, down_ms * US_PER_MS);
-            return self.lose_data(step_index, node, loss);
-        }
         match action {
             Action::Crash { nth, during, .. } => self.crash(step_index, node, nth, during),
             Action::Kill { down_ms, .. } => self.kill(node, down_ms),
@@ -125,6 +122,10 @@ impl World {
                 format!("n{node}: cache evicted")
             }
             Action::Damage { damage, .. } => self.damage(step_index, node, &damage),
+            Action::LoseData { loss, down_ms, .. } => {
+                self.boot_in(node, down_ms * US_PER_MS);
+                self.lose_data(step_index, node, loss)
+            }
             Action::Slow { factor, for_ms, .. } => {
                 self.machine(node).slow_steps.insert(step_id, factor.max(1));
                 self.record(Some(node), TraceEvent::Fault { kind: "disk-slow" });
@@ -286,7 +287,7 @@ mod tests {
 
     use super::*;
     use crate::engine::ENGINE;
-    use crate::plan::Plan;
+    use crate::model::Plan;
     use crate::run::{RunOptions, run_fresh};
     use crate::verdict::Verdict;
 

@@ -19,8 +19,9 @@ use super::{SimEvent, World};
 use crate::check::DISK_LOST;
 use crate::check::available::Condition;
 use crate::member::Operate;
+use crate::model::Action;
 use crate::mutants::{OperatorBug, Plant};
-use crate::plan::{Action, Ask, Loss};
+use crate::plan::{Ask, Loss};
 use crate::rng::hash;
 use crate::trace::TraceEvent;
 

@@ -8,8 +8,9 @@ use super::calls::panic_in_words;
 use super::machine::Machine;
 use super::process::Process;
 use crate::member::erased::AnyMembers;
+use crate::model::{Finding, RuleId};
 use crate::panics;
-use crate::verdict::{Invariant, Violation};
+use crate::rule::OWN_INVARIANT;
 
 impl World {
     /// Called after each call of `node` that it has survived.
@@ -21,10 +22,8 @@ impl World {
             return;
         }
         if let Err(why) = ask(self.machines.iter(), invariant) {
-            // A released enum can get no new variant, so this shares the name of the closest rule.
             let detail = format!("the protocol's own invariant: {why}");
-            let mut violation = Violation::new(Invariant::StateMachineSafety, detail);
-            violation.breaks_expectation = true;
+            let mut violation = Finding::new(RuleId::Own(OWN_INVARIANT), detail);
             violation.about.node = Some(node);
             self.recorder.violate(violation);
         }

@@ -8,7 +8,8 @@ use afterimage_engine::NodeId;
 use super::World;
 use super::nemesis::Followup;
 use super::net::{Filter, Link};
-use crate::plan::{Action, Handling, MessageKind, Side};
+use crate::model::Action;
+use crate::plan::{Handling, MessageKind, Side};
 use crate::trace::TraceEvent;
 
 impl World {

@@ -8,7 +8,8 @@ use afterimage_engine::{Event, NodeId};
 
 use super::World;
 use crate::disk::{CrashTrigger, Fates};
-use crate::plan::{Action, CountFrom};
+use crate::model::Action;
+use crate::plan::CountFrom;
 use crate::rng::hash;
 use crate::run_options::Safeguard;
 use crate::trace::TraceEvent;

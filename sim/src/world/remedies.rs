@@ -15,9 +15,9 @@ use crate::check::DISK_WIPED;
 use crate::disk::Fates;
 use crate::engine::{DIR, Engine};
 use crate::member::Error;
+use crate::model::{Finding, RuleId};
 use crate::rng::hash;
 use crate::trace::{Complaint, TraceEvent};
-use crate::verdict::{Invariant, Violation};
 
 const REPLACE_US: u64 = 200_000;
 /// The time between two starts after an accepted loss is enough for an election, or far too short.
@@ -87,7 +87,7 @@ impl World {
             if let Err(error) = accepted {
                 let detail = format!("n{id} does not accept the loss: {error}");
                 self.recorder
-                    .violate(Violation::new(Invariant::Converges, detail));
+                    .violate(Finding::new(RuleId::LossAccepted, detail));
             }
         }
         self.record(

@@ -21,8 +21,8 @@ use crate::env::SimEnv;
 use crate::fault_model::WaitCause;
 use crate::member::Claim;
 use crate::member::erased::AnyMessage;
+use crate::model::{Finding, RuleId};
 use crate::trace::Contents;
-use crate::verdict::{Invariant, Violation};
 
 /// A handshake takes three messages, which must fit into less than half an election timeout.
 const LATE_PER_TIMEOUT: u64 = 10;
@@ -45,13 +45,12 @@ impl World {
     pub(super) fn judge_repair<T>(
         &mut self,
         node: Option<NodeId>,
-        judge: impl FnOnce(&mut RepairCheck, &Self) -> Result<T, String>,
+        judge: impl FnOnce(&mut RepairCheck, &Self) -> Result<T, (RuleId, String)>,
     ) -> Option<T> {
         let mut check = self.repair.take()?;
         let judged = judge(&mut check, self);
-        if let (Err(why), Some(node), None) = (&judged, node, self.recorder.violation()) {
-            let mut violation =
-                Violation::new(Invariant::CorruptionReported, format!("n{node}: {why}"));
+        if let (Err((rule, why)), Some(node), None) = (&judged, node, self.recorder.violation()) {
+            let mut violation = Finding::new(*rule, format!("n{node}: {why}"));
             violation.about.node = Some(node);
             self.recorder.violate(violation);
         }

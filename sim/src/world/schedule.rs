@@ -6,7 +6,8 @@ use afterimage_engine::NodeId;
 
 use super::nemesis::Followup;
 use super::{SimEvent, World};
-use crate::plan::{ANY, Action, Loss, Milestone};
+use crate::model::Action;
+use crate::plan::{ANY, Loss, Milestone};
 use crate::trace::TraceEvent;
 
 #[derive(Debug, Default)]
@@ -44,7 +45,11 @@ impl World {
     pub(super) fn queue_steps(&mut self, from: usize) {
         for (step_index, step) in self.plan.steps.iter().enumerate().skip(from) {
             let time_us = step.at_ms * 1000 + self.schedule.waited_us;
-            if let Some((Loss::RollBack { by_ms }, _)) = step.action.loss() {
+            if let Action::LoseData {
+                loss: Loss::RollBack { by_ms },
+                ..
+            } = step.action
+            {
                 let copy = SimEvent::Followup(Followup::BackUp { step_id: step.id });
                 let copy_us = time_us.saturating_sub(by_ms * 1000);
                 self.queue.push(copy_us.max(self.now_us), copy);

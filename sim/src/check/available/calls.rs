@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use afterimage_engine::NodeId;
 
 use super::{Checked, Scene, names, unavailable};
+use crate::model::RuleId;
 
 #[derive(Clone, Default)]
 pub(super) struct Calls {
@@ -89,7 +90,7 @@ impl Calls {
                 names(&majority),
                 obstacle(scene, &majority)
             );
-            let mut violation = unavailable(scene.leader(), detail);
+            let mut violation = unavailable(RuleId::MajorityServes, scene.leader(), detail);
             violation.about.request = Some((client, sequence));
             return Err(violation);
         }

@@ -8,6 +8,7 @@ use afterimage_engine::{Index, NodeId, Term};
 
 use super::{Checked, Link, Scene, unavailable};
 use crate::member::{Claim, Sent};
+use crate::model::RuleId;
 
 /// A member that has what was committed this many election timeouts ago has caught up.
 const LAG_TIMEOUTS: u64 = 2;
@@ -124,7 +125,7 @@ impl CatchUp {
                      linked since {} ms.",
                     healthy_us / 1000
                 );
-                return Err(unavailable(Some(id), detail));
+                return Err(unavailable(RuleId::MemberCatchesUp, Some(id), detail));
             }
             self.behind.insert(id, behind);
         }

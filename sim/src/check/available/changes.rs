@@ -8,6 +8,7 @@ use afterimage_engine::{Membership, NodeId};
 use super::{Checked, Scene, names, unavailable};
 use crate::check::NodeState;
 use crate::check::model::is_majority;
+use crate::model::RuleId;
 
 /// A leader knows of a death after this many election timeouts.
 const NOTICE_TIMEOUTS: u64 = 3;
@@ -45,7 +46,7 @@ pub(super) fn check_proposal(scene: &Scene, id: NodeId, proposed: &Membership) -
         notice_us / 1000,
         names(&dead)
     );
-    Err(unavailable(Some(id), detail))
+    Err(unavailable(RuleId::ChangeKeepsMajority, Some(id), detail))
 }
 
 impl Changes {
@@ -76,6 +77,6 @@ impl Changes {
             (now_us - first_us) / 1000,
             timeout_us / 2000
         );
-        Err(unavailable(Some(learner), detail))
+        Err(unavailable(RuleId::LearnerPromoted, Some(learner), detail))
     }
 }

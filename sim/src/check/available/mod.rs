@@ -1,4 +1,4 @@
-//! Checks the rule `converges` while the faults last: a healthy majority keeps serving, whatever
+//! Checks availability while the faults last: a healthy majority keeps serving, whatever
 //! the other members suffer. `docs/availability.md` states the rule for users.
 //!
 //! - `health`: who is up, able to write and linked, and since when.
@@ -27,8 +27,8 @@ use self::changes::Changes;
 use self::health::Health;
 use super::ClusterModel;
 use crate::member::Claim;
+use crate::model::{Finding, RuleId};
 use crate::trace::{Record, TraceEvent};
-use crate::verdict::{Invariant, Violation};
 
 pub(crate) use self::calls::Overdue;
 
@@ -139,20 +139,13 @@ impl Scene<'_> {
     }
 }
 
-type Checked = Result<(), Box<Violation>>;
+type Checked = Result<(), Box<Finding>>;
 
 #[cold]
-fn unavailable(node: Option<NodeId>, detail: String) -> Box<Violation> {
-    let mut violation = Violation::new(Invariant::Converges, detail);
+fn unavailable(rule: RuleId, node: Option<NodeId>, detail: String) -> Box<Finding> {
+    let mut violation = Finding::new(rule, detail);
     violation.about.node = node;
     Box::new(violation)
-}
-
-/// Whether a violation comes from this checker. It always names a member or a call, which a
-/// failure to converge after the faults never does.
-pub(crate) fn is_unavailability(violation: &Violation) -> bool {
-    let about = &violation.about;
-    violation.invariant == Invariant::Converges && (about.node.is_some() || about.request.is_some())
 }
 
 #[derive(Clone)]

@@ -1,18 +1,18 @@
 //! Whole runs of written plans: the rules of the checker against those of the engine.
 
 use super::CHECKED;
+use crate::model::{Outcome, Runner};
 use crate::mutants;
-use crate::report::RunReport;
-use crate::run::{Detail, RunOptions, run_fresh};
+use crate::run::{Detail, RunOptions};
 use crate::verdict::Verdict;
 
-fn run(steps: &str, bug: Option<&str>) -> RunReport {
+fn run(steps: &str, bug: Option<&str>) -> Outcome {
     let plan = format!("plan 1\nscenario raft-3\n{steps}").parse().unwrap();
     let mutant = bug.map(|name| mutants::find(name).unwrap());
-    run_fresh(&plan, RunOptions::with_mutant(mutant).traced(Detail::Story))
+    Runner::new(None).run_with(&plan, RunOptions::with_mutant(mutant).traced(Detail::Story))
 }
 
-fn passes(steps: &str) -> RunReport {
+fn passes(steps: &str) -> Outcome {
     let report = run(steps, None);
     assert_eq!(
         report.verdict,
@@ -33,7 +33,12 @@ fn fails_only_with(bug: &str, steps: &str) -> String {
         Verdict::Fail(crate::verdict::Invariant::Converges),
         "{steps}"
     );
-    let story = report.walkthrough.as_ref().unwrap().story(&report).unwrap();
+    let story = report
+        .walkthrough
+        .as_ref()
+        .unwrap()
+        .story_of(&report)
+        .unwrap();
     format!("{} {}", story.finding, story.reason)
 }
 
@@ -177,14 +182,16 @@ fn a_probe_that_waits_for_a_sync_is_not_sent_again() {
                     s1 @500 transfer n1\ns2 @1000 kill n3 down=1000\n\
                     s3 @2020 slow n3 factor=200 for=2000";
         // The times of the steps fit nodes that need no handshake after their start.
-        let nodes = crate::plan::NodeSetup {
+        let node = crate::plan::NodeSetup {
             kind: crate::plan::NodeKind::Serving,
             ..Default::default()
         };
         let options = RunOptions::default().traced(Detail::Story);
-        let trace = crate::run::run_with_nodes(&plan.parse().unwrap(), nodes, &options)
-            .trace
-            .unwrap();
+        let plan = crate::model::Plan {
+            node,
+            ..plan.parse().unwrap()
+        };
+        let trace = Runner::new(None).run_here(&plan, &options).trace.unwrap();
         let mut sends = std::collections::BTreeMap::new();
         for line in trace
             .lines()

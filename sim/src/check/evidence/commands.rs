@@ -7,7 +7,7 @@ use afterimage_engine::Event;
 use afterimage_engine::node::{Reply, Request, RequestKind};
 
 use super::Judged;
-use crate::verdict::Invariant::Linearizable;
+use crate::rule::RuleId::RefusalEvidence;
 
 /// By client and sequence number.
 #[derive(Default, Clone)]
@@ -34,7 +34,7 @@ impl Commands {
         if !is_at_once && self.appended.remove(&id) && matches!(reply, Reply::NotLeader { .. }) {
             let (client, sequence) = id;
             let does = format!("refuses the put c{client}#{sequence}, which it has appended");
-            return Err((Linearizable, does));
+            return Err((RefusalEvidence, does));
         }
         Ok(())
     }

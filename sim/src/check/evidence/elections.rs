@@ -7,7 +7,7 @@ use afterimage_engine::repair::Position;
 use afterimage_engine::{Event, NodeId, Role, Term};
 
 use super::{Context, Judged};
-use crate::verdict::Invariant::{ElectionSafety, LeaderCompleteness};
+use crate::rule::RuleId::{ElectionEvidence, VoteEvidence};
 
 #[derive(Default, Clone)]
 pub(super) struct Elections {
@@ -57,7 +57,7 @@ impl Elections {
             && said > end
         {
             let does = format!("asks for votes with a log up to {said}, and has one up to {end}");
-            return Err((LeaderCompleteness, does));
+            return Err((VoteEvidence, does));
         }
         Ok(())
     }
@@ -72,7 +72,7 @@ impl Elections {
                 ..
             } if !cx.has_majority(|voter| self.votes.contains(&(term, voter))) => {
                 let does = format!("leads in term {term} before a majority has told it its votes");
-                Err((ElectionSafety, does))
+                Err((ElectionEvidence, does))
             }
             _ => Ok(()),
         }
@@ -86,18 +86,18 @@ impl Elections {
         }
         let does =
             format!("campaigns in term {term} without a handover or a majority of pre-votes");
-        Err((ElectionSafety, does))
+        Err((ElectionEvidence, does))
     }
 
     fn votes_for(&self, term: Term, candidate: NodeId, cx: Context) -> Judged {
         let does = |rest: String| format!("votes for n{candidate} in term {term}, {rest}");
         match (self.requests.get(&(term, candidate)), log_end(cx)) {
             (None, _) => Err((
-                ElectionSafety,
+                ElectionEvidence,
                 does("which has not asked for that".to_owned()),
             )),
             (Some(&theirs), Some(own)) if theirs < own => Err((
-                LeaderCompleteness,
+                VoteEvidence,
                 does(format!(
                     "whose log ends with {theirs}, and its own with {own}"
                 )),

@@ -2,7 +2,7 @@
 //! that does not is mostly right by luck, so the other checkers would wait long for its harm.
 //!
 //! The evidence is the messages that the member's process has taken, and its log as the checkers
-//! know it. Nothing is read from the member's own bookkeeping. `docs/checks.md` lists the rules.
+//! know it. Nothing is read from the member's own bookkeeping. `docs/search.md` lists the rules.
 
 mod commands;
 mod elections;
@@ -21,13 +21,11 @@ use self::elections::Elections;
 use self::reads::Reads;
 use self::replication::Replication;
 use super::{ClusterModel, Fact, NodeModel};
+use crate::model::{Finding, RuleId};
 use crate::trace::TraceEvent;
-use crate::verdict::{Invariant, Violation};
-
-pub(super) const UNFOUNDED: &str = "acts without evidence";
 
 /// The error is the rule at stake, and what the member does.
-type Judged = Result<(), (Invariant, String)>;
+type Judged = Result<(), (RuleId, String)>;
 
 #[derive(Default, Clone)]
 pub(super) struct Evidence(BTreeMap<NodeId, Process>);
@@ -66,7 +64,7 @@ impl Evidence {
         id: NodeId,
         event: &TraceEvent,
         model: &ClusterModel,
-    ) -> Result<(), Box<Violation>> {
+    ) -> Result<(), Box<Finding>> {
         self.judge(id, model, |process, cx| {
             match event {
                 TraceEvent::Boot { .. } => *process = Process::default(),
@@ -98,7 +96,7 @@ impl Evidence {
         fact: Fact,
         messages: u64,
         model: &ClusterModel,
-    ) -> Result<(), Box<Violation>> {
+    ) -> Result<(), Box<Finding>> {
         self.judge(id, model, |process, cx| {
             match fact {
                 Fact::Sends(envelope) => {
@@ -135,7 +133,7 @@ impl Evidence {
         id: NodeId,
         model: &ClusterModel,
         judge: impl FnOnce(&mut Process, Context) -> Judged,
-    ) -> Result<(), Box<Violation>> {
+    ) -> Result<(), Box<Finding>> {
         let process = self.0.entry(id).or_default();
         let (term, node) = (process.term, model.node(id));
         let cx = Context {
@@ -144,10 +142,10 @@ impl Evidence {
             node,
             model,
         };
-        judge(process, cx).map_err(|(invariant, does)| {
-            Box::new(Violation::new(
-                invariant,
-                format!("n{id} {UNFOUNDED}: it {does}"),
+        judge(process, cx).map_err(|(rule, does)| {
+            Box::new(Finding::new(
+                rule,
+                format!("n{id} acts without evidence: it {does}"),
             ))
         })
     }

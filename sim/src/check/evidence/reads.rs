@@ -8,7 +8,7 @@ use afterimage_engine::{Event, Index, Membership, NodeId, Term};
 
 use super::{Context, Judged};
 use crate::check::model::is_majority;
-use crate::verdict::Invariant::FreshReads;
+use crate::rule::RuleId::ReadEvidence;
 
 #[derive(Default, Clone)]
 pub(super) struct Reads {
@@ -81,7 +81,7 @@ impl Reads {
         if let (Reply::Done(_), Some(Err(why))) = (reply, judged.reduce(Result::or)) {
             let (client, sequence) = id;
             return Err((
-                FreshReads,
+                ReadEvidence,
                 format!("answers the read c{client}#{sequence}, {why}"),
             ));
         }

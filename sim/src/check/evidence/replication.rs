@@ -8,7 +8,7 @@ use afterimage_engine::{EntryId, Event, Index, NodeId, Role, Term};
 
 use super::{Context, Judged};
 use crate::check::NodeState;
-use crate::verdict::Invariant::{ElectionSafety, LogMatching, StateMachineSafety};
+use crate::rule::RuleId::{AppendEvidence, CommitEvidence, ElectionEvidence};
 
 /// An index that counts only in its term.
 #[derive(Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,7 +118,7 @@ impl Replication {
                 let acked = self.acked_by(to, term);
                 let does =
                     format!("tells n{to} to commit {commit}, which has acknowledged {acked}");
-                return Err((StateMachineSafety, does));
+                return Err((CommitEvidence, does));
             }
             Body::Append {
                 prev_index,
@@ -134,7 +134,7 @@ impl Replication {
                 let does = format!(
                     "sends n{to} what follows {prev_term}/{prev_index}, which it does not have"
                 );
-                return Err((LogMatching, does));
+                return Err((AppendEvidence, does));
             }
             Body::Append { commit, .. } | Body::Heartbeat { commit, .. } => commit,
             Body::Snapshot { ref meta, .. } => meta.last_index,
@@ -143,7 +143,7 @@ impl Replication {
         if self.led != Some(term) {
             let does =
                 format!("speaks to n{to} as the leader of term {term}, which it has not won");
-            return Err((ElectionSafety, does));
+            return Err((ElectionEvidence, does));
         }
         check_committed(commit, cx, || {
             format!("tells n{to} that {commit} is committed")
@@ -157,7 +157,7 @@ impl Replication {
             let does = format!(
                 "acknowledges {index}, and has compared its log with n{to}'s up to {compared}"
             );
-            return Err((LogMatching, does));
+            return Err((AppendEvidence, does));
         }
         let leader = cx.model.node(to);
         if leader.leader_term == Some(cx.term)
@@ -165,7 +165,7 @@ impl Replication {
             && own != theirs
         {
             let does = format!("acknowledges {own}/{index} to n{to}, which has {theirs}/{index}");
-            return Err((LogMatching, does));
+            return Err((AppendEvidence, does));
         }
         Ok(())
     }
@@ -216,7 +216,7 @@ impl Replication {
                 self.told_commit
             ),
         };
-        Err((StateMachineSafety, does))
+        Err((CommitEvidence, does))
     }
 
     fn appends(&self, first: EntryId, last: EntryId, cx: Context) -> Judged {
@@ -240,7 +240,7 @@ impl Replication {
         } else {
             format!("appends {term}/{index}, which is in no append of its leader that fits its log")
         };
-        Err((LogMatching, does))
+        Err((AppendEvidence, does))
     }
 
     /// The leader counts on what was acknowledged to it.
@@ -251,7 +251,7 @@ impl Replication {
         }
         let does =
             format!("drops its log from {from} on, and has acknowledged {acked} in this term");
-        Err((LogMatching, does))
+        Err((AppendEvidence, does))
     }
 }
 
@@ -261,7 +261,7 @@ fn check_term(term: Term, cx: Context, does: &str) -> Judged {
         return Ok(());
     }
     let does = format!("{does} of term {term}, and is itself in term {}", cx.term);
-    Err((LogMatching, does))
+    Err((AppendEvidence, does))
 }
 
 fn check_committed(index: Index, cx: Context, does: impl FnOnce() -> String) -> Judged {
@@ -270,7 +270,7 @@ fn check_committed(index: Index, cx: Context, does: impl FnOnce() -> String) -> 
         return Ok(());
     }
     Err((
-        StateMachineSafety,
+        CommitEvidence,
         format!("{}, and no leader has committed more than {last}", does()),
     ))
 }

@@ -1,4 +1,4 @@
-//! Checks members that repair themselves, under the rule `corruption-reported`. `docs/repair.md`
+//! Checks members that repair themselves. `docs/repair.md`
 //! states the guarantees. `world/repair.rs` supplies what only the simulator knows: what it has
 //! destroyed, and each member's [`Doubt`].
 //!
@@ -29,13 +29,19 @@ pub(crate) use self::witness::Word;
 use super::{ClusterModel, DiskDamage, StoreModel, acked_durable};
 use crate::disk::{OpKind, OpOutcome, OpRecord};
 use crate::member::Claim;
+use crate::model::RuleId;
 use crate::trace::{Contents, Record, TraceEvent};
 
 /// A leader that answers each rejection with the same append would flood the run with messages.
 const REJECTIONS_MAX: u32 = 2000;
 
 /// The error says what a member has done wrong.
-type Judged<T = ()> = Result<T, String>;
+type Judged<T = ()> = Result<T, (RuleId, String)>;
+
+#[cold]
+fn breaks<T>(rule: RuleId, how: String) -> Judged<T> {
+    Err((rule, how))
+}
 
 /// For each term, the last index that any member has appended.
 type Ends = BTreeMap<Term, Index>;
@@ -282,7 +288,7 @@ impl RepairCheck {
         if member.lost > doubt && !is_silent && !is_unnoticed {
             let lost = member.lost.expect("it is the greater one");
             let says = doubt.map_or("nothing".to_owned(), |it| format!("only that it {it}"));
-            return Err(format!("it {lost}, and says {says}"));
+            return breaks(RuleId::LossAdmitted, format!("it {lost}, and says {says}"));
         }
         member.has_gone_back |= is_silent;
         if is_silent {
@@ -307,9 +313,10 @@ impl RepairCheck {
         }
         if let Some(entry) = contents.entries.iter().find(|e| !self.appended.contains(e)) {
             let (term, index) = (entry.term, entry.index);
-            return Err(format!(
-                "it has an entry {term}/{index} that was never appended"
-            ));
+            return breaks(
+                RuleId::RepairInventsNothing,
+                format!("it has an entry {term}/{index} that was never appended"),
+            );
         }
         self.says(id, doubt)?;
         Ok(has_less || back_to.is_some())
@@ -327,9 +334,10 @@ impl RepairCheck {
                 self.survivors.without_identities.insert(id);
             }
             Some(doubt) => {
-                return Err(format!(
-                    "it says that it {doubt}, and no fault explains that"
-                ));
+                return breaks(
+                    RuleId::DoubtExplained,
+                    format!("it says that it {doubt}, and no fault explains that"),
+                );
             }
         }
         if doubt == Some(Doubt::Votes) {
@@ -342,7 +350,10 @@ impl RepairCheck {
                 self.survivors.without_identities.insert(id);
             }
         } else if member.barred.is_some() {
-            return Err("it counts again before a new entry was committed without it".to_owned());
+            return breaks(
+                RuleId::DoubtLasts,
+                "it counts again before a new entry was committed without it".to_owned(),
+            );
         } else if before == Some(Doubt::Votes) {
             member.lost = member.lost.min(doubt);
         }
@@ -432,10 +443,10 @@ impl RepairCheck {
                 let member = self.member(id);
                 member.rejections += u32::from(member.lost.is_some());
                 if member.rejections > REJECTIONS_MAX {
-                    return Err(format!(
-                        "n{} never sends it the entries that it has lost",
-                        sent.to
-                    ));
+                    return breaks(
+                        RuleId::LostEntriesResent,
+                        format!("n{} never sends it the entries that it has lost", sent.to),
+                    );
                 }
             }
             _ => {}
@@ -486,9 +497,12 @@ impl RepairCheck {
         };
         let mut peers = members.voters.iter().chain(&members.learners);
         match peers.find(|peer| ![id, from].contains(peer) && !greeted_by.contains(peer)) {
-            Some(peer) if member.telling.ticks < self.timeout_ticks => Err(format!(
-                "it takes the word of n{from} before it has heard n{peer}, or waited for an election timeout"
-            )),
+            Some(peer) if member.telling.ticks < self.timeout_ticks => breaks(
+                RuleId::StartAwaitsPeers,
+                format!(
+                    "it takes the word of n{from} before it has heard n{peer}, or waited for an election timeout"
+                ),
+            ),
             _ => Ok(()),
         }
     }

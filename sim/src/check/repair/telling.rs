@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_engine::{Index, Membership, NodeId};
 
-use super::Judged;
+use super::{Judged, breaks};
+use crate::model::RuleId;
 
 /// How long a member may keep its acknowledgements from a voter.
 const UNTOLD_TIMEOUTS_MAX: u64 = 3;
@@ -65,10 +66,13 @@ impl Telling {
         {
             let since = *self.untold_since.entry(*id).or_insert(self.ticks);
             if self.ticks - since > UNTOLD_TIMEOUTS_MAX * timeout_ticks {
-                return Err(format!(
-                    "it has not told n{id} of its acknowledgements for {UNTOLD_TIMEOUTS_MAX} \
+                return breaks(
+                    RuleId::PeersTold,
+                    format!(
+                        "it has not told n{id} of its acknowledgements for {UNTOLD_TIMEOUTS_MAX} \
                      election timeouts, so n{id} would not notice a rollback"
-                ));
+                    ),
+                );
             }
         }
         Ok(())

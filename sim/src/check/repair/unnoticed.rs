@@ -8,10 +8,11 @@ use afterimage_engine::repair::{Doubt, Position};
 use afterimage_engine::{NodeId, Term};
 
 use super::witness::Word;
-use super::{Judged, RepairCheck, last_position};
+use super::{Judged, RepairCheck, breaks, last_position};
 use crate::check::ClusterModel;
 use crate::fault_model::UnnoticedLoss;
-use crate::verdict::{Invariant, Violation};
+use crate::model::{Finding, RuleId};
+use crate::verdict::Invariant;
 
 /// A witness must be heeded for this many starts of the member after its loss.
 const STARTS_REMEMBERED: u64 = 8;
@@ -96,9 +97,12 @@ impl RepairCheck {
             gap.has_met_witness = true;
             let is_recent = word.incarnation < gap.resumed + STARTS_REMEMBERED;
             if gap.is_proven_by(earlier) && is_recent && !gap.may_be_on_record {
-                return Err(format!(
-                    "it remembers more of n{from} than that member's disk has, and takes its word"
-                ));
+                return breaks(
+                    RuleId::WitnessHeeded,
+                    format!(
+                        "it remembers more of n{from} than that member's disk has, and takes its word"
+                    ),
+                );
             }
         }
         Ok(())
@@ -186,9 +190,10 @@ impl RepairCheck {
             let mut witnesses = self.witnesses.of(id);
             let proves = |(peer, word): &_| gap.in_reach.contains(peer) && gap.is_proven_by(*word);
             if let Some((witness, _)) = witnesses.find(proves) {
-                return Err(format!(
-                    "it {what}, although n{witness} knows better and was in reach"
-                ));
+                return breaks(
+                    RuleId::WitnessHeeded,
+                    format!("it {what}, although n{witness} knows better and was in reach"),
+                );
             }
             if gap.has_met_witness || !gap.in_reach.is_empty() {
                 continue;
@@ -219,14 +224,16 @@ impl RepairCheck {
 
     /// The act that explains the violation, if that is outside the fault model. The candidate must
     /// have won, and the cluster must not have moved on since.
-    pub fn excuse(&self, violation: &Violation) -> Option<&Act> {
+    pub fn excuse(&self, violation: &Finding) -> Option<&Act> {
         let explains = |&(&(term, leader), act): &(&(Term, NodeId), &Act)| {
             let still_leads = self.members.get(&leader).and_then(|it| it.leads) == Some(term);
             self.leaders.contains(&(term, leader))
                 && (still_leads || self.committed.term <= act.last_term)
         };
         let (_, act) = self.acts.iter().rev().find(explains)?;
-        CONSEQUENCES.contains(&violation.invariant).then_some(act)
+        CONSEQUENCES
+            .contains(&violation.rule.invariant())
+            .then_some(act)
     }
 
     /// Whether the member's disk has ever lost data without a trace.

@@ -4,10 +4,11 @@
 use afterimage_engine::repair::{Doubt, Position};
 use afterimage_engine::{Index, NodeId, Term};
 
-use super::{Judged, RepairCheck, durable_position, last_position};
+use super::{Judged, RepairCheck, breaks, durable_position, last_position};
 use crate::check::ClusterModel;
 use crate::check::model::is_majority;
 use crate::member::Claim;
+use crate::model::RuleId;
 
 impl RepairCheck {
     /// Forgets a loss of entries that is made good. Call this before the loss is used.
@@ -22,9 +23,12 @@ impl RepairCheck {
     /// The sender may have lost, at its restart, what an earlier message acknowledges.
     pub(super) fn is_of_newest(&mut self, to: NodeId, from: NodeId, incarnation: u64) -> Judged {
         match self.member(to).newest_heard.insert(from, incarnation) {
-            Some(newest) if newest > incarnation => Err(format!(
-                "it has heard n{from} after a restart, and takes a message from before that"
-            )),
+            Some(newest) if newest > incarnation => breaks(
+                RuleId::OldMessagesIgnored,
+                format!(
+                    "it has heard n{from} after a restart, and takes a message from before that"
+                ),
+            ),
             _ => Ok(()),
         }
     }
@@ -42,9 +46,12 @@ impl RepairCheck {
             && (doubt < member.lost && member.lost <= member.doubt)
             && is_committed(lost, model)
         {
-            return Err(format!(
-                "it has lost the committed {lost}, and ends its doubt before that is durable again"
-            ));
+            return breaks(
+                RuleId::DoubtLasts,
+                format!(
+                    "it has lost the committed {lost}, and ends its doubt before that is durable again"
+                ),
+            );
         }
         Ok(())
     }
@@ -94,9 +101,10 @@ impl RepairCheck {
             member.candidate
         };
         if member.barred.is_some() {
-            return Err(format!(
-                "it votes for n{candidate}, and may have forgotten a vote"
-            ));
+            return breaks(
+                RuleId::DoubtLimitsVotes,
+                format!("it votes for n{candidate}, and may have forgotten a vote"),
+            );
         }
         let is_unnoticed = !member.gaps.is_empty() && member.lost > member.doubt;
         if let Some(Doubt::Entries(lost)) = member.lost.filter(|_| !is_unnoticed)
@@ -104,9 +112,12 @@ impl RepairCheck {
             && candidate != id
             && last < lost
         {
-            return Err(format!(
-                "it has lost the committed {lost}, and votes for n{candidate}, whose log ends with {last}"
-            ));
+            return breaks(
+                RuleId::DoubtLimitsVotes,
+                format!(
+                    "it has lost the committed {lost}, and votes for n{candidate}, whose log ends with {last}"
+                ),
+            );
         }
         self.may_act_by_vote(id, (term, candidate), last, model)
     }
@@ -133,9 +144,12 @@ impl RepairCheck {
             (has_it || has_lost) && !unbarred.contains(&other)
         };
         match unbarred.first() {
-            Some(other) if !is_majority(membership, counts) => Err(format!(
-                "it commits {index} with the word of n{other}, which may have forgotten a vote"
-            )),
+            Some(other) if !is_majority(membership, counts) => breaks(
+                RuleId::DoubtLimitsCommits,
+                format!(
+                    "it commits {index} with the word of n{other}, which may have forgotten a vote"
+                ),
+            ),
             _ => Ok(()),
         }
     }

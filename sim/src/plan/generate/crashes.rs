@@ -12,7 +12,8 @@ use super::aims::{ANY_OP, Aim, OPENING, RARE, WORK};
 use super::generator::FaultGenerator;
 use super::ratio;
 use crate::disk::CrashPoint;
-use crate::plan::{Action, CountFrom, Side, Target};
+use crate::model::Action;
+use crate::plan::{CountFrom, Side, Target};
 
 /// `(nth, point)`: a power cut comes before, in or after the `nth` matching operation.
 type Trigger = (u64, CrashPoint);

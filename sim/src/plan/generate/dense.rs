@@ -12,9 +12,9 @@ use super::settings::{draw_disk, draw_net, draw_node, draw_sometimes};
 use super::strikes::{self, Strike, Striker};
 use super::{Fault, ratio, rivals};
 use crate::disk::Profile;
+use crate::model::{Action, Plan, Step};
 use crate::plan::{
-    ANY, Action, Cluster, Disk, FullPlan, Heal, MessageKind, Milestone, Net, NodeSetup, Plan, Step,
-    Target, Workload,
+    ANY, Cluster, Disk, Heal, MessageKind, Milestone, Net, NodeSetup, Target, Workload,
 };
 use crate::rng::SimRng;
 
@@ -124,13 +124,13 @@ impl Vocabulary {
         self.protocol.as_ref().map_or(DENSE.to_owned(), of_protocol)
     }
 
-    pub fn draw(&self, seed: u64) -> FullPlan {
+    pub fn draw(&self, seed: u64) -> Plan {
         if let Some(it) = self.protocol.as_ref().filter(|it| it.has_long_plan(seed)) {
             let mut plan = generate_with(it.name, it.has_leader, it.members, seed, &it.faults);
             if let Some(deadline_ms) = it.deadline_ms {
                 add_lasting_faults(&mut plan, &it.faults, deadline_ms);
             }
-            return self.adapt(plan.into());
+            return self.adapt(plan);
         }
         let mut rng = SimRng::new(seed, "dense");
         let mut plan = self.draw_settings(seed, &mut rng);
@@ -156,23 +156,23 @@ impl Vocabulary {
                 ..draw_node(seed)
             },
         };
-        self.adapt(FullPlan { base: plan, node })
+        self.adapt(Plan { node, ..plan })
     }
 
     /// Adds what the seeds of `dense` do not draw, because they must keep their runs.
-    pub fn draw_for_search(&self, seed: u64) -> FullPlan {
+    pub fn draw_for_search(&self, seed: u64) -> Plan {
         let (mut plan, mut rng) = (self.draw(seed), SimRng::new(seed, "dense/search"));
         if let Some(it) = &self.protocol {
             let fits = rivals::fit(it.members, it.has_leader, &it.faults);
             if fits && !it.has_long_plan(seed) && rng.chance(ratio(1, 2)) {
-                rivals::draw_short(&mut plan.base, it.has_leader, &it.faults);
+                rivals::draw_short(&mut plan, it.has_leader, &it.faults);
             }
             return plan;
         }
         plan.node.lends_reads = true;
         plan.node.lag_us_max = *rng.pick(&[0, 0, 30_000, 200_000]);
-        if plan.base.cluster.nodes >= 3 && rng.chance(ratio(2, 3)) {
-            self.begin_with_one_of(&OPENINGS, &mut plan.base, rng);
+        if plan.cluster.nodes >= 3 && rng.chance(ratio(2, 3)) {
+            self.begin_with_one_of(&OPENINGS, &mut plan, rng);
         }
         plan
     }
@@ -201,15 +201,15 @@ impl Vocabulary {
     }
 
     /// Takes out of a plan what the campaign has not asked for.
-    pub fn adapt(&self, mut plan: FullPlan) -> FullPlan {
-        plan.base.disk.profile = self.profile;
+    pub fn adapt(&self, mut plan: Plan) -> Plan {
+        plan.disk.profile = self.profile;
         if self.is_unbounded {
-            plan.base.cluster.heal = Heal::Nobody;
+            plan.cluster.heal = Heal::Nobody;
         }
         if let Some(protocol) = &self.protocol {
-            keep_chosen_rates(&mut plan.base, &protocol.faults);
+            keep_chosen_rates(&mut plan, &protocol.faults);
         }
-        plan.base.steps.retain(|step| self.allows(&step.action));
+        plan.steps.retain(|step| self.allows(&step.action));
         plan
     }
 
@@ -287,6 +287,7 @@ impl Vocabulary {
                 timeout_ms: *rng.pick(&[30, 100, 300]),
             },
             steps: Vec::new(),
+            ..Plan::default()
         }
     }
 
@@ -433,7 +434,7 @@ mod tests {
     fn one_new_plan_in_eight_outlasts_the_deadline_of_an_availability_check() {
         let (faults, deadline_ms) = ([Fault::Kill, Fault::Partition], 100_000);
         let vocabulary = Vocabulary::of_protocol(("p", true), 3, &faults, Some(deadline_ms));
-        let plans = (0..240).map(|seed| vocabulary.draw_for_search(seed).base);
+        let plans = (0..240).map(|seed| vocabulary.draw_for_search(seed));
         let lasting = plans.filter(|plan| plan.cluster.duration_ms > deadline_ms);
         assert!(lasting.count() >= 30);
     }
@@ -443,7 +444,7 @@ mod tests {
         let vocabulary =
             Vocabulary::of_protocol(("p", true), 3, &[Fault::Kill, Fault::IoError], None);
         for seed in 0..20 {
-            let mut plan = vocabulary.draw(seed).base;
+            let mut plan = vocabulary.draw(seed);
             plan.steps.clear();
             vocabulary.extend(&mut plan, SimRng::new(seed, "test"), 5, None, 1);
             assert!(plan.to_string().contains(" kill n"), "{plan}");

@@ -8,7 +8,8 @@ use super::aims::{RARE, WORK};
 use super::generator::{FaultGenerator, Focus};
 use super::kind::Kind;
 use super::ratio;
-use crate::plan::{Action, Cluster, Heal, Step};
+use crate::model::{Action, Step};
+use crate::plan::{Cluster, Heal};
 use crate::rng::{Ratio, SimRng};
 
 /// The faults come in waves. Between two waves no fault begins, so that the cluster can fill logs

@@ -5,7 +5,8 @@
 use afterimage_engine::NodeId;
 
 use super::ratio;
-use crate::plan::{Action, Cluster, Target};
+use crate::model::Action;
+use crate::plan::{Cluster, Target};
 use crate::rng::SimRng;
 
 pub(super) struct FaultGenerator {

@@ -7,7 +7,8 @@ use super::aims::aim;
 use super::ratio;
 use super::strikes::{self, Striker};
 use crate::disk::{FaultKind, OpKind};
-use crate::plan::{ANY, Action, Loss, MessageKind, Milestone, Plan, Side, Target};
+use crate::model::{Action, Plan};
+use crate::plan::{ANY, Loss, MessageKind, Milestone, Side, Target};
 
 /// Adds its steps from this time on, and changes the settings that it depends on. Returns the time at
 /// which the cluster is in the situation, and `any` the member that it is about.
@@ -232,24 +233,22 @@ impl Striker<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::Runner;
     use crate::plan::generate::Vocabulary;
     use crate::rng::SimRng;
     use crate::run::{Detail, RunOptions};
-    use crate::runner::Runner;
 
     const RUNS: usize = 12;
 
     fn traces(opening: Opening) -> Vec<String> {
         let vocabulary = Vocabulary::of_engine(false);
         let plans = (1..).map(|seed| vocabulary.draw(seed));
-        let plans = plans.filter(|plan| plan.base.cluster.nodes >= 3);
+        let plans = plans.filter(|plan| plan.cluster.nodes >= 3);
         Vec::from_iter(plans.take(RUNS).map(|mut plan| {
-            let rng = SimRng::new(plan.base.seed, "test");
-            vocabulary.begin_with_one_of(&[opening], &mut plan.base, rng);
+            let rng = SimRng::new(plan.seed, "test");
+            vocabulary.begin_with_one_of(&[opening], &mut plan, rng);
             let options = RunOptions::default().traced(Detail::Story);
-            let report = Runner::new(None)
-                .for_plan(&plan)
-                .run_with(&plan.base, options);
+            let report = Runner::new(None).run_with(&plan, options);
             Vec::from_iter(report.trace.unwrap().split_whitespace()).join(" ")
         }))
     }

@@ -5,7 +5,8 @@ use afterimage_engine::NodeId;
 
 use super::generator::FaultGenerator;
 use super::ratio;
-use crate::plan::{Action, Side};
+use crate::model::Action;
+use crate::plan::Side;
 
 impl FaultGenerator {
     pub(super) fn partition(&mut self, at_ms: u64) {

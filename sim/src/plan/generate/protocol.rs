@@ -3,8 +3,8 @@
 use super::generator::{FaultGenerator, Focus};
 use super::kind::{self, Kind};
 use super::{draw_plan, faults, ratio, rivals};
+use crate::model::{Action, Plan, Step};
 use crate::plan::words::HOUR_MS;
-use crate::plan::{Action, Plan, Step};
 use crate::rng::{Ratio, SimRng};
 
 /// The seeds that are multiples of this have the steps of `rivals.rs`.

@@ -14,9 +14,10 @@ use super::settings::{
 };
 use super::{faults, ratio};
 use crate::disk::{DamageKind, OpKind};
+use crate::model::{Action, Plan, Step};
 use crate::plan::disk_fault_text::damage_in;
-use crate::plan::{Action, Cluster, CountFrom, FullPlan, Heal, Loss, NodeSetup, Plan};
-use crate::plan::{Ask, MessageKind, Side, Step, Target, Workload};
+use crate::plan::{Ask, MessageKind, Side, Target, Workload};
+use crate::plan::{Cluster, CountFrom, Heal, Loss, NodeSetup};
 use crate::rng::SimRng;
 
 pub(crate) const REPAIR: &str = "repair";
@@ -44,7 +45,7 @@ const ORDEALS: &[fn(&mut Ordeal)] = &[
 ];
 
 /// `unbounded`: the cluster need not converge at the end.
-pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
+pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     let stream = |concern: &str| SimRng::new(seed, &format!("repair/{concern}"));
     let mut rng = stream("ordeal");
     let nodes = *rng.pick(&[2, 3, 3, 3, 3, 3, 3, 4, 5, 5]);
@@ -97,7 +98,7 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
         }
     }
     steps.sort_by_key(|step| step.at_ms);
-    let base = Plan {
+    Plan {
         scenario: REPAIR.to_owned(),
         seed,
         cluster,
@@ -105,8 +106,8 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
         disk: draw_disk(seed, &mut stream("disk")),
         workload: ordeal.workload,
         steps,
-    };
-    FullPlan { base, node }
+        node,
+    }
 }
 
 struct Ordeal {

@@ -10,8 +10,9 @@ use super::settings::{
     draw_cluster, draw_disk, draw_net, draw_node, draw_workload, with_store_options,
 };
 use super::{faults, ratio, small_disks};
+use crate::model::{Action, Plan};
 use crate::plan::words::HOUR_MS;
-use crate::plan::{Action, Ask, Cluster, FullPlan, Heal, Net, NodeSetup, Plan, Target, Workload};
+use crate::plan::{Ask, Cluster, Heal, Net, NodeSetup, Target, Workload};
 use crate::rng::{Ratio, SimRng};
 use crate::world::timeout_us;
 
@@ -29,7 +30,7 @@ const HARDSHIPS: &[fn(&mut Plan, &mut FaultGenerator)] = &[
 ];
 
 /// `unbounded`: the cluster need not converge at the end.
-pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
+pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     let stream = |concern: &str| SimRng::new(seed, &format!("serving/{concern}"));
     let mut rng = stream("hardship");
     let nodes = *rng.pick(&[3, 3, 4, 5]);
@@ -55,6 +56,7 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
         disk: draw_disk(seed, &mut stream("disk")),
         workload: draw_workload(&mut stream("workload")),
         steps: Vec::new(),
+        ..Plan::default()
     };
     let mut generator = FaultGenerator::new(rng, &plan.cluster, Focus::None);
     hardship(&mut plan, &mut generator);
@@ -69,7 +71,7 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> FullPlan {
     if has_slow_machine {
         (node.backlog_max, node.apply_us) = (10_000, timeout_us(&plan) / 10);
     }
-    FullPlan { base: plan, node }
+    Plan { node, ..plan }
 }
 
 /// A minority has faults that never end, sometimes beside a few that do.

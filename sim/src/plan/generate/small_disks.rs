@@ -6,8 +6,9 @@ use afterimage_engine::NodeId;
 use super::generator::FaultGenerator;
 use super::kind::Kind;
 use super::ratio;
+use crate::model::{Action, Plan};
 use crate::plan::words::HOUR_MS;
-use crate::plan::{Action, Plan, Target, Workload};
+use crate::plan::{Target, Workload};
 use crate::rng::Ratio;
 use crate::world::capacity::Needs;
 

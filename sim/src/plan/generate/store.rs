@@ -9,7 +9,8 @@ use self::work::StoreGenerator;
 use super::aims::RECOVERY;
 use super::ratio;
 use super::settings::{draw_cluster, draw_disk, draw_sometimes};
-use crate::plan::{Cluster, Disk, MEMBER_STORE, Plan, STORE, StoreOp};
+use crate::model::Plan;
+use crate::plan::{Cluster, Disk, MEMBER_STORE, STORE, StoreOp};
 use crate::rng::SimRng;
 
 /// Every plan ends by checking all acknowledged data: after a restart, and after a power cut.

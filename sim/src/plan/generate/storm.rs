@@ -8,7 +8,8 @@ use super::generator::Focus;
 use super::kind::Kind;
 use super::settings::{draw_cluster, draw_disk, draw_net, draw_workload, thousandths};
 use super::{faults, ratio};
-use crate::plan::{Cluster, Disk, Heal, Net, Plan, Workload};
+use crate::model::Plan;
+use crate::plan::{Cluster, Disk, Heal, Net, Workload};
 use crate::rng::{Ratio, SimRng};
 
 pub const STORM: &str = "storm-5";
@@ -41,6 +42,7 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
         workload: workload(&mut stream("workload")),
         steps,
         cluster,
+        ..Plan::default()
     }
 }
 

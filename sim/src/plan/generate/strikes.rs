@@ -7,7 +7,8 @@ use super::aims::{ANY_OP, FAILURES, OPENING, SYNCS, WORK};
 use super::generator::FaultGenerator;
 use super::{Fault, ratio};
 use crate::disk::FaultKind;
-use crate::plan::{Action, Ask, CountFrom, Handling, MessageKind, Side, Target};
+use crate::model::Action;
+use crate::plan::{Ask, CountFrom, Handling, MessageKind, Side, Target};
 use crate::rng::SimRng;
 
 /// Adds the steps of a fault, at this time and against this member.

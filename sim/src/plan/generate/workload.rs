@@ -2,7 +2,8 @@
 //! workload that has too many crash points to try them all can be sampled.
 
 use crate::disk::{CrashPoint, Pattern};
-use crate::plan::{NamedPlan, Plan, StoreOp};
+use crate::model::Plan;
+use crate::plan::{NamedPlan, StoreOp};
 use crate::rng::SimRng;
 
 /// A crash is armed for one of the next 12 file operations. If the step of the plan has fewer, as
@@ -13,7 +14,7 @@ const OPERATIONS_MAX: u64 = 12;
 /// recovery from another.
 pub(super) fn draw(workload: &NamedPlan, seed: u64) -> Plan {
     let mut rng = SimRng::new(seed, "plan/crashes");
-    let workload = workload.plan();
+    let workload = workload.parse();
     let mut ops: Vec<StoreOp> = workload.store_ops().cloned().collect();
     for _ in 0..rng.between(1, 3) {
         let step_index = rng.below(ops.len() as u64 + 1) as usize;

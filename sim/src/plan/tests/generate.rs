@@ -7,14 +7,15 @@ use afterimage_engine::NodeId;
 
 use super::{SCENARIOS, drawn};
 use crate::disk::FaultKind;
+use crate::model;
 use crate::plan::action_text::cluster_actions;
 use crate::plan::generate::{STORM, generate_for, generate_full, generate_unbounded};
 use crate::plan::store_op_text::store_actions;
 use crate::plan::{Action, Heal, Side, Step, StoreOp, Target, generate};
 
 /// The names of the `known` actions that are not among the `drawn` ones.
-fn never_drawn(known: &[Action], drawn: &BTreeSet<&str>) -> BTreeSet<&'static str> {
-    let names = known.iter().map(Action::name);
+fn never_drawn(known: &[model::Action], drawn: &BTreeSet<&str>) -> BTreeSet<&'static str> {
+    let names = known.iter().map(model::Action::name);
     names.filter(|name| !drawn.contains(name)).collect()
 }
 

@@ -132,8 +132,11 @@ fn a_short_plan_takes_the_defaults() {
 #[allow(clippy::disallowed_types, reason = "discriminants have no order")]
 fn every_kind_of_step_is_in_the_list_of_the_parser() {
     use std::collections::HashSet;
+
+    use crate::model::Action;
+    use crate::plan::action_text::loss_actions;
     let (mut actions, mut store_ops) = (HashSet::new(), HashSet::new());
-    for action in [cluster_actions(), store_actions()].concat() {
+    for action in [cluster_actions(), loss_actions().into(), store_actions()].concat() {
         actions.insert(discriminant(&action));
         if let Action::Store(op) = &action {
             store_ops.insert(discriminant(op));

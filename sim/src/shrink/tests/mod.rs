@@ -4,15 +4,13 @@
 mod rules;
 mod store;
 
-use super::{Shrunk, Tried, shrink};
-use crate::plan::Plan;
-use crate::report::RunReport;
+use crate::model::{Outcome, Plan, Shrunk, Tried, shrink};
 use crate::verdict::{Invariant, Verdict};
 
 const BROKEN: Verdict = Verdict::Fail(Invariant::AckedDurable);
 
 /// Shrinks the plan of `failed`, keeping its verdict. Tries up to `budget` candidates with `run`.
-fn shrunk(failed: RunReport, budget: u64, mut run: impl FnMut(&Plan) -> RunReport) -> Shrunk {
+fn shrunk(failed: Outcome, budget: u64, mut run: impl FnMut(&Plan) -> Outcome) -> Shrunk {
     let verdict = failed.verdict;
     shrink(failed, budget, &mut |candidates| {
         let mut reports = candidates.iter().map(&mut run).map(Box::new).enumerate();
@@ -22,9 +20,9 @@ fn shrunk(failed: RunReport, budget: u64, mut run: impl FnMut(&Plan) -> RunRepor
 }
 
 /// A fake report with this verdict, of a run that ended 1 ms after its last step began.
-fn report(plan: &Plan, verdict: Verdict) -> RunReport {
-    RunReport {
+fn report(plan: &Plan, verdict: Verdict) -> Outcome {
+    Outcome {
         simulated_us: 1000 + plan.steps.iter().map(|s| s.at_ms * 1000).max().unwrap_or(0),
-        ..RunReport::empty(plan.clone(), verdict)
+        ..Outcome::empty(plan.clone(), verdict)
     }
 }

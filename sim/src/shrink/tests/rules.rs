@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::{BROKEN, report, shrunk};
-use crate::plan::{Loss, Plan, StoreOp};
-use crate::shrink::{StopReason, Tried, shrink};
+use crate::model::{Plan, Tried, shrink};
+use crate::plan::{Loss, StoreOp};
+use crate::shrink::StopReason;
 use crate::verdict::Verdict;
 
 /// Asserts that `plan` shrinks to the text `expected`, if `fails` decides which plans fail.
@@ -21,7 +22,7 @@ fn broken_if(fails: bool) -> Verdict {
 }
 
 fn drawn(scenario: &str, seed: u64) -> Plan {
-    crate::plan::generate(scenario, seed).unwrap()
+    crate::plan::generate(scenario, seed).unwrap().into()
 }
 
 /// Whether the plan has the steps with these ids.
@@ -67,10 +68,13 @@ fn the_numbers_of_a_loss_shrink() {
                 s2 @200 roll_back n1 by=1000\n\
                 s3 @300 rot_entries n1 mask=18446744073709551615 headers\n";
     let fails = |plan: &Plan| {
-        let losses = Vec::from_iter(plan.steps.iter().filter_map(|step| step.action.loss()));
+        let losses = Vec::from_iter(plan.steps.iter().filter_map(|step| match step.action {
+            crate::model::Action::LoseData { loss, .. } => Some(loss),
+            _ => None,
+        }));
         matches!(
             losses[..],
-            [.., (Loss::RollBack { by_ms: 20.. }, _), (Loss::RotEntries { mask, .. }, _)]
+            [.., Loss::RollBack { by_ms: 20.. }, Loss::RotEntries { mask, .. }]
                 if mask & 0b1010 == 0b1010
         )
     };

@@ -1,24 +1,24 @@
 //! Tests the shrinker on real failures: generated plans, run on a store with a planted bug.
 
 use super::shrunk;
+use crate::model::{Outcome, Plan, Shrunk};
 use crate::mutants::{self, MutantInfo};
-use crate::plan::{Plan, generate};
-use crate::report::RunReport;
+use crate::plan::generate;
 use crate::run::{Detail, RunOptions};
-use crate::shrink::{Shrunk, StopReason};
+use crate::shrink::StopReason;
 use crate::verdict::Verdict;
 
 /// The number of candidate plans that the shrinker may try.
 const BUDGET: u64 = 2000;
 
-fn run(plan: &Plan, mutant: &'static MutantInfo) -> RunReport {
-    crate::single::run(plan, &RunOptions::with_mutant(Some(mutant)))
+fn run(plan: &Plan, mutant: &'static MutantInfo) -> Outcome {
+    crate::single::run_store(plan, &RunOptions::with_mutant(Some(mutant)))
 }
 
 /// The run of the first seed that fails with this bug.
-fn first_failure(mutant: &'static MutantInfo) -> RunReport {
+fn first_failure(mutant: &'static MutantInfo) -> Outcome {
     (1..200)
-        .map(|seed| run(&generate("store", seed).unwrap(), mutant))
+        .map(|seed| run(&generate("store", seed).unwrap().into(), mutant))
         .find(|report| matches!(report.verdict, Verdict::Fail(_)))
         .unwrap_or_else(|| panic!("{} is not found", mutant.name))
 }
@@ -84,6 +84,6 @@ fn the_smallest_plan_tells_the_story() {
     let mutant = mutants::find("ack-before-sync").unwrap();
     let plan = smallest(mutant).report.resolved;
     let options = RunOptions::with_mutant(Some(mutant)).traced(Detail::Story);
-    let trace = crate::single::run(&plan, &options).trace.unwrap();
+    let trace = crate::single::run_store(&plan, &options).trace.unwrap();
     insta::assert_snapshot!(format!("{plan}\n{trace}"));
 }

@@ -12,7 +12,7 @@ use super::super::TraceEvent;
 use super::super::sometimes::{LABELS, Sometimes};
 use crate::check::testing::*;
 use crate::disk::{CrashPoint, CrashReport, FaultKind, OpKind, OpOutcome};
-use crate::plan::Plan;
+use crate::model::Plan;
 use crate::run::RunOptions;
 use crate::single;
 
@@ -228,7 +228,7 @@ fn a_leadership_handed_over() {
 fn spots_are_counted_for_each_run() {
     let text = include_str!("../../../tests/plans/torn-tail.plan");
     let plan: Plan = text.parse().unwrap();
-    let run = || single::run(&plan, &RunOptions::default()).sometimes;
+    let run = || single::run_store(&plan, &RunOptions::default()).sometimes;
     let counts = run();
     assert_eq!(counts, run(), "on the same thread");
     // Test only for nonzero counts: trial recoveries on a copy of the disk add to them.

@@ -10,12 +10,12 @@ use super::history::History;
 use super::misuse::last_misuse;
 use super::note::{Note, Tone};
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
+use crate::model::Finding;
 use crate::trace::TraceEvent;
 use crate::trace::names::{short, short_all};
 use crate::trace::shown::Shown;
-use crate::verdict::Violation;
 
-pub(super) fn explain(run: &History, violation: &Violation) -> Explanation {
+pub(super) fn explain(run: &History, violation: &Finding) -> Explanation {
     let finding = format!("{}.", short_all(&violation.detail).trim_end_matches('.'));
     let mut explanation = Explanation {
         notes: vec![Note::new(run.failed_at, Tone::Symptom, &finding)],
@@ -44,7 +44,7 @@ pub(super) fn explain(run: &History, violation: &Violation) -> Explanation {
 }
 
 /// For a violation that is the mistake itself.
-pub(super) fn explain_cause(run: &History, violation: &Violation) -> Explanation {
+pub(super) fn explain_cause(run: &History, violation: &Finding) -> Explanation {
     let finding = format!("{}.", violation.detail);
     let node = run.node(run.failed_at).or(run.answered_by(run.failed_at));
     // The last thing that the member was told.

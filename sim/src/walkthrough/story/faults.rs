@@ -8,7 +8,8 @@ use super::history::{EventIndex, Events, History, power_cut};
 use super::note::{Note, Tone};
 use super::words::names;
 use crate::disk::{CrashReport, FaultKind, OpOutcome};
-use crate::plan::{Action, Loss, Side, Target};
+use crate::model::Action;
+use crate::plan::{Loss, Side, Target};
 use crate::trace::TraceEvent;
 use crate::trace::names::short;
 use crate::walkthrough::fate::Fate;
@@ -43,24 +44,24 @@ pub(super) fn step_notes(run: &History) -> Vec<Note> {
 
 fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
     let text = match step.action {
-        Action::Damage {
+        Action::LoseData {
+            loss,
             target: Target::Node(node),
             ..
-        } => match step.action.loss() {
-            Some((Loss::Wipe, _)) => format!("n{node} is stopped, and its disk is wiped."),
-            Some((Loss::RollBack { by_ms }, _)) => {
+        } => match *loss {
+            Loss::Wipe => format!("n{node} is stopped, and its disk is wiped."),
+            Loss::RollBack { by_ms } => {
                 let age = duration(by_ms);
                 format!("n{node} is stopped, and its disk is rolled back to a copy from {age} ago.")
             }
             // The note names the file or the entries that the run has chosen.
-            Some((Loss::Delete { .. } | Loss::RotEntries { .. }, _)) => {
+            Loss::Delete { .. } | Loss::RotEntries { .. } => {
                 let what = step
                     .text
                     .split_once(": ")
                     .map_or(step.text, |(_, what)| what);
                 format!("n{node} is stopped, and {what}.")
             }
-            None => format!("{}.", step.text),
         },
         Action::Partition {
             side: Side::Nodes(nodes),

@@ -10,7 +10,7 @@ use super::log::Log;
 use crate::disk::{CrashReport, OpKind, OpOutcome, OpRecord};
 use crate::kv::{Answer, Operation, answered_value};
 use crate::member::{Claim, Reply};
-use crate::plan::Plan;
+use crate::model::Plan;
 use crate::trace::names::EntryName;
 use crate::trace::{Contents, TraceEvent};
 use crate::walkthrough::events::{About, TraceLine, Walkthrough};

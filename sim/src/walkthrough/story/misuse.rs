@@ -363,6 +363,7 @@ mod tests {
                 let report = run_fresh(&plan, options);
                 assert_eq!(report.verdict, Verdict::Pass, "{scenario} {seed}");
                 let walkthrough = report.walkthrough.expect("comes with the trace");
+                let plan = plan.into();
                 let history = History::new(&walkthrough, walkthrough.events.len(), &plan);
                 for node in history.nodes() {
                     operations += history.operations(node, 0..usize::MAX).count();

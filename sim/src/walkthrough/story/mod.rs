@@ -43,12 +43,10 @@ use self::explanation::Explanation;
 use self::history::{EventIndex, History};
 use self::words::{capital, ordinal};
 use super::Walkthrough;
-use crate::check::available::is_unavailability;
-use crate::check::names_its_cause;
-use crate::plan::Plan;
+use crate::model::{Finding, Plan};
 use crate::trace::TraceEvent;
 use crate::trace::names::EntryName;
-use crate::verdict::{Invariant, Violation};
+use crate::verdict::Invariant;
 
 /// Why a run failed, for human readers. File names and similar words are in backticks.
 #[derive(Debug, Clone)]
@@ -110,7 +108,7 @@ impl Story {
 pub(super) fn tell(
     walkthrough: &Walkthrough,
     failed_at: EventIndex,
-    violation: &Violation,
+    violation: &Finding,
     plan: &Plan,
 ) -> Story {
     let run = &History::new(walkthrough, failed_at, plan);
@@ -152,11 +150,11 @@ pub(super) fn suspects(walkthrough: &Walkthrough, story: &Story, plan: &Plan) ->
     suspects::find(&run, &walkthrough.calls, story)
 }
 
-fn explain(run: &History, violation: &Violation) -> Option<Explanation> {
-    if names_its_cause(violation) {
+fn explain(run: &History, violation: &Finding) -> Option<Explanation> {
+    if violation.rule.names_its_cause() {
         return Some(fallback::explain_cause(run, violation));
     }
-    if !is_unavailability(violation)
+    if !violation.rule.is_availability()
         && let Some(found) = repair::explain(run, violation)
     {
         return Some(found);
@@ -165,17 +163,21 @@ fn explain(run: &History, violation: &Violation) -> Option<Explanation> {
     let explain_refusal = |error| corrupt_file::explain_refusal(run, node?, error);
     let explain_contents = |found| recovery::explain_contents(run, node?, found, violation);
     let is_about_answers = matches!(
-        violation.invariant,
+        violation.rule.invariant(),
         Invariant::FreshReads | Invariant::Linearizable
     );
     match run.event(run.failed_at) {
         // A panic, or a protocol's own invariant, may be unrelated to the last event.
-        _ if violation.invariant == Invariant::NoPanic || violation.breaks_expectation => None,
-        _ if is_unavailability(violation) => Some(unavailable::explain(run, violation)),
+        _ if violation.rule.invariant() == Invariant::NoPanic
+            || violation.rule.breaks_expectation() =>
+        {
+            None
+        }
+        _ if violation.rule.is_availability() => Some(unavailable::explain(run, violation)),
         _ if run.is_foreign && is_about_answers => outside::explain_answers(run, violation),
         TraceEvent::Leads { term } => leaders::explain_two_leaders(run, node?, *term),
         TraceEvent::Reply { .. } => reads::explain_stale_read(run, violation),
-        TraceEvent::Sent(sent) if violation.invariant == Invariant::HardStateMonotonic => {
+        TraceEvent::Sent(sent) if violation.rule.invariant() == Invariant::HardStateMonotonic => {
             messages::explain_ignored_term(run, sent)
         }
         TraceEvent::Sent(sent) => messages::explain_early_message(run, sent),
@@ -191,7 +193,7 @@ fn explain(run: &History, violation: &Violation) -> Option<Explanation> {
         TraceEvent::OpenFailed { error, .. } | TraceEvent::Died { error, .. } => {
             explain_refusal(error)
         }
-        TraceEvent::Engine(event) if violation.invariant == Invariant::MembershipSafety => {
+        TraceEvent::Engine(event) if violation.rule.invariant() == Invariant::MembershipSafety => {
             explain_membership(run, node?, event).or_else(|| explain_consensus(run, node?, event))
         }
         TraceEvent::Engine(event) => explain_consensus(run, node?, event),

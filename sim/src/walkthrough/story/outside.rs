@@ -8,8 +8,9 @@ use super::explanation::Explanation;
 use super::history::{EventIndex, Events, History, Request, stops_process};
 use super::note::{Note, Tone};
 use crate::kv::Operation;
+use crate::model::Finding;
 use crate::trace::TraceEvent;
-use crate::verdict::{Invariant, Violation};
+use crate::verdict::Invariant;
 
 const ELECTIONS_MAX: usize = 3;
 const STOPS_MAX: usize = 3;
@@ -37,10 +38,10 @@ pub(super) fn background(run: &History) -> Vec<Note> {
 }
 
 /// Two answers to clients that can't both be right.
-pub(super) fn explain_answers(run: &History, violation: &Violation) -> Option<Explanation> {
+pub(super) fn explain_answers(run: &History, violation: &Finding) -> Option<Explanation> {
     let requests = run.answered_requests(run.failed_at + 1);
     // `linearizable` is checked at the end of the run, so any answer may be the wrong one.
-    let is_any = violation.invariant == Invariant::Linearizable;
+    let is_any = violation.rule.invariant() == Invariant::Linearizable;
     let mut wrong = (requests.iter()).filter(|r| is_any || r.answered_at == run.failed_at);
     let order = Order::of(run, &requests);
     wrong.find_map(|request| {

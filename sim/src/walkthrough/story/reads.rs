@@ -9,9 +9,9 @@ use super::explanation::Explanation;
 use super::fallback;
 use super::history::{History, Request};
 use super::note::{Note, Tone};
-use crate::verdict::Violation;
+use crate::model::Finding;
 
-pub(super) fn explain_stale_read(run: &History, violation: &Violation) -> Option<Explanation> {
+pub(super) fn explain_stale_read(run: &History, violation: &Finding) -> Option<Explanation> {
     let requests = run.answered_requests(run.failed_at + 1);
     let is_failed_read = |last: &&Request| last.answered_at == run.failed_at && !last.is_put;
     let read = requests.last().filter(is_failed_read)?;

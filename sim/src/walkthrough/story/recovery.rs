@@ -10,9 +10,10 @@ use super::loss::{explain_loss, unsynced_name};
 use super::misuse::last_misuse;
 use super::note::{Note, Tone};
 use crate::disk::OpKind;
+use crate::model::Finding;
 use crate::trace::names::{EntryName, short, short_all};
 use crate::trace::{Contents, TraceEvent};
-use crate::verdict::{Invariant, Violation};
+use crate::verdict::Invariant;
 use crate::walkthrough::fate::Fate;
 
 /// `found` is what was read back from the node's disk.
@@ -20,9 +21,9 @@ pub(super) fn explain_contents(
     run: &History,
     node: NodeId,
     found: &Contents,
-    violation: &Violation,
+    violation: &Finding,
 ) -> Option<Explanation> {
-    match violation.invariant {
+    match violation.rule.invariant() {
         Invariant::NoResurrection => {
             let how_changed = "Only a part of them had reached the disk";
             let entry = violation.about.entry?;

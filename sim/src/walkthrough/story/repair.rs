@@ -7,18 +7,19 @@ use super::explanation::Explanation;
 use super::history::History;
 use super::note::{Note, Tone};
 use crate::check::DiskDamage;
+use crate::model::Finding;
 use crate::trace::TraceEvent;
 use crate::trace::names::short_all;
-use crate::verdict::{Invariant, Violation};
+use crate::verdict::Invariant;
 
 /// Of the members' reports, only the last ones are shown.
 const REPORTS_MAX: usize = 6;
 
-pub(super) fn explain(run: &History, violation: &Violation) -> Option<Explanation> {
+pub(super) fn explain(run: &History, violation: &Finding) -> Option<Explanation> {
     let events = || run.events(0..run.failed_at + 1);
     let repairs = events().any(|(_, it)| matches!(it, TraceEvent::Delivered { kind: "hello", .. }));
     let has_damage = events().any(|(_, event)| DiskDamage::of(event) != DiskDamage::None);
-    let is_about_repair = has_damage || violation.invariant == Invariant::CorruptionReported;
+    let is_about_repair = has_damage || violation.rule.invariant() == Invariant::CorruptionReported;
     if run.is_foreign || !repairs || !is_about_repair {
         return None;
     }

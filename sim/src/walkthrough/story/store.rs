@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use super::faults::{Executed, executed_steps, io_error_note, losses};
 use super::history::{EventIndex, History};
 use super::note::{Note, Tone};
-use crate::plan::{Action, NODE, StoreOp};
+use crate::model::Action;
+use crate::plan::{NODE, StoreOp};
 use crate::trace::TraceEvent;
 use crate::trace::names::{entry_names, short_all};
 

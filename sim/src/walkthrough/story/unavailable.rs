@@ -8,10 +8,10 @@ use super::explanation::Explanation;
 use super::history::{Events, History};
 use super::note::{Note, Tone};
 use super::words::capital;
+use crate::model::Finding;
 use crate::trace::TraceEvent;
-use crate::verdict::Violation;
 
-pub(super) fn explain(run: &History, violation: &Violation) -> Explanation {
+pub(super) fn explain(run: &History, violation: &Finding) -> Explanation {
     let (finding, reason) = match violation.detail.split_once(". ") {
         Some((finding, reason)) => (format!("{finding}."), reason.to_owned()),
         None => (violation.detail.clone(), String::new()),

@@ -144,7 +144,7 @@ fn failure<M: Member>(faults: &[Fault], mutant: Option<&'static MutantInfo>) -> 
         let mut plan = generate_with(M::NAME, M::HAS_LEADER, 3, seed, faults);
         (plan.workload.clients, plan.workload.readers) = (0, 0);
         VALUES.take();
-        let report = world::run::<M>(&plan, &RunOptions::with_mutant(mutant));
+        let report = world::run::<M>(&plan.into(), &RunOptions::with_mutant(mutant));
         report.violation.map(|violation| violation.detail)
     })
 }

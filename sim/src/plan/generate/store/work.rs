@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::{Index, NodeId, Term};
 
+use crate::model::Plan;
 use crate::plan::generate::ratio;
-use crate::plan::{Plan, StoreEntry, StoreOp};
+use crate::plan::{StoreEntry, StoreOp};
 use crate::rng::{SimRng, hash};
 
 /// A reader begins at most this many entries before the last applied one.

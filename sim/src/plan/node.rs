@@ -1,27 +1,10 @@
-//! The open form of a plan. [`Plan`] is released and exhaustive, so what plans have gained since
-//! then is in [`FullPlan`], of which a `Plan` is a view.
+//! The section `node` of a plan, which says how the engine's nodes are opened.
 
+use super::NamedPlan;
 use super::fields::{Line, Visit};
 use super::generate::{REPAIR, SERVING};
 use super::words::HOUR_MS;
-use super::{NamedPlan, Plan};
 use crate::mutants::MutantInfo;
-
-/// All that a plan's text can say. Give it to [`Runner::for_plan`](crate::runner::Runner::for_plan).
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct FullPlan {
-    /// All but the section `node`.
-    pub base: Plan,
-    pub node: NodeSetup,
-}
-
-impl From<Plan> for FullPlan {
-    fn from(base: Plan) -> Self {
-        let node = NodeSetup::default();
-        FullPlan { base, node }
-    }
-}
 
 /// The section `node`: the settings of the engine's `NodeBuilder`, and of its state machine.
 ///

@@ -1,0 +1,290 @@
+//! The released runner. It holds the section `node`, which the released plan lacks.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::plan::{FullPlan, Plan};
+use super::report::RunReport;
+use super::shrink::Shrunk;
+use crate::fault_model::UnnoticedLoss;
+use crate::model::{self, Outcome};
+use crate::mutants::MutantInfo;
+use crate::plan::NodeSetup;
+use crate::run_options::{Detail, RunOptions};
+use crate::runner::seeds::{Difference, Source};
+use crate::verdict::Verdict;
+use crate::watchdog::CALL_MAX;
+
+/// Runs plans with the members of one protocol, and one seeded bug or none.
+#[derive(Debug, Clone, Copy)]
+pub struct Runner(model::Runner, NodeSetup);
+
+impl Runner {
+    /// For the protocol of this program: the engine, unless `run::set_protocol` was called.
+    pub fn new(mutant: Option<&'static MutantInfo>) -> Self {
+        Runner(model::Runner::new(mutant), NodeSetup::default())
+    }
+
+    /// The number of threads. No result depends on it.
+    pub fn jobs(self, jobs: usize) -> Self {
+        Runner(self.0.jobs(jobs), self.1)
+    }
+
+    /// No further run is started once this returns true.
+    pub fn until(self, is_interrupted: fn() -> bool) -> Self {
+        Runner(self.0.until(is_interrupted), self.1)
+    }
+
+    /// Takes over what `plan` has beyond its base. Each [`Plan`] is then run, shrunk and explained
+    /// together with that.
+    pub fn for_plan(self, plan: &FullPlan) -> Self {
+        Runner(self.0, plan.node)
+    }
+
+    /// The whole plan that this runner carries out for `base`.
+    pub fn full_plan(&self, base: &Plan) -> FullPlan {
+        let (base, node) = (base.clone(), self.1);
+        FullPlan { base, node }
+    }
+
+    /// Carries out a plan on a thread of its own. `options` says which bug is seeded.
+    pub fn run_with(&self, plan: &Plan, options: RunOptions) -> RunReport {
+        self.0.run_with(&self.plan(plan), options).into()
+    }
+
+    /// Runs the plan with its trace, and explains the run.
+    pub fn explain(&self, plan: &Plan, replay: String) -> Explained {
+        self.0.explain(&self.plan(plan), replay).into()
+    }
+
+    /// `report` must include the trace.
+    pub fn explain_report(&self, report: RunReport, replay: String) -> Explained {
+        let report = outcome(report, self.1);
+        self.0.explain_report(report, replay).into()
+    }
+
+    /// Resets the keys of the section `node`, if the run fails in the same way without them.
+    pub fn simplest(
+        self,
+        failed: RunReport,
+        others: &[(Option<&'static MutantInfo>, Verdict)],
+    ) -> (Runner, RunReport) {
+        let simplest = self.0.simplest(self.with_rule(failed), others);
+        (Runner(self.0, simplest.resolved.node), simplest.into())
+    }
+
+    /// Shrinks the plan of a failed run, trying at most `budget` candidates. A candidate must fail
+    /// in the same way, and give each verdict of `others` with its seeded bug.
+    pub fn smallest(
+        &self,
+        failed: RunReport,
+        others: &[(Option<&'static MutantInfo>, Verdict)],
+        budget: u64,
+        on_progress: impl FnMut(usize),
+    ) -> Shrunk {
+        let failed = self.with_rule(failed);
+        self.0.smallest(failed, others, budget, on_progress).into()
+    }
+
+    /// Runs `plan_of(0)`, `plan_of(1)` and so on, and hands each run to `take` in that order.
+    /// `repeat` is called for each run, on its thread: see [`Runner::spot_check`].
+    pub fn campaign_of_full_plans<E: Send>(
+        &self,
+        runs: Option<u64>,
+        time: Option<Duration>,
+        plan_of: impl Fn(u64) -> Result<(&'static str, FullPlan), E> + Sync,
+        repeat: impl Fn(&Plan, &SeedRun) -> Result<Option<Difference>, E> + Sync,
+        mut take: impl FnMut(SeedRun) -> Result<ControlFlow<()>, E>,
+    ) -> Result<(), E> {
+        self.0.campaign_with_searches(
+            &[],
+            runs,
+            time,
+            |number| plan_of(number).map(|(name, it)| (name, Source::Plan(Box::new(it.into())))),
+            |plan, run| repeat(&plan.clone().into(), &run.into()),
+            |run| take((&run).into()),
+        )
+    }
+
+    /// [`Runner::campaign_of_full_plans`] for plans that have only a base.
+    pub fn campaign<E: Send>(
+        &self,
+        runs: Option<u64>,
+        time: Option<Duration>,
+        plan_of: impl Fn(u64) -> Result<(&'static str, Plan), E> + Sync,
+        repeat: impl Fn(&Plan, &SeedRun) -> Result<Option<Difference>, E> + Sync,
+        take: impl FnMut(SeedRun) -> Result<ControlFlow<()>, E>,
+    ) -> Result<(), E> {
+        let plan_of = |number| plan_of(number).map(|(name, plan)| (name, self.full_plan(&plan)));
+        self.campaign_of_full_plans(runs, time, plan_of, repeat, take)
+    }
+
+    /// Repeats the run in this process if it failed, or is one of the first of a user's protocol.
+    pub fn spot_check(&self, plan: &Plan, run: &SeedRun) -> Option<Difference> {
+        self.0.spot_check(&run.runner.plan(plan), &run.into())
+    }
+
+    /// Compares a run with its repetition. `again` repeats it with this much of a trace, and returns
+    /// the [`fingerprint`] and the trace.
+    pub fn compare<E>(
+        &self,
+        plan: &Plan,
+        report: &RunReport,
+        again: impl Fn(Option<Detail>) -> Result<(String, String), E>,
+    ) -> Result<Option<Difference>, E> {
+        let report = report.clone().into();
+        self.0.compare(&self.plan(plan), &report, again)
+    }
+
+    fn plan(&self, base: &Plan) -> model::Plan {
+        self.full_plan(base).into()
+    }
+
+    /// Shrinking must keep the rule, which a released report lacks. A repetition of the run names it.
+    fn with_rule(&self, failed: RunReport) -> Outcome {
+        let mut failed = outcome(failed, self.1);
+        if let Some(found) = &mut failed.violation
+            && let Some(rule) = self.0.run(&failed.resolved).rule()
+            && rule.invariant() == found.rule.invariant()
+            && rule.breaks_expectation() == found.rule.breaks_expectation()
+        {
+            found.rule = rule;
+        }
+        failed
+    }
+}
+
+fn outcome(report: RunReport, node: NodeSetup) -> Outcome {
+    let mut outcome = Outcome::from(report);
+    outcome.resolved.node = node;
+    outcome
+}
+
+/// The values in which two runs of a seed must agree.
+pub fn fingerprint(report: &RunReport) -> String {
+    model::fingerprint(&report.clone().into())
+}
+
+/// The run of one seed.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct SeedRun {
+    /// Its number in the campaign, from 0.
+    pub number: u64,
+    pub scenario: &'static str,
+    pub seed: u64,
+    pub report: RunReport,
+    /// The one that repeats it: see [`Runner::for_plan`].
+    pub runner: Runner,
+    pub wall: Duration,
+    /// How the second run differed.
+    pub difference: Option<Difference>,
+    /// Its plan depends on earlier runs, and can't be drawn from `seed`.
+    pub is_of_a_search: bool,
+}
+
+impl SeedRun {
+    /// A broken invariant takes precedence over a second run that differed.
+    pub fn verdict(&self) -> Verdict {
+        match self.report.verdict {
+            fail @ Verdict::Fail(_) => fail,
+            _ if self.difference.is_some() => Verdict::Nondeterministic,
+            verdict => verdict,
+        }
+    }
+
+    /// See [`RunReport::outside_fault_model`]. A second run that differed takes precedence.
+    pub fn outside_fault_model(&self) -> Option<UnnoticedLoss> {
+        let cause = self.report.outside_fault_model();
+        cause.filter(|_| self.difference.is_none())
+    }
+
+    /// False if the watchdog had to give the run up: each repetition would take as long.
+    pub fn can_be_repeated(&self) -> bool {
+        self.report.events > 0 || self.wall < CALL_MAX
+    }
+}
+
+impl From<&model::SeedRun> for SeedRun {
+    fn from(it: &model::SeedRun) -> Self {
+        Self {
+            number: it.number,
+            scenario: it.scenario,
+            seed: it.seed,
+            wall: it.wall,
+            is_of_a_search: it.is_of_a_search,
+            difference: it.difference.as_ref().map(copy_of),
+            report: it.report.clone().into(),
+            runner: Runner(it.runner, it.report.resolved.node),
+        }
+    }
+}
+
+impl From<&SeedRun> for model::SeedRun {
+    fn from(it: &SeedRun) -> Self {
+        Self {
+            number: it.number,
+            scenario: it.scenario,
+            seed: it.seed,
+            wall: it.wall,
+            is_of_a_search: it.is_of_a_search,
+            difference: it.difference.as_ref().map(copy_of),
+            report: outcome(it.report.clone(), it.runner.1),
+            runner: it.runner.0,
+        }
+    }
+}
+
+fn copy_of(it: &Difference) -> Difference {
+    Difference {
+        first: it.first.clone(),
+        second: it.second.clone(),
+        event: it.event.clone(),
+    }
+}
+
+/// A run with its trace and, if it failed, the explanation.
+#[derive(Debug)]
+pub struct Explained {
+    pub report: RunReport,
+    /// The command that repeats the run.
+    pub replay: String,
+    original: model::Explained,
+}
+
+impl From<model::Explained> for Explained {
+    fn from(it: model::Explained) -> Self {
+        Self {
+            report: it.report.clone().into(),
+            replay: it.replay.clone(),
+            original: it,
+        }
+    }
+}
+
+impl Explained {
+    /// The finding and its story, with an empty line after each; empty for a pass.
+    pub fn text(&self) -> Vec<String> {
+        self.current().text()
+    }
+
+    /// The document that `docs/events.md` describes.
+    pub fn document(&self) -> Value {
+        self.current().document()
+    }
+
+    /// The HTML report of `document`, the result of [`Explained::document`].
+    pub fn html(&self, document: &Value) -> String {
+        self.current().html(document)
+    }
+
+    /// The caller may have changed the public fields.
+    fn current(&self) -> model::Explained {
+        let mut current = self.original.clone();
+        current.report = outcome(self.report.clone(), current.report.resolved.node);
+        current.replay.clone_from(&self.replay);
+        current
+    }
+}

@@ -1,0 +1,108 @@
+//! The result of one simulated run.
+
+use std::collections::BTreeMap;
+
+use crate::fault_model::{UnnoticedLoss, WaitCause};
+use crate::linear::History;
+use crate::model::Plan;
+use crate::report::Activity;
+use crate::rule::RuleId;
+use crate::search::states::Reached;
+use crate::verdict::{Particulars, Verdict};
+use crate::walkthrough::events::Walkthrough;
+
+/// A broken rule, and what was seen.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    pub rule: RuleId,
+    pub detail: String,
+    pub about: Box<Particulars>,
+}
+
+impl Finding {
+    #[cold]
+    pub(crate) fn new(rule: impl Into<RuleId>, detail: impl Into<String>) -> Self {
+        Finding {
+            rule: rule.into(),
+            detail: detail.into(),
+            about: Box::default(),
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct Outcome {
+    pub verdict: Verdict,
+    pub violation: Option<Finding>,
+    /// A hash (XXH3-64) of all records of the trace. A replay must give the same one.
+    pub digest: u64,
+    /// The number of records in the digest.
+    pub events: u64,
+    /// The simulated time at the end; 0 for a single store.
+    pub simulated_us: u64,
+    pub activity: Activity,
+    /// Faults that had an effect, by kind.
+    pub faults: BTreeMap<&'static str, u64>,
+    /// How often each rare situation was reached, by label.
+    pub sometimes: BTreeMap<&'static str, u64>,
+    /// The kinds of faults that were planned, and whether each had an effect.
+    pub kinds: BTreeMap<&'static str, bool>,
+    /// The peak value of each measured quantity, such as the length of the event queue.
+    pub watermarks: BTreeMap<&'static str, u64>,
+    /// The plan with the run's choices filled in, for a replay: the nodes that faults hit, and the
+    /// unsynced changes that each power cut kept.
+    pub resolved: Plan,
+    /// The trace as text, if asked for.
+    pub trace: Option<String>,
+    /// The trace as data, from which a failure is explained. Present only if `trace` is.
+    pub walkthrough: Option<Walkthrough>,
+    /// The clients' operations, in the form for the linearizability checker, if asked for.
+    pub history: Option<History>,
+    /// Why no protocol could have prevented the `violation`. The `verdict` is then `Vacuous`.
+    pub outside_fault_model: Option<UnnoticedLoss>,
+    /// Why the cluster could not recover without an operator, and was right to wait.
+    pub waited: Option<WaitCause>,
+    /// Empty unless a search has asked for it.
+    pub(crate) reached: Reached,
+}
+
+impl Outcome {
+    pub(crate) fn empty(resolved: Plan, verdict: Verdict) -> Self {
+        Outcome {
+            verdict,
+            violation: None,
+            digest: 0,
+            events: 0,
+            simulated_us: 0,
+            activity: Activity::default(),
+            faults: BTreeMap::new(),
+            sometimes: BTreeMap::new(),
+            kinds: BTreeMap::new(),
+            watermarks: BTreeMap::new(),
+            resolved,
+            trace: None,
+            walkthrough: None,
+            history: None,
+            outside_fault_model: None,
+            waited: None,
+            reached: Reached::default(),
+        }
+    }
+
+    pub fn rule(&self) -> Option<RuleId> {
+        self.violation.as_ref().map(|found| found.rule)
+    }
+
+    /// The verdict as JSON reports and seed files have it.
+    pub fn verdict_name(&self) -> String {
+        match self.outside_fault_model {
+            Some(_) => "outside-fault-model".to_owned(),
+            None => self.verdict.to_string(),
+        }
+    }
+
+    /// How the rule broke, in the words of its checker; empty if none did.
+    pub fn detail(&self) -> &str {
+        self.violation.as_ref().map_or("", |found| &found.detail)
+    }
+}

@@ -1,0 +1,85 @@
+//! A plan and its steps.
+
+use afterimage_engine::NodeId;
+
+use super::{Cluster, Disk, MEMBER_STORE, Net, NodeSetup, STORE, StoreOp, Workload};
+use crate::disk::{Fates, SimFs};
+use crate::model::Action;
+use crate::rng::hash;
+
+/// A run, fully described: replaying it draws no fault from a random stream.
+/// Latencies and the faults of single messages follow from `seed` by hashing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Plan {
+    pub scenario: String,
+    pub seed: u64,
+    pub cluster: Cluster,
+    pub node: NodeSetup,
+    pub net: Net,
+    pub disk: Disk,
+    pub workload: Workload,
+    /// Carried out in the order of their times; steps with the same time in the order of this list.
+    pub steps: Vec<Step>,
+}
+
+impl Plan {
+    pub(crate) fn damages_its_store(&self) -> bool {
+        self.store_ops().any(|op| matches!(op, StoreOp::Damage(_)))
+    }
+
+    /// Whether its steps drive one store, without a cluster.
+    pub(crate) fn is_for_a_store(&self) -> bool {
+        self.scenario == STORE || self.scenario == MEMBER_STORE
+    }
+
+    /// The empty disk of a node.
+    pub(crate) fn new_disk(&self, node: NodeId) -> SimFs {
+        let disk = SimFs::with_profile(hash(&[self.seed, node.0]), self.disk.profile);
+        disk.record_ops(true);
+        disk.short_io(self.disk.short);
+        disk.direct_io(self.disk.direct);
+        disk
+    }
+
+    /// The random number for this step's open choices, from the seed and the step's id.
+    pub(crate) fn draw_for(&self, step_index: usize) -> u64 {
+        hash(&[self.seed, u64::from(self.steps[step_index].id)])
+    }
+
+    /// Which unsynced changes survive the power cut of this step.
+    pub(crate) fn fates(&self, step_index: usize) -> Fates {
+        match self.steps[step_index].action.keep() {
+            Some(keep) => Fates::Explicit(keep.clone()),
+            None => Fates::Random(self.draw_for(step_index)),
+        }
+    }
+
+    /// The steps of a plan for one store.
+    pub(crate) fn store_ops(&self) -> impl Iterator<Item = &StoreOp> {
+        self.steps.iter().filter_map(|step| match &step.action {
+            Action::Store(op) => Some(op),
+            _ => None,
+        })
+    }
+
+    /// Replaces the steps with these store operations, with ids from 1.
+    pub(crate) fn with_store_ops(mut self, ops: Vec<StoreOp>) -> Plan {
+        let step = |(id, op)| Step {
+            id,
+            at_ms: 0,
+            action: Action::Store(op),
+        };
+        self.steps = (1..).zip(ops).map(step).collect();
+        self
+    }
+}
+
+/// One step. The id is stable: deleting other steps does not change it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Step {
+    pub id: u32,
+    /// When it begins, not counting the time that earlier `await` steps waited. At time 0, steps
+    /// come before the first boot. Always 0 in a plan for one store, whose steps run in sequence.
+    pub at_ms: u64,
+    pub action: Action,
+}

@@ -1,0 +1,94 @@
+//! Carries out one plan, with the right kind of members.
+
+use crate::engine::ENGINE;
+use crate::model::{Outcome, Plan};
+use crate::mutants::MutantInfo;
+use crate::protocol::{self, Protocol};
+use crate::run_options::{Detail, RunOptions};
+use crate::watchdog::run_fresh;
+use crate::{single, world};
+
+/// Runs plans with the members of one protocol, and one seeded bug or none.
+#[derive(Debug, Clone, Copy)]
+pub struct Runner {
+    pub(super) protocol: &'static Protocol,
+    /// Within which a healthy majority of a user's members must answer.
+    pub(super) deadline_us: Option<u64>,
+    /// Whether an outcome has the abstract states that its run has reached.
+    pub(super) collects_states: bool,
+    pub(super) mutant: Option<&'static MutantInfo>,
+    pub(super) jobs: usize,
+    pub(super) is_interrupted: fn() -> bool,
+}
+
+impl Runner {
+    /// For the protocol of this program: the engine, unless `run::set_protocol` was called.
+    pub fn new(mutant: Option<&'static MutantInfo>) -> Self {
+        Runner {
+            protocol: protocol::custom().unwrap_or(&ENGINE),
+            deadline_us: None,
+            collects_states: false,
+            mutant,
+            jobs: 1,
+            is_interrupted: || false,
+        }
+    }
+
+    pub(crate) fn of(
+        protocol: &'static Protocol,
+        mutant: Option<&'static MutantInfo>,
+        deadline_us: Option<u64>,
+    ) -> Self {
+        Runner {
+            protocol,
+            deadline_us,
+            ..Runner::new(mutant)
+        }
+    }
+
+    /// The number of threads. No result depends on it.
+    pub fn jobs(mut self, jobs: usize) -> Self {
+        self.jobs = jobs.max(1);
+        self
+    }
+
+    /// No further run is started once this returns true.
+    pub fn until(mut self, is_interrupted: fn() -> bool) -> Self {
+        self.is_interrupted = is_interrupted;
+        self
+    }
+
+    pub(super) fn options(&self) -> RunOptions {
+        RunOptions::with_mutant(self.mutant)
+    }
+
+    /// Carries out a plan on a thread of its own. `options` says which bug is seeded.
+    pub fn run_with(&self, plan: &Plan, options: RunOptions) -> Outcome {
+        let runner = *self;
+        let run = move |plan: &Plan, options: &RunOptions| runner.run_here(plan, options);
+        run_fresh(run, plan, options)
+    }
+
+    /// The run is reproducible only on a new thread, because std seeds its hash maps per thread.
+    pub(crate) fn run_here(&self, plan: &Plan, options: &RunOptions) -> Outcome {
+        if plan.is_for_a_store() && !self.protocol.is_foreign {
+            single::run_store(plan, options)
+        } else {
+            world::run_cluster(
+                self.protocol,
+                plan,
+                options,
+                self.deadline_us,
+                self.collects_states,
+            )
+        }
+    }
+
+    pub(crate) fn run(&self, plan: &Plan) -> Outcome {
+        self.run_with(plan, self.options())
+    }
+
+    pub(super) fn traced(&self, plan: &Plan, detail: Detail) -> Outcome {
+        self.run_with(plan, self.options().traced(detail))
+    }
+}
