@@ -137,6 +137,8 @@ pub(crate) struct StepEffects {
 struct Progress {
     /// Its latest note in the trace.
     note: String,
+    /// Why the step was skipped, if that note says so.
+    skipped: Option<String>,
     /// The file operations that its pattern has matched.
     matches: u64,
 }
@@ -221,6 +223,10 @@ impl StepEffects {
         }
     }
 
+    pub fn skip(&mut self, id: u32, why: &str) {
+        self.begun.entry(id).or_default().skipped = Some(why.to_owned());
+    }
+
     /// Notes that these steps had an effect.
     pub fn credit(&mut self, ids: impl IntoIterator<Item = u32>) {
         self.effective.extend(ids);
@@ -230,7 +236,8 @@ impl StepEffects {
     pub fn record(&mut self, record: &Record, full_steps: &BTreeSet<u32>) {
         match &record.event {
             TraceEvent::Step { id, note } => {
-                self.begun.entry(*id).or_default().note.clone_from(note);
+                let progress = self.begun.entry(*id).or_default();
+                (progress.note, progress.skipped) = (note.clone(), None);
                 if std::mem::take(&mut self.has_lost_data) {
                     self.credit([*id]);
                 }
@@ -273,10 +280,15 @@ impl StepEffects {
         if self.effective.contains(&step.id) {
             return None;
         }
-        let Some(Progress { note, matches }) = self.begun.get(&step.id) else {
+        let Some(Progress {
+            note,
+            skipped,
+            matches,
+        }) = self.begun.get(&step.id)
+        else {
             return Some(Reason::TooLate);
         };
-        if let Some(why) = note.strip_prefix("skip: ") {
+        if let Some(why) = skipped {
             return Some(Reason::Skipped(why.to_owned()));
         }
         let unfired = |pattern: &Pattern, nth: u64| match *matches {

@@ -45,6 +45,7 @@ mod search;
 pub mod shrink;
 #[doc(hidden)]
 pub mod single;
+mod step_note;
 pub mod trace;
 pub mod verdict;
 #[doc(hidden)]

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use afterimage_engine::NodeId;
+
 use crate::fault_model::{UnnoticedLoss, WaitCause};
 use crate::linear::History;
 use crate::model::Plan;
@@ -20,6 +22,13 @@ pub struct Finding {
 }
 
 impl Finding {
+    #[cold]
+    pub(crate) fn of_node(id: NodeId, rule: RuleId, detail: String) -> Self {
+        let mut found = Finding::new(rule, detail);
+        found.about.node = Some(id);
+        found
+    }
+
     #[cold]
     pub(crate) fn new(rule: impl Into<RuleId>, detail: impl Into<String>) -> Self {
         Finding {

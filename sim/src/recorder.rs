@@ -2,18 +2,19 @@
 //! digest (a hash of the run), the checkers, the counters and the trace. At the end it makes the
 //! report. It is unrelated to the crate `afterimage-recorder`, which records real programs.
 
-use afterimage_engine::{Event, Index, NodeId, Role};
+use afterimage_engine::{Event, NodeId, Role};
 
-use crate::check::available::{Condition, Resources};
-use crate::check::{ClusterModel, Fact};
+use crate::check::available::Resources;
+use crate::check::{ClusterModel, Exemption, Fact, Observation};
 use crate::disk::OpOutcome;
 use crate::fault_model::{UNNOTICED_LOSS, UnnoticedLoss, WAITS_FOR_REPAIR, WaitCause};
 use crate::idle_steps::StepEffects;
 use crate::model::{Checkers, Finding, Outcome, Plan, RuleId, Step};
 use crate::report::Activity;
 use crate::run_options::{Detail, RunOptions};
+use crate::step_note::StepNote;
 use crate::trace::text::line;
-use crate::trace::{Contents, Digest, History, Record, Sometimes, Style, TraceEvent, Watermarks};
+use crate::trace::{Digest, History, Record, Sometimes, Style, TraceEvent, Watermarks};
 use crate::verdict::{Invariant, Verdict};
 use crate::walkthrough::events::{About, Walkthrough};
 
@@ -74,7 +75,7 @@ impl Recorder {
         if let Some(history) = &mut self.history {
             history.record(record);
         }
-        let broken = self.checkers.record(record).is_some();
+        let broken = self.checkers.observe(Observation::Record(record));
         if let Some(walkthrough) = &mut self.walkthrough {
             walkthrough.record(record, broken);
         }
@@ -84,34 +85,35 @@ impl Recorder {
         self.checkers.check_availability(resources);
     }
 
-    /// Returns whether the next record will show a violation.
+    /// Passes an observation other than a record to the checkers. Returns whether it shows a violation,
+    /// whose explanation needs a record next.
+    #[inline(always)]
+    pub fn observe(&mut self, seen: Observation) -> bool {
+        self.checkers.observe(seen)
+    }
+
     #[inline]
-    pub fn observe(&mut self, node: NodeId, fact: Fact) -> bool {
-        self.checkers.observe(node, fact, self.last_message_number)
+    pub fn fact(&mut self, node: NodeId, fact: Fact) -> bool {
+        self.observe(Observation::Fact(node, fact, self.last_message_number))
+    }
+
+    pub fn exempt(&mut self, exemption: Exemption) {
+        self.observe(Observation::Exemption(exemption));
+    }
+
+    /// Keeps the meaning of the step's note, which has just been recorded as text.
+    pub fn keep_note(&mut self, id: u32, note: StepNote) {
+        if let Some(walkthrough) = &mut self.walkthrough {
+            if let StepNote::Skipped(why) = &note {
+                walkthrough.effects.skip(id, why);
+            }
+            let at = walkthrough.events.len() - 1;
+            walkthrough.step_notes.insert(at, note);
+        }
     }
 
     pub fn events(&self) -> u64 {
         self.report.events
-    }
-
-    pub fn begin_store_anew(&mut self, id: NodeId, contents: &Contents) {
-        self.checkers.begin_store_anew(id, contents);
-    }
-
-    pub fn need_not_converge(&mut self) {
-        self.checkers.need_not_converge();
-    }
-
-    pub fn set_repaired(&mut self, id: NodeId, is_repaired: bool) {
-        self.checkers.set_repaired(id, is_repaired);
-    }
-
-    pub fn give_up_terms(&mut self) {
-        self.checkers.give_up_terms();
-    }
-
-    pub fn give_up_entries(&mut self, first: Index) {
-        self.checkers.give_up_entries(first);
     }
 
     /// No protocol could have prevented the checkers' violation. `how` it came about is added to it.
@@ -141,12 +143,6 @@ impl Recorder {
             walkthrough.broken_at = walkthrough.events.len().checked_sub(1);
         }
         self.violate(violation);
-    }
-
-    /// Passes a condition to the checkers. Returns whether it shows the run's first violation.
-    #[inline]
-    pub fn condition(&mut self, now_us: u64, condition: Condition) -> bool {
-        self.own_violation.is_none() && self.checkers.condition(now_us, condition)
     }
 
     /// Adds details to the next record, for the explanation of a failure. The checkers and the

@@ -2,19 +2,21 @@
 
 use std::hash::Hash;
 
-use afterimage_engine::{Event, Index, NodeId};
+use afterimage_engine::{Event, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::available::{Availability, Condition, Resources};
+use super::available::{Availability, Resources};
 use super::contract::Contract;
 use super::evidence::Evidence;
+use super::repair::RepairCheck;
 use super::{
-    CheckResult, Checker, ClusterModel, DiskDamage, Fact, StoreModel, ViolationDetail, converges,
+    CheckResult, Checked, Checker, ClusterModel, DiskDamage, Exemption, Observation, StoreModel,
+    ViolationDetail, converges,
 };
 use crate::model::Finding;
 use crate::rule::RuleId;
 use crate::trace::names::short;
-use crate::trace::{Contents, Record, TraceEvent};
+use crate::trace::{Record, TraceEvent};
 use crate::verdict::{Invariant, Particulars};
 
 /// Defines a struct of checkers, each with the rule under whose name it reports. They are fields
@@ -31,8 +33,16 @@ macro_rules! checkers {
         impl $list {
             /// Asks the checkers in their order, until one finds its rule broken.
             #[inline]
-            fn ask(&mut self, ask: impl Fn(&mut dyn Checker) -> CheckResult) -> Result<(), Box<Finding>> {
+            fn ask(&mut self, ask: impl Fn(&mut dyn Checker) -> CheckResult) -> Checked {
                 $(ask(&mut self.$module).map_err(|detail| violation($rule.into(), detail))?;)*
+                Ok(())
+            }
+        }
+
+        impl Checker for $list {
+            #[inline(always)]
+            fn observe(&mut self, seen: Observation, model: &ClusterModel) -> Checked {
+                $(self.$module.observe(seen, model)?;)*
                 Ok(())
             }
 
@@ -81,6 +91,9 @@ pub struct Checkers {
     availability: Option<Box<Availability>>,
     contract: Option<Box<Contract>>,
     evidence: Option<Box<Evidence>>,
+    repair: Option<Box<RepairCheck>>,
+    /// The other checkers still follow the rest of its event, which the explanation includes.
+    repair_violation: Option<Box<Finding>>,
     /// Shown by a fact. It is reported with the next record, unless that breaks a rule itself.
     observed: Option<Box<Finding>>,
     model: ClusterModel,
@@ -114,6 +127,8 @@ impl Checkers {
             availability: None,
             contract: None,
             evidence: None,
+            repair: None,
+            repair_violation: None,
             observed: None,
             model: ClusterModel::default(),
             violation: None,
@@ -137,25 +152,48 @@ impl Checkers {
         memory.digest()
     }
 
-    /// Judges one record, unless an earlier one broke a rule. Returns the run's first violation.
-    pub fn record(&mut self, record: &Record) -> Option<&Finding> {
-        if self.violation.is_some() {
-            return self.violation.as_ref();
-        }
-        let available = match &mut self.availability {
-            Some(availability) => availability.record(record, &self.model),
-            None => Ok(()),
-        };
-        if let (
-            Some(id),
-            TraceEvent::Engine(_)
-            | TraceEvent::Boot { .. }
-            | TraceEvent::Up(_)
-            | TraceEvent::Leads { .. },
-        ) = (record.node, &record.event)
+    /// Passes an observation to each checker. Returns whether the run has a violation at this record,
+    /// or, for any other observation, a new one that needs a record.
+    #[inline(always)] // Each caller has one kind of observation.
+    pub(crate) fn observe(&mut self, seen: Observation) -> bool {
+        // This checker goes on after a violation, to tell whether that is outside the fault model.
+        if let Err(found) = self.repair.observe(seen, &self.model)
+            && self.violation.is_none()
         {
-            self.check_causes(id, &record.event);
+            self.repair_violation.get_or_insert(found);
         }
+        if let Observation::Exemption(exemption) = seen {
+            self.exempt(exemption);
+        }
+        if self.violation.is_some() {
+            return matches!(seen, Observation::Record(_));
+        }
+        let model = &self.model;
+        let available = self.availability.observe(seen, model);
+        let causes = (self.contract.observe(seen, model))
+            .and(self.evidence.observe(seen, model))
+            .and(self.of_stores.observe(seen, model))
+            .and(self.of_cluster.observe(seen, model));
+        if let Err(found) = causes {
+            self.observed.get_or_insert(found);
+        }
+        match (seen, available) {
+            (Observation::Record(record), available) => self.check(record, available).is_some(),
+            (_, Err(found)) => {
+                self.violation = Some(*found);
+                true
+            }
+            (_, Ok(())) => matches!(seen, Observation::Fact(..)) && self.observed.is_some(),
+        }
+    }
+
+    /// Observes a record, and returns the run's first violation.
+    pub fn record(&mut self, record: &Record) -> Option<&Finding> {
+        self.observe(Observation::Record(record));
+        self.violation()
+    }
+
+    fn check(&mut self, record: &Record, available: Checked) -> Option<&Finding> {
         // Messages, file operations and phases are most of the records. Few checkers need them, and
         // they do not change the model.
         let checked = match &record.event {
@@ -175,31 +213,6 @@ impl Checkers {
         let entry = violation.about.entry.or(about.entry);
         *violation.about = Particulars { entry, ..about };
         Some(self.violation.insert(violation))
-    }
-
-    fn check_causes(&mut self, id: NodeId, event: &TraceEvent) {
-        if let Some(contract) = &mut self.contract {
-            contract.record(id, event);
-        }
-        if let Some(evidence) = &mut self.evidence
-            && let Err(violation) = evidence.record(id, event, &self.model)
-        {
-            self.observed.get_or_insert(violation);
-        }
-    }
-
-    /// Returns whether the next record will show a violation. `messages`: how many were sent so far.
-    #[inline]
-    pub(crate) fn observe(&mut self, id: NodeId, fact: Fact, messages: u64) -> bool {
-        if self.violation.is_some() {
-            return false;
-        }
-        let model = &self.model;
-        let contract = (self.contract.as_mut()).and_then(|it| it.observe(id, fact, model).err());
-        let evidence =
-            (self.evidence.as_mut()).and_then(|it| it.observe(id, fact, messages, model).err());
-        self.observed = self.observed.take().or(contract).or(evidence);
-        self.observed.is_some()
     }
 
     /// From now on, each request must get an answer, and each refusal must be true.
@@ -222,51 +235,52 @@ impl Checkers {
             .map_or(Ok(()), |it| it.has_answered(id))
     }
 
-    /// The node has lost data, as `repair` permits. Its store is judged from these contents on.
-    pub(crate) fn begin_store_anew(&mut self, id: NodeId, contents: &Contents) {
-        let node = self.model.nodes.entry(id).or_default();
-        // A torn record that looks like damage has the same consequences.
-        node.disk_damage = node.disk_damage.max(DiskDamage::Detectable);
-        node.store = StoreModel::default();
-        node.store.recovered(contents);
-        self.of_stores.corruption_reported.forget(id);
-    }
-
-    /// The node is healthy again, or has a new doubt. Checksums must still reveal any damage that is
-    /// left where no data is.
-    pub(crate) fn set_repaired(&mut self, id: NodeId, is_repaired: bool) {
-        let node = self.model.nodes.entry(id).or_default();
-        node.is_repaired = is_repaired;
-        if is_repaired {
-            node.disk_damage = node.disk_damage.min(DiskDamage::Detectable);
+    fn exempt(&mut self, exemption: Exemption) {
+        match (exemption, &mut self.of_cluster) {
+            (Exemption::StoreRestarts(id, contents), _) => {
+                let node = self.model.nodes.entry(id).or_default();
+                // A torn record that looks like damage has the same consequences.
+                node.disk_damage = node.disk_damage.max(DiskDamage::Detectable);
+                node.store = StoreModel::default();
+                node.store.recovered(contents);
+                self.of_stores.corruption_reported.forget(id);
+            }
+            (Exemption::InDoubt(id), _) => {
+                self.model.nodes.entry(id).or_default().is_repaired = false;
+            }
+            (Exemption::Repaired(id), _) => {
+                let node = self.model.nodes.entry(id).or_default();
+                node.is_repaired = true;
+                node.disk_damage = node.disk_damage.min(DiskDamage::Detectable);
+            }
+            (Exemption::LossAccepted { first_lost }, Some(of_cluster)) => {
+                let members =
+                    (self.model.nodes.iter()).filter(|(id, _)| self.model.is_member(**id));
+                if let Some(known) = members.map(|(_, node)| node.store.hard_state().term).max() {
+                    of_cluster.election_safety.forget_after(known);
+                    of_cluster.log_matching.forget_after(known);
+                }
+                if let Some(first) = first_lost {
+                    self.model.committed.cut_from(first);
+                    of_cluster.state_machine_safety.give_up(first);
+                    of_cluster.fresh_reads.is_over = true;
+                    of_cluster.linearizable.is_over = true;
+                }
+            }
+            (Exemption::NeedNotConverge, Some(of_cluster)) => {
+                of_cluster.converges = converges::Converges::default();
+            }
+            (Exemption::LossAccepted { .. } | Exemption::NeedNotConverge, None) => {}
         }
     }
 
-    /// An operator has accepted a loss. The terms that no member knows can be used again.
-    pub(crate) fn give_up_terms(&mut self) {
-        let members = (self.model.nodes.iter()).filter(|(id, _)| self.model.is_member(**id));
-        let known = members.map(|(_, node)| node.store.hard_state().term).max();
-        if let (Some(known), Some(of_cluster)) = (known, &mut self.of_cluster) {
-            of_cluster.election_safety.forget_after(known);
-            of_cluster.log_matching.forget_after(known);
-        }
+    /// For members that repair themselves.
+    pub(crate) fn check_repair(&mut self, check: RepairCheck) {
+        self.repair = Some(Box::new(check));
     }
 
-    /// An operator has given up the committed entries from this one on.
-    pub(crate) fn give_up_entries(&mut self, first: Index) {
-        self.model.committed.cut_from(first);
-        if let Some(of_cluster) = &mut self.of_cluster {
-            of_cluster.state_machine_safety.give_up(first);
-            of_cluster.fresh_reads.is_over = true;
-            of_cluster.linearizable.is_over = true;
-        }
-    }
-
-    /// Too little has survived: see `repair`.
-    pub(crate) fn need_not_converge(&mut self) {
-        if let Some(of_cluster) = &mut self.of_cluster {
-            of_cluster.converges = converges::Converges::default();
-        }
+    pub(crate) fn repair(&self) -> Option<&RepairCheck> {
+        self.repair.as_deref()
     }
 
     /// From now on, a healthy majority must keep serving.
@@ -278,32 +292,16 @@ impl Checkers {
         self.availability.as_deref()
     }
 
-    /// Returns whether this is the run's first violation.
-    #[inline]
-    pub(crate) fn condition(&mut self, now_us: u64, condition: Condition) -> bool {
-        let (Some(availability), None) = (&mut self.availability, &self.violation) else {
-            return false;
-        };
-        let Err(violation) = availability.condition(now_us, condition, &self.model) else {
-            return false;
-        };
-        self.violation = Some(*violation);
-        true
-    }
-
     /// Ends the run. Returns its first violation.
     pub fn finish(mut self) -> Option<Finding> {
-        if self.violation.is_some() {
-            return self.violation;
+        if let Some(found) = self.violation() {
+            return Some(found.clone());
         }
         let checked = self.ask_all(|checker, model| checker.finish(model));
         Some(*checked.err()?)
     }
 
-    fn ask_all(
-        &mut self,
-        ask: impl Fn(&mut dyn Checker, &ClusterModel) -> CheckResult,
-    ) -> Result<(), Box<Finding>> {
+    fn ask_all(&mut self, ask: impl Fn(&mut dyn Checker, &ClusterModel) -> CheckResult) -> Checked {
         self.of_stores.ask(|checker| ask(checker, &self.model))?;
         match &mut self.of_cluster {
             Some(of_cluster) => of_cluster.ask(|checker| ask(checker, &self.model)),
@@ -318,7 +316,7 @@ impl Checkers {
 
     /// The first violation so far.
     pub fn violation(&self) -> Option<&Finding> {
-        self.violation.as_ref()
+        self.repair_violation.as_deref().or(self.violation.as_ref())
     }
 }
 

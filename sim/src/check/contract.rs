@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use afterimage_engine::node::Reply;
 use afterimage_engine::{Index, NodeId, Term};
 
-use super::{ClusterModel, Fact};
+use super::{Checked, Checker, ClusterModel, Fact, Observation};
 use crate::kv::{Operation, answered_value};
 use crate::model::{Finding, RuleId};
-use crate::trace::TraceEvent;
+use crate::trace::{Record, TraceEvent};
 
 /// The client and the sequence number.
 type RequestId = (u64, u64);
@@ -36,21 +36,32 @@ struct Put {
     author: Option<NodeId>,
 }
 
-impl Contract {
-    pub fn record(&mut self, id: NodeId, event: &TraceEvent) {
-        if let TraceEvent::Boot { .. } = event {
-            self.unanswered.retain(|(node, _), _| *node != id);
+impl Checker for Contract {
+    #[inline(always)]
+    fn observe(&mut self, seen: Observation, model: &ClusterModel) -> Checked {
+        match seen {
+            Observation::Record(Record {
+                node: Some(id),
+                event,
+                ..
+            }) => {
+                if let TraceEvent::Boot { .. } = event {
+                    self.unanswered.retain(|(node, _), _| node != id);
+                }
+                if let Some(term) = event.leads() {
+                    self.leaders.insert(term, *id);
+                }
+                Ok(())
+            }
+            Observation::Fact(id, fact, _) => self.fact(id, fact, model),
+            _ => Ok(()),
         }
-        self.leaders.extend(event.leads().map(|term| (term, id)));
     }
+}
 
+impl Contract {
     #[inline]
-    pub fn observe(
-        &mut self,
-        id: NodeId,
-        fact: Fact,
-        model: &ClusterModel,
-    ) -> Result<(), Box<Finding>> {
+    fn fact(&mut self, id: NodeId, fact: Fact, model: &ClusterModel) -> Checked {
         match fact {
             Fact::Sends(_) | Fact::Takes(..) | Fact::StartsInDoubt => Ok(()),
             Fact::Request(request) => {
@@ -78,7 +89,7 @@ impl Contract {
         request_id: RequestId,
         reply: &Reply,
         model: &ClusterModel,
-    ) -> Result<(), Box<Finding>> {
+    ) -> Checked {
         let (version, value) = answered_value(reply);
         let read = value.and_then(|value| self.by_value.get(&value));
         let request_id = *read.unwrap_or(&request_id);

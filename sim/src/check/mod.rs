@@ -1,9 +1,8 @@
-//! The checkers decide whether a simulated run broke a rule. They see only its trace records.
+//! The checkers decide whether a simulated run broke a rule. They see only its observations: the
+//! records of its trace, and what else `observation.rs` lists.
 //!
-//! A rule ([`Invariant`]) has a name, such as `acked-durable`, and a file here. A few rules have a
-//! second checker, in a file of its own. [`Checkers`] is the entry point: pass it every [`Record`]
-//! of a run in order, then call [`Checkers::finish`]. What the checkers know of the past is in one
-//! shared [`ClusterModel`], built from the same records.
+//! Each checker has a file or a directory here, and `all.rs` lists them. What they know of the past
+//! is in one shared [`ClusterModel`], built from the records.
 
 mod acked_durable;
 pub(crate) mod all;
@@ -25,6 +24,7 @@ mod membership_safety;
 mod model;
 mod newer_term;
 mod no_resurrection;
+mod observation;
 mod persist_before_send;
 mod recovery_available;
 mod recovery_idempotent;
@@ -39,20 +39,28 @@ pub(crate) mod testing;
 pub use crate::compat::checkers::Checkers;
 pub use model::{ClusterModel, Committed, DISK_LOST, DiskDamage, NodeModel, NodeState};
 pub(crate) use model::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
+pub(crate) use observation::{Exemption, Fact, Observation};
 pub use span::Span;
 pub use store_model::{Snapshot, StoreModel};
 
 use afterimage_engine::NodeId;
-use afterimage_engine::node::{Reply, Request};
-use afterimage_engine::repair::Envelope;
 use xxhash_rust::xxh3::Xxh3;
 
 use self::detail::{CheckResult, ViolationDetail, broken};
+use crate::model::Finding;
 use crate::trace::{Record, TraceEvent};
+
+type Checked = Result<(), Box<Finding>>;
 
 /// Watches a run and reports when its rule is broken. Each checker implements the methods that it
 /// needs. `model` is the state before the record.
 trait Checker {
+    /// Gets every observation, and names the rule itself. The other methods get only some records,
+    /// and report under the rule with which `all.rs` lists the checker.
+    #[inline(always)]
+    fn observe(&mut self, _seen: Observation, _model: &ClusterModel) -> Checked {
+        Ok(())
+    }
     /// Judges one record that is not a message, or the beginning or end of a phase. The only file
     /// operations passed here are those that damage the disk silently. The others are judged by
     /// what is read back.
@@ -78,15 +86,10 @@ trait Checker {
     fn hash_memory(&self, _hasher: &mut Xxh3) {}
 }
 
-/// What a member gets or gives, in more detail than a record has.
-#[derive(Clone, Copy)]
-pub(crate) enum Fact<'a> {
-    Sends(&'a Envelope),
-    /// A message that counts for its receiver. The run's messages are numbered as they are sent.
-    Takes(&'a Envelope, u64),
-    /// Its open has found that it may have lost data.
-    StartsInDoubt,
-    Request(&'a Request),
-    /// With the client and the sequence number.
-    Replies((u64, u64), &'a Reply),
+/// A checker that only some runs have. It implements `observe` alone.
+impl<C: Checker> Checker for Option<Box<C>> {
+    #[inline(always)]
+    fn observe(&mut self, seen: Observation, model: &ClusterModel) -> Checked {
+        self.as_mut().map_or(Ok(()), |it| it.observe(seen, model))
+    }
 }

@@ -289,11 +289,11 @@ pub(crate) fn unreadable_file(host: Host, options: Options) -> Option<Complaint>
             Poll::Pending => {}
         }
     };
-    let text = complaint.to_string();
+    let path = &complaint.blamed.as_ref()?.path;
     let files = ["/log-", "/snapshot", "/hardstate"];
     files
         .iter()
-        .any(|file| text.contains(file))
+        .any(|file| path.contains(file))
         .then_some(complaint)
 }
 

@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::StoreUnderTest;
 use crate::blame::{self, Blame};
+use crate::check::{Exemption, Observation};
 use crate::disk::{CrashReport, SimFs};
 use crate::driver::{Driver, Task};
 use crate::env::SimEnv;
@@ -193,7 +194,8 @@ impl Run<'_> {
         if let Some(ledger) = &mut self.ledger {
             let acked = &self.checkers.model().node(NODE).store;
             if ledger.opened(&store, &contents, acked, self.disk)? {
-                self.checkers.begin_store_anew(NODE, &contents);
+                let restart = Exemption::StoreRestarts(NODE, &contents);
+                self.checkers.observe(Observation::Exemption(restart));
             }
         }
         self.record(TraceEvent::Up(contents.clone()))?;

@@ -11,6 +11,7 @@ use afterimage_engine::{Error, HardState, Host, Index, Job, SnapshotMeta, Step, 
 
 use super::data::{meta, snapshot};
 use super::{DIR, Ledger, NODE, STEPS_MAX, Single};
+use crate::check::Exemption;
 use crate::model::Finding;
 use crate::plan::NodeSetup;
 use crate::trace::Contents;
@@ -64,7 +65,9 @@ impl Single {
         };
         let acked = &self.recorder.model().node(NODE).store;
         match ledger.opened(store, contents, acked, &self.disk) {
-            Ok(true) => self.recorder.begin_store_anew(NODE, contents),
+            Ok(true) => self
+                .recorder
+                .exempt(Exemption::StoreRestarts(NODE, contents)),
             Ok(false) => {}
             Err(violation) => self.violate(violation),
         }

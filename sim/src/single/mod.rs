@@ -32,6 +32,7 @@ use crate::plan::{MEMBER_STORE, NODE, StoreOp};
 use crate::recorder::Recorder;
 use crate::recording::Tape;
 use crate::run_options::RunOptions;
+use crate::step_note::StepNote;
 use crate::trace::{Record, Style, TraceEvent};
 pub(crate) use checkpoint::{Checkpoint, checkpoints, recorded_checkpoints};
 pub(crate) use data::entry;
@@ -267,8 +268,9 @@ impl Single {
     }
 
     fn skip(&mut self, id: u32, why: &str) {
-        let note = format!("skip: {why}");
-        self.record(TraceEvent::Step { id, note });
+        let note = StepNote::Skipped(why.to_owned());
+        self.record(note.event(id));
+        self.recorder.keep_note(id, note);
     }
 
     /// Adds a line with a result of the checkers to the trace.

@@ -85,7 +85,7 @@ impl Walkthrough {
                 "notation": story.map(Story::notation).filter(|notation| !notation.is_empty()),
                 "beside": beside.map(PassingRun::data),
                 "story": notes.iter().map(note_json).collect::<Vec<_>>(),
-                "spans": spans(&self.events, &report.resolved),
+                "spans": spans(self, &report.resolved),
             },
             "events": events,
         })

@@ -3,12 +3,15 @@
 //! A *copy* is a clone of a node's disk on which `recovery_probe.rs` repeats a recovery. Its result
 //! is the event `Reopened`.
 
+use std::collections::BTreeMap;
+
 use afterimage_disk::__private::Callers;
 use afterimage_engine::NodeId;
 
 use super::calls::Calls;
 use crate::idle_steps::StepEffects;
 use crate::model::RuleId;
+use crate::step_note::StepNote;
 use crate::trace::text::line;
 use crate::trace::{Record, Style, TraceEvent};
 
@@ -67,6 +70,8 @@ pub struct Walkthrough {
     pub(crate) callers: Vec<(NodeId, Callers)>,
     pub(super) calls: Calls,
     pub(crate) effects: StepEffects,
+    /// By the index of their event.
+    pub(crate) step_notes: BTreeMap<usize, StepNote>,
 }
 
 impl Walkthrough {

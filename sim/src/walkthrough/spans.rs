@@ -3,27 +3,29 @@
 
 use serde_json::{Value, json};
 
-use super::events::TraceLine;
+use super::events::{TraceLine, Walkthrough};
 use crate::model::{Action, Plan, Step};
 use crate::plan::{Side, Target};
+use crate::step_note::StepNote;
 use crate::trace::TraceEvent;
 
 /// One span per fault and affected node. A `mend` step or the final healing may end it early.
 /// `plan` is the resolved plan, in which a target such as the leader is replaced by its node.
-pub(super) fn spans(events: &[TraceLine], plan: &Plan) -> Vec<Value> {
+pub(super) fn spans(run: &Walkthrough, plan: &Plan) -> Vec<Value> {
+    let events = &run.events;
     let last_us = events.last().map_or(0, |event| event.record.time_us);
     let is_healing = |line: &&TraceLine| matches!(line.record.event, TraceEvent::Healed { .. });
     let healed = events.iter().find(is_healing);
     let healed_us = healed.map_or(last_us, |event| event.record.time_us);
     let mut spans = Vec::new();
-    for event in events {
-        let TraceEvent::Step { id, note } = &event.record.event else {
+    for (at, event) in events.iter().enumerate() {
+        let TraceEvent::Step { id, .. } = &event.record.event else {
             continue;
         };
         let Some(step) = plan.steps.iter().find(|step| step.id == *id) else {
             continue;
         };
-        if note.starts_with("skip") {
+        if let Some(StepNote::Skipped(_)) = run.step_notes.get(&at) {
             continue;
         }
         let (kind, nodes, for_ms) = match &step.action {

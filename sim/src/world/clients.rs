@@ -260,7 +260,6 @@ impl World {
 
     /// A member answers a client. `client` is its id, which counts from 1.
     pub(super) fn send_reply(&mut self, node: NodeId, client: u64, sequence: u64, reply: Reply) {
-        self.founder_replies(node, &reply);
         if let (Some(walkthrough), Reply::Done(_)) = (self.recorder.walkthrough(), &reply) {
             walkthrough.answer(node, (client, sequence));
         }

@@ -17,6 +17,7 @@ use super::net::Link;
 use super::own_rules::ask;
 use super::process::Command;
 use super::{SimEvent, World};
+use crate::check::Exemption;
 use crate::disk::Fates;
 use crate::fault_model::WaitCause;
 use crate::member::Status;
@@ -133,13 +134,12 @@ impl World {
                 return;
             }
             self.is_finished = true;
-            return self.recorder.need_not_converge();
+            return self.recorder.exempt(Exemption::NeedNotConverge);
         }
         self.record(None, TraceEvent::Converged { within_us });
         // The checker decides whether the cluster had to converge, but does not know what is missing.
         let demanded = self
-            .repair
-            .as_ref()
+            .repair()
             .map(|_| Finding::new(Invariant::Converges, ""));
         if let (Some(Unmet { rule, what }), Some(violation)) =
             (unmet, self.recorder.violation().cloned().or(demanded))
@@ -186,7 +186,7 @@ impl World {
         let model = self.recorder.model();
         let mut core: Vec<NodeId> = self.active().collect();
         core.retain(|id| model.is_healthy(*id));
-        if !model.is_quorum(|id| core.contains(&id)) && self.repair.is_some() {
+        if !model.is_quorum(|id| core.contains(&id)) && self.repair().is_some() {
             return None;
         }
         let mut candidates = core.clone();

@@ -8,6 +8,7 @@ use afterimage_engine::NodeId;
 
 use super::machine::Machine;
 use super::{SimEvent, World};
+use crate::check::Observation;
 use crate::check::available::{CHECKED, Condition, Resources};
 use crate::model::Plan;
 use crate::trace::TraceEvent;
@@ -76,7 +77,8 @@ impl World {
 
     /// Once the faults have ended, `converge.rs` has a stricter goal.
     pub(super) fn report_condition(&mut self, condition: Condition) {
-        if !self.is_healed() && self.recorder.condition(self.now_us, condition) {
+        let seen = Observation::Condition(self.now_us, &condition);
+        if !self.is_healed() && self.recorder.violation().is_none() && self.recorder.observe(seen) {
             // The explanation of a failure begins at a record.
             self.record(None, TraceEvent::Converged { within_us: None });
         }
@@ -106,8 +108,7 @@ impl World {
         } else if machine.slow_factor() > 1 {
             Some(Ailment::DiskSlow)
         } else if self
-            .repair
-            .as_ref()
+            .repair()
             .is_some_and(|it| it.doubt(machine.id).is_some())
         {
             Some(Ailment::BeingRepaired)

@@ -200,7 +200,7 @@ impl World {
             blame => blame,
         };
         self.end_process(node, blame::open_failed(&**error, blame));
-        if blame == Blame::Corruption && self.repair.is_none() {
+        if blame == Blame::Corruption && self.repair().is_none() {
             return; // The next open would fail in the same way: the disk must be replaced.
         }
         let machine = self.machine(node);

@@ -4,18 +4,19 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use afterimage_engine::NodeId;
 use afterimage_engine::repair::Position;
-use afterimage_engine::{Index, NodeId};
 
 use super::World;
 use super::machine::Duty;
-use crate::check::repair::{Held, RepairCheck};
+use crate::check::repair::{Held, RepairCheck, RepairFact};
 use crate::check::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
 use crate::disk::{Damage, DamageKind, Fates, OpKind, Pattern, SimFs};
 use crate::engine::DIR;
 use crate::engine::copies::{HEADER, SECTOR, copies, current_copies, has_intact_header, names};
 use crate::plan::Loss;
 use crate::rng::hash;
+use crate::step_note::StepNote::{self, Described, Done};
 use crate::trace::TraceEvent;
 
 /// The disks for a `roll_back` step, each with its machine's incarnation.
@@ -29,7 +30,7 @@ impl World {
     }
 
     /// Shuts the member down with all its writes on the disk, and takes data away.
-    pub(super) fn lose_data(&mut self, step_index: usize, node: NodeId, loss: Loss) -> String {
+    pub(super) fn lose_data(&mut self, step_index: usize, node: NodeId, loss: Loss) -> StepNote {
         if let Some(note) = self.refuse_damage(node) {
             return note;
         }
@@ -39,7 +40,7 @@ impl World {
         match loss {
             Loss::Wipe => {
                 self.replace_disk(node, (self.plan.new_disk(node), 0), DISK_WIPED);
-                format!("n{node}: its disk is wiped")
+                stopped(node, "its disk is wiped")
             }
             Loss::RollBack { by_ms } => {
                 let step_id = self.plan.steps[step_index].id;
@@ -49,7 +50,7 @@ impl World {
                     backup.swap_remove(node.0 as usize - 1),
                     DISK_ROLLED_BACK,
                 );
-                format!("n{node}: its disk goes back {by_ms} ms")
+                Done(format!("n{node}: its disk goes back {by_ms} ms"))
             }
             Loss::Delete { file } => self.delete_file(node, file, draw),
             Loss::RotEntries { mask, headers } => self.rot_entries(node, mask, headers, draw),
@@ -71,13 +72,11 @@ impl World {
         let machine = self.machine(node);
         (machine.disk, machine.armed_crash) = (disk, None);
         self.record(Some(node), TraceEvent::Fault { kind });
-        if let Some(check) = &mut self.repair {
-            check.goes_back(node, known);
-        }
+        self.tell_repair(node, RepairFact::GoesBack(known));
         self.count_survivors(node, &before, "snapshot", /* is_identified */ false);
     }
 
-    fn delete_file(&mut self, node: NodeId, files: &str, draw: u64) -> String {
+    fn delete_file(&mut self, node: NodeId, files: &str, draw: u64) -> StepNote {
         let (before, name) = (self.held(), files.to_owned());
         let (pattern, disk) = (
             Pattern { kind: None, name },
@@ -86,7 +85,7 @@ impl World {
         let mut names = names(&disk);
         names.retain(|name| pattern.matches(OpKind::Unlink, name));
         let Some(name) = names.get(draw as usize % names.len().max(1)) else {
-            return format!("n{node}: it has no such file to lose");
+            return stopped(node, "it has no such file to lose");
         };
         // On a copy, which has none of the faults that are armed for the member.
         let disk = disk.fork();
@@ -98,14 +97,12 @@ impl World {
         let machine = self.machine(node);
         (machine.disk, machine.armed_crash) = (disk, None);
         self.record(Some(node), TraceEvent::Fault { kind: FILE_DELETED });
-        if let Some(check) = &mut self.repair {
-            check.loses_file(node, name);
-        }
+        self.tell_repair(node, RepairFact::LosesFile(name));
         self.count_survivors(node, &before, name, /* is_identified */ false);
-        format!("n{node}: {name} is deleted")
+        stopped(node, &format!("{name} is deleted"))
     }
 
-    fn rot_entries(&mut self, node: NodeId, mask: u64, headers: bool, draw: u64) -> String {
+    fn rot_entries(&mut self, node: NodeId, mask: u64, headers: bool, draw: u64) -> StepNote {
         let before = self.held();
         let mut found = copies(&self.machine(node).disk);
         found.retain(|copy| copy.file.starts_with("log-"));
@@ -130,7 +127,7 @@ impl World {
             }
         }
         self.count_survivors(node, &before, "", /* is_identified */ true);
-        format!("n{node}: a bit flips in the entries {indexes:?}")
+        stopped(node, &format!("a bit flips in the entries {indexes:?}"))
     }
 
     /// [`SimFs::damage`], of which the checkers learn the consequences.
@@ -141,7 +138,7 @@ impl World {
         draw: u64,
     ) -> Option<Damage> {
         let disk = self.machine(node).disk.clone();
-        if self.repair.is_none() {
+        if self.repair().is_none() {
             return disk.damage(damage, draw);
         }
         let (before, undamaged) = (self.held(), disk.fork());
@@ -159,7 +156,7 @@ impl World {
     }
 
     fn held(&self) -> Held {
-        let check = self.repair.as_ref();
+        let check = self.repair();
         check.map_or_else(Held::default, |check| self.held_with(check))
     }
 
@@ -185,17 +182,22 @@ impl World {
 
     /// `is_identified`: the member can still tell where its log ended.
     fn count_survivors(&mut self, node: NodeId, before: &Held, file: &str, is_identified: bool) {
-        let covered = self.recorder.model().node(node).store.snapshot_index();
-        let in_memory: Index = self.machine(node).status.applied;
-        if let Some(check) = self.repair.as_mut().filter(|_| file == "snapshot") {
-            check.survivors.bad_snapshots.insert((node, covered));
+        if file == "snapshot" {
+            self.tell_repair(node, RepairFact::LosesSnapshot);
         }
-        let after = self.held();
-        if let Some(check) = &mut self.repair {
-            check.survivors.compare(before, &after, (node, in_memory));
-            if !is_identified {
-                check.survivors.without_identities.insert(node);
-            }
-        }
+        let damage = RepairFact::IsDamaged {
+            before,
+            after: &self.held(),
+            applied: self.machine(node).status.applied,
+            is_identified,
+        };
+        self.tell_repair(node, damage);
     }
+}
+
+fn stopped(node: NodeId, loss: &str) -> StepNote {
+    Described(
+        format!("n{node}: {loss}"),
+        format!("n{node} is stopped, and {loss}."),
+    )
 }

@@ -47,7 +47,6 @@ impl World {
             message: message.clone(),
             claim: self.claim(from, to, &message),
         };
-        self.founder_sends(from, sent.claim);
         let number = self.recorder.next_message_number();
         self.observe_send(from, &message);
         self.recorder.annotate(About::Message(number));

@@ -45,7 +45,6 @@ use afterimage_engine::{Event, Membership, NodeId};
 use self::calls::ProcessEvent;
 use self::clients::{Client, ClientEvent};
 use self::connections::Streams;
-use self::founder::LoneFounder;
 pub(crate) use self::health::timeout_us;
 use self::losses::Backup;
 use self::machine::Machine;
@@ -140,11 +139,6 @@ pub(crate) fn run_cluster(
     // If a bug is planted in the engine, it is active as long as this guard lives.
     let _mutant_guard = options.mutant.and_then(|mutant| mutant.broken());
     let mut world = World::new(protocol, plan, options, setup);
-    if !protocol.is_foreign && setup.repairs() {
-        let has_ambiguous_tails = !plan.disk.short.is_never();
-        let check = RepairCheck::new(has_ambiguous_tails, plan.cluster.election_ticks.into());
-        world.repair = Some(Box::new(check));
-    }
     if let Some(deadline_us) = deadline_us {
         world.check_availability(deadline_us);
     }
@@ -169,10 +163,6 @@ pub(super) struct World {
     clients: Vec<Client>,
     recorder: Recorder,
     invariant: Option<AnyInvariant>,
-    /// Only for members that repair themselves.
-    repair: Option<Box<RepairCheck>>,
-    /// Only after the run has left the fault model.
-    lone_founder: Option<LoneFounder>,
     /// By the ID of their step.
     backups: BTreeMap<u32, Backup>,
     /// Only in a search.
@@ -217,6 +207,11 @@ impl World {
         if is_current {
             checkers.check_evidence();
         }
+        if !protocol.is_foreign && setup.repairs() {
+            let has_ambiguous_tails = !plan.disk.short.is_never();
+            let check = RepairCheck::new(has_ambiguous_tails, plan.cluster.election_ticks.into());
+            checkers.check_repair(check);
+        }
         let factory = (protocol.factory)(setup);
         let mut world = World {
             plan: plan.clone(),
@@ -232,8 +227,6 @@ impl World {
             invariant: factory.invariant(),
             protocol,
             factory,
-            repair: None,
-            lone_founder: None,
             backups: BTreeMap::new(),
             states: None,
             fs_ops: 0,
@@ -279,8 +272,8 @@ impl World {
             .recorder
             .violation()
             .filter(|_| !self.recorder.is_overruled());
-        let excuse = (self.repair.as_ref().zip(violation))
-            .and_then(|(check, violation)| check.excuse(violation));
+        let excuse =
+            (self.repair().zip(violation)).and_then(|(check, violation)| check.excuse(violation));
         if let Some(act) = excuse.cloned()
             && self.watch_lone_founder(&act)
         {
@@ -339,7 +332,8 @@ impl World {
             SimEvent::Heal if self.is_healed() => {}
             SimEvent::Heal => self.end_faults(),
             SimEvent::CheckAvailable => self.check_available(),
-            SimEvent::CheckConverged if self.lone_founder.is_some() => {}
+            SimEvent::CheckConverged
+                if self.repair().is_some_and(|it| it.lone_founder.is_some()) => {}
             SimEvent::CheckConverged => self.check_converged(),
         }
     }
@@ -411,9 +405,6 @@ impl World {
             event,
         };
         self.watch_milestone(node, &record.event); // an `await` step may be waiting for it
-        self.judge_repair(node, |check, world| {
-            check.record(&record, world.recorder.model())
-        });
         self.recorder.record(&record);
         if self.states.is_some() {
             self.observe_state(&record);
@@ -424,7 +415,7 @@ impl World {
     }
 
     fn report(mut self) -> Outcome {
-        if let Some(check) = &self.repair {
+        if let Some(check) = self.repair() {
             for _ in 0..check.doubts_without_damage {
                 self.recorder.fault("doubt-without-damage");
             }

@@ -6,7 +6,6 @@
 //!
 //! Each step returns a *note* for the trace: what it did, or why it was skipped. The more complex
 //! steps are implemented in `partitions.rs`, `power_cuts.rs` and `operator.rs`.
-//! The note of a skipped step must begin with `skip`: failure explanations test for that.
 
 use afterimage_engine::NodeId;
 
@@ -17,6 +16,7 @@ use crate::disk::Damage;
 use crate::model::Action;
 use crate::plan::generate::{DENSE, REPAIR};
 use crate::plan::{ANY, CountFrom, Heal, Target};
+use crate::step_note::StepNote::{self, Done, Skipped};
 use crate::trace::TraceEvent;
 
 /// What is to be done for a step at another time than its own.
@@ -77,30 +77,34 @@ impl World {
             }
             Action::Heal => {
                 self.end_faults();
-                "the faults end here".to_owned()
+                Done("the faults end here".to_owned())
             }
-            Action::Store(_) => "skip: for a single store".to_owned(),
+            Action::Store(_) => Skipped("for a single store".to_owned()),
             action => {
                 let target = action.target();
                 match target.and_then(|target| self.resolve_target(step_index, target)) {
                     Some(node) => self.apply_to_node(node, step_index, action),
-                    None => "skip: no such target now".to_owned(),
+                    None => Skipped("no such target now".to_owned()),
                 }
             }
         };
-        let id = step.id;
-        self.record(None, TraceEvent::Step { id, note });
+        self.record_step(step.id, note);
+    }
+
+    pub(super) fn record_step(&mut self, id: u32, note: StepNote) {
+        self.record(None, note.event(id));
+        self.recorder.keep_note(id, note);
     }
 
     /// Carries out a step that aims at one member. Returns the step's note.
-    fn apply_to_node(&mut self, node: NodeId, step_index: usize, action: Action) -> String {
+    fn apply_to_node(&mut self, node: NodeId, step_index: usize, action: Action) -> StepNote {
         let step_id = self.plan.steps[step_index].id;
         match action {
             Action::Crash { nth, during, .. } => self.crash(step_index, node, nth, during),
             Action::Kill { down_ms, .. } => self.kill(node, down_ms),
             Action::Fail { trigger, .. } => {
                 self.machine(node).disk.arm_fail(trigger);
-                format!("n{node}: a file operation will fail")
+                Done(format!("n{node}: a file operation will fail"))
             }
             Action::Full { bytes, for_ms, .. } => {
                 let (needs, is_foreign) = (Needs::of(&self.plan), self.protocol.is_foreign);
@@ -109,7 +113,7 @@ impl World {
                 machine.full_steps.insert(step_id);
                 machine.disk.limit_space(Some(bytes));
                 self.follow_up_in(for_ms, Followup::Mend { step_id });
-                format!("n{node}: {bytes} bytes left")
+                Done(format!("n{node}: {bytes} bytes left"))
             }
             Action::Evict { .. } => {
                 let machine = self.machine(node);
@@ -119,7 +123,7 @@ impl World {
                 if cache_differed {
                     self.credit_step(step_index);
                 }
-                format!("n{node}: cache evicted")
+                Done(format!("n{node}: cache evicted"))
             }
             Action::Damage { damage, .. } => self.damage(step_index, node, &damage),
             Action::LoseData { loss, down_ms, .. } => {
@@ -130,7 +134,7 @@ impl World {
                 self.machine(node).slow_steps.insert(step_id, factor.max(1));
                 self.record(Some(node), TraceEvent::Fault { kind: "disk-slow" });
                 self.follow_up_in(for_ms, Followup::Mend { step_id });
-                format!("n{node}: disk {factor} times as slow")
+                Done(format!("n{node}: disk {factor} times as slow"))
             }
             Action::Pause { for_ms, .. } => {
                 self.machine(node).pause_step = Some(step_id);
@@ -150,43 +154,43 @@ impl World {
         }
     }
 
-    fn kill(&mut self, node: NodeId, down_ms: u64) -> String {
+    fn kill(&mut self, node: NodeId, down_ms: u64) -> StepNote {
         if self.machine(node).is_down() {
-            return format!("skip: n{node} is down");
+            return Skipped(format!("n{node} is down"));
         }
         self.end_process(node, TraceEvent::Killed);
         self.boot_in(node, down_ms * US_PER_MS);
-        format!("n{node}: killed")
+        Done(format!("n{node}: killed"))
     }
 
-    fn pause(&mut self, node: NodeId, for_ms: u64) -> String {
+    fn pause(&mut self, node: NodeId, for_ms: u64) -> StepNote {
         let until_us = self.now_us + for_ms * US_PER_MS;
         let machine = self.machine(node);
         machine.paused_until_us = until_us.max(machine.paused_until_us);
         machine.pause_recorded = false; // It is recorded when it first delays something.
-        format!("n{node}: stands still")
+        Done(format!("n{node}: stands still"))
     }
 
-    fn jump_clock(&mut self, node: NodeId, by_ms: i64) -> String {
+    fn jump_clock(&mut self, node: NodeId, by_ms: i64) -> StepNote {
         self.machine(node).clock_ahead_ms += by_ms;
         self.record(Some(node), TraceEvent::Fault { kind: "clock-jump" });
-        format!("n{node}: its clock jumps by {by_ms} ms")
+        Done(format!("n{node}: its clock jumps by {by_ms} ms"))
     }
 
     /// Ends what a step did to links or to a disk.
-    fn mend(&mut self, step_id: u32) -> String {
+    fn mend(&mut self, step_id: u32) -> StepNote {
         self.release(|id| id == step_id);
         if self.net.mend(step_id) {
-            return format!("what s{step_id} did to links is over");
+            return Done(format!("what s{step_id} did to links is over"));
         }
         for node in self.ids() {
             let factor = self.machine(node).slow_factor();
             if self.machine(node).mend(step_id) {
                 self.speed_up_disk(node, factor);
-                return format!("what s{step_id} did to the disk is over");
+                return Done(format!("what s{step_id} did to the disk is over"));
             }
         }
-        format!("skip: nothing is left of s{step_id}")
+        Skipped(format!("nothing is left of s{step_id}"))
     }
 
     pub(super) fn follow_up(&mut self, followup: Followup) {
@@ -252,7 +256,7 @@ impl World {
     }
 
     /// The note of a step that must not damage this member's disk.
-    pub(super) fn refuse_damage(&self, node: NodeId) -> Option<String> {
+    pub(super) fn refuse_damage(&self, node: NodeId) -> Option<StepNote> {
         // A cluster that must converge needs a quorum of good disks. The plan leaves one if the
         // members are fixed. With spares they change, so it is checked here. The scenario `repair`
         // is about the clusters that have none, and `dense` does not avoid them.
@@ -261,20 +265,20 @@ impl World {
         let members_change = self.plan.cluster.spares > 0;
         let is_healthy = self.recorder.model().is_healthy(node);
         (must_converge && members_change && is_healthy && !self.may_lose(node))
-            .then(|| format!("skip: {TOO_FEW} without n{node}"))
+            .then(|| Skipped(format!("{TOO_FEW} without n{node}")))
     }
 
-    fn damage(&mut self, step_index: usize, node: NodeId, damage: &Damage) -> String {
+    fn damage(&mut self, step_index: usize, node: NodeId, damage: &Damage) -> StepNote {
         let draw = self.plan.draw_for(step_index);
         if let Some(note) = self.refuse_damage(node) {
             return note;
         }
         let Some(damage) = self.damage_disk(node, damage, draw) else {
-            return "skip: nothing to damage".to_owned();
+            return Skipped("nothing to damage".to_owned());
         };
         let kind = damage.kind.observed();
         self.record(Some(node), TraceEvent::Fault { kind });
-        let note = format!("n{node}: {damage}");
+        let note = Done(format!("n{node}: {damage}"));
         let target = Target::Node(node);
         self.plan.steps[step_index].action = Action::Damage { target, damage };
         note

@@ -18,17 +18,17 @@ impl World {
     #[inline]
     pub(super) fn observe_send(&mut self, from: NodeId, message: &AnyMessage) {
         if let Some(envelope) = (&**message as &dyn Any).downcast_ref() {
-            self.recorder.observe(from, Fact::Sends(envelope));
+            self.recorder.fact(from, Fact::Sends(envelope));
         }
     }
 
     pub(super) fn observe_request(&mut self, node: NodeId, request: &Request) {
-        self.recorder.observe(node, Fact::Request(request));
+        self.recorder.fact(node, Fact::Request(request));
         self.note_state(node, Trigger::Request(request.kind));
     }
 
     pub(super) fn observe_reply(&mut self, node: NodeId, id: (u64, u64), reply: &Reply) {
-        if self.recorder.observe(node, Fact::Replies(id, reply)) {
+        if self.recorder.fact(node, Fact::Replies(id, reply)) {
             // The run ends here, and its explanation begins at a record.
             let ((client, sequence), reply) = (id, reply.clone());
             self.recorder.annotate(About::AnsweredBy(node));

@@ -1,5 +1,5 @@
 //! The simulated operator of a cluster. It carries out the plan's steps that change the
-//! membership, transfer the leadership or lose a disk. A returned `String` is a note for the trace.
+//! membership, transfer the leadership or lose a disk.
 //!
 //! The operator knows nothing of terms and logs. It asks a member that says it leads, which may be
 //! a leader that was deposed long ago. So a leader's consent proves nothing. The operator asks
@@ -7,7 +7,6 @@
 //!
 //! To keep a quorum it consults `recorder.model()`, the checkers' view of all nodes. There,
 //! `members` is the newest committed membership, and *healthy* means that a disk has no damage.
-//! `walkthrough/story/faults.rs` parses the notes, so it depends on their wording.
 
 use afterimage_engine::NodeId;
 use afterimage_engine::raft::{Change, Refused};
@@ -23,6 +22,7 @@ use crate::model::Action;
 use crate::mutants::{OperatorBug, Plant};
 use crate::plan::{Ask, Loss};
 use crate::rng::hash;
+use crate::step_note::StepNote::{self, Described, Done, Skipped};
 use crate::trace::TraceEvent;
 
 /// The time between two attempts.
@@ -48,23 +48,23 @@ pub(super) struct PendingAsk {
 enum Attempt {
     /// No leader agreed, or the change is not confirmed yet. Retried until the deadline.
     Failed,
-    Agreed(String),
+    Agreed(StepNote),
     /// The change is made, or the operator gives up.
-    Over(String),
+    Over(StepNote),
 }
 
 impl World {
-    pub(super) fn begin_ask(&mut self, step_index: usize, ask: Ask, node: NodeId) -> String {
+    pub(super) fn begin_ask(&mut self, step_index: usize, ask: Ask, node: NodeId) -> StepNote {
         let Action::Ask { for_ms, stop, .. } = self.plan.steps[step_index].action else {
             unreachable!("the step is an `Ask`");
         };
         let machine = self.machine(node);
         if machine.duty == Duty::Retired && ask != Ask::Remove {
-            return format!("skip: n{node} is gone");
+            return Skipped(format!("n{node} is gone"));
         }
         if machine.duty == Duty::Spare {
             if ask != Ask::AddLearner {
-                return format!("skip: n{node} was never added");
+                return Skipped(format!("n{node} was never added"));
             }
             machine.duty = Duty::Active;
             self.boot_in(node, 0);
@@ -79,12 +79,16 @@ impl World {
             agreed: false,
         };
         self.queue.push(self.now_us, SimEvent::Ask(pending));
-        match ask {
-            Ask::AddLearner => format!("n{node}: to be added"),
-            Ask::Promote => format!("n{node}: to be promoted"),
-            Ask::Remove => format!("n{node}: to be removed"),
-            Ask::Transfer => format!("n{node}: to lead"),
-        }
+        let (goal, does) = match ask {
+            Ask::AddLearner => ("be added", format!("adds n{node}, without a vote at first")),
+            Ask::Promote => ("be promoted", format!("gives n{node} a vote")),
+            Ask::Remove => ("be removed", format!("removes n{node}")),
+            Ask::Transfer => ("lead", format!("wants n{node} to lead")),
+        };
+        Described(
+            format!("n{node}: to {goal}"),
+            format!("The operator {does}."),
+        )
     }
 
     /// Makes one attempt, and queues the next one if it is needed.
@@ -97,19 +101,19 @@ impl World {
         let id = pending.step_id;
         match self.ask_a_leader(&pending) {
             Attempt::Over(note) => {
-                self.record(None, TraceEvent::Step { id, note });
+                self.record_step(id, note);
                 return;
             }
             Attempt::Agreed(note) if !pending.agreed => {
                 pending.agreed = true;
                 self.recorder.credit_step(id);
-                self.record(None, TraceEvent::Step { id, note });
+                self.record_step(id, note);
                 let kind = pending.ask.observed();
                 self.record(None, TraceEvent::Fault { kind });
             }
             Attempt::Failed if self.now_us >= pending.deadline_us => {
-                let note = "given up".to_owned();
-                self.record(None, TraceEvent::Step { id, note });
+                let note = Done("given up".to_owned());
+                self.record_step(id, note);
                 return;
             }
             Attempt::Agreed(_) | Attempt::Failed => {}
@@ -124,7 +128,7 @@ impl World {
     fn ask_a_leader(&mut self, pending: &PendingAsk) -> Attempt {
         let node = pending.node;
         if self.machine(node).duty == Duty::Retired && pending.ask != Ask::Remove {
-            return Attempt::Over(format!("given up: n{node} is gone"));
+            return Attempt::Over(Done(format!("given up: n{node} is gone")));
         }
         let leaders: Vec<_> = self.machines.iter().filter(|m| m.leads()).collect();
         if leaders.is_empty() {
@@ -135,14 +139,14 @@ impl World {
         let operate = match pending.ask {
             Ask::AddLearner => Operate::Change(Change::AddLearner(node)),
             Ask::Promote if !self.recorder.model().is_healthy(node) => {
-                return match self.repair {
+                return match self.repair() {
                     Some(_) => Attempt::Failed, // Until it has repaired itself.
-                    None => Attempt::Over("given up: a bad disk".to_owned()),
+                    None => Attempt::Over(Done("given up: a bad disk".to_owned())),
                 };
             }
             Ask::Promote => Operate::Change(Change::Promote(node)),
             Ask::Remove if !self.may_remove(node) => {
-                return Attempt::Over(format!("given up: {TOO_FEW} without n{node}"));
+                return Attempt::Over(Done(format!("given up: {TOO_FEW} without n{node}")));
             }
             Ask::Remove => Operate::Change(Change::Remove(node)),
             Ask::Transfer => Operate::Transfer(node),
@@ -152,10 +156,13 @@ impl World {
         self.after_call(leader, outcome, None);
         // An accepted change returns the position of its entry. An accepted transfer has none.
         match (answer, pending.ask) {
-            (Some(Ok(Some((index, term)))), _) => {
-                Attempt::Agreed(format!("n{leader} proposes it as {term}/{index}"))
+            (Some(Ok(Some((index, term)))), _) => Attempt::Agreed(Described(
+                format!("n{leader} proposes it as {term}/{index}"),
+                format!("n{leader} proposes that change as {term}/{index}."),
+            )),
+            (Some(Ok(None)), _) => {
+                Attempt::Agreed(Done(format!("n{leader} hands over to n{node}")))
             }
-            (Some(Ok(None)), _) => Attempt::Agreed(format!("n{leader} hands over to n{node}")),
             // These refusals mean that the change has already been made.
             (Some(Err(Refused::IsMember(_))), Ask::AddLearner) => already_done(leader),
             (Some(Err(Refused::NotLearner(_))), Ask::Promote)
@@ -165,7 +172,7 @@ impl World {
             }
             (Some(Err(Refused::NotMember(_))), Ask::Remove) => self.finish_removal(pending, leader),
             (Some(Err(refused @ (Refused::LastVoter(_) | Refused::NotVoter(_)))), _) => {
-                Attempt::Over(format!("given up: {refused}"))
+                Attempt::Over(Done(format!("given up: {refused}")))
             }
             (Some(Err(Refused::NotCaughtUp(learner))), _) => {
                 self.report_condition(Condition::PromotionRefused { leader, learner });
@@ -198,19 +205,19 @@ impl World {
             self.end_process(node, TraceEvent::Killed);
         }
         self.machine(node).duty = Duty::Retired;
-        Attempt::Over(format!(
+        Attempt::Over(Done(format!(
             "n{leader} says that it is done; n{node} is stopped"
-        ))
+        )))
     }
 
     /// Takes the node's disk away. The node must never come back under its id, because it has
     /// forgotten what it acknowledged and voted.
-    pub(super) fn lose_disk(&mut self, step_index: usize, node: NodeId) -> String {
+    pub(super) fn lose_disk(&mut self, step_index: usize, node: NodeId) -> StepNote {
         if self.machine(node).duty != Duty::Active {
-            return format!("skip: n{node} does not run");
+            return Skipped(format!("n{node} does not run"));
         }
         if !self.may_lose(node) {
-            return format!("skip: {TOO_FEW} without n{node}");
+            return Skipped(format!("{TOO_FEW} without n{node}"));
         }
         let plant = self.options.mutant.map(|mutant| mutant.plant);
         let is_reused = matches!(plant, Some(Plant::Operator(OperatorBug::ReusesIdentity)));
@@ -229,7 +236,7 @@ impl World {
             machine.recovery_crashes.clear();
             self.boot_in(node, REPLACED_US);
         }
-        format!("n{node}: its disk is gone")
+        Done(format!("n{node}: its disk is gone"))
     }
 
     /// Whether a majority of the voters has healthy disks, both with and without this node.
@@ -250,5 +257,8 @@ impl World {
 }
 
 fn already_done(leader: NodeId) -> Attempt {
-    Attempt::Over(format!("n{leader} says that it is done"))
+    Attempt::Over(Described(
+        format!("n{leader} says that it is done"),
+        format!("n{leader} reports that change as done."),
+    ))
 }

@@ -10,6 +10,7 @@ use super::nemesis::Followup;
 use super::net::{Filter, Link};
 use crate::model::Action;
 use crate::plan::{Handling, MessageKind, Side};
+use crate::step_note::StepNote::{self, Done, Skipped};
 use crate::trace::TraceEvent;
 
 impl World {
@@ -19,17 +20,20 @@ impl World {
         side: Side,
         one_way: bool,
         for_ms: u64,
-    ) -> String {
+    ) -> StepNote {
         let ids = self.ids();
         let (links, note) = match side {
-            Side::Ring => (cuts_for_ring(&ids), "each hears its neighbours".to_owned()),
+            Side::Ring => (
+                cuts_for_ring(&ids),
+                Done("each hears its neighbours".to_owned()),
+            ),
             Side::Bridge(id) => (
                 cuts_for_bridge(&ids, id),
-                format!("n{id}: between two halves"),
+                Done(format!("n{id}: between two halves")),
             ),
             side => match self.isolate(step_index, side, one_way) {
                 Some(cut) => cut,
-                None => return "skip: no leader now".to_owned(),
+                None => return Skipped("no leader now".to_owned()),
             },
         };
         let step_id = self.plan.steps[step_index].id;
@@ -45,7 +49,7 @@ impl World {
         step_index: usize,
         side: Side,
         one_way: bool,
-    ) -> Option<(BTreeSet<Link>, String)> {
+    ) -> Option<(BTreeSet<Link>, StepNote)> {
         let nodes = self.resolve_side(side)?;
         if let Action::Partition { side, .. } = &mut self.plan.steps[step_index].action {
             *side = Side::Nodes(nodes.clone());
@@ -56,7 +60,10 @@ impl World {
             inside(from) != inside(to) && (inside(from) || !one_way)
         });
         if one_way {
-            return Some((links, format!("{}: nothing sent arrives", names(&nodes))));
+            return Some((
+                links,
+                Done(format!("{}: nothing sent arrives", names(&nodes))),
+            ));
         }
         let leader = self.leader().filter(|id| nodes.contains(id));
         if leader.is_some() && nodes.len() <= self.minority() {
@@ -64,7 +71,7 @@ impl World {
             let kind = "leader-in-minority";
             self.record(leader, TraceEvent::Fault { kind });
         }
-        Some((links, format!("{}: cut off", names(&nodes))))
+        Some((links, Done(format!("{}: cut off", names(&nodes)))))
     }
 
     pub(super) fn lose(
@@ -74,14 +81,14 @@ impl World {
         to: Option<Side>,
         kind: MessageKind,
         for_ms: u64,
-    ) -> String {
+    ) -> StepNote {
         let senders = self.resolve_side(from);
         let receivers = match to {
             Some(to) => self.resolve_side(to),
             None => Some(self.ids()),
         };
         let (Some(senders), Some(receivers)) = (senders, receivers) else {
-            return "skip: no leader now".to_owned();
+            return Skipped("no leader now".to_owned());
         };
         if let Action::Lose { from, to, .. } = &mut self.plan.steps[step_index].action {
             *from = Side::Nodes(senders.clone());
@@ -113,16 +120,22 @@ impl World {
                 kind.name()
             };
             let (from, to) = (names(&senders), names(&receivers));
-            return format!("{from}: {copies}every {what} to {to} is held for {for_ms} ms");
+            return Done(format!(
+                "{from}: {copies}every {what} to {to} is held for {for_ms} ms"
+            ));
         }
         if kind == MessageKind::ANY {
-            return format!(
+            return Done(format!(
                 "{}: every message to {} is lost",
                 names(&senders),
                 names(&receivers)
-            );
+            ));
         }
-        format!("{}: every {} is lost", names(&senders), kind.name())
+        Done(format!(
+            "{}: every {} is lost",
+            names(&senders),
+            kind.name()
+        ))
     }
 
     /// The members of one side. `None` for a ring or a bridge, or if it needs a leader and there is

@@ -12,6 +12,7 @@ use crate::model::Action;
 use crate::plan::CountFrom;
 use crate::rng::hash;
 use crate::run_options::Safeguard;
+use crate::step_note::StepNote::{self, Done, Skipped};
 use crate::trace::TraceEvent;
 
 /// The downtime after a power cut that no step of the plan asked for.
@@ -26,29 +27,31 @@ impl World {
         node: NodeId,
         nth: u64,
         during: Option<CountFrom>,
-    ) -> String {
+    ) -> StepNote {
         let machine = self.machine(node);
         match during {
             Some(CountFrom::Recovery) => {
                 // Each later boot arms one of these.
                 machine.recovery_crashes.push_back(step_index);
-                format!("n{node}: power cut in a recovery")
+                Done(format!("n{node}: power cut in a recovery"))
             }
             Some(moment) => {
                 machine.waiting_crash = Some((step_index, moment));
                 match moment {
-                    CountFrom::Phase(phase) => format!("n{node}: power cut in a {}", phase.name()),
-                    _ => format!("n{node}: power cut in a new term"),
+                    CountFrom::Phase(phase) => {
+                        Done(format!("n{node}: power cut in a {}", phase.name()))
+                    }
+                    _ => Done(format!("n{node}: power cut in a new term")),
                 }
             }
-            None if machine.is_down() => format!("skip: n{node} is down"),
+            None if machine.is_down() => Skipped(format!("n{node} is down")),
             None if nth == 0 => {
                 self.cut_power(node, Some(step_index));
-                format!("n{node}: power cut")
+                Done(format!("n{node}: power cut"))
             }
             None => {
                 self.arm_crash(node, step_index);
-                format!("n{node}: power cut armed")
+                Done(format!("n{node}: power cut armed"))
             }
         }
     }

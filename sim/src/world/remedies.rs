@@ -11,7 +11,8 @@ use super::machine::Duty;
 use super::repair::engine;
 use super::{SimEvent, World, timeout_us};
 use crate::blame::Blame;
-use crate::check::DISK_WIPED;
+use crate::check::repair::RepairFact;
+use crate::check::{DISK_WIPED, Exemption};
 use crate::disk::Fates;
 use crate::engine::{DIR, Engine};
 use crate::member::Error;
@@ -27,7 +28,7 @@ impl World {
     /// Starts a sole voter whose disk went back again, as a joiner with an empty disk, if it has
     /// stopped for that. Returns whether it has. For any other member, the error fails the run.
     pub(super) fn replace_founder(&mut self, node: NodeId, error: &Error) -> bool {
-        let Some(check) = &self.repair else {
+        let Some(check) = self.repair() else {
             return false;
         };
         let has_diverged = error.downcast_ref().is_some_and(EngineError::is_divergence);
@@ -55,7 +56,7 @@ impl World {
         self.recorder.fault("founder-replaced");
         self.replace_disk(node, (self.plan.new_disk(node), 0), DISK_WIPED);
         self.machine(node).joins = true;
-        self.lone_founder.take_if(|founder| founder.id == node);
+        self.tell_repair(node, RepairFact::Stops);
         self.boot_in(node, REPLACE_US);
         true
     }
@@ -64,7 +65,7 @@ impl World {
     /// converge, with each committed entry before the first that has no copy. Returns false if the
     /// remedy does not apply.
     pub(super) fn accept_loss(&mut self) -> bool {
-        let (Some(check), None) = (&self.repair, &self.core) else {
+        let (Some(check), None) = (self.repair(), &self.core) else {
             return false;
         };
         let model = self.recorder.model();
@@ -96,13 +97,7 @@ impl World {
                 kind: "loss-accepted",
             },
         );
-        self.recorder.give_up_terms();
-        if let Some(first) = first_lost {
-            self.recorder.give_up_entries(first);
-        }
-        if let Some(check) = &mut self.repair {
-            check.accept_loss();
-        }
+        self.recorder.exempt(Exemption::LossAccepted { first_lost });
         let seed = self.plan.seed;
         let draw =
             |id: NodeId, nth: u64| hash(&[seed, id.0, u64::from_le_bytes(*b"consent\0"), nth]);
@@ -121,7 +116,7 @@ impl World {
     /// Starts the removed servers that a member names as unheard after an accepted loss, each with
     /// an empty disk. Returns whether there were any.
     pub(super) fn start_unheard(&mut self) -> bool {
-        if !self.repair.as_ref().is_some_and(|it| it.is_loss_accepted) {
+        if !self.repair().is_some_and(|it| it.is_loss_accepted) {
             return false;
         }
         let members = self.machines.iter().filter_map(engine);

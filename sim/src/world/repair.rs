@@ -13,15 +13,14 @@ use afterimage_engine::{Host, NodeId};
 use super::machine::{Duty, Machine};
 use super::process::Process;
 use super::{World, timeout_us};
-use crate::check::repair::{RepairCheck, Word};
-use crate::check::{DiskDamage, Fact};
+use crate::check::repair::{RepairCheck, RepairFact, Word};
+use crate::check::{DiskDamage, Exemption, Fact, Observation};
 use crate::disk::SimFs;
 use crate::engine::{Engine, recover, store_options, unreadable_file};
 use crate::env::SimEnv;
 use crate::fault_model::WaitCause;
 use crate::member::Claim;
 use crate::member::erased::AnyMessage;
-use crate::model::{Finding, RuleId};
 use crate::trace::Contents;
 
 /// A handshake takes three messages, which must fit into less than half an election timeout.
@@ -40,65 +39,49 @@ fn host_on(copy: &SimFs) -> Host {
 }
 
 impl World {
-    /// Nothing is judged after the first violation.
-    #[inline]
-    pub(super) fn judge_repair<T>(
-        &mut self,
-        node: Option<NodeId>,
-        judge: impl FnOnce(&mut RepairCheck, &Self) -> Result<T, (RuleId, String)>,
-    ) -> Option<T> {
-        let mut check = self.repair.take()?;
-        let judged = judge(&mut check, self);
-        if let (Err((rule, why)), Some(node), None) = (&judged, node, self.recorder.violation()) {
-            let mut violation = Finding::new(*rule, format!("n{node}: {why}"));
-            violation.about.node = Some(node);
-            self.recorder.violate(violation);
-        }
-        self.repair = Some(check);
-        judged.ok()
+    /// What the checker of repairs knows, if the members repair themselves.
+    pub(super) fn repair(&self) -> Option<&RepairCheck> {
+        self.recorder.checkers().repair()
+    }
+
+    pub(super) fn tell_repair(&mut self, node: NodeId, fact: RepairFact) {
+        self.recorder.observe(Observation::Repair(node, &fact));
     }
 
     pub(super) fn judge_open(&mut self, node: NodeId, contents: &Contents) {
         let doubt = engine(self.machine(node)).and_then(Engine::doubt);
-        let has_lost = self.judge_repair(Some(node), |check, world| {
-            if check.loses_writes(node) {
-                check.count_unwritten(node, &world.held_with(check), world.recorder.model());
-            }
-            check.opened(node, doubt, contents, world.recorder.model())
-        });
-        if has_lost == Some(true) {
-            self.recorder.begin_store_anew(node, contents);
+        if let Some(check) = self.repair().filter(|it| it.loses_writes(node)) {
+            let held = self.held_with(check);
+            self.tell_repair(node, RepairFact::LosesWrites(&held));
+        }
+        self.tell_repair(node, RepairFact::Opens(doubt, contents));
+        if self.repair().is_some_and(|it| it.open_has_lost) {
+            self.recorder
+                .exempt(Exemption::StoreRestarts(node, contents));
         }
         if doubt.is_some() {
-            self.recorder.observe(node, Fact::StartsInDoubt);
-            self.recorder.set_repaired(node, false);
+            self.recorder.fact(node, Fact::StartsInDoubt);
+            self.recorder.exempt(Exemption::InDoubt(node));
         }
         self.judge_reach(node);
     }
 
     pub(super) fn judge_doubt(&mut self, node: NodeId) {
         let doubt = engine(self.machine(node)).and_then(Engine::doubt);
-        if self
-            .repair
-            .as_ref()
-            .is_some_and(|check| check.doubt(node) != doubt)
-        {
-            self.judge_repair(Some(node), |check, world| {
-                check.learns(node, doubt, world.recorder.model())
-            });
-            self.recorder.set_repaired(node, false);
+        if self.repair().is_some_and(|it| it.doubt(node) != doubt) {
+            self.tell_repair(node, RepairFact::Doubts(doubt));
+            self.recorder.exempt(Exemption::InDoubt(node));
             self.report_faults();
         }
     }
 
     #[inline]
     pub(super) fn judge_tick(&mut self, node: NodeId) {
-        let Some(check) = &mut self.repair else {
-            return;
-        };
-        let ticks = check.ticks(node, self.recorder.model());
+        self.tell_repair(node, RepairFact::Ticks);
         self.judge_reach(node);
-        if ticks.is_multiple_of(self.plan.cluster.election_ticks.into())
+        let timeout_ticks = self.plan.cluster.election_ticks.into();
+        if let Some(check) = self.repair()
+            && check.ticks(node).is_multiple_of(timeout_ticks)
             && self.is_whole_again(node)
         {
             self.count_as_repaired(node);
@@ -106,20 +89,11 @@ impl World {
     }
 
     fn judge_reach(&mut self, node: NodeId) {
-        if !self
-            .repair
-            .as_ref()
-            .is_some_and(|it| it.awaits_witnesses(node))
-        {
-            return;
+        if self.repair().is_some_and(|it| it.awaits_witnesses(node)) {
+            let mut peers = self.ids();
+            peers.retain(|peer| self.is_in_reach(node, *peer));
+            self.tell_repair(node, RepairFact::Reaches(&peers));
         }
-        self.judge_repair(Some(node), |check, world| {
-            let parted = check.parted_from(node, world.recorder.model());
-            check.keep_in_reach(node, |peer| {
-                world.is_in_reach(node, peer) && !parted.contains(&peer)
-            });
-            Ok(())
-        });
     }
 
     fn is_in_reach(&self, node: NodeId, peer: NodeId) -> bool {
@@ -133,13 +107,10 @@ impl World {
     /// What a message that `from` sends now could tell its receiver.
     #[inline]
     pub(super) fn judge_send(&mut self, (from, to): (NodeId, NodeId), delay_us: u64) -> Word {
-        let Some(check) = &mut self.repair else {
-            return Word::default();
-        };
         if delay_us > timeout_us(&self.plan) / LATE_PER_TIMEOUT {
-            check.disturbs(from, to);
+            self.tell_repair(from, RepairFact::SendsLateTo(to));
         }
-        check.word(from)
+        self.repair().map(|it| it.word(from)).unwrap_or_default()
     }
 
     /// The claim of a message as its receiver takes it: one of another incarnation counts for
@@ -158,10 +129,7 @@ impl World {
         if !receiver.knows_sender(envelope) {
             return Claim::Nothing;
         }
-        if (self.repair.as_ref()).is_some_and(|check| check.is_current(from, word)) {
-            self.founder_is_heard(from, to);
-        }
-        self.recorder.observe(to, Fact::Takes(envelope, number));
+        self.recorder.fact(to, Fact::Takes(envelope, number));
         let last = envelope.message().and_then(|message| match message.body {
             Body::Vote {
                 last_index,
@@ -170,18 +138,23 @@ impl World {
             } => Some(Position::new(last_term, last_index)),
             _ => None,
         });
-        self.judge_repair(Some(to), |check, world| {
-            let joins = world.machines[to.0 as usize - 1].joins;
-            check.has_waited(to, from, joins, world.recorder.model())?;
-            check.hears(to, from, word, last)
-        });
+        let joins = self.machine(to).joins;
+        self.tell_repair(
+            to,
+            RepairFact::Takes {
+                from,
+                word,
+                last,
+                joins,
+            },
+        );
         claim
     }
 
     /// Whether the member has had a damaged disk, and must repair it.
     pub(super) fn must_repair(&self, id: NodeId) -> bool {
         let damage = self.recorder.model().node(id).disk_damage;
-        self.repair.is_some()
+        self.repair().is_some()
             && self.is_in_core(id)
             && matches!(damage, DiskDamage::Detectable | DiskDamage::Silent)
             && self.machines[id.0 as usize - 1].duty == Duty::Active
@@ -192,7 +165,7 @@ impl World {
     fn is_whole_again(&self, id: NodeId) -> bool {
         let model = self.recorder.model();
         let is_settled = |check: &RepairCheck| check.has_made_good(id, self.active(), model);
-        if model.is_healthy(id) || !self.repair.as_deref().is_some_and(is_settled) {
+        if model.is_healthy(id) || !self.repair().is_some_and(is_settled) {
             return false;
         }
         let copy = self.machines[id.0 as usize - 1].disk.fork();
@@ -211,10 +184,7 @@ impl World {
     }
 
     pub(super) fn count_as_repaired(&mut self, id: NodeId) {
-        if let Some(check) = &mut self.repair {
-            check.is_repaired(id);
-        }
-        self.recorder.set_repaired(id, true);
+        self.recorder.exempt(Exemption::Repaired(id));
         // The availability check begins to count now.
         self.report_faults();
     }
@@ -222,7 +192,7 @@ impl World {
     /// The error says what is left to do.
     pub(super) fn is_repaired(&self, machine: &Machine) -> Result<(), String> {
         let id = machine.id;
-        if let Some(doubt) = self.repair.as_ref().and_then(|check| check.doubt(id)) {
+        if let Some(doubt) = self.repair().and_then(|check| check.doubt(id)) {
             return Err(format!("n{id} says that it {doubt}"));
         }
         if !self.must_repair(id) {
@@ -238,7 +208,7 @@ impl World {
 
     /// Why too little has survived for the cluster to converge, if that is so.
     pub(super) fn wait_cause(&self) -> Option<WaitCause> {
-        let check = self.repair.as_ref().filter(|it| !it.is_loss_accepted)?;
+        let check = self.repair().filter(|it| !it.is_loss_accepted)?;
         let model = self.recorder.model();
         let is_there = |id: NodeId| {
             let machine = &self.machines[id.0 as usize - 1];

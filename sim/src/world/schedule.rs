@@ -8,6 +8,7 @@ use super::nemesis::Followup;
 use super::{SimEvent, World};
 use crate::model::Action;
 use crate::plan::{ANY, Loss, Milestone};
+use crate::step_note::StepNote::{self, Done, Skipped};
 use crate::trace::TraceEvent;
 
 #[derive(Debug, Default)]
@@ -64,7 +65,7 @@ impl World {
 
     /// Begins an `await` step. It ends at once if no member matches its target (`node` is `None`),
     /// or if the milestone already holds. Returns the step's note for the trace.
-    pub(super) fn begin_await(&mut self, step_index: usize, node: Option<NodeId>) -> String {
+    pub(super) fn begin_await(&mut self, step_index: usize, node: Option<NodeId>) -> StepNote {
         let Action::Await {
             until,
             nth,
@@ -77,7 +78,7 @@ impl World {
         self.schedule.reached_by = None;
         let Some(node) = node else {
             self.queue_steps(step_index + 1);
-            return "skip: no such target now".to_owned();
+            return Skipped("no such target now".to_owned());
         };
         let holds_already = match until {
             _ if node == ANY => false,
@@ -89,7 +90,7 @@ impl World {
             self.schedule.reached_by = Some(node);
             self.credit_step(step_index);
             self.queue_steps(step_index + 1);
-            return format!("n{node}: so it is");
+            return Done(format!("n{node}: so it is"));
         }
         self.schedule.awaited = Some(Awaited {
             step_index,
@@ -100,7 +101,7 @@ impl World {
         });
         let step_id = self.plan.steps[step_index].id;
         self.follow_up_in(within_ms, Followup::GiveUpWaiting { step_id });
-        format!("{}: awaited", name(node))
+        Done(format!("{}: awaited", name(node)))
     }
 
     /// Writes the member that `any` stands for into a step that is no `await`.
@@ -138,10 +139,10 @@ impl World {
             && self.plan.steps[awaited.step_index].id == step_id
         {
             let note = match awaited.node {
-                ANY => "skip: no member did".to_owned(),
-                node => format!("skip: n{node} did not"),
+                ANY => Skipped("no member did".to_owned()),
+                node => Skipped(format!("n{node} did not")),
             };
-            self.record(None, TraceEvent::Step { id: step_id, note });
+            self.record_step(step_id, note);
             self.end_wait();
         }
     }

@@ -25,7 +25,7 @@ use self::calls::Calls;
 use self::catch_up::CatchUp;
 use self::changes::Changes;
 use self::health::Health;
-use super::ClusterModel;
+use super::{Checked, Checker, ClusterModel, Observation};
 use crate::member::Claim;
 use crate::model::{Finding, RuleId};
 use crate::trace::{Record, TraceEvent};
@@ -40,7 +40,7 @@ pub(crate) const CHECKED: &str = "ms-served-despite-a-fault";
 /// The sender and the receiver.
 pub(crate) type Link = (NodeId, NodeId);
 
-/// A fact about the run that no [`TraceEvent`] can carry. That enum is released and can't grow.
+/// What helps or hinders the members at the moment.
 #[derive(Debug)]
 pub(crate) enum Condition {
     /// The faults in force. Members that are down are known from the records.
@@ -139,8 +139,6 @@ impl Scene<'_> {
     }
 }
 
-type Checked = Result<(), Box<Finding>>;
-
 #[cold]
 fn unavailable(rule: RuleId, node: Option<NodeId>, detail: String) -> Box<Finding> {
     let mut violation = Finding::new(rule, detail);
@@ -171,6 +169,17 @@ macro_rules! scene {
     };
 }
 
+impl Checker for Availability {
+    #[inline(always)]
+    fn observe(&mut self, seen: Observation, model: &ClusterModel) -> Checked {
+        match seen {
+            Observation::Record(record) => self.check_record(record, model),
+            Observation::Condition(now_us, what) => self.condition(now_us, what, model),
+            _ => Ok(()),
+        }
+    }
+}
+
 impl Availability {
     pub fn new(resources: Resources) -> Self {
         Availability {
@@ -185,7 +194,7 @@ impl Availability {
 
     /// `model` is the state before the record.
     #[inline]
-    pub fn record(&mut self, record: &Record, model: &ClusterModel) -> Checked {
+    fn check_record(&mut self, record: &Record, model: &ClusterModel) -> Checked {
         let now_us = record.time_us;
         match (&record.event, record.node) {
             (TraceEvent::Sent(sent), _) => {
@@ -235,9 +244,14 @@ impl Availability {
         Ok(())
     }
 
-    pub fn condition(&mut self, now_us: u64, what: Condition, model: &ClusterModel) -> Checked {
-        match what {
-            Condition::Faults { sick, broken } => self.health.set_faults(now_us, sick, broken),
+    fn condition(&mut self, now_us: u64, what: &Condition, model: &ClusterModel) -> Checked {
+        match *what {
+            Condition::Faults {
+                ref sick,
+                ref broken,
+            } => {
+                self.health.set_faults(now_us, sick.clone(), broken.clone());
+            }
             Condition::Waits { node, us } => self.health.waits(node, now_us, us),
             Condition::PromotionRefused { leader, learner } => {
                 let scene = scene!(self, now_us, model);

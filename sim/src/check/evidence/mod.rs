@@ -20,9 +20,9 @@ use self::commands::Commands;
 use self::elections::Elections;
 use self::reads::Reads;
 use self::replication::Replication;
-use super::{ClusterModel, Fact, NodeModel};
+use super::{Checked, Checker, ClusterModel, Fact, NodeModel, Observation};
 use crate::model::{Finding, RuleId};
-use crate::trace::TraceEvent;
+use crate::trace::{Record, TraceEvent};
 
 /// The error is the rule at stake, and what the member does.
 type Judged = Result<(), (RuleId, String)>;
@@ -58,13 +58,23 @@ impl Context<'_> {
     }
 }
 
+impl Checker for Evidence {
+    #[inline(always)]
+    fn observe(&mut self, seen: Observation, model: &ClusterModel) -> Checked {
+        match seen {
+            Observation::Record(Record {
+                node: Some(id),
+                event: event @ (TraceEvent::Engine(_) | TraceEvent::Boot { .. } | TraceEvent::Up(_)),
+                ..
+            }) => self.event(*id, event, model),
+            Observation::Fact(id, fact, messages) => self.fact(id, fact, messages, model),
+            _ => Ok(()),
+        }
+    }
+}
+
 impl Evidence {
-    pub fn record(
-        &mut self,
-        id: NodeId,
-        event: &TraceEvent,
-        model: &ClusterModel,
-    ) -> Result<(), Box<Finding>> {
+    fn event(&mut self, id: NodeId, event: &TraceEvent, model: &ClusterModel) -> Checked {
         self.judge(id, model, |process, cx| {
             match event {
                 TraceEvent::Boot { .. } => *process = Process::default(),
@@ -90,13 +100,7 @@ impl Evidence {
     }
 
     /// `messages`: how many were sent so far.
-    pub fn observe(
-        &mut self,
-        id: NodeId,
-        fact: Fact,
-        messages: u64,
-        model: &ClusterModel,
-    ) -> Result<(), Box<Finding>> {
+    fn fact(&mut self, id: NodeId, fact: Fact, messages: u64, model: &ClusterModel) -> Checked {
         self.judge(id, model, |process, cx| {
             match fact {
                 Fact::Sends(envelope) => {
@@ -133,7 +137,7 @@ impl Evidence {
         id: NodeId,
         model: &ClusterModel,
         judge: impl FnOnce(&mut Process, Context) -> Judged,
-    ) -> Result<(), Box<Finding>> {
+    ) -> Checked {
         let process = self.0.entry(id).or_default();
         let (term, node) = (process.term, model.node(id));
         let cx = Context {

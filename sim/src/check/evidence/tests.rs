@@ -26,7 +26,7 @@ impl Run {
     fn then(&self, records: impl FnOnce(Stream) -> Stream) -> Self {
         let mut run = self.clone();
         for record in records(Stream::new()).records() {
-            let judged = (record.node).map(|id| run.evidence.record(id, &record.event, &run.model));
+            let judged = (record.node).map(|id| run.evidence.event(id, &record.event, &run.model));
             run.complaint = run
                 .complaint
                 .or(judged.and_then(|it| Some(it.err()?.detail)));
@@ -39,7 +39,7 @@ impl Run {
         let mut run = self.clone();
         let judged = run
             .evidence
-            .observe(NodeId(id), fact, run.messages, &run.model);
+            .fact(NodeId(id), fact, run.messages, &run.model);
         run.complaint = run.complaint.or(judged.err().map(|it| it.detail));
         run
     }

@@ -9,6 +9,8 @@
 //! - `telling`: each voter gets the chance to be such a witness.
 //! - `survivors`: whether enough is left for the cluster to recover.
 
+mod facts;
+mod founder;
 mod survivors;
 mod telling;
 mod unnoticed;
@@ -20,6 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use afterimage_engine::repair::{Doubt, Position};
 use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
 
+pub(crate) use self::facts::RepairFact;
+use self::founder::LoneFounder;
 pub(crate) use self::survivors::{Held, Survivors};
 use self::telling::Telling;
 pub(crate) use self::unnoticed::Act;
@@ -46,7 +50,7 @@ fn breaks<T>(rule: RuleId, how: String) -> Judged<T> {
 /// For each term, the last index that any member has appended.
 type Ends = BTreeMap<Term, Index>;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct RepairCheck {
     members: BTreeMap<NodeId, MemberModel>,
     witnesses: Witnesses,
@@ -65,9 +69,13 @@ pub(crate) struct RepairCheck {
     committed: Position,
     /// An operator has given up what is lost, so a doubt may end without being made good.
     pub is_loss_accepted: bool,
+    /// The latest open has lost data, so the other checkers must begin anew with its store.
+    pub open_has_lost: bool,
+    /// Only after the run has left the fault model.
+    pub lone_founder: Option<LoneFounder>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct MemberModel {
     /// What it says of itself.
     doubt: Option<Doubt>,
@@ -155,14 +163,17 @@ impl RepairCheck {
         self.members.get(&id)?.doubt
     }
 
-    /// Returns the number of its ticks since its start.
-    pub fn ticks(&mut self, id: NodeId, model: &ClusterModel) -> u64 {
+    /// The number of the member's ticks since its start.
+    pub fn ticks(&self, id: NodeId) -> u64 {
+        self.members.get(&id).map_or(0, |it| it.telling.ticks)
+    }
+
+    fn tick(&mut self, id: NodeId, model: &ClusterModel) {
         let telling = &mut self.member(id).telling;
         if !model.lists_as_member(id, id) {
             telling.is_removed();
         }
         telling.ticks += 1;
-        telling.ticks
     }
 
     pub fn word(&self, id: NodeId) -> Word {
@@ -170,7 +181,7 @@ impl RepairCheck {
     }
 
     /// Whether the member's present process has said this.
-    pub fn is_current(&self, id: NodeId, word: Word) -> bool {
+    fn is_current(&self, id: NodeId, word: Word) -> bool {
         self.word(id).incarnation == word.incarnation
     }
 
@@ -179,7 +190,7 @@ impl RepairCheck {
     }
 
     /// Call this before `opened`, for a member that `loses_writes`.
-    pub fn count_unwritten(&mut self, id: NodeId, held: &Held, model: &ClusterModel) {
+    fn count_unwritten(&mut self, id: NodeId, held: &Held, model: &ClusterModel) {
         let had = durable_position(&model.node(id).store);
         self.survivors.lose_unwritten(had, held);
     }
@@ -205,7 +216,7 @@ impl RepairCheck {
     }
 
     /// From now on, the member's earlier damage excuses nothing.
-    pub fn is_repaired(&mut self, id: NodeId) {
+    fn mark_repaired(&mut self, id: NodeId) {
         let member = self.member(id);
         (member.lost, member.loses_writes) = (None, false);
         member.gaps.clear();
@@ -221,7 +232,7 @@ impl RepairCheck {
         self.survivors.first_missing(self.committed, &held)
     }
 
-    pub fn accept_loss(&mut self) {
+    fn accept_loss(&mut self) {
         self.is_loss_accepted = true;
         for member in self.members.values_mut() {
             (member.lost, member.barred) = (None, None);
@@ -230,7 +241,7 @@ impl RepairCheck {
     }
 
     /// The member's disk was replaced by the one of this incarnation; 0: by an empty one.
-    pub fn goes_back(&mut self, id: NodeId, incarnation: u64) {
+    fn goes_back(&mut self, id: NodeId, incarnation: u64) {
         let member = self.member(id);
         member.silently_back_to = Some(incarnation);
         member.gaps.retain(|gap| gap.resumed <= incarnation);
@@ -242,7 +253,7 @@ impl RepairCheck {
     }
 
     /// A file is missing. The member can tell by its file `member`, unless that is behind or gone.
-    pub fn loses_file(&mut self, id: NodeId, name: &str) {
+    fn loses_file(&mut self, id: NodeId, name: &str) {
         let member = self.member(id);
         if name == "member" {
             member.silently_back_to = Some(0);
@@ -253,7 +264,7 @@ impl RepairCheck {
 
     /// Judges what an open has found. Returns whether the member has lost something, so that the
     /// other checkers must begin anew with its store.
-    pub fn opened(
+    fn opened(
         &mut self,
         id: NodeId,
         doubt: Option<Doubt>,
@@ -362,7 +373,7 @@ impl RepairCheck {
 
     /// `model` is the state before the record.
     #[inline]
-    pub fn record(&mut self, record: &Record, model: &ClusterModel) -> Judged {
+    fn check_record(&mut self, record: &Record, model: &ClusterModel) -> Judged {
         if let TraceEvent::Dropped { from, to, .. } = record.event {
             self.disturbs(from, to);
         }
@@ -479,7 +490,7 @@ impl RepairCheck {
 
     /// Any peer may know of a rollback, so a member that starts must hear each, or give it time.
     /// `joins`: it was a founder, and is no longer told the first members.
-    pub fn has_waited(
+    fn has_waited(
         &mut self,
         id: NodeId,
         from: NodeId,
@@ -508,13 +519,7 @@ impl RepairCheck {
     }
 
     /// `to` takes a message. `last`: if it asks for a vote, the end of the candidate's log.
-    pub fn hears(
-        &mut self,
-        to: NodeId,
-        from: NodeId,
-        word: Word,
-        last: Option<Position>,
-    ) -> Judged {
+    fn hears(&mut self, to: NodeId, from: NodeId, word: Word, last: Option<Position>) -> Judged {
         if let Some(last) = last {
             self.member(to).candidate = last;
         }

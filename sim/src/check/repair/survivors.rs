@@ -12,7 +12,7 @@ use crate::check::ClusterModel;
 use crate::check::model::is_majority;
 
 /// What the members' disks together have intact.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Held {
     /// The end of the newest snapshot.
     pub covered: Position,
@@ -25,7 +25,7 @@ impl Held {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Survivors {
     /// For each term, the entry before its first one. So all logs form a tree.
     forks: BTreeMap<Term, Position>,

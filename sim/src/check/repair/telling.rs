@@ -13,7 +13,7 @@ use crate::model::RuleId;
 const UNTOLD_TIMEOUTS_MAX: u64 = 3;
 
 /// Of one incarnation. Its ticks measure the time, because its clock may be slow.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Telling {
     pub ticks: u64,
     /// The first entry that it has appended since it last acknowledged a new one. Entries that it

@@ -30,7 +30,7 @@ impl Word {
 /// For each peer, the word of the last incarnation that was heard.
 type Memory = BTreeMap<NodeId, Word>;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Witnesses {
     /// The present memory, and the one at each of the last saves. The last is durable.
     memories: BTreeMap<NodeId, [Memory; 1 + SAVES_UNTIL_DURABLE as usize]>,

@@ -10,7 +10,7 @@ use strum::EnumCount;
 use super::{EVERY_STORE_OP, apply, edit, plan};
 use crate::plan::action_text::cluster_actions;
 use crate::plan::store_op_text::store_actions;
-use crate::plan::{Action, Plan, StoreOp, fields};
+use crate::plan::{Plan, StoreOp, fields};
 
 /// Parses a text, and returns its canonical form or the error.
 fn canonical(text: &str) -> String {

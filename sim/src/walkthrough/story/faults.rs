@@ -10,6 +10,7 @@ use super::words::names;
 use crate::disk::{CrashReport, FaultKind, OpOutcome};
 use crate::model::Action;
 use crate::plan::{Loss, Side, Target};
+use crate::step_note::StepNote;
 use crate::trace::TraceEvent;
 use crate::trace::names::short;
 use crate::walkthrough::fate::Fate;
@@ -27,8 +28,11 @@ pub(super) struct Executed<'a> {
 }
 
 pub(super) fn executed_steps<'a>(run: &History<'a>) -> impl Events<Executed<'a>> {
-    run.events(0..run.failed_at + 1).pick(|event| match event {
-        TraceEvent::Step { id, note } if !note.starts_with("skip") => Some(Executed {
+    let is_skipped = |at| matches!(run.step_notes.get(&at), Some(StepNote::Skipped(_)));
+    let events = run.events(0..run.failed_at + 1);
+    let done = events.filter(move |(at, _)| !is_skipped(*at));
+    done.pick(|event| match event {
+        TraceEvent::Step { id, note } => Some(Executed {
             id: *id,
             action: &run.plan.steps.iter().find(|step| step.id == *id)?.action,
             text: note,
@@ -44,25 +48,17 @@ pub(super) fn step_notes(run: &History) -> Vec<Note> {
 
 fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
     let text = match step.action {
+        _ if let Some(StepNote::Described(_, sentence)) = run.step_notes.get(&at) => {
+            sentence.clone()
+        }
         Action::LoseData {
-            loss,
+            loss: Loss::RollBack { by_ms },
             target: Target::Node(node),
             ..
-        } => match *loss {
-            Loss::Wipe => format!("n{node} is stopped, and its disk is wiped."),
-            Loss::RollBack { by_ms } => {
-                let age = duration(by_ms);
-                format!("n{node} is stopped, and its disk is rolled back to a copy from {age} ago.")
-            }
-            // The note names the file or the entries that the run has chosen.
-            Loss::Delete { .. } | Loss::RotEntries { .. } => {
-                let what = step
-                    .text
-                    .split_once(": ")
-                    .map_or(step.text, |(_, what)| what);
-                format!("n{node} is stopped, and {what}.")
-            }
-        },
+        } => {
+            let age = duration(*by_ms);
+            format!("n{node} is stopped, and its disk is rolled back to a copy from {age} ago.")
+        }
         Action::Partition {
             side: Side::Nodes(nodes),
             one_way,
@@ -126,7 +122,6 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
         }
         // These are not faults: they only delay later steps, or end earlier faults.
         Action::Await { .. } | Action::Mend { .. } | Action::Heal => return None,
-        Action::Ask { .. } => request_in_words(step.text),
         _ => format!("{}.", step.text),
     };
     Some(Note::new(at, Tone::Fault, text))
@@ -178,25 +173,6 @@ pub(super) fn io_error_note(run: &History, node: NodeId, step_at: EventIndex) ->
             .any(|(_, event)| matches!(event, TraceEvent::Died { .. }));
     text += if dies { ". It stops, as it must." } else { "." };
     Some(Note::new(at, Tone::Fault, text).related_to([step_at]))
-}
-
-/// Turns a trace note of `world/operator.rs` into a sentence. It depends on the notes' wording.
-fn request_in_words(note: &str) -> String {
-    if let Some(node) = note.strip_suffix(": to be added") {
-        format!("The operator adds {node}, without a vote at first.")
-    } else if let Some(node) = note.strip_suffix(": to be promoted") {
-        format!("The operator gives {node} a vote.")
-    } else if let Some(node) = note.strip_suffix(": to be removed") {
-        format!("The operator removes {node}.")
-    } else if let Some(node) = note.strip_suffix(": to lead") {
-        format!("The operator wants {node} to lead.")
-    } else if let Some(leader) = note.strip_suffix(" says that it is done") {
-        format!("{leader} reports that change as done.")
-    } else if let Some((leader, entry)) = note.split_once(" proposes it as ") {
-        format!("{leader} proposes that change as {entry}.")
-    } else {
-        format!("{note}.")
-    }
 }
 
 /// What a power cut lost, in a few words.

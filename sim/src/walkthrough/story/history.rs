@@ -11,6 +11,7 @@ use crate::disk::{CrashReport, OpKind, OpOutcome, OpRecord};
 use crate::kv::{Answer, Operation, answered_value};
 use crate::member::{Claim, Reply};
 use crate::model::Plan;
+use crate::step_note::StepNote;
 use crate::trace::names::EntryName;
 use crate::trace::{Contents, TraceEvent};
 use crate::walkthrough::events::{About, TraceLine, Walkthrough};
@@ -27,6 +28,7 @@ pub(super) struct History<'a> {
     pub plan: &'a Plan,
     /// See `Walkthrough::is_foreign`.
     pub is_foreign: bool,
+    pub step_notes: &'a BTreeMap<EventIndex, StepNote>,
     events: &'a [TraceLine],
     by_node: BTreeMap<NodeId, Vec<EventIndex>>,
     /// The event in which each message was sent, by the message's number.
@@ -79,6 +81,7 @@ impl<'a> History<'a> {
             failed_at,
             plan,
             is_foreign: walkthrough.is_foreign,
+            step_notes: &walkthrough.step_notes,
             events,
             by_node: BTreeMap::new(),
             sent: BTreeMap::new(),

@@ -87,7 +87,8 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
 /// Whether event `at` is a `restart` step that first has to kill a running store.
 fn is_restart_of_running(run: &History, at: EventIndex) -> bool {
     let next = run.events(at + 1..at + 2).next();
-    matches!(run.event(at), TraceEvent::Step { note, .. } if note == "restart")
+    let restart = Action::Store(StoreOp::Restart);
+    executed_steps(run).any(|(step_at, step)| step_at == at && *step.action == restart)
         && matches!(next, Some((_, TraceEvent::Killed)))
 }
 

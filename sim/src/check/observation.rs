@@ -1,0 +1,49 @@
+//! The input of the checkers. Only records go into a run's trace and digest.
+
+use afterimage_engine::node::{Reply, Request};
+use afterimage_engine::repair::Envelope;
+use afterimage_engine::{Index, NodeId};
+
+use super::available::Condition;
+use super::repair::RepairFact;
+use crate::trace::{Contents, Record};
+
+#[derive(Clone, Copy)]
+pub(crate) enum Observation<'a> {
+    Record(&'a Record),
+    /// With the number of messages that the run has sent so far.
+    Fact(NodeId, Fact<'a>, u64),
+    /// With the time, in microseconds.
+    Condition(u64, &'a Condition),
+    Repair(NodeId, &'a RepairFact<'a>),
+    Exemption(Exemption<'a>),
+}
+
+/// What a member gets or gives, in more detail than a record has.
+#[derive(Clone, Copy)]
+pub(crate) enum Fact<'a> {
+    Sends(&'a Envelope),
+    /// A message that counts for its receiver. The run's messages are numbered as they are sent.
+    Takes(&'a Envelope, u64),
+    /// Its open has found that it may have lost data.
+    StartsInDoubt,
+    Request(&'a Request),
+    /// With the client and the sequence number.
+    Replies((u64, u64), &'a Reply),
+}
+
+/// A change of what the checkers demand, after a loss that `docs/fault-model.md` permits.
+#[derive(Clone, Copy)]
+pub(crate) enum Exemption<'a> {
+    /// The member has lost data. Its store is checked from these contents on.
+    StoreRestarts(NodeId, &'a Contents),
+    /// The member has a new doubt, and does not count as healthy.
+    InDoubt(NodeId),
+    /// The member's exemption ends. Checksums must still reveal damage that is left where no data is.
+    Repaired(NodeId),
+    /// An operator has given up the terms that no member knows, and any committed entries from
+    /// `first_lost` on.
+    LossAccepted { first_lost: Option<Index> },
+    /// Too little has survived.
+    NeedNotConverge,
+}

@@ -1,0 +1,124 @@
+//! What the simulator tells the checker of repairs about a member, besides the records.
+
+use afterimage_engine::repair::{Doubt, Position};
+use afterimage_engine::{Index, NodeId};
+
+use super::{Held, Judged, LoneFounder, RepairCheck, Word};
+use crate::check::{Checked, Checker, ClusterModel, Exemption, Observation};
+use crate::model::Finding;
+use crate::trace::Contents;
+
+#[derive(Clone, Copy)]
+pub(crate) enum RepairFact<'a> {
+    /// Its disk has dropped writes, and the cluster is left with these entries.
+    LosesWrites(&'a Held),
+    Opens(Option<Doubt>, &'a Contents),
+    /// Its doubt changes while it runs.
+    Doubts(Option<Doubt>),
+    Ticks,
+    /// These peers run, and their links to the member work.
+    Reaches(&'a [NodeId]),
+    SendsLateTo(NodeId),
+    Takes {
+        from: NodeId,
+        word: Word,
+        /// If the message asks for a vote, the end of the candidate's log.
+        last: Option<Position>,
+        /// The member was a founder, and is no longer told the first members.
+        joins: bool,
+    },
+    /// Its disk is replaced by that of this incarnation; 0: by an empty disk.
+    GoesBack(u64),
+    LosesFile(&'a str),
+    LosesSnapshot,
+    /// A fault on its disk has changed which entries the cluster holds.
+    IsDamaged {
+        before: &'a Held,
+        after: &'a Held,
+        applied: Index,
+        /// The member can still tell where its log ended.
+        is_identified: bool,
+    },
+    /// It has led alone on a rolled-back disk, and its peers are back.
+    MustStop,
+    /// It has stopped because it may have led alone.
+    Stops,
+}
+
+impl Checker for RepairCheck {
+    #[inline(always)]
+    fn observe(&mut self, seen: Observation, model: &ClusterModel) -> Checked {
+        if self.lone_founder.is_some() {
+            self.watch_founder(seen, model);
+        }
+        let (node, checked) = match seen {
+            Observation::Record(record) => (record.node, self.check_record(record, model)),
+            Observation::Repair(id, fact) => (Some(id), self.check_fact(id, fact, model)),
+            Observation::Exemption(Exemption::Repaired(id)) => {
+                self.mark_repaired(id);
+                return Ok(());
+            }
+            Observation::Exemption(Exemption::LossAccepted { .. }) => {
+                self.accept_loss();
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        checked.map_err(|(rule, how)| {
+            let id = node.expect("only a member breaks a rule");
+            Box::new(Finding::of_node(id, rule, format!("n{id}: {how}")))
+        })
+    }
+}
+
+impl RepairCheck {
+    fn check_fact(&mut self, id: NodeId, fact: &RepairFact, model: &ClusterModel) -> Judged {
+        match *fact {
+            RepairFact::LosesWrites(held) => self.count_unwritten(id, held, model),
+            RepairFact::Opens(doubt, contents) => {
+                let has_lost = self.opened(id, doubt, contents, model);
+                self.open_has_lost = has_lost == Ok(true);
+                has_lost?;
+            }
+            RepairFact::Doubts(doubt) => self.learns(id, doubt, model)?,
+            RepairFact::Ticks => self.tick(id, model),
+            RepairFact::Reaches(peers) => {
+                let parted = self.parted_from(id, model);
+                self.keep_in_reach(id, |peer| peers.contains(&peer) && !parted.contains(&peer));
+            }
+            RepairFact::SendsLateTo(to) => self.disturbs(id, to),
+            RepairFact::Takes {
+                from,
+                word,
+                last,
+                joins,
+            } => {
+                self.has_waited(id, from, joins, model)?;
+                self.hears(id, from, word, last)?;
+            }
+            RepairFact::GoesBack(incarnation) => self.goes_back(id, incarnation),
+            RepairFact::LosesFile(name) => self.loses_file(id, name),
+            RepairFact::LosesSnapshot => {
+                let covered = model.node(id).store.snapshot_index();
+                self.survivors.bad_snapshots.insert((id, covered));
+            }
+            RepairFact::IsDamaged {
+                before,
+                after,
+                applied,
+                is_identified,
+            } => {
+                self.survivors.compare(before, after, (id, applied));
+                if !is_identified {
+                    self.survivors.without_identities.insert(id);
+                }
+            }
+            RepairFact::MustStop => self.lone_founder = Some(LoneFounder::new(id)),
+            RepairFact::Stops => {
+                self.lone_founder
+                    .take_if(|it| it.id == id && it.offence.is_none());
+            }
+        }
+        Ok(())
+    }
+}
