@@ -10,3 +10,5 @@ pub mod run;
 pub mod runner;
 pub mod seed_file;
 pub mod shrink;
+#[cfg(test)]
+mod tests;

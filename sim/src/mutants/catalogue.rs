@@ -1,847 +1,523 @@
-//! The *mutants*: known bugs that can be planted on purpose, to test that the simulator finds them.
-//! They are in the order in which the command line lists them. The less obvious fields:
+//! The table of the seeded bugs, in the order in which the command line lists them. `just renew`
+//! measures the seeds, and writes them here and into `docs/mutants.md`.
 //!
-//! - `rows`: the bug's numbers in `docs/mutants.md`.
-//! - `cause`: a substring of the trace line that the explanation of the failure should blame.
-//! - `plant`: the engine rule to switch off, or the bug of the file layer or of the operator.
-//! - `seeds`: seeds 1 to this number of `scenario` find the bug; 0 if no such number is known.
+//! A bug that generated plans hardly ever reach has a scripted scenario.
 
+use afterimage_engine::__private::LaterRule;
 use afterimage_engine::rule::Rule;
 
 use super::{FsBug, MutantInfo, OperatorBug, Plant};
-use crate::plan::STORE;
-use crate::plan::generate::{DENSE, SWARM};
 
-// The scenarios in which the bugs show.
+pub(super) struct SeededBug {
+    pub info: MutantInfo,
+    /// The released `Plant` has no variant for such a rule, and says `Member`.
+    pub later_rule: Option<LaterRule>,
+}
 
-/// For rules of Raft, and for bugs that show only if one append overtakes another.
-const RAFT_3: &str = "raft-3";
-/// For a bug that shows only if a node leads for a second time, and then gets an answer to what it
-/// sent the first time. Seeds of other scenarios hardly ever have that.
-const LATE_ANSWER: &str = "late-answer";
-/// For a bug that shows only if a leader dies while it sends a snapshot to a full disk. That is one
-/// generated seed in thousands.
-const ABANDONED_SNAPSHOT: &str = "abandoned-snapshot";
-/// For a bug that needs a purge during a transfer, which the server's leader puts off for seconds.
-const SAVE_DURING_TRANSFER: &str = "save-during-transfer";
-/// For a bug that needs a read at a deposed leader, in the moment before that steps down.
-const STALE_READ: &str = "stale-read";
-/// For bugs that need a change of the members.
-const MEMBERSHIP_5: &str = "membership-5";
+// An entry has the name, the scenario, its first seed that fails (0: none is known), how the bug is
+// seeded, what is wrong, and any further fields of `MutantInfo`.
+macro_rules! seeded_bugs {
+    (@how Later($rule:path)) => { (Plant::Member, Some($rule)) };
+    (@how $kind:ident $how:tt) => { (Plant::$kind $how, None) };
+    ($($name:literal in $scenario:literal by seed $seeds:literal: $kind:ident $how:tt,
+        $what:literal $(, $field:ident: $value:expr)*;)*) => {
+        pub(super) static SEEDED_BUGS: &[SeededBug] = &[$({
+            let (plant, later_rule) = seeded_bugs!(@how $kind $how);
+            let usual = MutantInfo { source: "this engine", ..MutantInfo::of_member($name, $what) };
+            let info = MutantInfo { plant, scenario: $scenario, seeds: $seeds, $($field: $value,)* ..usual };
+            SeededBug { info, later_rule }
+        }),*];
+    };
+}
 
-pub(super) const PLANTED: &[MutantInfo] = &[
-    MutantInfo {
-        name: "segment-name-not-synced",
-        rows: &[1, 5],
+seeded_bugs! {
+    "segment-name-not-synced" in "store" by seed 2: Fs(FsBug::NoDirSyncAfter("log-*")),
+        "no directory sync after a new segment is renamed into place",
         source: "etcd #6368, KAFKA-3968, ClickHouse Keeper #116316, braft #254",
-        what: "no directory sync after a new segment is renamed into place",
-        cause: "rename segment.tmp -> log-",
-        plant: Plant::Fs(FsBug::NoDirSyncAfter("log-*")),
-        scenario: STORE,
-        seeds: 2,
-    },
-    MutantInfo {
-        name: "snapshot-name-not-synced",
-        rows: &[2, 26],
+        rows: &[1, 5],
+        cause: "rename segment.tmp -> log-";
+    "snapshot-name-not-synced" in "store" by seed 5: Fs(FsBug::NoDirSyncAfter("snapshot")),
+        "no directory sync after a snapshot is renamed into place",
         source: "etcd #22314, BookKeeper #4740",
-        what: "no directory sync after a snapshot is renamed into place",
-        cause: "rename snapshot.tmp -> snapshot",
-        plant: Plant::Fs(FsBug::NoDirSyncAfter("snapshot")),
-        scenario: STORE,
-        seeds: 5,
-    },
-    MutantInfo {
-        name: "snapshot-renamed-before-sync",
-        rows: &[3, 28],
+        rows: &[2, 26],
+        cause: "rename snapshot.tmp -> snapshot";
+    "snapshot-renamed-before-sync" in "store" by seed 1: Fs(FsBug::NoSync("snapshot-*")),
+        "a snapshot gets its name before its data is synced",
         source: "hashicorp/raft #229, NATS #8425",
-        what: "a snapshot gets its name before its data is synced",
-        cause: "rename snapshot.tmp -> snapshot",
-        plant: Plant::Fs(FsBug::NoSync("snapshot-*")),
-        scenario: STORE,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "marker-outlives-rename",
-        rows: &[4],
+        rows: &[3, 28],
+        cause: "rename snapshot.tmp -> snapshot";
+    "marker-outlives-rename" in "store" by seed 2: Fs(FsBug::Marker("snapshot")),
+        "a marker says that a snapshot is unfinished; its unlink is not durable, and the next open removes a good one",
         source: "ClickHouse Keeper #111339",
-        what: "a marker says that a snapshot is unfinished; its unlink is not durable, and the next open removes a good one",
-        cause: "unlink snapshot",
-        plant: Plant::Fs(FsBug::Marker("snapshot")),
-        scenario: STORE,
-        seeds: 2,
-    },
-    MutantInfo {
-        name: "hard-state-not-atomic",
-        rows: &[5],
+        rows: &[4],
+        cause: "unlink snapshot";
+    "hard-state-not-atomic" in "store" by seed 64: Fs(FsBug::NoTemporary("hardstate")),
+        "the hard state is created under its final name, not renamed into place",
         source: "raft-wal 6d2b1cd",
-        what: "the hard state is created under its final name, not renamed into place",
-        cause: "create hardstate",
-        plant: Plant::Fs(FsBug::NoTemporary("hardstate")),
-        scenario: STORE,
-        seeds: 64,
-    },
-    MutantInfo {
-        name: "append-after-cut",
-        rows: &[6, 15],
+        rows: &[5],
+        cause: "create hardstate";
+    "append-after-cut" in "store" by seed 3: Rule(Rule::NothingIsAppendedAfterACut),
+        "truncated or torn records are overwritten in place",
         source: "etcd #6267, raft-wal's protocol",
-        what: "truncated or torn records are overwritten in place",
-        cause: " log-",
-        plant: Plant::Rule(Rule::NothingIsAppendedAfterACut),
-        scenario: STORE,
-        seeds: 3,
-    },
-    MutantInfo {
-        name: "resume-at-start",
-        rows: &[7],
+        rows: &[6, 15],
+        cause: " log-";
+    "resume-at-start" in "store" by seed 1: Rule(Rule::RecordsAreNeverOverwritten),
+        "after an open, appends go on at the beginning of the last segment",
         source: "etcd #4930",
-        what: "after an open, appends go on at the beginning of the last segment",
-        cause: "write log-",
-        plant: Plant::Rule(Rule::RecordsAreNeverOverwritten),
-        scenario: STORE,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "torn-tail-refused",
-        rows: &[8],
+        rows: &[7],
+        cause: "write log-";
+    "torn-tail-refused" in "store" by seed 5: Rule(Rule::TornTailsAreCut),
+        "a torn tail is taken for corruption",
         source: "etcd #15068, #14122",
-        what: "a torn tail is taken for corruption",
-        cause: "refused",
-        plant: Plant::Rule(Rule::TornTailsAreCut),
-        scenario: STORE,
-        seeds: 5,
-    },
-    MutantInfo {
-        name: "named-before-written",
-        rows: &[9],
+        rows: &[8],
+        cause: "refused";
+    "named-before-written" in "store" by seed 2: Rule(Rule::SegmentsAreWrittenBeforeTheyAreNamed),
+        "a segment gets its name before there is a header in it",
         source: "LogCabin #221, ra #165",
-        what: "a segment gets its name before there is a header in it",
-        cause: "rename segment.tmp -> log-",
-        plant: Plant::Rule(Rule::SegmentsAreWrittenBeforeTheyAreNamed),
-        scenario: STORE,
-        seeds: 2,
-    },
-    MutantInfo {
-        name: "segment-renamed-before-sync",
-        rows: &[5, 10],
+        rows: &[9],
+        cause: "rename segment.tmp -> log-";
+    "segment-renamed-before-sync" in "store" by seed 1: Fs(FsBug::NoSync("segment-*")),
+        "a new segment gets its name before its header and records are synced",
         source: "raft-engine #219, raft-wal f7e2f7d",
-        what: "a new segment gets its name before its header and records are synced",
-        cause: "rename segment.tmp -> log-",
-        plant: Plant::Fs(FsBug::NoSync("segment-*")),
-        scenario: STORE,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "accept-torn-record",
-        rows: &[11],
+        rows: &[5, 10],
+        cause: "rename segment.tmp -> log-";
+    "accept-torn-record" in "store" by seed 5: Rule(Rule::RecordsAreChecked),
+        "a record with a good header and torn data is accepted",
         source: "raft-engine #319",
-        what: "a record with a good header and torn data is accepted",
-        cause: "ends cleanly at",
-        plant: Plant::Rule(Rule::RecordsAreChecked),
-        scenario: STORE,
-        seeds: 5,
-    },
-    MutantInfo {
-        name: "read-unchecked",
-        rows: &[],
+        rows: &[11],
+        cause: "ends cleanly at";
+    "read-unchecked" in "store" by seed 27: Rule(Rule::ReadersCheckRecords),
+        "a record that is read again is believed without its CRC",
         source: "Protocol-Aware Recovery (FAST '18), table 1",
-        what: "a record that is read again is believed without its CRC",
-        cause: "read back",
-        plant: Plant::Rule(Rule::ReadersCheckRecords),
-        scenario: STORE,
-        seeds: 27,
-    },
-    MutantInfo {
-        name: "trust-corrupt-slot",
-        rows: &[],
+        cause: "read back";
+    "trust-corrupt-slot" in "store" by seed 1056: Rule(Rule::SlotsAreChecked),
+        "a slot of the hard state is believed although its CRC is wrong",
         source: "Protocol-Aware Recovery (FAST '18), 2.2",
-        what: "a slot of the hard state is believed although its CRC is wrong",
-        cause: "up",
-        plant: Plant::Rule(Rule::SlotsAreChecked),
-        scenario: STORE,
-        seeds: 1056,
-    },
-    MutantInfo {
-        name: "cut-durable-record",
-        rows: &[],
+        cause: "up";
+    "cut-durable-record" in "store" by seed 181: Rule(Rule::DurableRecordsAreNeverCut),
+        "a record that rotted in the middle of the log is cut like a torn tail",
         source: "Protocol-Aware Recovery (FAST '18), 2.3: Crash",
-        what: "a record that rotted in the middle of the log is cut like a torn tail",
-        cause: "torn tail",
-        plant: Plant::Rule(Rule::DurableRecordsAreNeverCut),
-        scenario: STORE,
-        seeds: 181,
-    },
-    MutantInfo {
-        name: "silent-torn-tail",
-        rows: &[],
+        cause: "torn tail";
+    "silent-torn-tail" in "store" by seed 153: Rule(Rule::DoubtfulCutsAreReported),
+        "a tail that may have been durable is cut, and the report does not say so",
         source: "Protocol-Aware Recovery (FAST '18), 3.3.3",
-        what: "a tail that may have been durable is cut, and the report does not say so",
-        cause: "torn tail",
-        plant: Plant::Rule(Rule::DoubtfulCutsAreReported),
-        scenario: STORE,
-        seeds: 153,
-    },
-    MutantInfo {
-        name: "limit-before-durable",
-        rows: &[],
+        cause: "torn tail";
+    "limit-before-durable" in "store" by seed 2812: Rule(Rule::OpensSyncBeforeTheyRemove),
+        "an open removes hidden segments while the name of what hides them is in the cache alone",
         source: "crash-model finding: kill, restart, power cut",
-        what: "an open removes hidden segments while the name of what hides them is in the cache alone",
-        cause: "unlink log-",
-        plant: Plant::Rule(Rule::OpensSyncBeforeTheyRemove),
-        scenario: STORE,
-        seeds: 2812,
-    },
-    MutantInfo {
-        name: "syncs-last-segment",
-        rows: &[],
+        cause: "unlink log-";
+    "syncs-last-segment" in "store" by seed 17: Rule(Rule::SyncsCoverAllSegments),
+        "a sync after unsynced appends forgets all segments but the last",
         source: "commitlog, simple_wal: a flush that does not sync; crash model, rule 1",
-        what: "a sync after unsynced appends forgets all segments but the last",
-        cause: "durable",
-        plant: Plant::Rule(Rule::SyncsCoverAllSegments),
-        scenario: STORE,
-        seeds: 17,
-    },
-    MutantInfo {
-        name: "syncs-no-names",
-        rows: &[1],
+        cause: "durable";
+    "syncs-no-names" in "store" by seed 17: Rule(Rule::SyncsCoverNames),
+        "a sync after unsynced appends forgets the segments' names",
         source: "etcd #6368; crash model, rule 1",
-        what: "a sync after unsynced appends forgets the segments' names",
-        cause: "rename segment.tmp -> log-",
-        plant: Plant::Rule(Rule::SyncsCoverNames),
-        scenario: STORE,
-        seeds: 17,
-    },
-    MutantInfo {
-        name: "floor-too-high",
-        rows: &[],
+        rows: &[1],
+        cause: "rename segment.tmp -> log-";
+    "floor-too-high" in "store" by seed 12: Rule(Rule::FloorsAreDurable),
+        "a segment begun without a sync claims that all before it is durable",
         source: "etcd #15068; crash model, rules 2 and 3",
-        what: "a segment begun without a sync claims that all before it is durable",
-        cause: "up first",
-        plant: Plant::Rule(Rule::FloorsAreDurable),
-        scenario: STORE,
-        seeds: 12,
-    },
-    MutantInfo {
-        name: "checks-last-segment",
-        rows: &[],
+        cause: "up first";
+    "checks-last-segment" in "store" by seed 104: Rule(Rule::RecoveryChecksWhatIsUnproven),
+        "recovery checks the last segment alone, whatever is durable before it",
         source: "commitlog, nano-wal: an open that checks nothing; crash model, rule 2",
-        what: "recovery checks the last segment alone, whatever is durable before it",
-        cause: "up first",
-        plant: Plant::Rule(Rule::RecoveryChecksWhatIsUnproven),
-        scenario: STORE,
-        seeds: 104,
-    },
-    MutantInfo {
-        name: "stall-holds-written",
-        rows: &[],
+        cause: "up first";
+    "stall-holds-written" in "store" by seed 70: Rule(Rule::WrittenBatchesDoNotWaitForSpace),
+        "earlier batches stay unsynced while a later one waits for space",
         source: "this engine: a roll on a full disk, for a batch behind unsynced ones",
-        what: "earlier batches stay unsynced while a later one waits for space",
-        cause: "stalled",
-        plant: Plant::Rule(Rule::WrittenBatchesDoNotWaitForSpace),
-        scenario: STORE,
-        seeds: 70,
-    },
-    MutantInfo {
-        name: "reserve-kept",
-        rows: &[],
+        cause: "stalled";
+    "reserve-kept" in "store" by seed 52: Rule(Rule::ReservesAreLent),
+        "on a full disk, a snapshot does not get the reserved space",
         source: "this engine: a log that had filled its disk could not be purged",
-        what: "on a full disk, a snapshot does not get the reserved space",
-        cause: "FAULT enospc",
-        plant: Plant::Rule(Rule::ReservesAreLent),
-        scenario: STORE,
-        seeds: 52,
-    },
-    MutantInfo {
-        name: "reserve-not-renewed",
-        rows: &[],
+        cause: "FAULT enospc";
+    "reserve-not-renewed" in "store" by seed 317: Rule(Rule::ReservesAreHeldAgain),
+        "appends continue before the reserve that a snapshot used is restored",
         source: "this engine: the same, the second time",
-        what: "appends continue before the reserve that a snapshot used is restored",
-        cause: "write log-",
-        plant: Plant::Rule(Rule::ReservesAreHeldAgain),
-        scenario: STORE,
-        seeds: 317,
-    },
-    MutantInfo {
-        name: "abandoned-snapshot-kept",
-        rows: &[],
-        source: "this engine: a leader died while it sent a snapshot to a full disk",
-        what: "a follower keeps a deposed leader's unfinished snapshot, and its log waits for the \
+        cause: "write log-";
+    "abandoned-snapshot-kept" in "abandoned-snapshot" by seed 1: Rule(Rule::AbandonedSnapshotsAreDropped),
+        "a follower keeps a deposed leader's unfinished snapshot, and its log waits for the \
                space",
-        cause: " snapshot",
-        plant: Plant::Rule(Rule::AbandonedSnapshotsAreDropped),
-        scenario: ABANDONED_SNAPSHOT,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "purge-ignores-durable",
-        rows: &[],
+        source: "this engine: a leader died while it sent a snapshot to a full disk",
+        cause: " snapshot";
+    "purge-ignores-durable" in "store" by seed 0: Rule(Rule::PurgesStopAtTheDurableIndex),
+        "the log is purged in front of a segment whose name is not durable, and what the purged ones hid comes back",
         source: "this engine: a snapshot behind which nothing was synced",
-        what: "the log is purged in front of a segment whose name is not durable, and what the purged ones hid comes back",
-        cause: "unlink log-",
-        plant: Plant::Rule(Rule::PurgesStopAtTheDurableIndex),
-        scenario: STORE,
-        seeds: 0,
-    },
-    MutantInfo {
-        name: "old-answer-counts",
-        rows: &[],
+        cause: "unlink log-";
+    "old-answer-counts" in "late-answer" by seed 1: Rule(Rule::AnswersCountInTheirTerm),
+        "a leader counts an answer to an append that it sent in an earlier term",
         source: "Raft, 5.1: a message of an older term is rejected",
-        what: "a leader counts an answer to an append that it sent in an earlier term",
-        cause: "append-accepted",
-        plant: Plant::Rule(Rule::AnswersCountInTheirTerm),
-        scenario: LATE_ANSWER,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "hint-ahead",
-        rows: &[],
+        cause: "append-accepted";
+    "hint-ahead" in "store" by seed 0: Rule(Rule::HintsAreDurable),
+        "the commit hint runs ahead of what is durable in the local log",
         source: "Raft, figure 2: a follower learns of commits before its own copy is durable",
-        what: "the commit hint runs ahead of what is durable in the local log",
-        cause: "write commit",
-        plant: Plant::Rule(Rule::HintsAreDurable),
-        scenario: STORE,
-        seeds: 0,
-    },
-    MutantInfo {
-        name: "hole-after-failed-write",
-        rows: &[12],
+        cause: "write commit";
+    "hole-after-failed-write" in "store" by seed 8: Rule(Rule::FailedWritesDoNotMoveTheEnd),
+        "a write that found no space moves the end of the log all the same",
         source: "raft-engine #200, #245",
-        what: "a write that found no space moves the end of the log all the same",
-        cause: "write log-",
-        plant: Plant::Rule(Rule::FailedWritesDoNotMoveTheEnd),
-        scenario: STORE,
-        seeds: 8,
-    },
-    MutantInfo {
-        name: "append-behind-tear",
-        rows: &[13],
+        rows: &[12],
+        cause: "write log-";
+    "append-behind-tear" in "store" by seed 12: Rule(Rule::NothingFollowsATornRecord),
+        "appends continue after a torn tail, where recovery never reads",
         source: "ClickHouse Keeper #75197",
-        what: "appends continue after a torn tail, where recovery never reads",
-        cause: "write log-",
-        plant: Plant::Rule(Rule::NothingFollowsATornRecord),
-        scenario: STORE,
-        seeds: 12,
-    },
-    MutantInfo {
-        name: "recycled-records",
-        rows: &[14],
+        rows: &[13],
+        cause: "write log-";
+    "recycled-records" in "store" by seed 3: Both(Rule::EverySegmentHasItsOwnNonce, FsBug::Recycle),
+        "files are used again as they are, and nothing ties a record to its file",
         source: "Pebble #580, RocksDB #12918",
-        what: "files are used again as they are, and nothing ties a record to its file",
-        cause: "write segment.tmp",
-        plant: Plant::Both(Rule::EverySegmentHasItsOwnNonce, FsBug::Recycle),
-        scenario: STORE,
-        seeds: 3,
-    },
-    MutantInfo {
-        name: "roll-skips-sync",
-        rows: &[16],
+        rows: &[14],
+        cause: "write segment.tmp";
+    "roll-skips-sync" in "store" by seed 2: Rule(Rule::LastAppendOfASegmentIsSynced),
+        "the old segment's last records are not synced before the new one is used",
         source: "raft-engine #123, RATIS-587",
-        what: "the old segment's last records are not synced before the new one is used",
-        cause: "durable",
-        plant: Plant::Rule(Rule::LastAppendOfASegmentIsSynced),
-        scenario: STORE,
-        seeds: 2,
-    },
-    MutantInfo {
-        name: "truncate-oldest-first",
-        rows: &[18],
+        rows: &[16],
+        cause: "durable";
+    "truncate-oldest-first" in "store" by seed 79: Fs(FsBug::UnlinkHidden),
+        "a truncation removes whole segments, the oldest first, before the cut is durable",
         source: "braft #119, RATIS-1887",
-        what: "a truncation removes whole segments, the oldest first, before the cut is durable",
-        cause: "unlink log-",
-        plant: Plant::Fs(FsBug::UnlinkHidden),
-        scenario: STORE,
-        seeds: 79,
-    },
-    MutantInfo {
-        name: "nothing-hidden",
-        rows: &[19],
+        rows: &[18],
+        cause: "unlink log-";
+    "nothing-hidden" in "store" by seed 1: Rule(Rule::NewerSegmentsHideOlderOnes),
+        "superseded segments count until they are gone, and an ack does not wait for that",
         source: "ClickHouse Keeper #112101",
-        what: "superseded segments count until they are gone, and an ack does not wait for that",
-        cause: "refused",
-        plant: Plant::Rule(Rule::NewerSegmentsHideOlderOnes),
-        scenario: STORE,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "unlink-by-base",
-        rows: &[20],
+        rows: &[19],
+        cause: "refused";
+    "unlink-by-base" in "store" by seed 1: Fs(FsBug::UnlinkByBase),
+        "segments of one base share a path: a late unlink removes the live one",
         source: "ClickHouse Keeper #112535",
-        what: "segments of one base share a path: a late unlink removes the live one",
-        cause: "unlink log-",
-        plant: Plant::Fs(FsBug::UnlinkByBase),
-        scenario: STORE,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "durable-not-lowered",
-        rows: &[21],
+        rows: &[20],
+        cause: "unlink log-";
+    "durable-not-lowered" in "store" by seed 3: Rule(Rule::TruncationsLowerTheDurableIndex),
+        "a truncation does not lower the durable index, and the next sync is skipped",
         source: "d-engine #351, Keeper #102629, Redpanda #2937",
-        what: "a truncation does not lower the durable index, and the next sync is skipped",
-        cause: "rename segment.tmp -> log-",
-        plant: Plant::Rule(Rule::TruncationsLowerTheDurableIndex),
-        scenario: STORE,
-        seeds: 3,
-    },
-    MutantInfo {
-        name: "truncation-not-durable",
-        rows: &[22],
+        rows: &[21],
+        cause: "rename segment.tmp -> log-";
+    "truncation-not-durable" in "store" by seed 61: Rule(Rule::TruncationsAreDurableWhenAcknowledged),
+        "a truncation is acknowledged before anything of it is durable",
         source: "Redpanda 75f02908a8",
-        what: "a truncation is acknowledged before anything of it is durable",
-        cause: "rename segment.tmp -> log-",
-        plant: Plant::Rule(Rule::TruncationsAreDurableWhenAcknowledged),
-        scenario: STORE,
-        seeds: 61,
-    },
-    MutantInfo {
-        name: "link-to-old-end",
-        rows: &[23],
+        rows: &[22],
+        cause: "rename segment.tmp -> log-";
+    "link-to-old-end" in "store" by seed 13: Rule(Rule::SegmentsLinkToTheCut),
+        "a cut segment is closed where it ended before the cut",
         source: "raft-wal #31, #33",
-        what: "a cut segment is closed where it ended before the cut",
-        cause: "rename segment.tmp -> log-",
-        plant: Plant::Rule(Rule::SegmentsLinkToTheCut),
-        scenario: STORE,
-        seeds: 13,
-    },
-    MutantInfo {
-        name: "gap-refused",
-        rows: &[25],
+        rows: &[23],
+        cause: "rename segment.tmp -> log-";
+    "gap-refused" in "store" by seed 709: Rule(Rule::SnapshotsBridgeGaps),
+        "a gap that a purge left below the snapshot's end is refused",
         source: "RATIS-1763, RATIS-2177",
-        what: "a gap that a purge left below the snapshot's end is refused",
-        cause: "refused",
-        plant: Plant::Rule(Rule::SnapshotsBridgeGaps),
-        scenario: STORE,
-        seeds: 709,
-    },
-    MutantInfo {
-        name: "clean-too-much",
-        rows: &[25, 27],
+        rows: &[25],
+        cause: "refused";
+    "clean-too-much" in "store" by seed 1: Rule(Rule::OnlyWhatIsCoveredIsCleaned),
+        "the cleaner also removes segments that the snapshot does not cover",
         source: "RATIS-1763, raft-engine #315",
-        what: "the cleaner also removes segments that the snapshot does not cover",
-        cause: "unlink log-",
-        plant: Plant::Rule(Rule::OnlyWhatIsCoveredIsCleaned),
-        scenario: STORE,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "copy-in-pieces",
-        rows: &[27],
+        rows: &[25, 27],
+        cause: "unlink log-";
+    "copy-in-pieces" in "store" by seed 2: Rule(Rule::TailsAreCopiedWhole),
+        "recovery's copy of the tail hides the tail before it is whole",
         source: "raft-engine #288",
-        what: "recovery's copy of the tail hides the tail before it is whole",
-        cause: "rename segment.tmp -> log-",
-        plant: Plant::Rule(Rule::TailsAreCopiedWhole),
-        scenario: STORE,
-        seeds: 2,
-    },
-    MutantInfo {
-        name: "recover-without-copy",
-        rows: &[],
+        rows: &[27],
+        cause: "rename segment.tmp -> log-";
+    "recover-without-copy" in "store" by seed 1: Rule(Rule::UnprovenRecordsAreWrittenAgain),
+        "recovery acknowledges a tail that only the cache has",
         source: "crash-model finding: kill, restart, power cut",
-        what: "recovery acknowledges a tail that only the cache has",
-        cause: "up first",
-        plant: Plant::Rule(Rule::UnprovenRecordsAreWrittenAgain),
-        scenario: STORE,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "clean-before-snapshot",
-        rows: &[26, 28],
+        cause: "up first";
+    "clean-before-snapshot" in "store" by seed 436: Rule(Rule::CleaningWaitsForTheSnapshot),
+        "the log is purged before the snapshot that covers it is durable",
         source: "NATS #7043, BookKeeper #4740",
-        what: "the log is purged before the snapshot that covers it is durable",
-        cause: "unlink log-",
-        plant: Plant::Rule(Rule::CleaningWaitsForTheSnapshot),
-        scenario: STORE,
-        seeds: 436,
-    },
-    MutantInfo {
-        name: "temporary-snapshot-counts",
-        rows: &[29],
+        rows: &[26, 28],
+        cause: "unlink log-";
+    "temporary-snapshot-counts" in "store" by seed 2: Fs(FsBug::TemporaryCounts("snapshot")),
+        "an unfinished snapshot's temporary file is picked up at the next open",
         source: "NATS #8101",
-        what: "an unfinished snapshot's temporary file is picked up at the next open",
-        cause: "rename snapshot.tmp -> snapshot",
-        plant: Plant::Fs(FsBug::TemporaryCounts("snapshot")),
-        scenario: STORE,
-        seeds: 2,
-    },
-    MutantInfo {
-        name: "install-keeps-old-log",
-        rows: &[31],
+        rows: &[29],
+        cause: "rename snapshot.tmp -> snapshot";
+    "install-keeps-old-log" in "store" by seed 8: Rule(Rule::InstallsKillOldSegments),
+        "a discarding install leaves the old log's segments alive",
         source: "dqlite-raft #373",
-        what: "a discarding install leaves the old log's segments alive",
-        cause: "ends cleanly at",
-        plant: Plant::Rule(Rule::InstallsKillOldSegments),
-        scenario: STORE,
-        seeds: 8,
-    },
-    MutantInfo {
-        name: "install-keeps-last-term",
-        rows: &[],
-        source: "Raft, 5.4.1",
-        what: "a discarding install leaves the last term as it was, by which votes are granted",
-        cause: "installed",
-        plant: Plant::Rule(Rule::InstallsSetTheLastTerm),
-        scenario: STORE,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "truncation-skips-unsynced",
-        rows: &[],
-        source: "this engine: a change of it that only store found",
-        what: "a truncation does not sync what was appended unsynced before it",
-        cause: "durable",
-        plant: Plant::Rule(Rule::TruncationsSyncWhatCameBefore),
-        scenario: STORE,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "starts-at-one",
         rows: &[31],
-        source: "dqlite-raft ed7dbd2",
-        what: "an empty log begins at 1 in spite of the snapshot",
-        cause: "up first",
-        plant: Plant::Rule(Rule::LogsBeginAfterTheSnapshot),
-        scenario: STORE,
-        seeds: 2,
-    },
-    MutantInfo {
-        name: "older-snapshot-replaces",
-        rows: &[32],
-        source: "hashicorp/raft #85",
-        what: "a save that finishes late replaces a newer, installed snapshot",
-        cause: "saved snapshot",
-        plant: Plant::Rule(Rule::SnapshotsNeverGoBack),
-        scenario: STORE,
-        seeds: 25,
-    },
-    MutantInfo {
-        name: "newest-by-name",
-        rows: &[33],
-        source: "hashicorp/raft #395, openraft 8f49a4c1",
-        what: "the newer of two snapshots is found by comparing indexes as text",
-        cause: "saved snapshot",
-        plant: Plant::Rule(Rule::SnapshotsAreOrderedByIndex),
-        scenario: STORE,
-        seeds: 8,
-    },
-    MutantInfo {
-        name: "gap-accepted",
-        rows: &[34],
-        source: "Kafka #12653",
-        what: "a log that starts above 1 without a snapshot that covers it is accepted",
-        cause: "up first",
-        plant: Plant::Both(
-            Rule::OtherGapsAreCorruption,
-            FsBug::NoDirSyncAfter("snapshot"),
-        ),
-        scenario: STORE,
-        seeds: 5,
-    },
-    MutantInfo {
-        name: "transfer-not-resumed",
-        rows: &[35],
-        source: "LogCabin #174",
-        what: "a follower that restarted in a transfer does not say where it must go on",
-        cause: " snapshot",
-        plant: Plant::Rule(Rule::FollowersSayWhereATransferGoesOn),
-        scenario: RAFT_3,
-        seeds: 135,
-    },
-    MutantInfo {
-        name: "hard-state-rewritten",
-        rows: &[36],
-        source: "ClickHouse Keeper #113654",
-        what: "the hard state's file is emptied and written again in place",
-        cause: "set_len hardstate 0",
-        plant: Plant::Fs(FsBug::Rewrites("hardstate")),
-        scenario: STORE,
-        seeds: 8,
-    },
-    MutantInfo {
-        name: "snapshot-unlinked-first",
-        rows: &[36],
-        source: "ClickHouse Keeper #113654",
-        what: "the old snapshot is removed before the new one takes its name",
-        cause: "unlink snapshot",
-        plant: Plant::Fs(FsBug::UnlinkFirst("snapshot")),
-        scenario: STORE,
-        seeds: 37,
-    },
-    MutantInfo {
-        name: "term-goes-back",
-        rows: &[37],
-        source: "NATS #5975",
-        what: "a truncation sets the term back to the log's",
-        cause: "hard_state term",
-        plant: Plant::Rule(Rule::TermsNeverGoBack),
-        scenario: STORE,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "vote-twice",
-        rows: &[37],
-        source: "NATS #7698",
-        what: "a second vote is granted in the same term",
-        cause: "vote n",
-        plant: Plant::Rule(Rule::OneVoteATerm),
-        scenario: RAFT_3,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "hard-state-not-synced",
-        rows: &[38],
-        source: "KAFKA-16541",
-        what: "the vote's file is written but not synced",
-        cause: "hard_state term",
-        plant: Plant::Fs(FsBug::NoSync("hardstate")),
-        scenario: STORE,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "believe-second-sync",
-        rows: &[39],
-        source: "CockroachDB #37102",
-        what: "a sync that failed is tried again, and its success believed",
-        cause: "sync log-",
-        plant: Plant::Rule(Rule::FailedSyncsAreFinal),
-        scenario: STORE,
-        seeds: 29,
-    },
-    MutantInfo {
-        name: "purged-conflicts",
-        rows: &[40],
-        source: "openraft #511",
-        what: "an entry that was purged here is taken for a conflict",
-        cause: "receive",
-        plant: Plant::Rule(Rule::CoveredEntriesNeverConflict),
-        scenario: RAFT_3,
-        seeds: 15,
-    },
-    MutantInfo {
-        name: "completes-queued",
-        rows: &[41],
-        source: "openraft #1960",
-        what: "a sync that is done also completes what was queued behind it",
-        cause: "append-accepted",
-        plant: Plant::Rule(Rule::SyncsCompleteWhatTheyCovered),
-        scenario: RAFT_3,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "ack-before-sync",
-        rows: &[41],
-        source: "openraft #2118",
-        what: "appended entries are acknowledged without a sync",
-        cause: "durable",
-        plant: Plant::Fs(FsBug::NoSync("log-*")),
-        scenario: STORE,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "follower-acks-early",
-        rows: &[41],
-        source: "openraft #2118, etcd's async storage rule",
-        what: "a follower acknowledges entries that are not durable",
-        cause: "append-accepted",
-        plant: Plant::Rule(Rule::FollowersAcknowledgeWhatIsDurable),
-        scenario: RAFT_3,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "vote-before-durable",
-        rows: &[],
-        source: "Raft, figure 2; NATS #7698",
-        what: "a vote is answered before it is durable",
-        cause: "vote-reply",
-        plant: Plant::Rule(Rule::VotesAreDurableWhenAnswered),
-        scenario: RAFT_3,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "vote-not-persisted",
-        rows: &[],
-        source: "Raft, figure 2",
-        what: "a vote is never written to the disk",
-        cause: " vote ",
-        plant: Plant::Rule(Rule::VotesAreWritten),
-        scenario: RAFT_3,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "vote-without-log-check",
-        rows: &[],
+        cause: "ends cleanly at";
+    "install-keeps-last-term" in "store" by seed 1: Rule(Rule::InstallsSetTheLastTerm),
+        "a discarding install leaves the last term as it was, by which votes are granted",
         source: "Raft, 5.4.1",
-        what: "a vote is granted to a candidate whose log is behind",
-        cause: "vote n",
-        plant: Plant::Rule(Rule::OnlyCompleteLogsAreElected),
-        scenario: RAFT_3,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "commit-old-term",
-        rows: &[],
-        source: "Raft, figure 8",
-        what: "an entry of an older term is committed by counting replicas",
-        cause: "commit",
-        plant: Plant::Rule(Rule::OldTermsAreNotCommittedByCounting),
-        scenario: RAFT_3,
-        seeds: 2,
-    },
-    MutantInfo {
-        name: "commit-past-append",
-        rows: &[],
+        cause: "installed";
+    "truncation-skips-unsynced" in "store" by seed 1: Rule(Rule::TruncationsSyncWhatCameBefore),
+        "a truncation does not sync what was appended unsynced before it",
+        source: "this engine: a change of it that only store found",
+        cause: "durable";
+    "starts-at-one" in "store" by seed 2: Rule(Rule::LogsBeginAfterTheSnapshot),
+        "an empty log begins at 1 in spite of the snapshot",
+        source: "dqlite-raft ed7dbd2",
+        rows: &[31],
+        cause: "up first";
+    "older-snapshot-replaces" in "store" by seed 25: Rule(Rule::SnapshotsNeverGoBack),
+        "a save that finishes late replaces a newer, installed snapshot",
+        source: "hashicorp/raft #85",
+        rows: &[32],
+        cause: "saved snapshot";
+    "newest-by-name" in "store" by seed 8: Rule(Rule::SnapshotsAreOrderedByIndex),
+        "the newer of two snapshots is found by comparing indexes as text",
+        source: "hashicorp/raft #395, openraft 8f49a4c1",
+        rows: &[33],
+        cause: "saved snapshot";
+    "gap-accepted" in "store" by seed 5: Both(Rule::OtherGapsAreCorruption, FsBug::NoDirSyncAfter("snapshot")),
+        "a log that starts above 1 without a snapshot that covers it is accepted",
+        source: "Kafka #12653",
+        rows: &[34],
+        cause: "up first";
+    "transfer-not-resumed" in "raft-3" by seed 135: Rule(Rule::FollowersSayWhereATransferGoesOn),
+        "a follower that restarted in a transfer does not say where it must go on",
+        source: "LogCabin #174",
+        rows: &[35],
+        cause: " snapshot";
+    "hard-state-rewritten" in "store" by seed 8: Fs(FsBug::Rewrites("hardstate")),
+        "the hard state's file is emptied and written again in place",
+        source: "ClickHouse Keeper #113654",
+        rows: &[36],
+        cause: "set_len hardstate 0";
+    "snapshot-unlinked-first" in "store" by seed 37: Fs(FsBug::UnlinkFirst("snapshot")),
+        "the old snapshot is removed before the new one takes its name",
+        source: "ClickHouse Keeper #113654",
+        rows: &[36],
+        cause: "unlink snapshot";
+    "term-goes-back" in "store" by seed 1: Rule(Rule::TermsNeverGoBack),
+        "a truncation sets the term back to the log's",
+        source: "NATS #5975",
+        rows: &[37],
+        cause: "hard_state term";
+    "vote-twice" in "raft-3" by seed 1: Rule(Rule::OneVoteATerm),
+        "a second vote is granted in the same term",
+        source: "NATS #7698",
+        rows: &[37],
+        cause: "vote n";
+    "hard-state-not-synced" in "store" by seed 1: Fs(FsBug::NoSync("hardstate")),
+        "the vote's file is written but not synced",
+        source: "KAFKA-16541",
+        rows: &[38],
+        cause: "hard_state term";
+    "believe-second-sync" in "store" by seed 29: Rule(Rule::FailedSyncsAreFinal),
+        "a sync that failed is tried again, and its success believed",
+        source: "CockroachDB #37102",
+        rows: &[39],
+        cause: "sync log-";
+    "purged-conflicts" in "raft-3" by seed 15: Rule(Rule::CoveredEntriesNeverConflict),
+        "an entry that was purged here is taken for a conflict",
+        source: "openraft #511",
+        rows: &[40],
+        cause: "receive";
+    "completes-queued" in "raft-3" by seed 1: Rule(Rule::SyncsCompleteWhatTheyCovered),
+        "a sync that is done also completes what was queued behind it",
+        source: "openraft #1960",
+        rows: &[41],
+        cause: "append-accepted";
+    "ack-before-sync" in "store" by seed 1: Fs(FsBug::NoSync("log-*")),
+        "appended entries are acknowledged without a sync",
+        source: "openraft #2118",
+        rows: &[41],
+        cause: "durable";
+    "follower-acks-early" in "raft-3" by seed 1: Rule(Rule::FollowersAcknowledgeWhatIsDurable),
+        "a follower acknowledges entries that are not durable",
+        source: "openraft #2118, etcd's async storage rule",
+        rows: &[41],
+        cause: "append-accepted";
+    "vote-before-durable" in "raft-3" by seed 1: Rule(Rule::VotesAreDurableWhenAnswered),
+        "a vote is answered before it is durable",
+        source: "Raft, figure 2; NATS #7698",
+        cause: "vote-reply";
+    "vote-not-persisted" in "raft-3" by seed 1: Rule(Rule::VotesAreWritten),
+        "a vote is never written to the disk",
         source: "Raft, figure 2",
-        what: "a follower commits past the last entry that its leader showed it",
-        cause: "commit",
-        plant: Plant::Rule(Rule::FollowersCommitWhatWasCompared),
-        scenario: RAFT_3,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "read-without-quorum",
-        rows: &[],
+        cause: " vote ";
+    "vote-without-log-check" in "raft-3" by seed 1: Rule(Rule::OnlyCompleteLogsAreElected),
+        "a vote is granted to a candidate whose log is behind",
+        source: "Raft, 5.4.1",
+        cause: "vote n";
+    "commit-old-term" in "raft-3" by seed 2: Rule(Rule::OldTermsAreNotCommittedByCounting),
+        "an entry of an older term is committed by counting replicas",
+        source: "Raft, figure 8",
+        cause: "commit";
+    "commit-past-append" in "raft-3" by seed 1: Rule(Rule::FollowersCommitWhatWasCompared),
+        "a follower commits past the last entry that its leader showed it",
+        source: "Raft, figure 2",
+        cause: "commit";
+    "read-without-quorum" in "stale-read" by seed 1: Rule(Rule::ReadsAskAQuorum),
+        "a read is served without asking a quorum who leads",
         source: "Raft thesis, 6.4",
-        what: "a read is served without asking a quorum who leads",
-        cause: "reply",
-        plant: Plant::Rule(Rule::ReadsAskAQuorum),
-        scenario: STALE_READ,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "leader-counts-early",
-        rows: &[],
+        cause: "reply";
+    "leader-counts-early" in "raft-3" by seed 1: Rule(Rule::LeadersCountWhatIsDurable),
+        "a leader counts its own entries before they are durable",
         source: "Raft thesis, 10.2.1",
-        what: "a leader counts its own entries before they are durable",
-        cause: "commit",
-        plant: Plant::Rule(Rule::LeadersCountWhatIsDurable),
-        scenario: RAFT_3,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "misses-newer-term",
-        rows: &[],
+        cause: "commit";
+    "misses-newer-term" in "raft-3" by seed 161: Rule(Rule::LeadersStepDownForNewerTerms),
+        "a leader does not step down for a newer term in an answer",
         source: "Raft, 5.1",
-        what: "a leader does not step down for a newer term in an answer",
-        cause: "receive",
-        plant: Plant::Rule(Rule::LeadersStepDownForNewerTerms),
-        scenario: RAFT_3,
-        seeds: 161,
-    },
-    MutantInfo {
-        name: "sends-purged-snapshot",
-        rows: &[],
+        cause: "receive";
+    "sends-purged-snapshot" in "save-during-transfer" by seed 1: Rule(Rule::OutdatedTransfersBeginAgain),
+        "a leader goes on sending a snapshot that its purged log no longer continues",
         source: "this engine: raft-3, seed 0x1a",
-        what: "a leader goes on sending a snapshot that its purged log no longer continues",
-        cause: " snapshot",
-        plant: Plant::Rule(Rule::OutdatedTransfersBeginAgain),
-        scenario: SAVE_DURING_TRANSFER,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "change-before-former",
-        rows: &[],
+        cause: " snapshot";
+    "change-before-former" in "membership-5" by seed 4: Rule(Rule::OneChangeAtATime),
+        "a change of the membership is taken before the former one is committed",
         source: "Redpanda #17675",
-        what: "a change of the membership is taken before the former one is committed",
-        cause: "members",
-        plant: Plant::Rule(Rule::OneChangeAtATime),
-        scenario: MEMBERSHIP_5,
-        seeds: 4,
-    },
-    MutantInfo {
-        name: "change-before-own-commit",
-        rows: &[],
+        cause: "members";
+    "change-before-own-commit" in "membership-5" by seed 1: Rule(Rule::LeadersCommitBeforeTheyChange),
+        "a new leader takes a change before it has committed an entry of its own term",
         source: "Raft's single-server change (Ongaro, 2015)",
-        what: "a new leader takes a change before it has committed an entry of its own term",
-        cause: "members",
-        plant: Plant::Rule(Rule::LeadersCommitBeforeTheyChange),
-        scenario: MEMBERSHIP_5,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "change-on-commit",
-        rows: &[],
+        cause: "members";
+    "change-on-commit" in "membership-5" by seed 1: Rule(Rule::ChangesCountAtOnce),
+        "a change counts once it is committed, not as soon as it is in the log",
         source: "etcd #5004; Raft thesis, 4.1",
-        what: "a change counts once it is committed, not as soon as it is in the log",
-        cause: "append",
-        plant: Plant::Rule(Rule::ChangesCountAtOnce),
-        scenario: MEMBERSHIP_5,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "change-not-undone",
-        rows: &[],
+        cause: "append";
+    "change-not-undone" in "dense" by seed 98: Rule(Rule::TruncatedChangesAreUndone),
+        "a truncated change stays in effect",
         source: "Camunda #57393",
-        what: "a truncated change stays in effect",
-        cause: "truncate",
-        plant: Plant::Rule(Rule::TruncatedChangesAreUndone),
-        scenario: DENSE,
-        seeds: 98,
-    },
-    MutantInfo {
-        name: "learners-count",
-        rows: &[],
+        cause: "truncate";
+    "learners-count" in "membership-5" by seed 1: Rule(Rule::LearnersDoNotVote),
+        "learners vote, and what they have counts towards a quorum of the voters",
         source: "ra #427",
-        what: "learners vote, and what they have counts towards a quorum of the voters",
-        cause: "role leader",
-        plant: Plant::Rule(Rule::LearnersDoNotVote),
-        scenario: MEMBERSHIP_5,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "snapshot-of-newest-members",
-        rows: &[],
+        cause: "role leader";
+    "snapshot-of-newest-members" in "membership-5" by seed 7: Rule(Rule::SnapshotsHaveTheMembersOfTheirEnd),
+        "a snapshot has the newest membership, not that of its last entry",
         source: "canonical/raft #250",
-        what: "a snapshot has the newest membership, not that of its last entry",
-        cause: "saved",
-        plant: Plant::Rule(Rule::SnapshotsHaveTheMembersOfTheirEnd),
-        scenario: MEMBERSHIP_5,
-        seeds: 7,
-    },
-    MutantInfo {
-        name: "snapshot-of-first-members",
-        rows: &[],
+        cause: "saved";
+    "snapshot-of-first-members" in "membership-5" by seed 1: Rule(Rule::SnapshotsHaveChangedMembers),
+        "a snapshot has the membership that its member was configured with",
         source: "SwarmKit #238",
-        what: "a snapshot has the membership that its member was configured with",
-        cause: "saved",
-        plant: Plant::Rule(Rule::SnapshotsHaveChangedMembers),
-        scenario: MEMBERSHIP_5,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "install-keeps-members",
-        rows: &[],
+        cause: "saved";
+    "install-keeps-members" in "membership-5" by seed 3: Rule(Rule::InstallsBringTheirMembers),
+        "a follower keeps its old membership after it installs a snapshot",
         source: "openraft #1808",
-        what: "a follower keeps its old membership after it installs a snapshot",
-        cause: "installed",
-        plant: Plant::Rule(Rule::InstallsBringTheirMembers),
-        scenario: MEMBERSHIP_5,
-        seeds: 3,
-    },
-    MutantInfo {
-        name: "removed-leader-stays",
-        rows: &[],
+        cause: "installed";
+    "removed-leader-stays" in "membership-5" by seed 1: Rule(Rule::RemovedLeadersStepDown),
+        "a removed leader keeps leading",
         source: "Raft thesis, 4.2.2",
-        what: "a removed leader keeps leading",
-        cause: "commit",
-        plant: Plant::Rule(Rule::RemovedLeadersStepDown),
-        scenario: MEMBERSHIP_5,
-        seeds: 1,
-    },
-    MutantInfo {
-        name: "identity-reused",
-        rows: &[],
+        cause: "commit";
+    "identity-reused" in "swarm" by seed 23: Operator(OperatorBug::ReusesIdentity),
+        "a member that lost its disk comes back under its old name, empty",
         source: "braft #292",
-        what: "a member that lost its disk comes back under its old name, empty",
-        cause: "up",
-        plant: Plant::Operator(OperatorBug::ReusesIdentity),
-        scenario: SWARM,
-        seeds: 23,
-    },
-    MutantInfo {
-        name: "cleaner-ignores-readers",
-        rows: &[],
+        cause: "up";
+    "cleaner-ignores-readers" in "store" by seed 70: Rule(Rule::ReadersHoldTheCleanerBack),
+        "the cleaner removes what an open reader has yet to read",
         source: "Camunda #4103",
-        what: "the cleaner removes what an open reader has yet to read",
-        cause: "purged first",
-        plant: Plant::Rule(Rule::ReadersHoldTheCleanerBack),
-        scenario: STORE,
-        seeds: 70,
-    },
-];
+        cause: "purged first";
+    "applies-inside-the-node" in "serving" by seed 29: Later(LaterRule::MachinesRunOutsideTheNode),
+        "heartbeats and votes wait while the state machine works";
+    "stalled-leader-stays" in "serving" by seed 1: Later(LaterRule::StalledLeadersHandOver),
+        "a leader whose disk is full or hangs goes on leading, and answers nobody";
+    "stuck-leader-stays" in "serving" by seed 57: Later(LaterRule::StuckLeadersStepDown),
+        "a leader whose entries reach no majority keeps the others from electing one";
+    "impatient-leader" in "serving" by seed 58: Later(LaterRule::LeadersWaitForThoseWhoCatchUp),
+        "each leader steps down before the member that its majority needs has a snapshot";
+    "one-chunk-a-round-trip" in "serving" by seed 7: Later(LaterRule::PiecesFollowTheLink),
+        "a snapshot is sent one chunk per round trip, however long the link is";
+    "purged-during-transfer" in "serving" by seed 150: Later(LaterRule::LogsAreKeptForCatchingUp),
+        "the log after a snapshot is purged while a follower receives that snapshot";
+    "thin-link-flooded" in "serving" by seed 23: Later(LaterRule::AppendsFollowTheLink),
+        "more entries are sent than a thin link can queue, and then sent again";
+    "promotion-needs-no-lag" in "serving" by seed 4: Later(LaterRule::LearnersThatKeepUpArePromoted),
+        "a learner is promoted only at a moment when it has every committed entry";
+    "live-voter-removed" in "serving" by seed 13: Later(LaterRule::ChangesKeepAWorkingMajority),
+        "a live voter is removed although the majority then needs a dead one";
+    "removed-never-told" in "serving" by seed 31: Later(LaterRule::RemovedMembersAreTold),
+        "a removed member never learns of its removal, and campaigns forever";
+    "snapshots-ignore-space" in "serving" by seed 2: Later(LaterRule::SnapshotsFollowFreeSpace),
+        "the log fills the disk, and no snapshot is saved to purge it";
+    "trail-ignores-space" in "serving" by seed 2: Later(LaterRule::TrailsFollowFreeSpace),
+        "the entries that a snapshot covers are kept although the disk is full";
+    "full-log-never-commits" in "serving" by seed 66: Later(LaterRule::FullLogsCanCommit),
+        "after a restart on full disks, the new leader's first entry gets no space";
+    "damaged-tail-taken-for-torn" in "repair" by seed 15: Later(LaterRule::DamagedTailsAreNotTorn),
+        "a flipped bit in the last batch is taken for a torn write, and the member votes without it";
+    "torn-tail-doubted" in "repair" by seed 72: Later(LaterRule::TornTailsCauseNoDoubt),
+        "an ordinary torn write puts its member in doubt";
+    "zeros-not-masked" in "repair" by seed 125: Later(LaterRule::SparseRecordsAreMasked),
+        "a damaged command of zeros looks as if it had never been written";
+    "append-grows-the-file" in "repair" by seed 24: Later(LaterRule::MembersAppendIntoAllocatedSpace),
+        "after a power cut the end of the log has stale data, which looks like damage";
+    "damaged-entry-forgotten" in "repair" by seed 15: Later(LaterRule::DamagedEntriesKeepTheirIdentity),
+        "a damaged entry loses its index and term, so intact copies can't make up for it";
+    "damaged-file-deleted" in "repair" by seed 26: Later(LaterRule::DamagedFilesAreKept),
+        "a damaged segment is deleted, with the only copies of its other entries";
+    "damaged-vote-ignored" in "repair" by seed 12: Later(LaterRule::LostVotesAreDoubted),
+        "a member with a damaged hard state goes on with an older one";
+    "missing-segment-unnoticed" in "repair" by seed 24: Later(LaterRule::MembersRememberTheirLog),
+        "a member does not notice that its last segment is gone";
+    "votes-by-shortened-log" in "repair" by seed 15: Later(LaterRule::LostEntriesStillCountInVotes),
+        "a member votes for a candidate that lacks the entries which it has lost";
+    "wiped-member-votes" in "repair" by seed 5: Later(LaterRule::ForgetfulMembersDoNotVote),
+        "a member votes although it may have forgotten a vote";
+    "wiped-member-counted" in "repair" by seed 15: Later(LaterRule::ForgetfulMembersDoNotCount),
+        "a leader commits with the word of a member that may have forgotten a vote";
+    "catching-up-restores-vote" in "repair" by seed 8: Later(LaterRule::VotesReturnAfterANewCommit),
+        "a wiped member counts again as soon as it has the leader's log";
+    "wipe-unnoticed" in "repair" by seed 8: Later(LaterRule::PeersRememberIncarnations),
+        "a member with an empty directory is taken for one that starts late";
+    "rollback-unnoticed" in "repair" by seed 5: Later(LaterRule::PeersRememberPromises),
+        "a member that went back in time since its last start is not noticed";
+    "repaired-again" in "missed-repair" by seed 1: Later(LaterRule::RepairedMembersStayRepaired),
+        "a peer that has missed a repair takes the member's vote away again";
+    "leader-trusts-old-progress" in "repair" by seed 14: Later(LaterRule::LeadersProbeRestartedMembers),
+        "a leader never sends the entries that a member has acknowledged and lost";
+    "only-leaders-repair" in "repair" by seed 5: Later(LaterRule::EntriesAreGatheredWithoutALeader),
+        "the cluster waits forever, although its members together have all entries";
+    "state-dropped-at-damage" in "repair" by seed 58: Later(LaterRule::AppliedStatesAreSavedFirst),
+        "members whose snapshots are damaged restart, and lose the state in their memory";
+    "no-scrub" in "repair" by seed 22: Later(LaterRule::MembersScrub),
+        "damage stays on the disk until it is needed";
+    "backup-after-wipe-unnoticed" in "repair" by seed 69: Later(LaterRule::PeersRememberRepairs),
+        "an old copy that replaces a wiped disk takes the wipe for one that it has made good";
+    "only-leaders-witness" in "repair" by seed 1: Later(LaterRule::FollowersTellEachOther),
+        "no follower can notice that another has been restored from a copy";
+    "damaged-header-forgotten" in "repair" by seed 4: Later(LaterRule::HeadersAreCorrected),
+        "a flipped bit in a file's header hides where the log ended, and the cluster waits forever";
+    "vote-not-scrubbed" in "repair" by seed 371: Later(LaterRule::VotesAreScrubbed),
+        "a damaged hard state is found only at the next start, when memory no longer has the vote";
+    "rollback-behind-dead-tail" in "repair" by seed 167: Later(LaterRule::PromisesNameTheirTerm),
+        "a long tail of an older term is taken for the entries that a member has acknowledged";
+    "rollback-behind-restart" in "repair" by seed 23: Later(LaterRule::OpensAreRemembered),
+        "a restart in a later term hides a rollback from a peer that was away";
+    "acts-before-witness" in "repair" by seed 1: Later(LaterRule::StartsWaitForPeers),
+        "a member that went back in time votes before a peer in reach has told it so";
+    "diverged-founder-rejoins" in "repair" by seed 41: Later(LaterRule::SoleVotersStopWhenRolledBack),
+        "a sole founder that went back in time and led alone rejoins with its own state";
+    "only-leaders-send-snapshots" in "repair" by seed 31: Later(LaterRule::SnapshotsAreGatheredWithoutALeader),
+        "the cluster waits forever, although one member has an intact snapshot";
+    "dead-tail-blocks-fetch" in "repair" by seed 126: Later(LaterRule::DeadTailsAreGivenUp),
+        "without a leader, a member keeps a dead tail and can't fetch the entries that it needs";
+    "first-starter-wins-after-loss" in "repair" by seed 5: Later(LaterRule::TheBestLogWinsAfterALoss),
+        "after an accepted loss the first majority to start decides, and the best log is overwritten";
+    "late-message-outlives-restart" in "repair" by seed 9: Later(LaterRule::EarlierIncarnationsAreIgnored),
+        "a late message counts although its sender has restarted since, perhaps with fewer entries";
+    "doubt-ends-before-sync" in "repair" by seed 1: Later(LaterRule::DoubtsEndWhenDurable),
+        "a doubt ends when the lost entries are appended again, and not when they are durable";
+    "fetched-snapshot-keeps-term" in "repair" by seed 5: Later(LaterRule::GatheredSnapshotsRaiseTheTerm),
+        "without a leader, a member installs a snapshot of a later term than its own";
+    "moved-before-doubted" in "salvage" by seed 2: Later(LaterRule::DoubtsAreRecordedFirst),
+        "a salvage moves the damaged files before its doubt is durable";
+    "read-joins-a-round" in "dense" by seed 2: Later(LaterRule::ReadsWaitForANewRound),
+        "a read counts the answers to heartbeats that were sent before it arrived",
+        cause: "reply";
+    "early-read-unanswered" in "dense" by seed 4: Later(LaterRule::EarlyReadsAreRefused),
+        "a leader that is deposed before its first commit never answers the reads that it holds",
+        cause: "converge";
+    "replaced-command-refused" in "dense" by seed 4: Later(LaterRule::ReplacedCommandsAreUnknown),
+        "a command whose entry is replaced is said to have had no effect",
+        cause: "reply";
+    "late-command-applied" in "dense" by seed 3: Later(LaterRule::LateCommandsAreIgnored),
+        "a copy of a command that arrives after its client's next one takes effect again",
+        cause: "reply";
+    "dropped-piece-awaited" in "dropped-piece" by seed 1: Later(LaterRule::DroppedPiecesAreReported),
+        "a follower drops a partial snapshot, and waits forever for the piece that it was storing",
+        cause: "snapshot";
+    "failed-install-drops-term" in "failed-install" by seed 1: Later(LaterRule::HeldBatchesOutliveAFailedInstall),
+        "a term that begins during an install is never stored if the install fails",
+        cause: "snapshot";
+    "failed-save-never-ends" in "failed-save" by seed 1: Later(LaterRule::FailedSavesAreRepeated),
+        "after one snapshot has failed, no other is saved",
+        cause: "snapshot";
+    "group-forgets-sync" in "unsynced-group" by seed 1: Later(LaterRule::GroupsKeepTheirSyncs),
+        "a batch is not synced if one that needs no sync is written with it",
+        cause: "append";
+    "torn-segment-unread" in "store" by seed 995: Later(LaterRule::TornSegmentsAreRead),
+        "damage before a later segment is taken for a torn tail, although that segment disproves it",
+        cause: "torn tail";
+}

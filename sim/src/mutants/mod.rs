@@ -7,7 +7,6 @@
 mod catalogue;
 mod fs;
 mod impossible;
-mod later;
 pub(crate) mod masked;
 
 use std::sync::Arc;
@@ -15,6 +14,7 @@ use std::sync::Arc;
 use afterimage_engine::fs::Fs;
 use afterimage_engine::rule::{Broken, Rule};
 
+use self::catalogue::{SEEDED_BUGS, SeededBug};
 #[doc(hidden)]
 pub use self::impossible::Impossible;
 use crate::protocol;
@@ -94,17 +94,18 @@ pub enum FsBug {
 /// no change inside the engine.
 #[doc(hidden)]
 pub fn catalogue() -> impl Iterator<Item = &'static MutantInfo> + Clone {
-    let can_be_planted = |mutant: &&MutantInfo| {
-        cfg!(feature = "mutants") || !matches!(mutant.plant, Plant::Rule(_) | Plant::Both(..))
+    let can_be_planted = |bug: &&SeededBug| {
+        cfg!(feature = "mutants")
+            || (bug.later_rule.is_none()
+                && !matches!(bug.info.plant, Plant::Rule(_) | Plant::Both(..)))
     };
     // The user's own protocol has its own bugs.
-    let own = protocol::custom().map(|protocol| protocol.mutants);
-    let has_later = own.is_none() && cfg!(feature = "mutants");
-    let later = later::PLANTED.iter().map(|(_, mutant)| mutant);
-    own.unwrap_or(catalogue::PLANTED)
-        .iter()
-        .filter(can_be_planted)
-        .chain(later.filter(move |_| has_later))
+    let (own, of_engine) = match protocol::custom() {
+        Some(protocol) => (protocol.mutants, &[][..]),
+        None => (&[][..], SEEDED_BUGS),
+    };
+    own.iter()
+        .chain(of_engine.iter().filter(can_be_planted).map(|bug| &bug.info))
 }
 
 /// The known bugs that cannot be planted.
@@ -146,8 +147,8 @@ impl MutantInfo {
             Plant::Rule(rule) | Plant::Both(rule, _) => Some(rule.broken()),
             #[cfg(feature = "mutants")]
             Plant::Member => {
-                let later = later::PLANTED.iter().find(|(_, bug)| bug.name == self.name);
-                later.map(|(rule, _)| rule.broken())
+                let bug = SEEDED_BUGS.iter().find(|bug| bug.info.name == self.name)?;
+                bug.later_rule.map(|rule| rule.broken())
             }
             _ => None,
         }
@@ -176,16 +177,21 @@ mod tests {
     const ROWS: u8 = 41;
 
     fn names() -> Vec<&'static str> {
-        let planted = catalogue::PLANTED.iter().map(|mutant| mutant.name);
+        let planted = SEEDED_BUGS
+            .iter()
+            .map(|bug| &bug.info)
+            .map(|mutant| mutant.name);
         planted
-            .chain(later::PLANTED.iter().map(|(_, mutant)| mutant.name))
             .chain(impossible().iter().map(|mutant| mutant.name))
             .collect()
     }
 
     #[test]
     fn every_bug_of_the_list_is_accounted_for() {
-        let planted_rows = catalogue::PLANTED.iter().flat_map(|mutant| mutant.rows);
+        let planted_rows = SEEDED_BUGS
+            .iter()
+            .map(|bug| &bug.info)
+            .flat_map(|mutant| mutant.rows);
         let impossible: BTreeSet<u8> = impossible().iter().flat_map(|m| m.rows).copied().collect();
         let planted: BTreeSet<u8> = planted_rows.copied().collect();
         for row in 1..=ROWS {
@@ -212,7 +218,7 @@ mod tests {
             })
             .map(|bug| bug.name)
             .collect();
-        assert!(missed.is_empty(), "{missed:?}");
+        assert!(missed.is_empty(), "run `just renew` for {missed:?}");
     }
 
     #[test]
