@@ -12,6 +12,7 @@ mod machine;
 mod page;
 mod programs;
 mod replay_into;
+mod rules;
 mod search;
 mod shards;
 mod shell;
