@@ -5,6 +5,7 @@ use std::io::Write;
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::lines::wrapped;
+use afterimage_sim::__private::RuleId;
 use afterimage_sim::mutants::catalogue;
 use afterimage_sim::plan::NamedPlan;
 use afterimage_sim::run::SCENARIOS;
@@ -53,8 +54,12 @@ fn print(out: &mut Out, kind: Kind) -> Result<(), Error> {
             section(out, "disk profiles: --profile NAME", profiles)
         }
         Kind::Invariants => {
-            let invariants = Invariant::ALL.iter().map(|i| [i.name(), i.promise(), ""]);
-            section(out, "invariants, checked in every run", invariants)
+            let invariants = RuleId::all().map(|i| [i.name(), i.promise(), ""]);
+            section(
+                out,
+                "invariants, each followed by its further rules",
+                invariants,
+            )
         }
         Kind::Mutants => {
             let mutants = catalogue().map(|m| [m.name, m.what, m.source]);
@@ -115,10 +120,14 @@ fn json_report() -> Value {
         .iter()
         .map(|i| json!({"name": i.name(), "about": i.about()}));
     let mutants = catalogue().map(|m| json!({"name": m.name, "source": m.source, "what": m.what}));
+    let rules = RuleId::all().map(
+        |r| json!({"name": r.name(), "about": r.promise(), "invariant": r.invariant().name()}),
+    );
     json!({
         "scenarios": Value::from_iter(own.chain(openraft)),
         "profiles": Value::from_iter(profiles),
         "invariants": Value::from_iter(invariants),
+        "rules": Value::from_iter(rules),
         "mutants": Value::from_iter(mutants),
     })
 }

@@ -71,6 +71,8 @@ pub struct Outcome {
     pub outside_fault_model: Option<UnnoticedLoss>,
     /// Why the cluster could not recover without an operator, and was right to wait.
     pub waited: Option<WaitCause>,
+    /// What the plan has left no way to check, in a cluster of the engine.
+    pub unchecked: Vec<&'static str>,
     /// Empty unless a search has asked for it.
     pub(crate) reached: Reached,
 }
@@ -94,6 +96,7 @@ impl Outcome {
             history: None,
             outside_fault_model: None,
             waited: None,
+            unchecked: Vec::new(),
             reached: Reached::default(),
         }
     }
@@ -107,6 +110,14 @@ impl Outcome {
         match self.outside_fault_model {
             Some(_) => "outside-fault-model".to_owned(),
             None => self.verdict.to_string(),
+        }
+    }
+
+    /// The verdict as people see it, with the rule in place of its invariant.
+    pub fn headline(&self) -> String {
+        match (self.verdict, self.rule()) {
+            (Verdict::Fail(_), Some(rule)) => format!("fail({rule})"),
+            _ => self.verdict_name(),
         }
     }
 

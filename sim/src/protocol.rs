@@ -16,6 +16,7 @@ pub(crate) struct Protocol {
     pub has_leader: bool,
     /// Bugs that can be planted in it.
     pub mutants: &'static [MutantInfo],
+    pub invariant_name: &'static str,
     pub tasks: usize,
     pub deduplicates: bool,
     pub ordered: bool,
@@ -34,6 +35,7 @@ impl Protocol {
                 name: M::NAME,
                 has_leader: M::HAS_LEADER,
                 mutants: M::MUTANTS,
+                invariant_name: M::INVARIANT_NAME,
                 tasks: M::TASKS,
                 deduplicates: M::DEDUPLICATES,
                 ordered: M::ORDERED,

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use afterimage_engine::NodeId;
 
 pub use crate::compat::report::Violation;
+use crate::model::RuleId;
 use crate::trace::names::EntryName;
 
 // An entry is `Variant = "name" "promise"`. Its doc comment is printed too, by `about`.
@@ -102,7 +103,13 @@ impl FromStr for Invariant {
             .iter()
             .copied()
             .find(|i| i.name() == s)
-            .ok_or_else(|| format!("unknown invariant `{s}`"))
+            .ok_or_else(|| match RuleId::all().find(|rule| rule.name() == s) {
+                Some(rule) => format!(
+                    "`{s}` is a rule; write `{}`, its invariant",
+                    rule.invariant()
+                ),
+                None => format!("unknown invariant `{s}`"),
+            })
     }
 }
 

@@ -1,10 +1,9 @@
 //! Handles a failed run of `afterimage run`: saves its plan as a seed file, and shrinks it. The
-//! first failure of each *kind* (scenario and invariant) is also explained, in text and in HTML.
+//! first failure of each *kind* (scenario and rule) is also explained, in text and in HTML.
 
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::Plan;
+use afterimage_sim::__private::{Plan, RuleId};
 use afterimage_sim::shrink::StopReason;
-use afterimage_sim::verdict::Invariant;
 use serde::{Deserialize, Serialize};
 
 use super::{Campaign, SeedRun};
@@ -18,7 +17,7 @@ use crate::seed;
 use crate::shrink;
 
 /// The maximum number of candidates when a failure is shrunk: for the first run of a scenario that
-/// breaks an invariant, and for each later one. This is a count and not a time, so that a
+/// breaks a rule, and for each later one. This is a count and not a time, so that a
 /// campaign's report is the same every time.
 const CANDIDATES_FIRST: u64 = 200;
 const CANDIDATES_LATER: u64 = 40;
@@ -29,6 +28,9 @@ pub struct Failure {
     pub seed: Number,
     pub scenario: String,
     pub invariant: String,
+    /// Missing in the reports of older versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule: Option<String>,
     /// The seed file that replays the failure.
     pub file: String,
     /// The page that explains it; `null` if an earlier failure of the same kind is explained.
@@ -58,7 +60,7 @@ impl Failure {
         campaign: &Campaign,
         args: &RunArgs,
         run: &SeedRun,
-        invariant: Invariant,
+        rule: RuleId,
         first: bool,
         progress: &mut Progress,
     ) -> Result<Failure, Error> {
@@ -99,7 +101,8 @@ impl Failure {
         let mut failure = Failure {
             seed: Number(run.seed),
             scenario: run.scenario.to_owned(),
-            invariant: invariant.to_string(),
+            invariant: rule.invariant().to_string(),
+            rule: Some(rule.to_string()),
             file: path.display().to_string(),
             page: None,
             detail: report.detail().to_owned(),
@@ -118,12 +121,16 @@ impl Failure {
         Ok(failure)
     }
 
+    pub fn rule(&self) -> &str {
+        self.rule.as_ref().unwrap_or(&self.invariant)
+    }
+
     /// The text for a terminal: what broke and why, and what to do next.
     pub fn text(&self, mutant: Option<&str>) -> String {
-        let (scenario, seed, invariant) = (&self.scenario, self.seed.0, &self.invariant);
+        let (scenario, seed, rule) = (&self.scenario, self.seed.0, self.rule());
         let fail = styled(RED, "FAIL");
         let mut lines = vec![format!(
-            "{fail} {scenario} {seed:#x} {invariant}: {}",
+            "{fail} {scenario} {seed:#x} {rule}: {}",
             self.detail
         )];
         lines.extend(self.story.iter().cloned());

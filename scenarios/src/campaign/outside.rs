@@ -24,6 +24,8 @@ pub struct OutsideRun {
     pub seed: Number,
     pub scenario: Name,
     invariant: Option<Name>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule: Option<Name>,
     detail: String,
     pub cause: Name,
 }
@@ -35,6 +37,7 @@ impl OutsideRun {
             seed: Number(run.seed),
             scenario: run.scenario.into(),
             invariant: violation.map(|it| it.rule.invariant().name().into()),
+            rule: violation.map(|it| it.rule.name().into()),
             detail: run.report.detail().to_owned(),
             cause: cause.name().into(),
         }

@@ -8,7 +8,7 @@ use std::path::Path;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::numbers::plural;
 use afterimage_disk::shard::Shard;
-use afterimage_sim::__private::{SEARCH, SHARES, Search};
+use afterimage_sim::__private::{RuleId, SEARCH, SHARES, Search};
 use afterimage_sim::run::SCENARIOS;
 use afterimage_sim::verdict::Verdict;
 
@@ -39,6 +39,8 @@ const SEEDS_OF_A_SEARCH: u64 = 5000;
 
 /// At most this many failures are reported in full: the first of each kind.
 const SHOWN_MAX: usize = 5;
+
+type FailureKind = (Verdict, Option<RuleId>);
 
 /// The scenarios, their shares, and the number of rounds if neither seeds nor a time are given.
 fn schedule(args: &RunArgs) -> (Vec<&'static str>, Shares, u64) {
@@ -136,7 +138,7 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
                 // The full text comes at the end, where users look for it.
                 progress.suspend(|| writeln!(out, "{first}"))?;
             }
-            not_passed.push((run.scenario, run.verdict(), text));
+            not_passed.push((run.scenario, (run.verdict(), run.report.rule()), text));
         }
         progress.advance(|| failures_so_far(&totals));
         let failed = matches!(run.verdict(), Verdict::Fail(_));
@@ -199,7 +201,7 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
 /// already printed in one line.
 fn print_failures(
     out: &mut Out,
-    not_passed: &[(&str, Verdict, String)],
+    not_passed: &[(&str, FailureKind, String)],
     listed: bool,
 ) -> Result<(), Error> {
     let mut kinds = Vec::new();
@@ -263,10 +265,11 @@ fn record_run(
         Verdict::Pass => return Ok(String::new()),
         _ if run.outside_fault_model().is_some() => return Ok(String::new()),
         Verdict::Fail(invariant) => {
+            let rule = run.report.rule().unwrap_or(invariant.into());
             let same_kind =
-                |other: &Failure| other.scenario == scenario && other.invariant == invariant.name();
+                |other: &Failure| other.scenario == scenario && other.rule() == rule.name();
             let first = !totals.failures.iter().any(same_kind);
-            let failure = Failure::keep(campaign, args, run, invariant, first, progress)?;
+            let failure = Failure::keep(campaign, args, run, rule, first, progress)?;
             let text = format!("{}\n  portable  {}", failure.text(mutant), command()?);
             totals.failures.push(failure);
             text

@@ -136,7 +136,11 @@ fn print(report: &CampaignReport, shards: &Shards, out: &mut Out) -> Result<(), 
         writeln!(
             out,
             "FAIL {} {:#x} {}: {}\n  file      {}",
-            failure.scenario, failure.seed.0, failure.invariant, failure.detail, failure.file
+            failure.scenario,
+            failure.seed.0,
+            failure.rule(),
+            failure.detail,
+            failure.file
         )?;
     }
     Ok(())

@@ -4,6 +4,7 @@
 use std::ops::ControlFlow;
 
 use afterimage_disk::shard::Shard;
+use afterimage_sim::__private::RuleId;
 use afterimage_sim::explore::{Bounds, Counterexample, Level, explained, explore};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::{NamedPlan, STORE, WORKLOADS};
@@ -31,6 +32,8 @@ pub struct Hunt {
     pub tried: u64,
     /// The rule that was broken, if any was.
     pub invariant: Option<Invariant>,
+    /// Only for a catch by a seed.
+    pub rule: Option<RuleId>,
     /// The causes, if a recording shows them.
     pub causes: Vec<Cause>,
 }
@@ -112,6 +115,7 @@ pub fn by_running(args: &MutantsArgs, mutant: &'static MutantInfo) -> Result<Hun
         hunt.tried += 1;
         if let Verdict::Fail(invariant) = run.verdict() {
             hunt.invariant = Some(invariant);
+            hunt.rule = run.report.rule();
             return Ok(ControlFlow::Break(()));
         }
         Ok(ControlFlow::Continue(()))

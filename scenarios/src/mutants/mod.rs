@@ -7,7 +7,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use afterimage_disk::numbers::{grouped, plural, seconds};
-use afterimage_sim::__private::why_masked;
+use afterimage_sim::__private::{RuleId, why_masked};
 use afterimage_sim::mutants::{MutantInfo, catalogue, impossible};
 use afterimage_sim::verdict::Invariant;
 use serde::Serialize;
@@ -102,6 +102,7 @@ struct MutantReport {
     /// The scenario in which the bug was searched for.
     scenario: Option<&'static str>,
     invariant: Option<&'static str>,
+    rule: Option<&'static str>,
     /// How many seeds and crash states were tried until it was caught; `null` for an unused method.
     seeds: Option<u64>,
     states: Option<u64>,
@@ -132,6 +133,7 @@ impl MutantReport {
             },
             scenario: Some(mutant.scenario),
             invariant: invariant.map(Invariant::name),
+            rule: by_explore.map(RuleId::from).or(run.rule).map(RuleId::name),
             seeds: Some(run.tried),
             states: explored.as_ref().map(|explored| explored.tried),
             by_run: run.invariant.map(Invariant::name),
@@ -144,9 +146,9 @@ impl MutantReport {
     }
 
     fn print(&self, out: &mut Out, name_width: usize) -> Result<(), Error> {
-        let rules = Invariant::ALL.iter().map(|rule| rule.name().len());
+        let rules = RuleId::all().map(|rule| rule.name().len());
         let rule_width = rules.max().unwrap_or(0);
-        let verdict = match self.invariant {
+        let verdict = match self.rule {
             Some(rule) => styled(GREEN, &format!("{rule:<rule_width$}")),
             None => styled(RED, &format!("{:<rule_width$}", "SURVIVED")),
         };

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use afterimage_disk::numbers::{grouped, seconds};
 use afterimage_sim::__private::{
-    Explained, IdleStep, Outcome, Plan, Runner, idle_steps, require_effects,
+    Explained, IdleStep, Outcome, Plan, RuleId, Runner, idle_steps, require_effects,
 };
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::seed_file::Expectation;
@@ -121,6 +121,8 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         outside_fault_model: report.outside_fault_model.map(|cause| cause.name()),
         waited: report.waited.map(|cause| cause.name()),
         invariant: invariant.map(Invariant::name),
+        rule: report.rule().map(RuleId::name),
+        unchecked: &report.unchecked,
         digest: hex(report.digest),
         events: report.events,
         file: file.map(|file| file.to_string_lossy().into_owned()),
@@ -142,6 +144,8 @@ struct JsonReport<'a> {
     outside_fault_model: Option<&'static str>,
     waited: Option<&'static str>,
     invariant: Option<&'static str>,
+    rule: Option<&'static str>,
+    unchecked: &'a [&'static str],
     digest: String,
     events: u64,
     /// The file that was replayed, or that the plan of a failure was written to.
@@ -244,9 +248,9 @@ fn print(
         Verdict::Vacuous | Verdict::Nondeterministic => YELLOW,
     };
     let (scenario, seed) = (&report.resolved.scenario, report.resolved.seed);
-    let verdict = styled(style, &report.verdict_name());
+    let verdict = styled(style, &report.headline());
     let idle = idle_steps(report);
-    let caveat = match &idle[..] {
+    let mut caveat = match &idle[..] {
         [] => String::new(),
         [step] => format!("; {step}"),
         steps => format!(
@@ -255,6 +259,9 @@ fn print(
             report.resolved.steps.len()
         ),
     };
+    if report.verdict == Verdict::Pass && !report.unchecked.is_empty() {
+        caveat += &format!("; not checked: {}", report.unchecked.join(", "));
+    }
     writeln!(out, "{scenario} {seed:#x}: {verdict}{caveat}")?;
     if idle.len() > 1 {
         for step in &idle {
@@ -264,7 +271,7 @@ fn print(
     if let Some(violation) = &report.violation {
         writeln!(out, "  observed  {}", violation.detail)?;
         if let Some(cause) = report.outside_fault_model {
-            let rule = violation.rule.invariant();
+            let rule = violation.rule;
             writeln!(
                 out,
                 "  reason    {rule} is violated outside the fault model: {cause}"

@@ -91,11 +91,12 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
         return Ok(Status::Ok);
     }
     std::fs::create_dir_all(&args.dir).map_err(Error::io("create", &args.dir))?;
-    let name = mutant.map_or(invariant.name(), |mutant| mutant.name);
+    let rule = smallest.report.rule().unwrap_or(invariant.into());
+    let name = mutant.map_or(rule.name(), |mutant| mutant.name);
     let path = unused_path(&args.dir, name, &plan.scenario);
     files::write(&path, &file)?;
     let steps = plural(plan.steps.len() as u64, "step");
-    writeln!(out, "{}: {steps}, {invariant}: {detail}", path.display())?;
+    writeln!(out, "{}: {steps}, {rule}: {detail}", path.display())?;
     if mutant.is_none() {
         let what = "The file expects a pass, so `regress` fails until the bug is fixed.";
         writeln!(out, "{what}")?;

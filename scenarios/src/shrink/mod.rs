@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use afterimage_disk::numbers::{plural, seconds};
-use afterimage_sim::__private::{Outcome, Plan, Runner, Shrunk, StoredPlan};
+use afterimage_sim::__private::{Outcome, Plan, RuleId, Runner, Shrunk, StoredPlan};
 use afterimage_sim::mutants;
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::RunOptions;
@@ -57,6 +57,7 @@ pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
         seed: loaded.seed,
         mutant: goal.mutant.map(|mutant| mutant.name),
         invariant: goal.invariant.name(),
+        rule: shrunk.report.rule().map(RuleId::name),
         detail: shrunk.report.detail(),
         file: path.to_string_lossy().into_owned(),
         steps_before: before.steps.len(),
@@ -77,6 +78,7 @@ struct JsonReport<'a> {
     seed: Seed,
     mutant: Option<&'static str>,
     invariant: &'static str,
+    rule: Option<&'static str>,
     detail: &'a str,
     file: String,
     steps_before: usize,
@@ -193,7 +195,7 @@ fn print(
 ) -> Result<(), Error> {
     let report = &shrunk.report;
     let after = &report.resolved;
-    let verdict = styled(RED, &report.verdict.to_string());
+    let verdict = styled(RED, &report.headline());
     let with = goal.mutant.map_or(String::new(), |mutant| {
         format!(", with seeded bug {}", mutant.name)
     });

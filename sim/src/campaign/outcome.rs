@@ -6,7 +6,7 @@ use std::{fmt, thread};
 use afterimage_disk::lines::safe_for_logs;
 
 pub use crate::compat::report::Failure;
-use crate::model::{Explained, Outcome, Plan};
+use crate::model::{Explained, Outcome, Plan, RuleId};
 use crate::numbers::plural;
 use crate::verdict::Verdict;
 
@@ -89,7 +89,12 @@ impl Failure {
         Failure {
             seed: report.resolved.seed,
             verdict: report.verdict,
-            what: report.violation.map_or(String::new(), |v| v.detail),
+            what: report
+                .violation
+                .map_or(String::new(), |found| match found.rule {
+                    RuleId::Invariant(_) => found.detail,
+                    rule => format!("{} (rule `{rule}`)", found.detail),
+                }),
             steps: report.resolved.steps.len(),
             plan: report.resolved.into(),
             trace: report.trace.unwrap_or_default(),

@@ -158,6 +158,7 @@ impl From<RunReport> for Outcome {
         Self {
             outside_fault_model: it.outside_fault_model(),
             waited: it.waited(),
+            unchecked: Vec::new(),
             verdict: it.verdict,
             digest: it.digest,
             events: it.events,

@@ -43,6 +43,7 @@ pub(crate) const ENGINE: Protocol = Protocol {
     name: "raft",
     has_leader: true,
     mutants: &[],
+    invariant_name: crate::rule::OWN_INVARIANT,
     tasks: READ_TASK + 1,
     deduplicates: true,
     ordered: false,

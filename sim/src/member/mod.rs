@@ -85,6 +85,9 @@ pub trait Member: Sized + 'static {
     /// [`Reply::NotLeader`] only if the request has no effect. Both are then checked.
     const KEEPS_CLIENT_CONTRACT: bool = false;
 
+    /// The name of [`Member::invariant`] in verdicts and reports.
+    const INVARIANT_NAME: &'static str = crate::rule::OWN_INVARIANT;
+
     /// Starts the process with the current contents of its disk. The power may be cut during the
     /// start, at any file operation.
     ///
@@ -131,7 +134,7 @@ pub trait Member: Sized + 'static {
 
     /// An invariant over the members' states, which is checked after each call of a member. This
     /// is called once for each run, so the closure can remember what it has seen, across restarts.
-    /// An error or a panic in it fails the run as `state-machine-safety`.
+    /// An error or a panic in it fails the run under [`Member::INVARIANT_NAME`].
     fn invariant() -> Option<InvariantCheck<Self>> {
         None
     }

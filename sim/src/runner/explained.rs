@@ -167,7 +167,7 @@ impl Explained {
     /// The HTML report. `run.js` draws it from `document`, the result of [`Explained::document`].
     pub fn html(&self, document: &Value) -> String {
         let Plan { scenario, seed, .. } = &self.report.resolved;
-        let title = format!("{scenario} {seed:#x}: {}", self.report.verdict_name());
+        let title = format!("{scenario} {seed:#x}: {}", self.report.headline());
         let finding = self.finding().unwrap_or_default();
         let text = format!(
             "{finding}\n\n{}\n\n{}",

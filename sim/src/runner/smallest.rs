@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use super::pool;
-use crate::model::{Outcome, Plan, Runner, Shrunk, Tried, shrink};
+use crate::model::{Outcome, Plan, RuleId, Runner, Shrunk, Tried, shrink};
 use crate::mutants::MutantInfo;
 use crate::run_options::RunOptions;
 use crate::verdict::Verdict;
@@ -31,7 +31,7 @@ impl Runner {
     fn fails_alike(
         &self,
         candidate: &Plan,
-        goal: (Verdict, bool, bool),
+        goal: (Verdict, Option<RuleId>),
         others: &[(Option<&'static MutantInfo>, Verdict)],
     ) -> Option<Outcome> {
         let report = self.run(candidate);
@@ -86,14 +86,6 @@ impl Runner {
     }
 }
 
-/// A broken expectation shares its verdict with another kind of failure, and so does unavailability.
-/// The verdict alone would let shrinking drift from one to the other.
-fn kind_of_failure(report: &Outcome) -> (Verdict, bool, bool) {
-    let violation = report.violation.as_ref();
-    let breaks_expectation = violation.is_some_and(|found| found.rule.breaks_expectation());
-    (
-        report.verdict,
-        breaks_expectation,
-        violation.is_some_and(|found| found.rule.is_availability()),
-    )
+fn kind_of_failure(report: &Outcome) -> (Verdict, Option<RuleId>) {
+    (report.verdict, report.rule())
 }

@@ -67,6 +67,7 @@ impl Walkthrough {
                 "waited": report.waited.map(|cause| cause.to_string()),
                 "idle_steps": idle,
                 "invariant": violation.map(|found| found.rule.invariant().name()),
+                "rule": report.rule().map(|rule| rule.name()),
                 "promise": violation.map(|found| found.rule.promise()),
                 "seen": violation.map(|found| &found.detail),
                 "about": violation.map(|found| particulars_json(&found.about)),

@@ -10,7 +10,6 @@ use super::process::Process;
 use crate::member::erased::AnyMembers;
 use crate::model::{Finding, RuleId};
 use crate::panics;
-use crate::rule::OWN_INVARIANT;
 
 impl World {
     /// Called after each call of `node` that it has survived.
@@ -23,7 +22,7 @@ impl World {
         }
         if let Err(why) = ask(self.machines.iter(), invariant) {
             let detail = format!("the protocol's own invariant: {why}");
-            let mut violation = Finding::new(RuleId::Own(OWN_INVARIANT), detail);
+            let mut violation = Finding::new(RuleId::Own(self.protocol.invariant_name), detail);
             violation.about.node = Some(node);
             self.recorder.violate(violation);
         }

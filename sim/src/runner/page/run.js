@@ -684,7 +684,7 @@ function header() {
   const [found, why] = run.title;
   $('#title').append(...prose(found), make('span', {}, ...prose(why || '')));
   $('#run').textContent = `${run.scenario}, seed ${run.seed}` + (run.planted ? `, with seeded bug ${run.planted}` : '');
-  if (run.invariant) fact('Invariant', `${run.promise} `, make('b', {}, `${run.invariant} violated`));
+  if (run.rule) fact('Rule', `${run.promise} `, make('b', {}, `${run.rule} violated`));
   if (run.outside_fault_model) fact('Verdict', `Outside the fault model: ${run.outside_fault_model}.`);
   if (run.waited) fact('Waited', `The cluster waited for an operator: ${run.waited}.`);
   if (run.campaign) fact('Campaign', run.campaign);
@@ -713,7 +713,7 @@ function beside({ without, i, there }) {
   $('#beside').hidden = false;
 }
 const markdown = () => [`**${run.title[0]}** ${run.title[1] || ''}`, '',
-  run.invariant ? `\`${run.invariant}\`: ${run.promise}` : '', `${run.scenario}, seed ${run.seed}${run.planted ? `, with seeded bug \`${run.planted}\`` : ''}`, '', '```text', run.replay, '```', '',
+  run.rule ? `\`${run.rule}\`: ${run.promise}` : '', `${run.scenario}, seed ${run.seed}${run.planted ? `, with seeded bug \`${run.planted}\`` : ''}`, '', '```text', run.replay, '```', '',
   ...run.story.map((s, k) => `${k + 1}. ${run.timed ? ms(E[s.i].t) + ' ms: ' : ''}${s.text}`), '', ...(run.fix ? [`Fix: ${run.fix}`, ''] : []),
   '<details><summary>Trace of these events</summary>', '', '```text', ...run.story.map((s) => `${ms(E[s.i].t).padStart(11)} ${who(E[s.i]).padEnd(4)}${E[s.i].x}`), '```', '', '</details>', '',
   '<details><summary>The plan</summary>', '', '```text', run.plan, '```', '', '</details>'].join('\n');
