@@ -60,13 +60,14 @@ use crate::check::repair::RepairCheck;
 pub use crate::compat::run::run_members as run;
 use crate::disk::OpRecord;
 use crate::member::erased::{AnyInvariant, AnyOut, MemberFactory};
-use crate::model::{Checkers, Outcome, Plan};
+use crate::model::{Checkers, Outcome, Plan, RuleId};
 use crate::plan::{Heal, NodeKind, NodeSetup};
 use crate::protocol::Protocol;
 use crate::recorder::Recorder;
 use crate::run_options::RunOptions;
 use crate::search::states::Watch;
 use crate::trace::{Record, Style, TraceEvent};
+use crate::verdict::{Invariant, Verdict};
 
 /// After this many events, a run must be in an endless loop, and is stopped.
 const EVENTS_MAX: u64 = 20_000_000;
@@ -138,13 +139,28 @@ pub(crate) fn run_cluster(
     };
     // If a bug is planted in the engine, it is active as long as this guard lives.
     let _mutant_guard = options.mutant.and_then(|mutant| mutant.broken());
-    let mut world = World::new(protocol, plan, options, setup);
-    if let Some(deadline_us) = deadline_us {
-        world.check_availability(deadline_us);
+    let run = |checks_causes| {
+        let mut world = World::new(protocol, plan, options, setup, checks_causes);
+        if let Some(deadline_us) = deadline_us {
+            world.check_availability(deadline_us);
+        }
+        world.states = collects_states.then(Box::default);
+        world.run();
+        world.report()
+    };
+    let outcome = run(!protocol.is_foreign);
+    // Seed files of versions 1 and 2 expect the harm that follows from a cause. So the cause names the
+    // failure only if the run fails in no other way.
+    let is_older = !protocol.is_foreign && setup.kind != NodeKind::Server;
+    let is_cause =
+        |rule: RuleId| rule.names_its_cause() || rule == Invariant::MembershipSafety.into();
+    if is_older && outcome.rule().is_some_and(is_cause) {
+        let harm = run(false);
+        if let Verdict::Fail(_) = harm.verdict {
+            return harm;
+        }
     }
-    world.states = collects_states.then(Box::default);
-    world.run();
-    world.report()
+    outcome
 }
 
 pub(super) struct World {
@@ -188,6 +204,7 @@ impl World {
         plan: &Plan,
         options: &RunOptions,
         setup: NodeSetup,
+        checks_causes: bool,
     ) -> Self {
         let ids = (1..=u64::from(plan.cluster.nodes + plan.cluster.spares)).map(NodeId);
         let writers = u64::from(plan.workload.clients);
@@ -199,12 +216,10 @@ impl World {
         } else {
             Checkers::of_a_leaderless_cluster()
         };
-        // Older plans keep the verdicts that their files expect.
-        let is_current = setup.kind == NodeKind::Server;
-        if is_current || protocol.keeps_client_contract {
+        if checks_causes || protocol.keeps_client_contract {
             checkers.check_contract();
         }
-        if is_current {
+        if checks_causes {
             checkers.check_evidence();
         }
         if !protocol.is_foreign && setup.repairs() {
@@ -421,7 +436,17 @@ impl World {
             }
         }
         self.recorder.raise("queue", self.queue_len_max); // one of the maxima in the report
+        let checkers = self.recorder.checkers();
+        let skipped = [
+            ("availability", checkers.availability().is_none()),
+            ("repair", checkers.repair().is_none()),
+            ("convergence", self.plan.cluster.heal == Heal::Nobody),
+        ];
+        let unchecked = skipped
+            .iter()
+            .filter(|(_, is_skipped)| *is_skipped && !self.protocol.is_foreign);
         Outcome {
+            unchecked: unchecked.map(|(name, _)| *name).collect(),
             reached: self.states.map(|it| it.reached).unwrap_or_default(),
             ..self
                 .recorder

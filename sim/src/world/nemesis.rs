@@ -310,6 +310,7 @@ mod tests {
             plan,
             &RunOptions::default(),
             crate::plan::NodeSetup::default(),
+            true,
         );
         while let Some((time_us, event)) = world.queue.pop()
             && time_us <= ms * US_PER_MS
