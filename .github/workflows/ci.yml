@@ -20,7 +20,7 @@ jobs:
     runs-on: ${{ matrix.os }}
     steps:
       - uses: actions/checkout@v4
-      - run: cargo test --package afterimage-fs --package afterimage-disk
+      - run: cargo test --package afterimage-fs --package afterimage-disk --package afterimage-disk-tests
 
   # The gate's has no search.
   book:

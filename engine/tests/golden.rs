@@ -1,7 +1,7 @@
 //! The *golden* directories in `golden/` were written by each version of the format. They must
 //! always open, and hold what the text file next to each (its *listing*) says.
 //!
-//! `AFTERIMAGE_GOLDEN=write cargo test -p afterimage-engine golden::` writes the missing
+//! `AFTERIMAGE_GOLDEN=write cargo test -p afterimage-engine-tests golden::` writes the missing
 //! directories. Existing ones are never rewritten: a change of the format gets a new version
 //! number and new directories.
 
@@ -76,7 +76,7 @@ fn open(dir: &Path) -> Result<(Store, afterimage_engine::store::Report), Error> 
 }
 
 fn version_dir(version: u32) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/golden/v{version}"))
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("golden/v{version}"))
 }
 
 /// A copy to work on: opening changes a directory.

@@ -42,7 +42,7 @@ fn the_golden_member_repairs_itself() {
     let dir = cluster.close(2);
     fs::remove_dir_all(&dir).unwrap();
     copy_files(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v3/member"),
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/v3/member"),
         &dir,
     );
     cluster.damage(2);
