@@ -26,11 +26,11 @@ replay seed_or_file *args:
 
 # A process that appends to a real disk, killed this many times.
 kill rounds="1000":
-    cargo test --release --package afterimage-engine --test kill -- rounds {{rounds}}
+    cargo test --release --package afterimage-engine-tests --test kill -- rounds {{rounds}}
 
 # The same, but it is the filesystem that dies, and loses what was not synced. For root.
 shutdown rounds="160":
-    cargo test --release --package afterimage-engine --test kill -- shutdowns {{rounds}}
+    cargo test --release --package afterimage-engine-tests --test kill -- shutdowns {{rounds}}
 
 # The threads of the production host under a scheduler, in so many interleavings.
 interleave rounds="100000":
@@ -38,11 +38,11 @@ interleave rounds="100000":
 
 # The property tests of the simulated disk, with new random cases.
 properties cases="100000":
-    PROPTEST_RNG_SEED=$(date +%s) PROPTEST_CASES={{cases}} cargo test --package afterimage-disk --lib properties
+    PROPTEST_RNG_SEED=$(date +%s) PROPTEST_CASES={{cases}} cargo test --package afterimage-disk-tests --test afterimage_disk properties
 
 # The verdicts of the search for missing syncs against a naive enumeration, with new random cases.
 verdicts cases="2000":
-    AFTERIMAGE_VERDICT_SEED=$(date +%s) AFTERIMAGE_VERDICT_CASES={{cases}} cargo test --package afterimage-disk --test integration verdicts::properties
+    AFTERIMAGE_VERDICT_SEED=$(date +%s) AFTERIMAGE_VERDICT_CASES={{cases}} cargo test --package afterimage-disk-tests --test integration verdicts::properties
 
 # Arbitrary bytes into a decoder, for as long as you like: `just fuzz segment`.
 fuzz target *args:
@@ -94,6 +94,10 @@ log *args:
 # Each known bug planted in turn.
 mutants *args:
     cargo sim mutants {{args}}
+
+# Renews the seed files, the seeds of the seeded bugs, and the generated tables of the docs.
+renew *args:
+    .ci/renew {{args}}
 
 # Every subset of what is pending, three crashes in a row: the better part of an hour.
 explore-all *args:

@@ -21,6 +21,7 @@ use crate::disk::Profile;
 use crate::idle_steps::{idle_steps, is_hand_written, require_effects};
 use crate::member::{Member, interned};
 use crate::model::{Explained, Plan, Runner, SeedRun};
+use crate::plan::NodeSetup;
 use crate::plan::generate::{Fault, Vocabulary, add_lasting_faults, generate_with};
 use crate::protocol::Protocol;
 use crate::runner::seeds::Source;
@@ -315,8 +316,12 @@ impl Campaign {
 
     #[track_caller]
     fn replay_protocol(&self, protocol: &'static Protocol, plan: &str) -> Campaigned {
-        let parsed = match Plan::parse_without_nodes(plan.trim()) {
-            Ok(parsed) => parsed,
+        let parsed = match plan.trim().parse::<Plan>() {
+            Ok(parsed) if parsed.node == parsed.node.defaults() => Plan {
+                node: NodeSetup::default(),
+                ..parsed
+            },
+            Ok(_) => panic!("invalid plan: the section `node` is only for the engine"),
             Err(error) => panic!("invalid plan: {error}"),
         };
         let mut explained = self.runner(protocol).explain(&parsed, replay_command(None));

@@ -40,8 +40,21 @@ pub struct ServerPreset {
     pub snapshot_bytes: u64,
     pub repair: RepairOptions,
     pub session_limits: Limits,
-    /// Off only for a plan or a seed that must keep its run.
+    /// Off only for a plan that asks for it, or that is older than this switch.
     pub lends_reads: bool,
+}
+
+/// Tests hold the defaults of both the server and the simulator to this.
+impl Default for ServerPreset {
+    fn default() -> Self {
+        ServerPreset {
+            backlog_max: 8192,
+            snapshot_bytes: 256 << 20,
+            repair: RepairOptions::default(),
+            session_limits: Limits::DEFAULT,
+            lends_reads: true,
+        }
+    }
 }
 
 impl ServerPreset {

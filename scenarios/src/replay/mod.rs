@@ -7,7 +7,7 @@ mod perfetto;
 use std::io::Write;
 use std::path::Path;
 
-use afterimage_disk::numbers::{grouped, seconds};
+use afterimage_disk::numbers::{grouped, plural, seconds};
 use afterimage_sim::__private::{
     Explained, IdleStep, Outcome, Plan, RuleId, Runner, idle_steps, require_effects,
 };
@@ -26,7 +26,7 @@ use crate::json::{self, hex};
 use crate::out::style::{GREEN, RED, YELLOW, styled};
 use crate::out::{Out, Sink, packed, sinks};
 use crate::program;
-use crate::seed::load::load_plan;
+use crate::seed::load::{LoadedPlan, load_plan};
 use crate::seed::{self, PACKED_PREFIX, Seed, SeedOrFile};
 use crate::status::Status;
 
@@ -95,15 +95,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     let applies = |expected: &&Expectation| expected.mutant.as_deref() == mutant_name;
     let expected = loaded.expect.iter().find(applies).map(|e| e.verdict);
     print(&mut out, report, expected, &seconds(wall))?;
-    if mutant.is_none()
-        && report.verdict == Verdict::Pass
-        && let Some(mutant) = failing_mutant(&loaded.expect)
-    {
-        writeln!(
-            out,
-            "  note      no seeded bug is enabled; this file fails with --mutant {mutant}"
-        )?;
-    }
+    print_notes(&mut out, &loaded, mutant, report)?;
     if invariant.is_some() {
         writeln!(out, "  replay    {}", run.replay)?;
         if loaded.file.is_some() && has_failed {
@@ -155,6 +147,35 @@ struct JsonReport<'a> {
     simulated_s: f64,
     wall_s: f64,
     idle_steps: Vec<IdleStep>,
+}
+
+/// Says where the run may not be the one that the user meant.
+fn print_notes(
+    out: &mut Out,
+    loaded: &LoadedPlan,
+    mutant: Option<&MutantInfo>,
+    report: &Outcome,
+) -> Result<(), Error> {
+    let nodes = loaded.plan.cluster.nodes;
+    if loaded.is_hand_written
+        && let Some(size) = loaded.plan.size_in_name().filter(|size| *size != nodes)
+    {
+        let members = plural(nodes.into(), "member");
+        writeln!(
+            out,
+            "  note      the plan has {members}; for {size}, write `cluster nodes={size}`"
+        )?;
+    }
+    if mutant.is_none()
+        && report.verdict == Verdict::Pass
+        && let Some(mutant) = failing_mutant(&loaded.expect)
+    {
+        writeln!(
+            out,
+            "  note      no seeded bug is enabled; this file fails with --mutant {mutant}"
+        )?;
+    }
+    Ok(())
 }
 
 /// The seeded bug with which a file expects its plan to fail.

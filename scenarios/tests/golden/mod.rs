@@ -249,6 +249,14 @@ fn a_plan_of_version_3_is_read_whole() {
     assert_eq!(file.to_string(), text);
 }
 
+#[test]
+fn a_plan_of_version_4_is_read_whole() {
+    let file: FullSeedFile = read(&golden("plan-4.plan")).parse().expect("a plan");
+    let spelled_out = "plan 3\nscenario raft-5\nseed 0x0\ncluster nodes=5 duration_ms=2000\n\
+                       node apply_us=100 lends_reads\ns1 @500 wipe n5 down=200\n";
+    assert_eq!(file.plan.to_string(), spelled_out);
+}
+
 /// Reports name their recording by its fingerprint, and `merge` compares it.
 #[test]
 fn released_recordings_keep_their_fingerprints() {

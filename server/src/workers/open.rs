@@ -14,6 +14,7 @@ use tracing::{info, warn};
 
 use super::identity::store_id;
 use super::{Queues, Running, Thread, Workers, outvoted};
+use crate::config::Config;
 use crate::core::Core;
 use crate::host::ServerEnv;
 use crate::identity::Identity;
@@ -162,14 +163,7 @@ fn open_node(
         machine.remember_initial_state()?;
     }
     rt::create_private_dir(dir).map_err(Error::io(format!("create {}", dir.display())))?;
-    let preset = ServerPreset {
-        backlog_max: config.backlog_max,
-        snapshot_bytes: config.snapshot_bytes,
-        repair: config.repair_options(),
-        session_limits: config.answers,
-        lends_reads: true,
-    };
-    let (mut node, report) = preset
+    let (mut node, report) = preset(config)
         .builder(config.for_node(&identity.founders()))
         .open(host(shared, fs.clone()), dir, machine)
         .run()?;
@@ -244,4 +238,30 @@ fn preallocate(node: &Node<Machine>) -> Result<(), Error> {
     preallocator.begin();
     while preallocator.step()? == Step::Ran {}
     Ok(())
+}
+
+fn preset(config: &Config) -> ServerPreset {
+    ServerPreset {
+        backlog_max: config.backlog_max,
+        snapshot_bytes: config.snapshot_bytes,
+        repair: config.repair_options(),
+        session_limits: config.answers,
+        lends_reads: true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use afterimage_engine::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn the_default_node_is_the_one_that_the_simulator_runs() {
+        let config = Config::new("test", NodeId(1), "dir", [(NodeId(1), "localhost:1")]);
+        let (mut own, simulated) = (preset(&config), ServerPreset::default());
+        // This follows from the length of a tick, which a plan chooses.
+        own.repair.scrub_bytes_per_tick = simulated.repair.scrub_bytes_per_tick;
+        assert_eq!(format!("{own:?}"), format!("{simulated:?}"));
+    }
 }

@@ -84,20 +84,22 @@ impl MemberFactory for EngineFactory {
     }
 }
 
+pub(super) fn preset(setup: NodeSetup) -> ServerPreset {
+    ServerPreset {
+        backlog_max: setup.backlog_max,
+        snapshot_bytes: setup.snapshot_bytes,
+        repair: RepairOptions::default(),
+        lends_reads: setup.lends_reads,
+        session_limits: Limits {
+            clients_max: setup.sessions_max as usize,
+            ..Limits::DEFAULT
+        },
+    }
+}
+
 fn builder(config: NodeConfig, setup: NodeSetup) -> NodeBuilder {
-    let repair = RepairOptions::default();
     if setup.is_server() {
-        let preset = ServerPreset {
-            backlog_max: setup.backlog_max,
-            snapshot_bytes: setup.snapshot_bytes,
-            repair,
-            lends_reads: setup.lends_reads,
-            session_limits: Limits {
-                clients_max: setup.sessions_max as usize,
-                ..Limits::DEFAULT
-            },
-        };
-        return preset.builder(config);
+        return preset(setup).builder(config);
     }
     // Plain nodes, and those of older plans. They get no further switch.
     let mut builder = NodeBuilder::new(config);
@@ -108,7 +110,7 @@ fn builder(config: NodeConfig, setup: NodeSetup) -> NodeBuilder {
         builder = builder.lend_machine(setup.backlog_max);
     }
     if setup.repairs() {
-        builder = builder.repair_itself(repair);
+        builder = builder.repair_itself(RepairOptions::default());
     }
     builder
 }

@@ -75,3 +75,33 @@ fn a_node_remembers_only_so_many_clients() {
     // A client takes four numbers and its answer.
     assert_eq!(snapshot_bytes(4) - snapshot_bytes(1), 3 * (4 * 8 + 8));
 }
+
+/// A test of the server compares its own settings with the same default.
+#[test]
+fn a_new_plan_runs_the_node_of_the_server() {
+    use afterimage_engine::__private::ServerPreset;
+
+    use super::factory::preset;
+    use crate::plan::generate::plan_of_seed;
+
+    let server = ServerPreset::default();
+    let written: Plan = "plan 4\nscenario raft-3".parse().unwrap();
+    assert_eq!(format!("{:?}", preset(written.node)), format!("{server:?}"));
+    for scenario in crate::run::SCENARIOS
+        .iter()
+        .filter(|it| it.name != "search")
+    {
+        let plans = (0..20).map(|seed| plan_of_seed(scenario.name, seed, false).unwrap());
+        for plan in plans.filter(|it| !it.is_for_a_store() && !it.node.plain) {
+            // A seed draws these three limits, and must leave the rest alone.
+            let drawn = ServerPreset {
+                backlog_max: server.backlog_max,
+                snapshot_bytes: server.snapshot_bytes,
+                session_limits: server.session_limits,
+                ..preset(plan.node)
+            };
+            assert!(plan.node.is_server(), "{plan}");
+            assert_eq!(format!("{drawn:?}"), format!("{server:?}"), "{plan}");
+        }
+    }
+}

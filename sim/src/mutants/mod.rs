@@ -234,6 +234,14 @@ mod tests {
         for name in names() {
             assert!(page.contains(&format!("`{name}`")), "{name} is missing");
         }
+        for SeededBug { info: bug, .. } in SEEDED_BUGS {
+            let row = format!(
+                "| `{}` | {} | `{}` | {} |",
+                bug.name, bug.what, bug.scenario, bug.seeds
+            );
+            assert!(page.contains(&row), "run `just renew` for {row}");
+        }
+        assert!(page.contains(&format!("catches all {}", SEEDED_BUGS.len())));
         for row in 1..=ROWS {
             assert!(page.contains(&format!("\n| {row} | ")), "{row} is missing");
         }

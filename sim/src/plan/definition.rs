@@ -2,7 +2,7 @@
 
 use afterimage_engine::NodeId;
 
-use super::{Cluster, Disk, MEMBER_STORE, Net, NodeSetup, STORE, StoreOp, Workload};
+use super::{Cluster, Disk, MEMBER_STORE, NODES_MAX, Net, NodeSetup, STORE, StoreOp, Workload};
 use crate::disk::{Fates, SimFs};
 use crate::model::Action;
 use crate::rng::hash;
@@ -23,6 +23,12 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// The number of members that the scenario's name ends with, as in `raft-5`.
+    pub fn size_in_name(&self) -> Option<u32> {
+        let size: u32 = self.scenario.rsplit_once('-')?.1.parse().ok()?;
+        (1..=NODES_MAX).contains(&size.into()).then_some(size)
+    }
+
     pub(crate) fn damages_its_store(&self) -> bool {
         self.store_ops().any(|op| matches!(op, StoreOp::Damage(_)))
     }

@@ -57,7 +57,7 @@ pub use crate::compat::action::Action;
 pub use crate::compat::plan::{FullPlan, Plan, Step};
 
 /// The newest version of the text form. A plan is written in the oldest one that can say it.
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
 
 /// The scenario whose steps drive one store directly: all of them are
 /// store operations, and no cluster has such steps.

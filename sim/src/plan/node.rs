@@ -8,7 +8,7 @@ use crate::mutants::MutantInfo;
 
 /// The section `node`: the settings of the engine's `NodeBuilder`, and of its state machine.
 ///
-/// [`NodeSetup::server`] has the defaults of version 3 of the text, and `default` those of versions
+/// [`NodeSetup::server`] has the defaults of version 4 of the text, and `default` those of versions
 /// 1 and 2, in which a seeded bug or a scripted scenario can change the nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -29,7 +29,7 @@ pub struct NodeSetup {
     /// Unless it is 0, the state machine stores its state after this many commands, and goes on
     /// from there after a restart.
     pub(crate) checkpoint_every: u64,
-    /// For `lend_reads`. It changes when messages are sent, so a stored plan has it only if it says so.
+    /// For `lend_reads`. Before version 4, a plan has it only if it says so.
     pub(crate) lends_reads: bool,
     /// The longest time for which one background thread is held up; 0: none is.
     pub(crate) lag_us_max: u64,
@@ -39,7 +39,7 @@ pub struct NodeSetup {
 /// What the nodes are, unless they are `plain`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NodeKind {
-    /// Version 3: they are opened with the server's preset, and driven as the server does.
+    /// From version 3 on: they are opened with the server's preset, and driven as the server does.
     Server,
     /// Versions 1 and 2: they have `keep_serving`, `follow_space` and `repair_itself`.
     Repairing,
@@ -51,6 +51,7 @@ impl Default for NodeSetup {
     fn default() -> Self {
         NodeSetup {
             backlog_max: 0,
+            lends_reads: false,
             kind: NodeKind::Repairing,
             ..NodeSetup::server()
         }
@@ -68,16 +69,31 @@ impl NodeSetup {
             zeros: false,
             sessions_max: 1 << 16,
             checkpoint_every: 0,
-            lends_reads: false,
+            lends_reads: true,
             lag_us_max: 0,
             kind: NodeKind::Server,
         }
     }
 
-    /// The section without any key, in the same version of the text.
+    /// The section without any key, in this version of the text.
+    pub(crate) fn of_version(version: u32) -> Self {
+        match version {
+            ..=2 => NodeSetup::default(),
+            3 => NodeSetup {
+                lends_reads: false,
+                ..NodeSetup::server()
+            },
+            _ => NodeSetup::server(),
+        }
+    }
+
+    /// Nodes of the same kind, without further settings.
     pub(crate) fn defaults(&self) -> Self {
         match self.kind {
-            NodeKind::Server => NodeSetup::server(),
+            NodeKind::Server => NodeSetup {
+                lends_reads: self.lends_reads,
+                ..NodeSetup::server()
+            },
             NodeKind::Repairing | NodeKind::Serving => NodeSetup::default(),
         }
     }
@@ -119,7 +135,13 @@ impl Line for NodeSetup {
         if self.kind == NodeKind::Server {
             v.number("sessions_max", &mut self.sessions_max, 1..=1 << 30);
             v.number("checkpoint_every", &mut self.checkpoint_every, 0..=1 << 30);
-            v.flag("lends_reads", &mut self.lends_reads);
+            // The default depends on the version, so each of the two values has a flag.
+            let (mut lends, mut is_inline) = (self.lends_reads, false);
+            v.flag("lends_reads", &mut lends);
+            if !lends {
+                v.flag("inline_reads", &mut is_inline);
+            }
+            self.lends_reads = (self.lends_reads || lends) && !is_inline;
             v.number("lag_us_max", &mut self.lag_us_max, 0..=1_000_000);
         }
     }

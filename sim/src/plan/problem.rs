@@ -14,7 +14,7 @@ pub struct PlanError {
 /// What is wrong with a line. Quoted parts of the text are short and on one line.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
-    #[error("expected `plan 1`, found {found}")]
+    #[error("expected `plan {VERSION}`, found {found}")]
     Header { found: String },
     #[error("plan version {found}, this build knows up to {VERSION}")]
     Version { found: u32 },

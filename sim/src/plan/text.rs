@@ -2,7 +2,7 @@
 //! `docs/faults.md` explains the actions. `#` begins a comment.
 //!
 //! ```text
-//! plan 1                                   # the version of this form
+//! plan 4                                   # the version of this form
 //! scenario raft-3
 //! seed 0x2a                                # or decimal; 0 if left out
 //! cluster nodes=3 duration_ms=20000        # the sections: cluster, net, disk, workload
@@ -28,7 +28,8 @@
 //! `wipe`, `roll_back`, `delete` and `rot_entries`. Only a `FullPlan` can have that section.
 //!
 //! In `plan 3`, the nodes are those of `afterimage-server` unless that section says otherwise. It
-//! always needs a `FullPlan`.
+//! always needs a `FullPlan`. `plan 4` differs from it in two defaults: reads are lent, and a scenario
+//! such as `raft-5` has that many members.
 //!
 //! A plan of the scenario `store` drives one store, step by step:
 //!
@@ -67,17 +68,17 @@ impl fmt::Display for Plan {
             .steps
             .iter()
             .any(|step| matches!(step.action, Action::LoseData { .. }));
-        let node_fields = fields::changed_from(node, &node.defaults());
+        let node_fields = |version| fields::changed_from(node, &NodeSetup::of_version(version));
         let version = match node.kind {
             NodeKind::Server => 3,
-            _ if has_losses || !node_fields.is_empty() => 2,
+            _ if has_losses || !node_fields(2).is_empty() => 2,
             _ => 1,
         };
         writeln!(f, "plan {version}")?;
         writeln!(f, "scenario {}", self.scenario)?;
         writeln!(f, "seed {:#x}", self.seed)?;
         write_section(f, "cluster", &fields::changed(&self.cluster))?;
-        write_section(f, "node", &node_fields)?;
+        write_section(f, "node", &node_fields(version))?;
         write_section(f, "net", &fields::changed(&self.net))?;
         write_section(f, "disk", &fields::changed(&self.disk))?;
         write_section(f, "workload", &fields::changed(&self.workload))?;
@@ -145,6 +146,8 @@ struct Parser {
     plan: Plan,
     sections_read: BTreeSet<&'static str>,
     step_ids: BTreeSet<u32>,
+    /// Whether the section `cluster` has the key `nodes`.
+    has_size: bool,
 }
 
 impl Parser {
@@ -169,9 +172,7 @@ impl Parser {
         };
         if self.version == 0 {
             self.version = read_version(first, rest)?;
-            if self.version >= 3 {
-                self.plan.node = NodeSetup::server();
-            }
+            self.plan.node = NodeSetup::of_version(self.version);
             return Ok(());
         }
         match SECTIONS.into_iter().find(|section| *section == first) {
@@ -191,6 +192,10 @@ impl Parser {
             "disk" => fields::read(&mut plan.disk, rest)?,
             "workload" => fields::read(&mut plan.workload, rest)?,
             _ => unreachable!("{name} is not one of the sections"),
+        }
+        self.has_size |= name == "cluster" && rest.iter().any(|it| fields::name_of(it) == "nodes");
+        if self.version >= 4 && !self.has_size {
+            plan.cluster.nodes = plan.size_in_name().unwrap_or(plan.cluster.nodes);
         }
         if !plan.steps.is_empty() {
             return Err(Problem::Misplaced { what: name });
@@ -281,7 +286,7 @@ impl Parser {
             return Ok(Plan { node, ..self.plan });
         }
         if self.plan.node.kind == NodeKind::Server {
-            self.check_is_full("the version", "3")?;
+            self.check_is_full("the version", &self.version.to_string())?;
         }
         Ok(self.plan)
     }

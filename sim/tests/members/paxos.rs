@@ -123,6 +123,8 @@ impl<const CHECKED: bool> Member for Paxos<CHECKED> {
     }
 
     /// A promise is never taken back, not even by a restart.
+    const INVARIANT_NAME: &'static str = "promises-only-rise";
+
     fn invariant() -> Option<InvariantCheck<Self>> {
         let mut highest = BTreeMap::new();
         let check: InvariantCheck<Self> = Box::new(move |members| {
@@ -336,6 +338,7 @@ fn a_forgotten_promise_is_found_in_the_default_seeds_and_gets_no_hint() {
 fn its_own_invariant_sees_a_forgotten_promise() {
     let failure = first_failure::<Paxos<true>>(FORGETS_PROMISE).expect("it is found");
     assert_eq!(failure.verdict.to_string(), "fail(state-machine-safety)");
+    assert!(failure.what.contains("`promises-only-rise`"), "{failure}");
     assert!(failure.what.contains("had promised"), "{failure}");
 }
 

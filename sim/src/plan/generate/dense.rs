@@ -159,7 +159,7 @@ impl Vocabulary {
         self.adapt(Plan { node, ..plan })
     }
 
-    /// Adds what the seeds of `dense` do not draw, because they must keep their runs.
+    /// Adds lagging threads and rare openings to a plan of `dense`.
     pub fn draw_for_search(&self, seed: u64) -> Plan {
         let (mut plan, mut rng) = (self.draw(seed), SimRng::new(seed, "dense/search"));
         if let Some(it) = &self.protocol {
@@ -169,7 +169,6 @@ impl Vocabulary {
             }
             return plan;
         }
-        plan.node.lends_reads = true;
         plan.node.lag_us_max = *rng.pick(&[0, 0, 30_000, 200_000]);
         if plan.cluster.nodes >= 3 && rng.chance(ratio(2, 3)) {
             self.begin_with_one_of(&OPENINGS, &mut plan, rng);

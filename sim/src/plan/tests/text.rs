@@ -181,17 +181,17 @@ fn the_defaults_of_version_1() {
 
 #[test]
 fn refusals_of_the_header() {
-    check("", "line 1: expected `plan 1`, found nothing");
-    check("\n# x\n", "line 2: expected `plan 1`, found nothing");
-    check("plan 4", "line 1: plan version 4, this build knows up to 3");
-    check("plan 0", "line 1: expected `plan 1`, found `plan 0`");
+    check("", "line 1: expected `plan 4`, found nothing");
+    check("\n# x\n", "line 2: expected `plan 4`, found nothing");
+    check("plan 5", "line 1: plan version 5, this build knows up to 4");
+    check("plan 0", "line 1: expected `plan 4`, found `plan 0`");
     check(
         "plan one two",
-        "line 1: expected `plan 1`, found `plan one two`",
+        "line 1: expected `plan 4`, found `plan one two`",
     );
     check(
         "scenario store",
-        "line 1: expected `plan 1`, found `scenario store`",
+        "line 1: expected `plan 4`, found `scenario store`",
     );
     check("plan 1\n\n", "line 2: section `scenario` is missing");
     check(
