@@ -10,8 +10,8 @@ use afterimage_engine::NodeId;
 use serde::{Serialize, Serializer};
 
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord, Pattern};
-use crate::model::{Action, Outcome, Plan, Step};
-use crate::plan::{Loss, NODE, StoreOp, Target};
+use crate::model::{Action, Outcome, Plan, Step, Target};
+use crate::plan::{Loss, NODE, StoreOp};
 use crate::trace::{Record, TraceEvent};
 use crate::verdict::Verdict;
 

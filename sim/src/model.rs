@@ -3,7 +3,7 @@
 
 pub(crate) use crate::check::all::Checkers;
 pub use crate::outcome::{Finding, Outcome};
-pub use crate::plan::action::Action;
+pub use crate::plan::action::{Action, Side, Target};
 pub use crate::plan::definition::{Plan, Step};
 pub use crate::plan::stored::StoredPlan;
 pub use crate::rule::RuleId;

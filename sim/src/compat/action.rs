@@ -2,9 +2,10 @@
 //! in place of a file's name, such as `wipe down=200`, as released programs have seen it. No file
 //! name in a plan has a space.
 
+use super::target::{Side, Target};
 use crate::disk::{CrashPoint, Damage, DamageKind, FailTrigger, Keep, Pattern};
 use crate::model;
-use crate::plan::{Ask, CountFrom, MessageKind, Milestone, Side, StoreOp, Target};
+use crate::plan::{Ask, CountFrom, MessageKind, Milestone, StoreOp};
 
 /// A fault, a request of an operator, or a wait. `for_ms` is how long it lasts, and `down_ms` the
 /// time until the target starts again.
@@ -145,11 +146,14 @@ impl Action {
 }
 
 macro_rules! convert_variants {
-    ($($variant:ident $fields:tt,)*) => {
+    ($($variant:ident { $($field:ident),* } $(and $optional:ident)?,)*) => {
         impl From<model::Action> for Action {
             fn from(action: model::Action) -> Self {
                 match action {
-                    $(model::Action::$variant $fields => Action::$variant $fields,)*
+                    $(model::Action::$variant { $($field,)* $($optional)? } => Action::$variant {
+                        $($field: $field.into(),)* $($optional: $optional.map(Into::into))?
+                    },)*
+                    model::Action::Store(op) => Action::Store(op),
                     later => encode(&later),
                 }
             }
@@ -158,7 +162,10 @@ macro_rules! convert_variants {
         impl From<Action> for model::Action {
             fn from(action: Action) -> Self {
                 decode(&action).unwrap_or(match action {
-                    $(Action::$variant $fields => model::Action::$variant $fields,)*
+                    $(Action::$variant { $($field,)* $($optional)? } => model::Action::$variant {
+                        $($field: $field.into(),)* $($optional: $optional.map(Into::into))?
+                    },)*
+                    Action::Store(op) => model::Action::Store(op),
                 })
             }
         }
@@ -174,7 +181,7 @@ convert_variants! {
     Evict { target },
     Damage { target, damage },
     Slow { target, factor, for_ms },
-    Lose { from, to, kind, for_ms },
+    Lose { from, kind, for_ms } and to,
     Mend { step },
     Await { target, until, nth, within_ms },
     Pause { target, for_ms },
@@ -182,14 +189,13 @@ convert_variants! {
     Ask { ask, target, stop, for_ms },
     LoseDisk { target },
     Heal {},
-    Store(op),
 }
 
 fn encode(action: &model::Action) -> Action {
     let target = action.target();
     let words = action.words()[usize::from(target.is_some())..].join(" ");
     Action::Damage {
-        target: target.unwrap_or(Target::Leader),
+        target: target.map_or(Target::Leader, Into::into),
         damage: Damage {
             kind: DamageKind::Rot,
             file: format!("{} {words}", action.name()),
@@ -209,7 +215,7 @@ fn decode(action: &Action) -> Option<model::Action> {
     let read = |words| model::Action::from_words(name, words);
     let mut later = read(&words).or_else(|| read(&words[1..]))?;
     if let Some(placeholder) = later.target_mut() {
-        *placeholder = *target;
+        *placeholder = (*target).into();
     }
     Some(later)
 }

@@ -10,5 +10,6 @@ pub mod run;
 pub mod runner;
 pub mod seed_file;
 pub mod shrink;
+pub mod target;
 #[cfg(test)]
 mod tests;

@@ -4,6 +4,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use afterimage_engine::NodeId;
+
 use super::action::Action;
 use super::plan::FullPlan;
 use crate::model;
@@ -28,6 +30,24 @@ fn a_later_step_looks_as_released_programs_have_seen_it() {
     };
     assert_eq!(damage.file, "roll_back down=200 by=1000");
     assert_eq!(action.name(), "roll_back");
+}
+
+#[test]
+fn any_is_member_0_only_in_the_released_types() {
+    for (side, resolved) in [
+        ("any", "n3"),
+        ("any,n2", "n2,n3"),
+        ("any,n3", "n3"),
+        ("bridge.any", "bridge.n3"),
+    ] {
+        let text = |side| format!("plan 1\nscenario raft-3\nseed 0x0\ns1 partition {side} for=9\n");
+        let released: FullPlan = text(side).parse().unwrap();
+        assert!(format!("{released:?}").contains(&format!("{:?}", NodeId(0))));
+        let mut plan = model::Plan::from(released);
+        assert_eq!(plan.to_string(), text(side));
+        plan.steps[0].action.replace_any(NodeId(3));
+        assert_eq!(plan.to_string(), text(resolved));
+    }
 }
 
 fn sources(path: &Path) -> Vec<PathBuf> {
@@ -60,7 +80,7 @@ fn uses_of_released_types(source: &str, is_in_plan: bool) -> Vec<String> {
                 .iter()
                 .any(|it| statement.contains(it))
                 || has(&["RunReport"])
-                || (is_from_plan && has(&["Plan", "FullPlan", "Step", "Action"])))
+                || (is_from_plan && has(&["Plan", "FullPlan", "Step", "Action", "Target", "Side"])))
     };
     code.split(';')
         .filter(is_offence)

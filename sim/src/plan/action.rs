@@ -164,27 +164,45 @@ impl Action {
         vec![name]
     }
 
-    /// Replaces each member that the step names by its ID.
-    pub(crate) fn rename(&mut self, mut new: impl FnMut(NodeId) -> NodeId) {
+    fn sides_mut(&mut self) -> impl Iterator<Item = &mut Side> {
         let sides = match self {
             Action::Partition { side, .. } => [Some(side), None],
             Action::Lose { from, to, .. } => [Some(from), to.as_mut()],
-            action => {
-                if let Some(Target::Node(id)) = action.target_mut() {
-                    *id = new(*id);
-                }
-                return;
-            }
+            _ => [None, None],
         };
-        for side in sides.into_iter().flatten() {
+        sides.into_iter().flatten()
+    }
+
+    /// Puts `member` in the place of `any`.
+    pub(crate) fn replace_any(&mut self, member: NodeId) {
+        if let Some(target @ Target::Any) = self.target_mut() {
+            *target = Target::Node(member);
+        }
+        for side in self.sides_mut() {
             match side {
-                Side::Nodes(ids) => {
+                Side::AnyAnd(ids) => *side = Side::Nodes([&ids[..], &[member]].concat()),
+                Side::AnyBridge => *side = Side::Bridge(member),
+                _ => {}
+            }
+        }
+        // Sorts the sides.
+        self.rename(|id| id);
+    }
+
+    /// Replaces each member that the step names by its ID.
+    pub(crate) fn rename(&mut self, mut new: impl FnMut(NodeId) -> NodeId) {
+        if let Some(Target::Node(id)) = self.target_mut() {
+            *id = new(*id);
+        }
+        for side in self.sides_mut() {
+            match side {
+                Side::Nodes(ids) | Side::AnyAnd(ids) => {
                     *ids = ids.iter().map(|id| new(*id)).collect();
                     ids.sort_unstable();
                     ids.dedup();
                 }
                 Side::Bridge(id) => *id = new(*id),
-                Side::Leader | Side::LeaderMinority | Side::Ring => {}
+                Side::Leader | Side::LeaderMinority | Side::Ring | Side::AnyBridge => {}
             }
         }
     }
@@ -223,6 +241,9 @@ impl Action {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
     Node(NodeId),
+    /// In an `await` step, whichever member gets there first. In any other step, the member that
+    /// ended the last wait, or a random member if none did.
+    Any,
     Leader,
     /// The n-th (from 0) of the nodes that should run and are not the leader, in order of their ids
     /// (modulo their number).
@@ -233,6 +254,8 @@ pub enum Target {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Side {
     Nodes(Vec<NodeId>),
+    /// The member of [`Target::Any`], and these.
+    AnyAnd(Vec<NodeId>),
     /// The leader alone.
     Leader,
     /// The leader and as many followers as keep it in a minority.
@@ -241,15 +264,17 @@ pub enum Side {
     Ring,
     /// Another topology: two halves can't hear each other, but both are connected to this member.
     Bridge(NodeId),
+    /// The bridge is the member of [`Target::Any`].
+    AnyBridge,
 }
 
 impl Side {
     /// The members that it names by their ids.
     pub(crate) fn named(&self) -> &[NodeId] {
         match self {
-            Side::Nodes(ids) => ids,
+            Side::Nodes(ids) | Side::AnyAnd(ids) => ids,
             Side::Bridge(id) => std::slice::from_ref(id),
-            Side::Leader | Side::LeaderMinority | Side::Ring => &[],
+            Side::Leader | Side::LeaderMinority | Side::Ring | Side::AnyBridge => &[],
         }
     }
 }

@@ -8,9 +8,9 @@ use super::fields::{self, Line, Visit};
 use super::problem::Problem;
 use super::store_op_text::check_entries;
 use super::words::{HOUR_MS, NTH_MAX, SPACE_BYTES_MAX, Word};
-use super::{Ask, Cluster, Handling, Loss, MessageKind, Milestone, Side, StoreOp, Target};
+use super::{Ask, Cluster, Handling, Loss, MessageKind, Milestone, StoreOp};
 use crate::disk::{CrashPoint, DamageKind, Pattern};
-use crate::model::Action;
+use crate::model::{Action, Side, Target};
 
 impl Action {
     /// The action's name in text. Some names, such as `kill`, also exist for a single store. The
@@ -71,7 +71,7 @@ impl Action {
         match self {
             Action::Partition { side, .. } => must_exist("side", side.print(), side.named()),
             Action::Lose { from, to, .. } => std::iter::once(from).chain(to).try_for_each(|side| {
-                if matches!(side, Side::Ring | Side::Bridge(_)) {
+                if matches!(side, Side::Ring | Side::Bridge(_) | Side::AnyBridge) {
                     return Err(Problem::invalid("side", &side.print(), "a set of members"));
                 }
                 must_exist("side", side.print(), side.named())

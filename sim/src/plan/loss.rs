@@ -1,13 +1,12 @@
 //! The steps that stop a member and take data from its disk: `wipe`, `roll_back`, `delete` and
 //! `rot_entries`.
 
-use super::Target;
 use super::fields::{Line, Visit};
 use super::words::HOUR_MS;
 use crate::check::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
 use crate::disk::DamageKind;
 use crate::member::interned;
-use crate::model::Action;
+use crate::model::{Action, Target};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {

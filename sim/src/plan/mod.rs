@@ -34,7 +34,7 @@ mod words;
 mod tests;
 
 pub(crate) use action::NET_HOLD;
-pub use action::{Ask, CountFrom, Side, Target};
+pub use action::{Ask, CountFrom};
 #[doc(hidden)]
 pub use generate::{UnknownScenario, generate};
 pub(crate) use loss::Loss;
@@ -55,6 +55,7 @@ use afterimage_engine::NodeId;
 
 pub use crate::compat::action::Action;
 pub use crate::compat::plan::{FullPlan, Plan, Step};
+pub use crate::compat::target::{Side, Target};
 
 /// The newest version of the text form. A plan is written in the oldest one that can say it.
 const VERSION: u32 = 4;
@@ -68,6 +69,3 @@ pub const STORE: &str = "store";
 pub const MEMBER_STORE: &str = "member-store";
 /// The node to which the events of that scenario belong.
 pub(crate) const NODE: NodeId = NodeId(1);
-/// `any` in a plan's text. In an `await` step, it is whichever member gets there first. In any other
-/// step, it is the member that ended the last wait, or a random one if none did.
-pub(crate) const ANY: NodeId = NodeId(0);

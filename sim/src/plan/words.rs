@@ -6,8 +6,9 @@ use std::str::FromStr;
 
 use afterimage_engine::{Index, NodeId, Phase, Term};
 
-use super::{ANY, CountFrom, Side, StoreEntry, Target};
+use super::{CountFrom, StoreEntry};
 use crate::disk::{CrashPoint, FaultKind, Keep, Pattern, Profile};
+use crate::model::{Side, Target};
 use crate::rng::Ratio;
 
 /// The maximum number of a cluster's members at the beginning, and of its spares.
@@ -89,16 +90,19 @@ impl Plain for Ratio {
     const ALLOWED: &str = "a ratio from 0/1 to 1/1, such as 1/100";
 }
 
+/// Released versions read a store's `vote=any` as a vote for this node.
+const NOBODY: NodeId = NodeId(0);
+
 impl Word for NodeId {
     fn print(&self) -> String {
         match *self {
-            ANY => "any".to_owned(),
+            NOBODY => "any".to_owned(),
             NodeId(number) => format!("n{number}"),
         }
     }
     fn read(text: &str) -> Result<Self, String> {
-        if text == ANY.print() {
-            return Ok(ANY);
+        if text == NOBODY.print() {
+            return Ok(NOBODY);
         }
         text.strip_prefix('n')
             .and_then(|number| number.parse().ok())
@@ -112,13 +116,14 @@ impl Word for Target {
     fn print(&self) -> String {
         match self {
             Target::Node(id) => id.print(),
+            Target::Any => "any".to_string(),
             Target::Leader => "leader".to_string(),
             Target::Follower(n) => format!("follower.{n}"),
         }
     }
     fn read(text: &str) -> Result<Self, String> {
-        if text == "leader" {
-            return Ok(Target::Leader);
+        if let Ok(target) = one_of(&[Target::Leader, Target::Any], text) {
+            return Ok(target);
         }
         if let Ok(id) = NodeId::read(text) {
             return Ok(Target::Node(id));
@@ -138,6 +143,10 @@ impl Word for Side {
             Side::LeaderMinority => "leader-minority".to_string(),
             Side::Ring => "ring".to_string(),
             Side::Bridge(id) => format!("bridge.{}", id.print()),
+            Side::AnyBridge => "bridge.any".to_string(),
+            Side::AnyAnd(nodes) => {
+                (nodes.iter()).fold("any".to_string(), |text, id| text + "," + &id.print())
+            }
             Side::Nodes(nodes) => {
                 let names: Vec<String> = nodes.iter().map(Word::print).collect();
                 names.join(",")
@@ -145,7 +154,15 @@ impl Word for Side {
         }
     }
     fn read(text: &str) -> Result<Self, String> {
-        if let Ok(side) = one_of(&[Side::Leader, Side::LeaderMinority, Side::Ring], text) {
+        if let Ok(side) = one_of(
+            &[
+                Side::Leader,
+                Side::LeaderMinority,
+                Side::Ring,
+                Side::AnyBridge,
+            ],
+            text,
+        ) {
             return Ok(side);
         }
         if let Some(Ok(id)) = text.strip_prefix("bridge.").map(NodeId::read) {
@@ -155,7 +172,13 @@ impl Word for Side {
         nodes
             .ok()
             .filter(|nodes| nodes.is_sorted_by(|a, b| a < b))
-            .map(Side::Nodes)
+            .map(|nodes| {
+                if text.starts_with("any") {
+                    Side::AnyAnd(nodes[1..].to_vec())
+                } else {
+                    Side::Nodes(nodes)
+                }
+            })
             .ok_or_else(|| {
                 "leader, leader-minority, ring, bridge.n2, \
                  or members in ascending order such as n1,n3"

@@ -4,7 +4,6 @@ use afterimage_engine::NodeId;
 
 use super::corpus::Way;
 use crate::model::{Action, Plan, Step};
-use crate::plan::ANY;
 use crate::plan::generate::Vocabulary;
 use crate::rng::SimRng;
 
@@ -110,11 +109,5 @@ fn vary(plan: &mut Plan, index: usize, rng: &mut SimRng) {
 }
 
 fn rotate(action: &mut Action, by: u64, machines: u64) {
-    action.rename(|id| {
-        if id == ANY {
-            id
-        } else {
-            NodeId((id.0 - 1 + by) % machines + 1)
-        }
-    });
+    action.rename(|id| NodeId((id.0 - 1 + by) % machines + 1));
 }

@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::NodeId;
 
-use crate::model::{Action, Outcome, Plan, Step};
-use crate::plan::{ANY, Side, Target};
+use crate::model::{Action, Outcome, Plan, Side, Step, Target};
 
 /// The candidate plans, in order: only the member that the steps name most often, only the top two,
 /// and so on; then all but one member; then all but one spare.
@@ -81,8 +80,7 @@ fn renumbered(plan: &Plan, remaining: impl Iterator<Item = NodeId>) -> Plan {
 /// without the removed nodes.
 fn renumber(action: &mut Action, new_ids: &BTreeMap<NodeId, NodeId>) -> bool {
     // Returns whether the node remains.
-    let renumber_one =
-        |id: &mut NodeId| *id == ANY || new_ids.get(id).map(|new| *id = *new).is_some();
+    let renumber_one = |id: &mut NodeId| new_ids.get(id).map(|new| *id = *new).is_some();
     match action {
         Action::Partition { side, .. } => match side {
             Side::Nodes(nodes) => {
@@ -90,8 +88,12 @@ fn renumber(action: &mut Action, new_ids: &BTreeMap<NodeId, NodeId>) -> bool {
                 // Both sides of the partition need a node.
                 (1..new_ids.len()).contains(&nodes.len())
             }
+            Side::AnyAnd(nodes) => {
+                nodes.retain_mut(renumber_one);
+                nodes.len() + 1 < new_ids.len()
+            }
             Side::Bridge(id) => renumber_one(id),
-            Side::Leader | Side::LeaderMinority | Side::Ring => true,
+            Side::Leader | Side::LeaderMinority | Side::Ring | Side::AnyBridge => true,
         },
         Action::Lose { from, to, .. } => {
             let mut makes_sense = true;
@@ -99,6 +101,8 @@ fn renumber(action: &mut Action, new_ids: &BTreeMap<NodeId, NodeId>) -> bool {
                 if let Side::Nodes(nodes) = side {
                     nodes.retain_mut(renumber_one);
                     makes_sense &= !nodes.is_empty();
+                } else if let Side::AnyAnd(nodes) = side {
+                    nodes.retain_mut(renumber_one);
                 }
             }
             makes_sense

@@ -4,8 +4,7 @@
 use serde_json::{Value, json};
 
 use super::events::{TraceLine, Walkthrough};
-use crate::model::{Action, Plan, Step};
-use crate::plan::{Side, Target};
+use crate::model::{Action, Plan, Side, Step, Target};
 use crate::step_note::StepNote;
 use crate::trace::TraceEvent;
 

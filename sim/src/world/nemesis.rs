@@ -13,9 +13,9 @@ use super::capacity::Needs;
 use super::machine::Duty;
 use super::{SimEvent, World};
 use crate::disk::Damage;
-use crate::model::Action;
+use crate::model::{Action, Target};
 use crate::plan::generate::{DENSE, REPAIR};
-use crate::plan::{ANY, CountFrom, Heal, Target};
+use crate::plan::{CountFrom, Heal};
 use crate::step_note::StepNote::{self, Done, Skipped};
 use crate::trace::TraceEvent;
 
@@ -235,7 +235,8 @@ impl World {
     /// The node that the step aims at, written back into the plan.
     fn resolve_target(&mut self, step_index: usize, target: Target) -> Option<NodeId> {
         let node = match target {
-            Target::Node(id) => (id == ANY || self.ids().contains(&id)).then_some(id),
+            Target::Node(id) => self.ids().contains(&id).then_some(id),
+            Target::Any => None,
             Target::Leader => self.leader(),
             Target::Follower(n) => {
                 let leader = self.leader();

@@ -8,8 +8,8 @@ use afterimage_engine::NodeId;
 use super::World;
 use super::nemesis::Followup;
 use super::net::{Filter, Link};
-use crate::model::Action;
-use crate::plan::{Handling, MessageKind, Side};
+use crate::model::{Action, Side};
+use crate::plan::{Handling, MessageKind};
 use crate::step_note::StepNote::{self, Done, Skipped};
 use crate::trace::TraceEvent;
 
@@ -147,6 +147,7 @@ impl World {
             Side::LeaderMinority => self.leader()?,
             // These are not sets of members.
             Side::Ring | Side::Bridge(_) => return None,
+            Side::AnyAnd(_) | Side::AnyBridge => unreachable!("a step begins by resolving `any`"),
         };
         let followers = self.active().filter(|&id| id != leader);
         let mut nodes: Vec<_> = followers.take(self.minority().saturating_sub(1)).collect();

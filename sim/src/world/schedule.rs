@@ -6,8 +6,8 @@ use afterimage_engine::NodeId;
 
 use super::nemesis::Followup;
 use super::{SimEvent, World};
-use crate::model::Action;
-use crate::plan::{ANY, Loss, Milestone};
+use crate::model::{Action, Target};
+use crate::plan::{Loss, Milestone};
 use crate::step_note::StepNote::{self, Done, Skipped};
 use crate::trace::TraceEvent;
 
@@ -34,7 +34,8 @@ impl Schedule {
 struct Awaited {
     /// The index of the `await` step in the plan.
     step_index: usize,
-    node: NodeId,
+    /// `None`: any member.
+    node: Option<NodeId>,
     milestone: Milestone,
     /// How many more times the milestone must be reached.
     left: u64,
@@ -63,10 +64,11 @@ impl World {
         }
     }
 
-    /// Begins an `await` step. It ends at once if no member matches its target (`node` is `None`),
+    /// Begins an `await` step. It ends at once if no member matches its target,
     /// or if the milestone already holds. Returns the step's note for the trace.
     pub(super) fn begin_await(&mut self, step_index: usize, node: Option<NodeId>) -> StepNote {
         let Action::Await {
+            target,
             until,
             nth,
             within_ms,
@@ -76,21 +78,20 @@ impl World {
             unreachable!("only an await waits");
         };
         self.schedule.reached_by = None;
-        let Some(node) = node else {
+        if node.is_none() && target != Target::Any {
             self.queue_steps(step_index + 1);
             return Skipped("no such target now".to_owned());
-        };
-        let holds_already = match until {
-            _ if node == ANY => false,
-            Milestone::Leads => self.machine(node).leads(),
-            Milestone::Up => self.machine(node).is_up(),
+        }
+        let holds_already = match (node, until) {
+            (Some(node), Milestone::Leads) => self.machine(node).leads(),
+            (Some(node), Milestone::Up) => self.machine(node).is_up(),
             _ => false,
         };
         if holds_already && nth == 1 {
-            self.schedule.reached_by = Some(node);
+            self.schedule.reached_by = node;
             self.credit_step(step_index);
             self.queue_steps(step_index + 1);
-            return Done(format!("n{node}: so it is"));
+            return Done(format!("{}: so it is", name(node)));
         }
         self.schedule.awaited = Some(Awaited {
             step_index,
@@ -111,7 +112,7 @@ impl World {
         let member = (self.schedule.reached_by.or(drawn.copied())).unwrap_or(NodeId(1));
         match &mut self.plan.steps[step_index].action {
             Action::Await { .. } => {}
-            action => action.rename(|id| if id == ANY { member } else { id }),
+            action => action.replace_any(member),
         }
     }
 
@@ -120,7 +121,7 @@ impl World {
         let Some(awaited) = &mut self.schedule.awaited else {
             return;
         };
-        let is_awaited = node.is_some_and(|node| [node, ANY].contains(&awaited.node));
+        let is_awaited = node.is_some_and(|node| awaited.node.is_none_or(|it| it == node));
         if !is_awaited || !awaited.milestone.matches(event) {
             return;
         }
@@ -139,8 +140,8 @@ impl World {
             && self.plan.steps[awaited.step_index].id == step_id
         {
             let note = match awaited.node {
-                ANY => Skipped("no member did".to_owned()),
-                node => Skipped(format!("n{node} did not")),
+                None => Skipped("no member did".to_owned()),
+                Some(node) => Skipped(format!("n{node} did not")),
             };
             self.record_step(step_id, note);
             self.end_wait();
@@ -155,9 +156,9 @@ impl World {
     }
 }
 
-fn name(node: NodeId) -> String {
+fn name(node: Option<NodeId>) -> String {
     match node {
-        ANY => "any member".to_owned(),
-        node => format!("n{node}"),
+        None => "any member".to_owned(),
+        Some(node) => format!("n{node}"),
     }
 }

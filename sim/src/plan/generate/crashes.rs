@@ -12,8 +12,8 @@ use super::aims::{ANY_OP, Aim, OPENING, RARE, WORK};
 use super::generator::FaultGenerator;
 use super::ratio;
 use crate::disk::CrashPoint;
-use crate::model::Action;
-use crate::plan::{CountFrom, Side, Target};
+use crate::model::{Action, Side, Target};
+use crate::plan::CountFrom;
 
 /// `(nth, point)`: a power cut comes before, in or after the `nth` matching operation.
 type Trigger = (u64, CrashPoint);

@@ -3,9 +3,9 @@
 use super::aims::aim;
 use super::generator::FaultGenerator;
 use crate::disk::{DamageKind, FaultKind, OpKind};
-use crate::model::Action;
+use crate::model::{Action, Target};
+use crate::plan::Loss;
 use crate::plan::disk_fault_text::damage_in;
-use crate::plan::{Loss, Target};
 
 const FILES: [&str; 8] = [
     "log-*",

@@ -12,10 +12,8 @@ use super::settings::{draw_disk, draw_net, draw_node, draw_sometimes};
 use super::strikes::{self, Strike, Striker};
 use super::{Fault, ratio, rivals};
 use crate::disk::Profile;
-use crate::model::{Action, Plan, Step};
-use crate::plan::{
-    ANY, Cluster, Disk, Heal, MessageKind, Milestone, Net, NodeSetup, Target, Workload,
-};
+use crate::model::{Action, Plan, Step, Target};
+use crate::plan::{Cluster, Disk, Heal, MessageKind, Milestone, Net, NodeSetup, Workload};
 use crate::rng::SimRng;
 
 pub(crate) const DENSE: &str = "dense";
@@ -183,12 +181,12 @@ impl Vocabulary {
         let (target, down_ms) = (Target::Node(NodeId(1)), 0);
         striker.generator.push(20, Action::Kill { target, down_ms });
         let at_ms = striker.timeout_ms;
-        striker.wait(at_ms, Target::Node(ANY), Milestone::Commits);
+        striker.wait(at_ms, Target::Any, Milestone::Commits);
         let at_ms = at_ms + striker.gap_ms();
         let at_ms = (*striker.rng().pick(openings))(&mut striker, plan, at_ms);
         plan.steps.clear();
         let faults = striker.rng().between(1, 4);
-        self.strike(plan, striker, at_ms, Some(ANY), faults);
+        self.strike(plan, striker, at_ms, Some(Target::Any), faults);
     }
 
     fn striker(&self, rng: SimRng, cluster: &Cluster) -> Striker<'_> {
@@ -301,7 +299,7 @@ impl Vocabulary {
         faults: u64,
     ) {
         let striker = self.striker(rng, &plan.cluster);
-        self.strike(plan, striker, at_ms, focus, faults);
+        self.strike(plan, striker, at_ms, focus.map(Target::Node), faults);
     }
 
     fn strike(
@@ -309,18 +307,18 @@ impl Vocabulary {
         plan: &mut Plan,
         mut striker: Striker,
         mut at_ms: u64,
-        focus: Option<NodeId>,
+        focus: Option<Target>,
         faults: u64,
     ) {
         let timeout_ms = striker.timeout_ms;
         let kinds = self.draw_strikes(&mut striker.generator.rng, &plan.cluster);
-        let mut last = focus.map(Target::Node);
+        let mut last = focus;
         for _ in 0..faults {
             let generator = &mut striker.generator;
             if generator.rng.chance(ratio(1, 2)) {
                 let wait = self.draw_wait(&mut generator.rng, last, timeout_ms);
                 generator.push(at_ms, wait);
-                last = Some(Target::Node(ANY));
+                last = Some(Target::Any);
             }
             let other = generator.target();
             let target = last
@@ -395,7 +393,7 @@ impl Vocabulary {
         Action::Await {
             target: last
                 .filter(|_| rng.chance(ratio(1, 4)))
-                .unwrap_or(Target::Node(ANY)),
+                .unwrap_or(Target::Any),
             until,
             nth: 1,
             within_ms: rng.between(timeout_ms, 4 * timeout_ms),

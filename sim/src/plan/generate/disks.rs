@@ -11,9 +11,9 @@ use super::aims::{ANY_OP, FAILURES, SYNCS};
 use super::generator::FaultGenerator;
 use super::ratio;
 use crate::disk::{DamageKind, FaultKind};
-use crate::model::Action;
+use crate::model::{Action, Target};
+use crate::plan::CountFrom;
 use crate::plan::disk_fault_text::damage_in;
-use crate::plan::{CountFrom, Target};
 
 /// Damage that even a lone store must notice. These plans also run with nodes that do not repair
 /// themselves; `repair.rs` has all other damage.

@@ -5,8 +5,8 @@
 use afterimage_engine::NodeId;
 
 use super::ratio;
-use crate::model::Action;
-use crate::plan::{Cluster, Target};
+use crate::model::{Action, Target};
+use crate::plan::Cluster;
 use crate::rng::SimRng;
 
 pub(super) struct FaultGenerator {

@@ -5,9 +5,9 @@ use afterimage_engine::NodeId;
 
 use super::generator::FaultGenerator;
 use super::ratio;
-use crate::model::Action;
+use crate::model::{Action, Side, Target};
+use crate::plan::MessageKind;
 use crate::plan::words::HOUR_MS;
-use crate::plan::{MessageKind, Side, Target};
 
 /// A disk that is this much slower completes no sync within a run.
 const HUNG: u64 = 1_000_000;

@@ -8,8 +8,8 @@ use afterimage_engine::NodeId;
 
 use super::generator::FaultGenerator;
 use super::ratio;
-use crate::model::Action;
-use crate::plan::{Ask, Side, Target};
+use crate::model::{Action, Side, Target};
+use crate::plan::Ask;
 
 impl FaultGenerator {
     pub(super) fn membership(&mut self, at_ms: u64) {

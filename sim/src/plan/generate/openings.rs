@@ -7,8 +7,8 @@ use super::aims::aim;
 use super::ratio;
 use super::strikes::{self, Striker};
 use crate::disk::{FaultKind, OpKind};
-use crate::model::{Action, Plan};
-use crate::plan::{ANY, Loss, MessageKind, Milestone, Side, Target};
+use crate::model::{Action, Plan, Side, Target};
+use crate::plan::{Loss, MessageKind, Milestone};
 
 /// Adds its steps from this time on, and changes the settings that it depends on. Returns the time at
 /// which the cluster is in the situation, and `any` the member that it is about.
@@ -30,7 +30,7 @@ pub(super) const OPENINGS: [Opening; 12] = [
     hole_in_the_log,
 ];
 
-const IT: Target = Target::Node(ANY);
+const IT: Target = Target::Any;
 const SNAPSHOT: MessageKind = MessageKind::new("snapshot");
 
 /// A member receives or restores a snapshot, perhaps while the leader changes.

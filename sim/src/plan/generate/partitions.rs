@@ -5,8 +5,7 @@ use afterimage_engine::NodeId;
 
 use super::generator::FaultGenerator;
 use super::ratio;
-use crate::model::Action;
-use crate::plan::Side;
+use crate::model::{Action, Side};
 
 impl FaultGenerator {
     pub(super) fn partition(&mut self, at_ms: u64) {

@@ -14,9 +14,9 @@ use super::settings::{
 };
 use super::{faults, ratio};
 use crate::disk::{DamageKind, OpKind};
-use crate::model::{Action, Plan, Step};
+use crate::model::{Action, Plan, Side, Step, Target};
 use crate::plan::disk_fault_text::damage_in;
-use crate::plan::{Ask, MessageKind, Side, Target, Workload};
+use crate::plan::{Ask, MessageKind, Workload};
 use crate::plan::{Cluster, CountFrom, Heal, Loss, NodeSetup};
 use crate::rng::SimRng;
 

@@ -17,8 +17,8 @@ use afterimage_engine::NodeId;
 use super::protocol::Fault;
 use super::ratio;
 use crate::disk::{CrashPoint, Keep, Pattern};
-use crate::model::{Action, Plan, Step};
-use crate::plan::{Milestone, Side, Target, Workload};
+use crate::model::{Action, Plan, Side, Step, Target};
+use crate::plan::{Milestone, Workload};
 use crate::rng::SimRng;
 
 /// The length of the fault phase, in election timeouts: about nine rounds.

@@ -10,9 +10,9 @@ use super::settings::{
     draw_cluster, draw_disk, draw_net, draw_node, draw_workload, with_store_options,
 };
 use super::{faults, ratio, small_disks};
-use crate::model::{Action, Plan};
+use crate::model::{Action, Plan, Target};
 use crate::plan::words::HOUR_MS;
-use crate::plan::{Ask, Cluster, Heal, Net, NodeSetup, Target, Workload};
+use crate::plan::{Ask, Cluster, Heal, Net, NodeSetup, Workload};
 use crate::rng::{Ratio, SimRng};
 use crate::world::timeout_us;
 

@@ -6,9 +6,9 @@ use afterimage_engine::NodeId;
 use super::generator::FaultGenerator;
 use super::kind::Kind;
 use super::ratio;
-use crate::model::{Action, Plan};
+use crate::model::{Action, Plan, Target};
+use crate::plan::Workload;
 use crate::plan::words::HOUR_MS;
-use crate::plan::{Target, Workload};
 use crate::rng::Ratio;
 use crate::world::capacity::Needs;
 

@@ -7,8 +7,8 @@ use super::aims::{ANY_OP, FAILURES, OPENING, SYNCS, WORK};
 use super::generator::FaultGenerator;
 use super::{Fault, ratio};
 use crate::disk::FaultKind;
-use crate::model::Action;
-use crate::plan::{Ask, CountFrom, Handling, MessageKind, Side, Target};
+use crate::model::{Action, Side, Target};
+use crate::plan::{Ask, CountFrom, Handling, MessageKind};
 use crate::rng::SimRng;
 
 /// Adds the steps of a fault, at this time and against this member.
@@ -93,6 +93,7 @@ impl Striker<'_> {
     fn side(&mut self, target: Target) -> Side {
         match target {
             Target::Node(id) => Side::Nodes(vec![id]),
+            Target::Any => Side::AnyAnd(Vec::new()),
             Target::Leader => Side::Leader,
             Target::Follower(_) => self.member(),
         }

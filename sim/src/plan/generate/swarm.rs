@@ -10,8 +10,8 @@ use super::settings::{
     draw_cluster, draw_disk, draw_net, draw_node, draw_workload, thousandths, with_store_options,
 };
 use super::{SWARM, faults, ratio};
-use crate::model::{Action, Plan, Step};
-use crate::plan::{Cluster, Heal, Net, NodeSetup, Target, Workload};
+use crate::model::{Action, Plan, Step, Target};
+use crate::plan::{Cluster, Heal, Net, NodeSetup, Workload};
 use crate::rng::{Ratio, SimRng};
 
 /// A `snapshot_every` that is more entries than a run writes.
