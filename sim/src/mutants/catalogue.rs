@@ -94,11 +94,11 @@ seeded_bugs! {
         "a slot of the hard state is believed although its CRC is wrong",
         source: "Protocol-Aware Recovery (FAST '18), 2.2",
         cause: "up";
-    "cut-durable-record" in "store" by seed 181: Rule(Rule::DurableRecordsAreNeverCut),
+    "cut-durable-record" in "store" by seed 133: Rule(Rule::DurableRecordsAreNeverCut),
         "a record that rotted in the middle of the log is cut like a torn tail",
         source: "Protocol-Aware Recovery (FAST '18), 2.3: Crash",
         cause: "torn tail";
-    "silent-torn-tail" in "store" by seed 153: Rule(Rule::DoubtfulCutsAreReported),
+    "silent-torn-tail" in "store" by seed 55: Rule(Rule::DoubtfulCutsAreReported),
         "a tail that may have been durable is cut, and the report does not say so",
         source: "Protocol-Aware Recovery (FAST '18), 3.3.3",
         cause: "torn tail";
@@ -264,7 +264,7 @@ seeded_bugs! {
         source: "Kafka #12653",
         rows: &[34],
         cause: "up first";
-    "transfer-not-resumed" in "raft-3" by seed 135: Rule(Rule::FollowersSayWhereATransferGoesOn),
+    "transfer-not-resumed" in "raft-3" by seed 150: Rule(Rule::FollowersSayWhereATransferGoesOn),
         "a follower that restarted in a transfer does not say where it must go on",
         source: "LogCabin #174",
         rows: &[35],
@@ -299,7 +299,7 @@ seeded_bugs! {
         source: "CockroachDB #37102",
         rows: &[39],
         cause: "sync log-";
-    "purged-conflicts" in "raft-3" by seed 15: Rule(Rule::CoveredEntriesNeverConflict),
+    "purged-conflicts" in "raft-3" by seed 10: Rule(Rule::CoveredEntriesNeverConflict),
         "an entry that was purged here is taken for a conflict",
         source: "openraft #511",
         rows: &[40],
@@ -331,7 +331,7 @@ seeded_bugs! {
         "a vote is granted to a candidate whose log is behind",
         source: "Raft, 5.4.1",
         cause: "vote n";
-    "commit-old-term" in "raft-3" by seed 2: Rule(Rule::OldTermsAreNotCommittedByCounting),
+    "commit-old-term" in "raft-3" by seed 1: Rule(Rule::OldTermsAreNotCommittedByCounting),
         "an entry of an older term is committed by counting replicas",
         source: "Raft, figure 8",
         cause: "commit";
@@ -355,7 +355,7 @@ seeded_bugs! {
         "a leader goes on sending a snapshot that its purged log no longer continues",
         source: "this engine: raft-3, seed 0x1a",
         cause: " snapshot";
-    "change-before-former" in "membership-5" by seed 4: Rule(Rule::OneChangeAtATime),
+    "change-before-former" in "membership-5" by seed 1: Rule(Rule::OneChangeAtATime),
         "a change of the membership is taken before the former one is committed",
         source: "Redpanda #17675",
         cause: "members";
@@ -383,7 +383,7 @@ seeded_bugs! {
         "a snapshot has the membership that its member was configured with",
         source: "SwarmKit #238",
         cause: "saved";
-    "install-keeps-members" in "membership-5" by seed 3: Rule(Rule::InstallsBringTheirMembers),
+    "install-keeps-members" in "membership-5" by seed 1: Rule(Rule::InstallsBringTheirMembers),
         "a follower keeps its old membership after it installs a snapshot",
         source: "openraft #1808",
         cause: "installed";
@@ -413,7 +413,7 @@ seeded_bugs! {
         "the log after a snapshot is purged while a follower receives that snapshot";
     "thin-link-flooded" in "serving" by seed 23: Later(LaterRule::AppendsFollowTheLink),
         "more entries are sent than a thin link can queue, and then sent again";
-    "promotion-needs-no-lag" in "serving" by seed 4: Later(LaterRule::LearnersThatKeepUpArePromoted),
+    "promotion-needs-no-lag" in "serving" by seed 35: Later(LaterRule::LearnersThatKeepUpArePromoted),
         "a learner is promoted only at a moment when it has every committed entry";
     "live-voter-removed" in "serving" by seed 13: Later(LaterRule::ChangesKeepAWorkingMajority),
         "a live voter is removed although the majority then needs a dead one";
@@ -423,21 +423,21 @@ seeded_bugs! {
         "the log fills the disk, and no snapshot is saved to purge it";
     "trail-ignores-space" in "serving" by seed 2: Later(LaterRule::TrailsFollowFreeSpace),
         "the entries that a snapshot covers are kept although the disk is full";
-    "full-log-never-commits" in "serving" by seed 66: Later(LaterRule::FullLogsCanCommit),
+    "full-log-never-commits" in "serving" by seed 136: Later(LaterRule::FullLogsCanCommit),
         "after a restart on full disks, the new leader's first entry gets no space";
     "damaged-tail-taken-for-torn" in "repair" by seed 15: Later(LaterRule::DamagedTailsAreNotTorn),
         "a flipped bit in the last batch is taken for a torn write, and the member votes without it";
-    "torn-tail-doubted" in "repair" by seed 72: Later(LaterRule::TornTailsCauseNoDoubt),
+    "torn-tail-doubted" in "repair" by seed 32: Later(LaterRule::TornTailsCauseNoDoubt),
         "an ordinary torn write puts its member in doubt";
-    "zeros-not-masked" in "repair" by seed 125: Later(LaterRule::SparseRecordsAreMasked),
+    "zeros-not-masked" in "repair" by seed 118: Later(LaterRule::SparseRecordsAreMasked),
         "a damaged command of zeros looks as if it had never been written";
-    "append-grows-the-file" in "repair" by seed 24: Later(LaterRule::MembersAppendIntoAllocatedSpace),
+    "append-grows-the-file" in "repair" by seed 529: Later(LaterRule::MembersAppendIntoAllocatedSpace),
         "after a power cut the end of the log has stale data, which looks like damage";
     "damaged-entry-forgotten" in "repair" by seed 15: Later(LaterRule::DamagedEntriesKeepTheirIdentity),
         "a damaged entry loses its index and term, so intact copies can't make up for it";
     "damaged-file-deleted" in "repair" by seed 26: Later(LaterRule::DamagedFilesAreKept),
         "a damaged segment is deleted, with the only copies of its other entries";
-    "damaged-vote-ignored" in "repair" by seed 12: Later(LaterRule::LostVotesAreDoubted),
+    "damaged-vote-ignored" in "repair" by seed 24: Later(LaterRule::LostVotesAreDoubted),
         "a member with a damaged hard state goes on with an older one";
     "missing-segment-unnoticed" in "repair" by seed 24: Later(LaterRule::MembersRememberTheirLog),
         "a member does not notice that its last segment is gone";
@@ -445,9 +445,9 @@ seeded_bugs! {
         "a member votes for a candidate that lacks the entries which it has lost";
     "wiped-member-votes" in "repair" by seed 5: Later(LaterRule::ForgetfulMembersDoNotVote),
         "a member votes although it may have forgotten a vote";
-    "wiped-member-counted" in "repair" by seed 15: Later(LaterRule::ForgetfulMembersDoNotCount),
+    "wiped-member-counted" in "repair" by seed 20: Later(LaterRule::ForgetfulMembersDoNotCount),
         "a leader commits with the word of a member that may have forgotten a vote";
-    "catching-up-restores-vote" in "repair" by seed 8: Later(LaterRule::VotesReturnAfterANewCommit),
+    "catching-up-restores-vote" in "repair" by seed 14: Later(LaterRule::VotesReturnAfterANewCommit),
         "a wiped member counts again as soon as it has the leader's log";
     "wipe-unnoticed" in "repair" by seed 8: Later(LaterRule::PeersRememberIncarnations),
         "a member with an empty directory is taken for one that starts late";
@@ -455,13 +455,13 @@ seeded_bugs! {
         "a member that went back in time since its last start is not noticed";
     "repaired-again" in "missed-repair" by seed 1: Later(LaterRule::RepairedMembersStayRepaired),
         "a peer that has missed a repair takes the member's vote away again";
-    "leader-trusts-old-progress" in "repair" by seed 14: Later(LaterRule::LeadersProbeRestartedMembers),
+    "leader-trusts-old-progress" in "repair" by seed 12: Later(LaterRule::LeadersProbeRestartedMembers),
         "a leader never sends the entries that a member has acknowledged and lost";
     "only-leaders-repair" in "repair" by seed 5: Later(LaterRule::EntriesAreGatheredWithoutALeader),
         "the cluster waits forever, although its members together have all entries";
     "state-dropped-at-damage" in "repair" by seed 58: Later(LaterRule::AppliedStatesAreSavedFirst),
         "members whose snapshots are damaged restart, and lose the state in their memory";
-    "no-scrub" in "repair" by seed 22: Later(LaterRule::MembersScrub),
+    "no-scrub" in "repair" by seed 34: Later(LaterRule::MembersScrub),
         "damage stays on the disk until it is needed";
     "backup-after-wipe-unnoticed" in "repair" by seed 69: Later(LaterRule::PeersRememberRepairs),
         "an old copy that replaces a wiped disk takes the wipe for one that it has made good";
@@ -487,7 +487,7 @@ seeded_bugs! {
         "after an accepted loss the first majority to start decides, and the best log is overwritten";
     "late-message-outlives-restart" in "repair" by seed 9: Later(LaterRule::EarlierIncarnationsAreIgnored),
         "a late message counts although its sender has restarted since, perhaps with fewer entries";
-    "doubt-ends-before-sync" in "repair" by seed 1: Later(LaterRule::DoubtsEndWhenDurable),
+    "doubt-ends-before-sync" in "repair" by seed 4: Later(LaterRule::DoubtsEndWhenDurable),
         "a doubt ends when the lost entries are appended again, and not when they are durable";
     "fetched-snapshot-keeps-term" in "repair" by seed 5: Later(LaterRule::GatheredSnapshotsRaiseTheTerm),
         "without a leader, a member installs a snapshot of a later term than its own";
@@ -502,7 +502,7 @@ seeded_bugs! {
     "replaced-command-refused" in "dense" by seed 4: Later(LaterRule::ReplacedCommandsAreUnknown),
         "a command whose entry is replaced is said to have had no effect",
         cause: "reply";
-    "late-command-applied" in "dense" by seed 3: Later(LaterRule::LateCommandsAreIgnored),
+    "late-command-applied" in "dense" by seed 58: Later(LaterRule::LateCommandsAreIgnored),
         "a copy of a command that arrives after its client's next one takes effect again",
         cause: "reply";
     "dropped-piece-awaited" in "dropped-piece" by seed 1: Later(LaterRule::DroppedPiecesAreReported),
