@@ -1,15 +1,18 @@
 //! The crate's integration tests. They are one program, because each further one would compile and
 //! link its own copy of what they share. A new file runs only once it is listed here.
 
+mod available;
 mod deprecated;
 mod explore;
 mod inspect;
+mod linear;
 mod members;
 mod missing_sync;
 mod model;
 mod readers;
 mod repair;
 mod resolved;
+mod seeded_bugs;
 mod steps;
 mod store_faults;
 mod stories;

@@ -24,8 +24,6 @@ mod read;
 mod search;
 mod semantics;
 mod space;
-#[cfg(test)]
-mod tests;
 mod trie;
 mod unwritten;
 

@@ -103,7 +103,7 @@ mod tests {
     /// Cuts the power at every operation, with every state that the cut may leave.
     #[test]
     fn synced_records_survive_and_later_ones_have_no_gap() {
-        let records: Vec<Vec<u8>> = (1..=4u8).map(|n| vec![n; 300 * usize::from(n)]).collect();
+        let records = Vec::from_iter((1..=4).map(|n| n.to_string().repeat(600 * n - 1)));
         let write = |fs: Arc<dyn Fs>, acks: &Acks<usize>| {
             let (mut journal, found) = Journal::open(&fs, PATH)?;
             assert!(found.is_empty());

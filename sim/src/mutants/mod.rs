@@ -168,10 +168,6 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::model::Runner;
-    use crate::plan::generate::plan_of_seed;
-    use crate::run::RunOptions;
-    use crate::verdict::Verdict;
 
     /// The number of rows in the list of `docs/mutants.md`.
     const ROWS: u8 = 41;
@@ -203,22 +199,6 @@ mod tests {
         }
         let all = planted.union(&impossible);
         assert_eq!(all.copied().max(), Some(ROWS), "there are no others");
-    }
-
-    /// Bugs that take long to find are left to `afterimage mutants`.
-    #[test]
-    fn each_bug_is_found_by_its_listed_seed() {
-        let quick = catalogue().filter(|bug| (1..=40).contains(&bug.seeds));
-        let missed: Vec<&str> = quick
-            .filter(|bug| {
-                let plan = plan_of_seed(bug.scenario, bug.seeds, false).unwrap();
-                let options = RunOptions::with_mutant(Some(*bug));
-                let runner = Runner::new(None);
-                !matches!(runner.run_with(&plan, options).verdict, Verdict::Fail(_))
-            })
-            .map(|bug| bug.name)
-            .collect();
-        assert!(missed.is_empty(), "run `just renew` for {missed:?}");
     }
 
     #[test]

@@ -70,7 +70,7 @@ impl Runner {
     }
 
     /// The run is reproducible only on a new thread, because std seeds its hash maps per thread.
-    pub(crate) fn run_here(&self, plan: &Plan, options: &RunOptions) -> Outcome {
+    pub fn run_here(&self, plan: &Plan, options: &RunOptions) -> Outcome {
         if plan.is_for_a_store() && !self.protocol.is_foreign {
             single::run_store(plan, options)
         } else {

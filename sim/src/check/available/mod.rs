@@ -13,8 +13,6 @@ mod calls;
 mod catch_up;
 mod changes;
 mod health;
-#[cfg(test)]
-mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -369,7 +369,11 @@ fn version_3_has_the_nodes_of_the_server() {
     use crate::plan::{FullPlan, NodeSetup};
     let text = "plan 3\nscenario raft-3\nseed 0x0\n";
     let plan: FullPlan = text.parse().unwrap();
-    assert_eq!((plan.node, &*plan.to_string()), (NodeSetup::server(), text));
+    let node = NodeSetup {
+        lends_reads: false,
+        ..NodeSetup::server()
+    };
+    assert_eq!((plan.node, &*plan.to_string()), (node, text));
 
     // A `Plan` would run on other nodes.
     let base_only = text.parse::<Plan>().unwrap_err().to_string();

@@ -1,6 +1,8 @@
 //! Tests that the numbers of a history are compared exactly, in each syntax and in each field.
 
-use super::super::{History, HistoryFile, Judgement, Model, Semantics, check, check_with};
+use afterimage_sim::linear::{
+    History, HistoryFile, Judgement, Model, Semantics, check, check_with,
+};
 
 /// The spellings in one row are of one number, and no two rows have the same. Numbers that are
 /// easily taken for each other are in adjacent rows.
@@ -123,7 +125,10 @@ fn processes_of_any_size_are_told_apart() {
 fn written(value: &str) -> String {
     let text = format!("{{:process 0 :type :invoke :f :write :value {value}}}");
     match HistoryFile::read(&text, Model::Register) {
-        Ok(file) => file.history.operations[0].call.value(),
+        Ok(file) => match &file.history.operations[0].call {
+            afterimage_sim::linear::Call::Write { value } => value.clone(),
+            call => panic!("{call:?}"),
+        },
         Err(error) => error.what,
     }
 }

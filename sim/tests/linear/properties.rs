@@ -1,10 +1,10 @@
 //! Compares the linearizability checker with brute force (trying every order) on small histories.
 
-use super::super::history::{Call, Done, Model};
-use super::super::{Judgement, Semantics, check, check_with};
 use super::brute;
 use super::generate::{Shape, false_claim, linearizable, stale_read};
-use crate::rng::hash;
+use afterimage_sim::linear::{Call, Done, Model};
+use afterimage_sim::linear::{Judgement, Semantics, check, check_with};
+use afterimage_sim::rng::hash;
 
 /// Random settings for a history small enough to try every order. `Shape` gives their units.
 fn small(seed: u64) -> Shape {

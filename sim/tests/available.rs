@@ -1,10 +1,9 @@
 //! Whole runs of written plans: the rules of the checker against those of the engine.
 
-use super::CHECKED;
-use crate::model::{Outcome, Runner};
-use crate::mutants;
-use crate::run::{Detail, RunOptions};
-use crate::verdict::Verdict;
+use afterimage_sim::__private::{Outcome, Runner};
+use afterimage_sim::mutants;
+use afterimage_sim::run::{Detail, RunOptions};
+use afterimage_sim::verdict::Verdict;
 
 fn run(steps: &str, bug: Option<&str>) -> Outcome {
     let plan = format!("plan 1\nscenario raft-3\n{steps}").parse().unwrap();
@@ -30,14 +29,14 @@ fn fails_only_with(bug: &str, steps: &str) -> String {
     let report = run(steps, Some(bug));
     assert_eq!(
         report.verdict,
-        Verdict::Fail(crate::verdict::Invariant::Converges),
+        Verdict::Fail(afterimage_sim::verdict::Invariant::Converges),
         "{steps}"
     );
     let story = report
         .walkthrough
         .as_ref()
         .unwrap()
-        .story_of(&report)
+        .story(&report.clone().into())
         .unwrap();
     format!("{} {}", story.finding, story.reason)
 }
@@ -120,14 +119,17 @@ fn without_a_healthy_majority_nothing_is_demanded() {
     ] {
         let steps = "cluster duration_ms=8000\ns1 @1000 kill n1 down=9000";
         let report = passes(&format!("{steps}\ns2 @1000 {second}"));
-        assert!(report.watermarks[CHECKED] < 100, "{second}");
+        assert!(
+            report.watermarks["ms-served-despite-a-fault"] < 100,
+            "{second}"
+        );
     }
 }
 
 #[test]
 fn the_report_says_for_how_long_a_majority_was_checked() {
     let report = passes("cluster duration_ms=8000\ns1 @1000 kill n1 down=5000");
-    assert!((4000..=5000).contains(&report.watermarks[CHECKED]));
+    assert!((4000..=5000).contains(&report.watermarks["ms-served-despite-a-fault"]));
 }
 
 #[test]
@@ -182,15 +184,9 @@ fn a_probe_that_waits_for_a_sync_is_not_sent_again() {
                     s1 @500 transfer n1\ns2 @1000 kill n3 down=1000\n\
                     s3 @2020 slow n3 factor=200 for=2000";
         // The times of the steps fit nodes that need no handshake after their start.
-        let node = crate::plan::NodeSetup {
-            kind: crate::plan::NodeKind::Serving,
-            ..Default::default()
-        };
+        let bug = mutants::find("stalled-leader-stays").unwrap();
         let options = RunOptions::default().traced(Detail::Story);
-        let plan = crate::model::Plan {
-            node,
-            ..plan.parse().unwrap()
-        };
+        let plan = afterimage_sim::__private::on_nodes_of(&plan.parse().unwrap(), bug);
         let trace = Runner::new(None).run_here(&plan, &options).trace.unwrap();
         let mut sends = std::collections::BTreeMap::new();
         for line in trace
@@ -218,7 +214,7 @@ fn a_member_that_can_store_no_vote_promises_none() {
         let plan = "plan 1\nscenario raft-3\ncluster duration_ms=4000\ns1 @500 transfer n1\n\
                     s2 @1000 slow n3 factor=1000000 for=3000\ns3 @2000 kill n1 down=2000";
         let options = RunOptions::default().traced(Detail::Story);
-        let trace = crate::run::run(&plan.parse().unwrap(), &options)
+        let trace = afterimage_sim::run::run(&plan.parse().unwrap(), &options)
             .trace
             .unwrap();
         let (_, after_kill) = trace.split_once("n1: killed").unwrap();

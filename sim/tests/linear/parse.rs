@@ -1,7 +1,7 @@
 //! Tests of `History::parse`: its error messages, and that a printed history parses back.
 
-use super::super::history::{History, Model};
 use super::generate::{self, Shape};
+use afterimage_sim::linear::{History, Model};
 
 #[track_caller]
 fn assert_rejected(model: Model, text: &str, expected: &str) {

@@ -1,8 +1,8 @@
 //! Generates random client histories to test the linearizability checker. `linearizable` makes a
 //! correct one. `stale_read` and `false_claim` then alter it, which may or may not make it wrong.
 
-use super::super::history::{Call, Done, History, Model, Operation};
-use crate::rng::SimRng;
+use afterimage_sim::linear::{Call, Done, History, Model, Operation};
+use afterimage_sim::rng::SimRng;
 
 /// What the clients do.
 #[derive(Debug, Clone)]

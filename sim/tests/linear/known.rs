@@ -1,8 +1,8 @@
 //! Tests the linearizability check on handwritten histories whose verdict is obvious.
 
-use super::super::history::Model;
-use super::super::{Judgement, check};
 use super::{history, linearizable};
+use afterimage_sim::linear::Model;
+use afterimage_sim::linear::{Judgement, check};
 
 /// Makes JSON lines from events of the form `process type function [key] value`. The type is
 /// `invoke`, `ok`, `fail`, or `info` for an unknown outcome.

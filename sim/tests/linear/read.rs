@@ -1,7 +1,7 @@
 //! Tests of `HistoryFile::read`: each syntax gives the same history, and what is damaged or not
 //! understood is refused.
 
-use super::super::{HistoryFile, Judgement, Model, Semantics, Unit, check, check_with};
+use afterimage_sim::linear::{HistoryFile, Judgement, Model, Semantics, Unit, check, check_with};
 
 #[track_caller]
 fn read(text: &str) -> HistoryFile {

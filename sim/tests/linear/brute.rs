@@ -1,7 +1,7 @@
 //! A reference to test the real search against: decides small histories by trying every order of
 //! their operations. Time is given as line numbers of the history.
 
-use super::super::history::{Call, Done, History};
+use afterimage_sim::linear::{Call, Done, History};
 
 /// Whether the history is linearizable up to this line. Shares no code with the search.
 pub fn linearizable(history: &History, end: usize) -> bool {

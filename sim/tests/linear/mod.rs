@@ -10,7 +10,7 @@ mod properties;
 mod read;
 mod scale;
 
-use super::{History, Judgement, Model};
+use afterimage_sim::linear::{History, Judgement, Model, check};
 
 /// Parses a history that a test has as text.
 #[track_caller]
@@ -20,7 +20,7 @@ fn history(model: Model, text: &str) -> History {
 
 #[track_caller]
 fn linearizable(history: &History) -> bool {
-    match super::check(history) {
+    match check(history) {
         Judgement::Linearizable => true,
         Judgement::Fails(_) => false,
         Judgement::Undecided { .. } => panic!("not decided"),

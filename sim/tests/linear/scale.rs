@@ -1,8 +1,8 @@
 //! The linearizability checker on histories with thousands of concurrent operations, hundreds with
 //! an unknown outcome. There is no time assertion: without good pruning, these would not finish.
 
-use super::super::{Call, Done, Judgement, Model, Operation, check};
 use super::generate::{Shape, linearizable, stale_read};
+use afterimage_sim::linear::{Call, Done, Judgement, Model, Operation, check};
 
 /// `reads` and `refused` are percentages, `unknown` is per 1,000. `special`: the percentage of
 /// non-reads that are compare-and-sets or appends. `values: 0`: each written value is unique.
