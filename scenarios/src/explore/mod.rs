@@ -11,9 +11,12 @@ use std::path::Path;
 use afterimage_disk::__private::{Fixes, render_all};
 use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
+use afterimage_sim::__private::{RuleId, Runner};
 use afterimage_sim::explore::{self, Bounds, Counterexample, Level};
+use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
 use afterimage_sim::plan::{NamedPlan, Plan, WORKLOADS};
+use afterimage_sim::run::RunOptions;
 use afterimage_sim::verdict::Verdict;
 
 use self::report::{Violation, WorkloadReport, print_total, status};
@@ -221,9 +224,18 @@ fn save_violation(
     files::write(&path, &file)?;
     Ok(Violation {
         invariant: found.violation.invariant.name().to_owned(),
+        rule: Some(rule_of(found, mutant).to_string()),
         crash_point: found.crash_point(),
         file: path.to_string_lossy().into_owned(),
         detail: found.violation.detail.clone(),
         replayed: found.replayed.to_string(),
     })
+}
+
+/// A counterexample names only its invariant. A replay of its plan names the rule.
+pub fn rule_of(found: &Counterexample, mutant: Option<&'static MutantInfo>) -> RuleId {
+    let (plan, invariant) = (found.plan.clone().into(), found.violation.invariant);
+    let replayed = Runner::new(mutant).run_with(&plan, RunOptions::with_mutant(mutant));
+    let rule = replayed.rule().filter(|rule| rule.invariant() == invariant);
+    rule.unwrap_or(invariant.into())
 }

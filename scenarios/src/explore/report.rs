@@ -50,6 +50,9 @@ pub struct WorkloadReport {
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct Violation {
     pub invariant: String,
+    /// Missing in the reports of older versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule: Option<String>,
     pub crash_point: String,
     pub file: String,
     pub detail: String,
@@ -119,7 +122,7 @@ impl WorkloadReport {
 
 impl Violation {
     fn print(&self, out: &mut Out, mutant: Option<&str>) -> Result<(), Error> {
-        let invariant = styled(RED, &self.invariant);
+        let invariant = styled(RED, self.rule.as_ref().unwrap_or(&self.invariant));
         writeln!(out, "    {invariant}: {}", self.detail)?;
         writeln!(out, "      {}", self.crash_point)?;
         if self.replayed != format!("fail({})", self.invariant) {

@@ -32,7 +32,6 @@ pub struct Hunt {
     pub tried: u64,
     /// The rule that was broken, if any was.
     pub invariant: Option<Invariant>,
-    /// Only for a catch by a seed.
     pub rule: Option<RuleId>,
     /// The causes, if a recording shows them.
     pub causes: Vec<Cause>,
@@ -68,6 +67,7 @@ pub fn by_exploring(
             hunt.tried += explored.counts.states;
             if let Some(found) = explored.violations.first() {
                 hunt.invariant = Some(found.violation.invariant);
+                hunt.rule = Some(crate::explore::rule_of(found, Some(mutant)));
                 hunt.causes = causes(found, mutant, bounds)?;
                 return Ok(Some(hunt));
             }

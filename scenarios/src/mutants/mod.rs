@@ -121,6 +121,7 @@ struct MutantReport {
 impl MutantReport {
     fn new(mutant: &MutantInfo, explored: Option<Hunt>, run: &Hunt, wall: Duration) -> Self {
         let by_explore = explored.as_ref().and_then(|explored| explored.invariant);
+        let rule = explored.as_ref().and_then(|it| it.rule).or(run.rule);
         let invariant = by_explore.or(run.invariant);
         MutantReport {
             name: mutant.name,
@@ -133,7 +134,7 @@ impl MutantReport {
             },
             scenario: Some(mutant.scenario),
             invariant: invariant.map(Invariant::name),
-            rule: by_explore.map(RuleId::from).or(run.rule).map(RuleId::name),
+            rule: rule.map(RuleId::name),
             seeds: Some(run.tried),
             states: explored.as_ref().map(|explored| explored.tried),
             by_run: run.invariant.map(Invariant::name),

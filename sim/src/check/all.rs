@@ -1,4 +1,4 @@
-//! Lists the checkers, and passes each observation of a run to them.
+//! Passes each observation of a run to the checkers.
 
 use std::hash::Hash;
 
@@ -10,77 +10,13 @@ use super::contract::Contract;
 use super::evidence::Evidence;
 use super::repair::RepairCheck;
 use super::{
-    CheckResult, Checked, Checker, ClusterModel, DiskDamage, Exemption, Observation, StoreModel,
-    ViolationDetail, converges,
+    CheckResult, Checked, Checker, ClusterCheckers, ClusterModel, DiskDamage, Exemption,
+    Observation, StoreCheckers, StoreModel, converges,
 };
 use crate::model::Finding;
-use crate::rule::RuleId;
 use crate::trace::names::short;
 use crate::trace::{Record, TraceEvent};
-use crate::verdict::{Invariant, Particulars};
-
-/// Defines a struct of checkers, each with the rule under whose name it reports. They are fields
-/// and not boxes, and their methods are inlined, because most ignore most records: a call then costs
-/// more than the check.
-macro_rules! checkers {
-    ($(#[$doc:meta])* $list:ident: $($module:ident::$checker:ident => $rule:path,)*) => {
-        $(#[$doc])*
-        #[derive(Clone, Default)]
-        struct $list {
-            $($module: super::$module::$checker,)*
-        }
-
-        impl $list {
-            /// Asks the checkers in their order, until one finds its rule broken.
-            #[inline]
-            fn ask(&mut self, ask: impl Fn(&mut dyn Checker) -> CheckResult) -> Checked {
-                $(ask(&mut self.$module).map_err(|detail| violation($rule.into(), detail))?;)*
-                Ok(())
-            }
-        }
-
-        impl Checker for $list {
-            #[inline(always)]
-            fn observe(&mut self, seen: Observation, model: &ClusterModel) -> Checked {
-                $(self.$module.observe(seen, model)?;)*
-                Ok(())
-            }
-
-            fn hash_memory(&self, hasher: &mut Xxh3) {
-                $(self.$module.hash_memory(hasher);)*
-            }
-        }
-    };
-}
-
-checkers! {
-    /// The checkers that look at one store at a time. They judge before the others, and in this
-    /// order: if one record breaks several rules, the first checker names the failure.
-    StoreCheckers:
-    corruption_reported::CorruptionReported => Invariant::CorruptionReported,
-    acked_durable::AckedDurable => Invariant::AckedDurable,
-    no_resurrection::NoResurrection => Invariant::NoResurrection,
-    log_contiguous::LogContiguous => Invariant::LogContiguous,
-    snapshot_covers_log::SnapshotCoversLog => Invariant::SnapshotCoversLog,
-    recovery_idempotent::RecoveryIdempotent => Invariant::RecoveryIdempotent,
-    recovery_available::RecoveryAvailable => Invariant::RecoveryAvailable,
-    hard_state_monotonic::HardStateMonotonic => Invariant::HardStateMonotonic,
-}
-
-checkers! {
-    ClusterCheckers:
-    persist_before_send::PersistBeforeSend => Invariant::PersistBeforeSend,
-    election_safety::ElectionSafety => Invariant::ElectionSafety,
-    log_matching::LogMatching => Invariant::LogMatching,
-    leader_completeness::LeaderCompleteness => Invariant::LeaderCompleteness,
-    membership_safety::MembershipSafety => Invariant::MembershipSafety,
-    state_machine_safety::StateMachineSafety => Invariant::StateMachineSafety,
-    follower_commit::FollowerCommit => RuleId::FollowerCommit,
-    newer_term::NewerTerm => RuleId::HeedsNewerTerm,
-    fresh_reads::FreshReads => Invariant::FreshReads,
-    converges::Converges => Invariant::Converges,
-    linearizable::Linearizable => Invariant::Linearizable,
-}
+use crate::verdict::Particulars;
 
 /// All checkers and their shared model. Only the first violation is kept: a run is not judged any
 /// further after that, because one broken rule breaks others.
@@ -318,13 +254,6 @@ impl Checkers {
     pub fn violation(&self) -> Option<&Finding> {
         self.repair_violation.as_deref().or(self.violation.as_ref())
     }
-}
-
-#[cold]
-fn violation(rule: RuleId, detail: ViolationDetail) -> Box<Finding> {
-    let mut violation = Finding::new(rule, detail.text);
-    violation.about.entry = detail.entry;
-    Box::new(violation)
 }
 
 /// The node, message or other details that a record is about.

@@ -1,7 +1,7 @@
 //! The checkers decide whether a simulated run broke a rule. They see only its observations: the
 //! records of its trace, and what else `observation.rs` lists.
 //!
-//! Each checker has a file or a directory here, and `all.rs` lists them. What they know of the past
+//! Each checker has a file or a directory here, and `all.rs` feeds them. What they know of the past
 //! is in one shared [`ClusterModel`], built from the records.
 
 mod acked_durable;
@@ -47,8 +47,9 @@ use afterimage_engine::NodeId;
 use xxhash_rust::xxh3::Xxh3;
 
 use self::detail::{CheckResult, ViolationDetail, broken};
-use crate::model::Finding;
+use crate::model::{Finding, RuleId};
 use crate::trace::{Record, TraceEvent};
+use crate::verdict::Invariant;
 
 type Checked = Result<(), Box<Finding>>;
 
@@ -56,7 +57,7 @@ type Checked = Result<(), Box<Finding>>;
 /// needs. `model` is the state before the record.
 trait Checker {
     /// Gets every observation, and names the rule itself. The other methods get only some records,
-    /// and report under the rule with which `all.rs` lists the checker.
+    /// and report under the rule with which the checker is listed below.
     #[inline(always)]
     fn observe(&mut self, _seen: Observation, _model: &ClusterModel) -> Checked {
         Ok(())
@@ -92,4 +93,74 @@ impl<C: Checker> Checker for Option<Box<C>> {
     fn observe(&mut self, seen: Observation, model: &ClusterModel) -> Checked {
         self.as_mut().map_or(Ok(()), |it| it.observe(seen, model))
     }
+}
+
+/// Defines a struct of checkers, each with the rule under whose name it reports. They are fields
+/// and not boxes, and their methods are inlined, because most ignore most records: a call then costs
+/// more than the check.
+macro_rules! checkers {
+    ($(#[$doc:meta])* $list:ident: $($module:ident::$checker:ident => $rule:path,)*) => {
+        $(#[$doc])*
+        #[derive(Clone, Default)]
+        struct $list {
+            $($module: $module::$checker,)*
+        }
+
+        impl $list {
+            /// Asks the checkers in their order, until one finds its rule broken.
+            #[inline]
+            fn ask(&mut self, ask: impl Fn(&mut dyn Checker) -> CheckResult) -> Checked {
+                $(ask(&mut self.$module).map_err(|detail| violation($rule.into(), detail))?;)*
+                Ok(())
+            }
+        }
+
+        impl Checker for $list {
+            #[inline(always)]
+            fn observe(&mut self, seen: Observation, model: &ClusterModel) -> Checked {
+                $(self.$module.observe(seen, model)?;)*
+                Ok(())
+            }
+
+            fn hash_memory(&self, hasher: &mut Xxh3) {
+                $(self.$module.hash_memory(hasher);)*
+            }
+        }
+    };
+}
+
+checkers! {
+    /// The checkers that look at one store at a time. They judge before the others, and in this
+    /// order: if one record breaks several rules, the first checker names the failure.
+    StoreCheckers:
+    corruption_reported::CorruptionReported => Invariant::CorruptionReported,
+    acked_durable::AckedDurable => Invariant::AckedDurable,
+    no_resurrection::NoResurrection => Invariant::NoResurrection,
+    log_contiguous::LogContiguous => Invariant::LogContiguous,
+    snapshot_covers_log::SnapshotCoversLog => Invariant::SnapshotCoversLog,
+    recovery_idempotent::RecoveryIdempotent => Invariant::RecoveryIdempotent,
+    recovery_available::RecoveryAvailable => Invariant::RecoveryAvailable,
+    hard_state_monotonic::HardStateMonotonic => Invariant::HardStateMonotonic,
+}
+
+checkers! {
+    ClusterCheckers:
+    persist_before_send::PersistBeforeSend => Invariant::PersistBeforeSend,
+    election_safety::ElectionSafety => Invariant::ElectionSafety,
+    log_matching::LogMatching => Invariant::LogMatching,
+    leader_completeness::LeaderCompleteness => Invariant::LeaderCompleteness,
+    membership_safety::MembershipSafety => Invariant::MembershipSafety,
+    state_machine_safety::StateMachineSafety => Invariant::StateMachineSafety,
+    follower_commit::FollowerCommit => RuleId::FollowerCommit,
+    newer_term::NewerTerm => RuleId::HeedsNewerTerm,
+    fresh_reads::FreshReads => Invariant::FreshReads,
+    converges::Converges => Invariant::Converges,
+    linearizable::Linearizable => Invariant::Linearizable,
+}
+
+#[cold]
+fn violation(rule: RuleId, detail: ViolationDetail) -> Box<Finding> {
+    let mut violation = Finding::new(rule, detail.text);
+    violation.about.entry = detail.entry;
+    Box::new(violation)
 }
