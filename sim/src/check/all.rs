@@ -230,7 +230,7 @@ impl Checkers {
 
     /// Ends the run. Returns its first violation.
     pub fn finish(mut self) -> Option<Finding> {
-        if let Some(found) = self.violation() {
+        if let Some(found) = self.violation().or(self.observed.as_deref()) {
             return Some(found.clone());
         }
         let checked = self.ask_all(|checker, model| checker.finish(model));

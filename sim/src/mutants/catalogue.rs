@@ -24,7 +24,9 @@ macro_rules! seeded_bugs {
         pub(super) static SEEDED_BUGS: &[SeededBug] = &[$({
             let (plant, later_rule) = seeded_bugs!(@how $kind $how);
             let usual = MutantInfo { source: "this engine", ..MutantInfo::of_member($name, $what) };
-            let info = MutantInfo { plant, scenario: $scenario, seeds: $seeds, $($field: $value,)* ..usual };
+            let info = MutantInfo {
+                plant, scenario: $scenario, seeds: $seeds, $($field: $value,)* ..usual
+            };
             SeededBug { info, later_rule }
         }),*];
     };

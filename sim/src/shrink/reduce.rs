@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use super::size::Size;
 use super::{StopReason, details, fates, log, members, settings, steps, time};
 use crate::model::{Outcome, Plan};
+use crate::plan::NodeSetup;
 
 /// The result of running candidates one after the other.
 #[derive(Debug)]
@@ -144,7 +145,13 @@ impl Search<'_> {
             if Size::of(plan) >= size {
                 continue;
             }
-            let text = plan.to_string();
+            // All candidates have the same nodes, and a caller's nodes need not have a text.
+            let node = NodeSetup::default();
+            let text = Plan {
+                node,
+                ..plan.clone()
+            }
+            .to_string();
             if is_valid(&text) && !self.rejected.contains(&text) && !texts.contains(&text) {
                 texts.push(text);
                 plans.push(plan.clone());

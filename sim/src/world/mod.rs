@@ -5,8 +5,8 @@
 //! simulated time: a message, a tick, a step of a disk job, a client's request, a fault. A member's
 //! process is a value that the dispatcher calls, and a kill drops it.
 //!
-//! A run starts in `run_cluster`. After the plan's duration the faults end (the cluster is *healed*), and
-//! the members must *converge* on one state. The first violation of an invariant stops the run.
+//! A run starts in `run_cluster`. After the plan's duration the faults end (the cluster is
+//! *healed*), and the members must *converge* on one state. The first violation stops the run.
 
 mod calls;
 pub(crate) mod capacity;
