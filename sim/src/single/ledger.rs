@@ -1,4 +1,4 @@
-//! Checks what a member's open makes of its disk, under the rule `corruption-reported`:
+//! Checks what a member's open makes of its disk:
 //!
 //! - It is in doubt only after damage, and its doubt covers all that it has lost.
 //! - No acknowledged entry or snapshot that the damage has spared leaves the disk.
@@ -78,7 +78,14 @@ impl Ledger {
         disk: &SimFs,
     ) -> Result<bool, Finding> {
         self.check(MemberStore(store).doubt(), contents, acked, disk)
-            .map_err(|detail| Finding::new(RuleId::SalvageReportsLoss, detail))
+            .map_err(|detail| {
+                let rule = if self.was_damaged {
+                    RuleId::SalvageReportsLoss
+                } else {
+                    RuleId::DoubtExplained
+                };
+                Finding::new(rule, detail)
+            })
     }
 
     fn check(
