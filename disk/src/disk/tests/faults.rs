@@ -220,3 +220,39 @@ fn an_unlinked_file_lives_on_in_its_handles() {
     drop(file);
     assert_eq!(rig.disk.disk.state().inodes.len(), 1);
 }
+
+#[test]
+fn a_write_through_makes_only_its_own_range_durable() {
+    for (profile, durable) in [
+        (Profile::POSIX_WORST, "f=A4608 C512 A3072"),
+        (Profile::XFS, "f=A4096 B512 C512 A3072"),
+    ] {
+        let script = "create f; write f A8192; sync; write f @0 B4608";
+        let rig = Rig::after_on(profile, script);
+        rig.disk.direct_io(true);
+        let file = rig.fs.open(Path::new("f")).unwrap();
+        let bytes = [vec![b'C'; 512], vec![b'A'; 3072]].concat();
+        file.write_through(&bytes, 4608).unwrap().unwrap();
+        assert_eq!(rig.left_by(&Fates::Lose), durable, "{profile}");
+    }
+}
+
+#[test]
+fn a_write_through_zeroes_the_rest_of_its_block() {
+    let rig = Rig::after("create f; write f A5000; sync");
+    rig.disk.direct_io(true);
+    let file = rig.fs.open(Path::new("f")).unwrap();
+    file.write_through(b"BB", 10).unwrap().unwrap();
+    assert_eq!(rig.durable(), "f=A10 B2 .4084 A904");
+}
+
+#[test]
+fn an_unlinked_file_keeps_its_space_while_it_is_open() {
+    let mut rig = Rig::after("create f; write f A1024; sync");
+    let file = rig.fs.open(Path::new("f")).unwrap();
+    rig.disk.limit_space(Some(0));
+    rig.run("unlink f; sync");
+    assert_eq!(rig.fs.free_space(Path::new("")), Some(0));
+    drop(file);
+    assert_eq!(rig.fs.free_space(Path::new("")), Some(1024));
+}
