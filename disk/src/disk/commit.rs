@@ -8,7 +8,6 @@
 use afterimage_fs::SyncMode;
 
 use super::OpKind;
-use super::image::block_of;
 use super::inode::Length;
 use super::keep::OpId;
 use super::names::NameOp;
@@ -58,7 +57,7 @@ impl State {
                         .any(|stage| stage.is_logged && stage.len >= len)
             }),
         };
-        let is_synced = |sector| part.is_none_or(|part| part.blocks.contains(&block_of(sector)));
+        let is_synced = |sector| part.is_none_or(|part| part.sectors.contains(&sector));
         let chains = pending
             .chains
             .iter()

@@ -7,10 +7,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use afterimage_fs::{File, FileExt, Inode, SyncMode};
 
+use super::image::{BLOCK, SECTOR};
 use super::operate::{Attempt, Call, On};
 use super::process::SharedState;
 use super::state::State;
-use super::{Allocate, OpKind};
+use super::{Allocate, OpKind, Profile};
 
 /// A file that a [`Process`](super::Process) has open.
 #[derive(Debug)]
@@ -48,7 +49,7 @@ impl OpenFile {
 
     /// Syncs the pages that hold these bytes. For recordings, whose syncs of ranges meet no fault.
     pub(crate) fn sync_range(&self, mode: SyncMode, bytes: &Range<u64>) -> io::Result<()> {
-        let part = self.disk.state().partial_sync(self.inode, bytes);
+        let part = self.disk.state().partial_sync(self.inode, bytes, BLOCK);
         let Some(part) = part else {
             return self.sync(mode);
         };
@@ -57,6 +58,40 @@ impl OpenFile {
             disk.sync_part(self.inode, mode, &part);
             Ok(())
         })
+    }
+
+    /// A sync that can meet a fault. `None`: it covers the whole file.
+    fn sync_covering(&self, mode: SyncMode, bytes: Option<Range<u64>>) -> io::Result<()> {
+        let mut seen = self
+            .seen_failures
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        self.operate(OpKind::Sync, 0, 0, |disk, attempt| {
+            // Linux writes whole pages, but the trait promises only the range.
+            let unit = if disk.profile == Profile::POSIX_WORST {
+                SECTOR as u64
+            } else {
+                BLOCK
+            };
+            let part = bytes.and_then(|bytes| disk.partial_sync(self.inode, &bytes, unit));
+            disk.sync(attempt, self.inode, mode, part, &mut seen)
+        })
+    }
+
+    /// The number of bytes from `offset` to the last one of its block that is not zero.
+    fn data_left_in_block(&self, offset: u64) -> usize {
+        const ZEROS: &[u8] = &[0; BLOCK as usize];
+        let mut rest = vec![0; (offset.next_multiple_of(BLOCK) - offset) as usize];
+        let disk = self.disk.state();
+        if disk.is_live(self.epoch) {
+            disk.file(self.inode).read(&mut rest, offset);
+        }
+        if ZEROS.starts_with(&rest) {
+            return 0;
+        }
+        rest.iter()
+            .rposition(|byte| *byte != 0)
+            .map_or(0, |at| at + 1)
     }
 
     pub(super) fn operate<T>(
@@ -118,13 +153,7 @@ impl File for OpenFile {
     /// Both modes persist data and length. Depending on the mode, a filesystem may also commit
     /// other pending changes.
     fn sync(&self, mode: SyncMode) -> io::Result<()> {
-        let mut seen = self
-            .seen_failures
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        self.operate(OpKind::Sync, 0, 0, |disk, attempt| {
-            disk.sync(attempt, self.inode, mode, &mut seen)
-        })
+        self.sync_covering(mode, None)
     }
 
     fn write_through(&self, buf: &[u8], offset: u64) -> Option<io::Result<()>> {
@@ -136,8 +165,11 @@ impl File for OpenFile {
             disk.direct_io && (!disk.is_live(self.epoch) || fits())
         };
         direct.then(|| {
-            self.write_all_at(buf, offset)?;
-            self.sync(SyncMode::Data)
+            // `OsFs` pads the last block with zeros, which destroys data if the caller has any there.
+            let padding = vec![0; self.data_left_in_block(offset + buf.len() as u64)];
+            let padded = [buf, &padding].concat();
+            self.write_all_at(&padded, offset)?;
+            self.sync_covering(SyncMode::Data, Some(offset..offset + padded.len() as u64))
         })
     }
 }

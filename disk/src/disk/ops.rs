@@ -10,6 +10,7 @@ use super::FaultKind;
 use super::image::{Piece, SECTOR, pieces};
 use super::operate::{Attempt, Draw};
 use super::profile::MetadataLog;
+use super::range_sync::PartialSync;
 use super::state::State;
 use crate::rng::SimRng;
 
@@ -120,11 +121,12 @@ impl State {
         Some(self.sector_limit?.saturating_sub(self.allocated()))
     }
 
-    /// Sectors allocated by files that have a name. Files without a name count as freed at once,
+    /// Sectors allocated by files that have a name or are open. The others count as freed at once,
     /// although their unlink may not be durable.
     fn allocated(&self) -> u64 {
-        let files = self.inodes.values().filter(|file| file.links > 0);
-        files.map(|file| file.allocated()).sum()
+        let files = self.inodes.iter();
+        let in_use = files.filter(|(id, file)| file.links > 0 || self.open.contains_key(id));
+        in_use.map(|(_, file)| file.allocated()).sum()
     }
 
     /// Leaves `bytes` of free space from now on. `None` removes the limit.
@@ -146,13 +148,16 @@ impl State {
         Ok(())
     }
 
-    /// Syncs one file. `seen` is the file's count of failed syncs when this handle was opened or
+    /// Syncs one file, or a part of it.
+    ///
+    /// `seen` is the file's count of failed syncs when this handle was opened or
     /// last synced. As on Linux, each handle reports a newer failure once.
     pub fn sync(
         &mut self,
         attempt: &mut Attempt,
         inode: u64,
         mode: SyncMode,
+        part: Option<PartialSync>,
         seen: &mut u64,
     ) -> io::Result<()> {
         // The process never sees the `Ok` of a torn sync: `operate` replaces it by an error.
@@ -178,11 +183,14 @@ impl State {
         if attempt.fault.is_some_and(FaultKind::is_latent) {
             self.lose_sector(attempt, inode); // a lost or misdirected write: it causes no error
         }
-        let file = self.touch(inode);
-        file.sync();
-        let seen_before = std::mem::replace(seen, file.failed_syncs);
-        self.after_sync(inode);
-        self.commit(commit, inode);
+        let seen_before = std::mem::replace(seen, self.file(inode).failed_syncs);
+        if let Some(part) = part {
+            self.sync_part(inode, mode, &part);
+        } else {
+            self.touch(inode).sync();
+            self.after_sync(inode);
+            self.commit(commit, inode);
+        }
         if seen_before < *seen {
             // Another handle's sync failed since: this one reports it too.
             return Err(attempt.inject(FaultKind::Eio));

@@ -6,35 +6,36 @@ use std::ops::Range;
 
 use afterimage_fs::SyncMode;
 
-use super::image::{BLOCK, block_of};
+use super::image::SECTOR;
 use super::inode::Inode;
 use super::profile::Tear;
 use super::state::State;
 
 /// What a sync writes, if that is not the whole file.
 pub(super) struct PartialSync {
-    pub blocks: Range<u32>,
-    /// The length that is needed to read these blocks, as arguments of [`Inode::persist_len`].
+    pub sectors: Range<u32>,
+    /// The length that is needed to read these sectors, as arguments of [`Inode::persist_len`].
     pub length: Option<(usize, u64)>,
 }
 
 impl State {
-    /// `None` if a sync of these bytes is a sync of the file.
-    pub fn partial_sync(&self, inode: u64, bytes: &Range<u64>) -> Option<PartialSync> {
+    /// `None` if a sync of these bytes is a sync of the file. It covers whole multiples of `unit`.
+    pub fn partial_sync(&self, inode: u64, bytes: &Range<u64>, unit: u64) -> Option<PartialSync> {
         // `btrfs_sync_file` ignores the range. With `data=journal`, the commit has all the data.
         if matches!(self.profile.tear, Tear::Write | Tear::Journal) {
             return None;
         }
         let file = self.file(inode);
-        let block = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
-        let blocks = block(bytes.start / BLOCK)..block(bytes.end.div_ceil(BLOCK));
-        let end = file.cache_len.min(u64::from(blocks.end) * BLOCK);
+        let end = bytes.end.div_ceil(unit).saturating_mul(unit);
+        let sector = |offset: u64| u32::try_from(offset / SECTOR as u64).unwrap_or(u32::MAX);
+        let sectors = sector(bytes.start / unit * unit)..sector(end);
+        let end = file.cache_len.min(end);
         let mut pending = file.pending.iter();
-        if end == file.cache_len && pending.all(|to| blocks.contains(&block_of(to.sector))) {
+        if end == file.cache_len && pending.all(|to| sectors.contains(&to.sector)) {
             return None;
         }
         let length = file.length_reaching(end);
-        Some(PartialSync { blocks, length })
+        Some(PartialSync { sectors, length })
     }
 
     pub fn sync_part(&mut self, inode: u64, mode: SyncMode, part: &PartialSync) {
@@ -44,7 +45,7 @@ impl State {
             file.persist_len(index, len);
         }
         file.sync_some(
-            |version| part.blocks.contains(&block_of(version.sector)),
+            |version| part.sectors.contains(&version.sector),
             /* with_len */ false,
         );
         self.after_sync(inode);

@@ -3,16 +3,17 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::fmt;
-use std::io;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fmt, io};
 
 use afterimage_fs::{Advice, File, Fs, Inode, Lock, SyncMode};
 
 use super::stacks::Stacks;
-use super::{Allocate, By, Event, Existing, FileId, FileNames, Node, Op, Recording, relative};
+use super::{
+    Allocate, By, Detail, Event, Existing, FileId, FileNames, Node, Op, Recording, relative,
+};
 use crate::disk::{Kind, SimFs};
 
 /// Passes each operation on to another filesystem, which must be empty at first, and records it.
@@ -29,6 +30,8 @@ struct State {
     /// The number of files so far.
     files: u64,
     stacks: Stacks,
+    /// The ranges of the syncs that a write-through stands for.
+    details: Vec<Detail>,
     /// Set by `Tape::marking`.
     marked: Option<SimFs>,
 }
@@ -55,8 +58,8 @@ impl Tape {
 
     /// A tape that adds to a recording. `fs` must have the files that the recording ends with.
     pub(crate) fn appending(fs: Arc<dyn Fs>, mut recording: Recording) -> Self {
-        recording.take_details();
         let state = State {
+            details: recording.take_details(),
             names: FileNames::at(&recording, recording.events.len()),
             files: recording.next_file().0.saturating_sub(1),
             recording,
@@ -78,7 +81,7 @@ impl Tape {
         let stacks = std::mem::take(&mut state.stacks).frames();
         recording.stacks.extend(stacks);
         // As version 2, it is played by the same rules as those of the disk that it was made on.
-        recording.set_details(&[]);
+        recording.set_details(&std::mem::take(&mut state.details));
         recording
     }
 
@@ -321,6 +324,9 @@ impl File for TapedFile {
                 file: self.id,
                 data_only: true,
             });
+            let (mut state, range) = (self.tape.state(), offset..offset + buf.len() as u64);
+            let (at, bytes) = (state.recording.events.len(), vec![range]);
+            state.details.push(Detail::Ranges { at, bytes });
         }))
     }
 

@@ -14,7 +14,7 @@ use crate::explain::{CrashChecker, Explained, Options, explain};
 use crate::explore::{CrashKind, Level};
 use crate::model::Plan;
 use crate::mutants::MutantInfo;
-use crate::recording::{Event, Op, Recording};
+use crate::recording::{Detail, Event, Op, Recording};
 use crate::run_options::RunOptions;
 use crate::single;
 
@@ -68,8 +68,7 @@ impl<'a> Promises<'a> {
         mut recording: Recording,
         checkpoints: Vec<single::Checkpoint>,
     ) -> (Recording, Self) {
-        let details = recording.take_details();
-        assert!(details.is_empty(), "they would refer to other events");
+        let mut details = recording.take_details();
         let mut operations = recording.events.into_iter();
         let mut copied = 0;
         let mut events: Vec<Event> = Vec::new();
@@ -103,6 +102,14 @@ impl<'a> Promises<'a> {
             // with the previous ones: a promise counts only once all its lines are printed.
             promised_after.resize(events.len(), previous);
             promised_after.push(promised.len() - 1);
+        }
+        let is_operation = |at: &usize| !matches!(events[at - 1].op, Op::Print { .. });
+        let places = Vec::from_iter((1..=events.len()).filter(is_operation));
+        for detail in &mut details {
+            let Detail::Ranges { at, .. } = detail else {
+                unreachable!("a tape records only the ranges of syncs");
+            };
+            *at = places[*at - 1];
         }
         let mut recording = Recording {
             events,

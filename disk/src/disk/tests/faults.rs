@@ -173,7 +173,8 @@ fn a_full_disk_refuses_what_needs_space_and_only_that() {
     full(rig.step("create h"));
     full(rig.step("allocate g 4096"));
     rig.run("write f @0 D1024; set_len g 9000; rename g h; sync_dir; sync f");
-    // Removing the name frees the space, and so does removing the bytes.
+    // Removing the name of a closed file frees the space, and so does removing the bytes.
+    drop(file);
     rig.run("unlink h; write f E1024");
     full(rig.step("write f E1"));
     rig.run("set_len f 512; write f F1000");
