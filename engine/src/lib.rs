@@ -76,6 +76,7 @@ pub mod host;
 pub mod ids;
 pub mod inspect;
 pub mod job;
+mod knob;
 mod later_rule;
 mod log;
 mod membership;
@@ -110,6 +111,7 @@ pub use membership::Membership;
 /// For the other crates of Afterimage. The promise of compatibility does not cover it.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::knob::Knob;
     pub use crate::later_rule::LaterRule;
     pub use crate::node::builder::ServerPreset;
     pub use crate::repair::file::OUTVOTED;

@@ -28,6 +28,7 @@ mod engine {
     pub mod ids;
     pub mod inspect;
     pub mod job;
+    pub mod knob;
     pub mod later_rule;
     pub mod log;
     pub mod membership;

@@ -2,10 +2,9 @@
 //! of the calling [`Job`](crate::job::Job). The simulator can crash between any two steps.
 
 use std::borrow::Cow;
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fmt, io};
 
 use super::pool::{Pool, Pooled};
 use super::{FREE_AT_ONCE, error};
@@ -218,7 +217,7 @@ impl Handle {
     /// Shrinks a durably unlinked, otherwise unused file of about `bytes`, `FREE_AT_ONCE` at a
     /// time. Just closing it would free all space at once, and delay every sync.
     pub async fn free(self, bytes: u64) {
-        if bytes <= FREE_AT_ONCE {
+        if bytes <= FREE_AT_ONCE.get() {
             return;
         }
         if let Source::Pooled(file) = &self.file
@@ -233,8 +232,8 @@ impl Handle {
         let Ok(mut len) = file.len() else {
             return;
         };
-        while len > FREE_AT_ONCE {
-            len -= FREE_AT_ONCE;
+        while len > FREE_AT_ONCE.get() {
+            len -= FREE_AT_ONCE.get();
             let result = file.set_len(len);
             yield_now().await;
             if result.is_err() {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use crate::error::{Error, Op, Result};
 use crate::fs::{File, Fs, Held, Lock};
 use crate::job::yield_now;
+use crate::knob::{Knob, Limit};
 
 mod handle;
 mod pool;
@@ -19,7 +20,7 @@ pub(crate) use pool::Pool;
 
 /// A large file is freed this many bytes at a time, so that concurrent syncs are not held up for
 /// long. With half this size, a purge takes more than twice the time that the filesystem needs.
-pub(crate) const FREE_AT_ONCE: u64 = 512 << 10;
+pub(crate) const FREE_AT_ONCE: Limit<u64> = Limit(512 << 10, Knob::FreeBytes);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Dir {

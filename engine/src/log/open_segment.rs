@@ -14,14 +14,15 @@ use crate::dir::Handle;
 use crate::entry::{Entry, EntryRef};
 use crate::error::{Corruption, Error, Result};
 use crate::ids::Index;
+use crate::knob::{Knob, Limit};
 use crate::rule::rule;
 use crate::sync::{Mutex, MutexGuard, lock};
 
 /// The most bytes that `Segment::read` and `visit` read at once, except for a larger record.
-pub(crate) const READ_BYTES: usize = 64 << 10;
+pub(crate) const READ_BYTES: Limit<usize> = Limit(64 << 10, Knob::ReadBytes);
 /// A cursor reads at least one page at once: a smaller read would cost as much.
-const READ_MIN: usize = 4 << 10;
-const READ_MAX: usize = 1 << 20;
+const READ_MIN: Limit<usize> = Limit(4 << 10, Knob::ReadBytesMin);
+const READ_MAX: Limit<usize> = Limit(1 << 20, Knob::ReadBytesMax);
 /// Up to this many bytes are read without an allocation: usually enough for one record.
 const STACK_BUFFER: usize = 2 << 10;
 
@@ -118,7 +119,7 @@ impl Segment {
         Cursor {
             scan,
             file_end: None,
-            read_bytes: read_bytes.clamp(READ_MIN, READ_MAX),
+            read_bytes: read_bytes.max(READ_MIN.get()).min(READ_MAX.get()),
             known: end.index,
         }
     }
@@ -169,7 +170,7 @@ impl Segment {
         buf: &mut Vec<u8>,
     ) -> Result<Vec<Entry>> {
         assert!(self.header.base <= from && from <= to);
-        let read_bytes = max_bytes.min(READ_BYTES).min(self.len_of(from, to));
+        let read_bytes = max_bytes.min(READ_BYTES.get()).min(self.len_of(from, to));
         let mut cursor = self.cursor(from, read_bytes);
         cursor.scan.use_buffer(std::mem::take(buf));
         let mut entries = Vec::new();
@@ -208,10 +209,10 @@ impl Segment {
             (index < places.end().index).then(|| places.around(index))
         };
         let Some((first, bytes)) =
-            around.filter(|(_, bytes)| bytes.end - bytes.start <= READ_BYTES as u64)
+            around.filter(|(_, bytes)| bytes.end - bytes.start <= READ_BYTES.get() as u64)
         else {
             // The place is not known, or there is too much to read at once.
-            let mut cursor = self.cursor(index, READ_MIN);
+            let mut cursor = self.cursor(index, READ_MIN.get());
             loop {
                 let header = self.advance(&mut cursor)?;
                 if header.index == index {
@@ -273,7 +274,7 @@ impl Segment {
             return Ok(start_mark(&self.header));
         }
         // The record before `index` must be read, because the mark has its CRC and term.
-        let mut cursor = self.cursor(index.prev(), READ_MIN);
+        let mut cursor = self.cursor(index.prev(), READ_MIN.get());
         while cursor.next() < index {
             self.advance(&mut cursor)?;
         }

@@ -6,12 +6,13 @@ use std::ops::Range;
 use super::record::ALIGN;
 use super::segment::Mark;
 use crate::ids::Index;
+use crate::knob::{Knob, Limit};
 
 /// On average, at most one place (4 bytes) is kept per this many bytes: 0.4 % of the log's size.
 /// Records of 300 bytes end up with a stride of 4. A read fetches all between two known places.
 const BYTES_PER_PLACE: u64 = 1 << 10;
 /// Allows 64 places more, so that a few short records at a segment's start don't raise the stride.
-const SLACK: u64 = 64 << 10;
+const SLACK: Limit<u64> = Limit(64 << 10, Knob::IndexSlack);
 
 /// The offset of every record, or of every second, fourth, ... one if the records are short.
 #[derive(Debug)]
@@ -53,7 +54,7 @@ impl Places {
         // An offset that is too large is left out: that record is found from the last known
         // place, in more steps.
         self.known.extend(u32::try_from(mark.offset / ALIGN));
-        if self.known.len() as u64 * BYTES_PER_PLACE > mark.offset + SLACK {
+        if self.known.len() as u64 * BYTES_PER_PLACE > mark.offset + SLACK.get() {
             // Too many places for these bytes: keep every second one, beginning with the first.
             let mut is_kept = false;
             self.known.retain(|_| {
@@ -110,7 +111,7 @@ mod tests {
             assert!(record[1] <= bytes.end);
         }
         let covered = places.known.len() as u64 * BYTES_PER_PLACE;
-        assert!(covered <= ends.last().unwrap() + SLACK + BYTES_PER_PLACE);
+        assert!(covered <= ends.last().unwrap() + SLACK.get() + BYTES_PER_PLACE);
         places
     }
 

@@ -9,13 +9,14 @@ use std::collections::VecDeque;
 
 use crate::entry::Entry;
 use crate::error::Result;
+use crate::knob::{Knob, Limit};
 use crate::raft::{Body, Message};
 use crate::rule::rule;
 
 use super::{Node, StateMachine};
 
 /// An entry counts once more for each of these in its data, so that the bytes are bounded too.
-const UNIT_BYTES: usize = 16 << 10;
+const UNIT_BYTES: Limit<usize> = Limit(16 << 10, Knob::BacklogUnitBytes);
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
@@ -46,7 +47,7 @@ impl Backlog {
 }
 
 fn weight(entry: &Entry) -> u64 {
-    1 + (entry.data.len() / UNIT_BYTES) as u64
+    1 + (entry.data.len() / UNIT_BYTES.get()) as u64
 }
 
 impl<S: StateMachine> Node<S> {

@@ -7,15 +7,16 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::ids::{Index, NodeId, Term};
+use crate::knob::{Knob, Limit};
 use crate::raft::ReadState;
 use crate::rule::rule;
 
 use super::request::{Output, Reply, Request};
 
 /// The most commands and reads that wait at one node.
-const WAITING_MAX: usize = 4096;
+const WAITING_MAX: Limit<usize> = Limit(4096, Knob::WaitingCalls);
 /// The most bytes in their bodies. A larger body is taken only while no other request waits.
-const WAITING_BYTES_MAX: usize = 64 << 20;
+const WAITING_BYTES_MAX: Limit<usize> = Limit(64 << 20, Knob::WaitingBytes);
 
 /// The requests that this node took and has not answered yet.
 #[derive(Debug, Default)]
@@ -65,7 +66,8 @@ impl Clients {
     /// Whether one more request with a body of this size can wait here.
     pub fn has_room(&self, bytes: usize) -> bool {
         let waiting = self.commands.len() + self.reads.len() + self.confirmed.len();
-        waiting == 0 || (waiting < WAITING_MAX && self.bytes + bytes <= WAITING_BYTES_MAX)
+        waiting == 0
+            || (waiting < WAITING_MAX.get() && self.bytes + bytes <= WAITING_BYTES_MAX.get())
     }
 
     /// The command was proposed at this position of the log. It may still be replaced there.
@@ -308,12 +310,15 @@ mod tests {
     #[test]
     fn waiting_requests_are_limited_in_number_and_size() {
         let mut clients = Clients::default();
-        assert!(clients.has_room(WAITING_BYTES_MAX + 1), "a single body");
+        assert!(
+            clients.has_room(WAITING_BYTES_MAX.get() + 1),
+            "a single body"
+        );
         let command = request(1, RequestKind::Command, b"x");
         clients.proposed((Index(1), Term(1)), &command);
-        assert!(clients.has_room(WAITING_BYTES_MAX - 1));
-        assert!(!clients.has_room(WAITING_BYTES_MAX));
-        for n in 2..=WAITING_MAX as u64 {
+        assert!(clients.has_room(WAITING_BYTES_MAX.get() - 1));
+        assert!(!clients.has_room(WAITING_BYTES_MAX.get()));
+        for n in 2..=WAITING_MAX.get() as u64 {
             assert!(clients.has_room(0));
             clients.proposed((Index(n), Term(1)), &command);
         }

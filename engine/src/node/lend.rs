@@ -147,8 +147,8 @@ impl<S: StateMachine> Loan<S> {
             } => {
                 if let Some((goal, store)) = unread.take() {
                     // None, if a leader's snapshot has just replaced them.
-                    let read =
-                        store.entries_if_present(replica.applied_index().next(), APPLY_BYTES)?;
+                    let read = store
+                        .entries_if_present(replica.applied_index().next(), APPLY_BYTES.get())?;
                     entries.extend(read.into_iter().take_while(|entry| entry.index <= goal));
                 }
                 // Reads can't starve the entries: a later read needs those that are committed.
@@ -209,9 +209,10 @@ impl<S: StateMachine> Node<S> {
             let (goal, mut unread) = (self.applicable_index(), None);
             if assigned.entries.is_empty() {
                 let at_hand = match self.reads {
-                    Some(_) => self
-                        .store
-                        .cached_entries(applied.next(), goal.next(), APPLY_BYTES),
+                    Some(_) => {
+                        self.store
+                            .cached_entries(applied.next(), goal.next(), APPLY_BYTES.get())
+                    }
                     None => Some(self.entries_to_apply()?),
                 };
                 unread = at_hand.is_none().then(|| (goal, self.store.clone()));

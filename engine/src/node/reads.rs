@@ -8,6 +8,7 @@ use crate::entry::{Entry, fitting};
 use crate::error::{Error, Result};
 use crate::ids::{Index, NodeId, Term};
 use crate::job::Job;
+use crate::knob::{Knob, Limit};
 use crate::raft::{LogView, Message, SnapshotRead};
 use crate::repair::Position;
 use crate::store::Store;
@@ -16,7 +17,7 @@ use super::transfer::read_piece;
 use super::{Node, StateMachine};
 
 /// Further ones are dropped, and are asked for again like lost messages.
-const WANTED_MAX: usize = 64;
+const WANTED_MAX: Limit<usize> = Limit(64, Knob::QueuedReads);
 
 /// Names a read, so that it is queued only once.
 #[derive(Debug, PartialEq)]
@@ -48,7 +49,7 @@ pub(super) struct Reads {
 impl Reads {
     pub fn want(&self, name: Wanted, read: impl FnOnce() -> Result<Found> + Send + 'static) {
         let mut wanted = self.wanted.borrow_mut();
-        if wanted.len() < WANTED_MAX && wanted.iter().all(|(known, _)| *known != name) {
+        if wanted.len() < WANTED_MAX.get() && wanted.iter().all(|(known, _)| *known != name) {
             let job = Some(Job::new(async { read() }));
             wanted.push_back((name, Some(ReadLoan { job, found: None })));
         }

@@ -8,6 +8,7 @@ use crate::entry::Entry;
 use crate::error::Result;
 use crate::event::Event;
 use crate::ids::Index;
+use crate::knob::{Knob, Limit};
 use crate::raft::{LogView, Message, Ready};
 use crate::repair::protocol::Protocol;
 use crate::store::{Batch, Ticket};
@@ -17,7 +18,7 @@ use super::receive::Receiving;
 use super::{Node, Output, Reply, StateMachine};
 
 /// How much data of entries is read from the log at once to apply them, in bytes.
-pub(super) const APPLY_BYTES: usize = 1 << 20;
+pub(super) const APPLY_BYTES: Limit<usize> = Limit(1 << 20, Knob::ApplyBytes);
 
 /// A batch that the core wants persisted, before it is submitted to the store. Once it is durable,
 /// the node sends `after_persist`, and reports the batch's number `seq` to the core.
@@ -220,7 +221,7 @@ impl<S: StateMachine> Node<S> {
         if applied >= goal {
             return Ok(Vec::new());
         }
-        let mut entries = self.store.entries(applied.next(), APPLY_BYTES)?;
+        let mut entries = self.store.entries(applied.next(), APPLY_BYTES.get())?;
         assert!(!entries.is_empty(), "a durable entry can be read");
         entries.retain(|entry| entry.index <= goal);
         Ok(entries)

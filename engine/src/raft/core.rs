@@ -20,6 +20,7 @@ use crate::entry::{Entry, HardState, SnapshotMeta};
 use crate::error::Result;
 use crate::event::{Event, Role, Why};
 use crate::ids::{Index, NodeId, Term};
+use crate::knob::{Knob, Limit};
 use crate::membership::Membership;
 use crate::repair::Doubt;
 use crate::rule::rule;
@@ -505,14 +506,14 @@ impl Raft {
 }
 
 /// How much data of entries is read from the log at once, in bytes.
-const RECOVER_BYTES: usize = 1 << 20;
+const RECOVER_BYTES: Limit<usize> = Limit(1 << 20, Knob::ReplayBytes);
 
 /// The snapshot's membership, with the changes in the log after it.
 fn recover_members(base: Index, membership: Membership, log: &dyn LogView) -> Result<Members> {
     let mut members = Members::new(base, membership);
     let mut next = base.next();
     while next <= log.last_index() {
-        let entries = log.entries(next, RECOVER_BYTES)?;
+        let entries = log.entries(next, RECOVER_BYTES.get())?;
         let last = entries.last().expect("at least one is read");
         next = last.index.next();
         members.appended(&entries)?;

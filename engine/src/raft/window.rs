@@ -6,9 +6,10 @@
 //! window that no longer grows is drained for one round trip, as in BBR.
 
 use super::Config;
+use crate::knob::{Knob, Limit};
 
 /// The most data in one piece of a snapshot, unless a chunk is larger.
-const PIECE_BYTES_MAX: usize = 4 << 20;
+const PIECE_BYTES_MAX: Limit<usize> = Limit(4 << 20, Knob::PieceBytes);
 /// The window starts at this size, and is never smaller, unless the settings ask for smaller
 /// messages. So little measures the delay of any link without its bandwidth, and holds up no
 /// heartbeat. A larger first message could depose each new leader before it has learned anything.
@@ -50,7 +51,7 @@ impl Window {
         Window {
             bytes: bytes_min,
             bytes_min,
-            piece_bytes_max: PIECE_BYTES_MAX.max(chunk_bytes),
+            piece_bytes_max: PIECE_BYTES_MAX.get().max(chunk_bytes),
             election_ticks: config.election_ticks.into(),
             base_ticks: u64::MAX,
             late_rounds: 0,

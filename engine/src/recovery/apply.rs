@@ -12,6 +12,7 @@ use crate::error::Result;
 use crate::fs::Lock;
 use crate::hard_state;
 use crate::host::Host;
+use crate::knob::{Knob, Limit};
 use crate::log::segment;
 use crate::options::Options;
 use crate::repair::aside;
@@ -22,7 +23,7 @@ use crate::sometimes::sometimes;
 
 /// With more unneeded segments than this, an open removes some itself and does not leave them all
 /// to the cleaner.
-const GARBAGE_MAX: usize = 3;
+const GARBAGE_MAX: Limit<usize> = Limit(3, Knob::GarbageSegments);
 
 /// Makes an open store of what was found. Everything that the returned report states is durable.
 pub(super) async fn apply(
@@ -121,7 +122,7 @@ async fn write_member(shared: &Shared) -> Result<()> {
 /// the *reserve* (the file that holds space back for a full disk) if the disk has little room: its
 /// space is needed again during this open.
 async fn remove(shared: &Shared, name: &str) -> Result<()> {
-    let files_are_large = shared.options.segment_bytes > FREE_AT_ONCE;
+    let files_are_large = shared.options.segment_bytes > FREE_AT_ONCE.get();
     if files_are_large
         && (name != reserve::NAME || reserve::has_spare(shared))
         && let Ok(file) = shared.dir.open(name).await
@@ -137,7 +138,7 @@ async fn remove(shared: &Shared, name: &str) -> Result<()> {
 async fn limit_garbage(shared: &Shared, garbage: &[String]) -> Result<Vec<String>> {
     let is_segment = |name: &&String| segment::parse_name(name).is_some();
     let segments = garbage.iter().filter(is_segment);
-    if segments.clone().count() <= GARBAGE_MAX {
+    if segments.clone().count() <= GARBAGE_MAX.get() {
         return Ok(Vec::new());
     }
     sometimes!(GarbageLimited);

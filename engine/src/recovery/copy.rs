@@ -14,6 +14,7 @@ use super::notes::Notes;
 use crate::error::{Error, Op, Result};
 use crate::fs::SyncMode;
 use crate::ids::Index;
+use crate::knob::{Knob, Limit};
 use crate::log::segment::Link;
 use crate::planted;
 use crate::rule::rule;
@@ -22,7 +23,7 @@ use crate::sometimes::sometimes;
 use crate::tasks::{NewSegment, link_before, publish_segment};
 
 /// How much data is in memory at once while records are copied, in bytes.
-const COPY_BYTES: usize = 1 << 20;
+const COPY_BYTES: Limit<usize> = Limit(1 << 20, Knob::CopyBytes);
 
 /// Copies the records that are not proven durable into a new segment. If a crash left segments past
 /// the log's end (`log.torn`), a new segment is begun even without such records, to hide them.
@@ -171,7 +172,7 @@ async fn copy(
         let (segment, next_segment) = (&log.live[after - 1], log.live.get(after));
         let end = next_segment.map_or(to, |s| s.header.base.prev().min(to));
         let entries = segment
-            .read(next, end, COPY_BYTES, &mut Vec::new())
+            .read(next, end, COPY_BYTES.get(), &mut Vec::new())
             .map_err(as_read_error)?;
         next = next + entries.len() as u64;
         new.write(&entries).await?;

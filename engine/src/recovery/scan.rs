@@ -16,6 +16,7 @@ use crate::error::{Corruption, Error, Result};
 use crate::fs::Advice;
 use crate::hard_state::{self, HardStateFile};
 use crate::ids::Index;
+use crate::knob::{Knob, Limit};
 use crate::log::open_segment::{Segment, SharedSegment};
 use crate::log::record::{self, ALIGN, HEADER, RecordHeader, Seed};
 use crate::log::scan::{Scan, Scanned};
@@ -23,7 +24,7 @@ use crate::log::segment::{self, GENERATION_AT, Mark, SegmentHeader, start_mark};
 use crate::snapshot::{self, SnapshotReader};
 use crate::sometimes::sometimes;
 
-const READ_BYTES: u64 = 1 << 20;
+const READ_BYTES: Limit<u64> = Limit(1 << 20, Knob::RecoveryBytes);
 
 /// The hard state. `None`: there was never a store here.
 pub(super) async fn read_hard_state(
@@ -222,7 +223,7 @@ pub(crate) async fn read_records(
                 floor = floor.max(header.sync_floor);
             }
             Scanned::Need(n) => {
-                let want = (read_to - end.offset).min(READ_BYTES).max(n as u64);
+                let want = (read_to - end.offset).min(READ_BYTES.get()).max(n as u64);
                 let (offset, buf) = scan.space(want as usize);
                 let asked = buf.len();
                 let got = segment.file.read(buf, offset).await?;
@@ -256,7 +257,7 @@ pub(crate) async fn scan_past_end(segment: &Segment, end: Mark, len: u64) -> Res
     let mut at = end.offset;
     let mut buf = Vec::new();
     while at < len {
-        let n = (len - at).min(READ_BYTES) as usize;
+        let n = (len - at).min(READ_BYTES.get()) as usize;
         buf.resize(n, 0);
         let got = segment.file.read(&mut buf, at).await?;
         let bytes = &buf[..got];
@@ -291,7 +292,7 @@ pub(crate) async fn scan_past_end(segment: &Segment, end: Mark, len: u64) -> Res
             }
         }
         // A header that begins in the last `HEADER - ALIGN` bytes was cut off. Read these again.
-        let step = if (got as u64) < READ_BYTES {
+        let step = if (got as u64) < READ_BYTES.get() {
             got
         } else {
             got - (HEADER - ALIGN as usize)

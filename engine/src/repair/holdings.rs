@@ -10,11 +10,12 @@ use std::fmt;
 use super::{Doubt, Position};
 use crate::error::Result;
 use crate::ids::{Index, NUMBER_MAX, NodeId, Term};
+use crate::knob::{Knob, Limit};
 use crate::raft::LogView;
 use crate::rule::rule;
 
 /// A member reports at most this many spans, with its snapshot. Later ones follow as its log grows.
-const SPANS_MAX: usize = 512;
+const SPANS_MAX: Limit<usize> = Limit(512, Knob::Spans);
 
 /// Successive entries of one term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -90,7 +91,7 @@ impl Holdings {
                 spans.push(span);
             }
         }
-        spans.truncate(SPANS_MAX - 1);
+        spans.truncate(SPANS_MAX.get() - 1);
         let has_snapshot = snapshot.index > Index(0);
         Holdings {
             doubt,
@@ -105,7 +106,7 @@ impl Holdings {
     pub(crate) fn is_possible(&self) -> bool {
         let is_index = |index: Index| index.0 <= NUMBER_MAX;
         let is_span = |it: &Span| Index(0) < it.first && it.first <= it.last && is_index(it.last);
-        self.spans.len() <= SPANS_MAX
+        self.spans.len() <= SPANS_MAX.get()
             && is_index(self.last_index.max(self.snapshot_index))
             && self.spans.iter().all(is_span)
     }

@@ -7,16 +7,17 @@ use crate::dir::Handle;
 use crate::entry::{Entry, EntryKind};
 use crate::error::Result;
 use crate::ids::{Index, Term};
+use crate::knob::{Knob, Limit};
 use crate::log::record::{self, ALIGN, HEADER, Parsed, RecordHeader, Seed};
 use crate::log::segment::{Mark, SegmentHeader, start_mark};
 use crate::log::torn::is_unwritten;
 use crate::rule::rule;
 
-const READ_BYTES: usize = 64 << 10;
+const READ_BYTES: Limit<usize> = Limit(64 << 10, Knob::SurveyBytes);
 /// Data is unreadable only if this many reads of it fail.
 const ATTEMPTS: u32 = 3;
 /// A piece is read at once, so it ends after this many bytes.
-const PIECE_BYTES: usize = 256 << 10;
+const PIECE_BYTES: Limit<usize> = Limit(256 << 10, Knob::AsideBytes);
 
 /// Tries again after a read error, which may not last.
 pub(crate) async fn persistently<T, F>(attempt: impl Fn() -> F) -> Result<T>
@@ -45,7 +46,10 @@ pub(crate) fn unless_damaged<T>(result: Result<T>) -> Result<Option<T>> {
 pub(crate) async fn read_tolerantly(file: &Handle) -> Result<(Vec<u8>, bool)> {
     let mut bytes = vec![0; file.len().await? as usize];
     let mut is_unreadable = false;
-    for (chunk, at) in bytes.chunks_mut(READ_BYTES).zip((0..).step_by(READ_BYTES)) {
+    for (chunk, at) in bytes
+        .chunks_mut(READ_BYTES.get())
+        .zip((0..).step_by(READ_BYTES.get()))
+    {
         match file.read(chunk, at).await {
             Err(error) if error.is_damage() => {}
             result => {
@@ -253,7 +257,7 @@ pub(crate) fn survey(bytes: &mut [u8], segment: &SegmentHeader, until: Index) ->
 fn add(pieces: &mut Vec<Piece>, span: Span, bytes: std::ops::Range<usize>) {
     if let Some(last) = pieces.last_mut()
         && last.bytes.end == bytes.start
-        && last.bytes.len() < PIECE_BYTES
+        && last.bytes.len() < PIECE_BYTES.get()
         && last.span.absorb(&span)
     {
         last.bytes.end = bytes.end;

@@ -6,14 +6,15 @@ use std::collections::VecDeque;
 use super::terms::Terms;
 use crate::entry::Entry;
 use crate::ids::Index;
+use crate::knob::{Knob, Limit};
 
 /// Entries without data need memory too, so their number is capped at `limit / BYTES_PER_ENTRY`.
 const BYTES_PER_ENTRY: usize = 64;
 /// This many entries are allowed even if the limit is low.
-const ENTRIES_ALWAYS_ALLOWED: usize = 1 << 10;
+const ENTRIES_ALWAYS_ALLOWED: Limit<usize> = Limit(1 << 10, Knob::CachedEntries);
 /// How much may wait for [`Cache::take_evicted`]: bytes of data, and entries.
-const EVICTED_BYTES: usize = 2 << 20;
-const EVICTED_ENTRIES: usize = 4 << 10;
+const EVICTED_BYTES: Limit<usize> = Limit(2 << 20, Knob::EvictedBytes);
+const EVICTED_ENTRIES: Limit<usize> = Limit(4 << 10, Knob::EvictedEntries);
 
 /// The newest entries, up to the last one of the log. It holds at least every entry that is not
 /// in a file yet.
@@ -89,8 +90,8 @@ impl Cache {
         let (count, bytes) = self.surplus(settled);
         self.bytes -= bytes;
         let out = self.entries.drain(..count);
-        if self.evicted_bytes + bytes <= EVICTED_BYTES
-            && self.evicted.len() + count <= EVICTED_ENTRIES
+        if self.evicted_bytes + bytes <= EVICTED_BYTES.get()
+            && self.evicted.len() + count <= EVICTED_ENTRIES.get()
         {
             self.evicted_bytes += bytes;
             self.evicted.extend(out);
@@ -131,7 +132,7 @@ impl Cache {
     /// How many of the oldest entries, up to `settled`, are over the limit, and the size of their
     /// data in bytes.
     fn surplus(&self, settled: Index) -> (usize, usize) {
-        let entries_max = (self.limit / BYTES_PER_ENTRY).max(ENTRIES_ALWAYS_ALLOWED);
+        let entries_max = (self.limit / BYTES_PER_ENTRY).max(ENTRIES_ALWAYS_ALLOWED.get());
         let (mut count, mut bytes) = (0, 0);
         for entry in &self.entries {
             let fits =
@@ -201,7 +202,9 @@ mod tests {
         }
         assert_eq!(cache.entries.len(), 1024);
         assert_eq!(cache.first_index(), Some(Index(40_000 - 1023)));
-        assert!((EVICTED_ENTRIES - 1000..=EVICTED_ENTRIES).contains(&cache.evicted.len()));
+        assert!(
+            (EVICTED_ENTRIES.get() - 1000..=EVICTED_ENTRIES.get()).contains(&cache.evicted.len())
+        );
     }
 
     #[test]

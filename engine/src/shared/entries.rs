@@ -114,7 +114,7 @@ impl Shared {
                 }
             };
             let part = segment.read(next, end, max_bytes.saturating_sub(bytes), &mut buf)?;
-            if buf.len() <= READ_BYTES {
+            if buf.len() <= READ_BYTES.get() {
                 self.state().read_buffer = buf;
             }
             bytes += part.iter().map(|e| e.data.len()).sum::<usize>();

@@ -10,13 +10,14 @@
 use std::sync::Arc;
 
 use crate::ids::Index;
+use crate::knob::{Knob, Limit};
 use crate::log::open_segment::SharedSegment;
 use crate::options::Options;
 
 /// The most records that may lie between the last durable one and the last written one. Records
 /// and segment headers store this distance in four bytes. Half of that range is left for the
 /// append that crosses the limit, whose records are written before its sync.
-const RECORDS_MAX: u64 = u32::MAX as u64 / 2;
+const RECORDS_MAX: Limit<u64> = Limit(u32::MAX as u64 / 2, Knob::UnsyncedRecords);
 
 /// What the next sync has to cover.
 #[derive(Debug, Default)]
@@ -52,7 +53,7 @@ impl Unsynced {
     pub fn has_room(&self, bytes: u64, options: &Options, durable: Index, last: Index) -> bool {
         self.segments.len() < options.open_files.max(1)
             && self.bytes.saturating_add(bytes) <= options.unsynced_bytes
-            && last.0.saturating_sub(durable.0) < RECORDS_MAX
+            && last.0.saturating_sub(durable.0) < RECORDS_MAX.get()
     }
 
     pub fn has(&self, segment: &SharedSegment) -> bool {

@@ -30,6 +30,11 @@ impl MemberStore<'_> {
         Ok((store, report))
     }
 
+    /// As a node does that lends its reads.
+    pub fn remember_terms(&self) -> Result<()> {
+        self.0.remember_terms()
+    }
+
     pub fn doubt(&self) -> Option<Doubt> {
         self.0.saved_doubt()
     }

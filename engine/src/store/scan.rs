@@ -6,13 +6,14 @@ use std::sync::Arc;
 use crate::entry::{Entry, EntryRef};
 use crate::error::{Error, Result};
 use crate::ids::Index;
+use crate::knob::{Knob, Limit};
 use crate::log::open_segment::{Cursor, SharedSegment};
 use crate::shared::{Location, Shared};
 
 /// How many bytes a [`LogScan`] reads from a file at once.
-const READ_BYTES: usize = 256 << 10;
+const READ_BYTES: Limit<usize> = Limit(256 << 10, Knob::ReadBytes);
 /// How many entries a [`LogScan`] takes from the cache at once.
-const CACHED: usize = 256;
+const CACHED: Limit<usize> = Limit(256, Knob::ScanEntries);
 
 /// Reads the log from start to end without copying data. At most 256 KiB, or one entry if that is
 /// larger, are in memory. Every record is checked. The segment that is being read stays readable
@@ -102,12 +103,17 @@ impl LogScan {
             Err(Error::Unavailable { .. }) => return Ok(false),
             Err(e) => return Err(e),
             Ok(Location::Cached(at)) => Source::Cached {
-                entries: state.cache.iter_from(at).take(CACHED).cloned().collect(),
+                entries: state
+                    .cache
+                    .iter_from(at)
+                    .take(CACHED.get())
+                    .cloned()
+                    .collect(),
                 returned: 0,
             },
             Ok(Location::Segment(segment, end)) => Source::Segment {
                 // Don't reuse the old cursor: the bytes that it has read ahead may be stale.
-                cursor: Box::new(segment.cursor(self.next, READ_BYTES)),
+                cursor: Box::new(segment.cursor(self.next, READ_BYTES.get())),
                 segment,
                 end,
             },

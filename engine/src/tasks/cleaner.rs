@@ -242,7 +242,7 @@ async fn clean(shared: &Shared) -> Result<()> {
 fn keep_open(shared: &Shared, segments: &[SharedSegment]) -> Result<()> {
     // The pool (`shared.files`) closes files that are not held, and can reopen them only by name.
     // `free` shrinks a large file in pieces, because freeing it at once would delay every sync.
-    let freed_in_pieces = if shared.options.segment_bytes > FREE_AT_ONCE {
+    let freed_in_pieces = if shared.options.segment_bytes > FREE_AT_ONCE.get() {
         shared.files.max()
     } else {
         0

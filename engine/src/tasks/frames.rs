@@ -6,14 +6,15 @@ use crate::dir::{EarlyWriteback, Handle};
 use crate::entry::Entry;
 use crate::error::Result;
 use crate::ids::Index;
+use crate::knob::{Knob, Limit};
 use crate::log::record::{self, Seed};
 use crate::log::segment::Mark;
 
 /// Frames are written as soon as there are this many bytes of them, while they are still in the
 /// processor's cache.
-pub(super) const PIECE: usize = 256 << 10;
+pub(super) const PIECE: Limit<usize> = Limit(256 << 10, Knob::WriteBytes);
 /// Write-back is started after every this many bytes, so that the final sync waits less.
-pub(super) const WRITE_BACK: u64 = 1 << 20;
+pub(super) const WRITE_BACK: Limit<u64> = Limit(1 << 20, Knob::WriteBackBytes);
 
 /// The state of writing one group of entries.
 pub(super) struct Frames<'a> {
@@ -38,7 +39,7 @@ impl Frames<'_> {
     pub async fn encode(&mut self, file: &Handle, entries: &[Entry]) -> Result<()> {
         for entry in entries {
             assert_eq!(entry.index, self.end.index, "a batch continues the log");
-            if self.buf.len() >= PIECE {
+            if self.buf.len() >= PIECE.get() {
                 self.flush(file).await?;
                 if let Some(writeback) = &mut self.writeback {
                     writeback.written(file, self.end.offset);

@@ -3,17 +3,18 @@
 
 use crate::entry::{Entry, HardState};
 use crate::ids::Index;
+use crate::knob::{Knob, Limit};
 use crate::log::record;
 use crate::rule::rule;
 use crate::shared::{QueuedBatch, Shared, Ticket};
 use crate::sometimes::sometimes;
 
 /// The most data in one group, in bytes. A group has at least one batch, even a larger one.
-const GROUP_BYTES: u64 = 4 << 20;
+const GROUP_BYTES: Limit<u64> = Limit(4 << 20, Knob::GroupBytes);
 /// The limit rises up to this, as far as the active segment has room. Larger groups need fewer
 /// syncs, but slow down the next open. It can't tell whether the last group was synced, and so
 /// writes it again.
-const GROUP_BYTES_ROOMY: u64 = 8 << 20;
+const GROUP_BYTES_ROOMY: Limit<u64> = Limit(8 << 20, Knob::RoomyGroupBytes);
 
 /// Batches that are written to the disk together.
 #[derive(Debug, Default)]
@@ -54,7 +55,8 @@ impl Group {
         // `Some` on a nearly full disk. The next open must have space to rewrite what may be
         // unsynced. So a group is small then, its records' headers count, and it is always synced.
         let disk_limit = state.reserve.group_bytes();
-        let bytes_max = disk_limit.unwrap_or(room.clamp(GROUP_BYTES, GROUP_BYTES_ROOMY));
+        let usual_max = room.max(GROUP_BYTES.get()).min(GROUP_BYTES_ROOMY.get());
+        let bytes_max = disk_limit.unwrap_or(usual_max);
         let mut bytes = 0;
         while let Some(batch) = state.queue.front() {
             bytes += match disk_limit {

@@ -104,7 +104,7 @@ impl<'a> NewSegment<'a> {
                 end: start,
                 marks: Vec::new(),
                 buf,
-                writeback: Some(EarlyWriteback::new(start.offset, WRITE_BACK)),
+                writeback: Some(EarlyWriteback::new(start.offset, WRITE_BACK.get())),
             },
             places: Places::new(start),
             prepared_bytes,

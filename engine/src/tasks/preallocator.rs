@@ -14,10 +14,11 @@ use crate::error::{Error, Result};
 use crate::event::{Event, Phase};
 use crate::fs::{Advice, SyncMode};
 use crate::job::{Job, Step};
+use crate::knob::{Knob, Limit};
 use crate::shared::{Prepared, Shared, State};
 
 /// Zeros written in one operation, in bytes.
-const PIECE: u64 = 1 << 20;
+const PIECE: Limit<u64> = Limit(1 << 20, Knob::PrepareBytes);
 /// The size of the page that holds the header, in bytes.
 const PAGE: u64 = 4 << 10;
 
@@ -110,10 +111,10 @@ async fn fill(shared: &Shared, name: &str, allocates: bool) -> Result<Prepared> 
     if allocates {
         file.allocate(0, len).await?;
     }
-    let zeros = vec![0; len.min(PIECE) as usize];
+    let zeros = vec![0; len.min(PIECE.get()) as usize];
     let mut at = 0;
     while at < len {
-        let n = (len - at).min(PIECE);
+        let n = (len - at).min(PIECE.get());
         file.write_all(&zeros[..n as usize], at).await?;
         at += n;
         // Sync piece by piece, because the sync of an append waits for data that is already on

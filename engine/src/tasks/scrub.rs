@@ -77,7 +77,7 @@ impl Reader {
             return Err(file.corrupt(0, Corruption::SegmentHeader));
         }
         let segment = Segment::new(header, file);
-        let cursor = segment.cursor(header.base, READ_BYTES);
+        let cursor = segment.cursor(header.base, READ_BYTES.get());
         Ok(Reader::Segment(Box::new((segment, cursor)), last))
     }
 
@@ -89,7 +89,7 @@ impl Reader {
                 Reader::Snapshot(reader, offset) => *offset < reader.data_len(),
                 Reader::Segment(open, last) => open.1.next() <= *last,
             };
-            if !has_more || bytes >= READ_BYTES {
+            if !has_more || bytes >= READ_BYTES.get() {
                 return Ok((bytes, has_more));
             }
             bytes += match self {

@@ -97,7 +97,7 @@ impl Writer {
         };
         self.spare = std::mem::take(&mut group.frames);
         self.spare.clear();
-        self.spare.shrink_to(2 * PIECE);
+        self.spare.shrink_to(2 * PIECE.get());
         match result {
             Ok(()) => {
                 complete(&self.shared, &group);
@@ -306,7 +306,7 @@ async fn append(shared: &Shared, active: Active, group: &mut Group) -> Result<()
             segment.file.allocate(allocated, end - allocated).await?;
         }
     }
-    let early_writeback = || EarlyWriteback::new(start.offset, WRITE_BACK);
+    let early_writeback = || EarlyWriteback::new(start.offset, WRITE_BACK.get());
     let mut frames = Frames {
         seed: Seed::new(segment.header.nonce),
         masks: segment.masks,

@@ -26,10 +26,11 @@ use super::{Doubt, Envelope, Position, RepairEvent, RepairStatus, Span};
 use crate::entry::Entry;
 use crate::error::Result;
 use crate::ids::NodeId;
+use crate::knob::{Knob, Limit};
 use crate::raft::{Config, LogView, Raft, SnapshotRead};
 use crate::rule::rule;
 
-const FETCH_BYTES_MAX: usize = 256 << 10;
+const FETCH_BYTES_MAX: Limit<usize> = Limit(256 << 10, Knob::FetchBytes);
 
 /// What the protocol reads of a member's disk, besides its log.
 pub(crate) trait Disk {
@@ -118,7 +119,7 @@ impl Protocol {
             gather: Gather::default(),
             ticks: 0,
             timeout_ticks: config.election_ticks.into(),
-            fetch_bytes_max: config.append_bytes_max.min(FETCH_BYTES_MAX),
+            fetch_bytes_max: config.append_bytes_max.min(FETCH_BYTES_MAX.get()),
             memory,
         };
         let doubt = protocol.memory.doubt;
