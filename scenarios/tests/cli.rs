@@ -200,10 +200,10 @@ fn the_command_of_a_run_repeats_it() {
     };
     let mutant = "--mutant ack-before-sync";
     // This seed catches the bug on the default profile, not on xfs. That failure writes `file`.
-    let seed = format!("replay 4 --scenario store {mutant}");
+    let seed = format!("replay 41 --scenario store {mutant}");
     check(&format!("{seed} --profile xfs"), 0);
     check(&seed, 1);
-    let file = "target/afterimage/store-0x4-ack-before-sync.toml";
+    let file = "target/afterimage/store-0x29-ack-before-sync.toml";
     check(&format!("replay {file} --profile xfs"), 0);
 
     // A handwritten plan can't be regenerated from a seed, so the command must contain it.
@@ -215,15 +215,6 @@ fn the_command_of_a_run_repeats_it() {
         .split_whitespace()
         .find(|word| word.starts_with("plan:"));
     check(&format!("replay {}", packed.expect("a packed plan")), 0);
-}
-
-/// The summary's line `mutants` says how many known bugs such a campaign would have found.
-#[test]
-fn the_worth_of_a_campaign_is_known_for_the_worst_disks_only() {
-    let shell = Shell::new();
-    let shows_worth = |line: &str| shell.text(line, 0).contains("\n  mutants ");
-    assert!(shows_worth("run --scenario store --seeds 3"));
-    assert!(!shows_worth("run --scenario store --seeds 3 --profile xfs"));
 }
 
 #[test]
@@ -295,7 +286,7 @@ fn a_plan_that_misses_the_default_nodes_is_checked_on_those_of_its_bug() {
     shell.put("a.toml", &released.replace("{ mutant", "# { mutant"));
     assert_eq!(shell.json("regress .", 1)["failures"][0]["got"], "vacuous");
     shell.put("a.toml", &released.replace("nth=2", "nth=2000"));
-    assert_eq!(shell.json("regress .", 1)["failures"][1]["got"], "vacuous");
+    assert_eq!(shell.json("regress .", 1)["failures"][0]["got"], "vacuous");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use afterimage_sim::__private::StoredPlan;
 use afterimage_sim::plan::Plan;
 use serde_json::json;
 
@@ -219,4 +220,54 @@ fn seed_files_and_printed_plans_pass_and_say_what_was_idle() {
     }
     let output = shell.text("regress", 0);
     assert_eq!(output.matches("s2 had no effect").count(), 2, "{output}");
+}
+
+#[test]
+fn a_seed_file_must_reach_its_coverage_points() {
+    let shell = Shell::new();
+    let put = |keep: &str| {
+        let plan = format!(
+            "plan 1\nscenario store\ns1 append 1/1:8\ns2 crash op=sync keep={keep}\ns3 append 1/2:2000\n\
+             s4 restart\ns5 evict"
+        );
+        shell.put(
+            "a.toml",
+            &format!(
+                "about = ''\nexpect = [{{ verdict = 'pass' }}]\nreaches = ['torn-tail-cut']\n\
+                 plan = '''\n{plan}'''"
+            ),
+        );
+    };
+    put("none");
+    let report = shell.json("regress .", 1);
+    assert_eq!(report["failures"][0]["got"], "vacuous");
+    assert_eq!(report["failures"][0]["unreached"][0], "torn-tail-cut");
+    assert!(shell.text("regress .", 1).contains("s5 had no effect"));
+    shell.text("renew a.toml", 0);
+    assert!(!shell.text("regress .", 0).contains("had no effect"));
+}
+
+#[test]
+fn a_kept_failure_requires_what_its_steps_have_reached() {
+    let shell = Shell::new();
+    // The members can't elect another leader in time.
+    shell.put(
+        "a.plan",
+        "plan 4\nscenario raft-3\ncluster duration_ms=1000 converge_ms=100\ns1 @999 kill leader",
+    );
+    shell.text("keep a.plan --budget 1", 0);
+    let kept: StoredPlan = shell.read("seeds/converges-raft-3.toml").parse().unwrap();
+    assert!(kept.reaches.contains(&"kill".to_owned()), "{kept}");
+}
+
+#[test]
+fn each_of_our_seed_files_can_fail() {
+    for file in fs::read_dir(crate::shell::root().join("seeds")).unwrap() {
+        let path = file.unwrap().path();
+        if path.extension().is_some_and(|it| it == "toml") {
+            let file: StoredPlan = fs::read_to_string(&path).unwrap().parse().unwrap();
+            let has_bug = file.expect.iter().any(|it| it.mutant.is_some());
+            assert!(has_bug || !file.reaches.is_empty(), "{path:?}");
+        }
+    }
 }

@@ -109,7 +109,7 @@ fn regress_names_the_command_that_renews_a_file() {
     let text = shell.text("regress", 1);
     let (_, renew) = text
         .lines()
-        .find_map(|line| line.split_once("bug: cargo sim "))
+        .find_map(|line| line.split_once("expectations: cargo sim "))
         .unwrap();
 
     shell.text(renew, 0);

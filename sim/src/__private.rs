@@ -26,3 +26,8 @@ pub fn with_plan(text: &str, plan: &Plan) -> Result<String, String> {
 pub fn plan_of_seed(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, UnknownScenario> {
     generate::plan_of_seed(scenario, seed, unbounded)
 }
+
+/// Whether the run breaks a rule of its seeded bug, and its plan breaks none without the bug.
+pub fn is_caught(bug: &MutantInfo, run: &Outcome) -> bool {
+    crate::mutants::is_caught(bug, run)
+}

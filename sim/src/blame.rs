@@ -28,7 +28,11 @@ pub(crate) struct AfterFault(pub String);
 impl Blame {
     /// Classifies by the outermost engine error or injected I/O error in the chain of sources.
     pub fn of(error: &(dyn Error + 'static)) -> Blame {
-        let is_fault = |io: &io::Error| is_injected(io) || is_power_lost(io);
+        let is_fault = |io: &io::Error| {
+            is_injected(io)
+                || is_power_lost(io)
+                || io.get_ref().is_some_and(|it| it.is::<AfterFault>())
+        };
         match error.downcast_ref::<EngineError>() {
             Some(EngineError::Io { source, .. }) if is_fault(source) => Blame::Fault,
             // The failed operation that poisoned the store was reported where it happened.

@@ -198,6 +198,10 @@ impl Kv {
         Self::default()
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
     /// XXH3-64 of the contents: members with the same state have the same digest.
     pub fn digest(&self) -> u64 {
         let mut hash = Xxh3::new();

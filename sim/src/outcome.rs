@@ -1,6 +1,6 @@
 //! The result of one simulated run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_engine::NodeId;
 
@@ -10,7 +10,7 @@ use crate::model::Plan;
 use crate::report::Activity;
 use crate::rule::RuleId;
 use crate::search::states::Reached;
-use crate::verdict::{Particulars, Verdict};
+use crate::verdict::{Invariant, Particulars, Verdict};
 use crate::walkthrough::events::Walkthrough;
 
 /// A broken rule, and what was seen.
@@ -103,6 +103,28 @@ impl Outcome {
 
     pub fn rule(&self) -> Option<RuleId> {
         self.violation.as_ref().map(|found| found.rule)
+    }
+
+    /// A cause names the failure only if a run without the checks of causes fails in no other way, in
+    /// two cases: seed files of versions 1 and 2 expect the harm, and the harm of a store's mistake
+    /// explains it better.
+    pub(crate) fn or_harm(self, is_older: bool, without_causes: impl FnOnce() -> Self) -> Self {
+        let is_cause =
+            |rule: RuleId| rule.names_its_cause() || rule == Invariant::MembershipSafety.into();
+        let harm = self
+            .rule()
+            .is_some_and(|rule| (is_older && is_cause(rule)) || rule.is_store_cause())
+            .then(without_causes);
+        harm.filter(|it| matches!(it.verdict, Verdict::Fail(_)))
+            .unwrap_or(self)
+    }
+
+    /// The coverage points that the run has reached, and the kinds of faults that had an effect.
+    pub fn points(&self) -> BTreeSet<&'static str> {
+        let all = self.sometimes.iter().chain(&self.faults);
+        all.filter(|(_, count)| **count > 0)
+            .map(|(name, _)| *name)
+            .collect()
     }
 
     /// The verdict as JSON reports and seed files have it.

@@ -2,11 +2,13 @@
 //! digest (a hash of the run), the checkers, the counters and the trace. At the end it makes the
 //! report. It is unrelated to the crate `afterimage-recorder`, which records real programs.
 
+use afterimage_engine::repair::Position;
 use afterimage_engine::{Event, NodeId, Role};
 
 use crate::check::available::Resources;
 use crate::check::{ClusterModel, Exemption, Fact, Observation};
-use crate::disk::OpOutcome;
+use crate::disk::{OpOutcome, SimFs};
+use crate::engine::stored::durable_snapshot;
 use crate::fault_model::{UNNOTICED_LOSS, UnnoticedLoss, WAITS_FOR_REPAIR, WaitCause};
 use crate::idle_steps::StepEffects;
 use crate::model::{Checkers, Finding, Outcome, Plan, RuleId, Step};
@@ -95,6 +97,23 @@ impl Recorder {
     #[inline]
     pub fn fact(&mut self, node: NodeId, fact: Fact) -> bool {
         self.observe(Observation::Fact(node, fact, self.last_message_number))
+    }
+
+    /// Shows the checkers the snapshot that the node acknowledges with its next record, if it does.
+    pub fn check_snapshot(&mut self, node: NodeId, event: &Event, disk: &SimFs, sessions_max: u32) {
+        let (Event::SnapshotSaved { meta } | Event::SnapshotInstalled { meta, .. }) = event else {
+            return;
+        };
+        let end = Position::new(meta.last_term, meta.last_index);
+        let stored = durable_snapshot(disk);
+        self.fact(
+            node,
+            Fact::HasSnapshot {
+                end,
+                stored: stored.as_ref(),
+                sessions_max,
+            },
+        );
     }
 
     pub fn exempt(&mut self, exemption: Exemption) {

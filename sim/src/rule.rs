@@ -13,6 +13,8 @@ pub(crate) const OWN_INVARIANT: &str = "own-invariant";
 enum Shows {
     /// The faulty step itself, before any harm.
     Cause,
+    /// A cause in what a store writes or states.
+    StoreCause,
     /// A healthy majority that does not serve during the faults.
     Availability,
     Other,
@@ -73,8 +75,24 @@ macro_rules! rules {
 rules! {
     StoreObeys = "store-obeys" under NoPanic, Other:
         "A single store does what each step of its plan asks for.",
+    StoreStatus = "store-status" under AckedDurable, StoreCause:
+        "A running store states its last index and hard state, and calls nothing durable too early.",
+    OptionsKept = "options-kept" under NoPanic, StoreCause:
+        "A store keeps to its options for segments, unsynced data, the cache, the trail, hints, open files and disk space.",
+    StoreReads = "store-reads" under NoPanic, Other:
+        "Each way to read a running store returns what it was given, and each misuse is refused.",
+    AlwaysRecoverable = "always-recoverable" under AckedDurable, StoreCause:
+        "At any moment, a copy of a store's disk opens after a power cut, with all that was acknowledged.",
+    BadFileReported = "bad-file-reported" under CorruptionReported, StoreCause:
+        "A file that is damaged, missing, cut short, renamed, foreign or too new is reported, or does no harm.",
     SalvageReportsLoss = "salvage-reports-loss" under CorruptionReported, Other:
         "A damaged store that opens reports what it has lost, and keeps the rest.",
+    SnapshotStored = "snapshot-stored" under AckedDurable, StoreCause:
+        "A snapshot is complete and durable when its store says so.",
+    HintFounded = "hint-founded" under RecoveryAvailable, StoreCause:
+        "A commit hint names only entries that are committed, and durable in its own log.",
+    SnapshotState = "snapshot-state" under StateMachineSafety, StoreCause:
+        "A snapshot has the values and the sessions that the committed commands up to its end give.",
     FollowerCommit = "follower-commit" under StateMachineSafety, Other:
         "A follower commits no further than an append of its leader has reached.",
     HeedsNewerTerm = "heeds-newer-term" under HardStateMonotonic, Other:
@@ -142,7 +160,11 @@ impl RuleId {
     }
 
     pub(crate) fn names_its_cause(self) -> bool {
-        self.shows() == Shows::Cause
+        matches!(self.shows(), Shows::Cause | Shows::StoreCause)
+    }
+
+    pub(crate) fn is_store_cause(self) -> bool {
+        self.shows() == Shows::StoreCause
     }
 
     pub(crate) fn is_availability(self) -> bool {
@@ -151,7 +173,10 @@ impl RuleId {
 
     /// Whether the plan or the protocol states the rule, and no checker of records.
     pub(crate) fn breaks_expectation(self) -> bool {
-        matches!(self, RuleId::StoreObeys | RuleId::Own(_))
+        matches!(
+            self,
+            RuleId::StoreObeys | RuleId::StoreReads | RuleId::Own(_)
+        )
     }
 }
 

@@ -39,10 +39,10 @@ pub const SHARES: [(&str, u16); 9] = [
     ("raft-5", 1),
     ("membership-5", 1),
     (SWARM, 1),
-    (SERVING, 2),
-    (REPAIR, 6),
-    (SEARCH, 110),
-    (STORE, 30),
+    (SERVING, 1),
+    (REPAIR, 4),
+    (SEARCH, 100),
+    (STORE, 39),
     (MEMBER_STORE, 12),
 ];
 

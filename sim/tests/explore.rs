@@ -2,12 +2,11 @@
 //! The engine must break no invariant, and planted bugs (mutants) must be found.
 
 use afterimage_sim::explore::{Bounds, Explored, Level, explore};
-use afterimage_sim::mutants;
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
 use afterimage_sim::plan::{MEMBER_STORE, NamedPlan, Plan, WORKLOADS, generate};
 use afterimage_sim::run::{Detail, RunOptions};
-use afterimage_sim::single;
 use afterimage_sim::verdict::Verdict;
+use afterimage_sim::{mutants, single};
 
 const JOBS: usize = 2;
 
@@ -24,8 +23,7 @@ fn describe(explored: &Explored) -> String {
     violations.collect()
 }
 
-/// A part of `exhaustive.rs` that takes a second. It catches most wrong changes of the engine, which
-/// keeps `just cargo-mutants` fast.
+/// A part of `exhaustive.rs` that takes a second.
 #[test]
 fn the_engine_survives_one_crash_of_every_workload() {
     let both_stores = |it: &'static NamedPlan| {

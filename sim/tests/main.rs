@@ -3,6 +3,7 @@
 
 mod available;
 mod deprecated;
+mod exemptions;
 mod explore;
 mod inspect;
 mod linear;
@@ -13,6 +14,7 @@ mod readers;
 mod repair;
 mod resolved;
 mod seeded_bugs;
+mod simulated_interface;
 mod steps;
 mod store_faults;
 mod stories;

@@ -7,14 +7,11 @@ use std::time::Duration;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::lines::WIDTH;
 use afterimage_disk::numbers::{grouped, plural, seconds};
-use afterimage_sim::__private::SEARCH;
-use afterimage_sim::mutants::catalogue;
 use anstyle::Style;
 
-use super::Campaign;
 use super::labels::Name;
-use super::outside;
 use super::report::{CampaignReport, Counts, Planned, Totals};
+use super::{Campaign, outside};
 use crate::out::style::{RED, YELLOW, styled};
 
 /// The width of the column with the names of the rows.
@@ -81,9 +78,6 @@ pub fn print(
     for progress in report.searches.values() {
         row("search", &progress.to_string())?;
     }
-    if let Some(detected) = detection_power(campaign, totals) {
-        row("mutants", &detected)?;
-    }
     if stats {
         print_stats(&mut row, totals)?;
     }
@@ -95,40 +89,6 @@ pub fn print(
     }
     row("digest", &report.digest)?;
     out.flush()
-}
-
-/// The row that says how much a pass proves: how many of the known, plantable bugs a campaign of
-/// this size finds. `None` unless the campaign passed on posix-worst, where that was measured.
-fn detection_power(campaign: &Campaign, totals: &Totals) -> Option<String> {
-    if campaign.mutant.is_some() || campaign.profile != Profile::POSIX_WORST {
-        return None;
-    }
-    if totals.passed == 0
-        || totals.passed + (totals.outside_fault_model.len() as u64) < totals.seeds
-    {
-        return None;
-    }
-    let seeds_of = |scenario| {
-        let turn = campaign.scenarios.iter().position(|name| *name == scenario);
-        turn.map_or(0, |turn| campaign.shares.runs_of(turn, totals.seeds))
-    };
-    // `bug.seeds` is how many seeds it took to find the bug, or 0 if that is unknown.
-    if catalogue().all(|bug| bug.seeds == 0) {
-        return None;
-    }
-    let all = catalogue().count();
-    let found = catalogue()
-        .filter(|bug| (1..=seeds_of(bug.scenario)).contains(&bug.seeds))
-        .count();
-    // Each bug is catalogued with one scenario, and a search finds most of them too.
-    let at_least = if campaign.scenarios.contains(&SEARCH) {
-        "at least "
-    } else {
-        ""
-    };
-    (found > 0 || at_least.is_empty()).then(|| {
-        format!("a campaign of this size detects {at_least}{found} of the {all} seeded bugs")
-    })
 }
 
 fn print_stats(

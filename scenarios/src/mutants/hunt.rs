@@ -4,11 +4,11 @@
 use std::ops::ControlFlow;
 
 use afterimage_disk::shard::Shard;
-use afterimage_sim::__private::RuleId;
+use afterimage_sim::__private::{RuleId, Runner, is_caught};
 use afterimage_sim::explore::{Bounds, Counterexample, Level, explained, explore};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::{NamedPlan, STORE, WORKLOADS};
-use afterimage_sim::run::SCENARIOS;
+use afterimage_sim::run::{RunOptions, SCENARIOS};
 use afterimage_sim::verdict::{Invariant, Verdict};
 
 use crate::campaign::Campaign;
@@ -65,7 +65,15 @@ pub fn by_exploring(
             plan.disk.profile = args.profile.unwrap_or_default();
             let explored = explore(&plan, Some(mutant), bounds, keep_going);
             hunt.tried += explored.counts.states;
-            if let Some(found) = explored.violations.first() {
+            let replay = |found: &Counterexample| {
+                Runner::new(Some(mutant)).run_with(
+                    &found.plan.clone().into(),
+                    RunOptions::with_mutant(Some(mutant)),
+                )
+            };
+            if let Some(found) = explored.violations.first()
+                && is_caught(mutant, &replay(found))
+            {
                 hunt.invariant = Some(found.violation.invariant);
                 hunt.rule = Some(crate::explore::rule_of(found, Some(mutant)));
                 hunt.causes = causes(found, mutant, bounds)?;
@@ -90,7 +98,7 @@ fn causes(
     Ok(Cause::all(&recording, &explained.findings))
 }
 
-/// Runs seeds until a rule breaks.
+/// Runs seeds until one catches the bug.
 pub fn by_running(args: &MutantsArgs, mutant: &'static MutantInfo) -> Result<Hunt, Error> {
     let campaign = Campaign {
         scenarios: match mutant.scenario {
@@ -113,7 +121,9 @@ pub fn by_running(args: &MutantsArgs, mutant: &'static MutantInfo) -> Result<Hun
     let mut hunt = Hunt::default();
     campaign.run(&campaign.searches(), |run| {
         hunt.tried += 1;
-        if let Verdict::Fail(invariant) = run.verdict() {
+        if let Verdict::Fail(invariant) = run.verdict()
+            && is_caught(mutant, &run.report)
+        {
             hunt.invariant = Some(invariant);
             hunt.rule = run.report.rule();
             return Ok(ControlFlow::Break(()));

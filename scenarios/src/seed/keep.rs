@@ -84,6 +84,21 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
             verdict: Verdict::Pass,
         });
     }
+    if mutant.is_none() {
+        // Once the bug is fixed, only these show that the plan still gets to where the bug was.
+        let calm = Plan {
+            steps: Vec::new(),
+            ..plan.clone()
+        };
+        let (reached, anyway) = (
+            smallest.report.points(),
+            runner.run_with(&calm, RunOptions::default()).points(),
+        );
+        file.reaches = reached
+            .difference(&anyway)
+            .map(|it| (*it).to_owned())
+            .collect();
+    }
     let mut out = Out::stdout();
     if let Some(known) = find_duplicate(&args.dir, &file)? {
         writeln!(out, "{} already has this plan", known.display())?;

@@ -6,7 +6,9 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{IdleStep, Plan, Runner, idle_steps, on_nodes_of, require_effects};
+use afterimage_sim::__private::{
+    IdleStep, Outcome, Plan, Runner, StoredPlan, idle_steps, on_nodes_of, require_effects,
+};
 use afterimage_sim::mutants::{self, MutantInfo};
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::runner::pool;
@@ -16,11 +18,10 @@ use serde::Serialize;
 use super::file::{self, PlanFile};
 use crate::cli::{self, RegressArgs};
 use crate::error::Error;
-use crate::interrupt;
-use crate::json;
 use crate::out::progress::Progress;
 use crate::out::style::{GREEN, RED, YELLOW, styled};
 use crate::status::Status;
+use crate::{interrupt, json};
 
 /// One expectation of one file.
 struct Case<'a> {
@@ -60,11 +61,11 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
         cases.len() as u64,
         || !interrupt::requested(),
         |number| cases[number as usize].run(),
-        |number, (got, idle_steps)| {
+        |number, replayed| {
             let case = &cases[number as usize];
-            idle.extend(idle_steps.into_iter().map(|step| case.idle(step)));
-            if got != case.expected.to_string() {
-                missed.push(case.missed(got));
+            idle.extend(replayed.idle.into_iter().map(|step| case.idle(step)));
+            if replayed.got != case.expected.to_string() {
+                missed.push(case.missed(replayed.got, replayed.missed));
             }
             progress.advance(|| format!(", {} failed", report.failures.len() + missed.len()));
             if !case.is_last_of_file {
@@ -127,14 +128,22 @@ struct Missed {
     mutant: Option<String>,
     expected: String,
     got: String,
+    unreached: Vec<String>,
 }
 
-/// Returns the name of the verdict, so that a run outside the fault model meets no expectation.
+pub(super) struct Replayed {
+    /// The name of the verdict, so that a run outside the fault model meets no expectation.
+    pub got: String,
+    /// The required coverage points that a run without a violation has not reached.
+    pub missed: Vec<String>,
+    idle: Vec<IdleStep>,
+}
+
 pub(super) fn verdict_of(
     file: &PlanFile,
     mutant: Option<&'static MutantInfo>,
     expected: Verdict,
-) -> (String, Vec<IdleStep>) {
+) -> Replayed {
     let run = |plan: &Plan| {
         let mut options = RunOptions::with_mutant(mutant);
         // Only a traced run knows its idle steps, and a run that fails has none.
@@ -158,11 +167,34 @@ pub(super) fn verdict_of(
         (None, Verdict::Pass, Some(bug)) if is_vacuous => run(&on_nodes_of(plan, bug)),
         _ => ran,
     };
-    (report.verdict_name(), idle_steps(&report))
+    let missed = missed_points(&file.file.reaches, &report);
+    let got = match report.verdict {
+        Verdict::Pass if mutant.is_none() && !missed.is_empty() => Verdict::Vacuous.to_string(),
+        _ => report.verdict_name(),
+    };
+    let missed = if mutant.is_none() && report.violation.is_none() {
+        missed
+    } else {
+        Vec::new()
+    };
+    Replayed {
+        got,
+        missed,
+        idle: idle_steps(&report),
+    }
+}
+
+pub(super) fn missed_points(required: &[String], run: &Outcome) -> Vec<String> {
+    let reached = run.points();
+    required
+        .iter()
+        .filter(|it| !reached.contains(it.as_str()))
+        .cloned()
+        .collect()
 }
 
 impl Case<'_> {
-    fn run(&self) -> (String, Vec<IdleStep>) {
+    fn run(&self) -> Replayed {
         verdict_of(self.file, self.mutant, self.expected)
     }
 
@@ -174,12 +206,13 @@ impl Case<'_> {
         }
     }
 
-    fn missed(&self, got: String) -> Missed {
+    fn missed(&self, got: String, unreached: Vec<String>) -> Missed {
         Missed {
             file: self.path.to_string_lossy().into_owned(),
             mutant: self.mutant.map(|mutant| mutant.name.to_owned()),
             expected: self.expected.to_string(),
             got,
+            unreached,
         }
     }
 }
@@ -190,11 +223,23 @@ fn result_of_file(case: &Case, missed: &[Missed], idle: &[IdleStepOfFile]) -> St
     } else {
         format!("{} {}", styled(RED, "FAIL"), case.path.display())
     };
-    for IdleStepOfFile { mutant, step, .. } in idle {
+    // A file whose seeded bug or coverage points show that it still tests something needs no remark.
+    let StoredPlan {
+        expect, reaches, ..
+    } = &case.file.file;
+    let is_proven = missed.is_empty()
+        && (!reaches.is_empty()
+            || expect
+                .iter()
+                .any(|it| matches!(it.verdict, Verdict::Fail(_))));
+    for IdleStepOfFile { mutant, step, .. } in idle.iter().filter(|_| !is_proven) {
         let with = mutant.map_or(String::new(), |mutant| format!("with {mutant}, "));
         text += &format!("\n     {with}{step}");
     }
     for missed in missed {
+        for point in &missed.unreached {
+            text += &format!("\n     the run does not reach `{}`", point.escape_debug());
+        }
         let on = missed.mutant.as_deref().unwrap_or("the engine");
         text += &format!(
             "\n     on {on}: expected {}, got {}\n     {}",
@@ -203,11 +248,13 @@ fn result_of_file(case: &Case, missed: &[Missed], idle: &[IdleStepOfFile]) -> St
             cli::replay_command(case.path, missed.mutant.as_deref()),
         );
     }
-    let has_lost_its_bug = |it: &Missed| it.mutant.is_some() && it.expected.starts_with("fail");
+    let has_lost_its_bug = |it: &Missed| {
+        !it.unreached.is_empty() || (it.mutant.is_some() && it.expected.starts_with("fail"))
+    };
     if !missed.is_empty() && missed.iter().all(has_lost_its_bug) {
         let file = cli::shell_path(&case.path.to_string_lossy());
         let renew = format!("{} renew {file}", cli::program_name());
-        text += &format!("\n     to find a plan nearby that reaches the seeded bug: {renew}");
+        text += &format!("\n     to find a plan nearby that meets the expectations: {renew}");
     }
     text
 }

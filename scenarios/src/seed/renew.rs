@@ -1,5 +1,5 @@
-//! `afterimage renew`: a change of timing can make a regression test miss its seeded bug. This finds a
-//! plan near the old one that meets all of the file's expectations, shrinks it, and puts it in place.
+//! `afterimage renew`: a change of timing can make a regression test miss its seeded bug or its coverage
+//! points. This finds a plan near the old one that meets all of the file's expectations, and puts it in place.
 
 use std::io::Write;
 use std::ops::ControlFlow;
@@ -8,11 +8,13 @@ use std::path::Path;
 use afterimage_disk::numbers::plural;
 use afterimage_sim::__private::{Outcome, Plan, Runner, near, with_plan};
 use afterimage_sim::mutants;
+use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::run::RunOptions;
 use afterimage_sim::runner::pool;
 use afterimage_sim::verdict::Verdict;
 
 use super::load::draw;
+use super::regress::Replayed;
 use super::{file, regress};
 use crate::cli::{self, RenewArgs};
 use crate::error::Error;
@@ -42,13 +44,17 @@ pub fn renew(args: &RenewArgs) -> Result<Status, Error> {
 fn renew_file(path: &Path, args: &RenewArgs) -> Result<Result<String, String>, Error> {
     let file = file::read(path)?;
     let (mut goal, mut others) = (None, Vec::new());
+    let mut misses_points = false;
     for expected in &file.file.expect {
         let find =
             |name: &str| mutants::find(name).ok_or_else(|| Error::UnknownMutant(name.to_owned()));
         let mutant = expected.mutant.as_deref().map(find).transpose()?;
-        let (got, _) = regress::verdict_of(&file, mutant, expected.verdict);
+        let Replayed { got, missed, .. } = regress::verdict_of(&file, mutant, expected.verdict);
+        misses_points |= !missed.is_empty();
         match (mutant, expected.verdict) {
-            (_, verdict) if got == verdict.to_string() => others.push((mutant, verdict)),
+            (_, verdict) if got == verdict.to_string() || !missed.is_empty() => {
+                others.push((mutant, verdict));
+            }
             (Some(_), Verdict::Fail(invariant)) if goal.is_none() => {
                 goal = Some((mutant, invariant));
             }
@@ -62,9 +68,26 @@ fn renew_file(path: &Path, args: &RenewArgs) -> Result<Result<String, String>, E
             }
         }
     }
+    let (old, reaches) = (&file.file.plan, &file.file.reaches);
+    if !reaches.is_empty() && (misses_points || goal.is_some()) {
+        // The plan is not shrunk, which would keep the points and lose the rest of its situation.
+        others.splice(
+            0..0,
+            goal.map(|(mutant, invariant)| (mutant, Verdict::Fail(invariant))),
+        );
+        let Some((tried, run)) = find(old, &others, reaches, args) else {
+            return Ok(Err(format!(
+                "left as it is: no plan reaches its coverage points (budget: {})",
+                plural(args.budget, "plan")
+            )));
+        };
+        replace_plan(path, &run.resolved)?;
+        return Ok(Ok(format!("renewed after {}", plural(tried, "plan"))));
+    }
     let Some((mutant, invariant)) = goal else {
         return Ok(Ok("it meets its expectations".to_owned()));
     };
+    let all = [&[(mutant, Verdict::Fail(invariant))], &others[..]].concat();
     let (goal, jobs) = (
         Goal {
             mutant,
@@ -73,17 +96,15 @@ fn renew_file(path: &Path, args: &RenewArgs) -> Result<Result<String, String>, E
         },
         cli::jobs(args.jobs),
     );
-    let Some((tried, runner, failed)) = find(&file.file.plan, &goal, args.budget, jobs) else {
+    let Some((tried, failed)) = find(old, &all, reaches, args) else {
         let plans = plural(args.budget, "plan");
         return Ok(Err(format!(
             "left as it is: no plan fails with {invariant} (budget: {plans})"
         )));
     };
-    let shrunk = smallest_with_progress(runner, &goal, failed, jobs, SHRINK_RUNS_MAX);
+    let shrunk = smallest_with_progress(Runner::new(mutant), &goal, failed, jobs, SHRINK_RUNS_MAX);
     let plan = shrunk.report.resolved.clone();
-    let text =
-        with_plan(&file::text_of(path)?, &plan).map_err(|error| Error::in_file(path, error))?;
-    files::replace(path, &text)?;
+    replace_plan(path, &plan)?;
     let (tried, steps) = (
         plural(tried, "plan"),
         plural(plan.steps.len() as u64, "step"),
@@ -94,20 +115,38 @@ fn renew_file(path: &Path, args: &RenewArgs) -> Result<Result<String, String>, E
     )))
 }
 
-/// The first plan that meets the goal, with the number of plans up to it.
-fn find(old: &Plan, goal: &Goal, budget: u64, jobs: usize) -> Option<(u64, Runner, Outcome)> {
+fn replace_plan(path: &Path, plan: &Plan) -> Result<(), Error> {
+    let text =
+        with_plan(&file::text_of(path)?, plan).map_err(|error| Error::in_file(path, error))?;
+    files::replace(path, &text)
+}
+
+/// The first plan that gives each verdict with its seeded bug, with the number of plans up to it.
+fn find(
+    old: &Plan,
+    expected: &[(Option<&'static MutantInfo>, Verdict)],
+    reaches: &[String],
+    args: &RenewArgs,
+) -> Option<(u64, Outcome)> {
+    let (budget, jobs) = (args.budget, cli::jobs(args.jobs));
     let try_plan = |number: u64| {
         let seed = number + 1;
         let new = || draw(&old.scenario, seed / NEW_EVERY, old.disk.profile, false).ok();
-        let plan = seed.is_multiple_of(NEW_EVERY).then(new).flatten();
+        let plan = (seed.is_multiple_of(NEW_EVERY) && reaches.is_empty())
+            .then(new)
+            .flatten();
         let plan = plan.unwrap_or_else(|| near(old, seed));
-        let runner = Runner::new(goal.mutant);
-        let run = |plan, mutant| runner.run_with(plan, RunOptions::with_mutant(mutant));
-        let report = run(&plan, goal.mutant);
-        let is_met = report.verdict == Verdict::Fail(goal.invariant)
-            && (goal.others.iter())
-                .all(|(mutant, verdict)| run(&report.resolved, *mutant).verdict == *verdict);
-        is_met.then_some((seed, runner, report))
+        let run = |plan: &Plan, &(mutant, verdict): &(_, Verdict)| {
+            let report = Runner::new(mutant).run_with(plan, RunOptions::with_mutant(mutant));
+            let is_reached =
+                mutant.is_some() || regress::missed_points(reaches, &report).is_empty();
+            (report.verdict == verdict && is_reached).then_some(report)
+        };
+        let report = run(&plan, &expected[0])?;
+        let is_met = expected[1..]
+            .iter()
+            .all(|it| run(&report.resolved, it).is_some());
+        is_met.then_some((seed, report))
     };
     let mut progress = Progress::new("plans", Some(budget));
     pool::in_order(

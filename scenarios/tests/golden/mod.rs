@@ -88,7 +88,8 @@ fn add_facts(path: &str, value: &Value, compare: Compare, facts: &mut BTreeSet<S
             }
             "an array".to_owned()
         }
-        _ if is_exact || is_keyword => value.to_string(),
+        // This `effect` is a count.
+        _ if is_exact || (is_keyword && path != ".kinds.*.effect") => value.to_string(),
         Value::Number(number) if number.is_f64() => "a number".to_owned(),
         Value::Number(_) => "an integer".to_owned(),
         Value::String(_) => "a string".to_owned(),
@@ -166,12 +167,23 @@ fn check_set(set: &str, cases: &str, is_selected: impl Fn(&str) -> bool, events:
             _ => Compare::Fields,
         };
         for name in line.split(' ').filter_map(|word| word.strip_prefix("out/")) {
-            let released = facts(&golden(set).join("reports").join(name), compare);
+            let mut released = facts(&golden(set).join("reports").join(name), compare);
             let now = facts(&shell.path("out").join(name), compare);
             if name.starts_with("events") {
                 events.released.extend(released);
                 events.now.extend(now);
                 continue;
+            }
+            if command == "run" {
+                // A seed's plan may change, and with it the invariant that a bug breaks first.
+                let is_name = |fact: &String| fact.starts_with(".failures[].invariant is ");
+                events
+                    .released
+                    .extend(released.iter().filter(|it| is_name(it)).cloned());
+                events
+                    .now
+                    .extend(now.iter().filter(|it| is_name(it)).cloned());
+                released.retain(|it| !is_name(it));
             }
             lost.extend(
                 released
@@ -255,6 +267,9 @@ fn a_plan_of_version_4_is_read_whole() {
     let spelled_out = "plan 3\nscenario raft-5\nseed 0x0\ncluster nodes=5 duration_ms=2000\n\
                        node apply_us=100 lends_reads\ns1 @500 wipe n5 down=200\n";
     assert_eq!(file.plan.to_string(), spelled_out);
+    let text = read(&golden("plan-4-store.toml"));
+    let file: FullSeedFile = text.parse().expect("a seed file");
+    assert!(text.contains(&file.plan.to_string()));
 }
 
 /// Reports name their recording by its fingerprint, and `merge` compares it.

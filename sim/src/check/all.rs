@@ -10,8 +10,8 @@ use super::contract::Contract;
 use super::evidence::Evidence;
 use super::repair::RepairCheck;
 use super::{
-    CheckResult, Checked, Checker, ClusterCheckers, ClusterModel, DiskDamage, Exemption,
-    Observation, StoreCheckers, StoreModel, converges,
+    CheckResult, Checked, Checker, ClusterCheckers, ClusterModel, DiskDamage, Exemption, Fact,
+    Observation, StoreCheckers, converges,
 };
 use crate::model::Finding;
 use crate::trace::names::short;
@@ -89,7 +89,8 @@ impl Checkers {
     }
 
     /// Passes an observation to each checker. Returns whether the run has a violation at this record,
-    /// or, for any other observation, a new one that needs a record.
+    /// or, for any other observation, a new one that needs a record. One of the repair checker does
+    /// not count.
     #[inline(always)] // Each caller has one kind of observation.
     pub(crate) fn observe(&mut self, seen: Observation) -> bool {
         // This checker goes on after a violation, to tell whether that is outside the fault model.
@@ -100,6 +101,9 @@ impl Checkers {
         }
         if let Observation::Exemption(exemption) = seen {
             self.exempt(exemption);
+        }
+        if let Observation::Fact(id, Fact::OpensOn(intact), _) = seen {
+            self.model.nodes.entry(id).or_default().intact = intact.clone();
         }
         if self.violation.is_some() {
             return matches!(seen, Observation::Record(_));
@@ -177,8 +181,7 @@ impl Checkers {
                 let node = self.model.nodes.entry(id).or_default();
                 // A torn record that looks like damage has the same consequences.
                 node.disk_damage = node.disk_damage.max(DiskDamage::Detectable);
-                node.store = StoreModel::default();
-                node.store.recovered(contents);
+                node.store.restart(contents);
                 self.of_stores.corruption_reported.forget(id);
             }
             (Exemption::InDoubt(id), _) => {
@@ -187,6 +190,7 @@ impl Checkers {
             (Exemption::Repaired(id), _) => {
                 let node = self.model.nodes.entry(id).or_default();
                 node.is_repaired = true;
+                node.silent_losses = Default::default();
                 node.disk_damage = node.disk_damage.min(DiskDamage::Detectable);
             }
             (Exemption::LossAccepted { first_lost }, Some(of_cluster)) => {

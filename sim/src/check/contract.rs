@@ -63,7 +63,12 @@ impl Contract {
     #[inline]
     fn fact(&mut self, id: NodeId, fact: Fact, model: &ClusterModel) -> Checked {
         match fact {
-            Fact::Sends(_) | Fact::Takes(..) | Fact::StartsInDoubt => Ok(()),
+            Fact::Sends(_)
+            | Fact::Takes(..)
+            | Fact::StartsInDoubt
+            | Fact::OpensOn(_)
+            | Fact::HasSnapshot { .. }
+            | Fact::WritesHint(_) => Ok(()),
             Fact::Request(request) => {
                 let request_id = (request.client, request.sequence);
                 *self.unanswered.entry((id, request_id)).or_default() += 1;

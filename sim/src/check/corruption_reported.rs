@@ -20,7 +20,7 @@ use crate::trace::{Contents, TraceEvent};
 ///
 /// What the store shows must be right in any case. If a disk acknowledged a write and lost it
 /// ([`DiskDamage::Silent`]), no checksum of one node can tell that the data was ever there. The end
-/// of the log may then be missing without a report.
+/// of the log may then be missing without a report, unless `intact.rs` finds a trace of it.
 #[derive(Default, Clone)]
 pub struct CorruptionReported {
     nodes: BTreeMap<NodeId, Tracked>,
@@ -145,8 +145,7 @@ impl Tracked {
     fn check_contents(&self, node: &NodeModel, contents: &Contents) -> CheckResult {
         let store = &node.store;
         no_resurrection::check(store, contents)?;
-        let lost_a_write = node.disk_damage == DiskDamage::Silent;
-        if !self.reported.bad_slot && !lost_a_write {
+        if !self.reported.bad_slot && !node.silent_losses.hard_state {
             acked_durable::check_hard_state(store, contents)
                 .map_err(|detail| detail.prefixed("no bad slot was reported"))?;
         }
@@ -159,11 +158,25 @@ impl Tracked {
         // The acknowledged entries up to `upto` must be there. With `found`, the log may end early,
         // but must be right up to its end. `why` only prefixes the message of a violation.
         let found = contents.last_index;
-        let (upto, why) = if lost_a_write {
+        if let Some(at) = node.intact.wrongly_dropped(store, contents) {
+            return broken(format!(
+                "the log ends at {found}, although the acked {at} is intact and is no torn tail"
+            ));
+        }
+        if found < node.intact.hint.min(store.durable_index()) {
+            return broken(format!(
+                "the log ends at {found}, before the commit hint {}",
+                node.intact.hint
+            ));
+        }
+        // Records after the gap show the open that something is missing.
+        let is_invisible =
+            node.silent_losses.log && node.intact.dropped(store, contents).next().is_none();
+        let (upto, why) = if is_invisible {
             (found, "the disk lost a write")
         } else if !self.reported.ambiguous_tail {
             (store.durable_index(), "no ambiguous tail was reported")
-        } else if self.faults == 1 {
+        } else if self.faults == 1 && !node.silent_losses.log {
             // One fault can damage a record or the later record that proves it, not both.
             let proven = self.proof.upto;
             (found.max(proven), "more than an ambiguous tail is lost")
@@ -303,10 +316,12 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_the_disk_lost_need_not_be_reported() {
-        let lost = acked().lost_write(1).reboot(1);
-        lost.up(1, short()).passes();
-        lost.up(1, voted(whole(), 2, None)).passes();
-        lost.open_failed(1, NO_FAULT).breaks(RULE);
+    fn a_lost_write_excuses_only_its_own_file() {
+        let lost = |file| acked().lost_write_of(1, file).reboot(1);
+        lost("log-1").up(1, short()).passes();
+        lost("log-1").up(1, voted(whole(), 2, None)).breaks(RULE);
+        lost("hardstate").up(1, voted(whole(), 2, None)).passes();
+        lost("hardstate").up(1, short()).breaks(RULE);
+        lost("log-1").open_failed(1, NO_FAULT).breaks(RULE);
     }
 }

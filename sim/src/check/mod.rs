@@ -13,9 +13,12 @@ mod corruption_reported;
 mod detail;
 mod election_safety;
 mod evidence;
+#[cfg(test)]
+mod exemptions;
 mod follower_commit;
 mod fresh_reads;
 mod hard_state_monotonic;
+pub(crate) mod intact;
 mod leader_completeness;
 mod linearizable;
 mod log_contiguous;
@@ -30,9 +33,11 @@ mod recovery_available;
 mod recovery_idempotent;
 pub(crate) mod repair;
 mod snapshot_covers_log;
+mod snapshot_state;
 mod span;
 mod state_machine_safety;
 mod store_model;
+mod stored;
 #[cfg(test)]
 pub(crate) mod testing;
 
@@ -48,7 +53,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use self::detail::{CheckResult, ViolationDetail, broken};
 use crate::model::{Finding, RuleId};
-use crate::trace::{Record, TraceEvent};
+use crate::trace::{Contents, Record, TraceEvent};
 use crate::verdict::Invariant;
 
 type Checked = Result<(), Box<Finding>>;
@@ -141,6 +146,7 @@ checkers! {
     recovery_idempotent::RecoveryIdempotent => Invariant::RecoveryIdempotent,
     recovery_available::RecoveryAvailable => Invariant::RecoveryAvailable,
     hard_state_monotonic::HardStateMonotonic => Invariant::HardStateMonotonic,
+    stored::Stored => RuleId::SnapshotStored,
 }
 
 checkers! {
@@ -151,6 +157,7 @@ checkers! {
     leader_completeness::LeaderCompleteness => Invariant::LeaderCompleteness,
     membership_safety::MembershipSafety => Invariant::MembershipSafety,
     state_machine_safety::StateMachineSafety => Invariant::StateMachineSafety,
+    snapshot_state::SnapshotState => RuleId::SnapshotState,
     follower_commit::FollowerCommit => RuleId::FollowerCommit,
     newer_term::NewerTerm => RuleId::HeedsNewerTerm,
     fresh_reads::FreshReads => Invariant::FreshReads,
@@ -163,4 +170,24 @@ fn violation(rule: RuleId, detail: ViolationDetail) -> Box<Finding> {
     let mut violation = Finding::new(rule, detail.text);
     violation.about.entry = detail.entry;
     Box::new(violation)
+}
+
+/// Checks what an open has found on a copy of the disk. `after_damage` is what a fault has left intact,
+/// if the open has reported an ambiguous tail.
+pub(crate) fn check_copy(
+    acked: &StoreModel,
+    found: &Contents,
+    after_damage: Option<intact::Intact>,
+) -> Result<(), String> {
+    let may_end_early = after_damage.is_some_and(|it| it.wrongly_dropped(acked, found).is_none());
+    let upto = if may_end_early {
+        found.last_index
+    } else {
+        acked.durable_index()
+    };
+    acked_durable::check_hard_state(acked, found)
+        .and_then(|()| acked_durable::check_log(acked, found, upto))
+        .and_then(|()| no_resurrection::check(acked, found))
+        .and_then(|()| snapshot_covers_log::check(found))
+        .map_err(|detail| detail.text)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::{EntryId, Event, Index, Membership, NodeId, Term};
 
+use super::intact::{Intact, SilentLosses};
 use super::span::Span;
 use super::store_model::StoreModel;
 use crate::disk::{DamageKind, OpOutcome};
@@ -51,6 +52,8 @@ pub struct NodeModel {
     membership_before_boot: Option<(Index, Membership)>,
     /// It has repaired all damage so far.
     pub(super) is_repaired: bool,
+    pub(super) intact: Intact,
+    pub(super) silent_losses: SilentLosses,
 }
 
 /// How badly a node's disk is damaged, from the least to the worst.
@@ -178,7 +181,12 @@ impl ClusterModel {
         let node = self.nodes.entry(id).or_default();
         let damage = DiskDamage::of(&record.event);
         node.disk_damage = node.disk_damage.max(damage);
-        node.is_repaired &= damage == DiskDamage::None;
+        if damage != DiskDamage::None {
+            (node.is_repaired, node.intact) = (false, Intact::default());
+        }
+        if damage == DiskDamage::Silent {
+            node.silent_losses.add(&record.event);
+        }
         match &record.event {
             TraceEvent::Boot { .. } => node.boot(id, self.founders.as_ref()),
             TraceEvent::Up(contents) => {
@@ -190,6 +198,7 @@ impl ClusterModel {
                 let last = node.store.last_index();
                 node.membership_before_boot.take_if(|(at, _)| *at > last);
                 node.state = NodeState::Up;
+                node.intact = Intact::default();
                 node.commit = node.store.snapshot_index();
             }
             TraceEvent::Killed

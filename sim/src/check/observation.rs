@@ -1,11 +1,13 @@
 //! The input of the checkers. Only records go into a run's trace and digest.
 
 use afterimage_engine::node::{Reply, Request};
-use afterimage_engine::repair::Envelope;
+use afterimage_engine::repair::{Envelope, Position};
 use afterimage_engine::{Index, NodeId};
 
 use super::available::Condition;
+use super::intact::Intact;
 use super::repair::RepairFact;
+use crate::engine::stored::StoredSnapshot;
 use crate::trace::{Contents, Record};
 
 #[derive(Clone, Copy)]
@@ -27,6 +29,15 @@ pub(crate) enum Fact<'a> {
     Takes(&'a Envelope, u64),
     /// Its open has found that it may have lost data.
     StartsInDoubt,
+    /// It begins to open a damaged disk.
+    OpensOn(&'a Intact),
+    /// It acknowledges a snapshot up to `end`, and a power cut would leave `stored`.
+    HasSnapshot {
+        end: Position,
+        stored: Option<&'a StoredSnapshot>,
+        sessions_max: u32,
+    },
+    WritesHint(Index),
     Request(&'a Request),
     /// With the client and the sequence number.
     Replies((u64, u64), &'a Reply),

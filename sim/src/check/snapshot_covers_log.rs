@@ -24,7 +24,7 @@ impl Checker for SnapshotCoversLog {
     }
 }
 
-fn check(contents: &Contents) -> CheckResult {
+pub(super) fn check(contents: &Contents) -> CheckResult {
     if let Some(why) = &contents.unreadable {
         return broken(format!("the store can't be read back: {why}"));
     }

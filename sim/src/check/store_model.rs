@@ -216,6 +216,16 @@ impl StoreModel {
             });
     }
 
+    /// Forgets what was promised, after a loss that the store has rightly reported.
+    pub(super) fn restart(&mut self, contents: &Contents) {
+        let snapshots_given = std::mem::take(&mut self.snapshots_given);
+        *self = StoreModel {
+            snapshots_given,
+            ..StoreModel::default()
+        };
+        self.recovered(contents);
+    }
+
     fn give_hard_state(&mut self, hard_state: HardState) {
         self.hard_states.get_or_insert_default().insert(hard_state);
     }

@@ -12,7 +12,8 @@ use afterimage_engine::{
     EntryId, Event, HardState, Index, Membership, NodeId, Role, SnapshotMeta, Term,
 };
 
-use super::ClusterModel;
+use super::repair::RepairCheck;
+use super::{ClusterModel, Fact, Observation};
 use crate::disk::{CrashReport, DamageKind, FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::kv::Operation;
 use crate::member::{Claim, Sent, Status};
@@ -297,8 +298,12 @@ impl Stream {
     }
     /// A write of its disk is acknowledged and lost.
     pub fn lost_write(&self, node: u64) -> Self {
+        self.lost_write_of(node, "hardstate")
+    }
+
+    pub fn lost_write_of(&self, node: u64, file: &str) -> Self {
         let lost = OpOutcome::Injected(FaultKind::Lost);
-        let op = op(1, OpKind::Sync, "raft/hardstate", 0, lost);
+        let op = op(1, OpKind::Sync, &format!("raft/{file}"), 0, lost);
         self.push(Some(node), TraceEvent::Disk(op))
     }
     /// File operation number `n` of node 1.
@@ -505,5 +510,64 @@ pub fn op(n: u64, kind: OpKind, path: &str, offset: u64, outcome: OpOutcome) -> 
         len: 744,
         outcome,
         file: None,
+    }
+}
+
+/// The checkers in the middle of a run, for tests that need more than records.
+#[derive(Clone)]
+pub struct Observed(Checkers);
+
+impl Stream {
+    #[track_caller]
+    pub fn observed(&self) -> Observed {
+        Observed(accepted(&self.0))
+    }
+}
+
+impl Observed {
+    /// Three members that repair themselves.
+    pub fn repairing(has_short_writes: bool) -> Self {
+        let mut checkers = Checkers::of_a_cluster();
+        checkers.check_repair(RepairCheck::new(
+            has_short_writes,
+            /* timeout_ticks */ 0,
+        ));
+        Observed(checkers).then(|_| three_members())
+    }
+
+    pub fn sees(&self, seen: Observation) -> Self {
+        let mut next = self.clone();
+        next.0.observe(seen);
+        next
+    }
+
+    pub fn then(&self, records: impl FnOnce(Stream) -> Stream) -> Self {
+        records(Stream::new())
+            .0
+            .iter()
+            .fold(self.clone(), |run, it| run.sees(Observation::Record(it)))
+    }
+
+    pub fn fact(&self, node: u64, fact: Fact) -> Self {
+        self.sees(Observation::Fact(NodeId(node), fact, 0))
+    }
+
+    pub fn repair(&self) -> &RepairCheck {
+        self.0.repair().unwrap()
+    }
+
+    #[track_caller]
+    pub fn passes(&self) {
+        assert_eq!(self.0.clone().finish(), None);
+    }
+
+    #[track_caller]
+    pub fn breaks(&self, rule: &str) {
+        let found = self.0.clone().finish();
+        assert_eq!(
+            found.as_ref().map(|it| it.rule.name()),
+            Some(rule),
+            "{found:?}"
+        );
     }
 }

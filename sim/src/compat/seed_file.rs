@@ -61,7 +61,7 @@ impl FromStr for SeedFile {
     type Err = SeedFileError;
 
     fn from_str(text: &str) -> Result<SeedFile, SeedFileError> {
-        let (about, expect, plan) = read(text)?;
+        let (about, expect, _reaches, plan) = read(text)?;
         Ok(Self {
             about,
             expect,
@@ -74,7 +74,7 @@ impl FromStr for FullSeedFile {
     type Err = SeedFileError;
 
     fn from_str(text: &str) -> Result<FullSeedFile, SeedFileError> {
-        let (about, expect, plan) = read(text)?;
+        let (about, expect, _reaches, plan) = read(text)?;
         Ok(Self {
             about,
             expect,

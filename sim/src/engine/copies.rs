@@ -21,6 +21,11 @@ const FRAME_MIN: usize = 48;
 #[derive(Debug, Clone)]
 pub(crate) struct EntryCopy {
     pub position: Position,
+    /// The index that its record states to be durable.
+    pub floor: Index,
+    pub is_masked: bool,
+    /// A flipped bit in it can look like a sector that was never written.
+    pub has_zero_sector: bool,
     pub file: String,
     pub bytes: Range<usize>,
 }
@@ -76,12 +81,15 @@ pub(crate) fn has_intact_header(disk: &SimFs, name: &str) -> bool {
         && file.is_ok_and(|file| begins_with_header(&readable(&*file)))
 }
 
-fn begins_with_header(bytes: &[u8]) -> bool {
+pub(super) fn begins_with_header(bytes: &[u8]) -> bool {
     (bytes.get(..SECTOR)).is_some_and(|header| ends_with_crc(&[], header))
 }
 
-fn readable(file: &dyn File) -> Vec<u8> {
+pub(crate) fn readable(file: &dyn File) -> Vec<u8> {
     let mut bytes = vec![0; file.len().expect("a fork has no faults") as usize];
+    if file.read_at(&mut bytes, 0).is_ok() {
+        return bytes;
+    }
     for (sector, at) in bytes.chunks_mut(SECTOR).zip((0..).step_by(SECTOR)) {
         if file.read_at(sector, at).is_err() {
             sector.fill(0xff);
@@ -90,7 +98,7 @@ fn readable(file: &dyn File) -> Vec<u8> {
     bytes
 }
 
-fn ends_with_crc(seed: &[u8], bytes: &[u8]) -> bool {
+pub(super) fn ends_with_crc(seed: &[u8], bytes: &[u8]) -> bool {
     let (body, stored) = bytes.split_at(bytes.len() - 4);
     let mut crc = crc32fast::Hasher::new();
     crc.update(seed);
@@ -110,6 +118,10 @@ fn records(file: &str, bytes: &[u8], found: &mut Vec<EntryCopy>) {
         if frame.is_some_and(|frame| ends_with_crc(&bytes[NONCE_AT..][..8], frame)) {
             found.push(EntryCopy {
                 position: Position::new(Term(number(at + 16)), Index(number(at + 8))),
+                floor: Index(number(at + 8).saturating_sub(number(at + 32) >> 32)),
+                is_masked: bytes[at + 5] != 0,
+                has_zero_sector: (bytes.get(at.next_multiple_of(SECTOR)..at + len))
+                    .is_some_and(|it| it.as_chunks().0.contains(&[0; SECTOR])),
                 file: file.to_owned(),
                 bytes: at..at + len,
             });

@@ -1,6 +1,8 @@
 //! Opens the engine's nodes with the settings of a plan.
 
+use std::cell::Cell;
 use std::path::Path;
+use std::rc::Rc;
 
 use afterimage_engine::__private::ServerPreset;
 use afterimage_engine::node::session::Limits;
@@ -9,6 +11,7 @@ use afterimage_engine::repair::RepairOptions;
 use afterimage_engine::{Membership, raft};
 
 use super::checkpoints::{Checkpoints, StoredCheckpoints};
+use super::detached::Detached;
 use super::machine::{MachineTime, TimedKv};
 use super::{DIR, Engine, recover, store_options};
 use crate::member::erased::{AnyMember, MemberFactory, Recovery};
@@ -21,6 +24,7 @@ pub(super) struct EngineFactory {
     setup: NodeSetup,
     checkpoints: StoredCheckpoints,
     machine_time: MachineTime,
+    has_stepped_down: Rc<Cell<bool>>,
 }
 
 impl EngineFactory {
@@ -29,16 +33,20 @@ impl EngineFactory {
             setup,
             checkpoints: StoredCheckpoints::default(),
             machine_time: MachineTime::default(),
+            has_stepped_down: Rc::default(),
         }
     }
 
     async fn open_node(self, start: Start) -> Result<Engine, Error> {
         let setup = self.setup;
-        let machine = TimedKv::new(setup.apply_us, self.machine_time);
-        let (node, _report) = builder(config(&start), setup)
+        let machine = TimedKv::new(&setup, self.machine_time);
+        let (node, _report) = builder(config(&start, &setup), setup)
             .open(start.host, Path::new(DIR), machine.clone())
             .await?;
         let mut engine = Engine {
+            detached: setup
+                .detached
+                .then(|| Detached::new(&node, self.has_stepped_down)),
             setup,
             node,
             machine,
@@ -68,7 +76,10 @@ impl MemberFactory for EngineFactory {
 
     fn recover(&self, start: Start) -> Recovery<Contents> {
         if !self.setup.repairs() {
-            return Box::pin(recover(start.host, store_options(&start.cluster)));
+            return Box::pin(recover(
+                start.host,
+                store_options(&start.cluster, &self.setup.limits),
+            ));
         }
         let (opening, time) = (self.clone().open_node(start), self.machine_time.clone());
         Box::pin(async move {
@@ -85,10 +96,17 @@ impl MemberFactory for EngineFactory {
 }
 
 pub(super) fn preset(setup: NodeSetup) -> ServerPreset {
+    let mut repair = RepairOptions::default();
+    let or = |limit: Option<u32>, default| limit.map_or(default, u64::from);
+    repair.scrub_bytes_per_tick = or(
+        setup.limits.scrub_bytes_per_tick,
+        repair.scrub_bytes_per_tick,
+    );
+    repair.aside_bytes_max = or(setup.limits.aside_bytes_max, repair.aside_bytes_max);
     ServerPreset {
         backlog_max: setup.backlog_max,
         snapshot_bytes: setup.snapshot_bytes,
-        repair: RepairOptions::default(),
+        repair,
         lends_reads: setup.lends_reads,
         session_limits: Limits {
             clients_max: setup.sessions_max as usize,
@@ -115,7 +133,7 @@ fn builder(config: NodeConfig, setup: NodeSetup) -> NodeBuilder {
     builder
 }
 
-fn config(start: &Start) -> NodeConfig {
+fn config(start: &Start, setup: &NodeSetup) -> NodeConfig {
     let cluster = &start.cluster;
     NodeConfig {
         raft: raft::Config {
@@ -127,7 +145,7 @@ fn config(start: &Start) -> NodeConfig {
             append_bytes_max: cluster.append_bytes_max as usize,
             inflight_max: cluster.inflight_max as usize,
         },
-        store: store_options(cluster),
+        store: store_options(cluster, &setup.limits),
         snapshot_every: cluster.snapshot_every,
     }
 }

@@ -1,5 +1,6 @@
 //! The key-value state machine, with calls that take simulated time.
 
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -7,10 +8,14 @@ use afterimage_engine::Index;
 use afterimage_engine::node::StateMachine;
 use afterimage_engine::store::SnapshotSource;
 
+use crate::blame::AfterFault;
 use crate::kv::Kv;
+use crate::plan::NodeSetup;
 
 /// Freezing the state takes as long as this many commands: several election timeouts.
 const SNAPSHOT_COMMANDS: u64 = 30;
+/// On a detached node, this snapshot of each process fails.
+const FAILING_SNAPSHOT: u64 = 9;
 
 /// The simulated time that the state machines of a run have taken. Clones share it.
 #[derive(Clone, Default)]
@@ -33,14 +38,32 @@ pub(super) struct TimedKv {
     commands: Arc<AtomicU64>,
     apply_us: u64,
     time: MachineTime,
+    /// Counts the snapshots, if some of them are to fail.
+    snapshots: Option<Arc<AtomicU64>>,
+}
+
+/// A frozen state that can't be read.
+struct FailingSource;
+
+impl SnapshotSource for FailingSource {
+    fn read(&mut self, _: &mut Vec<u8>, _: usize) -> bool {
+        false
+    }
+
+    fn try_read(&mut self, _: &mut Vec<u8>, _: usize) -> io::Result<bool> {
+        Err(io::Error::other(AfterFault(
+            "the state machine fails".to_owned(),
+        )))
+    }
 }
 
 impl TimedKv {
-    pub fn new(apply_us: u64, time: MachineTime) -> Self {
+    pub fn new(setup: &NodeSetup, time: MachineTime) -> Self {
         TimedKv {
             kv: Arc::new(Mutex::new(Kv::new())),
             commands: Arc::default(),
-            apply_us,
+            apply_us: setup.apply_us,
+            snapshots: setup.detached.then(Arc::default),
             time,
         }
     }
@@ -70,7 +93,12 @@ impl StateMachine for TimedKv {
     }
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
         self.spend(SNAPSHOT_COMMANDS);
-        self.kv().snapshot()
+        match &self.snapshots {
+            Some(count) if count.fetch_add(1, Relaxed) == FAILING_SNAPSHOT => {
+                Box::new(FailingSource)
+            }
+            _ => self.kv().snapshot(),
+        }
     }
     fn reset(&mut self) {
         self.kv().reset();

@@ -148,3 +148,23 @@ impl Wire for Envelope {
         }
     }
 }
+
+/// The simulated network carries values, and a real one carries the attachment as bytes.
+pub(super) fn check_encoding(sent: &Envelope) {
+    // All of Raft's messages have the same kind of attachment, so the frequent ones are left out.
+    if let Some(
+        Body::Append { .. }
+        | Body::AppendAccepted { .. }
+        | Body::Heartbeat { .. }
+        | Body::HeartbeatReply { .. },
+    ) = sent.message().map(|it| &it.body)
+    {
+        return;
+    }
+    let message = sent.clone().into_message();
+    let decoded = Envelope::from_parts(sent.sender(), sent.receiver(), message, &sent.attachment());
+    assert!(
+        decoded.as_ref() == Some(sent),
+        "its message `{sent}` changes when it is encoded and decoded"
+    );
+}

@@ -3,9 +3,11 @@
 
 mod checkpoints;
 pub(crate) mod copies;
+mod detached;
 mod factory;
 mod machine;
 mod message;
+pub(crate) mod stored;
 #[cfg(test)]
 mod tests;
 
@@ -18,15 +20,16 @@ use afterimage_engine::job::yield_now;
 use afterimage_engine::node::{self, InstallLoan, Loan, Node, ReadLoan, Task};
 use afterimage_engine::raft::Change;
 use afterimage_engine::repair::{Doubt, Envelope};
-use afterimage_engine::store::{Options, Store};
+use afterimage_engine::store::{self, Options, Store};
 use afterimage_engine::{Host, Job, NodeId, Step};
 
 use self::checkpoints::Checkpoints;
+use self::detached::{Detached, LOCAL_CLIENT};
 use self::factory::EngineFactory;
 use self::machine::TimedKv;
 use crate::member::erased::{AnyMember, AnyMessage, AnyOut, TASKS_MAX};
 use crate::member::{Answer, Error, Input, Operate, Status};
-use crate::plan::{Cluster, NodeSetup};
+use crate::plan::{Cluster, Limits, NodeSetup};
 use crate::protocol::Protocol;
 use crate::trace::{Complaint, Contents};
 
@@ -35,7 +38,7 @@ pub(crate) const DIR: &str = "/raft";
 
 /// The task after those of the node, which runs a lent state machine.
 pub(crate) const MACHINE_TASK: usize = Task::ALL.len();
-const READ_TASK: usize = MACHINE_TASK + 1;
+pub(crate) const READ_TASK: usize = MACHINE_TASK + 1;
 /// A loan is given back after this many steps at the latest.
 const LOAN_STEPS_MAX: u32 = 4;
 
@@ -61,7 +64,9 @@ pub struct Engine {
     loan: Option<(Loan<TimedKv>, u32)>,
     /// Its file operation has been run, and the time for that is passing.
     install_loan: Option<InstallLoan>,
-    read_loan: Option<ReadLoan>,
+    /// With whether it has been run.
+    read_loan: Option<(ReadLoan, bool)>,
+    detached: Option<Detached>,
     checkpoints: Checkpoints,
     /// What the open has read back, on a node that repairs itself.
     contents: Option<Contents>,
@@ -72,6 +77,10 @@ pub struct Engine {
 impl Engine {
     pub(crate) fn doubt(&self) -> Option<Doubt> {
         self.node.doubt()
+    }
+
+    pub(crate) fn store_status(&self) -> store::Status {
+        self.node.store().status()
     }
 
     pub(crate) fn unheard(&self) -> Vec<NodeId> {
@@ -105,7 +114,7 @@ impl Engine {
         let value = match result {
             Err(error) if error.is_damage() && self.contents.is_some() => {
                 let loan = self.loan.take().map(|(loan, _)| loan);
-                (self.install_loan, self.read_loan) = (None, None);
+                (self.install_loan, self.read_loan, self.detached) = (None, None, None);
                 self.closing = Some((self.node.prepare_repair(&error, loan), error));
                 None
             }
@@ -153,12 +162,20 @@ impl Engine {
     }
 
     fn step_read(&mut self) -> afterimage_engine::Result<Step> {
-        if let Some(loan) = self.read_loan.take() {
+        if let Some((loan, _)) = self.read_loan.take_if(|(_, has_run)| *has_run) {
             self.node.take_read_back(loan)?;
-        } else if let Some(loan) = self.node.lend_read() {
-            self.read_loan.insert(loan).run();
-        } else {
+            return Ok(Step::Ran);
+        }
+        let was_lent = self.read_loan.is_some();
+        if !was_lent {
+            self.read_loan = self.node.lend_read().map(|loan| (loan, false));
+        }
+        let Some((loan, has_run)) = &mut self.read_loan else {
             return Ok(Step::Idle);
+        };
+        if was_lent || self.setup.read_us_max == 0 {
+            loan.run();
+            *has_run = true;
         }
         Ok(Step::Ran)
     }
@@ -174,12 +191,22 @@ impl Engine {
 
     fn pass_on_outputs(&mut self, out: &mut AnyOut) {
         for envelope in self.node.drain_envelopes() {
+            message::check_encoding(&envelope);
             out.send(envelope.receiver(), Arc::new(envelope));
         }
         for output in self.node.drain_outputs() {
             match output {
                 node::Output::Send(message) => {
                     out.send(message.to, Arc::new(Envelope::from(message)));
+                }
+                node::Output::Reply {
+                    client: LOCAL_CLIENT,
+                    reply,
+                    ..
+                } => {
+                    if let Some(host) = &mut self.detached {
+                        host.take_answer(&reply);
+                    }
                 }
                 node::Output::Reply {
                     client,
@@ -195,6 +222,11 @@ impl AnyMember for Engine {
     fn handle(&mut self, input: Input<AnyMessage>, out: &mut AnyOut) -> Result<(), Error> {
         let handled = match input.downcast() {
             _ if self.closing.is_some() => Ok(()),
+            Input::Tick if let Some(host) = &mut self.detached => self
+                .node
+                .handle(node::Input::Tick)
+                .and_then(|()| host.tick(&mut self.node)),
+            Input::Request(request) if self.setup.detached => self.node.handle_requests([request]),
             Input::Tick => self.node.handle(node::Input::Tick),
             Input::Message { message, .. } if self.setup.is_server() => {
                 self.check_and_handle(message)
@@ -231,6 +263,8 @@ impl AnyMember for Engine {
         std::array::from_fn(|task| match Task::ALL.get(task) {
             _ if self.closing.is_some() => task == 0,
             Some(Task::Install) if self.install_loan.is_some() => true,
+            Some(Task::Writer) if let Some(host) = &self.detached => host.is_writing(),
+            Some(Task::Save) if self.detached.as_ref().is_some_and(Detached::is_saving) => true,
             Some(task) => self.node.has_work(*task),
             None if task == READ_TASK => self.read_loan.is_some() || self.node.has_read_work(),
             None if task == MACHINE_TASK => self.loan.is_some() || self.node.has_machine_work(),
@@ -243,6 +277,12 @@ impl AnyMember for Engine {
             _ if self.closing.is_some() && task == 0 => return self.step_closing(),
             _ if self.closing.is_some() => Ok(Step::Idle),
             Some(Task::Install) if self.setup.is_server() => self.step_install(),
+            Some(Task::Writer) if let Some(host) = &mut self.detached => {
+                host.step_writer(&mut self.node)
+            }
+            Some(Task::Save) if let Some(host) = &mut self.detached => {
+                host.step_save(&mut self.node)
+            }
             Some(task) => self.node.step(*task),
             None if task == READ_TASK => self.step_read(),
             None => self.step_machine(),
@@ -306,8 +346,9 @@ pub(crate) async fn recover(host: Host, options: Options) -> Result<Contents, Er
     Ok(Contents::read(&store)?)
 }
 
-/// The options of the engine's store, as a plan sets them.
-pub(crate) fn store_options(cluster: &Cluster) -> Options {
+/// The options of the engine's store, as a plan sets them. All are listed, so that a new one does not
+/// compile until it is simulated.
+pub(crate) fn store_options(cluster: &Cluster, limits: &Limits) -> Options {
     Options {
         segment_bytes: cluster.segment_bytes,
         cache_bytes: cluster.cache_bytes as usize,
@@ -316,6 +357,9 @@ pub(crate) fn store_options(cluster: &Cluster) -> Options {
         commit_hint_every: cluster.commit_hint_every,
         unsynced_bytes: cluster.unsynced_bytes,
         reserve_bytes: cluster.reserve_bytes,
-        ..Options::default()
+        open_files: limits
+            .open_files
+            .map_or(Options::default().open_files, |it| it as usize),
+        accept_bad_slot: false,
     }
 }

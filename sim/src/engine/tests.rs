@@ -87,21 +87,18 @@ fn a_new_plan_runs_the_node_of_the_server() {
     let server = ServerPreset::default();
     let written: Plan = "plan 4\nscenario raft-3".parse().unwrap();
     assert_eq!(format!("{:?}", preset(written.node)), format!("{server:?}"));
+    let (mut inline, mut all) = (0, 0);
     for scenario in crate::run::SCENARIOS
         .iter()
         .filter(|it| it.name != "search")
     {
         let plans = (0..20).map(|seed| plan_of_seed(scenario.name, seed, false).unwrap());
         for plan in plans.filter(|it| !it.is_for_a_store() && !it.node.plain) {
-            // A seed draws these three limits, and must leave the rest alone.
-            let drawn = ServerPreset {
-                backlog_max: server.backlog_max,
-                snapshot_bytes: server.snapshot_bytes,
-                session_limits: server.session_limits,
-                ..preset(plan.node)
-            };
             assert!(plan.node.is_server(), "{plan}");
-            assert_eq!(format!("{drawn:?}"), format!("{server:?}"), "{plan}");
+            all += 1;
+            inline += u32::from(preset(plan.node).lends_reads != server.lends_reads);
         }
     }
+    // A seed draws the limits of the preset. Only a few read as a `Node` does by default.
+    assert!((1..all / 10).contains(&inline), "{inline} of {all}");
 }

@@ -17,7 +17,10 @@ use afterimage_engine::rule::{Broken, Rule};
 use self::catalogue::{SEEDED_BUGS, SeededBug};
 #[doc(hidden)]
 pub use self::impossible::Impossible;
+use crate::__private::on_nodes_of;
+use crate::model::{Outcome, Runner};
 use crate::protocol;
+use crate::verdict::Verdict;
 
 /// One planted bug.
 #[derive(Debug, Clone, Copy)]
@@ -153,6 +156,24 @@ impl MutantInfo {
             _ => None,
         }
     }
+}
+
+/// Whether a run with this seeded bug catches it: the run breaks one of the bug's own rules, and the
+/// same plan does not fail without the bug. Otherwise a false alarm would count.
+pub(crate) fn is_caught(bug: &MutantInfo, run: &Outcome) -> bool {
+    let (Verdict::Fail(_), Some(rule)) = (run.verdict, run.rule()) else {
+        return false;
+    };
+    // The bugs of a user's protocol list no rules.
+    let listed = SEEDED_BUGS
+        .iter()
+        .find(|it| it.info.name == bug.name && protocol::custom().is_none());
+    if listed.is_some_and(|it| !it.breaks.contains(&rule.name())) {
+        return false;
+    }
+    // Some rules apply only outside the fault model, where the correct engine breaks other ones.
+    let control = Runner::new(None).run(&on_nodes_of(&run.resolved, bug));
+    !matches!(control.verdict, Verdict::Fail(_)) && control.rule() != Some(rule)
 }
 
 /// The filesystem with the mutant's [`FsBug`], if it has one.

@@ -6,6 +6,7 @@
 
 use super::fields::{self, Bounds, Line, Number, Visit};
 use super::words::Word;
+use super::{Limits, NodeSetup};
 use crate::model::{Action, Plan};
 
 /// A field of a section. `section` is 0 to 3, for `cluster`, `net`, `disk` and `workload`.
@@ -40,6 +41,27 @@ impl Plan {
         reset(&mut self.disk, 2, settings);
         reset(&mut self.workload, 3, settings);
     }
+}
+
+impl NodeSetup {
+    /// The variants that lack all settings, all of `limits`, or one key of `limits` or `host`.
+    pub(crate) fn simpler(&self) -> Vec<NodeSetup> {
+        let limits = [Limits::default()]
+            .into_iter()
+            .chain(without_each_key(&self.limits));
+        let limits = limits.map(|limits| NodeSetup { limits, ..*self });
+        let hosts = without_each_key(&self.host).map(|host| NodeSetup { host, ..*self });
+        let all = [self.defaults()].into_iter().chain(limits).chain(hosts);
+        all.filter(|it| it != self).collect()
+    }
+}
+
+fn without_each_key<S: Line + Clone + Default>(section: &S) -> impl Iterator<Item = S> {
+    fields::changed(section).into_iter().map(|field| {
+        let mut simpler = section.clone();
+        reset(&mut simpler, 0, &[Setting { section: 0, field }]);
+        simpler
+    })
 }
 
 /// Resets the `settings` of section `number`: prints its other fields, and parses only those back.

@@ -18,7 +18,9 @@ pub(crate) mod definition;
 mod disk_fault_text;
 mod edit;
 mod fields;
+mod host;
 mod kinds;
+mod limits;
 mod loss;
 mod milestone;
 mod named;
@@ -37,6 +39,8 @@ pub(crate) use action::NET_HOLD;
 pub use action::{Ask, CountFrom};
 #[doc(hidden)]
 pub use generate::{UnknownScenario, generate};
+pub(crate) use host::HostSetup;
+pub(crate) use limits::{Limits, LimitsGuard};
 pub(crate) use loss::Loss;
 pub(crate) use milestone::Handling;
 pub use milestone::{MessageKind, Milestone};

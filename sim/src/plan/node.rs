@@ -1,9 +1,9 @@
 //! The section `node` of a plan, which says how the engine's nodes are opened.
 
-use super::NamedPlan;
 use super::fields::{Line, Visit};
 use super::generate::{REPAIR, SERVING};
 use super::words::HOUR_MS;
+use super::{HostSetup, Limits, NamedPlan};
 use crate::mutants::MutantInfo;
 
 /// The section `node`: the settings of the engine's `NodeBuilder`, and of its state machine.
@@ -33,7 +33,14 @@ pub struct NodeSetup {
     pub(crate) lends_reads: bool,
     /// The longest time for which one background thread is held up; 0: none is.
     pub(crate) lag_us_max: u64,
+    /// The longest time for which a lent read is held up, before it runs and again after.
+    pub(crate) read_us_max: u64,
+    /// The host runs the writer and the saves outside the node, and makes the server's other calls.
+    pub(crate) detached: bool,
     pub(crate) kind: NodeKind,
+    /// The sections `limits` and `host`, which a released `Runner` must hold too.
+    pub(crate) limits: Limits,
+    pub(crate) host: HostSetup,
 }
 
 /// What the nodes are, unless they are `plain`.
@@ -71,6 +78,10 @@ impl NodeSetup {
             checkpoint_every: 0,
             lends_reads: true,
             lag_us_max: 0,
+            read_us_max: 0,
+            detached: false,
+            limits: Limits::default(),
+            host: HostSetup::default(),
             kind: NodeKind::Server,
         }
     }
@@ -116,6 +127,11 @@ impl NodeSetup {
         self
     }
 
+    /// Whether it has a setting that older versions of the text lack.
+    pub(super) fn needs_version_4(&self) -> bool {
+        self.read_us_max > 0 || self.detached || (self.limits, self.host) != Default::default()
+    }
+
     pub(crate) fn is_server(&self) -> bool {
         !self.plain && self.kind == NodeKind::Server
     }
@@ -143,6 +159,8 @@ impl Line for NodeSetup {
             }
             self.lends_reads = (self.lends_reads || lends) && !is_inline;
             v.number("lag_us_max", &mut self.lag_us_max, 0..=1_000_000);
+            v.number("read_us_max", &mut self.read_us_max, 0..=10_000_000);
+            v.flag("detached", &mut self.detached);
         }
     }
 }

@@ -17,6 +17,8 @@ use crate::verdict::Verdict;
 pub struct StoredPlan {
     pub about: String,
     pub expect: Vec<Expectation>,
+    /// The coverage points that the run without a seeded bug must reach.
+    pub reaches: Vec<String>,
     pub plan: Plan,
 }
 
@@ -25,6 +27,7 @@ impl StoredPlan {
         StoredPlan {
             about,
             expect,
+            reaches: Vec::new(),
             plan,
         }
     }
@@ -35,6 +38,8 @@ impl StoredPlan {
 struct RawFile {
     about: String,
     expect: Spanned<Vec<Spanned<RawExpectation>>>,
+    #[serde(default)]
+    reaches: Vec<String>,
     plan: Spanned<String>,
 }
 
@@ -49,12 +54,19 @@ impl FromStr for StoredPlan {
     type Err = SeedFileError;
 
     fn from_str(text: &str) -> Result<StoredPlan, SeedFileError> {
-        let (about, expect, plan) = read(text)?;
-        Ok(StoredPlan::new(about, expect, plan))
+        let (about, expect, reaches, plan) = read(text)?;
+        Ok(StoredPlan {
+            about,
+            expect,
+            reaches,
+            plan,
+        })
     }
 }
 
-pub(crate) fn read<P>(text: &str) -> Result<(String, Vec<Expectation>, P), SeedFileError>
+pub(crate) fn read<P>(
+    text: &str,
+) -> Result<(String, Vec<Expectation>, Vec<String>, P), SeedFileError>
 where
     P: FromStr<Err = PlanError>,
 {
@@ -65,7 +77,7 @@ where
             verdict: Verdict::Pass,
         };
         let plan = text.parse().map_err(SeedFileError::Plan)?;
-        return Ok((String::new(), vec![passes], plan));
+        return Ok((String::new(), vec![passes], Vec::new(), plan));
     }
     let raw: RawFile = toml::from_str(text).map_err(|e| SeedFileError::Toml {
         line: e.span().map_or(1, |span| line_of(text, span.start)),
@@ -73,7 +85,7 @@ where
         message: e.message().lines().collect::<Vec<_>>().join(", "),
     })?;
     let expect = read_expectations(text, &raw.expect)?;
-    Ok((raw.about, expect, read_plan(text, &raw.plan)?))
+    Ok((raw.about, expect, raw.reaches, read_plan(text, &raw.plan)?))
 }
 
 /// Whether the text begins like a plan, even one whose header is missing or misspelt: the parser of
@@ -158,6 +170,9 @@ impl fmt::Display for StoredPlan {
             writeln!(f, "verdict = {} }},", quoted(&verdict.to_string()))?;
         }
         writeln!(f, "]")?;
+        if !self.reaches.is_empty() {
+            writeln!(f, "reaches = {}", toml::Value::from(self.reaches.clone()))?;
+        }
         writeln!(f, "plan = {}", quoted_plan(&self.plan))
     }
 }

@@ -29,7 +29,7 @@
 //!
 //! In `plan 3`, the nodes are those of `afterimage-server` unless that section says otherwise. It
 //! always needs a `FullPlan`. `plan 4` differs from it in two defaults: reads are lent, and a scenario
-//! such as `raft-5` has that many members.
+//! such as `raft-5` has that many members. It adds the sections `limits` and `host`.
 //!
 //! A plan of the scenario `store` drives one store, step by step:
 //!
@@ -57,8 +57,8 @@ use crate::model::{Action, Plan, Step};
 use crate::protocol;
 
 const SCENARIO_BYTES_MAX: usize = 64;
-const SECTIONS: [&str; 7] = [
-    "scenario", "seed", "cluster", "node", "net", "disk", "workload",
+const SECTIONS: [&str; 9] = [
+    "scenario", "seed", "cluster", "node", "limits", "host", "net", "disk", "workload",
 ];
 
 impl fmt::Display for Plan {
@@ -70,6 +70,7 @@ impl fmt::Display for Plan {
             .any(|step| matches!(step.action, Action::LoseData { .. }));
         let node_fields = |version| fields::changed_from(node, &NodeSetup::of_version(version));
         let version = match node.kind {
+            _ if node.needs_version_4() => 4,
             NodeKind::Server => 3,
             _ if has_losses || !node_fields(2).is_empty() => 2,
             _ => 1,
@@ -77,8 +78,24 @@ impl fmt::Display for Plan {
         writeln!(f, "plan {version}")?;
         writeln!(f, "scenario {}", self.scenario)?;
         writeln!(f, "seed {:#x}", self.seed)?;
-        write_section(f, "cluster", &fields::changed(&self.cluster))?;
-        write_section(f, "node", &node_fields(version))?;
+        let (mut cluster, mut node_fields) = (fields::changed(&self.cluster), node_fields(version));
+        // Version 4 has two defaults of its own.
+        let size = format!("nodes={}", self.cluster.nodes);
+        let has_other_size = self
+            .size_in_name()
+            .is_some_and(|it| it != self.cluster.nodes);
+        if version >= 4 && has_other_size && !cluster.contains(&size) {
+            cluster.insert(0, size);
+        }
+        if version >= 4 && !node.lends_reads {
+            node_fields.push("inline_reads".to_owned());
+        }
+        write_section(f, "cluster", &cluster)?;
+        if !self.is_for_a_store() {
+            write_section(f, "node", &node_fields)?;
+        }
+        write_section(f, "limits", &fields::changed(&node.limits))?;
+        write_section(f, "host", &fields::changed(&node.host))?;
         write_section(f, "net", &fields::changed(&self.net))?;
         write_section(f, "disk", &fields::changed(&self.disk))?;
         write_section(f, "workload", &fields::changed(&self.workload))?;
@@ -188,6 +205,8 @@ impl Parser {
             "seed" => plan.seed = read_seed(only_word(name, rest)?)?,
             "cluster" => plan.cluster = read_cluster(rest)?,
             "node" => fields::read(&mut plan.node, rest)?,
+            "limits" => fields::read(&mut plan.node.limits, rest)?,
+            "host" => fields::read(&mut plan.node.host, rest)?,
             "net" => fields::read(&mut plan.net, rest)?,
             "disk" => fields::read(&mut plan.disk, rest)?,
             "workload" => fields::read(&mut plan.workload, rest)?,
@@ -208,6 +227,11 @@ impl Parser {
             self.check_version_2("a section", "node")?;
             self.check_is_full("a section", "node")?;
         }
+        for name in ["limits", "host"] {
+            if self.sections_read.contains(name) {
+                self.check_version_4(name)?;
+            }
+        }
         Ok(())
     }
 
@@ -225,6 +249,21 @@ impl Parser {
             return Ok(());
         };
         Err(Problem::invalid(what, name, allowed))
+    }
+
+    /// Refuses a section of version 4 that would have no effect, or that an older version would refuse.
+    fn check_version_4(&self, name: &str) -> Result<(), Problem> {
+        let is_cluster = self.sections_read.contains("scenario") && !self.plan.is_for_a_store();
+        let allowed = if protocol::custom().is_some() {
+            "only for the engine"
+        } else if name == "host" && is_cluster {
+            "only for a single store"
+        } else if self.version < 4 {
+            "only after the line `plan 4`"
+        } else {
+            return self.check_is_full("a section", name);
+        };
+        Err(Problem::invalid("a section", name, allowed))
     }
 
     /// Refuses what the released `Plan` would drop.
@@ -282,7 +321,12 @@ impl Parser {
             return Err(Problem::Missing { what });
         }
         if !self.has_engine_nodes() {
-            let node = NodeSetup::default();
+            let NodeSetup { limits, host, .. } = self.plan.node;
+            let node = NodeSetup {
+                limits,
+                host,
+                ..NodeSetup::default()
+            };
             return Ok(Plan { node, ..self.plan });
         }
         if self.plan.node.kind == NodeKind::Server {

@@ -9,23 +9,24 @@ use crate::run_options::RunOptions;
 use crate::verdict::Verdict;
 
 impl Runner {
-    /// Resets the keys of the section `node`, if the run fails without them as `smallest`
-    /// demands. Call this before that.
+    /// Resets the keys of the sections `node`, `limits` and `host`, if the run fails without them
+    /// as `smallest` demands. Call this before that.
     pub fn simplest(
         &self,
         failed: Outcome,
         others: &[(Option<&'static MutantInfo>, Verdict)],
     ) -> Outcome {
-        let node = failed.resolved.node.defaults();
-        if node == failed.resolved.node {
-            return failed;
+        let (goal, mut failed) = (kind_of_failure(&failed), failed);
+        while let Some(simpler) = failed.resolved.node.simpler().into_iter().find_map(|node| {
+            let plan = Plan {
+                node,
+                ..failed.resolved.clone()
+            };
+            self.fails_alike(&plan, goal, others)
+        }) {
+            failed = simpler;
         }
-        let bare = Plan {
-            node,
-            ..failed.resolved.clone()
-        };
-        self.fails_alike(&bare, kind_of_failure(&failed), others)
-            .unwrap_or(failed)
+        failed
     }
 
     fn fails_alike(

@@ -8,21 +8,26 @@
 
 use std::path::Path;
 
-use afterimage_engine::inspect::{Inspector, Item, SegmentState};
 use afterimage_engine::raft::LogView;
-use afterimage_engine::store::{Store, Ticket};
+use afterimage_engine::store::{Report, Store, Ticket};
 use afterimage_engine::{Error, HardState, Index, Op, Step};
 
-use super::{DIR, NODE, Single};
-use crate::check::{DiskDamage, StoreModel};
-use crate::disk::{FaultKind, OpOutcome, OpRecord};
+use super::data::meta;
+use super::{NODE, Single};
+use crate::check::StoreModel;
+use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord, SimFs};
 use crate::driver::Task;
+use crate::engine::DIR;
+use crate::engine::copies::names;
+use crate::model::{Finding, RuleId};
 
 /// What must hold once the writer has carried out a batch or a truncation.
 #[derive(Default)]
 pub(super) struct Expected {
     /// The index of the batch's first entry.
     pub first: Option<Index>,
+    /// The size of each of its entries.
+    pub sizes: Vec<(Index, u64)>,
     /// All work up to this ticket must be durable.
     pub persisted: Ticket,
     /// All work up to this ticket must be written. It need not be synced.
@@ -35,6 +40,10 @@ pub(super) struct Expected {
 }
 
 impl Expected {
+    pub fn changes_the_store(&self) -> bool {
+        self.first.is_some() || self.ends_before.is_some() || self.hard_state.is_some()
+    }
+
     /// The first unmet expectation, going by the store's own state and the events it `reported`.
     fn problem(&self, store: &Store, reported: &StoreModel) -> Option<String> {
         let (persisted, written, last) = (store.persisted(), store.written(), store.last_index());
@@ -76,7 +85,6 @@ impl Single {
     /// Checks the result of a batch, unless it still waits for space.
     pub(super) fn expect_written(&mut self, expected: &Expected) {
         let Some(up) = &mut self.up else { return };
-        up.last_synced = up.last_synced.max(expected.persisted);
         if !up.is_stalled() {
             let reported = &self.recorder.model().node(NODE).store;
             let problem = expected.problem(up.store(), reported);
@@ -110,6 +118,32 @@ impl Single {
                  {all} bytes are reserved for a snapshot, and only {held} are"
             ));
         }
+    }
+
+    /// An install must fail if the writer waits for space, which the install may have taken.
+    pub(super) fn expect_install_to_end(&mut self) {
+        if self
+            .up
+            .as_ref()
+            .is_some_and(|up| up.driver.install.is_some())
+            && self.step(Task::Install) == Some(Step::Stalled)
+        {
+            self.expectation_failed(
+                "an install waits for a writer that waits for space".to_owned(),
+            );
+        }
+    }
+
+    /// If a snapshot of the whole log has freed space for a waiting batch, the tickets written so far.
+    pub(super) fn way_out_of_full_disk(&self) -> Option<Ticket> {
+        let (up, reserve) = (self.up.as_ref()?, self.reserved?);
+        let (status, free) = (up.store().status(), up.fs.free_space(Path::new(DIR))?);
+        let has_room =
+            free >= reserve / 2 && status.reserved_bytes < reserve && up.background.is_empty();
+        let is_covered = status.is_stalled
+            && status.snapshot_index == status.durable_index
+            && status.queued == 0;
+        (has_room && is_covered).then(|| up.store().written())
     }
 
     pub(super) fn expect_done(&mut self, task: Task, step: Step) {
@@ -151,6 +185,9 @@ impl Single {
             _ => None,
         };
         self.report_problem(problem);
+        if step == Step::Idle {
+            self.expect_within_options(task);
+        }
     }
 
     /// A reader must return the entries of the log one after the other, without a gap.
@@ -184,44 +221,47 @@ impl Single {
         }
     }
 
-    /// When the cleaner is done, no obsolete segment may be left: none that is no longer part of
-    /// the log, and none that ends more than `trailing_entries` before the snapshot's last index.
-    pub(super) fn expect_clean(&mut self) {
-        let Some(up) = &self.up else { return };
-        let disk_damage = self.recorder.model().node(NODE).disk_damage;
-        // Garbage may stay if a task gave up after an I/O error. A segment with a bad header is
-        // left for repair, and one that is being read must stay.
-        if self.gave_up || disk_damage != DiskDamage::None || up.driver.reader.is_some() {
+    /// The report must describe the store that the open returns.
+    pub(super) fn expect_report(&mut self, report: &Report) {
+        let Some(store) = self.up.as_ref().map(|up| up.store()) else {
             return;
-        }
-        let snapshot_index = up.store().snapshot().map_or(0, |s| s.last_index.0);
-        let trailing = self.plan.cluster.trailing_entries;
-        let purged_upto = Index(snapshot_index.saturating_sub(trailing));
-        // `until`: where the next segment takes over. `Hidden`: replaced by a newer segment.
-        // `Dead`: discarded by an installed snapshot.
-        let is_garbage = |state| match state {
-            SegmentState::Live { until } => until.is_some_and(|next| next <= purged_upto),
-            SegmentState::Hidden | SegmentState::Dead => true,
         };
-        let mut garbage = None;
-        let opened = Inspector::open(self.disk.fork().boot(), Path::new(DIR));
-        let inspected = opened.and_then(|inspector| {
-            inspector.dump(|item| {
-                if let Item::Segment { segment, .. } = item
-                    && is_garbage(segment.state)
-                {
-                    garbage = Some(segment.name.clone());
-                }
-                Ok::<(), Error>(())
-            })
-        });
-        self.report_problem(match inspected {
-            Ok(()) => garbage.map(|name| format!("the cleaner is done, and {name} is still there")),
-            Err(e) => Some(format!("after the cleaner: {e}")),
+        let (hint, told, host) = (report.commit_hint, self.committed, self.plan.node.host);
+        let given = store
+            .snapshot()
+            .map(|it| meta(it.last_index, it.last_term, host));
+        let is_true = (report.first_index, report.last_index)
+            == (store.first_index(), store.last_index())
+            && report.hard_state == store.hard_state()
+            && report.snapshot == given;
+        self.report_problem(if hint > told {
+            Some(format!("the commit hint is {hint}, it was told {told}"))
+        } else if report.bad_hard_state_slot && host.strict_slots {
+            Some(
+                "the open accepts a bad slot of the hard state, although it was not asked to"
+                    .to_owned(),
+            )
+        } else {
+            (!is_true).then(|| "the report of the open differs from the store".to_owned())
         });
     }
 
-    fn report_problem(&mut self, problem: Option<String>) {
+    /// An open that refuses must leave the evidence for a repair.
+    pub(super) fn expect_unchanged(&mut self, before: &SimFs) {
+        let [before, after] = [before, &self.disk].map(|disk| {
+            let mut names = names(disk);
+            names.retain(|name| name != "LOCK" && !name.ends_with(".tmp"));
+            names
+        });
+        if before != after && self.checks_causes {
+            self.violate(Finding::new(
+                RuleId::BadFileReported,
+                "an open refuses, and has changed the directory",
+            ));
+        }
+    }
+
+    pub(super) fn report_problem(&mut self, problem: Option<String>) {
         if let Some(problem) = problem {
             self.expectation_failed(problem);
         }
@@ -265,6 +305,8 @@ impl Single {
     /// Called for each file operation. Failures excuse a store that later leaves work undone.
     pub(super) fn note_failure(&mut self, op: &OpRecord) {
         self.found_disk_full |= op.outcome == OpOutcome::Injected(FaultKind::Enospc);
+        self.had_short_write |=
+            op.kind == OpKind::Write && op.outcome == OpOutcome::Injected(FaultKind::Short);
         self.had_io_error |= matches!(op.outcome, OpOutcome::Injected(_));
     }
 }

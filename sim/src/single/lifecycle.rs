@@ -1,14 +1,22 @@
 //! Opens the store in a run without a cluster (`Single`), and ends its process: by a power cut, a
 //! kill or an error. A cut or kill is *armed* while it waits for a later file operation.
 
+use std::sync::Arc;
+
+use afterimage_engine::__private::MemberStore;
 use afterimage_engine::job::yield_now;
 use afterimage_engine::{Error, Host, Job};
 
+use super::linux_fs::LinuxFs;
+use super::mirror::Mirror;
 use super::open_store::OpenStore;
 use super::{STEPS_MAX, Single, open_store, store_options};
 use crate::blame::{self, Blame};
+use crate::check::{DiskDamage, Fact};
 use crate::disk::{OpRecord, Pattern};
+use crate::engine::stored;
 use crate::model::Finding;
+use crate::plan::NODE;
 use crate::recovery_probe::RecoveryProbe;
 use crate::rng::hash;
 use crate::run_options::Detail;
@@ -53,7 +61,6 @@ impl Single {
         self.incarnation += 1;
         self.found_disk_full = false;
         self.had_io_error = false;
-        self.gave_up = false;
         // If the store had all its reserved space when the disk filled up, it must be able to open.
         let had_reserve = self.reserved.take().is_some();
         let incarnation = self.incarnation;
@@ -67,18 +74,31 @@ impl Single {
             settled: std::mem::take(&mut self.settled),
             draw: hash(&[self.plan.seed, incarnation, self.ops]),
         };
+        let (mut fs, descriptors) = (crate::mutants::wrap(self.boot(), mutant), Arc::default());
+        if self.plan.node.host.linux {
+            let (dir, descriptors) = ("/".into(), Arc::clone(&descriptors));
+            fs = Arc::new(LinuxFs {
+                fs,
+                dir,
+                descriptors,
+            });
+        }
         let host = Host {
-            fs: crate::mutants::wrap(self.boot(), mutant),
+            fs: fs.clone(),
             env: self.env.clone(),
         };
         self.record(TraceEvent::Boot { incarnation });
         let ledger = self.ledger.clone();
+        if ledger.is_none() && self.recorder.model().node(NODE).disk_damage != DiskDamage::None {
+            self.recorder
+                .fact(NODE, Fact::OpensOn(&stored::intact(&self.disk)));
+        }
         let open = |host| open_store(host, options.clone(), ledger.as_ref());
         let Some(opened) = self.run_job(open(host)) else {
             return;
         };
-        let (store, hint) = match opened {
-            Ok((store, report)) => (store, report.commit_hint),
+        let (store, report) = match opened {
+            Ok(opened) => opened,
             Err(e) => {
                 if had_reserve && e.is_no_space() {
                     self.expectation_failed(format!(
@@ -86,6 +106,9 @@ impl Single {
                     ));
                 }
                 self.record(blame::open_failed(&e, Blame::of(&e)));
+                if ledger.is_none() && Blame::of(&e) == Blame::Corruption {
+                    self.expect_unchanged(&probe.disk);
+                }
                 if ledger.is_some() && Blame::of(&e) == Blame::Corruption {
                     let detail = format!("a member refuses its directory: {e}");
                     self.violate(Finding::new(Invariant::RecoveryAvailable, detail));
@@ -94,16 +117,16 @@ impl Single {
                 return;
             }
         };
-        // The hint is the committed index that the store saved. It may lag, but never be ahead.
-        if hint > self.committed {
-            let told = self.committed;
-            self.expectation_failed(format!("the commit hint is {hint}, it was told {told}"));
-        }
         let contents = Contents::read(&store);
         if let Ok(contents) = &contents {
             self.check_salvage(&store, contents);
         }
-        self.up = Some(OpenStore::new(store, hint));
+        let mirror = contents.as_ref().map(Mirror::new).unwrap_or_default();
+        self.up = Some(OpenStore {
+            descriptors,
+            mirror,
+            ..OpenStore::new(store, report.commit_hint, fs)
+        });
         if self.record_contents(contents, TraceEvent::Up) {
             let reopened = probe.reopen(&mut self.recorder, async |host| {
                 let (store, _) = open(host).await?;
@@ -112,6 +135,12 @@ impl Single {
                 Ok(Contents::read(&store)?)
             });
             self.record(reopened);
+            self.expect_report(&report);
+            if self.ledger.is_some()
+                && self.recorder.model().node(NODE).disk_damage == DiskDamage::None
+            {
+                self.audit_with(|it| Ok(MemberStore(it.store).remember_terms()?));
+            }
         }
     }
 

@@ -154,8 +154,16 @@ impl Single {
         // The same entries give the same state.
         let saved = store.open_snapshot().ok().flatten();
         let saved = saved.filter(|it| it.meta().last_index == applied);
-        let (data, given) = snapshot(applied, term, saved.map_or(STATE_BYTES, |it| it.data_len()));
+        let (data, given) = snapshot(
+            applied,
+            term,
+            saved.map_or(STATE_BYTES, |it| it.data_len()),
+            self.plan.node.host,
+        );
         self.record(given);
-        Some((meta(applied, term), Box::new(Cursor::new(data))))
+        Some((
+            meta(applied, term, self.plan.node.host),
+            Box::new(Cursor::new(data)),
+        ))
     }
 }

@@ -4,33 +4,43 @@
 //! Each step of such a plan is an operation of the store (append, save a snapshot, ...) or a fault.
 //! The store works only during steps, so that the plan decides the order of its file operations.
 
+mod audit;
 mod checkpoint;
 mod data;
 mod expectations;
+mod host;
 mod ledger;
 mod lifecycle;
+mod linux_fs;
 mod member;
+mod mirror;
+mod misuse;
 mod open_store;
 mod operate;
+mod resources;
+mod tamper;
 mod tasks;
+mod trial;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use afterimage_engine::Index;
 use afterimage_engine::fs::Fs;
 use afterimage_engine::rule::Broken;
 use afterimage_engine::store::Options;
+use afterimage_engine::{Event, Index, Phase};
 
+use crate::check::Fact;
 pub use crate::compat::run::run_store as run;
 use crate::disk::{CrashTrigger, SimFs};
-use crate::engine::{self, DIR};
+use crate::engine::{self, DIR, stored};
 use crate::env::SimEnv;
 use crate::model::{Action, Checkers, Outcome, Plan};
 use crate::panics;
-use crate::plan::{MEMBER_STORE, NODE, StoreOp};
+use crate::plan::{LimitsGuard, MEMBER_STORE, NODE, StoreOp};
 use crate::recorder::Recorder;
 use crate::recording::Tape;
+use crate::rng::SimRng;
 use crate::run_options::RunOptions;
 use crate::step_note::StepNote;
 use crate::trace::{Record, Style, TraceEvent};
@@ -44,23 +54,30 @@ use open_store::OpenStore;
 /// A task that still has work after this many steps is in an endless loop.
 pub(crate) const STEPS_MAX: u32 = 100_000;
 
+/// The kind of fault under which a run counts the saves and installs that its host gives up.
+pub(crate) const ABANDONED: &str = "snapshot-abandoned";
+
 /// Carries out a plan for one store.
 pub(crate) fn run_store(plan: &Plan, options: &RunOptions) -> Outcome {
-    let mut single = Single::new(plan, options);
-    // A panic is a failure like any other: the trace must show what led to it.
-    if let Err(panic) = panics::caught(|| single.run_plan()) {
-        single.take_records();
-        single.fail(format!("the run panicked: {panic}"));
-    }
-    single.report()
+    let run = |checks_causes| {
+        let mut single = Single::new(plan, options);
+        single.checks_causes = checks_causes;
+        // A panic is a failure like any other: the trace must show what led to it.
+        if let Err(panic) = panics::caught(|| single.run_plan()) {
+            single.take_records();
+            single.fail(format!("the run panicked: {panic}"));
+        }
+        single.report()
+    };
+    run(true).or_harm(/* is_older */ false, || run(false))
 }
 
 pub(crate) fn store_options(plan: &Plan) -> Options {
     Options {
         // The store opens although a slot of its hard state is bad, and reports it. The checkers
         // decide whether that was right.
-        accept_bad_slot: true,
-        ..engine::store_options(&plan.cluster)
+        accept_bad_slot: !plan.node.host.strict_slots,
+        ..engine::store_options(&plan.cluster, &plan.node.limits)
     }
 }
 
@@ -94,8 +111,11 @@ struct Single {
     found_disk_full: bool,
     /// Like `found_disk_full`, but for any injected fault. Only then may any task stall.
     had_io_error: bool,
-    /// Whether a task gave up since the last open. It may have left work undone.
-    gave_up: bool,
+    /// In any process of the run.
+    had_short_write: bool,
+    checks_causes: bool,
+    /// The host's choices within the current step. They do not depend on the other steps.
+    rng: SimRng,
     /// The space that the store held back when its disk became full. With it, the store must be
     /// able to save a snapshot and go on.
     reserved: Option<u64>,
@@ -119,6 +139,7 @@ struct Single {
     promises: Vec<String>,
     /// Keeps a planted bug (a broken rule of the engine) active until it is dropped.
     _mutant_guard: Option<Broken>,
+    _limits: LimitsGuard,
 }
 
 /// A tape is a filesystem that writes down its operations and passes them on to the disk.
@@ -143,7 +164,10 @@ impl Single {
             settled: true,
             found_disk_full: false,
             had_io_error: false,
-            gave_up: false,
+            had_short_write: false,
+            checks_causes: false,
+            rng: SimRng::new(plan.seed, "host"),
+            _limits: plan.node.limits.apply(),
             reserved: None,
             step_id: 0,
             step_number: 0,
@@ -189,6 +213,15 @@ impl Single {
     /// operations, because each step of a task ends with its file operation.
     fn take_records(&mut self) {
         for event in self.env.take_events() {
+            if self.checks_causes {
+                self.recorder
+                    .check_snapshot(NODE, &event, &self.disk, /* sessions_max */ 0);
+            }
+            if let Some(up) = &mut self.up {
+                up.mirror.apply(&event);
+                up.begins_append |= event == Event::Begin(Phase::Append);
+                up.begins_append &= event != Event::Stalled;
+            }
             self.record(TraceEvent::Engine(event));
         }
         // Crash points copy the checkers, which must have seen the acknowledgements above.
@@ -200,6 +233,11 @@ impl Single {
                 armed_kill.count(&op);
             }
             self.note_failure(&op);
+            self.expect_roll(&op);
+            if self.checks_causes && stored::writes_hint(&op) {
+                self.recorder
+                    .fact(NODE, Fact::WritesHint(stored::hint(&self.disk)));
+            }
             self.record(TraceEvent::Disk(op));
         }
     }
@@ -220,6 +258,7 @@ impl Single {
         let step = self.plan.steps[step_index].clone();
         self.step_number = step_index + 1;
         self.step_id = step.id;
+        self.rng = SimRng::new(self.plan.draw_for(step_index), "host");
         self.recorder.step(&step, self.ops, NODE);
         let Action::Store(op) = step.action else {
             self.skip(step.id, "for a cluster");
@@ -239,6 +278,18 @@ impl Single {
                 });
             }
             op => {
+                let removes_data = matches!(
+                    op,
+                    StoreOp::Clean { .. }
+                        | StoreOp::Truncate { .. }
+                        | StoreOp::Save { .. }
+                        | StoreOp::Install { .. }
+                );
+                if removes_data {
+                    self.audit_with(|it| it.begin_readers());
+                } else if matches!(op, StoreOp::Cut { .. }) {
+                    self.try_losing_all();
+                }
                 if let Some((_, trigger)) = &self.armed_crash {
                     self.disk.arm_crash(trigger.clone());
                 }
@@ -247,6 +298,11 @@ impl Single {
                 }
                 self.take_records();
                 self.disk.disarm_crash();
+                if removes_data {
+                    self.audit_with(|it| it.continue_readers());
+                }
+                self.audit();
+                self.sometimes_try(if self.had_io_error { 3 } else { 6 });
                 self.skip_unfired();
             }
         }

@@ -1,15 +1,30 @@
 //! The open store of a run without a cluster, and what the run must remember to check its tasks.
 //! `Single` drops this value when the process ends.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use afterimage_engine::fs::Fs;
 use afterimage_engine::store::{Store, Ticket};
 use afterimage_engine::{Index, Result, Step};
 
+use super::audit::Readers;
+use super::linux_fs::Descriptors;
+use super::mirror::Mirror;
 use crate::driver::{Driver, Task};
 
 pub(super) struct OpenStore {
     pub driver: Driver,
+    pub fs: Arc<dyn Fs>,
+    pub descriptors: Arc<Descriptors>,
+    pub mirror: Mirror,
+    pub readers: Readers,
+    /// The size of the entry that this process has appended last at each index.
+    pub entry_bytes: BTreeMap<Index, u64>,
+    /// The highest commit index that this process has told the store.
+    pub hinted: Index,
+    /// The writer is about to add a group to its segment.
+    pub begins_append: bool,
     /// The last batch that asked for a sync. It may still wait for space.
     pub last_synced: Ticket,
     /// The last index of the snapshot that is being saved.
@@ -26,10 +41,17 @@ pub(super) struct OpenStore {
 
 impl OpenStore {
     /// `commit_hint`: the committed index, as far as the store has saved it.
-    pub fn new(store: Store, commit_hint: Index) -> Self {
+    pub fn new(store: Store, commit_hint: Index, fs: Arc<dyn Fs>) -> Self {
         let snapshot_index = store.snapshot().map_or(Index(0), |s| s.last_index);
         OpenStore {
             driver: Driver::new(store),
+            fs,
+            descriptors: Arc::default(),
+            mirror: Mirror::default(),
+            readers: Readers::default(),
+            begins_append: false,
+            entry_bytes: BTreeMap::new(),
+            hinted: Index(0),
             last_synced: 0,
             save_upto: None,
             save_fits_reserve: false,

@@ -8,10 +8,10 @@
 use std::io::Cursor;
 
 use afterimage_engine::raft::LogView;
-use afterimage_engine::store::{Batch, Install, Store};
+use afterimage_engine::store::{Batch, Install, SnapshotSource, Store};
 use afterimage_engine::{Error, HardState, Index, Term};
 
-use super::data::{entry, meta, snapshot};
+use super::data::{UnevenSource, entry, meta, push_pieces, snapshot, varied_entry};
 use super::expectations::Expected;
 use super::open_store::OpenStore;
 use super::{NODE, Single};
@@ -44,7 +44,7 @@ impl Single {
                 background,
             } => {
                 self.start_save(upto, bytes)?;
-                self.run_task(Task::Save, background);
+                self.run_snapshot(Task::Save, bytes, background);
             }
             StoreOp::Install {
                 last,
@@ -53,7 +53,7 @@ impl Single {
                 background,
             } => {
                 self.start_install(last, term, bytes)?;
-                self.run_task(Task::Install, background);
+                self.run_snapshot(Task::Install, bytes, background);
             }
             StoreOp::Commit { upto } => self.commit(upto)?,
             StoreOp::Read { from, background } => {
@@ -105,6 +105,9 @@ impl Single {
             StoreOp::Heal => {
                 self.disk.disarm_fails();
                 self.give_space();
+                if self.plan.node.host.supervises && self.up.is_none() {
+                    self.open();
+                }
             }
             StoreOp::Space => {
                 self.give_space();
@@ -124,6 +127,12 @@ impl Single {
     fn append(&mut self, entries: &[StoreEntry], unsynced: bool) -> StepResult {
         let from = entries.first().map_or(Index(0), |e| e.index);
         let last = entries.last().map(|e| e.index);
+        let sizes = entries.iter().map(|it| (it.index, it.bytes));
+        let entry = if self.plan.node.host.varies {
+            varied_entry
+        } else {
+            entry
+        };
         let entries: Vec<_> = entries.iter().map(entry).collect();
         self.require_replaceable(from)?;
         let hard_state = entries.last().and_then(|e| self.term_to_enter(e.term));
@@ -134,12 +143,14 @@ impl Single {
             if unsynced {
                 return Ok(Expected {
                     first: Some(from),
+                    sizes: sizes.collect(),
                     written: store.submit_unsynced(entries)?,
                     ..Expected::default()
                 });
             }
             Ok(Expected {
                 first: Some(from),
+                sizes: sizes.collect(),
                 persisted: store.submit(Batch {
                     hard_state,
                     entries,
@@ -211,6 +222,7 @@ impl Single {
 
     /// Calls `submit`, runs the writer, and checks the store against the returned `Expected`.
     fn submit(&mut self, submit: impl FnOnce(&Store) -> Result<Expected, Error>) -> StepResult {
+        let stuck_at = self.way_out_of_full_disk();
         let up = self.require_up()?;
         // A save that is under way may take space from the reserve.
         let is_saving = up.driver.save.is_some();
@@ -218,7 +230,33 @@ impl Single {
         self.take_records();
         match submitted {
             Ok(expected) => {
+                let up = self.require_up()?;
+                if let Some(from) = expected.ends_before {
+                    up.mirror.truncate(from);
+                }
+                up.mirror.submit(expected.persisted.max(expected.written));
+                up.entry_bytes.extend(expected.sizes.iter().copied());
+                up.last_synced = up.last_synced.max(expected.persisted);
+                if self.plan.node.host.pipelines
+                    && expected.changes_the_store()
+                    && self.rng.below(2) == 0
+                {
+                    for _ in 0..self.rng.below(5) {
+                        self.step(Task::Writer);
+                    }
+                    self.run_task(Task::Writer, /* background */ true);
+                    return Ok(());
+                }
                 self.run_to_end(Task::Writer);
+                if self
+                    .up
+                    .as_ref()
+                    .is_some_and(|up| Some(up.store().written()) == stuck_at)
+                {
+                    self.expectation_failed(
+                        "the log still waits, although a snapshot has made room".to_owned(),
+                    );
+                }
                 self.expect_written(&expected);
                 if !is_saving {
                     self.expect_reserve(&expected);
@@ -248,7 +286,7 @@ impl Single {
     }
 
     fn start_save(&mut self, upto: Index, bytes: u64) -> StepResult {
-        let reserved = self.reserved;
+        let (reserved, host) = (self.reserved, self.plan.node.host);
         let up = self.require_up()?;
         if up.driver.save.is_some() {
             return Err("a save is under way");
@@ -274,9 +312,17 @@ impl Single {
         // While the store holds its whole reserve, it promises space for a snapshot of half of it.
         let held = up.store().status().reserved_bytes;
         up.save_fits_reserve = reserved == Some(held) && bytes <= held / 2;
-        let (data, trace_event) = snapshot(upto, last_term, bytes);
-        let source = Box::new(Cursor::new(data));
-        up.driver.save = Some(up.store().save_snapshot(meta(upto, last_term), source));
+        let (data, trace_event) = snapshot(upto, last_term, bytes, host);
+        let (data, fails) = (Cursor::new(data), host.abandons && bytes % 4 == 3);
+        let source: Box<dyn SnapshotSource> = if host.varies {
+            Box::new(UnevenSource { data, fails })
+        } else {
+            Box::new(data)
+        };
+        up.driver.save = Some(
+            up.store()
+                .save_snapshot(meta(upto, last_term, host), source),
+        );
         self.record(trace_event);
         Ok(())
     }
@@ -299,6 +345,7 @@ impl Single {
             return Err("not in the log");
         }
         up.store().hint_commit(upto);
+        up.hinted = up.hinted.max(upto);
         up.applied = up.applied.max(upto);
         self.committed = self.committed.max(upto);
         self.remember();
@@ -310,23 +357,27 @@ impl Single {
         if let Some(hard_state) = self.term_to_enter(term) {
             self.hard_state(hard_state)?;
         }
+        let host = self.plan.node.host;
         let up = self.require_no_install()?;
-        if up.is_stalled() {
+        if up.store().status().is_stalled {
             return Err("batches wait for space");
         }
         // A leader has all committed entries, so its snapshot can't contradict an applied one.
         if last <= up.applied && up.store().term(last).is_ok_and(|own_term| own_term != term) {
             return Err("it contradicts what was applied");
         }
-        let mut install = up.store().install(meta(last, term));
-        let (data, trace_event) = snapshot(last, term, bytes);
-        install.push(0, data, /* done */ true);
+        let mut install = up.store().install(meta(last, term, host));
+        let (data, trace_event) = snapshot(last, term, bytes, host);
+        let takes_only_the_next = push_pieces(&mut install, &data, host.varies);
         up.driver.install = Some(install);
         let discards_log = self.recorder.model().node(NODE).store.term(last) != Some(term);
         if let Some(ledger) = self.ledger.as_mut().filter(|_| discards_log) {
             ledger.replace_from(Index(0));
         }
         self.record(trace_event);
+        self.report_problem(
+            (!takes_only_the_next).then(|| "an install takes a piece out of turn".to_owned()),
+        );
         Ok(())
     }
 
@@ -334,6 +385,7 @@ impl Single {
     fn check(&mut self) -> StepResult {
         self.require_up()?;
         self.scrub();
+        self.audit_lock();
         let Some(store) = self.up.as_ref().map(OpenStore::store) else {
             return Ok(());
         };

@@ -87,8 +87,14 @@ impl Single {
             Err(error) if self.ends_reader(&error) => return Some(Step::Idle),
             Ok(step) => {
                 self.expect_done(task, step);
-                // A stalled cleaner has left a file. `gave_up` turns off the check for such files.
-                self.gave_up |= (task, step) == (Task::Cleaner, Step::Stalled);
+                self.audit();
+                // Between its write and its sync, the writer has data that a power cut can tear.
+                // The cleaner has unlinks that it can reorder.
+                self.sometimes_try(match task {
+                    Task::Cleaner => 12,
+                    Task::Writer => 24,
+                    _ => 48,
+                });
                 return Some(step);
             }
             Err(error) => error,
@@ -97,15 +103,21 @@ impl Single {
         self.expect_to_wait(task, &error);
         let is_poisoned = self.up.as_ref().is_some_and(|up| up.store().is_poisoned());
         let is_injected = Blame::of(&error) == Blame::Fault;
+        if is_poisoned {
+            self.outlive_poison();
+        }
         if is_poisoned || !is_injected {
+            self.up.as_ref()?;
             self.died(&error);
             return None;
         }
         // The fault only hit a file that nothing depends on yet, so the store goes on. The task is
         // not tried again.
         self.stop_background(task);
+        if task == Task::Save {
+            self.up.as_mut()?.save_upto = None;
+        }
         let id = self.step_id;
-        self.gave_up = true;
         let note = format!("gave up: {error}");
         self.record(TraceEvent::Step { id, note });
         Some(Step::Idle)

@@ -9,9 +9,10 @@ use afterimage_engine::{NodeId, Term};
 use super::process::{CallResult, Command};
 use super::{SimEvent, World};
 use crate::blame::AfterFault;
+use crate::check::Fact;
 use crate::check::available::Condition;
-use crate::disk::{OpKind, OpRecord};
-use crate::engine::MACHINE_TASK;
+use crate::disk::{OpKind, OpOutcome, OpRecord};
+use crate::engine::{MACHINE_TASK, stored};
 use crate::member::erased::AnyMessage;
 use crate::member::{Input, Output, Status};
 use crate::plan::CountFrom;
@@ -286,6 +287,11 @@ impl World {
         for event in events.drain(..) {
             // Arms or disarms a planned power cut that aims at a phase, such as a segment roll.
             self.watch_phase(node, &event);
+            if self.checks_causes {
+                let disk = &self.machines[node.0 as usize - 1].disk;
+                self.recorder
+                    .check_snapshot(node, &event, disk, self.setup.sessions_max);
+            }
             self.record(Some(node), TraceEvent::Engine(event));
         }
         self.events = events;
@@ -299,6 +305,13 @@ impl World {
         self.fs_ops += ops.len() as u64;
         for op in ops.drain(..) {
             self.op_stats.count(opening, &op);
+            if op.outcome != OpOutcome::Ok && !opening {
+                self.machine(node).waste.restart_after_failure();
+            }
+            if self.checks_causes && stored::writes_hint(&op) {
+                let hint = stored::hint(&self.machine(node).disk);
+                self.recorder.fact(node, Fact::WritesHint(hint));
+            }
             self.record(Some(node), TraceEvent::Disk(op));
         }
         self.ops = ops;

@@ -5,6 +5,7 @@ use afterimage_engine::NodeId;
 
 use super::World;
 use crate::check::available::Condition;
+use crate::engine::READ_TASK;
 use crate::rng::hash;
 
 /// In a run, one in so many tasks lags, at one in so many of its steps.
@@ -17,13 +18,20 @@ impl World {
     /// How much later than otherwise the task takes its next step.
     #[inline]
     pub(super) fn draw_lag_us(&mut self, node: NodeId, task: usize) -> u64 {
-        let (seed, now_us, most_us) = (self.plan.seed, self.now_us, self.setup.lag_us_max);
+        let (seed, now_us) = (self.plan.seed, self.now_us);
+        // Lent reads are rare, so they lag whenever they may.
+        let is_slow_read = task == READ_TASK && self.setup.read_us_max > 0;
+        let (most_us, tasks, steps) = if is_slow_read {
+            (self.setup.read_us_max, 1, 2)
+        } else {
+            (self.setup.lag_us_max, TASKS_PER_LAGGING, STEPS_PER_LAG)
+        };
         let draw = |nth: u64| hash(&[seed, task as u64, node.0, now_us, nth]);
         if most_us == 0
             || self.is_healed()
             || now_us < self.machine(node).lag_free_until_us[task]
-            || !hash(&[seed, task as u64]).is_multiple_of(TASKS_PER_LAGGING)
-            || !draw(0).is_multiple_of(STEPS_PER_LAG)
+            || !hash(&[seed, task as u64]).is_multiple_of(tasks)
+            || !draw(0).is_multiple_of(steps)
         {
             return 0;
         }

@@ -8,6 +8,8 @@ use super::machine::{Duty, ProcessState};
 use super::process::{CallResult, Command};
 use super::{SimEvent, World};
 use crate::blame::{self, Blame};
+use crate::check::{DiskDamage, Fact};
+use crate::engine::stored;
 use crate::member::{Error, Start};
 use crate::panics;
 use crate::protocol::Protocol;
@@ -76,6 +78,12 @@ impl World {
             self.arm_crash(node, step_index);
         }
         self.record(Some(node), TraceEvent::Boot { incarnation });
+        if !protocol.is_foreign
+            && self.recorder.model().node(node).disk_damage == DiskDamage::Silent
+        {
+            let intact = stored::intact(&self.machine(node).disk);
+            self.recorder.fact(node, Fact::OpensOn(&intact));
+        }
         // The copy is recovered first, because this boot may be interrupted. The checkers compare
         // the next boot that succeeds with it.
         if let Some(probe) = probe {

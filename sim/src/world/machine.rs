@@ -8,6 +8,7 @@ use std::sync::Arc;
 use afterimage_engine::NodeId;
 
 use super::process::Process;
+use super::waste::Waste;
 use crate::disk::SimFs;
 use crate::env::SimEnv;
 use crate::member::Status;
@@ -34,6 +35,7 @@ pub(super) struct Machine {
     /// It was a founder, and now starts without members, like a spare.
     pub joins: bool,
     pub status: Status,
+    pub waste: Waste,
     /// Whether `Member::contents` returns a log, which the Raft checkers need.
     pub shows_log: bool,
     /// For each background task: whether its next turn is in the world's event queue.
@@ -110,6 +112,7 @@ impl Machine {
             joins: false,
             status: Status::default(),
             shows_log: false,
+            waste: Waste::default(),
             task_queued: Default::default(),
             lag_free_until_us: Default::default(),
             armed_crash: None,

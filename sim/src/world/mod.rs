@@ -35,6 +35,7 @@ mod queue;
 mod remedies;
 mod repair;
 mod schedule;
+mod waste;
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -60,14 +61,13 @@ use crate::check::repair::RepairCheck;
 pub use crate::compat::run::run_members as run;
 use crate::disk::OpRecord;
 use crate::member::erased::{AnyInvariant, AnyOut, MemberFactory};
-use crate::model::{Checkers, Outcome, Plan, RuleId};
+use crate::model::{Checkers, Outcome, Plan};
 use crate::plan::{Heal, NodeKind, NodeSetup};
 use crate::protocol::Protocol;
 use crate::recorder::Recorder;
 use crate::run_options::RunOptions;
 use crate::search::states::Watch;
 use crate::trace::{Record, Style, TraceEvent};
-use crate::verdict::{Invariant, Verdict};
 
 /// After this many events, a run must be in an endless loop, and is stopped.
 const EVENTS_MAX: u64 = 20_000_000;
@@ -139,6 +139,7 @@ pub(crate) fn run_cluster(
     };
     // If a bug is planted in the engine, it is active as long as this guard lives.
     let _mutant_guard = options.mutant.and_then(|mutant| mutant.broken());
+    let _limits = setup.limits.apply();
     let run = |checks_causes| {
         let mut world = World::new(protocol, plan, options, setup, checks_causes);
         if let Some(deadline_us) = deadline_us {
@@ -148,19 +149,10 @@ pub(crate) fn run_cluster(
         world.run();
         world.report()
     };
-    let outcome = run(!protocol.is_foreign);
-    // Seed files of versions 1 and 2 expect the harm that follows from a cause. So the cause names the
-    // failure only if the run fails in no other way.
-    let is_older = !protocol.is_foreign && setup.kind != NodeKind::Server;
-    let is_cause =
-        |rule: RuleId| rule.names_its_cause() || rule == Invariant::MembershipSafety.into();
-    if is_older && outcome.rule().is_some_and(is_cause) {
-        let harm = run(false);
-        if let Verdict::Fail(_) = harm.verdict {
-            return harm;
-        }
+    if protocol.is_foreign {
+        return run(false);
     }
-    outcome
+    run(true).or_harm(setup.kind != NodeKind::Server, || run(false))
 }
 
 pub(super) struct World {
@@ -170,6 +162,7 @@ pub(super) struct World {
     protocol: &'static Protocol,
     factory: Box<dyn MemberFactory>,
     setup: NodeSetup,
+    checks_causes: bool,
     now_us: u64,
     queue: Queue<SimEvent>,
     net: SimNet,
@@ -232,6 +225,7 @@ impl World {
             plan: plan.clone(),
             options: *options,
             setup,
+            checks_causes,
             now_us: 0,
             queue: Queue::new(),
             net: SimNet::new(plan.seed, plan.net.clone()),

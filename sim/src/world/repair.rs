@@ -82,9 +82,11 @@ impl World {
         let timeout_ticks = self.plan.cluster.election_ticks.into();
         if let Some(check) = self.repair()
             && check.ticks(node).is_multiple_of(timeout_ticks)
-            && self.is_whole_again(node)
         {
-            self.count_as_repaired(node);
+            self.judge_waste(node);
+            if self.is_whole_again(node) {
+                self.count_as_repaired(node);
+            }
         }
     }
 
@@ -173,7 +175,10 @@ impl World {
         if hides_damage {
             return false;
         }
-        let mut reading = pin!(recover(host_on(&copy), store_options(&self.plan.cluster)));
+        let mut reading = pin!(recover(
+            host_on(&copy),
+            store_options(&self.plan.cluster, &self.setup.limits)
+        ));
         let read = loop {
             let mut context = Context::from_waker(Waker::noop());
             if let Poll::Ready(read) = reading.as_mut().poll(&mut context) {
@@ -200,7 +205,10 @@ impl World {
         }
         let copy = machine.disk.fork();
         copy.evict();
-        match unreadable_file(host_on(&copy), store_options(&self.plan.cluster)) {
+        match unreadable_file(
+            host_on(&copy),
+            store_options(&self.plan.cluster, &self.setup.limits),
+        ) {
             Some(why) => Err(format!("n{id} has not found its damage: {why}")),
             None => Ok(()),
         }

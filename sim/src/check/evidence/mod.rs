@@ -11,16 +11,18 @@ mod replication;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_engine::raft::Body;
+use afterimage_engine::repair::Doubt;
 use afterimage_engine::{Event, NodeId, Role, Term};
 
 use self::commands::Commands;
 use self::elections::Elections;
 use self::reads::Reads;
 use self::replication::Replication;
-use super::{Checked, Checker, ClusterModel, Fact, NodeModel, Observation};
+use super::repair::RepairFact;
+use super::{Checked, Checker, ClusterModel, Exemption, Fact, NodeModel, Observation};
 use crate::model::{Finding, RuleId};
 use crate::trace::{Record, TraceEvent};
 
@@ -28,7 +30,16 @@ use crate::trace::{Record, TraceEvent};
 type Judged = Result<(), (RuleId, String)>;
 
 #[derive(Default, Clone)]
-pub(super) struct Evidence(BTreeMap<NodeId, Process>);
+pub(super) struct Evidence {
+    processes: BTreeMap<NodeId, Process>,
+    /// The members that doubt their votes. Such a member may have voted in a later term, so its messages
+    /// confirm no leader until a later one shows that the doubt is over.
+    doubting: BTreeSet<NodeId>,
+    /// The numbers of those messages.
+    doubtful: BTreeSet<u64>,
+    /// An operator has given up the forgotten votes.
+    is_loss_accepted: bool,
+}
 
 /// What one process knows.
 #[derive(Default, Clone)]
@@ -68,6 +79,18 @@ impl Checker for Evidence {
                 ..
             }) => self.event(*id, event, model),
             Observation::Fact(id, fact, messages) => self.fact(id, fact, messages, model),
+            Observation::Exemption(Exemption::LossAccepted { .. }) => {
+                self.is_loss_accepted = true;
+                Ok(())
+            }
+            Observation::Repair(id, RepairFact::Opens(doubt, _) | RepairFact::Doubts(doubt)) => {
+                if *doubt == Some(Doubt::Votes) && !self.is_loss_accepted {
+                    self.doubting.insert(id);
+                } else {
+                    self.doubting.remove(&id);
+                }
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
@@ -101,8 +124,18 @@ impl Evidence {
 
     /// `messages`: how many were sent so far.
     fn fact(&mut self, id: NodeId, fact: Fact, messages: u64, model: &ClusterModel) -> Checked {
+        if matches!(fact, Fact::Sends(_)) && self.doubting.contains(&id) {
+            self.doubtful.insert(messages);
+        }
+        // The doubt is reported until its end is durable, but a leader's clearance ends it at once.
+        if matches!(fact, Fact::Takes(envelope, _) if envelope.message().is_none() && envelope.name() == "clearance")
+        {
+            self.doubting.remove(&id);
+        }
+        let is_doubtful = matches!(fact, Fact::Takes(_, number) if self.doubtful.contains(&number));
         self.judge(id, model, |process, cx| {
             match fact {
+                Fact::OpensOn(_) | Fact::HasSnapshot { .. } | Fact::WritesHint(_) => {}
                 Fact::Sends(envelope) => {
                     if let Some(message) = envelope.message() {
                         process.elections.sends(message)?;
@@ -111,6 +144,9 @@ impl Evidence {
                 }
                 Fact::Takes(envelope, number) => {
                     process.replication.takes(envelope, cx);
+                    if !is_doubtful {
+                        process.reads.trusts(envelope.sender(), number);
+                    }
                     if let Some(message) = envelope.message() {
                         process.elections.takes(message);
                         if !matches!(message.body, Body::PreVote { .. }) {
@@ -138,7 +174,7 @@ impl Evidence {
         model: &ClusterModel,
         judge: impl FnOnce(&mut Process, Context) -> Judged,
     ) -> Checked {
-        let process = self.0.entry(id).or_default();
+        let process = self.processes.entry(id).or_default();
         let (term, node) = (process.term, model.node(id));
         let cx = Context {
             id,

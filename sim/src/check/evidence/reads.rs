@@ -17,6 +17,8 @@ pub(super) struct Reads {
     waiting: BTreeMap<(u64, u64), (usize, Vec<Attempt>)>,
     /// The number of the newest message that it has taken from each member, in each term.
     heard: BTreeMap<(Term, NodeId), u64>,
+    /// The same for any message that its sender has sent without doubting its votes.
+    trusted: BTreeMap<NodeId, u64>,
     /// The last term in which it has committed as a leader.
     committed_in: Option<Term>,
     applied: Index,
@@ -40,6 +42,11 @@ impl Reads {
 
     pub fn hears(&mut self, message: &Message, number: u64) {
         let newest = self.heard.entry((message.term, message.from)).or_default();
+        *newest = number.max(*newest);
+    }
+
+    pub fn trusts(&mut self, from: NodeId, number: u64) {
+        let newest = self.trusted.entry(from).or_default();
         *newest = number.max(*newest);
     }
 
@@ -95,7 +102,10 @@ impl Reads {
         let Some(term) = attempt.leader_term else {
             return Err("which it did not get as a leader");
         };
-        let confirms = |id| id == cx.id || self.heard.get(&(term, id)) > Some(&attempt.messages);
+        let confirms = |id| {
+            id == cx.id
+                || self.heard.get(&(term, id)).min(self.trusted.get(&id)) > Some(&attempt.messages)
+        };
         if !attempt
             .memberships
             .iter()

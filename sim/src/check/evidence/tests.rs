@@ -2,12 +2,13 @@
 
 use afterimage_engine::node::{Reply, Request, RequestKind};
 use afterimage_engine::raft::{Body, Message};
-use afterimage_engine::repair::Envelope;
+use afterimage_engine::repair::{Doubt, Envelope};
 use afterimage_engine::{Entry, EntryKind, Index, NodeId, Role, Term};
 
 use super::Evidence;
+use crate::check::repair::RepairFact;
 use crate::check::testing::{Stream, three_members};
-use crate::check::{ClusterModel, Fact};
+use crate::check::{Checker, ClusterModel, Fact, Observation};
 
 /// A run of three members, and the first complaint about it.
 #[derive(Clone, Default)]
@@ -317,4 +318,26 @@ fn a_command_is_refused_only_before_it_is_appended() {
     appended
         .replies(&refusal)
         .is_unfounded("which it has appended");
+}
+
+#[test]
+fn a_member_that_doubts_its_votes_confirms_no_read() {
+    let answers = |doubt| {
+        let mut run = committed()
+            .then(|it| it.applied(1, "2/1"))
+            .is_asked(RequestKind::Query);
+        run.evidence
+            .observe(
+                Observation::Repair(NodeId(2), &RepairFact::Doubts(doubt)),
+                &run.model,
+            )
+            .unwrap();
+        run.messages += 1;
+        let taken = Fact::Takes(&envelope(2, 1, 2, ANSWER), run.messages);
+        run.sends(2, 1, 2, ANSWER)
+            .fact(1, taken)
+            .replies(&Reply::Done(Vec::new()))
+    };
+    answers(None).is_founded();
+    answers(Some(Doubt::Votes)).is_unfounded("no majority has confirmed");
 }

@@ -294,7 +294,18 @@ impl RepairCheck {
             return self.says(id, doubt).map(|()| false);
         }
         member.lost = member.lost.max(lost);
-        let is_silent = back_to.is_some() || (member.loses_writes && lost > doubt);
+        // A lost write excuses only a loss in its own file, and none that the rest of the log proves.
+        let node = model.node(id);
+        let proven = node
+            .intact
+            .wrongly_dropped(store, contents)
+            .map(Doubt::Entries);
+        let is_invisible = proven <= doubt
+            && match lost {
+                Some(Doubt::Votes) => node.silent_losses.hard_state,
+                _ => node.silent_losses.log,
+            };
+        let is_silent = back_to.is_some() || (member.loses_writes && lost > doubt && is_invisible);
         let is_unnoticed = !member.gaps.is_empty() && lost <= doubt;
         if member.lost > doubt && !is_silent && !is_unnoticed {
             let lost = member.lost.expect("it is the greater one");

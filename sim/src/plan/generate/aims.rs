@@ -130,6 +130,7 @@ pub(super) const RECOVERY: &[Aim] = &[
     aim(OpKind::Write, "hardstate", 1),
 ];
 
+pub(super) const CREATION: &[Aim] = &[any_op(16)];
 /// An append goes after the last record, or into a new segment.
 const APPEND: &[Aim] = &[
     aim(OpKind::Write, "*", 1),
@@ -161,6 +162,19 @@ const CLEAN: &[Aim] = &[
     aim(OpKind::SyncDir, "*", 1),
     any_op(4),
 ];
+/// Operations that a step may need besides its own.
+pub(super) const INCIDENTAL: &[Aim] = &[
+    aim(OpKind::Open, "*", 2),
+    aim(OpKind::Open, "*", 8),
+    aim(OpKind::Read, "*", 2),
+    aim(OpKind::Read, "*", 16),
+    aim(OpKind::Len, "*", 3),
+    aim(OpKind::Create, "*", 2),
+    aim(OpKind::Allocate, "*", 1),
+    aim(OpKind::SetLen, "*", 2),
+    aim(OpKind::List, "*", 1),
+    aim(OpKind::Lock, "*", 1),
+];
 const OTHER: &[Aim] = &[any_op(3)];
 
 /// Where faults land in a step of a plan for one store.
@@ -171,6 +185,7 @@ pub(super) fn aims_in(op: &StoreOp) -> &'static [Aim] {
         StoreOp::HardState { .. } => HARD_STATE,
         StoreOp::Save { .. } | StoreOp::Install { .. } => SNAPSHOT,
         StoreOp::Clean { .. } => CLEAN,
+        StoreOp::Restart => RECOVERY,
         _ => OTHER,
     }
 }

@@ -168,6 +168,7 @@ impl Vocabulary {
             return plan;
         }
         plan.node.lag_us_max = *rng.pick(&[0, 0, 30_000, 200_000]);
+        plan.node.read_us_max = draw_sometimes(seed, "dense/reads", &[50_000, 600_000]);
         if plan.cluster.nodes >= 3 && rng.chance(ratio(2, 3)) {
             self.begin_with_one_of(&OPENINGS, &mut plan, rng);
         }

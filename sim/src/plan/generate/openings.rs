@@ -15,7 +15,7 @@ use crate::plan::{Loss, MessageKind, Milestone};
 pub(super) type Opening = fn(&mut Striker, &mut Plan, u64) -> u64;
 
 /// One that is listed several times is drawn more often.
-pub(super) const OPENINGS: [Opening; 12] = [
+pub(super) const OPENINGS: [Opening; 14] = [
     behind_a_snapshot,
     behind_a_snapshot,
     behind_a_snapshot,
@@ -28,6 +28,8 @@ pub(super) const OPENINGS: [Opening; 12] = [
     short_of_space,
     scattered_damage,
     hole_in_the_log,
+    last_snapshot,
+    damage_in_another_situation,
 ];
 
 const IT: Target = Target::Any;
@@ -157,6 +159,10 @@ fn short_of_space(it: &mut Striker, plan: &mut Plan, at_ms: u64) -> u64 {
 fn scattered_damage(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
     plan.cluster.snapshot_every = plan.cluster.snapshot_every.max(20);
     at_ms += it.timeouts(1, 2);
+    scatter(it, at_ms)
+}
+
+fn scatter(it: &mut Striker, at_ms: u64) -> u64 {
     let mut places = [0, 1, 2, 3, 4, 5];
     it.rng().shuffle(&mut places);
     for (id, place) in (1..=it.generator.nodes).zip(places) {
@@ -165,13 +171,47 @@ fn scattered_damage(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
         let loses = Loss::RotEntries { mask, headers }.action(target, down_ms);
         it.generator.push(at_ms, loses);
     }
-    let kind = MessageKind::new(it.rng().pick::<&str>(&["holdings", "fetch", "fetched"]));
+    disturb_one_of(it, &["holdings", "fetch", "fetched", "clearance"], at_ms)
+}
+
+/// Waits for a message of the repair, which may be lost.
+fn disturb_one_of(it: &mut Striker, kinds: &[&'static str], at_ms: u64) -> u64 {
+    let kind = MessageKind::new(it.rng().pick::<&str>(kinds));
     if it.rng().chance(ratio(1, 2)) {
         let (all, for_ms) = (it.everybody(), it.timeouts(2, 4));
         it.lose_all(at_ms, all, kind, for_ms);
     }
     it.wait(at_ms, IT, Milestone::Sends(kind));
     at_ms
+}
+
+/// The only snapshot is that of a member which can't be elected, so the others must fetch it.
+fn last_snapshot(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+    purge_often(it, plan);
+    at_ms += it.timeouts(1, 2);
+    let holder = it.rng().between(1, plan.cluster.nodes.into());
+    for id in 1..=it.generator.nodes {
+        let file = if id == holder {
+            "hardstate"
+        } else {
+            "snapshot"
+        };
+        let down_ms = it.timeouts(0, 1);
+        it.generator.push(
+            at_ms,
+            Loss::Delete { file }.action(Target::Node(NodeId(id)), down_ms),
+        );
+    }
+    disturb_one_of(it, &["fetch-piece", "fetched-piece"], at_ms)
+}
+
+/// All members are damaged while their logs differ.
+fn damage_in_another_situation(it: &mut Striker, plan: &mut Plan, at_ms: u64) -> u64 {
+    let opening: Opening = *it
+        .rng()
+        .pick(&[dead_tail, dead_tail, rival_leaders, changing_members]);
+    let at_ms = opening(it, plan, at_ms);
+    scatter(it, at_ms)
 }
 
 /// A member starts with whole sectors missing from the middle of a segment.

@@ -1,8 +1,12 @@
 //! Draws a plan's random settings (cluster, network, disk, clients) from its seed. Scenarios such
 //! as `swarm.rs` start from these, and override some.
 
+use std::ops::RangeInclusive;
+
+use afterimage_engine::__private::Knob;
+
 use super::ratio;
-use crate::plan::{Cluster, Disk, Net, NodeSetup, Workload};
+use crate::plan::{Cluster, Disk, Limits, Net, NodeSetup, Workload};
 use crate::rng::{Ratio, SimRng};
 
 pub(super) fn draw_cluster(rng: &mut SimRng, nodes: u32) -> Cluster {
@@ -47,7 +51,31 @@ pub(super) fn draw_node(seed: u64) -> NodeSetup {
         node.sessions_max = rng.between(1, 4) as u32;
     }
     node.checkpoint_every = draw_sometimes(seed, "plan/checkpoint", &[1, 10, 50]);
+    node.detached = rng.chance(ratio(1, 2));
+    if rng.chance(ratio(1, 3)) {
+        node.limits = draw_limits(seed);
+    }
+    // `Node` reads on its own thread unless its host asks for loans.
+    node.lends_reads = node.detached || rng.chance(ratio(7, 8));
     node
+}
+
+/// Lowers about half of the limits, or all: some branches need several of them.
+pub(super) fn draw_limits(seed: u64) -> Limits {
+    let mut rng = SimRng::new(seed, "plan/limits");
+    let share = *rng.pick(&[ratio(1, 2), ratio(1, 2), ratio(1, 1)]);
+    let mut draw = |values: RangeInclusive<u32>| {
+        let (low, high) = (u64::from(*values.start()), u64::from(*values.end()));
+        // Low values are crossed more often.
+        let high = rng.between(low, high);
+        rng.chance(share).then(|| rng.between(low, high) as u32)
+    };
+    Limits {
+        knobs: Knob::ALL.map(|knob| draw(knob.small_values())),
+        open_files: draw(0..=6),
+        scrub_bytes_per_tick: draw(4096..=16_384),
+        aside_bytes_max: draw(0..=8192),
+    }
 }
 
 /// One of `values` in a third of the seeds, else 0 (off). It has a random stream of its own, named

@@ -41,7 +41,7 @@ pub(super) const OF_ANY_PROTOCOL: &[(Fault, Strike)] = &[
     (Fault::IoError, fail),
     (Fault::IoError, fail_a_sync),
 ];
-pub(super) const OF_THE_ENGINE: [Strike; 3] = [transfer, crash_in_a_phase, CHANGE];
+pub(super) const OF_THE_ENGINE: [Strike; 4] = [transfer, crash_in_a_phase, hit_all_disks, CHANGE];
 pub(super) const CHANGE: Strike = change;
 pub(super) const DAMAGE: Strike = |it, at_ms, target| _ = it.generator.harm(at_ms, target);
 
@@ -187,6 +187,18 @@ fn crash_in_a_phase(it: &mut Striker, at_ms: u64, target: Target) {
 fn cut_all_power(it: &mut Striker, at_ms: u64, _: Target) {
     for id in 1..=it.generator.machines {
         cut_power(it, at_ms, Target::Node(NodeId(id)));
+    }
+}
+
+/// Members that share their storage or their load meet the same fault together.
+fn hit_all_disks(it: &mut Striker, at_ms: u64, _: Target) {
+    let strike: Strike = *it
+        .rng()
+        .pick(&[fill, fill, slow, fail, fail_a_sync, crash_in_a_phase]);
+    let seed = it.rng().next_u64();
+    for id in 1..=it.generator.machines {
+        *it.rng() = SimRng::new(seed, "dense/all-disks");
+        strike(it, at_ms, Target::Node(NodeId(id)));
     }
 }
 

@@ -61,8 +61,7 @@ fn a_drawn_plan_for_one_store_reads_back() {
         assert_eq!(generate("store", seed), Ok(plan.clone()), "seed {seed}");
         names.extend(plan.steps.iter().map(|step| step.action.name()));
     }
-    // `heal` is drawn only for the plans that are made of a workload.
-    assert_eq!(never_drawn(&store_actions(), &names), ["heal"].into());
+    assert_eq!(never_drawn(&store_actions(), &names), BTreeSet::new());
 }
 
 #[test]

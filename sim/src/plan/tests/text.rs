@@ -240,7 +240,7 @@ fn refusals_of_sections() {
           ! line 4: section `net` after the first step; sections come first
         nett
           ! line 3: unknown section or step `nett`; \
-            known: scenario, seed, cluster, node, net, disk, workload, and steps such as `s1`
+            known: scenario, seed, cluster, node, limits, host, net, disk, workload, and steps such as `s1`
         net \u{7}
           ! line 3: a control character";
     check_refusals("raft-3", cases);
@@ -382,4 +382,31 @@ fn version_3_has_the_nodes_of_the_server() {
     assert!(older.unwrap_err().to_string().contains("unknown key"));
     let store: Plan = "plan 3\nscenario store".parse().unwrap();
     assert_eq!(store.to_string(), "plan 1\nscenario store\nseed 0x0\n");
+}
+
+#[test]
+fn limits_and_hosts_need_version_4_and_keep_its_defaults_apart() {
+    use crate::model::Plan;
+
+    for text in [
+        "plan 4\nscenario store\nseed 0x0\nlimits open_files=0 write_bytes=64\nhost audits\n",
+        "plan 4\nscenario raft-5\nseed 0x0\ncluster nodes=3\nnode detached inline_reads\n",
+    ] {
+        assert_eq!(text.parse::<Plan>().unwrap().to_string(), text);
+    }
+    for (text, why) in [
+        ("plan 3\nscenario store\nlimits open_files=1", "`plan 4`"),
+        (
+            "plan 4\nhost audits\nscenario raft-3",
+            "only for a single store",
+        ),
+        (
+            "plan 4\nscenario store\nlimits recovery_bytes=8",
+            "from 128",
+        ),
+        ("plan 4\nscenario store\nlimits writebytes=8", "write_bytes"),
+    ] {
+        let error = text.parse::<Plan>().unwrap_err().to_string();
+        assert!(error.contains(why), "{error}");
+    }
 }

@@ -8,7 +8,9 @@ use super::work::{Effect, StoreGenerator};
 use crate::disk::{CrashPoint, DamageKind, FailTrigger, FaultKind, OpKind, Pattern};
 use crate::plan::StoreOp;
 use crate::plan::disk_fault_text::damage_in;
-use crate::plan::generate::aims::{ANY_OP, Aim, RECOVERY, STORE_FAULTS, aim, aims_in};
+use crate::plan::generate::aims::{
+    ANY_OP, Aim, CREATION, INCIDENTAL, RECOVERY, STORE_FAULTS, aim, aims_in,
+};
 use crate::plan::generate::ratio;
 
 /// The kinds of faults that a seed's plan may have. Each seed has about half of them.
@@ -26,6 +28,10 @@ pub(super) enum Fault {
     FailedOp,
     /// The disk fills up, and later has space again.
     Full,
+    /// Any operation fails once, and the process goes on if it can.
+    Transient,
+    /// The host gives up a save or an install.
+    Abandon,
 }
 
 pub(super) const FAULTS: [Fault; 6] = [
@@ -52,6 +58,76 @@ impl StoreGenerator {
             Fault::FailedSync => self.failed_sync(),
             Fault::FailedOp => self.failed_op(),
             Fault::Full => self.full(),
+            Fault::Transient => self.transient(),
+            Fault::Abandon => self.abandon(),
+        }
+    }
+
+    fn transient(&mut self) {
+        let (op, effect) = match self.rng.below(8) {
+            0 if self.can_save() => self.save_and_clean(),
+            1 => (StoreOp::Restart, Effect::Nothing),
+            2 => (StoreOp::Prepare { background: false }, Effect::Nothing),
+            _ => self.draw_work(),
+        };
+        let aims = if self.rng.chance(ratio(1, 3)) {
+            INCIDENTAL
+        } else {
+            aims_in(&op)
+        };
+        let (pattern, nth) = self.draw_aim(aims);
+        let fault = *self
+            .rng
+            .pick(&[FaultKind::Eio, FaultKind::EioDone, FaultKind::Enospc]);
+        self.push(StoreOp::Fail(FailTrigger {
+            pattern,
+            nth,
+            fault,
+        }));
+        self.push(op.clone());
+        self.go_on_after(op, effect);
+    }
+
+    fn abandon(&mut self) {
+        let (op, effect) = if self.can_save() && self.rng.chance(ratio(1, 2)) {
+            self.save()
+        } else {
+            self.install()
+        };
+        let mut abandoned = op.clone();
+        if let StoreOp::Save {
+            bytes, background, ..
+        }
+        | StoreOp::Install {
+            bytes, background, ..
+        } = &mut abandoned
+        {
+            (*bytes, *background) = (bytes.saturating_sub(1) | 1, false);
+        }
+        self.push(abandoned);
+        self.go_on_after(op, effect);
+    }
+
+    /// What a store acknowledges after a failure that it has survived must be durable too.
+    fn go_on_after(&mut self, op: StoreOp, effect: Effect) {
+        self.push(if self.host.supervises {
+            StoreOp::Heal
+        } else {
+            StoreOp::Restart
+        });
+        self.forget_unsynced();
+        if matches!(effect, Effect::Installed { .. }) && self.rng.chance(ratio(1, 2)) {
+            // These appends continue the log that the install may have discarded.
+            let from = self.last + 1;
+            self.new_term();
+            self.appends(1, 2);
+            self.sometimes_cut();
+            self.forget_from(from);
+        }
+        self.apply_uncertain(op, effect);
+        if self.rng.chance(ratio(1, 3)) {
+            (0..self.rng.below(3)).for_each(|_| self.work());
+            self.cut_and_reopen();
         }
     }
 
@@ -200,11 +276,24 @@ impl StoreGenerator {
         self.push(StoreOp::Full { bytes });
         for _ in 0..self.rng.between(1, 4) {
             let (op, effect) = self.draw_work();
-            // An interrupted install would have to be repeated, which fails while the disk is full.
-            if !matches!(op, StoreOp::Install { .. }) {
-                self.push(op.clone());
-                self.apply_uncertain(op, effect);
+            self.push(op.clone());
+            // An install is repeated, which needs space.
+            if matches!(op, StoreOp::Install { .. }) {
+                self.push(StoreOp::Space);
             }
+            self.apply_uncertain(op, effect);
+        }
+        if self.rng.chance(ratio(1, 2)) {
+            // The way out of a full disk: a snapshot, a purge, and then further entries.
+            if let Some(upto) = self.apply_synced() {
+                self.push(StoreOp::Save {
+                    upto,
+                    bytes: 3000,
+                    background: false,
+                });
+            }
+            self.push(StoreOp::Clean { background: false });
+            self.push(StoreOp::Sync);
         }
         let crash = self.rng.chance(ratio(1, 3));
         if crash {
@@ -229,6 +318,23 @@ impl StoreGenerator {
         let (pattern, nth) = self.draw_aim(aims);
         let point = *self.rng.pick(&CrashPoint::ALL);
         self.push(StoreOp::crash(pattern, nth, point, None));
+    }
+
+    /// Arms a power cut, a kill or an error for the first open.
+    pub(super) fn arm_any_fault(&mut self) {
+        match self.rng.below(3) {
+            0 => self.arm_crash(CREATION),
+            1 => self.arm_kill(CREATION),
+            _ => {
+                let ((pattern, nth), fault) =
+                    (self.draw_aim(CREATION), *self.rng.pick(STORE_FAULTS));
+                self.push(StoreOp::Fail(FailTrigger {
+                    pattern,
+                    nth,
+                    fault,
+                }));
+            }
+        }
     }
 
     /// Kills the process within the next step, after one of `aims`.

@@ -9,9 +9,11 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::{Index, NodeId, Term};
 
+use crate::disk::OpKind;
 use crate::model::Plan;
+use crate::plan::generate::aims::{STORE_FAULTS, aim};
 use crate::plan::generate::ratio;
-use crate::plan::{StoreEntry, StoreOp};
+use crate::plan::{HostSetup, StoreEntry, StoreOp};
 use crate::rng::{SimRng, hash};
 
 /// A reader begins at most this many entries before the last applied one.
@@ -19,12 +21,15 @@ const READ_BACK_MAX: u64 = 12;
 
 pub(super) struct StoreGenerator {
     seed: u64,
+    pub host: HostSetup,
     pub rng: SimRng,
     pub steps: Vec<StoreOp>,
     /// The maximum size of an entry's data.
     bytes_max: u64,
     /// Only one in this many drawn `Clean` steps is kept. Rarer purges remove more at once.
     clean_every: u64,
+    /// Two of the draws of `draw_work`, which this plan makes more often (swarm testing).
+    favoured: [u64; 2],
     /// The term of the leader whose entries come next. There is a new one whenever it is uncertain
     /// what the log holds, so that different entries never have the same index and term.
     term: u64,
@@ -77,10 +82,12 @@ impl StoreGenerator {
         let mut reads = stream("read");
         StoreGenerator {
             seed: plan.seed,
+            host: plan.node.host,
             rng,
             steps: Vec::new(),
             bytes_max,
             clean_every,
+            favoured: [0, 1].map(|nth| 8 + hash(&[plan.seed, nth]) % 21),
             term: 2,
             terms: BTreeMap::new(),
             last: 0,
@@ -115,8 +122,12 @@ impl StoreGenerator {
     pub(super) fn work(&mut self) {
         let (op, effect) = self.draw_work();
         let saves_in_background = matches!(op, StoreOp::Save { background, .. } if background);
+        let saves = matches!(op, StoreOp::Save { .. });
         self.push(op);
         self.apply(effect);
+        if saves && !saves_in_background && self.rng.below(2 * self.clean_every) == 0 {
+            self.push(StoreOp::Clean { background: false });
+        }
         // This shows whether the cleaner relies on a snapshot before it is durable.
         if saves_in_background && self.rng.chance(ratio(1, 2)) {
             self.push(StoreOp::Clean { background: true });
@@ -148,15 +159,25 @@ impl StoreGenerator {
         }
     }
 
-    /// Sometimes adds a commit of synced entries, which then count as applied.
+    /// Sometimes adds a commit of entries, which then count as applied.
     fn sometimes_commit(&mut self) {
         if let Some(rng) = &mut self.commit_rng
-            && self.synced > self.applied
+            && self.last > self.applied
             && rng.chance(ratio(1, 3))
         {
-            let upto = rng.between(self.applied + 1, self.synced);
+            let upto = rng.between(self.applied + 1, self.last);
             self.applied = upto;
+            if rng.chance(ratio(1, 8)) {
+                // No error of the hint's file may stop the store.
+                let kind = *rng.pick(&[OpKind::Create, OpKind::Write]);
+                let trigger = aim(kind, "commit", 1).failure(1, *rng.pick(STORE_FAULTS));
+                self.push(StoreOp::Fail(trigger));
+            }
             self.push(StoreOp::Commit { upto: Index(upto) });
+            // Other members have these entries, and no later step may replace them.
+            if upto > self.synced {
+                self.sync_all();
+            }
         }
     }
 
@@ -170,7 +191,8 @@ impl StoreGenerator {
                 synced,
             } => {
                 // The store syncs an append that replaces entries, even one marked `unsynced`.
-                let synced = synced || from <= self.last;
+                let synced = (synced || from <= self.last) && !self.host.pipelines;
+                self.synced = self.synced.min(from - 1);
                 self.terms.split_off(&from);
                 self.last = from - 1 + terms.len() as u64;
                 self.terms.extend((from..).zip(terms));
@@ -228,7 +250,13 @@ impl StoreGenerator {
         assert!(self.applied <= self.last, "an applied entry is missing");
         // The width of a range is its weight. If a guard fails, the step is an append.
         // `StoreOp` says what each step does.
-        match self.rng.below(32) {
+        let is_favoured = self.rng.chance(ratio(1, 4));
+        let kind = if is_favoured {
+            *self.rng.pick(&self.favoured)
+        } else {
+            self.rng.below(32)
+        };
+        match kind {
             0..12 => self.append(),
             12..15 => self.replace(),
             15 if self.last > self.applied => {
@@ -324,7 +352,21 @@ impl StoreGenerator {
 
     fn snapshot_bytes(&mut self) -> u64 {
         let bytes_max = *self.rng.pick(&[0, 100, 1500, 6000]);
-        self.rng.between(0, bytes_max)
+        let bytes_max = if self.bytes_max > 100_000 {
+            1 << 20
+        } else {
+            bytes_max
+        };
+        let bytes = self.rng.between(0, bytes_max);
+        // A snapshot that ends with a full chunk is a case of its own. An odd one may be abandoned.
+        let unit = *self.rng.pick(&[1, 1, 1, 512]) * (1 + u64::from(self.host.abandons));
+        bytes / unit * unit
+    }
+
+    /// Counts all synced entries as applied, and returns the last one.
+    pub(super) fn apply_synced(&mut self) -> Option<Index> {
+        self.applied = self.applied.max(self.synced);
+        (self.applied > 0).then_some(Index(self.applied))
     }
 
     pub(super) fn can_save(&self) -> bool {
@@ -339,9 +381,11 @@ impl StoreGenerator {
         (StoreOp::Clean { background: false }, Effect::Nothing)
     }
 
-    fn save(&mut self) -> (StoreOp, Effect) {
-        self.sync_all();
-        let upto = self.rng.between(self.applied + 1, self.last);
+    pub(super) fn save(&mut self) -> (StoreOp, Effect) {
+        if self.synced <= self.applied || self.rng.chance(ratio(1, 2)) {
+            self.sync_all();
+        }
+        let upto = self.rng.between(self.applied + 1, self.synced);
         let op = StoreOp::Save {
             upto: Index(upto),
             bytes: self.snapshot_bytes(),
@@ -350,7 +394,7 @@ impl StoreGenerator {
         (op, Effect::Applied(upto))
     }
 
-    fn install(&mut self) -> (StoreOp, Effect) {
+    pub(super) fn install(&mut self) -> (StoreOp, Effect) {
         let ends_in_log = self.last > self.applied && self.rng.chance(ratio(2, 3));
         if ends_in_log {
             self.sync_all();

@@ -1,0 +1,355 @@
+//! Tests the rows of "Where a check stands down" in `docs/fault-model.md`. Each test has a run that the
+//! exemption excuses, and a violation just outside it. The rows that need a whole world are tested in
+//! `tests/exemptions.rs`.
+
+use afterimage_engine::Role::{Follower, Leader};
+use afterimage_engine::raft::Body;
+use afterimage_engine::repair::{Doubt, Position};
+use afterimage_engine::{Index, NodeId, Term};
+
+use super::intact::Intact;
+use super::repair::RepairFact;
+use super::testing::*;
+use super::{DISK_ROLLED_BACK, Exemption, Fact, Observation};
+use crate::trace::{Contents, TraceEvent};
+
+fn at(index: u64) -> Position {
+    Position::new(Term(1), Index(index))
+}
+
+fn in_term_1(names: &str) -> Contents {
+    voted(log(names), 1, None)
+}
+
+impl Observed {
+    fn is_told(&self, node: u64, fact: RepairFact) -> Self {
+        self.sees(Observation::Repair(NodeId(node), &fact))
+    }
+
+    fn exempts(&self, exemption: Exemption) -> Self {
+        self.sees(Observation::Exemption(exemption))
+    }
+
+    fn accepts_loss(&self, first_lost: Option<u64>) -> Self {
+        self.exempts(Exemption::LossAccepted {
+            first_lost: first_lost.map(Index),
+        })
+    }
+
+    /// n1 starts on a disk with these records, each with its index and its floor.
+    fn starts_on(&self, incarnation: u64, records: &[(u64, u64)], hint: u64) -> Self {
+        let records = records
+            .iter()
+            .map(|(index, floor)| (at(*index), Index(*floor)))
+            .collect();
+        self.then(|it| {
+            it.power_cut(1)
+                .push(Some(1), TraceEvent::Boot { incarnation })
+        })
+        .fact(
+            1,
+            Fact::OpensOn(&Intact {
+                records,
+                hint: Index(hint),
+            }),
+        )
+    }
+
+    fn starts(&self, incarnation: u64) -> Self {
+        self.starts_on(incarnation, &[], 0)
+    }
+
+    fn opens(&self, doubt: Option<Doubt>, found: Contents) -> Self {
+        let mut run = self.is_told(1, RepairFact::Opens(doubt, &found));
+        if run.repair().open_has_lost {
+            run = run.exempts(Exemption::StoreRestarts(NodeId(1), &found));
+        }
+        run.then(|it| it.up(1, found))
+    }
+
+    fn is_rolled_back(&self) -> Self {
+        self.then(|it| {
+            it.push(
+                Some(1),
+                TraceEvent::Fault {
+                    kind: DISK_ROLLED_BACK,
+                },
+            )
+        })
+        .is_told(1, RepairFact::GoesBack(1))
+    }
+
+    fn takes(&self, to: u64, from: u64, last: Option<Position>) -> Self {
+        let (from, word, joins) = (NodeId(from), self.repair().word(NodeId(from)), false);
+        self.is_told(
+            to,
+            RepairFact::Takes {
+                from,
+                word,
+                last,
+                joins,
+            },
+        )
+    }
+}
+
+/// n2 has won term 1, and it and n1 have appended 1/1..3.
+fn appended(run: &Observed) -> Observed {
+    run.then(|it| {
+        it.hard_state(1, 1, None)
+            .voted(2, 1, 2)
+            .hard_state(2, 1, Some(2))
+            .voted(3, 1, 2)
+            .hard_state(3, 1, Some(2))
+            .role(2, 1, Leader)
+            .append(2, "1/1..3")
+            .durable(2, 3)
+            .append(1, "1/1..3")
+    })
+}
+
+fn committed() -> Observed {
+    let accepted = Body::AppendAccepted {
+        match_index: Index(3),
+    };
+    appended(&Observed::repairing(false))
+        .then(|it| it.durable(1, 3).sent(1, 2, 1, accepted).committed(2, 3, 1))
+}
+
+#[test]
+fn nothing_that_follows_undoes_the_first_violation() {
+    let lost = acked_three()
+        .observed()
+        .then(|it| it.reboot(1).up(1, empty()));
+    let later = lost
+        .then(|it| it.lost_write_of(1, "log-1").append(1, "1/9"))
+        .accepts_loss(Some(1));
+    later
+        .exempts(Exemption::NeedNotConverge)
+        .breaks("acked-durable");
+}
+
+#[test]
+fn damage_excuses_only_reported_losses_of_its_own_disk() {
+    let rotten = |node| acked_three().rotten(node).reboot(1).observed();
+    let cuts = |it: Stream| it.recovered(1, &[Warning::CutTail]).up(1, log("1/1..2"));
+    rotten(1).then(cuts).passes();
+    rotten(2).then(cuts).breaks("acked-durable");
+    rotten(1)
+        .then(|it| it.up(1, log("1/1..2")))
+        .breaks("corruption-reported");
+    rotten(1).then(|it| it.open_refused(1)).passes();
+    rotten(2)
+        .then(|it| it.open_refused(1))
+        .breaks("recovery-available");
+    rotten(1)
+        .then(|it| it.open_failed(1, NO_FAULT))
+        .breaks("corruption-reported");
+}
+
+#[test]
+fn a_lost_write_excuses_no_loss_that_the_disk_shows() {
+    let finds_one = |records, hint, warnings| {
+        let run = acked_three()
+            .lost_write_of(1, "log-1")
+            .observed()
+            .starts_on(2, records, hint);
+        run.then(|it| it.recovered(1, warnings).up(1, log("1/1")))
+    };
+    let reported = &[Warning::CutTail][..];
+    finds_one(&[], 1, &[]).passes();
+    finds_one(&[], 2, &[]).breaks("corruption-reported");
+    finds_one(&[(3, 1)], 0, reported).passes();
+    finds_one(&[(3, 1)], 0, &[]).breaks("corruption-reported");
+    finds_one(&[(3, 2)], 0, reported).breaks("corruption-reported");
+    finds_one(&[(2, 1)], 0, reported).breaks("corruption-reported");
+}
+
+#[test]
+fn only_a_reported_corruption_excuses_a_gap_after_the_snapshot() {
+    let run = new_store().rotten(1).reboot(1).observed();
+    let corrupt = Contents {
+        unreadable: Some("bad".to_owned().into()),
+        corrupt: true,
+        ..empty_from(5)
+    };
+    run.then(|it| it.up(1, corrupt)).passes();
+    run.then(|it| it.up(1, empty_from(5)))
+        .breaks("snapshot-covers-log");
+}
+
+#[test]
+fn opens_of_one_damaged_image_must_agree() {
+    let rotten = acked_three().rotten(1).observed();
+    let differ = |it: Stream| it.reopened(1, log("1/1..2")).up(1, log("1/1..3"));
+    rotten.then(|it| it.reboot(1).reopen_failed(1)).passes();
+    rotten.then(|it| differ(it.killed(1).boot(1))).passes();
+    rotten
+        .then(|it| differ(it.reboot(1)))
+        .breaks("recovery-idempotent");
+}
+
+#[test]
+fn a_rollback_excuses_only_the_next_open() {
+    let back = committed()
+        .is_rolled_back()
+        .starts(2)
+        .opens(None, in_term_1("1/1..2"));
+    back.passes();
+    back.starts(3)
+        .opens(None, in_term_1("1/1"))
+        .breaks("loss-admitted");
+}
+
+#[test]
+fn a_member_must_admit_a_lost_write_that_its_disk_shows() {
+    let lost = committed().then(|it| it.lost_write_of(1, "log-1"));
+    let finds_one = |records, doubt| lost.starts_on(2, records, 0).opens(doubt, in_term_1("1/1"));
+    finds_one(&[(3, 1)], None).passes();
+    finds_one(&[(3, 2)], Some(Doubt::Entries(at(3)))).passes();
+    finds_one(&[(3, 2)], None).breaks("loss-admitted");
+    lost.starts(2)
+        .opens(None, log("1/1..3"))
+        .breaks("loss-admitted");
+    let repaired = lost.exempts(Exemption::Repaired(NodeId(1)));
+    repaired
+        .starts(2)
+        .opens(None, in_term_1("1/1"))
+        .breaks("loss-admitted");
+}
+
+#[test]
+fn a_member_that_knows_its_loss_must_refuse_a_shorter_log() {
+    let votes = |doubt| {
+        let back = committed()
+            .is_rolled_back()
+            .starts(2)
+            .opens(doubt, in_term_1("1/1"));
+        back.takes(1, 3, Some(at(2))).then(|it| it.voted(1, 2, 3))
+    };
+    votes(None).passes();
+    votes(Some(Doubt::Entries(at(3)))).breaks("doubt-limits-votes");
+}
+
+#[test]
+fn a_witness_must_be_heeded_for_eight_starts_and_in_the_term_of_the_disk() {
+    let meets = |starts: u64, term| {
+        let told = committed()
+            .takes(2, 1, None)
+            .then(|it| it.hard_state(1, term, None));
+        let restart = |run: Observed, nth| {
+            run.starts(1 + nth)
+                .opens(None, voted(log("1/1"), term, None))
+        };
+        (1..=starts)
+            .fold(told.is_rolled_back(), restart)
+            .takes(2, 1, None)
+    };
+    meets(8, 1).breaks("witness-heeded");
+    meets(9, 1).passes();
+    meets(8, 2).passes();
+}
+
+#[test]
+fn short_writes_excuse_a_doubt_but_no_loss_beyond_it() {
+    let doubts = |has_short_writes, bound| {
+        let run = appended(&Observed::repairing(has_short_writes)).then(|it| it.durable(1, 3));
+        run.starts(2)
+            .opens(Some(Doubt::Entries(at(bound))), in_term_1("1/1"))
+    };
+    doubts(true, 3).passes();
+    doubts(false, 3).breaks("doubt-explained");
+    doubts(true, 2).breaks("loss-admitted");
+}
+
+#[test]
+fn an_accepted_loss_ends_a_doubt_but_keeps_the_earlier_entries() {
+    let doubting = committed()
+        .then(|it| it.rotten(1))
+        .starts(2)
+        .opens(Some(Doubt::Entries(at(3))), in_term_1("1/1"));
+    doubting
+        .is_told(1, RepairFact::Doubts(None))
+        .breaks("doubt-lasts");
+    let leads = |first_lost| {
+        let run = doubting
+            .accepts_loss(Some(first_lost))
+            .is_told(1, RepairFact::Doubts(None));
+        run.then(|it| {
+            it.voted(1, 2, 1)
+                .hard_state(1, 2, Some(1))
+                .voted(3, 2, 1)
+                .hard_state(3, 2, Some(1))
+                .role(1, 2, Leader)
+        })
+    };
+    leads(2).passes();
+    leads(3).breaks("leader-completeness");
+}
+
+#[test]
+fn a_repaired_member_counts_for_a_commit_only_with_the_entry() {
+    let damaged = appended(&Observed::repairing(false)).then(|it| it.rotten(1));
+    damaged.then(|it| it.committed(2, 3, 1)).passes();
+    let repaired = damaged.exempts(Exemption::Repaired(NodeId(1)));
+    repaired
+        .then(|it| it.committed(2, 3, 1))
+        .breaks("membership-safety");
+}
+
+#[test]
+fn reads_may_go_back_only_after_committed_entries_are_given_up() {
+    let written = Stream::new().put(1, 1, 1, 10).wrote(1, 1, 5).observed();
+    let stale = |it: Stream| it.get(2, 1, 1).read(2, 1, 0, 0);
+    written.accepts_loss(Some(5)).then(stale).passes();
+    written.accepts_loss(None).then(stale).breaks("fresh-reads");
+    written
+        .then(stale)
+        .accepts_loss(Some(5))
+        .breaks("fresh-reads");
+}
+
+#[test]
+fn only_a_term_that_no_member_knows_may_be_used_again() {
+    let after_loss = |known| {
+        let run = new_store()
+            .up(2, empty())
+            .hard_state(2, known, None)
+            .role(1, 3, Leader)
+            .append(1, "3/1");
+        run.observed().accepts_loss(None)
+    };
+    after_loss(2)
+        .then(|it| it.role(2, 3, Leader).append(2, "3/1-forged"))
+        .passes();
+    after_loss(3)
+        .then(|it| it.role(2, 3, Leader))
+        .breaks("election-safety");
+    after_loss(3)
+        .then(|it| it.append(2, "3/1-forged"))
+        .breaks("log-matching");
+}
+
+#[test]
+fn a_member_outside_the_core_may_lag_but_not_differ() {
+    let core = three_members()
+        .healed_core(&[1, 2])
+        .converged()
+        .ends_as(1, Leader, 1, 9, 7)
+        .ends_as(2, Follower, 1, 9, 7)
+        .observed();
+    core.then(|it| it.ends_as(3, Follower, 1, 8, 6)).passes();
+    core.then(|it| it.ends_as(3, Follower, 1, 9, 6))
+        .breaks("converges");
+}
+
+#[test]
+fn a_cluster_that_is_right_to_wait_must_still_be_safe() {
+    let healed = committed().then(|it| it.healed());
+    healed.breaks("converges");
+    let waits = healed.exempts(Exemption::NeedNotConverge);
+    waits.passes();
+    waits
+        .then(|it| it.applied(2, "1/1-forged"))
+        .breaks("state-machine-safety");
+}

@@ -1,0 +1,36 @@
+//! Tests the rows of "Where a check stands down" in `docs/fault-model.md` that need a whole world.
+
+use afterimage_sim::__private::{Plan, Runner, StoredPlan};
+use afterimage_sim::mutants::find;
+use afterimage_sim::run::RunOptions;
+
+fn verdict(plan: &Plan, bug: Option<&str>) -> String {
+    let options = RunOptions::with_mutant(bug.map(|name| find(name).unwrap()));
+    Runner::new(None).run_with(plan, options).headline()
+}
+
+#[test]
+fn a_healthy_majority_must_serve_beside_a_damaged_member() {
+    // The cache hides the damage, so the members count as damaged until the faults end.
+    let with_damaged = |steps: &str| {
+        let text = format!(
+            "plan 4\nscenario raft-5\ncluster duration_ms=6000 segment_bytes=4000000 snapshot_every=9999\nworkload clients=1 reads=0/1\n\
+            s1 @500 transfer n1\ns2 @1000 rot n2 file=log-* sector=0\n{steps}\n\
+            s4 @1500 slow n1 factor=100000 for=9000"
+        );
+        verdict(&text.parse().unwrap(), Some("stalled-leader-stays"))
+    };
+    assert_eq!(with_damaged(""), "fail(majority-serves)");
+    assert_eq!(with_damaged("s3 @1000 rot n3 file=log-* sector=0"), "pass");
+}
+
+#[test]
+fn only_repeated_requests_extend_the_time_to_converge() {
+    let file: StoredPlan = include_str!("../../seeds/retries-outrun-the-log.toml")
+        .parse()
+        .unwrap();
+    let mut plan = file.plan;
+    assert_eq!(verdict(&plan, None), "pass");
+    (plan.workload.timeout_ms, plan.cluster.converge_ms) = (60_000, 1);
+    assert_eq!(verdict(&plan, None), "fail(converges)");
+}
