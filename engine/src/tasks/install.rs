@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::publish::{Publishing, is_newer, publish};
-use super::snapshot_writer::{SnapshotWriter, TmpGuard};
+use super::snapshot_writer::SnapshotWriter;
 use super::step_running;
 use crate::entry::SnapshotMeta;
 use crate::error::{Error, Result};
@@ -210,9 +210,7 @@ async fn receive(
 ) -> Result<Installed> {
     shared.state().check_not_poisoned()?;
     shared.observe(Event::Begin(Phase::SnapshotInstall));
-    let mut writer = SnapshotWriter::create(&shared, meta).await?;
-    // Has the temporary file deleted, unless it becomes the current snapshot.
-    let mut tmp = TmpGuard::new(&shared, &writer);
+    let (mut writer, mut tmp) = SnapshotWriter::create(&shared, meta).await?;
     loop {
         let (piece, done) = {
             let mut inbox = lock(&inbox);

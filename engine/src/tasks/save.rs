@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::publish::{Publishing, is_newer, publish};
-use super::snapshot_writer::{SnapshotSource, SnapshotWriter, TmpGuard};
+use super::snapshot_writer::{SnapshotSource, SnapshotWriter};
 use crate::entry::SnapshotMeta;
 use crate::error::{Error, Result};
 use crate::event::{Event, Phase};
@@ -35,8 +35,7 @@ pub(crate) fn save(
             }
         }
         shared.observe(Event::Begin(Phase::SnapshotSave));
-        let mut writer = SnapshotWriter::create(&shared, meta).await?;
-        let mut tmp = TmpGuard::new(&shared, &writer);
+        let (mut writer, mut tmp) = SnapshotWriter::create(&shared, meta).await?;
         let saved = match stream(&shared, &mut source, &mut writer).await {
             Ok(()) => sync_and_rename(&shared, writer, replaces_equal).await,
             Err(e) => Err(e),

@@ -8,6 +8,7 @@ use crate::dir::{EarlyWriteback, Handle};
 use crate::entry::SnapshotMeta;
 use crate::error::{Error, Op, Result};
 use crate::fs::SyncMode;
+use crate::knob::{Knob, Limit};
 use crate::membership::encode_membership;
 use crate::shared::Shared;
 use crate::shared::reserve::Loan;
@@ -16,7 +17,7 @@ use crate::snapshot::{
 };
 
 /// Write-back is started after every this many bytes, so that the final sync has less to do.
-const WRITE_BACK: u64 = 8 << 20;
+const WRITE_BACK: Limit<u64> = Limit(8 << 20, Knob::WriteBackBytes);
 
 /// A frozen state of a state machine, read once from start to end.
 pub trait SnapshotSource: Send {
@@ -52,7 +53,7 @@ impl SnapshotSource for io::Empty {
 
 /// A snapshot that is being written into its file, chunk by chunk.
 pub(crate) struct SnapshotWriter {
-    pub tmp: String,
+    tmp: String,
     file: Handle,
     pub meta: SnapshotMeta,
     membership: Vec<u8>,
@@ -68,19 +69,27 @@ pub(crate) struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// Creates the temporary file. The caller guards it with a `TmpGuard` until it is renamed.
-    pub async fn create(shared: &Arc<Shared>, meta: SnapshotMeta) -> Result<Self> {
+    /// Creates the temporary file. The caller must hold the guard until the file is renamed.
+    pub(super) async fn create(
+        shared: &Arc<Shared>,
+        meta: SnapshotMeta,
+    ) -> Result<(Self, TmpGuard<'_>)> {
         let membership = encode_membership(&meta.membership);
         if membership.len() > MEMBERSHIP_BYTES_MAX {
             return Err(Error::Misuse("the membership is larger than 1 MiB"));
         }
         let tmp = shared.tmp_name(snapshot::NAME);
+        // The file may exist although its creation reports an error, or the job is dropped there.
+        let guard = TmpGuard {
+            shared,
+            name: Some(tmp.clone()),
+        };
         let mut loan = Loan::new(shared);
         let mut created = shared.dir.create_new(&tmp).await;
         if loan.make_room_after(&created).await? {
             created = shared.dir.create_new(&tmp).await;
         }
-        Ok(SnapshotWriter {
+        let writer = SnapshotWriter {
             tmp,
             file: created?,
             chunks: ChunkLayout {
@@ -93,11 +102,12 @@ impl SnapshotWriter {
             membership,
             chunks_written: 0,
             pending: Vec::new(),
-            writeback: EarlyWriteback::new(0, WRITE_BACK),
+            writeback: EarlyWriteback::new(0, WRITE_BACK.get()),
             loan,
             data_len: 0,
             crc_of_chunk_crcs: crc32fast::Hasher::new(),
-        })
+        };
+        Ok((writer, guard))
     }
 
     fn room_in_chunk(&self) -> usize {
@@ -202,14 +212,7 @@ pub(super) struct TmpGuard<'a> {
     name: Option<String>,
 }
 
-impl<'a> TmpGuard<'a> {
-    pub fn new(shared: &'a Shared, writer: &SnapshotWriter) -> Self {
-        TmpGuard {
-            shared,
-            name: Some(writer.tmp.clone()),
-        }
-    }
-
+impl TmpGuard<'_> {
     /// The file was renamed, and is now the current snapshot.
     pub fn keep(&mut self) {
         self.name = None;
