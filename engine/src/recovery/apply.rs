@@ -80,7 +80,11 @@ pub(super) async fn apply(
     }
     // The cleaner gets `garbage`. The report also lists the files that this open removes itself.
     let mut garbage = notes.report.garbage.clone();
-    let removed = limit_garbage(&shared, &garbage).await?;
+    let removed = if log.forgets_cut(&notes) {
+        Vec::new()
+    } else {
+        limit_garbage(&shared, &garbage).await?
+    };
     notes.report.garbage.extend(unfinished);
     let hidden_by_tail_copy = copy::make_durable(&shared, &log, &mut notes).await?;
     garbage.extend(hidden_by_tail_copy);

@@ -49,8 +49,8 @@ pub(super) async fn make_durable(
     let to = log.end.index.prev();
     let from = match log.unproven() {
         Some(first) => first,
-        // `from..=to` is empty: the new segment only hides the torn ones.
-        None if !log.torn.is_empty() => to.next(),
+        // `from..=to` is empty: the new segment only hides the torn ones, or records the cut.
+        None if !log.torn.is_empty() || log.forgets_cut(notes) => to.next(),
         None => return Ok(Vec::new()),
     };
     if !rule!(UnprovenRecordsAreWrittenAgain) {

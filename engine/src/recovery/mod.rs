@@ -179,6 +179,11 @@ impl Log {
         (first < self.end.index).then_some(first)
     }
 
+    /// Whether only files that are about to be removed show that the tail was cut.
+    fn forgets_cut(&self, notes: &Notes) -> bool {
+        notes.report.ambiguous_tail && self.live.is_empty()
+    }
+
     /// If the log ends before the snapshot does, it is dropped, and a new one begins right
     /// after the snapshot.
     fn begin_after(&mut self, snapshot: &SnapshotMeta, notes: &mut Notes) {
