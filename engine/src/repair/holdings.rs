@@ -14,7 +14,9 @@ use crate::knob::{Knob, Limit};
 use crate::raft::LogView;
 use crate::rule::rule;
 
-/// A member reports at most this many spans, with its snapshot. Later ones follow as its log grows.
+/// Released versions refuse more spans, with the snapshot's. A member exceeds this only if its log has
+/// over half as many terms: its peers must know where that ends, and what the files set aside add.
+/// Later spans of those files follow as its log grows.
 const SPANS_MAX: Limit<usize> = Limit(512, Knob::Spans);
 
 /// Successive entries of one term.
@@ -85,13 +87,14 @@ impl Holdings {
             });
             prev = Position::new(term, last);
         }
+        let of_log = spans.len();
         let is_new = |span: &Span| span.last > snapshot.index && !ends.has(span.end());
         for span in aside.into_iter().filter(is_new) {
             if !spans.last_mut().is_some_and(|last| last.absorb(&span)) {
                 spans.push(span);
             }
         }
-        spans.truncate(SPANS_MAX.get() - 1);
+        spans.truncate((SPANS_MAX.get() - 1).max(of_log + SPANS_MAX.get() / 2));
         let has_snapshot = snapshot.index > Index(0);
         Holdings {
             doubt,
@@ -106,7 +109,8 @@ impl Holdings {
     pub(crate) fn is_possible(&self) -> bool {
         let is_index = |index: Index| index.0 <= NUMBER_MAX;
         let is_span = |it: &Span| Index(0) < it.first && it.first <= it.last && is_index(it.last);
-        self.spans.len() <= SPANS_MAX.get()
+        let entries = self.last_index.0.saturating_sub(self.snapshot_index.0);
+        self.spans.len() as u64 <= entries.saturating_add(SPANS_MAX.get() as u64)
             && is_index(self.last_index.max(self.snapshot_index))
             && self.spans.iter().all(is_span)
     }
@@ -385,6 +389,15 @@ mod tests {
         let mut ends = Ends::of_snapshot(Position::default());
         (ends.terms).extend(terms.iter().map(|(term, last)| (Term(*term), Index(*last))));
         ends
+    }
+
+    #[test]
+    fn many_terms_hide_neither_the_end_of_the_log_nor_what_is_set_aside() {
+        let ends = log(&Vec::from_iter((1..=600).map(|n| (n, n))));
+        let aside = span(600, 602, 605, None);
+        let held = Holdings::new(None, &ends, vec![aside], false);
+        assert_eq!(held.end(), Some(at(600, 600)));
+        assert!(held.spans.contains(&aside) && held.is_possible());
     }
 
     /// The term and the index that are fetched first.
