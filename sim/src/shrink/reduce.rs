@@ -66,6 +66,7 @@ const WAYS: &[Way] = &[
     Way::Each(members::fewer),
     Way::Chunks(steps::fewer),
     Way::Each(log::shorter),
+    Way::Chunks(steps::fewer_with_any_segment),
     Way::Each(settings::default_settings),
     Way::Each(settings::fewer_clients),
     Way::Each(log::lower),

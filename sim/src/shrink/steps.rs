@@ -1,7 +1,8 @@
 //! Proposes smaller versions of a failing plan by leaving out steps. `reduce.rs` runs these
 //! *candidates*, and continues with the first that breaks the same invariant.
 
-use crate::model::{Outcome, Plan};
+use crate::model::{Action, Outcome, Plan};
+use crate::plan::StoreOp;
 
 /// Splits the steps into chunks of this size, and makes one candidate without each chunk. It begins
 /// with the last chunk, because later steps depend on earlier ones.
@@ -13,6 +14,28 @@ pub(super) fn fewer(failed: &Outcome, chunk: usize) -> Vec<Plan> {
         fewer.steps.drain(end.saturating_sub(chunk)..end);
         candidates.push(fewer);
     }
+    candidates
+}
+
+/// A run writes the name of the damaged segment into its plan, and with fewer steps no segment has that
+/// name. So these candidates let the next run choose again.
+pub(super) fn fewer_with_any_segment(failed: &Outcome, chunk: usize) -> Vec<Plan> {
+    let mut candidates = fewer(failed, chunk);
+    if chunk == 1 {
+        candidates.extend(super::log::shorter(failed));
+    }
+    candidates.retain_mut(|plan| {
+        let mut has_changed = false;
+        for step in &mut plan.steps {
+            if let Action::Store(StoreOp::Damage(damage)) = &mut step.action
+                && damage.file.contains("log-")
+            {
+                (damage.file, damage.sector, damage.bit) = ("log-*".to_owned(), None, None);
+                has_changed = true;
+            }
+        }
+        has_changed
+    });
     candidates
 }
 
