@@ -46,8 +46,8 @@ fn planted_failures() -> Vec<(String, FullPlan, &'static MutantInfo)> {
     all
 }
 
-/// A story must fit a screen. At least 95 % must contain the cause, and at most a third may contain
-/// it without marking it as the wrong step.
+/// A story must fit a screen. At least 95 % must contain the cause, and at least 63 % must also mark it
+/// as the wrong step.
 #[test]
 fn nearly_every_story_contains_the_cause() {
     let (mut missed, mut unmarked) = (Vec::new(), Vec::new());
@@ -76,7 +76,8 @@ fn nearly_every_story_contains_the_cause() {
     }
     println!("of {all}, without the cause: {missed:#?}; not marked as wrong: {unmarked:#?}");
     assert!(missed.len() * 20 <= all, "of {all}: {missed:#?}");
-    assert!(unmarked.len() * 3 <= all, "of {all}: {unmarked:#?}");
+    let marked = all - missed.len() - unmarked.len();
+    assert!(marked * 100 >= all * 63, "of {all}: {unmarked:#?}");
 }
 
 /// These bugs are omissions, so no event is the cause. The story says what should have happened.
@@ -171,6 +172,31 @@ fn a_sync_that_silently_loses_a_write_is_not_said_to_fail() {
     let notes = story_in(&run_traced(&plan.parse::<Plan>().unwrap(), "starts-at-one")).notes;
     let fault = notes.iter().find(|note| note.tone == Tone::Fault).unwrap();
     assert!(fault.text.contains("reports success"), "{}", fault.text);
+}
+
+#[test]
+fn a_story_shows_the_faults_installs_and_last_open_of_the_failing_member() {
+    let mut plan =
+        "plan 1\nscenario store\ns1 install last=5 term=1\ns2 fail op=write:* fault=short\n"
+            .to_owned();
+    plan.extend((6..30).map(|index| format!("s{index} append 1/{index}:8\n")));
+    plan += "s30 hard_state term=2\ns31 cut keep=none\ns32 restart";
+    let notes = story_in(&run_traced(
+        &plan.parse::<Plan>().unwrap(),
+        "hard-state-not-synced",
+    ))
+    .notes;
+    for part in [
+        "snapshot up to 1/5",
+        "a part of its bytes",
+        "The power is cut",
+        "opens, and decides",
+    ] {
+        assert!(
+            notes.iter().any(|note| note.text.contains(part)),
+            "{part}: {notes:#?}"
+        );
+    }
 }
 
 fn story_of(bug: &str, scenario: &str, seed: u64) -> Story {

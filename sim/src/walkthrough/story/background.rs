@@ -3,6 +3,7 @@
 
 use afterimage_engine::{Event, NodeId};
 
+use super::fallback::in_words;
 use super::history::{EventIndex, Events, FileNumber, History, stops_process, syncs};
 use super::note::{Note, Tone};
 use crate::disk::OpKind;
@@ -11,7 +12,8 @@ use crate::trace::names::{short, short_all};
 
 const FILE_NOTES_MAX: usize = 6;
 const DELETION_NOTES_MAX: usize = 3;
-const RECOVERY_NOTES_MAX: usize = 3;
+const DECISIONS_MAX: usize = 4;
+const INSTALLS_MAX: usize = 2;
 /// A note points to at most this many related writes.
 pub(super) const WRITES_MAX: usize = 8;
 
@@ -63,22 +65,56 @@ pub(super) fn deletion_notes(run: &History, node: NodeId, since: EventIndex) -> 
         .collect()
 }
 
-/// The first decisions of the node's latest recovery.
+/// What the node's latest open has decided, unless that created the store.
 pub(super) fn recovery_notes(run: &History, node: NodeId) -> Vec<Note> {
     let since = |start| run.events_of(node, start..run.failed_at);
-    let booted_at = since(0).last_that(|event| matches!(event, TraceEvent::Boot { .. }));
-    let decisions = since(booted_at.unwrap_or(0)).pick(|event| match event {
-        TraceEvent::Engine(Event::Decided { what }) => Some(short_all(what)),
+    let is_restart = |event: &TraceEvent| matches!(event, TraceEvent::Boot { incarnation: 2.. });
+    let Some(booted_at) = since(0).last_that(is_restart) else {
+        return Vec::new();
+    };
+    let up_at = since(booted_at).first_that(|event| matches!(event, TraceEvent::Up(_)));
+    let open = run.events_of(node, booted_at..up_at.unwrap_or(run.failed_at));
+    let decisions = open.pick(|event| match event {
+        TraceEvent::Engine(Event::Decided { what }) => Some(short_all(what).to_string()),
         _ => None,
     });
-    decisions
-        // These two texts of `engine/src/recovery` follow from the other decisions.
-        .filter(|(_, text)| !text.ends_with("written again") && !text.ends_with("a new store"))
-        .take(RECOVERY_NOTES_MAX)
-        .map(|(at, decision)| {
-            let text = format!("n{node} opens, and decides: {decision}.");
-            Note::new(at, Tone::Plain, text)
-        })
+    let (events, texts): (Vec<EventIndex>, Vec<String>) = decisions.unzip();
+    let shown = texts[texts.len().saturating_sub(DECISIONS_MAX)..].join("; ");
+    let note = |at: &EventIndex| {
+        Note::new(
+            *at,
+            Tone::Plain,
+            format!("n{node} opens, and decides: {shown}."),
+        )
+        .related_to(events.clone())
+    };
+    events.last().map(note).into_iter().collect()
+}
+
+/// Where the node has its state from: its last installs and restore, and its last open. Each story shows
+/// these, because no explanation can know whether they matter for an unknown bug.
+pub(super) fn origin_notes(run: &History, node: NodeId) -> Vec<Note> {
+    let latest = |count, is_wanted: fn(&Event) -> bool| {
+        let events = run.events_of(node, 0..run.failed_at).rev();
+        let wanted =
+            events.filter(move |(_, it)| matches!(it, TraceEvent::Engine(it) if is_wanted(it)));
+        wanted.take(count)
+    };
+    let installs = latest(INSTALLS_MAX, |it| {
+        matches!(it, Event::SnapshotInstalled { .. })
+    });
+    let restore = latest(1, |it| matches!(it, Event::Restored { .. }));
+    let note = |(at, event)| {
+        Some(Note::new(
+            at,
+            Tone::Plain,
+            format!("n{node} {}.", in_words(event)?),
+        ))
+    };
+    installs
+        .chain(restore)
+        .filter_map(note)
+        .chain(recovery_notes(run, node))
         .collect()
 }
 

@@ -3,7 +3,6 @@
 
 use afterimage_engine::{Event, NodeId};
 
-use super::background::recovery_notes;
 use super::election::election_notes;
 use super::explanation::Explanation;
 use super::history::History;
@@ -37,8 +36,6 @@ pub(super) fn explain(run: &History, violation: &Finding) -> Explanation {
         notes.extend(cause.notes);
         explanation.reason = cause.reason;
         explanation.fix = cause.fix;
-    } else if let TraceEvent::Up(_) = run.event(run.failed_at) {
-        notes.extend(recovery_notes(run, node));
     }
     explanation
 }
@@ -81,7 +78,7 @@ fn last_actions(run: &History, node: NodeId) -> Vec<Note> {
 }
 
 /// What the node did, or `None` if that explains nothing.
-fn in_words(event: &TraceEvent) -> Option<String> {
+pub(super) fn in_words(event: &TraceEvent) -> Option<String> {
     let text = match event {
         TraceEvent::Delivered { from, kind, .. } => format!("receives `{kind}` from n{from}"),
         TraceEvent::Disk(op) => return operation_in_words(op),
@@ -101,6 +98,10 @@ fn in_words(event: &TraceEvent) -> Option<String> {
                 let (term, index) = (meta.last_term, meta.last_index);
                 format!("has the leader's snapshot up to {term}/{index}, and {log}")
             }
+            Event::Restored {
+                last_index,
+                last_term,
+            } => format!("restores its state as of {last_term}/{last_index}"),
             Event::Committed { index, .. } => {
                 format!("counts everything up to entry {index} as committed")
             }

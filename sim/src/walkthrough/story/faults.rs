@@ -7,7 +7,7 @@ use afterimage_engine::NodeId;
 use super::history::{EventIndex, Events, History, power_cut};
 use super::note::{Note, Tone};
 use super::words::names;
-use crate::disk::{CrashReport, FaultKind, OpOutcome};
+use crate::disk::{CrashReport, FailTrigger, FaultKind, OpOutcome, OpRecord};
 use crate::model::{Action, Side, Target};
 use crate::plan::Loss;
 use crate::step_note::StepNote;
@@ -91,8 +91,8 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
         }
         Action::Fail {
             target: Target::Node(node),
-            ..
-        } => return io_error_note(run, *node, at),
+            trigger,
+        } => return io_error_note(run, *node, at, trigger),
         Action::Full {
             target: Target::Node(node),
             bytes,
@@ -150,15 +150,28 @@ fn power_cut_note(run: &History, node: NodeId, step_at: EventIndex) -> Option<No
     Some(Note::new(at, Tone::Fault, text).related_to([step_at]))
 }
 
-/// Describes the first injected error after the step. A short read or write is not an error.
-pub(super) fn io_error_note(run: &History, node: NodeId, step_at: EventIndex) -> Option<Note> {
-    let is_error =
-        |outcome| matches!(outcome, OpOutcome::Injected(fault) if fault != FaultKind::Short);
+/// Describes the operation that the step has hit.
+pub(super) fn io_error_note(
+    run: &History,
+    node: NodeId,
+    step_at: EventIndex,
+    trigger: &FailTrigger,
+) -> Option<Note> {
+    let is_hit = |op: &OpRecord| {
+        op.outcome == OpOutcome::Injected(trigger.fault)
+            && trigger
+                .pattern
+                .matches(op.kind, op.to.as_ref().unwrap_or(&op.path))
+    };
     let mut later = run.operations(node, step_at..run.failed_at + 1);
-    let (at, op) = later.find(|(_, op)| is_error(op.outcome))?;
+    let (at, op) = later.find(|(_, op)| is_hit(op))?;
     let is_silent = matches!(op.outcome, OpOutcome::Injected(fault) if fault.is_latent());
     let result = if is_silent {
         "reports success, but loses a sector"
+    } else if trigger.fault == FaultKind::Short {
+        "transfers only a part of its bytes"
+    } else if trigger.fault == FaultKind::EioDone {
+        "is carried out, but reports an error"
     } else {
         "fails"
     };
@@ -167,6 +180,7 @@ pub(super) fn io_error_note(run: &History, node: NodeId, step_at: EventIndex) ->
         text += &format!(" on n{node}");
     }
     let dies = !is_silent
+        && trigger.fault != FaultKind::Short
         && run
             .events_of(node, at..run.failed_at + 1)
             .take(EVENTS_UNTIL_DEATH)

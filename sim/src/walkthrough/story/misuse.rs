@@ -15,6 +15,7 @@ use super::log::Log;
 use super::note::{Note, Tone};
 use super::rules::Rule;
 use crate::disk::{CrashPoint, FaultKind, OpKind, OpOutcome, OpRecord};
+use crate::engine::copies::SECTOR;
 use crate::trace::TraceEvent;
 use crate::trace::names::short;
 
@@ -85,6 +86,7 @@ struct File {
     synced: u64,
     failed_write: Option<FailedWrite>,
     has_failed_sync: bool,
+    is_deleted: bool,
     /// The offset at which an open found a bad record.
     torn: Option<u64>,
 }
@@ -106,7 +108,7 @@ impl Files {
                 self.is_opening = true;
                 self.replacing_from = None;
                 for file in self.by_number.values_mut() {
-                    (file.failed_write, file.torn) = (None, None);
+                    (file.failed_write, file.torn, file.is_deleted) = (None, None, false);
                     // An open may rely on these bytes, synced or not, so they must not be changed.
                     file.synced = file.written;
                 }
@@ -200,6 +202,8 @@ impl Files {
                 );
                 (op.offset != failed).then_some((Rule::NoHole, text))
             }
+            // The cleaner frees a deleted file, or a replaced snapshot, in pieces.
+            OpKind::SetLen if file.is_deleted || (name == "snapshot" && op.len > 0) => None,
             OpKind::SetLen if op.len < file.synced => Some((
                 Rule::AppendOnly,
                 format!("cuts `{name}` to {} bytes", op.len),
@@ -298,10 +302,14 @@ impl Files {
                 file.written = file.written.max(op.offset + op.len);
                 file.failed_write = None;
             }
+            // A write that fills the disk may be a short one, which ends with the last free sector.
+            (OpKind::Write, OpOutcome::Injected(FaultKind::Enospc))
+                if (op.offset + op.len).is_multiple_of(SECTOR as u64) => {}
             (OpKind::Write, OpOutcome::Injected(_)) => {
                 let offset = op.offset;
                 file.failed_write.get_or_insert(FailedWrite { at, offset });
             }
+            (OpKind::Unlink, _) => file.is_deleted = true,
             (OpKind::Sync, OpOutcome::Ok) => file.synced = file.written,
             (OpKind::Sync, OpOutcome::Injected(fault)) => {
                 file.has_failed_sync = !fault.is_latent(); // with a latent fault, it returned `Ok`
@@ -323,6 +331,7 @@ impl Files {
                 self.by_path.remove(&op.path);
                 self.by_path.insert(to.clone(), number)
             }
+            _ if file.is_deleted => None,
             _ => self.by_path.insert(op.path.clone(), number),
         };
     }
@@ -347,8 +356,10 @@ fn is_final(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{STORE, generate};
-    use crate::run::{Detail, RunOptions, run_fresh};
+    use crate::model::Runner;
+    use crate::plan::STORE;
+    use crate::plan::generate::plan_of_seed;
+    use crate::run::{Detail, RunOptions};
     use crate::verdict::Verdict;
 
     /// No false alarms: the engine without planted bugs keeps all the rules.
@@ -358,12 +369,11 @@ mod tests {
         let mut false_alarms = Vec::new();
         for (scenario, seeds) in [(STORE, 1..=30), ("raft-3", 1..=4)] {
             for seed in seeds {
-                let plan = generate(scenario, seed).expect("a known scenario");
+                let plan = plan_of_seed(scenario, seed, false).expect("a known scenario");
                 let options = RunOptions::default().traced(Detail::Story);
-                let report = run_fresh(&plan, options);
+                let report = Runner::new(None).run_with(&plan, options);
                 assert_eq!(report.verdict, Verdict::Pass, "{scenario} {seed}");
                 let walkthrough = report.walkthrough.expect("comes with the trace");
-                let plan = plan.into();
                 let history = History::new(&walkthrough, walkthrough.events.len(), &plan);
                 for node in history.nodes() {
                     operations += history.operations(node, 0..usize::MAX).count();

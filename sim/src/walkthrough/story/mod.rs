@@ -127,8 +127,13 @@ pub(super) fn tell(
         faults::step_notes(run)
     };
     faults.extend(faults::power_cut_on_copy(run));
+    let failing = explanation
+        .only_faults_of
+        .or(violation.about.node)
+        .or(run.node(failed_at))
+        .or(run.answered_by(failed_at));
     let mut story = Story {
-        notes: selection::select(run, faults, &explanation),
+        notes: selection::select(run, faults, &explanation, failing),
         finding: explanation.finding,
         reason: explanation.reason,
         fix: explanation.fix,

@@ -11,7 +11,7 @@ use super::misuse::last_misuse;
 use super::note::{Note, Tone};
 use crate::disk::OpKind;
 use crate::model::Finding;
-use crate::trace::names::{EntryName, short, short_all};
+use crate::trace::names::{EntryName, short};
 use crate::trace::{Contents, TraceEvent};
 use crate::verdict::Invariant;
 use crate::walkthrough::fate::Fate;
@@ -42,10 +42,11 @@ pub(super) fn explain_contents(
                     .to_owned();
                 explanation.fix =
                     "What was synced can't be an unfinished write: where it is missing, say so.";
-                if let Some(cut) = tail_note(run, node) {
-                    explanation.notes.retain(|note| note.at != cut.at);
-                    explanation.notes.push(cut);
-                }
+                let open = recovery_notes(run, node).into_iter();
+                explanation.notes.extend(open.map(|note| Note {
+                    tone: Tone::Mistake,
+                    ..note
+                }));
             }
             Some(explanation)
         }
@@ -60,16 +61,6 @@ fn has_cut_a_tail(run: &History, node: NodeId) -> bool {
         _ => None,
     });
     recovered.is_some_and(|(_, report)| report.torn_tail.is_some())
-}
-
-/// The decision to cut that record off.
-fn tail_note(run: &History, node: NodeId) -> Option<Note> {
-    let (at, what) = run.latest(node, run.failed_at, |event| match event {
-        TraceEvent::Engine(Event::Decided { what }) if what.ends_with("torn tail") => Some(what),
-        _ => None,
-    })?;
-    let text = format!("n{node} opens, and decides: {}.", short_all(what));
-    Some(Note::new(at, Tone::Mistake, text))
 }
 
 /// The checker objects to `entry`. If the log should have that entry, its bytes have changed.

@@ -4,15 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_engine::NodeId;
 
+use super::background::origin_notes;
 use super::explanation::Explanation;
+use super::faults::executed_steps;
 use super::history::{EventIndex, History};
 use super::note::{Note, Tone};
+use crate::model::Target;
 
 const NOTES_MAX: usize = 16;
 /// Early faults of an unshrunk plan are dropped until the story has only this many notes.
 const NOTES_SHORT: usize = 10;
 /// A plan with more steps was probably not shrunk: some faults may have had no part in the failure.
 const STEPS_SHRUNK: usize = 8;
+/// Of a longer plan, the last so many faults on the failing node are always shown.
+const OWN_FAULTS: usize = 5;
 
 /// How likely a note is to matter, the least likely first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,21 +31,45 @@ enum Relevance {
     Plain,
     Fault,
     Promise,
+    /// A fault on the failing node, or the origin of its state.
+    OfFailingNode,
     Mistake,
     Symptom,
 }
 
 /// At most [`NOTES_MAX`] of the faults and of the explanation's notes, in the order of their
 /// events.
-pub(super) fn select(run: &History, faults: Vec<Note>, explanation: &Explanation) -> Vec<Note> {
-    let mut notes = one_per_event(faults.iter().chain(&explanation.notes));
+pub(super) fn select(
+    run: &History,
+    faults: Vec<Note>,
+    explanation: &Explanation,
+    failing: Option<NodeId>,
+) -> Vec<Note> {
+    let origins = failing.map_or_else(Vec::new, |node| origin_notes(run, node));
+    let mut notes = one_per_event(origins.iter().chain(&faults).chain(&explanation.notes));
     notes.retain(|note| note.at <= run.failed_at);
-    // Set if the failure is that one node never caught up. Only its last two faults are shown.
-    if let Some(node) = explanation.only_faults_of {
-        let faults = notes.iter().filter(|note| note.tone == Tone::Fault);
-        let own = faults.filter(|note| run.node(note.at) == Some(node));
-        let last_two: Vec<EventIndex> = own.rev().take(2).map(|note| note.at).collect();
-        notes.retain(|note| note.tone != Tone::Fault || last_two.contains(&note.at));
+    let is_shrunk = run.plan.steps.len() <= STEPS_SHRUNK;
+    // The record of a cluster's step belongs to no node.
+    let targets: BTreeMap<_, _> = executed_steps(run)
+        .map(|(at, step)| (at, step.action.target()))
+        .collect();
+    let is_own_fault = |note: &&Note| {
+        let target = run
+            .node(note.at)
+            .map(Target::Node)
+            .or_else(|| *targets.get(&note.at)?);
+        note.tone == Tone::Fault && target.is_some() && target == failing.map(Target::Node)
+    };
+    let own_faults = notes.iter().rev().filter(is_own_fault).take(if is_shrunk {
+        STEPS_SHRUNK
+    } else {
+        OWN_FAULTS
+    });
+    let essential: BTreeSet<EventIndex> = own_faults.chain(&origins).map(|note| note.at).collect();
+    let is_essential = |note: &Note| essential.contains(&note.at);
+    // Set if the failure is that one node never caught up.
+    if explanation.only_faults_of.is_some() && !is_shrunk {
+        notes.retain(|note| note.tone != Tone::Fault || is_essential(note));
     }
     let early_until = notes
         .iter()
@@ -51,11 +80,11 @@ pub(super) fn select(run: &History, faults: Vec<Note>, explanation: &Explanation
         .filter(|note| note.tone != Tone::Fault)
         .filter_map(|note| run.node(note.at))
         .collect();
-    let is_shrunk = run.plan.steps.len() <= STEPS_SHRUNK;
     let relevance = |note: &Note| {
         let is_elsewhere = run.node(note.at).is_some_and(|id| !involved.contains(&id));
         let is_early = note.at < early_until;
         match note.tone {
+            Tone::Fault | Tone::Plain if is_essential(note) => Relevance::OfFailingNode,
             Tone::Fault if is_elsewhere && explanation.on_disk => Relevance::FaultOfOtherDisk,
             Tone::Fault if is_elsewhere && is_early => Relevance::EarlyFaultOfOtherNode,
             Tone::Fault if is_early => Relevance::EarlyFault,

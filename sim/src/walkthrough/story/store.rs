@@ -9,6 +9,7 @@ use super::history::{EventIndex, History};
 use super::note::{Note, Tone};
 use crate::model::Action;
 use crate::plan::{NODE, StoreOp};
+use crate::single::ABANDONED;
 use crate::trace::TraceEvent;
 use crate::trace::names::{entry_names, short_all};
 
@@ -62,7 +63,7 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
             "The cache is dropped: what is read from now on comes from the disk.".to_owned()
         }
         StoreOp::Damage(_) => format!("A sector goes bad: {}.", short_all(step.text)),
-        StoreOp::Fail(_) => return io_error_note(run, NODE, at),
+        StoreOp::Fail(trigger) => return io_error_note(run, NODE, at, trigger),
         // `stop_note` describes these at the event where they take effect.
         StoreOp::Crash { .. } | StoreOp::Cut { .. } | StoreOp::Kill | StoreOp::KillAt { .. } => {
             return None;
@@ -97,6 +98,7 @@ fn is_restart_of_running(run: &History, at: EventIndex) -> bool {
 fn stop_note(run: &History, at: EventIndex) -> Option<Note> {
     let text = match run.event(at) {
         _ if run.is_on_copy(at) => return None,
+        TraceEvent::Fault { kind: ABANDONED } => "The host gives the snapshot up.".to_owned(),
         TraceEvent::PowerCut(report) => format!("The power is cut. {}", losses(report)),
         // The note of the `restart` step mentions this kill.
         TraceEvent::Killed if at > 0 && is_restart_of_running(run, at - 1) => return None,

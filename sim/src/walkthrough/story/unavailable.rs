@@ -42,9 +42,6 @@ pub(super) fn explain(run: &History, violation: &Finding) -> Explanation {
         let written = last(|event| matches!(event, Event::Durable { .. }));
         let text = format!("n{node} makes entries durable for the last time.");
         notes.extend(written.map(|at| Note::new(at, Tone::Plain, text)));
-        let installed = last(|event| matches!(event, Event::SnapshotInstalled { .. }));
-        let text = format!("n{node} installs its latest snapshot.");
-        notes.extend(installed.map(|at| Note::new(at, Tone::Plain, text)));
     }
     Explanation {
         finding,
