@@ -107,11 +107,14 @@ explore-all *args:
 model-check search="":
     AFTERIMAGE_MODEL=large cargo test --package afterimage-engine --lib model::tests::{{search}} -- --test-threads 1 --nocapture
 
-# Mechanical changes of the engine, each explored: at first as far as takes a
-# second; those that survive it, in full. Needs cargo-mutants, and hours.
-cargo-mutants *args:
-    -cargo mutants {{args}} -- the_engine_survives_one_crash
-    cargo mutants --iterate {{args}} -- --test exhaustive the_engine_survives_every_crash
+# The default campaign against 150 mechanical changes of the storage code: `just mutate --seed 2`.
+mutate *args:
+    .ci/check python
+    target/lint/bin/python .ci/mutate {{args}}
+
+# The lines of the engine that the default campaign never runs. Needs LLVM's tools.
+coverage:
+    .ci/coverage
 
 # A long campaign, to the end whatever it finds: 10,000 seeds of each scenario.
 campaign *args:
