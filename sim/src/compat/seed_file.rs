@@ -8,6 +8,7 @@ use crate::model::StoredPlan;
 use crate::plan::seed_file::{Expectation, SeedFileError};
 use crate::plan::stored::read;
 
+/// A seed file without its key `reaches`. Use [`FullSeedFile`] to rewrite a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SeedFile {
     /// What the plan shows, for human readers.
@@ -24,11 +25,14 @@ pub struct FullSeedFile {
     pub about: String,
     pub expect: Vec<Expectation>,
     pub plan: FullPlan,
+    /// The required coverage points are kept, so that a file loses nothing when it is printed again.
+    reaches: Vec<String>,
 }
 
 impl FullSeedFile {
     pub fn new(about: String, expect: Vec<Expectation>, plan: FullPlan) -> Self {
         FullSeedFile {
+            reaches: Vec::new(),
             about,
             expect,
             plan,
@@ -53,7 +57,11 @@ impl fmt::Display for SeedFile {
 impl fmt::Display for FullSeedFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let file = self.clone();
-        StoredPlan::new(file.about, file.expect, file.plan.into()).fmt(f)
+        let stored = StoredPlan {
+            reaches: file.reaches,
+            ..StoredPlan::new(file.about, file.expect, file.plan.into())
+        };
+        stored.fmt(f)
     }
 }
 
@@ -74,11 +82,12 @@ impl FromStr for FullSeedFile {
     type Err = SeedFileError;
 
     fn from_str(text: &str) -> Result<FullSeedFile, SeedFileError> {
-        let (about, expect, _reaches, plan) = read(text)?;
+        let (about, expect, reaches, plan) = read(text)?;
         Ok(Self {
             about,
             expect,
             plan,
+            reaches,
         })
     }
 }

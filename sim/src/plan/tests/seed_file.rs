@@ -140,3 +140,11 @@ fn a_bare_plan_is_expected_to_pass() {
     assert_eq!(file.expect, [pass]);
     assert_eq!(file.plan.steps.len(), 1);
 }
+
+#[test]
+fn a_rewritten_file_keeps_its_coverage_points() {
+    let text = "about = 'a'\nexpect = [{ verdict = 'pass' }]\nreaches = ['torn-tail']\n\
+                plan = \"plan 1\\nscenario store\"";
+    let file: crate::plan::seed_file::FullSeedFile = text.parse().unwrap();
+    assert!(file.to_string().contains("torn-tail"), "{file}");
+}
