@@ -37,8 +37,8 @@ pub(super) struct Evidence {
     doubting: BTreeSet<NodeId>,
     /// The numbers of those messages.
     doubtful: BTreeSet<u64>,
-    /// An operator has given up the forgotten votes.
-    is_loss_accepted: bool,
+    /// The members whose present doubt an operator has given up.
+    forgiven: BTreeSet<NodeId>,
 }
 
 /// What one process knows.
@@ -80,11 +80,14 @@ impl Checker for Evidence {
             }) => self.event(*id, event, model),
             Observation::Fact(id, fact, messages) => self.fact(id, fact, messages, model),
             Observation::Exemption(Exemption::LossAccepted { .. }) => {
-                self.is_loss_accepted = true;
+                self.forgiven.extend(model.nodes.keys());
                 Ok(())
             }
             Observation::Repair(id, RepairFact::Opens(doubt, _) | RepairFact::Doubts(doubt)) => {
-                if *doubt == Some(Doubt::Votes) && !self.is_loss_accepted {
+                if doubt.is_none() {
+                    self.forgiven.remove(&id);
+                }
+                if *doubt == Some(Doubt::Votes) && !self.forgiven.contains(&id) {
                     self.doubting.insert(id);
                 } else {
                     self.doubting.remove(&id);

@@ -8,7 +8,7 @@ use afterimage_engine::{Entry, EntryKind, Index, NodeId, Role, Term};
 use super::Evidence;
 use crate::check::repair::RepairFact;
 use crate::check::testing::{Stream, three_members};
-use crate::check::{Checker, ClusterModel, Fact, Observation};
+use crate::check::{Checker, ClusterModel, Exemption, Fact, Observation};
 
 /// A run of three members, and the first complaint about it.
 #[derive(Clone, Default)]
@@ -322,22 +322,24 @@ fn a_command_is_refused_only_before_it_is_appended() {
 
 #[test]
 fn a_member_that_doubts_its_votes_confirms_no_read() {
-    let answers = |doubt| {
+    let answers = |earlier: &[Observation]| {
         let mut run = committed()
             .then(|it| it.applied(1, "2/1"))
             .is_asked(RequestKind::Query);
-        run.evidence
-            .observe(
-                Observation::Repair(NodeId(2), &RepairFact::Doubts(doubt)),
-                &run.model,
-            )
-            .unwrap();
+        for &seen in earlier {
+            run.evidence.observe(seen, &run.model).unwrap();
+        }
         run.messages += 1;
         let taken = Fact::Takes(&envelope(2, 1, 2, ANSWER), run.messages);
         run.sends(2, 1, 2, ANSWER)
             .fact(1, taken)
             .replies(&Reply::Done(Vec::new()))
     };
-    answers(None).is_founded();
-    answers(Some(Doubt::Votes)).is_unfounded("no majority has confirmed");
+    let sound = Observation::Repair(NodeId(2), &RepairFact::Doubts(None));
+    let doubts = Observation::Repair(NodeId(2), &RepairFact::Doubts(Some(Doubt::Votes)));
+    let accepted = Observation::Exemption(Exemption::LossAccepted { first_lost: None });
+    answers(&[sound]).is_founded();
+    answers(&[doubts]).is_unfounded("no majority has confirmed");
+    answers(&[accepted, doubts]).is_founded();
+    answers(&[accepted, sound, doubts]).is_unfounded("no majority has confirmed");
 }
