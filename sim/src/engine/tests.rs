@@ -95,10 +95,18 @@ fn a_new_plan_runs_the_node_of_the_server() {
         let plans = (0..20).map(|seed| plan_of_seed(scenario.name, seed, false).unwrap());
         for plan in plans.filter(|it| !it.is_for_a_store() && !it.node.plain) {
             assert!(plan.node.is_server(), "{plan}");
+            // A seed draws these fields, and must leave the rest alone.
+            let mut drawn = preset(plan.node);
+            (drawn.backlog_max, drawn.snapshot_bytes) = (server.backlog_max, server.snapshot_bytes);
+            drawn.session_limits.clients_max = server.session_limits.clients_max;
+            drawn.repair.scrub_bytes_per_tick = server.repair.scrub_bytes_per_tick;
+            drawn.repair.aside_bytes_max = server.repair.aside_bytes_max;
+            drawn.lends_reads = server.lends_reads;
+            assert_eq!(format!("{drawn:?}"), format!("{server:?}"), "{plan}");
             all += 1;
             inline += u32::from(preset(plan.node).lends_reads != server.lends_reads);
         }
     }
-    // A seed draws the limits of the preset. Only a few read as a `Node` does by default.
+    // Only a few nodes read as a `Node` does by default.
     assert!((1..all / 10).contains(&inline), "{inline} of {all}");
 }
