@@ -21,9 +21,9 @@ impl MemberStore<'_> {
         dir: &Path,
         options: Options,
         id: NodeId,
+        began_alone: bool,
         snapshot_bytes: u64,
     ) -> Result<(Store, Report)> {
-        let began_alone = false;
         let role = Some(Role { id, began_alone });
         let (store, report) = Store::open_as(host, dir, options, role).await?;
         store.follow_space(snapshot_bytes).await;
@@ -33,6 +33,11 @@ impl MemberStore<'_> {
     /// As a node does that lends its reads.
     pub fn remember_terms(&self) -> Result<()> {
         self.0.remember_terms()
+    }
+
+    /// As a node does at each tick.
+    pub fn review_space(&self, applied: Index) {
+        self.0.review_space(applied, /* is_saving */ false);
     }
 
     pub fn doubt(&self) -> Option<Doubt> {

@@ -5,6 +5,7 @@ mod checkpoints;
 pub(crate) mod copies;
 mod detached;
 mod factory;
+pub(crate) mod file_sizes;
 mod machine;
 mod message;
 pub(crate) mod stored;
@@ -154,7 +155,13 @@ impl Engine {
         if let Some(loan) = self.install_loan.take() {
             self.node.take_install_back(loan)?;
         } else if let Some(loan) = self.node.lend_install() {
+            let before = self.store_status().snapshot_index;
             self.install_loan.insert(loan).run();
+            // On a real host, the node's thread reads the log at the same time.
+            assert!(
+                self.store_status().snapshot_index == before,
+                "a lent install changes the log under its node"
+            );
         } else {
             return self.node.step(Task::Install);
         }

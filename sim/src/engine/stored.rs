@@ -1,5 +1,5 @@
-//! Reads the snapshot and the commit hint from a copy of a disk, by `docs/format.md` and without the
-//! engine's code.
+//! Reads the snapshot, the hard state and the commit hint from a copy of a disk, by `docs/format.md`
+//! and without the engine's code.
 
 use std::path::Path;
 
@@ -61,6 +61,32 @@ pub(crate) fn writes_hint(op: &OpRecord) -> bool {
 pub(crate) fn hint(disk: &SimFs) -> Index {
     let bytes = file(&disk.fork(), "commit").filter(|it| it.starts_with(b"AFTIM-CI"));
     Index(bytes.and_then(|bytes| number(&bytes, 24)).unwrap_or(0))
+}
+
+/// The newer of the hard state's two slots.
+pub(crate) struct StoredSlot {
+    pub sequence: u64,
+    /// The other slot is its predecessor, and has another CRC than this slot states.
+    pub has_wrong_link: bool,
+}
+
+/// `None`: a slot is damaged.
+pub(crate) fn newest_slot(disk: &SimFs) -> Option<StoredSlot> {
+    let bytes = file(&after_power_cut(disk), "hardstate")?;
+    let mut slots = [
+        &bytes[..SECTOR],
+        bytes
+            .get(SECTOR..2 * SECTOR)
+            .filter(|it| begins_with_header(it))?,
+    ];
+    slots.sort_by_key(|slot| number(slot, 24));
+    let [older, newer] = slots;
+    let sequence = number(newer, 24)?;
+    let has_wrong_link = number(older, 24)? + 1 == sequence && newer[48..52] != older[SECTOR - 4..];
+    Some(StoredSlot {
+        sequence,
+        has_wrong_link,
+    })
 }
 
 /// What an open can find, whether it reads the cache or the disk.

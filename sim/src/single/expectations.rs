@@ -10,15 +10,15 @@ use std::path::Path;
 
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Report, Store, Ticket};
-use afterimage_engine::{Error, HardState, Index, Op, Step};
+use afterimage_engine::{Error, Event, HardState, Index, Op, Step};
 
 use super::data::meta;
 use super::{NODE, Single};
-use crate::check::StoreModel;
+use crate::check::{DiskDamage, StoreModel};
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord, SimFs};
 use crate::driver::Task;
-use crate::engine::DIR;
 use crate::engine::copies::names;
+use crate::engine::{DIR, stored};
 use crate::model::{Finding, RuleId};
 
 /// What must hold once the writer has carried out a batch or a truncation.
@@ -82,6 +82,25 @@ impl Expected {
 }
 
 impl Single {
+    /// A torn write of the hard state is harmless only if it spares the current slot, and if that slot
+    /// tells it from bit rot.
+    pub(super) fn expect_next_slot(&mut self, event: &Event) {
+        if let (Event::HardStateDurable { .. }, Some(up)) = (event, &mut self.up)
+            && self.recorder.model().node(NODE).disk_damage == DiskDamage::None
+            && let Some(slot) = stored::newest_slot(&self.disk)
+        {
+            let problem =
+                if std::mem::replace(&mut up.slot_sequence, slot.sequence) >= slot.sequence {
+                    "the hard state is written over its current slot"
+                } else if slot.has_wrong_link {
+                    "the hard state's new slot lacks the CRC of the other slot"
+                } else {
+                    return;
+                };
+            self.violate(Finding::new(RuleId::AlwaysRecoverable, problem.to_owned()));
+        }
+    }
+
     /// Checks the result of a batch, unless it still waits for space.
     pub(super) fn expect_written(&mut self, expected: &Expected) {
         let Some(up) = &mut self.up else { return };

@@ -31,7 +31,16 @@ pub(crate) fn open_store(
     };
     let snapshot_bytes = NodeSetup::default().snapshot_bytes;
     Job::new(async move {
-        let open = || MemberStore::open(host.clone(), dir, options.clone(), NODE, snapshot_bytes);
+        let open = || {
+            MemberStore::open(
+                host.clone(),
+                dir,
+                options.clone(),
+                NODE,
+                /* began_alone */ false,
+                snapshot_bytes,
+            )
+        };
         let (store, report) = open().await?;
         // An open reads only the end of the log. A node goes on to read the rest.
         match has_damage.then(|| Contents::read_unless_damaged(&store)) {

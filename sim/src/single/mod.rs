@@ -8,6 +8,7 @@ mod audit;
 mod checkpoint;
 mod data;
 mod expectations;
+mod follow_up;
 mod host;
 mod ledger;
 mod lifecycle;
@@ -216,6 +217,7 @@ impl Single {
             if self.checks_causes {
                 self.recorder
                     .check_snapshot(NODE, &event, &self.disk, /* sessions_max */ 0);
+                self.expect_next_slot(&event);
             }
             if let Some(up) = &mut self.up {
                 up.mirror.apply(&event);

@@ -23,6 +23,8 @@ pub(super) struct OpenStore {
     pub entry_bytes: BTreeMap<Index, u64>,
     /// The highest commit index that this process has told the store.
     pub hinted: Index,
+    /// The sequence number of the hard state that this process has written last.
+    pub slot_sequence: u64,
     /// The writer is about to add a group to its segment.
     pub begins_append: bool,
     /// The last batch that asked for a sync. It may still wait for space.
@@ -49,6 +51,7 @@ impl OpenStore {
             descriptors: Arc::default(),
             mirror: Mirror::default(),
             readers: Readers::default(),
+            slot_sequence: 0,
             begins_append: false,
             entry_bytes: BTreeMap::new(),
             hinted: Index(0),

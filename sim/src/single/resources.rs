@@ -35,7 +35,15 @@ impl Single {
         }
         let snapshot_index = up.store().snapshot().map_or(0, |s| s.last_index.0);
         let trailing = self.plan.cluster.trailing_entries;
-        let purged_upto = Index(snapshot_index.saturating_sub(trailing));
+        let mut purged_upto = Index(snapshot_index.saturating_sub(trailing));
+        // With a reserve, a full disk must also get back the segment that ends with the snapshot.
+        if self.checks_causes
+            && trailing == 0
+            && self.plan.cluster.reserve_bytes > 0
+            && (1..up.store().durable_index().0).contains(&snapshot_index)
+        {
+            purged_upto = purged_upto.next();
+        }
         let purged_upto = up
             .readers
             .pin()

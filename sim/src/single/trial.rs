@@ -5,18 +5,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 use afterimage_engine::__private::MemberStore;
+use afterimage_engine::fs::Fs;
 use afterimage_engine::repair::{Doubt, Position};
-use afterimage_engine::store::{Batch, Report, Store};
-use afterimage_engine::{
-    Entry, Error, Host, Index, Job, Membership, NodeId, SnapshotMeta, Step, Term,
-};
+use afterimage_engine::store::{Options, Report, Store};
+use afterimage_engine::{Error, Host, Index, Job, NodeId};
 
 use super::audit::{Audit, Audited, Mismatch, Readers, demand};
+use super::follow_up::scrub;
 use super::mirror::Mirror;
 use super::tamper::{self, Tampering};
-use super::{STEPS_MAX, Single, store_options};
+use super::{Single, store_options};
 use crate::check::{DiskDamage, check_copy};
-use crate::disk::{Fates, SimFs};
+use crate::disk::{Fates, OpKind, OpRecord, SimFs};
 use crate::engine::copies::{EntryCopy, copies};
 use crate::engine::{DIR, stored};
 use crate::env::SimEnv;
@@ -25,14 +25,18 @@ use crate::plan::{NODE, NodeSetup};
 use crate::rng::SimRng;
 use crate::trace::Contents;
 
-/// Above each term of a plan.
-const LATE_TERM: Term = Term(1 << 40);
 const READS_OF_A_BAD_FILE: u32 = 12;
 
-struct Trial<'a> {
+pub(super) struct Trial<'a> {
     run: &'a Single,
-    copy: SimFs,
-    rng: SimRng,
+    pub copy: SimFs,
+    /// The process that runs on the copy.
+    fs: Option<Arc<dyn Fs>>,
+    pub rng: SimRng,
+    /// The settings of the next open.
+    pub options: Options,
+    pub snapshot_bytes: u64,
+    pub began_alone: bool,
 }
 
 impl Single {
@@ -63,16 +67,17 @@ impl Single {
             run: self,
             copy: self.disk.fork(),
             rng: SimRng::new(draw, "trial"),
+            fs: None,
+            options: store_options(&self.plan),
+            snapshot_bytes: NodeSetup::default().snapshot_bytes,
+            began_alone: false,
         };
         // While a task runs, the files are ahead of the mirror.
         let is_idle = !up.is_stalled() && up.driver.save.is_none() && up.driver.install.is_none();
         let chosen = (is_idle && !loses_all && trial.rng.below(2) == 0)
             .then(|| tamper::choose(&trial.copy, self.ledger.is_some(), &mut trial.rng));
         let (rule, fault, result) = if let Some((name, way)) = chosen.flatten() {
-            let what = way
-                .apply(&*trial.copy.boot(), &name, &mut trial.rng)
-                .expect("a copy has no faults");
-            trial.copy.sync_all();
+            let what = trial.tamper(&name, way);
             (
                 RuleId::BadFileReported,
                 format!("{name} {what}"),
@@ -99,28 +104,60 @@ impl Single {
 
 impl Trial<'_> {
     fn host(&mut self) -> Host {
-        let fs = crate::mutants::wrap(self.copy.boot(), self.run.options.mutant);
+        let fs = crate::mutants::wrap(
+            self.fs.insert(self.copy.boot()).clone(),
+            self.run.options.mutant,
+        );
         let env = Arc::new(SimEnv::new(self.rng.next_u64(), "env"));
         Host { fs, env }
     }
 
-    fn open(&mut self, id: NodeId) -> Result<(Store, Report), Error> {
-        let (host, dir, options) = (self.host(), Path::new(DIR), store_options(&self.run.plan));
+    /// Returns what has happened to the file, in words.
+    pub fn tamper(&mut self, name: &str, way: Tampering) -> &'static str {
+        let fs = self.fs.get_or_insert_with(|| self.copy.boot());
+        let what = way.apply(&**fs, name, &mut self.rng);
+        self.copy.sync_all();
+        what.expect("a copy has no faults")
+    }
+
+    fn begin_open(&mut self, id: NodeId) -> Job<Result<(Store, Report), Error>> {
+        let (host, dir, options) = (self.host(), Path::new(DIR), self.options.clone());
         match self.run.ledger {
-            None => Store::open(host, dir, options).run(),
+            None => Store::open(host, dir, options),
             Some(_) => Job::new(MemberStore::open(
                 host,
                 dir,
                 options,
                 id,
-                NodeSetup::default().snapshot_bytes,
-            ))
-            .run(),
+                self.began_alone,
+                self.snapshot_bytes,
+            )),
         }
+    }
+
+    pub fn open(&mut self, id: NodeId) -> Result<(Store, Report), Error> {
+        self.begin_open(id).run()
+    }
+
+    /// Kills an open right after it has changed a directory entry, which is then only in the page
+    /// cache. The result does not matter: the next open is checked.
+    fn interrupt_open(&mut self, kind: OpKind, prefix: &str) {
+        let mut job = self.begin_open(NODE);
+        let prefix = format!("/{prefix}");
+        let is_due =
+            |op: &OpRecord| op.kind == kind && op.to.as_ref().unwrap_or(&op.path).contains(&prefix);
+        self.copy.record_ops(true);
+        while job.step().is_none() && !self.copy.take_ops().iter().any(is_due) {}
+        self.copy.kill();
+        self.copy.record_ops(false);
     }
 
     fn after_power_cut(&mut self, loses_all: bool) -> Audited {
         let draw = self.rng.next_u64();
+        if !loses_all && draw % 12 == 1 {
+            self.interrupt_open(OpKind::Rename, "log-");
+            self.interrupt_open(OpKind::Unlink, "log-");
+        }
         self.copy
             .power_cut_unreported(&if loses_all || draw.is_multiple_of(3) {
                 Fates::Lose
@@ -157,19 +194,33 @@ impl Trial<'_> {
             !copies(&self.copy).iter().any(is_wrong),
             "a record is not masked as the format says",
         )?;
-        if !is_member {
-            return use_on_one_thread(&store, &self.copy, found.last_index.next());
+        if is_member {
+            self.follow_up_on_member(store)
+        } else {
+            self.follow_up_on_store(store)
         }
-        drop(store);
-        let is_unnoticed = MemberStore(&self.open(NodeId(2))?.0).doubt() != Some(Doubt::Votes);
+    }
+
+    /// A plain store would take the shortened log of a member in doubt for a whole one.
+    fn refuses_plain_open(&mut self, member: Store) -> Audited {
+        drop(member);
+        let plain = Store::open(self.host(), Path::new(DIR), self.options.clone()).run();
         demand(
-            !is_unnoticed,
-            "another member opens the directory, and takes its votes for its own",
+            matches!(plain, Err(Error::Misuse(_))),
+            "a plain store opens the directory of a member in doubt",
         )
     }
 
     fn with_bad_file(&mut self, name: &str, way: Tampering, mirror: &Mirror) -> Audited {
         let before = self.copy.fork();
+        if self.run.ledger.is_some() && name == "member" && self.rng.below(2) == 0 {
+            // The last process has met damage, so the open salvages the directory.
+            self.copy
+                .boot()
+                .create_new(&Path::new(DIR).join("suspect"))
+                .expect("an open removes it");
+            self.interrupt_open(OpKind::Rename, name);
+        }
         // A report must outlast a process that ends before it has passed the report on.
         let mut opened = self.open(NODE);
         while opened.is_ok() && self.rng.below(2) == 0 {
@@ -191,13 +242,7 @@ impl Trial<'_> {
                     doubt == Some(Doubt::Votes),
                     "the open does not doubt the votes",
                 )?;
-                drop(store);
-                let plain =
-                    Store::open(self.host(), Path::new(DIR), store_options(&self.run.plan)).run();
-                return demand(
-                    matches!(plain, Err(Error::Misuse(_))),
-                    "a plain store opens the directory of a member in doubt",
-                );
+                return self.refuses_plain_open(store);
             }
             (Tampering::Flip, "hardstate") if report.bad_hard_state_slot => {
                 return demand(
@@ -227,6 +272,7 @@ impl Trial<'_> {
             let index = acked.durable_index();
             let end = Position::new(acked.term(index).unwrap_or_default(), index);
             let is_covered = found.last_index >= index || doubt >= Doubt::Entries(end);
+            self.refuses_plain_open(store)?;
             return demand(
                 is_covered,
                 format_args!("the member has lost {end}, and says only that it {doubt}"),
@@ -242,7 +288,7 @@ impl Trial<'_> {
         // A member may have set a file aside that it did not need.
         if self.run.ledger.is_some() {
             return demand(
-                !found.corrupt || scrub_finds_damage(&store),
+                !found.corrupt || scrub(&store).is_some(),
                 "a read finds the damage, and the scrub does not",
             );
         }
@@ -259,57 +305,4 @@ impl Trial<'_> {
             result => result,
         })
     }
-}
-
-/// A recovered store must take an entry and a snapshot, and its tasks must come to an end.
-fn use_on_one_thread(store: &Store, disk: &SimFs, index: Index) -> Audited {
-    let ticket = store.submit(Batch::from(vec![Entry::command(index, LATE_TERM, [])]))?;
-    store.hint_commit(index);
-    let mut tasks = store.tasks();
-    // The writer must go on after it has found the disk full.
-    disk.limit_space(Some(0));
-    for _ in 0..STEPS_MAX {
-        match tasks.step() {
-            Ok(Step::Ran) => {}
-            Err(error) if error.is_no_space() => return Ok(()),
-            Ok(_) => break,
-            Err(error) => return Err(error.into()),
-        }
-    }
-    disk.limit_space(None);
-    for _ in 0..STEPS_MAX {
-        if !tasks.has_work() || tasks.step()? == Step::Idle {
-            break;
-        }
-    }
-    let is_done =
-        store.persisted() == ticket && store.status().garbage == 0 && tasks.step()? == Step::Idle;
-    demand(is_done, "`Tasks::step` leaves work undone")?;
-
-    let last_index = index.next();
-    let install = store.install(SnapshotMeta {
-        last_index,
-        last_term: LATE_TERM,
-        membership: Membership::default(),
-    });
-    install.finish()?.run()?;
-    let mut cleaner = store.cleaner();
-    for _ in 0..STEPS_MAX {
-        if cleaner.step()? != Step::Ran {
-            break;
-        }
-    }
-    let status = store.status();
-    demand(
-        status.first_index > last_index && status.garbage == 0,
-        "an install leaves a part of the old log",
-    )
-}
-
-fn scrub_finds_damage(store: &Store) -> bool {
-    let mut upkeep = store.upkeep();
-    let mut first_pass = (0..STEPS_MAX).take_while(|_| MemberStore(store).scrub(u64::MAX) == 0);
-    first_pass
-        .find_map(|_| upkeep.step().err())
-        .is_some_and(|it| it.is_damage())
 }
