@@ -113,7 +113,7 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
     let memory = &mut member.memory;
     memory.doubt = doubts.into_iter().flatten().max();
     (memory.promised, memory.generation) = (Promised::default(), 0);
-    member.file.log_id = log_id;
+    // The file keeps its log ID. If it was missing or foreign, that shows even after a crash here.
     if rule!(DoubtsAreRecordedFirst) {
         member.file.write(dir, memory).await?;
     }
