@@ -69,7 +69,6 @@ knobs! {
     GarbageSegments = "garbage_segments": 1..=2;
     SurveyBytes = "survey_bytes": 512..=2048, in units of 512;
     AsideBytes = "aside_bytes": 1..=2000;
-    Spans = "spans": 8..=11;
     FetchBytes = "fetch_bytes": 1..=1000;
     ReplayBytes = "replay_bytes": 1..=2000;
     PieceBytes = "piece_bytes": 256..=2000;

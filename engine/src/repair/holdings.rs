@@ -10,14 +10,8 @@ use std::fmt;
 use super::{Doubt, Position};
 use crate::error::Result;
 use crate::ids::{Index, NUMBER_MAX, NodeId, Term};
-use crate::knob::{Knob, Limit};
 use crate::raft::LogView;
 use crate::rule::rule;
-
-/// Released versions refuse more spans, with the snapshot's. A member exceeds this only if its log has
-/// over half as many terms: its peers must know where that ends, and what the files set aside add.
-/// Later spans of those files follow as its log grows.
-const SPANS_MAX: Limit<usize> = Limit(512, Knob::Spans);
 
 /// Successive entries of one term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -87,14 +81,12 @@ impl Holdings {
             });
             prev = Position::new(term, last);
         }
-        let of_log = spans.len();
         let is_new = |span: &Span| span.last > snapshot.index && !ends.has(span.end());
         for span in aside.into_iter().filter(is_new) {
             if !spans.last_mut().is_some_and(|last| last.absorb(&span)) {
                 spans.push(span);
             }
         }
-        spans.truncate((SPANS_MAX.get() - 1).max(of_log + SPANS_MAX.get() / 2));
         let has_snapshot = snapshot.index > Index(0);
         Holdings {
             doubt,
@@ -109,10 +101,7 @@ impl Holdings {
     pub(crate) fn is_possible(&self) -> bool {
         let is_index = |index: Index| index.0 <= NUMBER_MAX;
         let is_span = |it: &Span| Index(0) < it.first && it.first <= it.last && is_index(it.last);
-        let entries = self.last_index.0.saturating_sub(self.snapshot_index.0);
-        self.spans.len() as u64 <= entries.saturating_add(SPANS_MAX.get() as u64)
-            && is_index(self.last_index.max(self.snapshot_index))
-            && self.spans.iter().all(is_span)
+        is_index(self.last_index.max(self.snapshot_index)) && self.spans.iter().all(is_span)
     }
 
     /// The end of its snapshot, or the start of the log. `None` if its term is not known.
@@ -234,12 +223,14 @@ fn best_route(ends: &Ends, settled: Index, worth: Option<Position>, spans: &[Spa
     let mut targets = Vec::from_iter(spans.iter().map(Span::end).filter(|end| *end > last));
     targets.sort_unstable_by(|a, b| b.cmp(a));
     targets.dedup();
+    let mut by_first = spans.to_vec();
+    by_first.sort_unstable_by_key(|span| span.first);
     let possible_route = |target: Position| {
         let may_replace = worth.is_some_and(|it| target >= it) || !rule!(FetchesKeepLastCopies);
         let kept = if may_replace { settled } else { last.index };
         let is_possible = |step: &Wanted| {
             step.first.index > kept
-                && is_held(step, spans)
+                && is_held(step, &by_first)
                 && (step.first > last || rule!(DeadTailsAreGivenUp))
         };
         route(ends, spans, target).filter(|route| route.iter().all(is_possible))
@@ -316,15 +307,14 @@ impl Salvage {
     }
 }
 
-fn is_held(wanted: &Wanted, spans: &[Span]) -> bool {
+fn is_held(wanted: &Wanted, by_first: &[Span]) -> bool {
     let mut next = wanted.first;
-    while let Some(span) = spans.iter().find(|span| span.has(next)) {
-        if span.last >= wanted.last {
-            return true;
+    for span in by_first {
+        if span.has(next) {
+            next.index = span.last.next();
         }
-        next.index = span.last.next();
     }
-    false
+    next.index > wanted.last
 }
 
 /// The last positions that members are known to have had beyond `end`.
@@ -394,10 +384,10 @@ mod tests {
     #[test]
     fn many_terms_hide_neither_the_end_of_the_log_nor_what_is_set_aside() {
         let ends = log(&Vec::from_iter((1..=600).map(|n| (n, n))));
-        let aside = span(600, 602, 605, None);
-        let held = Holdings::new(None, &ends, vec![aside], false);
+        let aside = Vec::from_iter((301..900).map(|n| span(600, 2 * n, 2 * n, None)));
+        let held = Holdings::new(None, &ends, aside.clone(), false);
         assert_eq!(held.end(), Some(at(600, 600)));
-        assert!(held.spans.contains(&aside) && held.is_possible());
+        assert!(held.spans.ends_with(&aside) && held.is_possible());
     }
 
     /// The term and the index that are fetched first.
