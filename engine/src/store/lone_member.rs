@@ -40,6 +40,11 @@ impl MemberStore<'_> {
         self.0.review_space(applied, /* is_saving */ false);
     }
 
+    /// Gives the upkeep the files that were set aside to trim.
+    pub fn trim_aside(&self, bytes_max: u64) {
+        self.0.trim_aside(bytes_max);
+    }
+
     pub fn doubt(&self) -> Option<Doubt> {
         self.0.saved_doubt()
     }

@@ -41,7 +41,7 @@ impl Trial<'_> {
     }
 
     pub(super) fn follow_up_on_member(&mut self, store: Store) -> Audited {
-        let choice = self.rng.below(5);
+        let choice = self.rng.below(6);
         if choice == 0 {
             return self.lose_votes_while_running(store);
         }
@@ -49,7 +49,8 @@ impl Trial<'_> {
         match choice {
             1 => self.shorten_trail(),
             2 => self.fill_disk(),
-            3 => {
+            3 => self.trim_damaged_files(),
+            4 => {
                 // Without `member`, a founder can't know that it has no peers to repair it.
                 self.tamper("member", Tampering::Garble);
                 self.tamper("hardstate", Tampering::Garble);
@@ -142,6 +143,27 @@ impl Trial<'_> {
         demand(
             store.hard_state() == had && MemberStore(&store).doubt().is_none(),
             format_args!("a running member does not restore an overwritten {name}"),
+        )
+    }
+
+    /// The oldest damaged files go first, in whatever order the directory lists them.
+    fn trim_damaged_files(&mut self) -> Audited {
+        let (fs, name) = (self.copy.boot(), |age| {
+            format!("damaged-{:08}-snapshot", 9999 - age)
+        });
+        for age in 0..3 {
+            let file = fs.create_new(&Path::new(DIR).join(name(age)));
+            file.and_then(|it| it.set_len(100))
+                .expect("a copy has no faults");
+        }
+        let store = self.open(NODE)?.0;
+        MemberStore(&store).trim_aside(100);
+        let mut upkeep = store.upkeep();
+        run(|| upkeep.step())?;
+        let files = FileSizes::read(&self.copy).expect("a copy has no faults");
+        demand(
+            files.named("damaged-").eq([&(name(0), 100)]),
+            "a member does not keep just its newest damaged file",
         )
     }
 

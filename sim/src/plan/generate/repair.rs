@@ -276,6 +276,17 @@ impl Ordeal {
             self.generator
                 .push(at_ms + 1, Action::Damage { target, damage });
         }
+        // The members have heard each other by then, so this loses their first requests.
+        if self.rng().chance(ratio(1, 2)) {
+            self.isolate_all(at_ms + 100 + 3 * self.timeout_ms / 2, self.timeout_ms);
+        }
+    }
+
+    fn isolate_all(&mut self, at_ms: u64, for_ms: u64) {
+        for id in (2..=self.generator.nodes).map(NodeId) {
+            self.generator
+                .cut_off(at_ms, Side::Nodes(vec![id]), false, for_ms);
+        }
     }
 
     /// The cluster waits for an operator, although one member has all entries.
@@ -366,6 +377,21 @@ impl Ordeal {
                         headers: true,
                     },
                 );
+            }
+            // The damaged files have the last copies, and take space that is needed.
+            if self.rng().chance(ratio(1, 4)) {
+                let (bytes, for_ms) = (self.rng().below(4096), 1000 + 2 * self.timeout_ms);
+                self.isolate_all(at_ms, for_ms);
+                for &target in &members {
+                    self.generator.push(
+                        at_ms,
+                        Action::Full {
+                            target,
+                            bytes,
+                            for_ms,
+                        },
+                    );
+                }
             }
         }
     }
