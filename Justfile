@@ -74,9 +74,13 @@ server:
     cargo test --package afterimage-server
     cargo server-sim
 
-# Three processes of the server under load, with this many rounds of SIGKILL.
-server-kill rounds="500":
-    AFTERIMAGE_ROUNDS={{rounds}} cargo test --package afterimage-server processes::kill -- --nocapture
+# A soak of real server processes: this many rounds of random faults, on new clusters after every 50.
+server-kill rounds="500" first_seed="1":
+    cargo sim --version
+    cargo test --package afterimage-server --no-run
+    for seed in $(seq {{first_seed}} $(({{first_seed}} + ({{rounds}} - 1) / 50))); do echo "seed $seed"; \
+        AFTERIMAGE_SEED=$seed AFTERIMAGE_ROUNDS=$(({{rounds}} < 50 ? {{rounds}} : 50)) \
+        cargo test --package afterimage-server processes::kill -- --nocapture || exit; done
 
 # A cluster of each released server, built from the history, is upgraded under load.
 server-upgrade:

@@ -1,8 +1,12 @@
-//! Three `kv` processes under load are killed with SIGKILL, again and again. Afterwards each node
-//! has every acknowledged write exactly once, at the position that its answer gave.
+//! Three `kv` processes under load are killed with SIGKILL, and then suffer random `faults`. Afterwards
+//! each node has every acknowledged write exactly once, at the position that its answer gave, and the
+//! history of a `register` is linearizable.
 //!
-//! `AFTERIMAGE_ROUNDS` sets the number of rounds. A kill keeps the page cache, so a missing sync
-//! does not show here: power cuts are simulated.
+//! `AFTERIMAGE_ROUNDS` sets the number of rounds, and `AFTERIMAGE_SEED` chooses their faults. A kill
+//! keeps the page cache, so a missing sync does not show here: power cuts are simulated.
+
+mod faults;
+mod register;
 
 use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
@@ -20,6 +24,8 @@ use crate::machines::command;
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const WRITERS: u64 = 16;
+/// The number of patterns of kills. The first rounds have one each.
+const KILLS: u64 = 5;
 const SIGKILL: i32 = 9;
 
 struct Cluster {
@@ -27,6 +33,7 @@ struct Cluster {
     ports: Ports,
     dir: TempDir,
     flags: &'static [&'static str],
+    is_founded: bool,
 }
 
 impl Cluster {
@@ -48,6 +55,7 @@ impl Cluster {
                 .args(["--nodes", &self.ports.list(), "--election-ms", "100"])
                 .args(self.flags)
                 .args(["--small", "--supervised", "node", &id.0.to_string()])
+                .args(self.is_founded.then_some("--joins"))
                 .current_dir(&self.dir)
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped())
@@ -86,7 +94,21 @@ struct History {
     count: u64,
     /// The node that gave the last acknowledgement, if its client knows that.
     leader: Option<NodeId>,
+    /// The calls of `register.rs`, as lines for `afterimage check`.
+    calls: Vec<String>,
     is_over: bool,
+}
+
+async fn propose(client: &mut Client, command: &command::Command<'_>) -> Vec<u8> {
+    let mut result = client.propose(command.encode()).await;
+    loop {
+        result = match result {
+            Ok(answer) => return answer,
+            Err(Error::Unknown(_)) => client.retry().await,
+            Err(Error::Unavailable(_)) => client.propose(command.encode()).await,
+            Err(error) => panic!("{error}"),
+        };
+    }
 }
 
 /// Appends unique tokens to keys that all writers share, each until it is acknowledged.
@@ -102,15 +124,7 @@ async fn write(writer: u64, mut client: Client, history: watch::Sender<History>)
             key: &key,
             value: &token,
         };
-        let mut result = client.propose(append.encode()).await;
-        let answer = loop {
-            result = match result {
-                Ok(answer) => break answer,
-                Err(Error::Unknown(_)) => client.retry().await,
-                Err(Error::Unavailable(_)) => client.propose(append.encode()).await,
-                Err(error) => panic!("{token}: {error}"),
-            };
-        };
+        let answer = propose(&mut client, &append).await;
         let end = String::from_utf8(answer).unwrap().parse().unwrap();
         history.send_modify(|history| {
             let writes = history.writes.entry(key).or_default();
@@ -176,15 +190,44 @@ async fn that_holds_for_a_state_in_redb() {
     kill_under_load(&["--redb"]).await;
 }
 
+async fn kill_some(
+    cluster: &mut Cluster,
+    history: &watch::Sender<History>,
+    round: u64,
+    leader: NodeId,
+) {
+    let followers = [0, 1].map(|n| NodeId((leader.0 + (round + n) % 2) % 3 + 1));
+    match round % KILLS {
+        kind @ (0 | 1) => {
+            let victim = if kind == 0 { leader } else { followers[0] };
+            cluster.kill(&[victim]).await;
+            // The other two go on, far enough that the victim will need a snapshot.
+            progress(history, 300).await;
+        }
+        2 => cluster.kill(&NODES).await,
+        3 => cluster.kill(&[leader, followers[0]]).await,
+        _ => {
+            // Whatever the leader acknowledges while it is alone, the others will overwrite.
+            cluster.kill(&followers).await;
+            patiently("a resignation", steps_down(cluster.client(), leader)).await;
+            cluster.kill(&[leader]).await;
+            cluster.start(&followers).await;
+            progress(history, 3 * WRITERS).await;
+        }
+    }
+}
+
 async fn kill_under_load(flags: &'static [&'static str]) {
-    let rounds: u64 = std::env::var("AFTERIMAGE_ROUNDS").map_or(5, |n| n.parse().unwrap());
+    let rounds: u64 = std::env::var("AFTERIMAGE_ROUNDS").map_or(KILLS + 4, |n| n.parse().unwrap());
     let mut cluster = Cluster {
         running: BTreeMap::new(),
         ports: Ports::reserve(),
         dir: tempfile::tempdir().unwrap(),
         flags,
+        is_founded: false,
     };
     cluster.start(&NODES).await;
+    cluster.is_founded = true;
     let history = watch::Sender::new(History::default());
     let [shared, balanced] = [
         cluster.client_config(),
@@ -197,36 +240,30 @@ async fn kill_under_load(flags: &'static [&'static str]) {
         _ => cluster.client(),
     };
     let writers = (0..WRITERS).map(|writer| write(writer, client(writer), history.clone()));
-    let writers: JoinSet<()> = writers.collect();
+    let mut writers: JoinSet<()> = writers.collect();
+    for process in 0..4 {
+        writers.spawn(register::call(process, client(process), history.clone()));
+    }
 
     for round in 0..rounds {
         // The count varies, so that kills fall on all phases of a snapshot.
         let leader = progress(&history, 3 * WRITERS + round * 37 % 200).await;
-        let followers = [0, 1].map(|n| NodeId((leader.0 + (round + n) % 2) % 3 + 1));
-        match round % 5 {
-            kind @ (0 | 1) => {
-                let victim = if kind == 0 { leader } else { followers[0] };
-                cluster.kill(&[victim]).await;
-                // The other two go on, far enough that the victim will need a snapshot.
-                progress(&history, 300).await;
-            }
-            2 => cluster.kill(&NODES).await,
-            3 => cluster.kill(&[leader, followers[0]]).await,
-            _ => {
-                // Whatever the leader acknowledges while it is alone, the others will overwrite.
-                cluster.kill(&followers).await;
-                patiently("a resignation", steps_down(cluster.client(), leader)).await;
-                cluster.kill(&[leader]).await;
-                cluster.start(&followers).await;
-                progress(&history, 3 * WRITERS).await;
-            }
+        if round < KILLS {
+            kill_some(&mut cluster, &history, round, leader).await;
+        } else {
+            faults::strike(&mut cluster, &history, round, leader).await;
         }
         cluster.start(&NODES).await;
     }
     history.send_modify(|history| history.is_over = true);
     patiently("the last answers", writers.join_all()).await;
 
-    let History { writes, count, .. } = history.send_replace(History::default());
+    let History {
+        writes,
+        count,
+        calls,
+        ..
+    } = history.send_replace(History::default());
     let mut client = cluster.client();
     for id in NODES {
         for (key, writes) in &writes {
@@ -237,5 +274,6 @@ async fn kill_under_load(flags: &'static [&'static str]) {
         assert!(snapshot_index.0 > 0, "{id:?} never had a snapshot");
     }
     cluster.kill(&NODES).await;
-    println!("{rounds} rounds of kills; all {count} acknowledged writes are on each node once");
+    println!("{rounds} rounds; all {count} acknowledged writes are on each node once");
+    register::check(&calls, cluster.dir.path());
 }
