@@ -295,3 +295,43 @@ async fn any_error_of_a_machine_stops_the_server_and_loses_nothing() {
         assert_eq!(machine.disk().calls.last(), Some(&name));
     }
 }
+
+#[tokio::test]
+#[allow(clippy::disallowed_methods, reason = "a test's own files are real")]
+async fn a_sole_founder_with_peers_repairs_its_whole_log_beside_its_data() {
+    let (mut cluster, machine) = (Cluster::stopped(3), Stored::default());
+    let mut founder = cluster.config(ID);
+    founder.members.retain(|id, _| *id == ID);
+    founder.snapshot_every = 1000;
+    let (server, mut client) = (
+        machine.start(founder.clone()).await.unwrap(),
+        cluster.client(),
+    );
+    for id in [2, 3].map(NodeId) {
+        let mut config = cluster.config(id);
+        config.joins = true;
+        cluster.start(config).await;
+        client.add_learner(id, cluster.address(id)).await.unwrap();
+        client.promote(id).await.unwrap();
+    }
+    client.transfer_leadership(ID).await.unwrap();
+    client.propose("a").await.unwrap();
+    // It must have stored that it has peers.
+    let peers = || std::fs::read(founder.dir.join("member")).unwrap()[2 * 512 + 32];
+    crate::cluster::until(&server, |_| peers() > 0).await;
+    server.shutdown().await.unwrap();
+
+    let paths = std::fs::read_dir(&founder.dir)
+        .unwrap()
+        .map(|it| it.unwrap().path());
+    let first = paths
+        .filter(|it| it.extension().is_some_and(|it| it == "seg"))
+        .min()
+        .unwrap();
+    let mut bytes = std::fs::read(&first).unwrap();
+    bytes[520] ^= 1;
+    std::fs::write(first, bytes).unwrap();
+    let _server = machine.start(founder).await.unwrap();
+    client.transfer_leadership(ID).await.unwrap();
+    assert_eq!(client.read("").await.unwrap(), b"a");
+}

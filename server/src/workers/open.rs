@@ -207,7 +207,8 @@ fn open_node(
     if report.last_index > Index(0) || matches!(node.doubt(), Some(Doubt::Entries(_))) {
         shared.cluster.set_used();
     }
-    let founds_alone = report.last_index == Index(0) && identity.founders() == [config.id];
+    let is_empty = report.last_index == Index(0) && node.doubt().is_none();
+    let founds_alone = is_empty && identity.founders() == [config.id];
     Machine::resume(&mut node, config, founds_alone)?;
     preallocate(&node)?;
     Ok((node, identity))
