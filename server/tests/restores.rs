@@ -187,3 +187,30 @@ async fn a_wiped_member_is_repaired_although_its_members_are_not_the_founders() 
     rotate(&mut client, &ids).await;
     assert_eq!(client.read("").await.unwrap(), b"a");
 }
+
+#[tokio::test]
+async fn a_stale_read_at_the_last_member_of_a_lost_cluster_pins_no_client() {
+    let mut cluster = Cluster::started(3).await;
+    cluster.client().propose("a").await.unwrap();
+    let backup = cluster
+        .client()
+        .backup(cluster.dir.path().join("backup"))
+        .await
+        .unwrap();
+    cluster
+        .until(IDS[2], |it| it.applied_index >= backup.index)
+        .await;
+    cluster.stop(IDS[0]).await;
+    cluster.stop(IDS[1]).await;
+    let mut client = cluster.client();
+    assert_eq!(client.read_any("", Freshness::Stale).await.unwrap(), b"a");
+
+    fs::remove_dir_all(cluster.config(IDS[0]).dir).unwrap();
+    backup
+        .restore(IDS[0], cluster.config(IDS[0]).dir)
+        .await
+        .unwrap();
+    join(&mut cluster, IDS[0]).await;
+    client.propose("b").await.unwrap();
+    assert_eq!(client.read_any("", Freshness::Stale).await.unwrap(), b"ab");
+}

@@ -38,8 +38,8 @@ const NO_ANSWER: WireError = WireError::TimedOut("waiting for an answer");
 /// A call is retried until [`ClientConfig::timeout`]. However often a command is sent, it takes
 /// effect at most once. A call may be cancelled: its outcome is then unknown.
 ///
-/// A client stays with the cluster that has served it first. After a restore or a recovery, which
-/// makes another cluster, its calls fail: make a new client.
+/// A client stays with the cluster that has served it first, other than with a stale read. After a
+/// restore or a recovery, which makes another cluster, its calls fail: make a new client.
 pub struct Client {
     config: ClientConfig,
     /// The configured members, and the leaders that they have named.
@@ -493,10 +493,14 @@ impl Client {
                 }
                 *was_sent = true;
                 let answer = line.exchange_reporting(call, working).await?;
-                if matches!(
-                    answer,
-                    Answer::Done(_) | Answer::TooLarge(_) | Answer::Index(_)
-                ) {
+                // The last member of a lost cluster still answers a stale read.
+                let needs_quorum = !matches!(call, Call::ReadAfter(..));
+                if needs_quorum
+                    && matches!(
+                        answer,
+                        Answer::Done(_) | Answer::TooLarge(_) | Answer::Index(_)
+                    )
+                {
                     self.pin.set(&line)?;
                 }
                 answer
