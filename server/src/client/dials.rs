@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::net::Line;
+use crate::net::{Line, connect_timed_out};
 use crate::wire::WireError;
 use crate::{NodeId, rt};
 
@@ -21,6 +21,7 @@ impl Dials {
     pub fn start(
         &mut self,
         id: NodeId,
+        address: String,
         connect: impl Future<Output = Dialed> + Send + 'static,
         limit: Duration,
     ) -> bool {
@@ -29,7 +30,7 @@ impl Dials {
         }
         let dial = async move {
             let result = rt::timeout(limit, connect).await;
-            result.unwrap_or(Err(WireError::TimedOut("while connecting")))
+            result.unwrap_or_else(|_| Err(connect_timed_out(&address)))
         };
         self.0.insert(id, Box::pin(dial));
         true

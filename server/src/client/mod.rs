@@ -20,7 +20,7 @@ use self::pin::ClusterPin;
 use self::session::Sessions;
 use crate::addresses::PEERS_MAX;
 use crate::call::{Answer, Call, validate_body};
-use crate::net::{Dial, Line, Lines, Purpose, Working, unless_silent};
+use crate::net::{Dial, Line, Lines, Purpose, Working, connect_timed_out, unless_silent};
 use crate::wire::{Version, WireError};
 use crate::{ClientConfig, Error, Freshness, NodeId, lock, rt};
 
@@ -200,7 +200,7 @@ impl Client {
         self.call(Some(&Call::Remove(id.0))).await.map(drop)
     }
 
-    /// Hands the leadership to a voter, and returns once that one leads.
+    /// Hands the leadership to a voter once its state machine has caught up, and returns when it leads.
     pub async fn transfer_leadership(&mut self, to: NodeId) -> Result<(), Error> {
         let call = Call::TransferLeadership(to.0);
         self.call(Some(&call)).await.map(drop)
@@ -374,7 +374,9 @@ impl Client {
             }
         };
         let limit = self.patience(attempts, id);
-        attempts.dials.start(id, connect, limit)
+        attempts
+            .dials
+            .start(id, self.members[&id].clone(), connect, limit)
     }
 
     fn dial_to(&self, to: NodeId, is_operator: bool) -> Dial {
@@ -548,7 +550,9 @@ impl Attempts {
     fn explain(mut self, config: &ClientConfig) -> String {
         for id in self.dials.unfinished() {
             let problem = self.problems.entry(id);
-            problem.or_insert_with(|| WireError::TimedOut("while connecting").to_string());
+            problem.or_insert_with(|| {
+                connect_timed_out(config.members.get(&id).map_or("", String::as_str)).to_string()
+            });
         }
         let each = self.problems.iter();
         each.map(|(id, why)| {

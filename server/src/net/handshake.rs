@@ -127,7 +127,7 @@ async fn connect(
     let is_balanced: bool = fields.get(Field::IsBalanced)?;
     let to = (!is_balanced).then_some(NodeId(hello.to));
     loop {
-        let stream = TcpStream::connect(address).await?;
+        let stream = super::tcp::connect(address).await?;
         let (stream, proof) = security.connect(stream, &hello.cluster, to).await?;
         let mut framed = Framed::new(stream);
         framed.version = offered;

@@ -10,7 +10,7 @@ use tokio::sync::mpsc::{self, error::TryRecvError};
 use tracing::{debug, info, warn};
 
 use super::outlet::{Outlet, Rack, WRITE_BYTES};
-use super::{Shared, Stream, handshake};
+use super::{Shared, Stream, connect_timed_out, handshake};
 use crate::addresses::PEERS_MAX;
 use crate::cluster::Origin;
 use crate::wire::{Framed, WireError};
@@ -143,7 +143,7 @@ async fn dial(shared: &Shared, to: NodeId) -> Result<(Framed<Stream>, Origin), W
     };
     let connect = handshake::connect_peer(shared, to, &address);
     let connected = rt::timeout(2 * config.election_timeout, connect).await;
-    connected.unwrap_or(Err(WireError::TimedOut("while connecting")))
+    connected.unwrap_or_else(|_| Err(connect_timed_out(&address)))
 }
 
 /// Returns `Ok` once the queue is closed and empty.

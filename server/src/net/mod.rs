@@ -9,10 +9,13 @@ mod handshake;
 mod inbound;
 mod line;
 mod link;
+#[cfg(not(madsim))]
+mod names;
 mod outlet;
 mod security;
 mod slots;
 mod succession;
+mod tcp;
 mod throttle;
 mod vet;
 mod working;
@@ -30,6 +33,7 @@ use tracing::warn;
 pub use self::handshake::{Dial, Purpose};
 pub use self::line::{CALLS_MAX, Line, Lines, NamedCluster};
 pub use self::link::{Links, NewLink};
+pub use self::tcp::connect_timed_out;
 pub use self::working::{Working, unless_silent};
 
 use self::slots::Slots;
