@@ -18,6 +18,7 @@ pub enum Ailment {
     DiskReadOnly,
     ReadsHang,
     MachineHangs,
+    MachineSlow,
 }
 
 /// The end of a sentence about the member.
@@ -34,6 +35,7 @@ impl fmt::Display for Ailment {
             Ailment::DiskReadOnly => "has a read-only disk",
             Ailment::ReadsHang => "has a disk whose reads hang",
             Ailment::MachineHangs => "has a state machine that hangs",
+            Ailment::MachineSlow => "has a slow state machine",
         })
     }
 }

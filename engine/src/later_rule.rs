@@ -154,6 +154,10 @@ pub enum LaterRule {
     // --- the server's state machine
     /// A leader whose state machine or reads hang gives way.
     StuckServersHandOver,
+    /// So does a leader whose state machine stays behind those of its followers.
+    LaggingLeadersHandOver,
+    /// A leader chooses no successor whose state machine is behind its own.
+    SuccessorsHaveApplied,
     /// A server that can't work does not announce that it leads.
     StuckServersClaimNoLeadership,
     /// A query that panics fails only its own call.
@@ -164,6 +168,10 @@ pub enum LaterRule {
     OutvotedServersDoNotServe,
     /// It does not rebuild its state from its own snapshot.
     OutvotedSnapshotsAreSetAside,
+    /// A state that came from a peer's snapshot has no vote until a comparison confirms it.
+    CopiesHaveNoVote,
+    /// No snapshot enters or leaves a member during a dispute.
+    DisputesStopSnapshots,
     /// A backup is sent only after its server's state was compared.
     BackupsAreCompared,
 

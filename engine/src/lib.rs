@@ -114,6 +114,7 @@ pub mod __private {
     pub use crate::knob::Knob;
     pub use crate::later_rule::LaterRule;
     pub use crate::node::builder::ServerPreset;
+    pub use crate::node::server_hooks::{hold_log, rank_successors, snapshot_in};
     pub use crate::repair::file::OUTVOTED;
     pub use crate::store::lone_member::MemberStore;
 }

@@ -93,8 +93,9 @@ pub struct Config {
     pub scrub_bytes_per_second: u64,
     /// How much of the damaged files is kept after a repair. Default: 256 MiB.
     pub damaged_bytes_max: u64,
-    /// Once one call of the state machine has taken this long, the server reports that, and hands the
-    /// leadership to a voter that has got further. Default: `None`, which is two election timeouts.
+    /// Once one call of the state machine has taken this long, or a committed entry has waited this long
+    /// for it, the server reports that, and hands the leadership to a voter that has got further.
+    /// Default: `None`, which is two election timeouts.
     pub machine_timeout: Option<Duration>,
     /// Compare the members' states this often, on command, and for each backup. A server that a
     /// majority outvotes rebuilds its state. Set it on every server, and only if equal states give equal

@@ -127,6 +127,8 @@ impl Server {
             telemetry,
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             applied: Mutex::default(),
+            ready_upto: 0.into(),
+            peers_ready: Mutex::default(),
             applied_changed: Notify::new(),
             leadership_changed: Notify::new(),
             leadership,

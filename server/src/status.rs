@@ -60,9 +60,29 @@ pub struct Status {
     pub is_rebuilding: bool,
     /// Its last few comparisons, oldest first.
     pub comparisons: Vec<Comparison>,
+    /// For how long a committed entry has been waiting for its state machine, once that is
+    /// [`Config::machine_timeout`](crate::Config::machine_timeout) or more.
+    pub apply_lag: Option<Duration>,
+    /// The indexes of the comparisons in which its digest is a vote.
+    pub(crate) votes: Vec<u64>,
+    pub(crate) is_disputed: bool,
 }
 
 impl Status {
+    pub(crate) fn describe_lag(&self) -> Option<String> {
+        let (lag, entries) = (
+            self.apply_lag?,
+            self.commit_index.0.saturating_sub(self.applied_index.0),
+        );
+        Some(format!(
+            "its state machine is {entries} entries and {lag:.1?} behind"
+        ))
+    }
+
+    pub(crate) fn has_no_state(&self) -> bool {
+        self.snapshot_index == Index(0) && (self.is_rebuilding || self.applied_index == Index(0))
+    }
+
     pub(crate) fn can_work(&self) -> bool {
         self.stuck.is_none() && !self.is_disk_stalled && !self.is_rebuilding
     }

@@ -9,6 +9,7 @@ use std::io::{self, Cursor, Write};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use afterimage_server::engine::format::parse_segment_name;
 use afterimage_server::{
     Client, Config, Error, Freshness, InMemory, Index, NodeId, Server, SnapshotSource, State,
     StateMachine, Survivor, Verdict,
@@ -89,6 +90,20 @@ async fn start(
     cluster
 }
 
+async fn restart(cluster: &mut Cluster, id: NodeId) {
+    let mut config = cluster.config(id);
+    config.compare_every = Some(Duration::MAX);
+    config.election_timeout = Duration::from_millis(500);
+    cluster.start(config).await;
+}
+
+/// Writes enough to purge the log.
+async fn fill(client: &mut Client) {
+    for _ in 0..45 {
+        client.propose("a".repeat(300)).await.unwrap();
+    }
+}
+
 async fn compare(cluster: &Cluster) -> (i32, String) {
     admin(&IDS.map(|id| cluster.address(id)), "--timeout 1m compare").await
 }
@@ -131,6 +146,19 @@ async fn an_outvoted_leader_rebuilds_from_its_log_or_from_a_peer() {
             commands.concat().as_bytes()
         );
         assert_eq!(compare(&cluster).await.0, 0);
+
+        let (kept, mut other) = (
+            cluster.config(IDS[0]).dir.join("outvoted-1"),
+            Cluster::stopped(1),
+        );
+        let survivor = Survivor::examine(kept).await.unwrap();
+        survivor
+            .recover_accepting_loss(other.config(IDS[0]).dir)
+            .await
+            .unwrap();
+        other.start(other.config(IDS[0])).await;
+        let outvoted = commands.concat().replacen('a', "`", 1);
+        assert_eq!(other.client().read("").await.unwrap(), outvoted.as_bytes());
     }
 }
 
@@ -196,10 +224,7 @@ async fn a_member_that_differs_again_stops_and_its_next_start_rebuilds() {
         .await
         .unwrap_err();
     assert!(refusal.to_string().contains("outvoted"), "{refusal}");
-    let mut config = cluster.config(IDS[2]);
-    config.compare_every = Some(Duration::MAX);
-    config.election_timeout = Duration::from_millis(500);
-    cluster.start(config).await;
+    restart(&mut cluster, IDS[2]).await;
     assert_eq!(state_after_rebuild(&cluster, IDS[2]).await, b"a");
 }
 
@@ -275,35 +300,46 @@ async fn a_digest_that_panics_is_an_alarm_and_stops_no_member() {
 async fn a_copy_of_the_leader_settles_no_dispute_but_the_operator_does() {
     let machines = <[Exposed; 3]>::default();
     let mut cluster = start(machines.clone(), &["a".into()], |_| {}).await;
-    let restart = async |cluster: &mut Cluster, id| {
-        let mut config = cluster.config(id);
-        config.compare_every = Some(Duration::MAX);
-        config.election_timeout = Duration::from_millis(500);
-        cluster.start(config).await;
-    };
     let ([wrong, right, away], mut client) = (IDS, cluster.client());
     cluster.stop(away).await;
     machines[0].flip(1);
-    client.compare_states().await.unwrap();
-    for id in [wrong, right] {
-        cluster.until(id, |it| it.state_alarm.is_some()).await;
-    }
-    for _ in 0..45 {
-        client.propose("a".repeat(300)).await.unwrap();
-    }
+    fill(&mut client).await;
     client.transfer_leadership(wrong).await.unwrap();
     restart(&mut cluster, away).await;
-    cluster.until(away, |it| it.applied_index.0 > 45).await;
+    // The copy asks for the comparison itself.
+    for id in IDS {
+        cluster
+            .until(id, |_| cluster.config(id).dir.join("disputed").exists())
+            .await;
+    }
+    // Neither a restart nor falling behind makes the right member give up its state.
+    cluster.stop(right).await;
+    fill(&mut client).await;
+    for id in [wrong, away] {
+        cluster.stop(id).await;
+    }
+    for id in IDS {
+        restart(&mut cluster, id).await;
+    }
+    client.transfer_leadership(right).await.unwrap();
     let (_, printed) = compare(&cluster).await;
-    let status = cluster.until(right, |_| true).await;
+    let status = cluster
+        .until(right, |it| {
+            it.comparisons
+                .last()
+                .is_some_and(|it| it.verdict != Verdict::Pending)
+        })
+        .await;
     assert_eq!(
         status.comparisons.last().unwrap().verdict,
         Verdict::Disputed,
         "{printed}"
     );
     let file = cluster.dir.path().join("backup");
-    let error = client_of(&cluster, away).backup(&file).await.unwrap_err();
-    assert!(error.to_string().contains("sends no backup"), "{error}");
+    let mut hasty = cluster.client_config();
+    hasty.timeout = Duration::from_secs(3);
+    let error = Client::new(hasty).unwrap().backup(&file).await.unwrap_err();
+    assert!(error.to_string().contains("no majority agrees"), "{error}");
 
     for id in [wrong, away] {
         cluster.stop(id).await;
@@ -317,4 +353,91 @@ async fn a_copy_of_the_leader_settles_no_dispute_but_the_operator_does() {
     }
     cluster.until(right, |it| it.state_alarm.is_none()).await;
     client_of(&cluster, away).backup(&file).await.unwrap();
+    let kept = std::fs::read_dir(cluster.config(wrong).dir.join("outvoted-1")).unwrap();
+    let bases = kept.filter_map(|it| parse_segment_name(it.unwrap().file_name().to_str()?));
+    assert!(
+        bases.min().unwrap().0 > Index(60),
+        "the copy has the log that the dispute has held"
+    );
+}
+
+#[tokio::test]
+async fn a_copy_that_has_agreed_votes_again_also_after_a_restart() {
+    let machines = <[Exposed; 3]>::default();
+    let mut cluster = start(machines.clone(), &["a".into()], |_| {}).await;
+    cluster.stop(IDS[2]).await;
+    fill(&mut cluster.client()).await;
+    restart(&mut cluster, IDS[2]).await;
+    let mark = cluster.config(IDS[2]).dir.join("confirmed");
+    cluster
+        .until(IDS[2], |it| {
+            it.metrics.snapshots_installed > 0 && mark.exists()
+        })
+        .await;
+    cluster.stop(IDS[2]).await;
+    machines[0].flip(1);
+    cluster.client().compare_states().await.unwrap();
+    cluster.until(IDS[0], |it| it.state_alarm.is_some()).await;
+    restart(&mut cluster, IDS[2]).await;
+    assert_eq!(state_after_rebuild(&cluster, IDS[0]).await[0], b'a');
+}
+
+#[tokio::test]
+async fn a_new_program_does_not_repeat_the_comparison_of_the_old_one() {
+    let mut cluster = start(<[Exposed; 3]>::default(), &["a".into()], |_| {}).await;
+    assert_eq!(compare(&cluster).await.0, 0);
+    let last = cluster.until(IDS[0], |_| true).await.applied_index;
+    cluster.stop(IDS[0]).await;
+    restart(&mut cluster, IDS[0]).await;
+    assert_eq!(
+        cluster
+            .until(IDS[0], |it| it.applied_index >= last)
+            .await
+            .comparisons,
+        []
+    );
+}
+
+#[tokio::test]
+#[allow(clippy::disallowed_methods, reason = "a test's own files are real")]
+async fn a_member_that_has_missed_the_end_of_its_dispute_catches_up() {
+    let mut cluster = start(<[Exposed; 3]>::default(), &["a".into()], |_| {}).await;
+    cluster.stop(IDS[2]).await;
+    std::fs::write(cluster.config(IDS[2]).dir.join("disputed"), "").unwrap();
+    fill(&mut cluster.client()).await;
+    restart(&mut cluster, IDS[2]).await;
+    cluster
+        .until(IDS[2], |it| {
+            it.applied_index.0 > 45 && it.state_alarm.is_none()
+        })
+        .await;
+}
+
+#[tokio::test]
+#[allow(clippy::disallowed_methods, reason = "a test's own files are real")]
+async fn a_sole_voter_overwrites_no_learner_that_disputes_its_state() {
+    let (mut cluster, [voter, learner, _]) = (Cluster::stopped(1), IDS);
+    restart(&mut cluster, voter).await;
+    restart(&mut cluster, learner).await;
+    let mut client = cluster.client();
+    client
+        .add_learner(learner, cluster.address(learner))
+        .await
+        .unwrap();
+    cluster
+        .until(learner, |it| it.membership.learners == [learner])
+        .await;
+    cluster.stop(learner).await;
+    std::fs::write(cluster.config(learner).dir.join("disputed"), "").unwrap();
+    fill(&mut client).await;
+    client.compare_states().await.unwrap();
+    restart(&mut cluster, learner).await;
+    // It has then answered the heartbeats of several election timeouts.
+    let status = cluster
+        .until(learner, |it| it.metrics.messages_sent > 60)
+        .await;
+    assert!(
+        status.state_alarm.is_some() && status.metrics.snapshots_installed == 0,
+        "{status:?}"
+    );
 }

@@ -126,6 +126,30 @@ async fn pass_the_leadership_around(cluster: &Cluster) {
     }
 }
 
+/// A transfer would wait for a server that is held up a little behind its leader. A removal can't.
+async fn remove_two_leaders(cluster: &Cluster) {
+    let mut client = cluster.client();
+    for voters in (1..=IDS.len()).rev() {
+        for id in IDS.into_iter().cycle() {
+            let status = client.status(id).await.unwrap();
+            if status.leader == Some(id)
+                && status.membership.voters.len() == voters
+                && status.membership.voters.contains(&id)
+            {
+                if voters > 1 {
+                    // A repeated removal is confirmed by a read, so its answer may wait.
+                    let mut operator = cluster.client();
+                    tokio::spawn(async move { operator.remove(id).await });
+                }
+                break;
+            }
+        }
+    }
+    for id in IDS {
+        assert_eq!(client.status(id).await.unwrap().id, id);
+    }
+}
+
 #[tokio::test]
 async fn elections_and_status_wait_for_no_apply_query_or_snapshot() {
     for (call, threads) in [("apply", 3), ("query", 1), ("snapshot", 3)] {
@@ -146,7 +170,7 @@ async fn elections_and_status_wait_for_no_apply_query_or_snapshot() {
         };
         let meanwhile = async {
             gate.holds(threads).await;
-            pass_the_leadership_around(&cluster).await;
+            remove_two_leaders(&cluster).await;
             drop(gate);
         };
         let (state, ()) = tokio::join!(work, meanwhile);
@@ -286,4 +310,16 @@ async fn a_digest_that_hangs_is_an_alarm_until_another_succeeds() {
     };
     timeout(PATIENCE, is_cleared).await.unwrap();
     cluster.until(IDS[0], |it| it.state_alarm.is_none()).await;
+}
+
+#[tokio::test]
+async fn a_comparison_waits_for_a_slow_freeze() {
+    let (cluster, gate) = alone_with_a_command("snapshot").await;
+    let servers = [cluster.address(IDS[0])];
+    let (status, printed) = crate::admin::admin(&servers, "compare").await;
+    assert!(
+        status == 1 && printed.contains("gives no digest: the call does not return"),
+        "{printed}"
+    );
+    drop(gate);
 }

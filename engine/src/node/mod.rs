@@ -32,6 +32,7 @@ mod repair;
 mod replica;
 mod request;
 mod save;
+pub(crate) mod server_hooks;
 pub mod session;
 mod space;
 mod transfer;
@@ -139,6 +140,8 @@ pub struct Node<S> {
     reads: Option<Reads>,
     /// What the store was last told to keep for followers that are catching up.
     retained_from: Option<Index>,
+    /// See `server_hooks::hold_log`.
+    is_log_held: bool,
     clients: Clients,
     outputs: Vec<Output>,
 }
@@ -194,6 +197,7 @@ impl<S: StateMachine> Node<S> {
             transfers: Transfers::default(),
             reads: settings.lends_reads.then(Reads::default),
             retained_from: None,
+            is_log_held: false,
             clients: Clients::default(),
             outputs: Vec::new(),
             settings,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::error::Result;
-use crate::ids::NodeId;
+use crate::ids::{Index, NodeId};
 use crate::raft::message::Body;
 use crate::raft::{Message, SnapshotRead};
 use crate::store::{SnapshotReader, Store};
@@ -13,7 +13,11 @@ use super::{Node, StateMachine};
 impl<S: StateMachine> Node<S> {
     /// Keeps the cleaner from purging what a follower needs after its snapshot.
     pub(super) fn retain_log(&mut self) {
-        let needed_from = self.raft.needed_from();
+        let needed_from = if self.is_log_held {
+            Some(Index(1))
+        } else {
+            self.raft.needed_from()
+        };
         if needed_from != self.retained_from {
             self.retained_from = needed_from;
             self.store.retain_from(needed_from);

@@ -61,6 +61,8 @@ pub struct Raft {
     pub(super) serving: Option<Serving>,
     /// Ticks until this node may campaign again, after it has resigned.
     pub(super) abstain_ticks: u64,
+    /// The members whose state machines could not serve now, as far as the host knows.
+    pub(crate) unready: Vec<NodeId>,
     /// Both only on a node that repairs itself: see `doubt.rs`.
     pub(super) doubt: Option<Doubt>,
     pub(super) links_terms: bool,
@@ -150,6 +152,7 @@ impl Raft {
             },
             serving: None,
             abstain_ticks: 0,
+            unready: Vec::new(),
             doubt: None,
             links_terms: false,
             withheld_term: None,

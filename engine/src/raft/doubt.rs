@@ -168,6 +168,8 @@ impl Raft {
             && rule!(LeadersProbeRestartedMembers)
         {
             *known = progress;
+            // It was chosen for a state that it now has to load again.
+            leader.handover.take_if(|handover| handover.to == id);
         }
     }
 
@@ -259,7 +261,11 @@ impl Raft {
             return;
         };
         let voters = leader.progress.iter().filter(|(id, _)| self.is_voter(**id));
-        let successor = voters.max_by_key(|(_, progress)| progress.counted_index());
+        // A member that is down may have been ready when it was last heard.
+        let is_able =
+            |id| self.unready.is_empty() || (!self.unready.contains(&id) && self.keeps_up(id));
+        let successor =
+            voters.max_by_key(|(id, progress)| (is_able(**id), progress.counted_index()));
         if let Some((&to, _)) = successor {
             self.send(to, Body::TimeoutNow);
         }

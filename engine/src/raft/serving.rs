@@ -173,7 +173,8 @@ impl Raft {
         };
         let working = leader.progress.iter();
         let working = working.filter(|(id, _)| self.is_voter(**id) && self.keeps_up(**id));
-        let successor = working.max_by_key(|(_, progress)| progress.match_index());
+        let successor = working
+            .max_by_key(|(id, progress)| (!self.unready.contains(id), progress.match_index()));
         match successor.map(|(id, _)| *id) {
             Some(to) if self.durability.waited_ticks() < self.timeouts(STUCK_TIMEOUTS) => {
                 let began = self.transfer_leadership(to);

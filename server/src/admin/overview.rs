@@ -33,6 +33,7 @@ struct Row {
     snapshot_index: Option<u64>,
     match_index: Option<u64>,
     lag: Option<u64>,
+    apply_lag_ms: Option<u64>,
     last_contact_ms: Option<u64>,
     certificate_expiry: Option<String>,
     problems: Vec<String>,
@@ -244,6 +245,7 @@ impl Row {
             snapshot_index: own.map(|it| it.snapshot_index.0),
             match_index: seen.map(|it| it.match_index.0),
             lag: seen.map(|it| it.lag),
+            apply_lag_ms: own.and_then(|it| Some(it.apply_lag?.as_millis() as u64)),
             last_contact_ms: seen.and_then(|it| Some(it.last_contact?.as_millis() as u64)),
             certificate_expiry: own.and_then(|it| Some(date(it.certificate_expiry?).to_string())),
             problems: match answer {
@@ -284,6 +286,7 @@ fn problems(own: &Status, seen: Option<&MemberStatus>, view: &Status) -> Vec<Str
     flags
         .chain((own.repair != RepairStatus::default()).then(|| own.repair.to_string()))
         .chain(own.stuck.clone())
+        .chain(own.describe_lag())
         .chain(own.state_alarm.clone())
         .chain(own.certificate_error.clone())
         .chain(expiry.map(|expiry| format!("its certificate is valid until {}", date(expiry))))

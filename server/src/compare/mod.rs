@@ -2,24 +2,34 @@
 //!
 //! The leader proposes a *marker*. Each member freezes its state when it applies that entry, hashes it
 //! (`workers/digest.rs`), and shows the digest in its status. It then asks the voters for theirs
-//! (`rounds`), and comes to its own `verdict`. So no member acts on another's conclusion.
+//! (`rounds`), and comes to its own `verdict`. So no member gives up its state on another's word.
 
+#[cfg(madsim)]
+pub mod model;
 pub mod rounds;
+mod trust;
 mod verdict;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
 
+use afterimage_engine::__private::LaterRule;
 use tokio::sync::Notify;
 use tracing::{error, info};
 
+pub use self::trust::{Marks, Trust};
 pub use self::verdict::Verdict;
 
+use self::trust::Reputation;
+use self::verdict::Ballot;
 use crate::{Config, Index, NodeId, SnapshotSource, Status, lock, rt};
 
 /// So many digests stay in the status, for the peers that hash more slowly.
 const KEPT: usize = 8;
+/// Enough to give up a dead connection, and to ask on a new one.
+const SNAPSHOT_DELAY_TIMEOUTS: u32 = 5;
 
 /// One member's part in a comparison: see [`Config::compare_every`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,20 +45,6 @@ pub struct Comparison {
     pub verdict: Verdict,
 }
 
-/// How far this server's state can be relied on.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Trust {
-    #[default]
-    Whole,
-    Disputed(Index),
-    /// The node is to be closed, and opened without its state.
-    Outvoted(Index),
-    /// That is done, and no majority has agreed with the new state yet.
-    Rebuilt,
-    /// The cause is not in its data, so the server stops.
-    OutvotedAgain(Index),
-}
-
 type Frozen = (Index, Box<dyn SnapshotSource>);
 
 #[derive(Default)]
@@ -56,6 +52,8 @@ pub struct Comparisons {
     node: u64,
     /// `None` if this server takes no part.
     state_version: Option<u32>,
+    /// How long a snapshot waits for its sender's digest.
+    snapshot_delay: Duration,
     last_marker: AtomicU64,
     /// Follows `trust`, and spares each call the lock.
     is_distrusted: AtomicBool,
@@ -66,19 +64,31 @@ pub struct Comparisons {
 
 #[derive(Default)]
 struct Ledger {
-    trust: Trust,
-    /// Oldest first, each with the digests of the members that have shown one.
-    rounds: VecDeque<(Comparison, BTreeMap<NodeId, u128>)>,
-    /// The last marker at which the state was frozen.
+    reputation: Reputation,
+    /// Oldest first.
+    rounds: VecDeque<Round>,
+    /// The last marker at which the state was frozen, or that is to be skipped.
     begun: Index,
+    /// A majority has agreed after this entry, without this member.
+    superseded: Index,
     /// How often the state was replaced.
     epoch: u64,
-    /// The members that had a digest when the dispute began.
-    disputants: Vec<NodeId>,
-    /// The last marker during whose comparison a peer was in a dispute.
-    peer_disputed: Index,
+    /// The peers that were in a dispute when they were heard, since the last marker.
+    disputing: BTreeSet<NodeId>,
+    /// The peers that have no state to lose.
+    discarded: BTreeSet<NodeId>,
     /// Why the last hashing gave no digest.
     failure: Option<String>,
+}
+
+struct Round {
+    own: Comparison,
+    /// This member had a vote when it froze its state.
+    is_vote: bool,
+    /// Of the members that have shown a digest.
+    ballots: BTreeMap<NodeId, Ballot>,
+    /// When a snapshot first had to wait for this round.
+    offered_at: Option<rt::Instant>,
 }
 
 impl Comparisons {
@@ -86,6 +96,7 @@ impl Comparisons {
         Comparisons {
             node: config.id.0,
             state_version: config.compare_every.map(|_| config.state_version),
+            snapshot_delay: SNAPSHOT_DELAY_TIMEOUTS * config.election_timeout,
             ..Comparisons::default()
         }
     }
@@ -94,6 +105,12 @@ impl Comparisons {
     /// its log would freeze its state for each.
     pub fn note_marker(&self, index: Index) {
         self.last_marker.store(index.0, SeqCst);
+    }
+
+    /// The log had this marker at the open. Another program may have hashed the state for it.
+    pub fn skip_marker(&self, index: Index) {
+        let begun = &mut lock(&self.ledger).begun;
+        *begun = index.max(*begun);
     }
 
     pub fn last_marker(&self) -> Index {
@@ -108,15 +125,9 @@ impl Comparisons {
         };
         let overtaken = lock(&self.frozen).take();
         let overtaken = overtaken.map(|(index, _)| index);
-        let frozen = match rt::catch_panic(freeze) {
-            Ok(frozen) => frozen,
-            Err(panic) => return self.fail_hashing(&format!("it has panicked: {panic:?}")),
-        };
         let mut ledger = lock(&self.ledger);
         ledger.begun = index;
-        ledger
-            .rounds
-            .retain(|(own, _)| Some(own.index) != overtaken);
+        ledger.rounds.retain(|it| Some(it.own.index) != overtaken);
         if ledger.rounds.len() == KEPT {
             ledger.rounds.pop_front();
         }
@@ -126,8 +137,20 @@ impl Comparisons {
             digest: None,
             verdict: Verdict::Pending,
         };
-        ledger.rounds.push_back((own, BTreeMap::new()));
-        *lock(&self.frozen) = Some((index, frozen));
+        let (is_vote, ballots) = (ledger.reputation.has_vote(), BTreeMap::new());
+        // Before the freeze, which may take long: the peers must see that a digest is coming.
+        ledger.rounds.push_back(Round {
+            offered_at: None,
+            own,
+            is_vote,
+            ballots,
+        });
+        ledger.disputing.clear();
+        drop(ledger);
+        match rt::catch_panic(freeze) {
+            Ok(frozen) => *lock(&self.frozen) = Some((index, frozen)),
+            Err(panic) => return self.fail_hashing(&format!("it has panicked: {panic:?}")),
+        }
         self.is_frozen.notify_one();
     }
 
@@ -139,16 +162,19 @@ impl Comparisons {
         lock(&self.ledger)
             .rounds
             .iter()
-            .any(|(own, _)| own.index == index)
+            .any(|it| it.own.index == index)
     }
 
     pub fn hashed(&self, index: Index, digest: u128) {
         let Ledger {
             rounds, failure, ..
         } = &mut *lock(&self.ledger);
-        if let Some((own, digests)) = rounds.iter_mut().find(|(own, _)| own.index == index) {
-            (own.digest, *failure) = (Some(digest), None);
-            digests.insert(NodeId(self.node), digest);
+        if let Some(round) = rounds.iter_mut().find(|it| it.own.index == index) {
+            (round.own.digest, *failure) = (Some(digest), None);
+            let is_vote = round.is_vote;
+            round
+                .ballots
+                .insert(NodeId(self.node), Ballot { digest, is_vote });
         }
     }
 
@@ -157,7 +183,7 @@ impl Comparisons {
         drop(self.take_frozen());
         let mut ledger = lock(&self.ledger);
         ledger.epoch += 1;
-        ledger.rounds.retain(|(own, _)| own.digest.is_some());
+        ledger.rounds.retain(|it| it.own.digest.is_some());
     }
 
     /// A comparison says nothing about a snapshot of another epoch.
@@ -165,15 +191,57 @@ impl Comparisons {
         lock(&self.ledger).epoch
     }
 
-    /// A copy of one side of a dispute sees a majority, and learns of the dispute only from its peers.
-    pub fn has_heard_of_dispute_after(&self, index: Index) -> bool {
-        lock(&self.ledger).peer_disputed > index
+    /// The node was opened on a directory with these marks.
+    pub fn open(&self, marks: Marks, has_snapshot: bool) {
+        if self.state_version.is_some() {
+            self.update(|ledger| ledger.reputation.open(marks, has_snapshot));
+        }
+    }
+
+    pub fn marks(&self) -> Marks {
+        lock(&self.ledger).reputation.marks()
+    }
+
+    /// See [`Reputation::admit_snapshot`]. A member that was cut off during a comparison must first
+    /// have the time to learn whether it differs from the sender.
+    pub fn admit_snapshot(&self, from: NodeId, last: Index) -> bool {
+        let Ledger {
+            rounds, reputation, ..
+        } = &mut *lock(&self.ledger);
+        let open = rounds
+            .back_mut()
+            .filter(|it| !it.own.verdict.is_final() && !it.ballots.contains_key(&from));
+        open.is_none_or(|it| {
+            it.offered_at.get_or_insert_with(rt::now).elapsed() >= self.snapshot_delay
+        }) && reputation.admit_snapshot(last)
+    }
+
+    /// During a dispute, a member that falls behind can catch up only from the log.
+    pub fn holds_log(&self) -> bool {
+        self.trust().is_disputed() && LaterRule::DisputesStopSnapshots.is_kept()
+    }
+
+    pub fn may_send_snapshot(&self, to: NodeId) -> bool {
+        let ledger = lock(&self.ledger);
+        ledger
+            .reputation
+            .may_send_snapshot(ledger.discarded.contains(&to))
+    }
+
+    /// If the state is to be compared now, the entry that must be applied first.
+    fn doubtful_from(&self) -> Option<Index> {
+        let Ledger {
+            reputation, begun, ..
+        } = *lock(&self.ledger);
+        let is_new_copy = reputation.copied_upto > begun;
+        (is_new_copy || matches!(reputation.trust, Trust::Rebuilt | Trust::Disputed(_)))
+            .then_some(reputation.copied_upto)
     }
 
     /// Only an alarm: the cause may be a bug that would stop all members at each marker.
     pub fn fail_hashing(&self, why: &str) {
         let mut ledger = lock(&self.ledger);
-        ledger.rounds.retain(|(own, _)| own.digest.is_some());
+        ledger.rounds.retain(|it| it.own.digest.is_some());
         let alarm = format!("its canonical snapshot gives no digest: {why}");
         if ledger.failure.as_ref() != Some(&alarm) {
             error!(node = self.node, "{alarm}");
@@ -184,54 +252,85 @@ impl Comparisons {
     /// Takes a peer's digests.
     fn hear(&self, peer: &Status) {
         let ledger = &mut *lock(&self.ledger);
-        let mut verdicts = peer.comparisons.iter().map(|it| it.verdict);
-        if verdicts.rfind(|it| it.is_final() || *it == Verdict::Disputed) == Some(Verdict::Disputed)
-        {
-            ledger.peer_disputed = ledger.begun;
+        for (peers, belongs) in [
+            (&mut ledger.disputing, peer.is_disputed),
+            (&mut ledger.discarded, peer.has_no_state()),
+        ] {
+            peers.remove(&peer.id);
+            peers.extend(belongs.then_some(peer.id));
         }
-        // One that returns and is sent the leader's snapshot would settle any dispute for the leader.
-        let is_copy = peer.metrics.snapshots_installed > 0 && !ledger.disputants.contains(&peer.id);
-        if is_copy && matches!(ledger.trust, Trust::Disputed(_)) {
-            return;
-        }
-        for (own, digests) in &mut ledger.rounds {
+        for Round { own, ballots, .. } in &mut ledger.rounds {
             let mut theirs = peer.comparisons.iter();
             let same =
                 theirs.find(|it| (it.index, it.state_version) == (own.index, own.state_version));
-            digests.extend(same.and_then(|it| Some((peer.id, it.digest?))));
+            if let Some(digest) = same.and_then(|it| it.digest) {
+                let is_vote = peer.votes.contains(&own.index.0);
+                ballots.insert(peer.id, Ballot { digest, is_vote });
+            }
         }
     }
 
-    /// Judges what is open. Without a majority, it waits while more digests of a marker `may_come`.
+    /// Judges what is open. Without a majority, a verdict stays pending while more digests of its
+    /// marker `may_come`. A dispute begins with the first difference all the same.
     fn judge(&self, voters: &[NodeId], may_come: impl Fn(Index) -> bool) {
-        let Ledger {
-            trust,
-            rounds,
-            disputants,
-            ..
-        } = &mut *lock(&self.ledger);
-        let before = *trust;
-        for at in 0..rounds.len() {
-            let is_outdated = rounds.range(at..).any(|(own, _)| own.verdict.is_final());
-            let (own, digests) = &mut rounds[at];
-            let Some(digest) = own.digest.filter(|_| !own.verdict.is_final()) else {
-                continue;
-            };
-            let of_voters = Vec::from_iter(voters.iter().map(|id| digests.get(id).copied()));
-            let verdict = Verdict::of(digest, &of_voters);
-            if verdict.is_final() || !may_come(own.index) {
-                own.verdict = verdict;
-                if (*trust, verdict) == (Trust::Whole, Verdict::Disputed) {
-                    *disputants = digests.keys().copied().collect();
+        self.update(
+            |Ledger {
+                 reputation,
+                 rounds,
+                 disputing,
+                 begun,
+                 superseded,
+                 ..
+             }| {
+                for at in 0..rounds.len() {
+                    let is_outdated = rounds[at].own.index <= *superseded
+                        || rounds.range(at..).any(|it| it.own.verdict.is_final());
+                    let Round { own, ballots, .. } = &mut rounds[at];
+                    let Some(digest) = own.digest.filter(|_| !own.verdict.is_final()) else {
+                        continue;
+                    };
+                    let of_voters =
+                        Vec::from_iter(voters.iter().map(|id| ballots.get(id).copied()));
+                    let is_complete = !may_come(own.index);
+                    let verdict = match Verdict::of(digest, &of_voters) {
+                        // The other side of a peer's dispute may be out of reach.
+                        Verdict::Unconfirmed
+                            if is_complete && own.index == *begun && !disputing.is_empty() =>
+                        {
+                            Verdict::Disputed
+                        }
+                        verdict => verdict,
+                    };
+                    if verdict.is_final() || is_complete {
+                        own.verdict = verdict;
+                    }
+                    // A snapshot may have kept a wrong state that later commands have overwritten.
+                    if !is_outdated || verdict == Verdict::Outvoted {
+                        reputation.take(verdict, own.index);
+                    }
                 }
-                // A snapshot may have kept a wrong state that later commands have overwritten.
-                if !is_outdated || verdict == Verdict::Outvoted {
-                    *trust = trust.after(verdict, own.index);
-                }
-            }
-        }
-        if *trust != before {
-            self.announce(*trust);
+            },
+        );
+    }
+
+    /// See [`Reputation::yield_to_majority`].
+    fn yield_to_majority(&self, last_index: Index) {
+        self.update(|ledger| {
+            ledger.reputation.yield_to_majority();
+            // Or the open rounds would begin the dispute again.
+            ledger.superseded = last_index;
+        });
+    }
+
+    /// Changes the ledger, and announces a change of the trust.
+    fn update(&self, change: impl FnOnce(&mut Ledger)) {
+        let ledger = &mut *lock(&self.ledger);
+        let before = ledger.reputation.trust;
+        change(ledger);
+        if ledger.reputation.trust != before {
+            // What was heard during one dispute must not let a snapshot out during the next.
+            ledger.discarded.clear();
+            self.announce(ledger.reputation.trust);
         }
     }
 
@@ -240,8 +339,8 @@ impl Comparisons {
         if self.state_version.is_some() {
             let mut ledger = lock(&self.ledger);
             // The open ones are digests of the old state.
-            ledger.rounds.retain(|(own, _)| own.verdict.is_final());
-            ledger.trust = Trust::Rebuilt;
+            ledger.rounds.retain(|it| it.own.verdict.is_final());
+            ledger.reputation.trust = Trust::Rebuilt;
             self.is_distrusted.store(true, SeqCst);
         }
     }
@@ -252,12 +351,12 @@ impl Comparisons {
         if let Some(alarm) = trust.alarm() {
             error!(node = self.node, "{alarm}");
         } else {
-            info!(node = self.node, "its state agrees with a majority's again");
+            info!(node = self.node, "a majority agrees on the state again");
         }
     }
 
     pub fn trust(&self) -> Trust {
-        lock(&self.ledger).trust
+        lock(&self.ledger).reputation.trust
     }
 
     /// Whether no answer of the state machine may be given.
@@ -267,50 +366,57 @@ impl Comparisons {
 
     pub fn alarm(&self) -> Option<String> {
         let ledger = lock(&self.ledger);
-        ledger.trust.alarm().or_else(|| ledger.failure.clone())
+        ledger
+            .reputation
+            .trust
+            .alarm()
+            .or_else(|| ledger.failure.clone())
+    }
+
+    pub fn votes(&self) -> Vec<u64> {
+        let rounds = &lock(&self.ledger).rounds;
+        rounds
+            .iter()
+            .filter(|it| it.is_vote)
+            .map(|it| it.own.index.0)
+            .collect()
     }
 
     pub fn recent(&self) -> Vec<Comparison> {
         lock(&self.ledger)
             .rounds
             .iter()
-            .map(|(own, _)| own.clone())
+            .map(|it| it.own.clone())
             .collect()
     }
 }
 
-impl Trust {
-    fn after(self, verdict: Verdict, index: Index) -> Trust {
-        match (self, verdict) {
-            (Trust::Whole | Trust::Disputed(_), Verdict::Outvoted) => Trust::Outvoted(index),
-            (Trust::Whole, Verdict::Disputed) => Trust::Disputed(index),
-            (Trust::Disputed(since), Verdict::Agreed) if index >= since => Trust::Whole,
-            (Trust::Rebuilt, Verdict::Agreed) => Trust::Whole,
-            (Trust::Rebuilt, Verdict::Outvoted) => Trust::OutvotedAgain(index),
-            _ => self,
-        }
-    }
-
-    pub fn is_outvoted(self) -> bool {
-        matches!(self, Trust::Outvoted(_) | Trust::OutvotedAgain(_))
-    }
-
-    fn alarm(self) -> Option<String> {
-        Some(match self {
-            Trust::Whole => return None,
-            Trust::Disputed(index) => {
-                format!("the members' states differ after entry {index}, and no majority agrees")
-            }
-            Trust::Outvoted(index) => {
-                format!("its state differs from a majority's after entry {index}, and is rebuilt")
-            }
-            Trust::Rebuilt => {
-                "its state is rebuilt, and no majority has confirmed it yet".to_owned()
-            }
-            Trust::OutvotedAgain(index) => format!(
-                "its rebuilt state also differs from a majority's, after entry {index}: this \
-                 server's program or hardware behaves differently, or its digest is not canonical"
-            ),
-        })
+#[test]
+fn an_open_round_does_not_renew_a_dispute_that_a_majority_has_ended() {
+    let comparisons = Comparisons {
+        node: 1,
+        state_version: Some(0),
+        ..Comparisons::default()
+    };
+    let is_disputed = || {
+        comparisons.judge(&[1, 2, 3].map(NodeId), |_| false);
+        comparisons.trust().is_disputed()
+    };
+    for marker in [5, 9].map(Index) {
+        comparisons.begin(marker, || Box::new(std::io::empty()));
+        comparisons.hashed(marker, 1);
+        let other = Ballot {
+            digest: 2,
+            is_vote: true,
+        };
+        lock(&comparisons.ledger)
+            .rounds
+            .back_mut()
+            .unwrap()
+            .ballots
+            .insert(NodeId(2), other);
+        assert!(is_disputed());
+        comparisons.yield_to_majority(marker);
+        assert!(!is_disputed());
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tracing::{debug, warn};
 
-use super::{Trust, Verdict};
+use super::{Comparison, Verdict};
 use crate::call::{Answer, Call};
 use crate::net::{Shared, forward};
 use crate::{Error, Index, NodeId, Status, lock, rt};
@@ -21,7 +21,7 @@ pub async fn run(shared: Arc<Shared>, every: Duration) {
         biased;
         judge(&shared),
         propose_markers(&shared, every),
-        confirm_rebuilds(&shared, every)
+        settle_doubts(&shared, every)
     );
 }
 
@@ -34,6 +34,7 @@ async fn judge(shared: &Shared) {
         // A peer that was away may still settle the last one.
         if hashed.last().is_none_or(|it| it.verdict.is_final())
             && hashed.iter().all(|it| it.verdict != Verdict::Pending)
+            && !comparisons.trust().is_disputed()
         {
             continue;
         }
@@ -50,18 +51,57 @@ async fn judge(shared: &Shared) {
             Some(peer)
         };
         let peers = join_all(voters.iter().filter(|id| **id != own.id).map(ask)).await;
+        // Two, because a sole voter agrees with itself.
+        let agreeing = peers
+            .iter()
+            .flatten()
+            .filter(|peer| has_agreed_without(peer, &own));
+        if agreeing.count() >= 2 {
+            comparisons.yield_to_majority(own.last_index);
+        }
+        let all = Vec::from_iter(peers.iter().flatten().chain([&own]));
+        let is_awaited = |peer: &Status, index| {
+            is_hashing(peer, index) || (will_reach(peer, index, &all) && peer.stuck.is_none())
+        };
         comparisons.judge(voters, |index| {
             let was_asked_for = hashed.iter().any(|it| it.index == index);
-            !was_asked_for || peers.iter().flatten().any(|peer| will_hash(peer, index))
+            !was_asked_for || peers.iter().flatten().any(|peer| is_awaited(peer, index))
         });
     }
 }
 
-/// Whether the member has no digest of this marker yet, but is on its way to one.
-pub fn will_hash(member: &Status, index: Index) -> bool {
-    let is_hashing = (member.comparisons.iter()).any(|it| it.index == index && it.digest.is_none());
+/// Whether the peer has voted and agreed beyond the log of `member`, which is in a dispute.
+fn has_agreed_without(peer: &Status, member: &Status) -> bool {
+    // An older version shows no votes, and counts copies.
+    let is_later =
+        |it: &Comparison| it.index > member.last_index && peer.votes.contains(&it.index.0);
+    member.is_disputed
+        && member.repair.doubt.is_none()
+        && peer
+            .comparisons
+            .iter()
+            .any(|it| it.verdict == Verdict::Agreed && is_later(it))
+}
+
+fn is_hashing(member: &Status, index: Index) -> bool {
+    (member.comparisons.iter()).any(|it| it.index == index && it.digest.is_none())
+}
+
+/// Whether the member is on its way to the marker at `index`. `all` may have the leader's status.
+pub fn will_reach(member: &Status, index: Index, all: &[&Status]) -> bool {
     let follows = member.leader.is_some() && !member.is_removed && !member.is_disk_stalled;
-    is_hashing || (member.applied_index < index && follows && member.stuck.is_none())
+    member.applied_index < index && follows && !waits_for_dispute(member, all)
+}
+
+/// Whether the member needs a snapshot, which a dispute keeps from it.
+pub fn waits_for_dispute(member: &Status, all: &[&Status]) -> bool {
+    all.iter().any(|leader| {
+        let needs_snapshot = leader
+            .members
+            .iter()
+            .any(|it| it.id == member.id && it.needs_snapshot);
+        needs_snapshot && (leader.is_disputed || member.is_disputed) && !member.has_no_state()
+    })
 }
 
 /// The time counts from the end of the last comparison, whoever has asked for that.
@@ -85,25 +125,37 @@ async fn propose_markers(shared: &Shared, every: Duration) {
     }
 }
 
-async fn confirm_rebuilds(shared: &Shared, every: Duration) {
+/// Asks for comparisons of a new copy, a rebuilt state or a disputed one, at growing intervals.
+async fn settle_doubts(shared: &Shared, every: Duration) {
     let period = shared.config.poll_period();
     let mut pause = period;
     loop {
         rt::sleep(period).await;
-        if shared.comparisons.trust() != Trust::Rebuilt {
+        let Some(from) = shared.comparisons.doubtful_from() else {
             pause = period;
             continue;
-        }
-        // Every member hashes its state for a marker, so none is asked for during a long restore.
-        let is_current =
-            |it: Status| it.repair.doubt.is_none() && it.applied_index >= it.snapshot_index;
+        };
+        // Every member hashes its state for a marker, so none is asked for during a long restore, nor
+        // during another comparison.
+        let is_current = |it: Status| {
+            it.repair.doubt.is_none()
+                && it.applied_index >= from.max(it.snapshot_index)
+                && it
+                    .comparisons
+                    .iter()
+                    .all(|own| own.verdict != Verdict::Pending)
+        };
         if !shared.status().await.is_ok_and(is_current) {
             continue;
         }
-        match compare_after(shared, Index(0)).await {
-            Ok(Some(verdict)) if verdict.is_final() => {}
-            Ok(_) => {
-                rt::sleep(pause).await;
+        match commit_marker(shared).await {
+            Ok(marker) => {
+                // `judge` acts on the verdict. The pause follows even if there is none.
+                drop(await_verdict(shared, marker, Index(0)).await);
+                let began = rt::now();
+                while began.elapsed() < pause && shared.comparisons.doubtful_from() == Some(from) {
+                    rt::sleep(period).await;
+                }
                 pause = pause.saturating_mul(2).min(every);
             }
             Err(error) => debug!(
@@ -123,16 +175,13 @@ pub async fn vouch_for_snapshot(shared: &Shared, saved: Index, epoch: u64) -> Re
     let has_old_leader = line.is_some_and(|line| line.check_has(&Call::Compare).is_err());
     for _ in 0..BACKUP_ATTEMPTS {
         if verdict.is_none_or(|it| it == Verdict::Unconfirmed) && !has_old_leader {
-            verdict = compare_after(shared, saved).await?;
+            verdict = await_verdict(shared, commit_marker(shared).await?, saved).await?;
         }
     }
     let node = shared.config.id.0;
     let why = match (verdict, shared.comparisons.alarm()) {
         (_, Some(alarm)) => alarm,
         _ if shared.comparisons.epoch() != epoch => "its state was replaced meanwhile".to_owned(),
-        _ if shared.comparisons.has_heard_of_dispute_after(saved) => {
-            "the states of other members differ, and no majority has settled that".to_owned()
-        }
         (None, _) => "its state was not hashed".to_owned(),
         (Some(Verdict::Agreed), _) => return Ok(()),
         // As in an upgrade, which is when a backup is wanted most.
@@ -159,10 +208,13 @@ async fn commit_marker(shared: &Shared) -> Result<Index, Error> {
     }
 }
 
-/// Begins a comparison, and returns this member's verdict on a state after the entry `floor`.
+/// This member's verdict on a state from the `marker` on, and after the entry `floor`.
 /// `None` if it has hashed none.
-async fn compare_after(shared: &Shared, floor: Index) -> Result<Option<Verdict>, Error> {
-    let marker = commit_marker(shared).await?;
+async fn await_verdict(
+    shared: &Shared,
+    marker: Index,
+    floor: Index,
+) -> Result<Option<Verdict>, Error> {
     let (mut applied, mut since) = (Index(0), rt::now());
     loop {
         // Before the look at the comparisons: a marker is there before it counts as applied.

@@ -127,10 +127,26 @@ impl Core {
     /// Waits for the successor until `last_tick`.
     fn hand_over(&mut self, to: NodeId, last_tick: u64, caller: Caller) -> Result<()> {
         let is_voter = self.node.membership().voters.contains(&to);
-        if is_voter && self.node.progress(to).is_some_and(|it| !it.keeps_up) {
+        let lags_at = self.lags_at(to);
+        if is_voter
+            && self
+                .node
+                .progress(to)
+                .is_some_and(|it| !it.keeps_up || lags_at.is_some())
+        {
             if self.ticks < last_tick {
                 self.pending
                     .push((Pending::Successor { to, last_tick }, caller));
+            } else if let Some(ready) = lags_at.filter(|_| !self.is_silent(to)) {
+                let why = match (ready, self.node.applied_index()) {
+                    (Index(0), _) => {
+                        "is loading its state, or has a problem that `status` shows".to_owned()
+                    }
+                    (_, all) => format!("has applied {ready} of {all} entries"),
+                };
+                drop(caller.send(Answer::Busy(format!(
+                    "member {to} can't serve yet: it {why}"
+                ))));
             } else {
                 drop(caller.send(self.refusal(Refused::NotCaughtUp(to))));
             }

@@ -1,7 +1,9 @@
 //! Notices that this server can't work, says so, and sends its callers elsewhere. `net/succession.rs`
 //! finds the member that takes over from such a leader.
 
-use afterimage_engine::__private::LaterRule;
+use std::time::Duration;
+
+use afterimage_engine::__private::{LaterRule, rank_successors};
 use afterimage_engine::Result;
 use tracing::{info, warn};
 
@@ -9,8 +11,38 @@ use super::Core;
 use crate::activity::Doing;
 use crate::call::Answer;
 use crate::config::STUCK_TICKS;
+use crate::{Index, NodeId, lock};
 
 impl Core {
+    /// Call it at each tick.
+    pub(super) fn review_pace(&mut self) {
+        // An entry that is not durable here waits for the disk, and not for the state machine.
+        let committed = self
+            .node
+            .commit_index()
+            .min(self.node.store().durable_index());
+        self.pace.tick(committed, self.node.applied_index());
+        let members = self.node.membership();
+        lock(&self.shared.peers_ready)
+            .retain(|id, _| members.voters.contains(id) || members.learners.contains(id));
+        let mut unready = members.voters.clone();
+        unready.retain(|id| self.lags_at(*id).is_some());
+        rank_successors(&mut self.node, unready);
+    }
+
+    /// Up to where this peer is ready to serve, if that is over an election timeout behind this server.
+    pub(super) fn lags_at(&self, id: NodeId) -> Option<Index> {
+        let ready = lock(&self.shared.peers_ready).get(&id).copied();
+        ready.filter(|it| {
+            *it < self.pace.applied_earlier() && LaterRule::SuccessorsHaveApplied.is_kept()
+        })
+    }
+
+    pub(super) fn apply_lag(&self) -> Option<Duration> {
+        let (config, ticks) = (&self.shared.config, self.pace.lag_ticks());
+        (ticks >= config.machine_ticks()).then(|| config.tick().saturating_mul(ticks))
+    }
+
     /// Call it at each tick.
     pub(super) fn review_fitness(&mut self) -> Result<()> {
         let (config, activities) = (&self.shared.config, &self.shared.activities);
@@ -26,7 +58,11 @@ impl Core {
         });
         activities.digest.tick();
         let ticks_max = config.whole_state_ticks();
-        if activities.digest.lasting(ticks_max).is_some() {
+        if activities.machine.lasting(ticks_max) == Some(Doing::Call("canonical_snapshot")) {
+            self.shared
+                .comparisons
+                .fail_hashing("the call does not return");
+        } else if activities.digest.lasting(ticks_max).is_some() {
             self.shared
                 .comparisons
                 .fail_hashing("a read of it does not return");
@@ -42,10 +78,11 @@ impl Core {
                 self.dismiss_callers(&Answer::Unknown(why));
             }
         } else if LaterRule::StuckServersHandOver.is_kept() {
+            let lags = self.apply_lag().is_some() && LaterRule::LaggingLeadersHandOver.is_kept();
             if stuck == Some(Doing::Sending) && self.node.membership().voters.len() > 1 {
                 // A handover would have to read what the successor lacks.
                 self.node.step_down()?;
-            } else if self.is_unfit() && !self.node.is_disk_stalled() {
+            } else if (lags || self.is_unfit()) && !self.node.is_disk_stalled() {
                 // The engine hands over for a stalled log.
                 self.shared.needs_successor.notify_one();
             }

@@ -4,12 +4,14 @@
 mod admin;
 mod fitness;
 mod local;
+mod pace;
 mod report;
 mod upgrade;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use afterimage_engine::__private::{hold_log, snapshot_in};
 use afterimage_engine::node::{Input, Loan, Node, Output, Reply, Request, RequestKind};
 use afterimage_engine::repair::Envelope;
 use afterimage_engine::{Error, Job, Result, Term};
@@ -17,6 +19,7 @@ use tokio::sync::mpsc;
 use tracing::{info, warn};
 
 use self::admin::Pending;
+use self::pace::Pace;
 use self::upgrade::Upgrade;
 use crate::activity::Doing;
 use crate::call::{Answer, Call, READ_CLIENT, Session};
@@ -45,6 +48,7 @@ pub struct Core {
     leading: Option<Term>,
     upgrade: Upgrade,
     ticks: u64,
+    pace: Pace,
     /// Why a snapshot on demand has failed, until its caller asks again.
     save_failure: Option<String>,
     /// As of the last tick.
@@ -54,7 +58,8 @@ pub struct Core {
 }
 
 impl Core {
-    pub fn new(node: Node<Machine>, shared: Arc<Shared>, links: Links) -> Self {
+    pub fn new(mut node: Node<Machine>, shared: Arc<Shared>, links: Links) -> Self {
+        hold_log(&mut node, shared.comparisons.holds_log());
         Core {
             opened_index: node.store().status().last_index,
             node,
@@ -71,6 +76,7 @@ impl Core {
             leading: None,
             upgrade: Upgrade::default(),
             ticks: 0,
+            pace: Pace::default(),
             save_failure: None,
             was_stalled: false,
             was_removed: false,
@@ -104,6 +110,8 @@ impl Core {
             self.links
                 .retain(self.node.membership(), self.node.leader());
         }
+        hold_log(&mut self.node, self.shared.comparisons.holds_log());
+        self.review_pace();
         self.review_fitness()?;
         self.node.handle(Input::Tick)?;
         self.retry_transfers()?;
@@ -157,6 +165,16 @@ impl Core {
             return Ok(());
         }
         let Err(why) = self.node.check_envelope(&envelope)? else {
+            // The engine installs no snapshot of entries that it has committed.
+            let snapshot = snapshot_in(&envelope).filter(|last| *last > self.node.commit_index());
+            if snapshot.is_some_and(|last| {
+                !self
+                    .shared
+                    .comparisons
+                    .admit_snapshot(envelope.sender(), last)
+            }) {
+                return Ok(());
+            }
             return self.node.handle_envelope(envelope);
         };
         self.shared.counters.messages_refused.add(1);
@@ -261,7 +279,12 @@ impl Core {
     }
 
     fn send_envelopes(&mut self) {
-        self.links.send(&self.shared, self.node.drain_envelopes());
+        let comparisons = &self.shared.comparisons;
+        let may_leave = |it: &Envelope| {
+            snapshot_in(it).is_none() || comparisons.may_send_snapshot(it.receiver())
+        };
+        self.links
+            .send(&self.shared, self.node.drain_envelopes().filter(may_leave));
     }
 
     /// Whether a peer, or else the state machine, has what the disk may have lost.

@@ -1,5 +1,6 @@
 //! What the core tells about itself: the status, and the channels that follow its changes.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::Core;
@@ -7,15 +8,18 @@ use crate::{Leadership, MemberStatus, NodeId, Status, lock};
 
 impl Core {
     pub(super) fn announce(&self) {
+        let can_work = !self.is_unfit();
         self.shared.set_leadership(
             Leadership {
                 term: self.node.term(),
                 leader: self.node.leader(),
                 is_leader: self.node.is_leader(),
             },
-            !self.is_unfit(),
+            can_work,
         );
         let index = self.node.applied_index();
+        let ready_upto = if can_work { index.0 } else { 0 };
+        self.shared.ready_upto.store(ready_upto, Relaxed);
         if std::mem::replace(&mut *lock(&self.shared.applied), index) != index {
             self.shared.applied_changed.notify_waiters();
         }
@@ -71,6 +75,9 @@ impl Core {
             state_alarm: self.shared.comparisons.alarm(),
             is_rebuilding: self.shared.comparisons.is_distrusted(),
             comparisons: self.shared.comparisons.recent(),
+            votes: self.shared.comparisons.votes(),
+            is_disputed: self.shared.comparisons.trust().is_disputed(),
+            apply_lag: self.apply_lag(),
             is_removed: self.node.is_removed(),
             cluster_id: self.shared.cluster.id(),
             has_sessions: self.shared.cluster.has_sessions(),

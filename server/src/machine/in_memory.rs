@@ -23,7 +23,8 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// Commands wait while the state is cloned, and the clone is written in the background. So a large
 /// state should share its data with its clones, as `Arc` and the collections of `imbl` do.
 ///
-/// Snapshots name the fields, so a later version can add one with `#[serde(default)]`. As in JSON,
+/// Snapshots name the fields, so a later version can add one with `#[serde(default)]`. If the states are
+/// compared, that version must raise [`Config::state_version`](crate::Config::state_version). As in JSON,
 /// `Some(None)` and `Some(())` come back as `None`.
 pub trait State: Clone + Default + Serialize + DeserializeOwned + Send + 'static {
     /// Applies a committed command. The answer goes to the client.

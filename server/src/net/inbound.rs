@@ -7,14 +7,15 @@ use std::sync::Arc;
 use afterimage_engine::Entry;
 use tracing::{debug, warn};
 
+use super::outlet::tells_readiness;
 use super::slots::{Replaced, Slot, Slots};
 use super::{Shared, Stream, clients, handshake};
 use crate::cluster::{Origin, Standing};
 use crate::machine::Command;
 use crate::rt::{self, TcpStream};
-use crate::wire::{self, Framed, WireError};
+use crate::wire::{self, Field, Framed, WireError};
 use crate::workers::Work;
-use crate::{NodeId, lock};
+use crate::{Index, NodeId, lock};
 
 /// How many election timeouts a handshake may take.
 const HANDSHAKE_TIMEOUTS: u32 = 5;
@@ -92,6 +93,12 @@ async fn serve_peer(
             shared.check_version(peer, reader.version)?;
             if let Some(origin) = Origin::from_fields(&fields)? {
                 shared.meet(peer, Some(&origin), Standing::default())?;
+            }
+            if tells_readiness(&message) {
+                match fields.get(Field::ReadyUpto)? {
+                    Some(index) => lock(&shared.peers_ready).insert(peer, Index(index)),
+                    None => lock(&shared.peers_ready).remove(&peer),
+                };
             }
             while shared.cluster.must_store_id() {
                 rt::sleep(shared.config.tick()).await;

@@ -20,6 +20,8 @@ mod throttle;
 mod vet;
 mod working;
 
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -72,7 +74,7 @@ pub struct Shared {
     pub activities: Arc<Activities>,
     pub comparisons: Arc<Comparisons>,
     pub failed_entry: OnceLock<Index>,
-    /// This server leads, and can't work.
+    /// This server leads, and can't work or lags.
     pub needs_successor: Notify,
     pub inbox: Inbox,
     pub errands: mpsc::Sender<Errand>,
@@ -82,6 +84,10 @@ pub struct Shared {
     /// A permit for each backup that may be sent at once.
     pub backups: Arc<Semaphore>,
     pub applied: Mutex<Index>,
+    /// The applied index, or 0 while this server can't work.
+    pub ready_upto: AtomicU64,
+    /// The last `ready_upto` of each peer. Older versions send none.
+    pub peers_ready: Mutex<BTreeMap<NodeId, Index>>,
     /// The server itself waits on no `watch` channel: that wakes its tasks in an order which
     /// madsim's seed does not decide.
     pub applied_changed: Notify,

@@ -3,6 +3,7 @@
 //! the socket does not take at once is left to the task.
 
 use std::sync::Mutex;
+use std::sync::atomic::Ordering::Relaxed;
 
 use afterimage_engine::Entry;
 use afterimage_engine::raft::Body;
@@ -14,10 +15,18 @@ use tokio::sync::{Notify, mpsc};
 use super::{Shared, Stream};
 use crate::cluster::Origin;
 use crate::lock;
-use crate::wire::{Framed, Version, WireError};
+use crate::wire::{Field, Framed, Version, WireError};
 
 /// Messages that are queued together are written together, up to about this many bytes.
 pub const WRITE_BYTES: usize = 64 << 10;
+
+/// Whether `Field::ReadyUpto` goes with this envelope. That includes the greetings of a new process,
+/// which come before any message of it that counts.
+pub fn tells_readiness(envelope: &Envelope) -> bool {
+    envelope
+        .message()
+        .is_none_or(|it| matches!(it.body, Body::HeartbeatReply { .. }))
+}
 
 pub struct Outlet {
     pub writer: Framed<WriteHalf<Stream>>,
@@ -32,8 +41,10 @@ impl Outlet {
             None => self.writer.version >= Version::V3,
         };
         if is_wanted {
+            let ready_upto = tells_readiness(&message).then(|| shared.ready_upto.load(Relaxed));
+            let fields = shared.cluster.announce(&mut self.announced);
             self.writer
-                .push_envelope(message, shared.cluster.announce(&mut self.announced));
+                .push_envelope(message, fields.with(Field::ReadyUpto, &ready_upto));
             shared.counters.messages_sent.add(1);
         }
     }

@@ -1,7 +1,8 @@
-//! Hands the leadership of a server that can't work to a voter that can.
+//! Hands the leadership of a server that can't work, or whose state machine lags, to a voter that
+//! does better.
 //!
 //! A command that is slow here is slow everywhere, and an election would only add to that. So the
-//! successor must have applied all that was committed when this server got stuck.
+//! successor must have applied all that was committed when this server got stuck, and keep up since.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use tracing::{debug, warn};
 
 use super::{Shared, forward};
 use crate::call::{Answer, Call};
-use crate::{Error, Index, NodeId, Role, Status, rt};
+use crate::{Error, Index, NodeId, Role, rt};
 
 pub async fn run(shared: Arc<Shared>) {
     loop {
@@ -33,10 +34,12 @@ async fn hand_over(shared: &Shared) -> Result<(), Error> {
         let now = shared.status().await?;
         let is_same =
             now.role == Role::Leader && now.term == own.term && now.membership == own.membership;
+        let lag = now.describe_lag();
         let distrust = now.state_alarm.filter(|_| now.is_rebuilding);
         let Some(why) = now
             .stuck
             .or(distrust)
+            .or(lag)
             .filter(|_| is_same && !now.is_disk_stalled)
         else {
             return Ok(());
@@ -62,12 +65,14 @@ async fn hand_over(shared: &Shared) -> Result<(), Error> {
 }
 
 /// It asks twice, because a peer may finish a slow command a moment before this server does.
-async fn until_able(shared: &Shared, id: NodeId, goal: Index) -> NodeId {
-    let is_able =
-        |it: Status| it.applied_index >= goal && it.can_work() && it.repair.doubt.is_none();
+async fn until_able(shared: &Shared, id: NodeId, mut goal: Index) -> NodeId {
     let mut was_able = false;
     loop {
-        let is_able = forward::status_of(shared, id).await.is_some_and(is_able);
+        let status = forward::status_of(shared, id).await;
+        let is_able = status.as_ref().is_some_and(|it| {
+            it.applied_index >= goal && it.can_work() && it.repair.doubt.is_none()
+        });
+        goal = status.map_or(goal, |it| goal.max(it.commit_index));
         if std::mem::replace(&mut was_able, is_able) && is_able {
             return id;
         }

@@ -10,8 +10,9 @@
 //! | `status` is answered | That server, though its disk may hang or be full | `STATUS_TIME` |
 //! | A leader stays, unless an operator acts or its state machine is overdue | All servers | `SETTLED` |
 //!
-//! The time for a call begins again while a server of the majority is catching up, but not for
-//! longer than that may take. And no change of members may count on voters that are long gone.
+//! The time for a call begins again while each such majority has a server that is catching up, but
+//! not for longer than that may take. No change of members may count on voters that are long gone, and
+//! no healthy leader may hand over to a server that has not caught up since its start.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +27,7 @@ use super::health::{Ailment, Group, Health, is_majority};
 use super::monitor::{Seen, State};
 use super::resources::{Resources, SLOW_CALL};
 use super::world::{ELECTION_TIMEOUT, World, now};
-use crate::engine::Event;
+use crate::engine::{Event, Why};
 use crate::{Index, Membership, NodeId};
 
 /// Enough to notice a fault, for several split votes, and for a client to try each server.
@@ -106,7 +107,20 @@ fn check_claim(world: &World, health: &Health, id: NodeId) {
 
 fn note_lag(health: &mut Health, id: NodeId, resources: &Resources) {
     let goal = health.commit_index_at(now().saturating_sub(CLOSE + resources.machine_time()));
+    let committed =
+        |timeouts: u32| health.commit_index_at(now().saturating_sub(timeouts * ELECTION_TIMEOUT));
+    let is_overtaken = health
+        .members
+        .get(&id)
+        .is_some_and(|it| it.process.applied < committed(2))
+        && health
+            .members
+            .values()
+            .any(|it| it.process.applied >= committed(1));
     let member = health.member(id);
+    if is_overtaken && !(resources.is_patient && resources.slow.is_some()) {
+        member.process.overdue_until = member.process.overdue_until.max(now());
+    }
     if member.process.applied >= goal {
         member.close_at = now();
     } else {
@@ -220,19 +234,24 @@ fn check(state: &State, resources: &Resources) {
         if now() <= wait.since + limit {
             continue;
         }
-        let Some(group) = group(state, duty) else {
-            continue;
+        let is_call = matches!(duty, Duty::Write | Duty::Read);
+        let groups = if is_call {
+            state.health.majorities(&state.members(), &[])
+        } else {
+            Vec::from_iter(group(state, duty))
         };
-        let mut start = group.since.max(wait.since);
-        if matches!(duty, Duty::Write | Duty::Read) {
-            let behind_at = group
-                .ids
-                .iter()
-                .map(|id| state.health.members[id].behind_at);
-            start = behind_at.fold(start, Duration::max).min(start + catch_up);
-        }
-        if now() > start + limit {
-            fail(&explain(state, duty, &wait, &group), &state.health);
+        for group in groups {
+            let mut start = group.since.max(wait.since);
+            if is_call {
+                let behind_at = group
+                    .ids
+                    .iter()
+                    .map(|id| state.health.members[id].behind_at);
+                start = behind_at.fold(start, Duration::max).min(start + catch_up);
+            }
+            if now() > start + limit {
+                fail(&explain(state, duty, &wait, &group), &state.health);
+            }
         }
     }
 }
@@ -292,6 +311,13 @@ pub fn fail(why: &str, health: &Health) -> ! {
 /// Checks a decision of a server, before `health` has seen it.
 pub fn check_event(state: &State, id: NodeId, event: &Event) {
     let health = &state.health;
+    if let Event::RoleChanged {
+        why: Some(Why::Handover),
+        ..
+    } = event
+    {
+        check_successor(health, id);
+    }
     let Some(leads_since) = health.members.get(&id).and_then(|m| m.process.leads_since) else {
         return;
     };
@@ -313,6 +339,26 @@ pub fn check_event(state: &State, id: NodeId, event: &Event) {
             check_change(health, id, *index, membership);
         }
         _ => {}
+    }
+}
+
+fn check_successor(health: &Health, id: NodeId) {
+    let successor = &health.members[&id].process;
+    let Some(((leader, _), opened_at)) = health.leader().zip(successor.opened_at) else {
+        return;
+    };
+    let before = opened_at.saturating_sub(2 * ELECTION_TIMEOUT);
+    let (has, goal) = (
+        successor.applied,
+        health.members[&leader].process.applied_at(before),
+    );
+    if has < goal && health.since(&[leader]).is_some_and(|since| since < before) {
+        fail(
+            &format!(
+                "unavailable: leader {leader} hands over to node {id}, which has applied {has} of over {goal} entries"
+            ),
+            health,
+        );
     }
 }
 

@@ -43,6 +43,7 @@ pub struct Checked {
     has_saved: Cell<bool>,
     /// `None` in a serial replay.
     pub server: Option<NodeId>,
+    pub version: u32,
     is_flawed: Cell<bool>,
 }
 
@@ -128,6 +129,7 @@ impl Checked {
             resources,
             has_saved: Cell::new(false),
             server: None,
+            version: 0,
             is_flawed: Cell::new(false),
         };
         if !world.service.is_durable {
@@ -346,7 +348,9 @@ impl DiskMachine for Checked {
 
     /// Without the user's bytes, which need not be canonical: `compare` checks that state.
     fn canonical_snapshot(&self) -> io::Result<Box<dyn Read + Send>> {
-        Ok(Box::new(io::Cursor::new(self.stamped(&[]))))
+        Ok(Box::new(io::Cursor::new(
+            self.stamped(&self.version.to_le_bytes()),
+        )))
     }
 
     fn reset(&mut self) -> io::Result<()> {
@@ -410,7 +414,9 @@ impl crate::StateMachine for Infallible {
         }))
     }
     fn canonical_snapshot(&self) -> Box<dyn SnapshotSource> {
-        Box::new(io::Cursor::new(self.0.stamped(&[])))
+        Box::new(io::Cursor::new(
+            self.0.stamped(&self.0.version.to_le_bytes()),
+        ))
     }
     fn reset(&mut self) {
         self.0.reset().unwrap();

@@ -27,6 +27,8 @@ pub struct Health {
 pub struct Member {
     /// What the next call of its state machine suffers.
     pub machine_fault: Option<MachineFault>,
+    /// The version of the program for its next start. Each has other canonical bytes.
+    pub version: u32,
     /// When it was last seen far behind the cluster.
     pub behind_at: Duration,
     /// When it was last seen close to the cluster.
@@ -45,13 +47,26 @@ pub struct Process {
     pub durable: Index,
     pub commit: Index,
     pub applied: Index,
+    /// Each rise of `applied`.
+    applies: Vec<(Duration, Index)>,
     pub membership: (Index, Membership),
     pub installs: u64,
     pub is_out_of_space: bool,
     /// Since when its state machine hangs for good.
     pub hung_at: Option<Duration>,
-    /// The end of a call that takes longer than its `machine_timeout`.
+    /// The end of a call that takes longer than its `machine_timeout`, or of such a lag.
     pub overdue_until: Duration,
+}
+
+impl Process {
+    pub fn applied_at(&self, time: Duration) -> Index {
+        index_at(&self.applies, time)
+    }
+}
+
+fn index_at(rises: &[(Duration, Index)], time: Duration) -> Index {
+    let count = rises.partition_point(|(at, _)| *at <= time);
+    rises[..count].last().map_or(Index(0), |last| last.1)
 }
 
 /// Servers that are healthy, and linked pairwise in both directions.
@@ -112,7 +127,10 @@ impl Health {
                     self.commits.push((now(), *index));
                 }
             }
-            Event::Applied { entry } => process.applied = entry.index,
+            Event::Applied { entry } => {
+                process.applied = entry.index;
+                process.applies.push((now(), entry.index));
+            }
             Event::Restored { last_index, .. } => process.applied = *last_index,
             Event::MembershipChanged { index, membership } => {
                 process.membership = (*index, membership.clone());
@@ -127,8 +145,7 @@ impl Health {
     }
 
     pub fn commit_index_at(&self, time: Duration) -> Index {
-        let count = self.commits.partition_point(|(at, _)| *at <= time);
-        self.commits[..count].last().map_or(Index(0), |last| last.1)
+        index_at(&self.commits, time)
     }
 
     /// The running server that leads in the highest term, and since when.
@@ -147,6 +164,12 @@ impl Health {
     /// The oldest group that has `with`, and a majority of the committed voters and of each change
     /// that may still be committed.
     pub fn majority(&self, committed: &(Index, Membership), with: &[NodeId]) -> Option<Group> {
+        self.majorities(committed, with)
+            .into_iter()
+            .min_by_key(|group| group.since)
+    }
+
+    pub fn majorities(&self, committed: &(Index, Membership), with: &[NodeId]) -> Vec<Group> {
         let known = self.members.values().map(|m| &m.process.membership);
         let open = known.filter(|(index, _)| *index > committed.0);
         let memberships: Vec<_> = open.chain([committed]).map(|(_, m)| m).collect();
@@ -159,7 +182,7 @@ impl Health {
             .filter(|ids| with.iter().all(|id| ids.contains(id)))
             .filter(|ids| memberships.iter().all(|m| is_majority(m, ids)))
             .filter_map(|ids| self.since(&ids).map(|since| Group { ids, since }))
-            .min_by_key(|group| group.since)
+            .collect()
     }
 
     /// Why the cluster as a whole might answer no call.

@@ -9,6 +9,7 @@
 mod availability;
 mod checked;
 mod dice;
+mod divergence;
 mod health;
 mod history;
 mod late;
@@ -53,11 +54,14 @@ const SHRINK_TIME: Duration = Duration::from_secs(20);
 /// For the tests of Afterimage. The promise of compatibility does not cover it.
 #[doc(hidden)]
 pub mod __private {
-    pub use super::machine_faults::{MachineFault, POISON, diverge};
+    pub use super::divergence::diverge;
+    pub use super::health::Ailment;
+    pub use super::machine_faults::{MachineFault, POISON};
     pub use super::monitor::{Coverage, Seen};
-    pub use super::resources::{CROWD, Resources, SLOW_CALL};
+    pub use super::resources::{CROWD, Resources, SLOW_CALL, Slow};
     pub use super::run::{Wanted, narrate, run};
     pub use super::world::{ELECTION_TIMEOUT, World, address, now};
+    pub use crate::compare::model::explore_comparisons;
 
     pub fn service<M: 'static>(simulation: &super::Simulation<M>) -> super::Service {
         simulation.service()

@@ -68,6 +68,7 @@ seen! {
     DeadForGood,
     ReadsHangForGood,
     MachineHangsForGood,
+    MachineLimpsForGood,
     MachineStalled,
     StoppedByPanic,
     QueryPanicked,
@@ -97,6 +98,7 @@ seen! {
     DamageScattered,
     StateRebuilt,
     FlawedBackupRefused,
+    DisputeDecided,
 }
 
 pub type Coverage = BTreeMap<Seen, u64>;

@@ -54,6 +54,7 @@ enum Endless {
     DiskHangs,
     ReadsHang,
     MachineHangs,
+    MachineLimps,
     DiskFull,
     /// The links, by sender and receiver.
     OneWay(Vec<(NodeId, NodeId)>),
@@ -215,6 +216,7 @@ impl<'a> Nemesis<'a> {
             (Endless::DiskHangs, Seen::DiskHangsForGood),
             (Endless::ReadsHang, Seen::ReadsHangForGood),
             (Endless::MachineHangs, Seen::MachineHangsForGood),
+            (Endless::MachineLimps, Seen::MachineLimpsForGood),
             (Endless::DiskFull, Seen::DiskFullForGood),
             (
                 Endless::OneWay(peers.into_iter().map(link).collect()),
@@ -247,6 +249,7 @@ impl<'a> Nemesis<'a> {
                     Some(MachineFault::HangsForGood);
                 Ailment::MachineHangs
             }
+            Endless::MachineLimps => Ailment::MachineSlow,
             Endless::DiskFull => {
                 disk.limit_space(Some(0));
                 Ailment::DiskFull
@@ -407,6 +410,7 @@ impl<'a> Nemesis<'a> {
                 cure(Ailment::DiskHangs);
                 cure(Ailment::DiskFull);
                 cure(Ailment::ReadsHang);
+                cure(Ailment::MachineSlow);
                 self.free_machine(id);
             }
             let is_dead = |(victim, fault): &(NodeId, Endless)| {

@@ -10,7 +10,7 @@ use super::availability::{self, Duty};
 use super::health::Ailment;
 use super::monitor::Seen;
 use super::probes::Waiting;
-use super::world::{World, address, draw, now, pick, sleep_ms};
+use super::world::{ELECTION_TIMEOUT, World, address, draw, now, pick, sleep_ms};
 use crate::{Client, Error, Membership, NodeId};
 
 pub async fn run(world: Arc<World>, until: Duration) {
@@ -84,6 +84,9 @@ async fn operate(world: &World, client: &mut Client) {
             let result = client.remove(id).await.map(|()| id);
             (Seen::MemberRemoved, result, |m, id| !is_member(m, id))
         } else {
+            if members.voters.contains(&id) && draw(0..3) == 0 {
+                restart(world, client, id, pick(&members.voters)).await;
+            }
             return transfer(world, client, id).await;
         };
     if let Ok(id) = result {
@@ -116,6 +119,18 @@ async fn promote(world: &World, client: &mut Client, id: NodeId) -> Result<(), E
         world.monitor.count(Seen::DistantLearnerPromotedUnderLoad);
     }
     Ok(())
+}
+
+/// One member's step of an upgrade, by `docs/operating.md`. The transfer back to it follows.
+async fn restart(world: &World, client: &mut Client, id: NodeId, other: NodeId) {
+    transfer(world, client, other).await;
+    let server = world.handles.lock().unwrap().get(&id).cloned();
+    if let Some(server) = server {
+        world.monitor.state().health.member(id).version = 1;
+        world.monitor.state().health.trouble(id);
+        // The server's own program checks the result, and starts it again.
+        drop(timeout(ELECTION_TIMEOUT, server.shutdown()).await);
+    }
 }
 
 async fn transfer(world: &World, client: &mut Client, id: NodeId) {

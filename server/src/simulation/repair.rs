@@ -10,8 +10,8 @@ use madsim::time::{sleep, timeout};
 
 use super::availability::fail;
 use super::dice::{begin_episode, draw, pick, sleep_ms};
+use super::divergence::diverge;
 use super::health::Ailment;
-use super::machine_faults::diverge;
 use super::monitor::Seen;
 use super::run::narrate;
 use super::world::{ELECTION_TIMEOUT, World};
@@ -37,7 +37,7 @@ pub async fn run(world: &World) {
             .health
             .afflict(victim, Ailment::Damaged);
         match draw(0..7) {
-            _ if episode == 2 => diverge(world, victim).await,
+            _ if episode == 2 => diverge(world, victim, pick(&[false, true])).await,
             0 | 1 => harm(world, victim).await,
             2 => harm_during_the_repair(world, victim).await,
             3 | 4 => harm_the_only_other_copy(world).await,

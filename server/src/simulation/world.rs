@@ -195,7 +195,7 @@ async fn start(world: &Arc<World>, config: Config) -> Result<Server, Error> {
     let mut machine = machine
         .await
         .map_err(|error| Error::Machine(error.into()))?;
-    machine.server = Some(config.id);
+    (machine.server, machine.version) = (Some(config.id), config.state_version);
     if world.service.is_durable {
         Server::start_durable(config, machine).await
     } else {
@@ -218,6 +218,7 @@ async fn serve(world: Arc<World>, mut config: Config) {
         madsim::task::spawn(relay::run(address(id), private.clone(), link));
     }
     loop {
+        config.state_version = monitor.state().health.member(id).version;
         config.observer = Some(monitor.observer(id));
         let error = match start(&world, config.clone()).await {
             Ok(server) => {
@@ -250,7 +251,9 @@ async fn serve(world: Arc<World>, mut config: Config) {
             // The injected error itself, and not only its consequence, `Poisoned`.
             None | Some(Error::Store(engine::Error::Io { .. })) => {}
             Some(Error::Io { what, .. })
-                if what.contains("identity") || what.contains("outvoted") => {}
+                if ["identity", "outvoted", "comparison"]
+                    .iter()
+                    .any(|it| what.contains(it)) => {}
             // `Checked` has seen the fault that explains it.
             Some(Error::Machine(_) | Error::Panicked) => {}
             // It could not save its state before the repair.

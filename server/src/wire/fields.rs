@@ -65,6 +65,14 @@ pub enum Field {
     IsRebuilding = 24,
     /// In a status.
     Comparisons = 25,
+    /// In a status.
+    ApplyLag = 26,
+    /// In a status: the indexes of the comparisons in which its digest is a vote.
+    Votes = 27,
+    /// In a status.
+    IsDisputed = 28,
+    /// In a message: the sender's applied index, or 0 while it can't work.
+    ReadyUpto = 29,
 }
 
 /// A frame can't make its reader remember more fields than this.

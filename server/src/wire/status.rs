@@ -125,6 +125,9 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Box<Status>, D:
         state_alarm: None,
         is_rebuilding: false,
         comparisons: Vec::new(),
+        apply_lag: None,
+        votes: Vec::new(),
+        is_disputed: false,
         metrics: Metrics::from_values(fixed.metrics),
     }))
 }
@@ -150,6 +153,9 @@ pub fn to_fields(status: &Status) -> Fields {
         )
         .with(Field::CertificateExpiry, &status.certificate_expiry)
         .with(Field::CertificateError, &status.certificate_error)
+        .with(Field::ApplyLag, &status.apply_lag)
+        .with(Field::Votes, &status.votes)
+        .with(Field::IsDisputed, &status.is_disputed)
         .with(Field::Stuck, &status.stuck)
         .with(Field::StateAlarm, &status.state_alarm)
         .with(Field::IsRebuilding, &status.is_rebuilding)
@@ -168,6 +174,9 @@ pub fn complete(status: &mut Status, fields: &Fields) -> Result<(), WireError> {
     status.members = members.into_iter().map(|member| member.0).collect();
     status.certificate_expiry = fields.get(Field::CertificateExpiry)?;
     status.certificate_error = fields.get(Field::CertificateError)?;
+    status.apply_lag = fields.get(Field::ApplyLag)?;
+    status.votes = fields.get(Field::Votes)?;
+    status.is_disputed = fields.get(Field::IsDisputed)?;
     status.stuck = fields.get(Field::Stuck)?;
     status.state_alarm = fields.get(Field::StateAlarm)?;
     status.is_rebuilding = fields.get(Field::IsRebuilding)?;

@@ -159,6 +159,9 @@ fn answers() {
         state_alarm: None,
         is_rebuilding: false,
         comparisons: Vec::new(),
+        apply_lag: None,
+        votes: Vec::new(),
+        is_disputed: false,
         metrics: Metrics {
             commands: 1,
             reads: 2,
@@ -205,6 +208,14 @@ fn answers() {
     assert_eq!(answer.fields().encode(Vec::new()), members);
     let shown = "id: 2, address: Some(\"h:1\"), match_index: 7, lag: 1, last_contact: Some(5s), \
                  needs_snapshot: true, is_repairing: false";
+    assert!(format!("{answer:?}").contains(shown), "{answer:?}");
+
+    let lag_and_votes = b"\x1a\x03\x01\x05\0\x1b\x02\x01\x07\x1c\x01\x01";
+    let answer = answer
+        .complete(&Fields::decode(lag_and_votes).unwrap())
+        .unwrap();
+    assert_eq!(answer.fields().encode(Vec::new()), lag_and_votes);
+    let shown = "apply_lag: Some(5s), votes: [7], is_disputed: true";
     assert!(format!("{answer:?}").contains(shown), "{answer:?}");
 
     let alarms = b"\x16\x03\x01\x01s\x17\x03\x01\x01a\x18\x01\x01\x19\x06\x01\x07\x02\x01\x09\x04";

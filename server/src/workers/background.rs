@@ -8,6 +8,7 @@ use afterimage_engine::node::Task;
 use afterimage_engine::store::{Cleaner, CommitHintWriter, Preallocator, Upkeep};
 use afterimage_engine::{Result as StoreResult, Step};
 
+use super::marks::MarkFiles;
 use super::{Workers, run_step};
 use crate::activity::Doing;
 use crate::config::ELECTION_TICKS;
@@ -16,7 +17,7 @@ use crate::{Error, lock, rt};
 
 /// Saves and installs snapshots, preallocates segments and deletes old ones. It looks for work at
 /// each tick.
-pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
+pub async fn run(workers: Arc<Workers>, mut marks: MarkFiles) -> Result<(), Error> {
     let (store, stop) = (&workers.store, &workers.stop);
     let mut preallocator = Chore::new(store.preallocator());
     let mut cleaner = Chore::new(store.cleaner());
@@ -50,7 +51,7 @@ pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
                 Err(unfinished) => save = Some((unfinished, began)),
             }
         }
-        if workers.due.install.load(Relaxed) {
+        if marks.update(&workers.shared).await? && workers.due.install.load(Relaxed) {
             ran = true;
             step_install(&workers).await?;
         }
@@ -72,6 +73,9 @@ pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
     // Dropping it may poison the store, which the other threads would take for a failure.
     if let Some((job, _)) = save {
         *lock(&workers.due.save) = Some(job);
+    }
+    if !store.is_poisoned() {
+        marks.update(&workers.shared).await?;
     }
     Ok(())
 }

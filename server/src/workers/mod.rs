@@ -15,6 +15,7 @@ mod identity;
 mod inbox;
 mod lanes;
 mod machine;
+mod marks;
 mod open;
 pub mod outvoted;
 mod repair;
@@ -35,6 +36,7 @@ pub use self::repair::Running;
 
 use self::inbox::Queued;
 use self::lanes::Kind;
+use self::marks::MarkFiles;
 use self::open::Starting;
 use crate::core::Core;
 use crate::machine::Machine;
@@ -140,6 +142,7 @@ impl Workers {
         shared: Arc<Shared>,
         queues: Queues,
         starting: Option<Starting>,
+        marks: MarkFiles,
     ) -> Result<Running, Error> {
         let store = core.node.store().clone();
         let workers = Arc::new(Workers {
@@ -159,7 +162,7 @@ impl Workers {
             workers.spawn("raft-1", workers.clone().work())?,
             workers.spawn("raft-2", workers.clone().work())?,
             workers.spawn("raft-3", workers.clone().work())?,
-            workers.spawn("raft-background", background::run(workers.clone()))?,
+            workers.spawn("raft-background", background::run(workers.clone(), marks))?,
             workers.spawn("raft-upkeep", background::keep_up(workers.clone()))?,
             workers.spawn("raft-reads", background::read(workers.clone()))?,
         ];

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use tracing::{info, warn};
 
 use super::identity::store_id;
+use super::marks::{self, MarkFiles};
 use super::{Queues, Running, Thread, Workers, outvoted};
 use crate::config::Config;
 use crate::core::Core;
@@ -76,9 +77,9 @@ pub async fn open(parts: Parts) -> Result<Running, Error> {
     } = parts;
     let open = async move {
         let (fs, for_node) = (rt::disk().await, shared.clone());
-        let (addresses, node, identity) = rt::blocking(move || {
-            let (node, identity) = open_node(&for_node, fs, machine, needs_snapshot)?;
-            Ok::<_, Error>((scan_log(&for_node, &node)?, node, identity))
+        let (addresses, node, identity, marks) = rt::blocking(move || {
+            let (node, identity, marks) = open_node(&for_node, fs, machine, needs_snapshot)?;
+            Ok::<_, Error>((scan_log(&for_node, &node)?, node, identity, marks))
         })
         .await?;
         let starting = Starting {
@@ -106,7 +107,7 @@ pub async fn open(parts: Parts) -> Result<Running, Error> {
         }
         let store = node.store().clone();
         let core = Core::new(node, shared.clone(), links);
-        let mut running = Workers::start(core, shared.clone(), queues, starting)?;
+        let mut running = Workers::start(core, shared.clone(), queues, starting, marks)?;
         if identity.origin.cluster_id.is_none() {
             let store_id = store_id(shared, running.workers.stop.clone(), store, identity);
             running
@@ -141,7 +142,7 @@ fn open_node(
     fs: Arc<dyn Fs>,
     machine: User,
     needs_snapshot: Option<afterimage_engine::Error>,
-) -> Result<(Node<Machine>, Identity), Error> {
+) -> Result<(Node<Machine>, Identity, MarkFiles), Error> {
     let (config, dir) = (&shared.config, &shared.config.dir);
     let refuse = |why: &str| Error::Identity {
         dir: dir.clone(),
@@ -163,18 +164,21 @@ fn open_node(
         machine.remember_initial_state()?;
     }
     rt::create_private_dir(dir).map_err(Error::io(format!("create {}", dir.display())))?;
+    let names = outvoted::keep_state(&*fs, config)?;
     let (mut node, report) = preset(config)
         .builder(config.for_node(&identity.founders()))
         .open(host(shared, fs.clone()), dir, machine)
         .run()?;
-    if outvoted::is_marked(&*fs, dir)? {
+    if outvoted::is_among(&names) {
         node.machine_mut().discard_state()?;
-        outvoted::unmark(&*fs, dir)?;
+        outvoted::unmark(&*fs, config)?;
         shared.comparisons.set_rebuilt();
         shared.counters.state_rebuilds.add(1);
     } else if let (Some(damage), None) = (needs_snapshot, &report.snapshot) {
         return Err(damage.into());
     }
+    let marks = marks::among(&names);
+    shared.comparisons.open(marks, report.snapshot.is_some());
 
     // Again, now that the directory is locked.
     let env = server_env(shared);
@@ -211,7 +215,7 @@ fn open_node(
     let founds_alone = is_empty && identity.founders() == [config.id];
     Machine::resume(&mut node, config, founds_alone)?;
     preallocate(&node)?;
-    Ok((node, identity))
+    Ok((node, identity, MarkFiles::new(marks)))
 }
 
 /// Reads the addresses in the entries after the snapshot. The votes of their members may be
@@ -224,7 +228,7 @@ fn scan_log(shared: &Shared, node: &Node<Machine>) -> Result<Vec<(NodeId, String
             next = entry.index.next();
             match Command::of_entry(&entry) {
                 Some(Command::Address(id, address)) => addresses.push((id, address.to_owned())),
-                Some(Command::Compare(_)) => shared.comparisons.note_marker(entry.index),
+                Some(Command::Compare(_)) => shared.comparisons.skip_marker(entry.index),
                 Some(Command::Upgrade { .. }) => shared.cluster.set_needs_new_peers(),
                 _ => {}
             }

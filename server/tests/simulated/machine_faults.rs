@@ -6,8 +6,8 @@ use afterimage_madsim::__private::hang_reads;
 use afterimage_madsim::{Crash, Error, NodeDisk, Test};
 use afterimage_server::engine::__private::LaterRule;
 use afterimage_server::simulation::__private::{
-    ELECTION_TIMEOUT, MachineFault, POISON, Resources, SLOW_CALL, World, address, diverge, now,
-    service,
+    Ailment, ELECTION_TIMEOUT, MachineFault, POISON, Resources, SLOW_CALL, Slow, World, address,
+    diverge, explore_comparisons, now, service,
 };
 use afterimage_server::{Client, ClientConfig, Freshness, NodeId, SharedClient};
 use madsim::runtime::Handle;
@@ -22,6 +22,17 @@ fn check<F>(seeds: u64, rules: &[(LaterRule, &str)], script: fn(Arc<World>, Clie
 where
     F: Future<Output = ()> + Send + 'static,
 {
+    check_with(None, seeds, rules, script);
+}
+
+fn check_with<F>(
+    slow: Option<Slow>,
+    seeds: u64,
+    rules: &[(LaterRule, &str)],
+    script: fn(Arc<World>, Client) -> F,
+) where
+    F: Future<Output = ()> + Send + 'static,
+{
     let run = |broken: Option<LaterRule>| {
         let test = Test::new()
             .seeds(seeds)
@@ -31,6 +42,7 @@ where
             let _bug = broken.map(LaterRule::broken);
             let resources = Resources {
                 compares: true,
+                slow,
                 ..Resources::default()
             };
             let world = World::start_with(service(&kv::simulation()), 3, resources);
@@ -190,7 +202,99 @@ fn a_flawed_member_stops_serving_and_rebuilds() {
     check(4, &rules, |world, mut client| async move {
         fill(&mut client, 30).await;
         for _ in 0..3 {
-            diverge(&world, LEADER).await;
+            diverge(&world, LEADER, /* spreads */ false).await;
         }
+    });
+}
+
+#[test]
+fn a_leader_whose_machine_limps_shows_its_lag_and_hands_over() {
+    check(
+        2,
+        &[(LaterRule::LaggingLeadersHandOver, "still leads")],
+        |world, mut client| async move {
+            world
+                .monitor
+                .state()
+                .health
+                .afflict(LEADER, Ailment::MachineSlow);
+            for number in 0..8 {
+                let mut writer = world.patient_client();
+                madsim::task::spawn(
+                    async move { writer.propose(format!("work 0 {number} ")).await },
+                );
+            }
+            sleep(5 * ELECTION_TIMEOUT).await;
+            let status = client.status(LEADER).await.unwrap();
+            assert!(
+                status.stuck.is_none() && status.apply_lag.is_some(),
+                "{status:?}"
+            );
+            assert!(status.leader != Some(LEADER), "it still leads");
+        },
+    );
+}
+
+/// Returns when the member has the leader's log, and is still restoring its snapshot.
+async fn restart_slowly(world: &World, client: &mut Client, id: NodeId) {
+    sleep(3 * ELECTION_TIMEOUT).await;
+    world.calm_down();
+    client.snapshot(id).await.unwrap();
+    NodeDisk::of(world.machine(id)).kill(Crash::Process);
+    Handle::current().restart(world.machine(id));
+    sleep(ELECTION_TIMEOUT).await;
+}
+
+#[test]
+fn a_transfer_waits_for_a_restore() {
+    let rules = [(LaterRule::SuccessorsHaveApplied, "hands over to node 3")];
+    check_with(
+        Some(Slow::Restore),
+        2,
+        &rules,
+        |world, mut client| async move {
+            restart_slowly(&world, &mut client, NodeId(3)).await;
+            client.transfer_leadership(NodeId(3)).await.unwrap();
+        },
+    );
+}
+
+#[test]
+fn a_leader_that_is_removed_or_stalled_passes_over_a_member_that_restores() {
+    let rules = [(LaterRule::SuccessorsHaveApplied, "can't serve")];
+    check_with(
+        Some(Slow::Restore),
+        4,
+        &rules,
+        |world, mut client| async move {
+            restart_slowly(&world, &mut client, NodeId(3)).await;
+            let before = world.monitor.state().leaders.len();
+            if Handle::current().seed().is_multiple_of(2) {
+                client.remove(LEADER).await.unwrap();
+            } else {
+                NodeDisk::of(world.machine(LEADER)).hang();
+            }
+            client.propose("work 0 a ").await.unwrap();
+            let next = world.monitor.state().leaders.values().nth(before).copied();
+            assert_eq!(next, Some(NodeId(2)), "the successor can't serve");
+        },
+    );
+}
+
+#[test]
+fn one_flipped_bit_outvotes_no_right_state() {
+    println!("{} states", explore_comparisons().unwrap());
+    let _bug = LaterRule::CopiesHaveNoVote.broken();
+    explore_comparisons().unwrap_err();
+}
+
+#[test]
+fn snapshots_take_no_flaw_to_all_members() {
+    let rules = [
+        (LaterRule::CopiesHaveNoVote, "has reached all"),
+        (LaterRule::DisputesStopSnapshots, "has reached all"),
+    ];
+    check(4, &rules, |world, _| async move {
+        diverge(&world, LEADER, /* spreads */ true).await;
     });
 }

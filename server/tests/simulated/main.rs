@@ -170,6 +170,12 @@ fn a_save_that_is_cut_short_stops_no_rebuild() {
     pass(629..630, &mut Coverage::default());
 }
 
+/// In this seed a server restarts while the leader is handing over to it.
+#[test]
+fn a_handover_ends_if_its_successor_restarts() {
+    pass(508..509, &mut Coverage::default());
+}
+
 /// The campaign has found a client that gave up each attempt just before its answer, for ever.
 #[test]
 fn a_client_outlasts_a_leader_that_is_slower_than_one_attempt() {
