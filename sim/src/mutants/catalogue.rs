@@ -41,7 +41,7 @@ seeded_bugs! {
         source: "etcd #6368, KAFKA-3968, ClickHouse Keeper #116316, braft #254",
         rows: &[1, 5],
         cause: "rename segment.tmp -> log-";
-    "snapshot-name-not-synced" in "store" by seed 1: Fs(FsBug::NoDirSyncAfter("snapshot")),
+    "snapshot-name-not-synced" in "store" by seed 2: Fs(FsBug::NoDirSyncAfter("snapshot")),
         breaks "acked-durable" or "snapshot-stored",
         "no directory sync after a snapshot is renamed into place",
         source: "etcd #22314, BookKeeper #4740",
@@ -101,7 +101,7 @@ seeded_bugs! {
         source: "raft-engine #319",
         rows: &[11],
         cause: "ends cleanly at";
-    "read-unchecked" in "store" by seed 5: Rule(Rule::ReadersCheckRecords),
+    "read-unchecked" in "store" by seed 1: Rule(Rule::ReadersCheckRecords),
         breaks "corruption-reported" or "bad-file-reported",
         "a record that is read again is believed without its CRC",
         source: "Protocol-Aware Recovery (FAST '18), table 1",
@@ -121,7 +121,7 @@ seeded_bugs! {
         "a tail that may have been durable is cut, and the report does not say so",
         source: "Protocol-Aware Recovery (FAST '18), 3.3.3",
         cause: "torn tail";
-    "limit-before-durable" in "store" by seed 4469: Rule(Rule::OpensSyncBeforeTheyRemove),
+    "limit-before-durable" in "store" by seed 8: Rule(Rule::OpensSyncBeforeTheyRemove),
         breaks "recovery-available" or "acked-durable" or "always-recoverable",
         "an open removes hidden segments while the name of what hides them is in the cache alone",
         source: "crash-model finding: kill, restart, power cut",
@@ -195,7 +195,7 @@ seeded_bugs! {
         source: "ClickHouse Keeper #75197",
         rows: &[13],
         cause: "write log-";
-    "recycled-records" in "store" by seed 3: Both(Rule::EverySegmentHasItsOwnNonce, FsBug::Recycle),
+    "recycled-records" in "store" by seed 4: Both(Rule::EverySegmentHasItsOwnNonce, FsBug::Recycle),
         breaks "recovery-available" or "recovery-idempotent",
         "files are used again as they are, and nothing ties a record to its file",
         source: "Pebble #580, RocksDB #12918",
@@ -312,13 +312,13 @@ seeded_bugs! {
         source: "hashicorp/raft #395, openraft 8f49a4c1",
         rows: &[33],
         cause: "saved snapshot";
-    "gap-accepted" in "store" by seed 1: Both(Rule::OtherGapsAreCorruption, FsBug::NoDirSyncAfter("snapshot")),
+    "gap-accepted" in "store" by seed 2: Both(Rule::OtherGapsAreCorruption, FsBug::NoDirSyncAfter("snapshot")),
         breaks "acked-durable" or "snapshot-stored",
         "a log that starts above 1 without a snapshot that covers it is accepted",
         source: "Kafka #12653",
         rows: &[34],
         cause: "up first";
-    "transfer-not-resumed" in "raft-3" by seed 388: Rule(Rule::FollowersSayWhereATransferGoesOn),
+    "transfer-not-resumed" in "raft-3" by seed 442: Rule(Rule::FollowersSayWhereATransferGoesOn),
         breaks "converges",
         "a follower that restarted in a transfer does not say where it must go on",
         source: "LogCabin #174",
@@ -484,7 +484,7 @@ seeded_bugs! {
         "the cleaner removes what an open reader has yet to read",
         source: "Camunda #4103",
         cause: "purged first";
-    "applies-inside-the-node" in "serving" by seed 139: Later(LaterRule::MachinesRunOutsideTheNode),
+    "applies-inside-the-node" in "serving" by seed 19: Later(LaterRule::MachinesRunOutsideTheNode),
         breaks "majority-serves",
         "heartbeats and votes wait while the state machine works";
     "stalled-leader-stays" in "serving" by seed 1: Later(LaterRule::StalledLeadersHandOver),
@@ -520,28 +520,28 @@ seeded_bugs! {
     "trail-ignores-space" in "serving" by seed 2: Later(LaterRule::TrailsFollowFreeSpace),
         breaks "member-catches-up",
         "the entries that a snapshot covers are kept although the disk is full";
-    "full-log-never-commits" in "serving" by seed 296: Later(LaterRule::FullLogsCanCommit),
+    "full-log-never-commits" in "serving" by seed 136: Later(LaterRule::FullLogsCanCommit),
         breaks "majority-serves",
         "after a restart on full disks, the new leader's first entry gets no space";
     "damaged-tail-taken-for-torn" in "repair" by seed 15: Later(LaterRule::DamagedTailsAreNotTorn),
         breaks "converges",
         "a flipped bit in the last batch is taken for a torn write, and the member votes without it";
-    "torn-tail-doubted" in "repair" by seed 12: Later(LaterRule::TornTailsCauseNoDoubt),
+    "torn-tail-doubted" in "repair" by seed 32: Later(LaterRule::TornTailsCauseNoDoubt),
         breaks "doubt-explained",
         "an ordinary torn write puts its member in doubt";
     "zeros-not-masked" in "repair" by seed 243: Later(LaterRule::SparseRecordsAreMasked),
         breaks "loss-admitted",
         "a damaged command of zeros looks as if it had never been written";
-    "append-grows-the-file" in "repair" by seed 529: Later(LaterRule::MembersAppendIntoAllocatedSpace),
+    "append-grows-the-file" in "repair" by seed 597: Later(LaterRule::MembersAppendIntoAllocatedSpace),
         breaks "doubt-explained",
         "after a power cut the end of the log has stale data, which looks like damage";
     "damaged-entry-forgotten" in "repair" by seed 15: Later(LaterRule::DamagedEntriesKeepTheirIdentity),
         breaks "converges",
         "a damaged entry loses its index and term, so intact copies can't make up for it";
-    "damaged-file-deleted" in "repair" by seed 26: Later(LaterRule::DamagedFilesAreKept),
+    "damaged-file-deleted" in "repair" by seed 39: Later(LaterRule::DamagedFilesAreKept),
         breaks "converges",
         "a damaged segment is deleted, with the only copies of its other entries";
-    "damaged-vote-ignored" in "repair" by seed 24: Later(LaterRule::LostVotesAreDoubted),
+    "damaged-vote-ignored" in "repair" by seed 12: Later(LaterRule::LostVotesAreDoubted),
         breaks "loss-admitted",
         "a member with a damaged hard state goes on with an older one";
     "missing-segment-unnoticed" in "repair" by seed 24: Later(LaterRule::MembersRememberTheirLog),
@@ -553,7 +553,7 @@ seeded_bugs! {
     "wiped-member-votes" in "repair" by seed 5: Later(LaterRule::ForgetfulMembersDoNotVote),
         breaks "doubt-limits-votes",
         "a member votes although it may have forgotten a vote";
-    "wiped-member-counted" in "repair" by seed 63: Later(LaterRule::ForgetfulMembersDoNotCount),
+    "wiped-member-counted" in "repair" by seed 96: Later(LaterRule::ForgetfulMembersDoNotCount),
         breaks "doubt-limits-commits",
         "a leader commits with the word of a member that may have forgotten a vote";
     "catching-up-restores-vote" in "repair" by seed 14: Later(LaterRule::VotesReturnAfterANewCommit),
