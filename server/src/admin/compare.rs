@@ -48,15 +48,9 @@ pub async fn run(
                 }) = result(member, marker) =>
             {
                 agreeing += usize::from(*verdict == Verdict::Agreed);
-                format!(
-                    "{digest:032x} after entry {index}, {}",
-                    describe(
-                        *verdict,
-                        all.iter()
-                            .filter_map(|it| result(it, marker)?.digest)
-                            .all(|it| it == *digest)
-                    )
-                )
+                let mut digests = all.iter().filter_map(|it| result(it, marker)?.digest);
+                let verdict = describe(*verdict, digests.all(|it| it == *digest));
+                format!("{digest:032x} after entry {index}, {verdict}")
             }
             Ok(member) => format!("not compared: {}", why_absent(member, marker, &all)),
             Err(error) => format!("not compared: {error}"),

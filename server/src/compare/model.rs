@@ -1,6 +1,6 @@
 //! Checks that `verdict.rs` and `trust.rs` outvote no right state in any order of events, for three
-//! voters, two markers and one flipped bit. Members apply, judge with any subset of the ballots, send snapshots,
-//! restart and rebuild. The marks are taken to be stored at once.
+//! voters, two markers and one flipped bit. Members apply, judge with any subset of the ballots,
+//! send snapshots, restart and rebuild. The marks are taken to be stored at once.
 
 use std::collections::BTreeSet;
 

@@ -151,7 +151,11 @@ async fn settle_doubts(shared: &Shared, every: Duration) {
         match commit_marker(shared).await {
             Ok(marker) => {
                 // `judge` acts on the verdict. The pause follows even if there is none.
-                drop(await_verdict(shared, marker, Index(0)).await);
+                let verdict = await_verdict(shared, marker, Index(0)).await;
+                debug!(
+                    node = shared.config.id.0,
+                    "its comparison gives {verdict:?}"
+                );
                 let began = rt::now();
                 while began.elapsed() < pause && shared.comparisons.doubtful_from() == Some(from) {
                     rt::sleep(period).await;
