@@ -11,7 +11,7 @@ use afterimage_server::engine::host::CountingEnv;
 use afterimage_server::engine::inspect::Inspector;
 use afterimage_server::engine::store::{Batch, Store};
 use afterimage_server::engine::{Entry, HardState, Host, Step};
-use afterimage_server::{Client, Config, Error, NodeId, Server, Status};
+use afterimage_server::{Client, Config, Error, NodeId, Server, Status, Survivor};
 use tokio::time::timeout;
 
 use crate::cluster::{Chain, Cluster, PATIENCE, Port};
@@ -224,6 +224,10 @@ async fn follow_the_remedy(cluster: &mut Cluster) {
     fs::remove_dir_all(&config.dir).unwrap();
     config.joins = true;
     cluster.start(config).await;
+    leads_with_the_clusters_state(cluster).await;
+}
+
+async fn leads_with_the_clusters_state(cluster: &Cluster) {
     let is_voter = |it: &Status| it.metrics.repairs_done > 0 && it.membership.voters == IDS;
     cluster.until(ONE, is_voter).await;
     let mut client = cluster.client();
@@ -232,21 +236,64 @@ async fn follow_the_remedy(cluster: &mut Cluster) {
 }
 
 #[tokio::test]
-async fn a_sole_founder_that_is_rolled_back_stops_for_good_when_a_peer_reaches_it() {
+async fn a_sole_founder_that_is_rolled_back_is_repaired_if_a_peer_reaches_it_in_time() {
     let (mut cluster, copy) = grown_from_one().await;
     roll_back(&cluster, ONE, &copy);
-    let (mut config, listener) = (cluster.config(ONE), cluster.ports[&ONE].listen());
+    let mut config = cluster.config(ONE);
     config.election_timeout *= 20;
-    match Server::start_on(listener, config.clone(), Chain::default()).await {
-        Ok(server) => {
-            cluster.servers.insert(ONE, server);
-            diverges(&mut cluster).await;
-        }
-        Err(error) => assert!(matches!(error, Error::Diverged { .. }), "{error}"),
+    cluster.start(config).await;
+    leads_with_the_clusters_state(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_late_witness_stops_for_good_and_its_history_can_be_recovered() {
+    let mut cluster = Cluster::started(3).await;
+    replicate(&cluster, &mut cluster.client(), "a").await;
+    for id in IDS {
+        cluster.stop(id).await;
     }
-    let again = Server::start_on(cluster.ports[&ONE].listen(), config, Chain::default()).await;
-    assert!(matches!(again, Err(Error::Diverged { .. })), "{again:?}");
-    follow_the_remedy(&mut cluster).await;
+    let copy = copy(&cluster, TWO);
+    for id in [ONE, TWO] {
+        cluster.start(cluster.config(id)).await;
+    }
+    replicate(&cluster, &mut cluster.client(), "b").await;
+    // Its commit index is then durable, should a split vote give the two histories different terms.
+    cluster.client().snapshot(ONE).await.unwrap();
+    for id in [ONE, TWO] {
+        cluster.stop(id).await;
+    }
+    roll_back(&cluster, TWO, &copy);
+    for id in [TWO, THREE] {
+        cluster.start(cluster.config(id)).await;
+    }
+    for command in ["c", "d"] {
+        replicate(&cluster, &mut cluster.client(), command).await;
+    }
+
+    for _ in 0..2 {
+        let started = Server::start_on(
+            cluster.ports[&ONE].listen(),
+            cluster.config(ONE),
+            Chain::default(),
+        );
+        let stopped = timeout(PATIENCE, async { started.await?.stopped().await })
+            .await
+            .unwrap();
+        assert!(
+            matches!(stopped, Err(Error::Diverged { .. })),
+            "{stopped:?}"
+        );
+    }
+    for id in [TWO, THREE] {
+        cluster.stop(id).await;
+    }
+    let mut config = cluster.config(ONE);
+    let survivor = Survivor::examine(&config.dir).await.unwrap();
+    assert_eq!(survivor.doubt, None);
+    (config.dir, config.joins) = (cluster.dir.path().join("recovered"), true);
+    survivor.recover_accepting_loss(&config.dir).await.unwrap();
+    cluster.start(config).await;
+    assert_eq!(cluster.client().read("").await.unwrap(), b"ab");
 }
 
 #[tokio::test]
