@@ -128,8 +128,24 @@ pub enum LaterRule {
     OpensAreRemembered,
     /// A member that starts takes no message before its peers have had time to show a rollback.
     StartsWaitForPeers,
-    /// A sole voter that finds its disk rolled back never follows its old cluster.
-    SoleVotersStopWhenRolledBack,
+    /// A member stops once as many peers have another history as make a majority of its voters.
+    OutnumberedMembersStop,
+    /// Two logs with different nonces for one term have forked.
+    TermsAreToldApart,
+    /// Two logs with different terms at an index that both have committed have forked.
+    CommitsAreCompared,
+    /// A member follows no leader whose log lacks an entry that the member has committed.
+    IncompleteLeadersAreRefused,
+    /// After a restart, a member still defends the entries that it knew to be committed.
+    CommitsAreRemembered,
+    /// It does so even if damage has taken the last of them.
+    DamageKeepsEarlierCommits,
+    /// Without a leader, it fetches nothing in their place.
+    FetchesKeepRememberedCommits,
+    /// A snapshot keeps the nonces of the terms that it covers.
+    SnapshotsKeepTheirTerms,
+    /// The nonces of the entries that were set aside are compared too.
+    TermsAsideAreCompared,
     /// A server that is no member by its own log greets the peers that it remembers.
     NonMembersGreetTheirPeers,
     /// A member greets a peer whose promise is beyond the end of its own log.

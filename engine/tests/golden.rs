@@ -26,7 +26,7 @@ use afterimage_engine::{
 use afterimage_testing::{StoreExt, files_in, finish, seal, segments};
 
 /// The directories, each with the version of the format that its files need.
-const DIRECTORIES: [(u32, &str); 13] = [
+const DIRECTORIES: [(u32, &str); 14] = [
     (1, "empty"),
     (1, "segments"),
     (1, "truncated"),
@@ -40,6 +40,7 @@ const DIRECTORIES: [(u32, &str); 13] = [
     (2, "unsynced-torn"),
     (3, "member"),
     (3, "member-with-opens"),
+    (3, "member-with-terms"),
 ];
 
 const HARD_STATE: &str = "hardstate";
@@ -118,7 +119,7 @@ fn listing(dir: &Path) -> String {
 
 /// Produces the golden directory `name` in `dir`, with the current code.
 fn write(name: &str, dir: &Path) {
-    if name == "member-with-opens" {
+    if name == "member-with-terms" {
         return crate::repair::write_member(dir);
     }
     let (store, _) = open(dir).unwrap();
@@ -254,10 +255,10 @@ fn stable_lines(listing: &str) -> Vec<&str> {
 
 #[test]
 fn this_version_still_writes_what_its_directories_hold() {
-    // Its file `member` has zeros where this version lists the last opens.
+    // Their files `member` have zeros where this version lists the last opens or terms.
     for (version, name) in DIRECTORIES
         .into_iter()
-        .filter(|(_, name)| *name != "member")
+        .filter(|(_, name)| !["member", "member-with-opens"].contains(name))
     {
         let dir = tempfile::tempdir().unwrap();
         write(name, dir.path());

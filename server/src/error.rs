@@ -54,12 +54,13 @@ pub enum Error {
          `members` as the others, or set `joins` and add it"
     )]
     OtherCluster(String),
-    /// The server has stopped, because it was the only voter on a wiped or rolled back disk, while
-    /// its cluster has grown. Its state may differ from the cluster's.
+    /// The server has stopped, because its history has forked from its peers'. A disk was wiped or
+    /// rolled back without a witness, or a loss was accepted. The directory is kept as it is.
     #[error(
-        "{} was wiped, or rolled back to when this server was the only voter, so its state may \
-         differ from the cluster's. Move it away, and the files of a `DiskMachine` too. Then start \
-         the server with `joins`: its peers repair it, without what it has acknowledged since",
+        "the history in {} has forked from that of this server's peers, because a disk was wiped or \
+         rolled back, or a loss was accepted. To keep this history, recover a cluster from it. To keep \
+         theirs, move it away, and the files of a `DiskMachine` too. Then start the server with `joins`, \
+         and accept the loss if the cluster waits",
         dir.display()
     )]
     #[non_exhaustive]

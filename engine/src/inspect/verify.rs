@@ -253,6 +253,10 @@ impl Inspector {
                 return None;
             } else if is_aside(name) {
                 "set aside by a repair, and needed until that is done"
+            } else if name.starts_with(file::OUTVOTED) {
+                "a server's copy of its outvoted state, which only an operator deletes"
+            } else if matches!(name.as_str(), "confirmed" | "disputed") {
+                "a server's record of its comparisons, which it needs"
             } else if is_unfinished(name) {
                 "unfinished"
             } else if name.ends_with(".tmp") {

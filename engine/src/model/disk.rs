@@ -6,6 +6,7 @@ use crate::error::{Error, Result};
 use crate::ids::{Index, Term};
 use crate::membership::{Membership, decode_membership};
 use crate::raft::LogView;
+use crate::raft::history::TermStart;
 use crate::repair::memory::Memory;
 use crate::repair::protocol::Disk;
 use crate::repair::{Doubt, Position, Span};
@@ -28,6 +29,7 @@ impl Digest {
 #[derive(Clone, Default, Hash)]
 pub(super) struct Log {
     pub snapshot: Option<SnapshotMeta>,
+    pub snapshot_terms: Vec<TermStart>,
     /// From index 1 on, so with those that the snapshot covers.
     pub digests: Vec<Digest>,
     pub entries: Vec<Entry>,
@@ -163,6 +165,10 @@ impl Files {
 impl Disk for Files {
     fn snapshot_end(&self) -> Position {
         self.log.position(self.log.covered())
+    }
+
+    fn snapshot_terms(&self) -> Vec<TermStart> {
+        self.log.snapshot_terms.clone()
     }
 
     fn saved_doubt(&self) -> Option<Doubt> {

@@ -31,6 +31,8 @@ pub(super) struct Cluster {
     pub backup: Option<(NodeId, Key)>,
     pub witnesses: Witnesses,
     pub history: History,
+    /// Outside the fault model: how many entries each member knows to be committed.
+    pub committed: [u8; MEMBERS_MAX],
 }
 
 impl Cluster {
@@ -77,6 +79,7 @@ impl<'a> Exchange<'a> {
     }
 
     pub fn run(&mut self) -> Result<(), Violation> {
+        let before = self.cluster;
         self.trigger()?;
         let had_all = self.cluster.surviving(self.table) == self.cluster.history.committed().len();
         self.empty_queue()?;
@@ -84,24 +87,37 @@ impl<'a> Exchange<'a> {
             self.cluster.witnesses.time_passes(&self.step, self.table);
             self.settle()?;
         }
-        let surviving = self.cluster.surviving(self.table);
-        if had_all && surviving < self.cluster.history.committed().len() {
-            return Err(Violation::CopyDestroyed(surviving + 1));
+        if self.cluster.witnesses.is_outside_model {
+            self.cluster.check_forks(&before, &self.step, self.table)?;
+        } else {
+            self.check_within_model(had_all)?;
         }
         let Cluster {
             mut witnesses,
             stalled_saves,
             ..
         } = self.cluster;
-        if self.step.fault.is_none() && stalled_saves == Group::default() {
-            self.cluster.check_told(self.step.reach, self.table)?;
-        }
         for id in witnesses.meet(&self.step, stalled_saves, self.table).ids() {
-            if !self.cluster.member(id, self.table).has_noticed() {
+            // A witness that has stopped tells nobody.
+            let has_stopped = self.cluster.members(self.table).any(Member::is_diverged);
+            if !self.cluster.member(id, self.table).has_noticed() && !has_stopped {
                 return Err(Violation::Unnoticed(id));
             }
         }
         self.cluster.witnesses = witnesses;
+        Ok(())
+    }
+
+    /// `had_all`: each committed entry had a copy after the trigger.
+    fn check_within_model(&self, had_all: bool) -> Result<(), Violation> {
+        let surviving = self.cluster.surviving(self.table);
+        if had_all && surviving < self.cluster.history.committed().len() {
+            return Err(Violation::CopyDestroyed(surviving + 1));
+        }
+        self.cluster.check_no_fork(self.table)?;
+        if self.step.fault.is_none() && self.cluster.stalled_saves == Group::default() {
+            self.cluster.check_told(self.step.reach, self.table)?;
+        }
         Ok(())
     }
 

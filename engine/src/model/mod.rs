@@ -6,7 +6,7 @@
 //! | one member: its host, its disk, and what can happen to that | `member/`, `disk.rs`, `damage.rs` |
 //! | what it has promised and lost, whatever it believes | `truth.rs` |
 //! | the steps of a cluster, and how one is carried out | `step.rs`, `choices.rs`, `exchange.rs` |
-//! | the properties | `safety.rs`, `recovery.rs` |
+//! | the properties | `safety.rs`, `forks.rs`, `recovery.rs` |
 //! | the search, and its cache of member states | `search.rs`, `table.rs`, `counterexample.rs` |
 //! | the searches, and the seeded bugs that they detect | `bounds.rs`, `subjects.rs`, `tests.rs` |
 
@@ -16,6 +16,7 @@ mod counterexample;
 mod damage;
 mod disk;
 mod exchange;
+mod forks;
 mod member;
 mod recovery;
 mod safety;

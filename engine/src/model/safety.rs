@@ -25,7 +25,10 @@ pub(super) enum Violation {
     Unnoticed(NodeId),
     Untold(NodeId, NodeId),
     WrongMembership(NodeId),
-    DivergedFollower(NodeId),
+    Spliced(NodeId, NodeId),
+    HistoryLost(NodeId),
+    ForkIgnored(NodeId),
+    FalseFork(NodeId),
     EndlessExchange,
     NoRecovery,
 }
@@ -35,7 +38,11 @@ impl Violation {
     pub fn needs_no_witness(&self) -> bool {
         matches!(
             self,
-            Violation::Unnoticed(_) | Violation::DivergedFollower(_)
+            Violation::Unnoticed(_)
+                | Violation::Failure(..)
+                | Violation::Spliced(..)
+                | Violation::HistoryLost(_)
+                | Violation::ForkIgnored(_)
         )
     }
 }
@@ -74,12 +81,15 @@ impl fmt::Display for Violation {
             Self::WrongMembership(id) => {
                 write!(f, "member {id} uses a membership that contradicts its log")
             }
-            Self::DivergedFollower(id) => {
-                write!(
-                    f,
-                    "member {id} follows a leader, with entries that it committed alone"
-                )
+            Self::Spliced(id, other) => write!(
+                f,
+                "members {id} and {other} have the same entry after different ones"
+            ),
+            Self::HistoryLost(id) => {
+                write!(f, "member {id} gives up an entry that it has committed")
             }
+            Self::ForkIgnored(id) => write!(f, "member {id} has met another history, and goes on"),
+            Self::FalseFork(id) => write!(f, "member {id} reports a fork within the fault model"),
             Self::EndlessExchange => f.write_str("the members exchange messages without an end"),
             Self::NoRecovery => f.write_str("the cluster does not recover"),
         }
@@ -140,7 +150,7 @@ impl History {
     }
 }
 
-fn first_difference(a: &[Digest], b: &[Digest]) -> Option<usize> {
+pub(super) fn first_difference(a: &[Digest], b: &[Digest]) -> Option<usize> {
     Some(a.iter().zip(b).position(|(a, b)| a != b)? + 1)
 }
 
@@ -197,20 +207,10 @@ impl Cluster {
     pub fn check(&mut self, id: NodeId, table: &Table) -> Result<(), Violation> {
         let member = self.member(id, table);
         if self.witnesses.is_outside_model {
-            return self.check_founder(member, table);
+            return Ok(());
         }
         self.history.record(member)?;
         let mut leaders = self.members(table).filter(|it| it.raft.is_leader());
         leaders.try_for_each(|leader| self.history.check_leader(leader))
-    }
-
-    /// Without a witness, a sole voter may commit alone. It must not take that into its cluster.
-    fn check_founder(&self, member: &Member, table: &Table) -> Result<(), Violation> {
-        let leader = member.raft.leader().map(|id| self.member(id, table));
-        let differs = |it: &Member| first_difference(member.committed(), it.committed()).is_some();
-        if member.truth.has_led_alone && leader.is_some_and(differs) {
-            return Err(Violation::DivergedFollower(member.id()));
-        }
-        Ok(())
     }
 }

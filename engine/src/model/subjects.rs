@@ -111,14 +111,15 @@ pub(super) const TWO_DAMAGES: Bounds = Bounds {
     ..THREE
 };
 
-/// Member 3 has a dead tail, of a later term than the committed entry beside it.
+/// Member 3 has a dead tail, of a later term than the committed entry beside it. Member 2 will
+/// forget that commit.
 pub(super) const DEAD_TAIL: Bounds = Bounds {
     opening: &[
         "1 campaigns [1 2 3]",
         "1 proposes [1]",
         "3 campaigns [2 3], cut before heartbeat 3>2",
         "time passes [1 2]",
-        "1 campaigns [1 2]",
+        "1 campaigns [1 2], stall before 2 saves `member`",
     ],
     victims: &[1, 2, 3],
     damages: |it| matches!(it, Damage::Entry(_)),
@@ -175,6 +176,59 @@ pub(super) const LATE_WITNESS: Bounds = Bounds {
     limits: &[(Elections, 1), (Restarts, 1)],
     more: &[(Elections, 1), (Restarts, 1), (Proposals, 1)],
     ..THREE
+};
+
+/// Term 2 was used twice. Member 1 has the first history, and the others have a longer one.
+pub(super) const REUSED_TERM: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 campaigns [1 2], backup before 2 writes",
+        "1 proposes [1 2]",
+        "2 is rolled back [2 3]",
+        "3 campaigns [2 3]",
+        "3 proposes [2 3]",
+        "3 proposes [2 3]",
+    ],
+    steps: 3,
+    limits: &[(Elections, 1), (Snapshots, 1), (Restarts, 1)],
+    more: &[(Proposals, 1), (Snapshots, 1)],
+    ..LATE_WITNESS
+};
+
+/// Members of both histories are damaged before they meet, and may accept the loss.
+pub(super) const DAMAGED_FORK: Bounds = Bounds {
+    steps: 2,
+    victims: &[1, 2, 3],
+    damages: |it| !it.is_silent(),
+    limits: &[(Damages, 2), (Consents, 1)],
+    more: &[(Consents, 1), (Elections, 1)],
+    ..REUSED_TERM
+};
+
+/// Member 3 has won a new term without an entry that member 1 has committed, and has sent nothing yet.
+pub(super) const INCOMPLETE_LEADER: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 proposes [1 2], backup before 2 writes",
+        "2 is rolled back [2 3]",
+        "3 campaigns [2 3], cut before heartbeat 3>2",
+    ],
+    ..REUSED_TERM
+};
+
+/// Member 1 may lose the last of its commits, and member 3 has an entry of a later term before those.
+pub(super) const DAMAGED_WITNESS: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 proposes [1 2], backup before 2 writes",
+        "1 campaigns [1 2]",
+        "2 is rolled back [2 3]",
+        "3 campaigns [2 3], cut before vote-reply 2>3",
+        "3 campaigns [2 3], cut before heartbeat 3>2",
+    ],
+    victims: &[1],
+    limits: &[(Damages, 1), (Restarts, 1), (Consents, 1)],
+    ..DAMAGED_FORK
 };
 
 /// A member that was repaired loses its disk again.

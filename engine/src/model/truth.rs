@@ -56,8 +56,6 @@ pub(super) struct Truth {
     pub lacks_bound: bool,
     /// A peer that it has yet to meet may remember an incarnation that it has lost.
     pub has_silent_loss: bool,
-    /// After such a loss, it has led as the only voter.
-    pub has_led_alone: bool,
 }
 
 impl Truth {

@@ -11,6 +11,8 @@ use crate::entry::Entry;
 use crate::error::Result;
 use crate::knob::{Knob, Limit};
 use crate::raft::{Body, Message};
+use crate::repair::Envelope;
+use crate::repair::envelope::Uncompared;
 use crate::rule::rule;
 
 use super::{Node, StateMachine};
@@ -23,7 +25,7 @@ pub(super) struct Backlog {
     /// The entries that were appended, less those that were applied.
     size: u64,
     /// The leader's messages that wait, oldest first.
-    held: VecDeque<Message>,
+    held: VecDeque<Envelope>,
     /// For how long none of them has been passed on.
     held_ticks: u64,
 }
@@ -59,16 +61,23 @@ impl<S: StateMachine> Node<S> {
             && rule!(BacklogsAreBounded)
     }
 
+    pub(super) fn holds_appends(&self) -> bool {
+        !self.backlog.held.is_empty() || self.is_backlog_full()
+    }
+
     /// Returns the message, unless it has to wait for the state machine.
-    pub(super) fn admit(&mut self, message: Message) -> Option<Message> {
+    pub(super) fn admit(&mut self, message: Message, outline: Uncompared) -> Option<Message> {
         let is_append = matches!(message.body, Body::Append { .. });
-        if !is_append || (self.backlog.held.is_empty() && !self.is_backlog_full()) {
+        if !is_append || !self.holds_appends() {
             return Some(message);
         }
         self.raft.answer_held(&message, self.backlog.held_ticks);
         // Any more are repetitions, or will be repeated.
         if self.backlog.held.len() < self.settings.config.raft.inflight_max {
-            self.backlog.held.push_back(message);
+            self.backlog.held.push_back(Envelope {
+                outline,
+                ..message.into()
+            });
         }
         None
     }
@@ -76,11 +85,14 @@ impl<S: StateMachine> Node<S> {
     /// Passes the messages that have waited to the core, as far as there is room.
     pub(super) fn release_appends(&mut self) -> Result<()> {
         while !self.is_backlog_full()
-            && let Some(message) = self.backlog.held.pop_front()
+            && let Some(envelope) = self.backlog.held.pop_front()
         {
             self.backlog.held_ticks = 0;
-            // The host has checked it against an earlier state.
-            if self.check_message(&message)?.is_ok() {
+            // It was checked against an earlier state.
+            if self.is_of_own_history(&envelope)
+                && let Some(message) = envelope.into_message()
+                && self.check_message(&message)?.is_ok()
+            {
                 let entropy = self.host.env.random();
                 self.raft.step(message, &self.store, entropy)?;
                 self.drain()?;

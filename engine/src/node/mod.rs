@@ -234,13 +234,6 @@ impl<S: StateMachine> Node<S> {
         self.drain()
     }
 
-    fn take_message(&mut self, message: Message) -> Result<()> {
-        match self.admit(message) {
-            Some(message) => self.raft.step(message, &self.store, self.host.env.random()),
-            None => Ok(()),
-        }
-    }
-
     /// Takes several requests at once, so that the commands among them share one batch and one
     /// message to each follower. An error is fatal for this node.
     pub fn handle_requests(&mut self, requests: impl IntoIterator<Item = Request>) -> Result<()> {

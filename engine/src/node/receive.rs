@@ -132,6 +132,7 @@ impl<S: StateMachine> Node<S> {
         else {
             unreachable!("set above");
         };
+        install.set_terms(self.raft.offered_terms.clone());
         let taken = install.push(piece.offset, piece.data, piece.done);
         *reply_to = Some(piece.from);
         if taken && piece.done {

@@ -8,6 +8,7 @@ use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::ids::{Index, NodeId};
 use crate::job::Job;
+use crate::raft::history::TermStart;
 use crate::raft::{InvalidMessage, Message, Raft};
 use crate::repair::aside::Aside;
 use crate::repair::memory::Memory;
@@ -42,6 +43,10 @@ impl Disk for Files<'_> {
     fn snapshot_end(&self) -> Position {
         let meta = self.store.snapshot().unwrap_or_default();
         Position::new(meta.last_term, meta.last_index)
+    }
+
+    fn snapshot_terms(&self) -> Vec<TermStart> {
+        self.store.snapshot_terms()
     }
 
     fn saved_doubt(&self) -> Option<Doubt> {
@@ -132,22 +137,30 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Whether the node takes the envelope's content. Others only take part in a handshake: they are
-    /// from or to an earlier incarnation, or the node has just started and waits for its peers.
+    /// from or to an earlier incarnation, or of another history, or the node has just started and waits
+    /// for its peers.
     pub fn knows_sender(&self, envelope: &Envelope) -> bool {
         let repairer = self.repairer.as_ref();
         repairer.is_none_or(|it| it.protocol.accepts(envelope, &self.raft))
     }
 
+    pub(super) fn is_of_own_history(&self, envelope: &Envelope) -> bool {
+        let repairer = self.repairer.as_ref();
+        repairer.is_none_or(|it| it.protocol.is_of_own_history(envelope, &self.raft))
+    }
+
     /// Takes what a peer has sent, in place of [`Input::Message`](super::Input::Message). An error
     /// is fatal for this node.
     pub fn handle_envelope(&mut self, envelope: Envelope) -> Result<()> {
+        let outline = self.holds_appends().then(|| envelope.outline.clone());
         let message = if self.repairer.is_some() {
             self.ask_protocol(|protocol, cx| protocol.receive(envelope, cx))?
         } else {
             envelope.into_message()
         };
-        if let Some(message) = message {
-            self.take_message(message)?;
+        if let Some(message) = message.and_then(|it| self.admit(it, outline.unwrap_or_default())) {
+            self.raft
+                .step(message, &self.store, self.host.env.random())?;
         }
         self.drain()
     }
@@ -203,9 +216,20 @@ impl<S: StateMachine> Node<S> {
         // Jobs that are under way would hold the lock for publishing a snapshot.
         self.receiving = super::Receiving::Nothing;
         self.save = super::Saving::AtHost;
-        let state = (may_save && rule!(AppliedStatesAreSavedFirst))
-            .then(|| (self.applied_meta(), self.replica.get().snapshot()));
+        let state = (may_save && rule!(AppliedStatesAreSavedFirst)).then(|| {
+            (
+                self.applied_meta(),
+                self.applied_terms(),
+                self.replica.get().snapshot(),
+            )
+        });
         self.store.prepare_repair(cause.clone(), memory, state)
+    }
+
+    /// The terms that a snapshot of the applied state stores.
+    pub(super) fn applied_terms(&self) -> Vec<TermStart> {
+        let terms = |it: &Repairer| it.protocol.snapshot_terms(self.applied_index(), &self.raft);
+        self.repairer.as_deref().map(terms).unwrap_or_default()
     }
 
     /// Closes the node. `None` if the state machine is lent.
@@ -289,7 +313,7 @@ impl<S: StateMachine> Node<S> {
             return Ok(());
         };
         let (protocol, options) = (&repairer.protocol, repairer.options);
-        // Only once that is durable: after a restart it would lead alone again.
+        // Only once that is durable: after a restart it could serve its own history again.
         if protocol.memory().is_diverged && self.store.saved_memory().is_diverged {
             return Err(Error::divergence(self.store.dir()));
         }

@@ -27,8 +27,11 @@ impl<S: StateMachine> Node<S> {
         }
         self.save = Saving::AtHost;
         self.space.save_begins();
-        let meta = self.applied_meta();
-        Some(self.store.save_snapshot(meta, self.replica.snapshot()))
+        let (meta, terms) = (self.applied_meta(), self.applied_terms());
+        Some(
+            self.store
+                .save_with_terms(meta, terms, self.replica.snapshot()),
+        )
     }
 
     /// Makes a snapshot due, unless the current one covers what is applied up to `index`. A save

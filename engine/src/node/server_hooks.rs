@@ -2,9 +2,7 @@
 
 use super::{Node, StateMachine};
 use crate::ids::{Index, NodeId};
-use crate::raft::Body;
 use crate::repair::Envelope;
-use crate::repair::envelope::Note;
 
 /// A leader that hands over by itself prefers the members that are not `unready`.
 pub fn rank_successors<S: StateMachine>(node: &mut Node<S>, unready: Vec<NodeId>) {
@@ -19,9 +17,5 @@ pub fn hold_log<S: StateMachine>(node: &mut Node<S>, is_held: bool) {
 
 /// The last index of the snapshot of which the envelope carries a piece.
 pub fn snapshot_in(envelope: &Envelope) -> Option<Index> {
-    match (envelope.message().map(|it| &it.body), envelope.note()) {
-        (Some(Body::Snapshot { meta, .. }), _) => Some(meta.last_index),
-        (_, Some(Note::Piece(piece))) => Some(piece.meta.last_index),
-        _ => None,
-    }
+    envelope.snapshot_end()
 }

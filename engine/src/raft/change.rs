@@ -226,6 +226,7 @@ impl Raft {
     /// A snapshot that ends at `last_index` was saved, so earlier memberships are no longer
     /// needed.
     pub fn snapshot_saved(&mut self, last_index: Index) {
+        self.history.snapshot_saved(last_index);
         self.members.forget_before(last_index);
     }
 }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use super::durability::Durability;
+use super::history::{History, TermStart};
 use super::leader::Leader;
 use super::members::Members;
 use super::serving::Serving;
@@ -22,7 +23,7 @@ use crate::event::{Event, Role, Why};
 use crate::ids::{Index, NodeId, Term};
 use crate::knob::{Knob, Limit};
 use crate::membership::Membership;
-use crate::repair::Doubt;
+use crate::repair::{Doubt, Position};
 use crate::rule::rule;
 
 /// Only the leader can do this. `leader` is its ID, if known.
@@ -65,11 +66,12 @@ pub struct Raft {
     pub(crate) unready: Vec<NodeId>,
     /// Both only on a node that repairs itself: see `doubt.rs`.
     pub(super) doubt: Option<Doubt>,
-    pub(super) links_terms: bool,
+    pub(super) nonce: Option<u64>,
+    pub(crate) history: History,
+    /// The terms of the snapshot that is arriving.
+    pub(crate) offered_terms: Vec<TermStart>,
     /// See [`Raft::begin_incarnation`].
     pub(super) withheld_term: Option<Term>,
-    /// In this incarnation.
-    pub(super) has_led: bool,
     /// From here on, the log's entries are known to be of this term.
     pub(super) term_from: Option<Index>,
     /// The content of the next `Ready`.
@@ -129,7 +131,8 @@ impl Raft {
             log.first_index() <= commit_index.next() && commit_index <= log.last_index(),
             "there is a gap between the snapshot and the log"
         );
-        let members = recover_members(commit_index, membership, log)?;
+        let covered = Position::new(snapshot.map_or(Term(0), |it| it.last_term), commit_index);
+        let (members, history) = recover(covered, membership, log)?;
         // Once the snapshot or the log has a membership, the configured one can't prevent a start.
         if members.changed_at() == Index(0) {
             config.validate_membership()?;
@@ -154,9 +157,10 @@ impl Raft {
             abstain_ticks: 0,
             unready: Vec::new(),
             doubt: None,
-            links_terms: false,
+            nonce: None,
+            history,
+            offered_terms: Vec::new(),
             withheld_term: None,
-            has_led: false,
             term_from: None,
             pending: Box::default(),
             spare: None,
@@ -446,6 +450,7 @@ impl Raft {
             self.term_from = of_term.map(|entry| entry.index);
         }
         self.fresh.extend_from_slice(entries);
+        self.history.append(entries);
         self.members.appended(entries)?;
         self.report_membership();
         Ok(())
@@ -511,15 +516,21 @@ impl Raft {
 /// How much data of entries is read from the log at once, in bytes.
 const RECOVER_BYTES: Limit<usize> = Limit(1 << 20, Knob::ReplayBytes);
 
-/// The snapshot's membership, with the changes in the log after it.
-fn recover_members(base: Index, membership: Membership, log: &dyn LogView) -> Result<Members> {
-    let mut members = Members::new(base, membership);
-    let mut next = base.next();
+/// The snapshot's membership, with the changes in the log after it, and the terms of that log.
+fn recover(
+    base: Position,
+    membership: Membership,
+    log: &dyn LogView,
+) -> Result<(Members, History)> {
+    let mut members = Members::new(base.index, membership);
+    let mut history = History::of_snapshot(base, &[]);
+    let mut next = base.index.next();
     while next <= log.last_index() {
         let entries = log.entries(next, RECOVER_BYTES.get())?;
         let last = entries.last().expect("at least one is read");
         next = last.index.next();
         members.appended(&entries)?;
+        history.append(&entries);
     }
-    Ok(members)
+    Ok((members, history))
 }

@@ -9,6 +9,7 @@
 //! win any more. From then on, that entry is its bound.
 
 use super::core::{Raft, State};
+use super::history::blank_data;
 use super::{Body, LogView, Message, quorum};
 use crate::entry::{Entry, EntryKind};
 use crate::error::Result;
@@ -50,27 +51,11 @@ impl Raft {
         self.become_follower(term.next(), None, None);
     }
 
-    /// A sole voter needs no peer to commit, so after a rollback its log may have entries that the
-    /// cluster never had. No leader would replace them: they are committed here, and may even have
-    /// the right term.
-    pub(crate) fn may_have_led_alone(&self) -> bool {
-        self.membership().voters == [self.config.id]
-            && self.doubt.is_none()
-            && (self.durable_index() > Index(0) || self.has_led)
-    }
-
-    /// Whether the sender leads in this member's place, and is in none of its memberships.
-    pub(crate) fn is_from_unknown_leader(&self, message: &Message) -> bool {
-        let is_own_term = message.term == self.term()
-            && self.hard_state.vote == Some(message.to)
-            && self.leader != Some(message.from);
-        let leads = matches!(
-            message.body,
-            Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } | Body::TimeoutNow
-        );
-        leads
-            && (message.term > self.term() || is_own_term)
-            && !(self.members.all()).any(|members| quorum::is_member(members, message.from))
+    /// Stops following this member, if it is the leader.
+    pub(crate) fn distrust(&mut self, id: NodeId) {
+        if self.leader == Some(id) {
+            self.become_follower(self.term(), None, None);
+        }
     }
 
     /// Whether neither the snapshot nor the log has a membership.
@@ -228,16 +213,17 @@ impl Raft {
         is_valid
     }
 
-    /// From now on, a blank entry names the term of the entry before it: see `repair/survey.rs`.
-    pub(crate) fn link_terms(&mut self) {
-        self.links_terms = true;
+    /// From now on, a blank entry has this nonce, and names the term of the entry before it.
+    pub(crate) fn link_terms(&mut self, nonce: u64) {
+        self.nonce = Some(nonce);
     }
 
     /// No client has proposed this entry, so it has no timestamp.
     pub(super) fn append_blank(&mut self, log: &dyn LogView) -> Result<Index> {
         let (_, prev_term) = self.view(log).last()?;
-        let data = prev_term.0.to_le_bytes();
-        let data = if self.links_terms { &data[..] } else { &[] };
+        let data = self
+            .nonce
+            .map_or_else(Vec::new, |it| blank_data(prev_term, it));
         self.append_own(EntryKind::Blank, data.into(), 0, log)
     }
 

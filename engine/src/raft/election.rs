@@ -89,7 +89,7 @@ impl Raft {
         let others = quorum::others(self.membership(), self.config.id);
         let progress = others.map(|id| (id, self.new_progress(next_index)));
         self.state = State::Leader(Leader::new(next_index, progress.collect()));
-        (self.leader, self.has_led) = (Some(self.config.id), true);
+        self.leader = Some(self.config.id);
         self.reset_timer();
         self.report_role(Why::Majority);
         // Only an entry of its own term tells the leader what is committed (thesis, 3.6.2 and

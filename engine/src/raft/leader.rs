@@ -203,6 +203,11 @@ impl Raft {
                 });
             }
             while progress.append_is_due(last_index, self.config.inflight_max) {
+                // Nothing could show whether the member's log is of this history.
+                if self.history.is_in_gap(progress.next_index().prev()) {
+                    progress.start_transfer();
+                    break;
+                }
                 let bytes_max = progress.append_bytes(self.config.append_bytes_max);
                 // Probes (appends that look for where the logs match) carry entries too. They are
                 // empty if a test breaks this rule of `follower.rs`, or that bug would not show.

@@ -16,6 +16,7 @@ mod durability;
 mod election;
 mod follower;
 mod handover;
+pub(crate) mod history;
 mod leader;
 mod members;
 pub mod message;

@@ -3,10 +3,12 @@
 //! `snapshot_stored`, `snapshot_installed` or `snapshot_failed`. Only then is the next one taken.
 
 use super::core::Raft;
+use super::history::History;
 use super::{Body, LogView, SnapshotPiece};
 use crate::entry::SnapshotMeta;
 use crate::error::Result;
 use crate::ids::{Index, NodeId, Term};
+use crate::repair::Position;
 use crate::repair::envelope::Piece;
 use crate::rule::rule;
 use crate::sometimes::sometimes;
@@ -219,6 +221,10 @@ impl Raft {
                 self.commit_index <= last,
                 "committed entries were discarded"
             );
+        }
+        let terms = std::mem::take(&mut self.offered_terms);
+        if !kept_suffix {
+            self.history = History::of_snapshot(Position::new(meta.last_term, last), &terms);
         }
         self.durability.snapshot_installed(last, kept_suffix);
         if meta.last_term == self.term() {

@@ -1,19 +1,22 @@
 //! What members that repair themselves send each other: the open form of Raft's [`Message`].
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use super::memory::{Incarnation, Peer, Promised};
+use super::outline::Outline;
 use super::wire::Wire;
 use super::{Holdings, Position};
 use crate::entry::{Entry, SnapshotMeta};
 use crate::ids::{Index, NodeId, Term};
+use crate::raft::history::SUMMARY_MAX;
 use crate::raft::{Body, Message};
 
 /// A message of Raft or of the repair, with the incarnations of its sender and its receiver.
 ///
-/// A transport sends [`Envelope::message`] as it always has, and [`Envelope::attachment`] beside
-/// it. To a peer of an older version it sends the message alone.
+/// A transport sends [`Envelope::message`] as it always has, and [`Envelope::attachment`] and
+/// [`Envelope::history`] beside it. To a peer of an older version it sends the message alone.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Envelope {
     pub(crate) from: NodeId,
@@ -21,6 +24,21 @@ pub struct Envelope {
     /// `None`: the sender does not repair itself.
     pub(crate) stamp: Option<Stamp>,
     pub(crate) content: Content,
+    pub(crate) outline: Uncompared,
+}
+
+/// An envelope equals what [`Envelope::from_parts`] makes of it, and that has no outline.
+#[derive(Debug, Clone, Default, Eq)]
+pub(crate) struct Uncompared(pub Option<Outline>);
+
+impl PartialEq for Uncompared {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Hash for Uncompared {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -101,6 +119,7 @@ impl From<Message> for Envelope {
             to: message.to,
             stamp: None,
             content: Content::Raft(message),
+            outline: Uncompared(None),
         }
     }
 }
@@ -190,7 +209,7 @@ impl Envelope {
         }
     }
 
-    /// The bytes of all but the message. Empty if there is nothing else.
+    /// The bytes of all but the message and the history. Empty if there is nothing else.
     pub fn attachment(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(size_of::<Stamp>() + 16);
         if let Some(stamp) = &self.stamp {
@@ -223,7 +242,43 @@ impl Envelope {
             to,
             stamp: Some(stamp),
             content,
+            outline: Uncompared(None),
         })
+    }
+
+    /// The bytes by which the receiver notices that the sender's history has forked from its own. They
+    /// are not in the attachment, because an older version would refuse that.
+    pub fn history(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(size_of::<Outline>());
+        if let Some(outline) = &self.outline.0 {
+            outline.put(&mut out);
+        }
+        out
+    }
+
+    /// Adds the sender's [`Envelope::history`], which is empty if it has sent none. `None` if no member
+    /// can have sent that. Bytes that a later version has added are ignored.
+    pub fn with_history(mut self, mut history: &[u8]) -> Option<Self> {
+        if !history.is_empty() {
+            let outline = Outline::take(&mut history)?;
+            let starts = &outline.history.starts;
+            let fits = self.snapshot_end().is_none() || starts.len() <= SUMMARY_MAX;
+            if !fits || !starts.is_sorted_by_key(|it| it.first) {
+                return None;
+            }
+            self.outline.0 = Some(outline);
+        }
+        Some(self)
+    }
+
+    /// The last index of the snapshot of which it carries a piece.
+    pub(crate) fn snapshot_end(&self) -> Option<Index> {
+        match (self.message().map(|it| &it.body), self.note()) {
+            (Some(Body::Snapshot { meta, .. }), _) | (_, Some(Note::Piece(Piece { meta, .. }))) => {
+                Some(meta.last_index)
+            }
+            _ => None,
+        }
     }
 
     /// The random numbers of the sender's incarnation, and of the receiver's as far as the sender

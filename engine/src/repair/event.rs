@@ -39,7 +39,7 @@ pub enum RepairEvent {
     /// Without a leader, the last piece of a snapshot up to `last` was taken from a peer.
     #[non_exhaustive]
     FetchedSnapshot { from: NodeId, last: Index },
-    /// This member was its cluster's only voter, and a peer has shown that its disk went back.
+    /// This member's history has forked from that of too many peers.
     /// It stops: see [`Error::is_divergence`](crate::Error::is_divergence).
     #[non_exhaustive]
     Diverged { noticed_by: NodeId },
@@ -52,6 +52,10 @@ pub enum RepairEvent {
     /// The scrub has found this much intact.
     #[non_exhaustive]
     Scrubbed { bytes: u64 },
+    /// This member and a peer have different histories, from `index` on at the latest. They take no
+    /// messages from each other.
+    #[non_exhaustive]
+    Forked { peer: NodeId, index: Index },
 }
 
 impl fmt::Display for RepairEvent {
@@ -89,8 +93,12 @@ impl fmt::Display for RepairEvent {
             }
             RepairEvent::Diverged { noticed_by } => write!(
                 f,
-                "the directory was wiped or rolled back, as member {noticed_by} has shown: this \
-                 member may have led alone since, and stops"
+                "this member stops: it may have committed entries that member {noticed_by} never had"
+            ),
+            RepairEvent::Forked { peer, index } => write!(
+                f,
+                "member {peer} has another history, from entry {index} on at the latest, and is \
+                 ignored: a disk was wiped or rolled back, or a loss was accepted"
             ),
             RepairEvent::LossAccepted(outlook) => {
                 write!(f, "the loss is accepted: the cluster {outlook}")
@@ -144,6 +152,8 @@ pub struct RepairStatus {
     /// The peers that this member must hear before a loss can be accepted, and does not. One of them
     /// may have been removed: this member can't know that.
     pub unheard: Vec<NodeId>,
+    /// The peers whose history has forked from this member's.
+    pub forked: Vec<NodeId>,
 }
 
 impl RepairStatus {
@@ -162,7 +172,11 @@ impl RepairStatus {
 
 impl fmt::Display for RepairStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut parts = Vec::new();
+        let mut parts = Vec::from_iter(
+            self.forked
+                .iter()
+                .map(|id| format!("member {id} has another history")),
+        );
         for (first, last) in &self.missing {
             parts.push(if first == last {
                 format!("entry {first} has no intact copy")

@@ -1,20 +1,21 @@
 //! The file `member`, which stores a [`Memory`] in four sectors. Each has the magic, the version,
 //! the log's ID, a sequence number and a CRC.
 //!
-//! Sectors 0 and 1 are two copies of all but the peers, so that one flipped bit costs no vote.
-//! Sectors 2 and 3 have the peers. The file is overwritten in place, which needs no free space, and
-//! after a crash each sector may be old or new.
+//! Sectors 0 and 1 are two copies of the member's own part, so that one flipped bit costs no vote.
+//! Sectors 2 and 3 have the peers, and as many terms as fit after them. The file is overwritten in
+//! place, which needs no free space, and after a crash each sector may be old or new.
 
 use std::collections::BTreeMap;
 
 use super::memory::{Memory, OPENS, Peer};
 use super::survey::read_tolerantly;
 use super::wire::Wire;
-use crate::bytes::{SECTOR, Sector, VERSION_MEMBER, fields, seal};
+use crate::bytes::{CRC_BYTES, SECTOR, Sector, VERSION_MEMBER, fields, seal};
 use crate::dir::{Dir, Handle};
 use crate::error::Result;
 use crate::fs::SyncMode;
 use crate::ids::NodeId;
+use crate::raft::history::TermStart;
 
 pub(crate) const NAME: &str = "member";
 /// An empty file. While it exists, the next open reads everything.
@@ -26,6 +27,9 @@ const BODY_AT: usize = 32;
 const PEERS_PER_SECTOR: usize = 8;
 /// Further peers are remembered only until the member restarts.
 pub(crate) const PEERS_MAX: usize = 2 * PEERS_PER_SECTOR;
+/// A sector has room for this many bytes beside the length of its list of terms.
+const ROOM_BYTES: usize = SECTOR - BODY_AT - CRC_BYTES - 8;
+pub(crate) const TERMS_MAX: usize = ROOM_BYTES / size_of::<TermStart>();
 
 #[derive(Debug, Clone)]
 pub(crate) struct MemberFile {
@@ -66,9 +70,16 @@ impl MemberFile {
         };
         let mut memory = decode_own(own);
         if let Some(memory) = &mut memory {
-            let peers = sectors[2..].iter().flatten();
-            let peers = peers.filter_map(|&(.., mut body)| Vec::<(NodeId, Peer)>::take(&mut body));
-            memory.peers = BTreeMap::from_iter(peers.flatten());
+            // After a crash, the newer sector has the right terms. Of two equal ones, the last has more.
+            let mut newest = 0;
+            for &(sequence, _, mut body) in sectors[2..].iter().flatten() {
+                let (peers, terms): (Vec<(NodeId, Peer)>, Vec<TermStart>) =
+                    Wire::take(&mut body).unwrap_or_default();
+                memory.peers.extend(peers);
+                if sequence >= newest && !terms.is_empty() {
+                    (newest, memory.terms) = (sequence, terms);
+                }
+            }
         }
         let file = sectors.iter().all(Option::is_some).then_some(file);
         let found = MemberFile {
@@ -87,6 +98,8 @@ impl MemberFile {
         let mut some_peers = || {
             let mut body = Vec::new();
             Vec::from_iter(peers.by_ref().take(PEERS_PER_SECTOR)).put(&mut body);
+            let room = (ROOM_BYTES - body.len()) / size_of::<TermStart>();
+            Vec::from_iter(memory.terms.iter().copied().take(room)).put(&mut body);
             self.sector(&body)
         };
         let sectors = [own, own, some_peers(), some_peers()];
@@ -138,6 +151,7 @@ fn encode_own(memory: &Memory) -> Vec<u8> {
     memory.agreed_index.put(&mut out);
     memory.outlook.put(&mut out);
     memory.opens.put(&mut out);
+    memory.committed.put(&mut out);
     out
 }
 
@@ -157,6 +171,8 @@ fn decode_own(mut body: &[u8]) -> Option<Memory> {
         agreed_index: Wire::take(bytes)?,
         outlook: Wire::take(bytes)?,
         opens: Vec::take(bytes).filter(|opens| opens.len() <= OPENS)?,
+        committed: Wire::take(bytes)?,
         peers: BTreeMap::new(),
+        terms: Vec::new(),
     })
 }

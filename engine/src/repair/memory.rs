@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{Doubt, Outlook, Position};
 use crate::ids::{Index, NodeId, Term};
+use crate::raft::history::TermStart;
 use crate::rule::rule;
 
 /// A member knows the nonces of this many of its last incarnations.
@@ -114,7 +115,7 @@ pub(crate) struct Memory {
     pub generation: u64,
     /// The directory is from an older version, to which the member may still have to go back.
     pub is_upgrading: bool,
-    /// It may have committed entries alone that its cluster never had, and opens no more.
+    /// It may have committed entries that its cluster never had, and opens no more.
     pub is_diverged: bool,
     /// An operator has agreed to give up what no member has, if the log is kept up to here.
     pub agreed_index: Option<Index>,
@@ -123,7 +124,11 @@ pub(crate) struct Memory {
     /// The most that the disk can have promised at each of the last opens, this one's last. A later
     /// term would hide what an earlier open lacked.
     pub opens: Vec<Position>,
+    /// The last entry that it knew to be committed. Unlike its promise, this outlasts restarts.
+    pub committed: Position,
     pub peers: BTreeMap<NodeId, Peer>,
+    /// The last terms of its log, the newest first. Damage can destroy the entries that have their nonces.
+    pub terms: Vec<TermStart>,
 }
 
 impl Memory {

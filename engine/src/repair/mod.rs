@@ -9,6 +9,7 @@
 //! | set the damage aside, and record a [`Doubt`] | `recovery/salvage.rs`, `survey.rs`, `aside.rs` |
 //! | vote as if nothing were lost, and end the doubt | `raft/doubt.rs`, `protocol/` |
 //! | gather entries and snapshots without a leader | `protocol/`, `holdings.rs` |
+//! | notice that two histories have forked | `raft/history.rs`, `outline.rs`, `protocol/` |
 
 pub(crate) mod aside;
 mod doubt;
@@ -17,9 +18,10 @@ mod event;
 pub(crate) mod file;
 pub(crate) mod holdings;
 pub(crate) mod memory;
+mod outline;
 pub(crate) mod protocol;
 pub(crate) mod survey;
-mod wire;
+pub(crate) mod wire;
 
 pub use self::doubt::{Doubt, Position};
 pub use self::envelope::Envelope;
@@ -50,7 +52,7 @@ impl Default for RepairOptions {
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "this member was the only voter when its directory was wiped or rolled back, so it may have \
+    "this member's history has forked from its peers', because a disk has lost entries: it may have \
      committed entries that its peers never had. Move the directory away, and start the member as \
      one that joins: its peers then repair it"
 )]

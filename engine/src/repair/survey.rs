@@ -176,7 +176,7 @@ fn next_record(bytes: &[u8], mut at: usize, seed: &Seed) -> Option<usize> {
 
 /// A leader's blank entry names the term before it, so that it can be linked without that entry.
 fn named_prev_term(header: &RecordHeader, frame: &[u8]) -> Option<Term> {
-    let data = header.entry(frame).data.try_into().ok();
+    let data = header.entry(frame).data.first_chunk().copied();
     let data = data.filter(|_| header.kind == EntryKind::Blank)?;
     Some(Term(u64::from_le_bytes(data)))
 }

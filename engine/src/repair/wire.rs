@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use super::envelope::{Hello, Note, Piece, Recall, Stamp};
 use super::memory::{HISTORY, Incarnation, Peer, Promised};
+use super::outline::Outline;
 use super::{Doubt, Holdings, Outlook, Position, RepairStatus, Span};
 use crate::entry::{Entry, EntryKind, SnapshotMeta};
 use crate::ids::{Index, NUMBER_MAX, NodeId, Term};
 use crate::membership::Membership;
+use crate::raft::history::{History, TermStart};
 
 pub(crate) trait Wire: Sized {
     fn put(&self, out: &mut Vec<u8>);
@@ -85,6 +87,9 @@ wire_fields! {
     Stamp { from, to, promised, recall, needs_clearance }
     Hello { incarnation, remembered, checked, wants_reply }
     Span { term, first, last, is_intact, prev_term }
+    TermStart { first, term, nonce }
+    History { starts, last }
+    Outline { history, committed, aside }
     Outlook { kept, known }
     Membership { voters, learners }
     SnapshotMeta { last_index, last_term, membership }
@@ -92,15 +97,18 @@ wire_fields! {
     Entry { index, term, kind, timestamp_ms, data }
 }
 
-/// `unheard` comes last, where older versions ignore it, and only if it is not empty.
+/// `unheard` and `forked` come last, where older versions ignore them, and only if they are needed.
 impl Wire for RepairStatus {
     fn put(&self, out: &mut Vec<u8>) {
         self.doubt.put(out);
         self.peers_in_doubt.put(out);
         self.holdings.put(out);
         self.missing.put(out);
-        if !self.unheard.is_empty() {
+        if !self.unheard.is_empty() || !self.forked.is_empty() {
             self.unheard.put(out);
+        }
+        if !self.forked.is_empty() {
+            self.forked.put(out);
         }
     }
     fn take(bytes: &mut &[u8]) -> Option<Self> {
@@ -111,6 +119,7 @@ impl Wire for RepairStatus {
             missing: Wire::take(bytes)?,
             // A released caller may pass other bytes after the status.
             unheard: Wire::take(bytes).unwrap_or_default(),
+            forked: Wire::take(bytes).unwrap_or_default(),
         })
     }
 }

@@ -4,12 +4,17 @@
 use crate::bytes::{CRC_BYTES, Put, SECTOR, Sector, fields, seal};
 use crate::ids::{Index, NUMBER_MAX, Term};
 use crate::membership::{Membership, decode_membership};
+use crate::raft::history::TermStart;
+use crate::repair::wire::Wire;
 
 const MAGIC: &[u8; 8] = b"AFTIMSNP";
 /// The version that is written. Every one up to `bytes::VERSION` can be read.
 const VERSION: u32 = 1;
 /// A membership's encoding is at most this long, in bytes.
 pub(crate) const MEMBERSHIP_BYTES_MAX: usize = 1 << 20;
+
+/// The offset of the terms in the first sector. Older versions leave zeros there, and ignore them.
+const TERMS_AT: usize = 80;
 
 /// The first sector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +36,16 @@ pub struct Header {
 
 impl Header {
     pub fn encode(&self) -> Sector {
-        let mut sector = [0; SECTOR];
+        self.encode_with(&Vec::new())
+    }
+
+    pub(crate) fn terms_in(sector: &Sector) -> Vec<TermStart> {
+        Wire::take(&mut &sector[TERMS_AT..]).unwrap_or_default()
+    }
+
+    pub(crate) fn encode_with(&self, terms: &Vec<TermStart>) -> Sector {
+        let (mut sector, mut encoded_terms) = ([0; SECTOR], Vec::new());
+        terms.put(&mut encoded_terms);
         Put::new(&mut sector)
             .bytes(MAGIC)
             .u32(VERSION)
@@ -45,7 +59,8 @@ impl Header {
             .u32(self.membership_len)
             .u32(self.membership_crc)
             .u32(0)
-            .u64(self.nonce);
+            .u64(self.nonce)
+            .bytes(&encoded_terms);
         seal(&mut sector);
         sector
     }

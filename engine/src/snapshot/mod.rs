@@ -16,6 +16,7 @@
 //! | 64 | 4 | CRC of the membership |
 //! | 68 | 4 | 0 |
 //! | 72 | 8 | nonce: seeds the chunks' CRCs |
+//! | 80 | | on a member that repairs itself: some of the terms that it covers (`raft/history.rs`) |
 //! | 508 | 4 | CRC of this sector |
 //! | 512 | m | the membership, padded with zeros to whole sectors |
 //! | | | chunks: data, then a CRC over nonce, number and data; all but the last are full |

@@ -7,6 +7,7 @@ use crate::bytes::{CRC_BYTES, SECTOR};
 use crate::dir::{Dir, Handle};
 use crate::entry::SnapshotMeta;
 use crate::error::{Corruption, Result};
+use crate::raft::history::TermStart;
 
 /// An open snapshot file, shared by its clones. It stays readable after a newer one replaces it.
 #[derive(Debug, Clone)]
@@ -19,12 +20,23 @@ struct Inner {
     file: Handle,
     header: Header,
     meta: SnapshotMeta,
+    terms: Vec<TermStart>,
 }
 
 impl SnapshotReader {
-    pub(crate) fn new(file: Handle, header: Header, meta: SnapshotMeta) -> Self {
+    pub(crate) fn new(
+        file: Handle,
+        header: Header,
+        meta: SnapshotMeta,
+        terms: Vec<TermStart>,
+    ) -> Self {
         SnapshotReader {
-            inner: Arc::new(Inner { file, header, meta }),
+            inner: Arc::new(Inner {
+                file,
+                header,
+                meta,
+                terms,
+            }),
         }
     }
 
@@ -56,7 +68,12 @@ impl SnapshotReader {
             last_term: header.last_term,
             membership,
         };
-        Ok(SnapshotReader::new(file, header, meta))
+        Ok(SnapshotReader::new(
+            file,
+            header,
+            meta,
+            Header::terms_in(&sector),
+        ))
     }
 
     /// The file, if no other reader uses it. The cleaner can then free its space piece by piece.
@@ -76,6 +93,10 @@ impl SnapshotReader {
     /// Log segments of a lower generation were discarded by an install, and recovery ignores them.
     pub(crate) fn min_generation(&self) -> u64 {
         self.inner.header.min_generation
+    }
+
+    pub(crate) fn terms(&self) -> &[TermStart] {
+        &self.inner.terms
     }
 
     pub(crate) fn log_id(&self) -> u64 {

@@ -75,6 +75,10 @@ impl MemberStore<'_> {
         committed: Index,
         state: Option<(SnapshotMeta, Box<dyn SnapshotSource>)>,
     ) -> Job<Result<()>> {
-        (self.0).prepare_repair(cause, Some(self.memory(committed)), state)
+        (self.0).prepare_repair(
+            cause,
+            Some(self.memory(committed)),
+            state.map(|(meta, data)| (meta, Vec::new(), data)),
+        )
     }
 }

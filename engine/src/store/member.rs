@@ -10,6 +10,7 @@ use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::ids::Index;
 use crate::job::Job;
+use crate::raft::history::TermStart;
 use crate::repair::memory::Memory;
 use crate::repair::{Doubt, aside};
 use crate::{recovery, snapshot, tasks};
@@ -35,6 +36,24 @@ impl Store {
 
     pub(crate) fn directory(&self) -> Dir {
         self.shared.dir.clone()
+    }
+
+    pub(crate) fn save_with_terms(
+        &self,
+        meta: SnapshotMeta,
+        terms: Vec<TermStart>,
+        data: Box<dyn SnapshotSource>,
+    ) -> Job<Result<bool>> {
+        let replaces_equal = false;
+        tasks::save(self.shared.clone(), meta, terms, data, replaces_equal)
+    }
+
+    pub(crate) fn snapshot_terms(&self) -> Vec<TermStart> {
+        let state = self.shared.state();
+        state
+            .snapshot
+            .as_ref()
+            .map_or_else(Vec::new, |it| it.terms().to_vec())
     }
 
     pub(crate) fn saved_memory(&self) -> Memory {
@@ -107,7 +126,7 @@ impl Store {
         &self,
         cause: Error,
         memory: Option<Memory>,
-        state: Option<(SnapshotMeta, Box<dyn SnapshotSource>)>,
+        state: Option<(SnapshotMeta, Vec<TermStart>, Box<dyn SnapshotSource>)>,
     ) -> Job<Result<()>> {
         let shared = self.shared.clone();
         Job::new(async move {
@@ -116,7 +135,7 @@ impl Store {
             recovery::mark_suspect(&shared.dir).await?;
             // The state is worth saving even if this fails.
             let restored = tasks::votes::restore(&shared, &memory).await;
-            let Some((meta, data)) = state else {
+            let Some((meta, terms, data)) = state else {
                 return restored;
             };
             let path = shared.dir.join(snapshot::NAME);
@@ -134,7 +153,9 @@ impl Store {
                 )
                 .await;
             }
-            tasks::save(shared, meta, data, true).await.and(restored)
+            tasks::save(shared, meta, terms, data, true)
+                .await
+                .and(restored)
         })
     }
 }

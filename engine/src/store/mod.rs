@@ -42,7 +42,6 @@ use crate::shared::reserve::Overdraft;
 use crate::shared::space::{self, Usage};
 use crate::shared::{QueuedBatch, Shared, State, Watcher};
 use crate::sync::lock;
-use crate::tasks;
 
 /// The most data that an entry can have, in bytes. Its record on the disk is at most 1 GiB long.
 pub const ENTRY_BYTES_MAX: usize = (1 << 30) - 64;
@@ -393,12 +392,7 @@ impl Store {
         meta: SnapshotMeta,
         data: Box<dyn SnapshotSource>,
     ) -> Job<Result<bool>> {
-        tasks::save(
-            self.shared.clone(),
-            meta,
-            data,
-            /* replaces_equal */ false,
-        )
+        self.save_with_terms(meta, Vec::new(), data)
     }
 
     /// Begins to receive the leader's snapshot.

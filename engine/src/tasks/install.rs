@@ -14,6 +14,7 @@ use crate::error::{Error, Result};
 use crate::event::{Event, Phase};
 use crate::ids::{Index, Term};
 use crate::job::{Job, Step, yield_now};
+use crate::raft::history::TermStart;
 use crate::rule::rule;
 use crate::shared::{QueuedBatch, Shared, State};
 use crate::sometimes::sometimes;
@@ -34,6 +35,7 @@ pub struct Install {
 #[derive(Debug, Default)]
 struct Inbox {
     pieces: VecDeque<Vec<u8>>,
+    terms: Vec<TermStart>,
     /// The last piece was pushed.
     done: bool,
     waits_for_piece: bool,
@@ -100,6 +102,11 @@ impl Install {
         inbox.pieces.push_back(data);
         inbox.done = done;
         true
+    }
+
+    /// Call this before the last piece is pushed.
+    pub(crate) fn set_terms(&self, terms: Vec<TermStart>) {
+        lock(&self.inbox).terms = terms;
     }
 
     /// The next offset wanted: everything before it was pushed.
@@ -224,6 +231,7 @@ async fn receive(
             None => yield_now().await,
         }
     }
+    writer.terms = std::mem::take(&mut lock(&inbox).terms);
     writer.finish_data().await?;
     let installed = make_current(&shared, writer, &inbox).await?;
     if installed.taken {

@@ -11,6 +11,7 @@ use crate::entry::SnapshotMeta;
 use crate::error::{Error, Result};
 use crate::event::{Event, Phase};
 use crate::job::Job;
+use crate::raft::history::TermStart;
 use crate::rule::rule;
 use crate::shared::Shared;
 use crate::sometimes::sometimes;
@@ -21,6 +22,7 @@ use crate::sometimes::sometimes;
 pub(crate) fn save(
     shared: Arc<Shared>,
     meta: SnapshotMeta,
+    terms: Vec<TermStart>,
     mut source: Box<dyn SnapshotSource>,
     replaces_equal: bool,
 ) -> Job<Result<bool>> {
@@ -36,6 +38,7 @@ pub(crate) fn save(
         }
         shared.observe(Event::Begin(Phase::SnapshotSave));
         let (mut writer, mut tmp) = SnapshotWriter::create(&shared, meta).await?;
+        writer.terms = terms;
         let saved = match stream(&shared, &mut source, &mut writer).await {
             Ok(()) => sync_and_rename(&shared, writer, replaces_equal).await,
             Err(e) => Err(e),

@@ -10,6 +10,7 @@ use crate::error::{Error, Op, Result};
 use crate::fs::SyncMode;
 use crate::knob::{Knob, Limit};
 use crate::membership::encode_membership;
+use crate::raft::history::TermStart;
 use crate::shared::Shared;
 use crate::shared::reserve::Loan;
 use crate::snapshot::{
@@ -56,6 +57,7 @@ pub(crate) struct SnapshotWriter {
     tmp: String,
     file: Handle,
     pub meta: SnapshotMeta,
+    pub terms: Vec<TermStart>,
     membership: Vec<u8>,
     chunks: ChunkLayout,
     chunks_written: u64,
@@ -99,6 +101,7 @@ impl SnapshotWriter {
                 nonce: shared.host.env.random(),
             },
             meta,
+            terms: Vec::new(),
             membership,
             chunks_written: 0,
             pending: Vec::new(),
@@ -190,7 +193,7 @@ impl SnapshotWriter {
             membership_crc: crc32fast::hash(&self.membership),
             nonce: self.chunks.nonce,
         };
-        let mut front = header.encode().to_vec();
+        let mut front = header.encode_with(&self.terms).to_vec();
         front.extend_from_slice(&self.membership);
         front.resize(self.chunks.start as usize, 0);
         self.loan.write_all(&self.file, &front, 0).await?;
@@ -201,7 +204,7 @@ impl SnapshotWriter {
         let file = self.file.renamed(shared.dir.join(snapshot::NAME));
         Ok(Finished {
             tmp: self.tmp,
-            reader: SnapshotReader::new(file, header, self.meta),
+            reader: SnapshotReader::new(file, header, self.meta, self.terms),
         })
     }
 }

@@ -61,6 +61,9 @@ pub struct Cluster {
     cut: Option<(NodeId, NodeId)>,
     /// The members with a higher ID join later.
     pub founders: u64,
+    /// Otherwise the transport is one that was written for 0.1.2.
+    pub carries_history: bool,
+    pub trailing_entries: u64,
     /// Those with which nodes have stopped.
     pub errors: Vec<Error>,
 }
@@ -78,6 +81,8 @@ impl Cluster {
     ) -> Self {
         let mut cluster = Cluster {
             cut: None,
+            carries_history: true,
+            trailing_entries: 0,
             founders: size,
             errors: Vec::new(),
             dir: tempfile::tempdir().unwrap(),
@@ -125,7 +130,7 @@ impl Cluster {
                 segment_bytes: 2048,
                 reserve_bytes: 0,
                 chunk_bytes: 1024,
-                trailing_entries: 0,
+                trailing_entries: self.trailing_entries,
                 ..Options::default()
             },
             snapshot_every: 1000,
@@ -163,6 +168,12 @@ impl Cluster {
                 let parts = |bytes| Envelope::from_parts(from, to, sent.message().cloned(), bytes);
                 assert_eq!(parts(&bytes).as_ref(), Some(&sent));
                 assert!((1..bytes.len()).all(|len| parts(&bytes[..len]).is_none()));
+                let history = if self.carries_history {
+                    sent.history()
+                } else {
+                    Vec::new()
+                };
+                let sent = parts(&bytes).unwrap().with_history(&history).unwrap();
                 if let Some(node) = &mut self.nodes[to.0 as usize - 1]
                     && self.cut != Some((from, to))
                 {
@@ -194,6 +205,22 @@ impl Cluster {
         let changed = self.leader().unwrap().change_membership(change);
         changed.unwrap().unwrap();
         self.ticks(10);
+    }
+
+    pub fn transfer(&mut self, to: u64) {
+        self.leader()
+            .unwrap()
+            .transfer_leadership(NodeId(to))
+            .unwrap()
+            .ok();
+        self.ticks(2);
+        assert!(self.node(to).is_leader());
+    }
+
+    pub fn save_snapshot(&mut self, id: u64) {
+        let node = self.nodes[id as usize - 1].as_mut().unwrap();
+        node.request_snapshot(node.applied_index());
+        self.settle();
     }
 
     pub fn add_learner(&mut self) -> NodeId {

@@ -40,8 +40,18 @@ fn peers_in_reach_repair_a_wiped_founder_before_it_leads() {
 }
 
 #[test]
-fn peers_in_reach_stop_a_rolled_back_founder_before_it_leads() {
+fn peers_in_reach_repair_a_rolled_back_founder_before_it_leads() {
     let mut cluster = grown();
+    cluster.roll_back(1);
+    cluster.open(1).unwrap();
+    never_leads(&mut cluster, 80);
+    assert!(cluster.is_sound());
+}
+
+#[test]
+fn peers_that_send_no_history_stop_a_rolled_back_founder() {
+    let mut cluster = grown();
+    cluster.carries_history = false;
     cluster.roll_back(1);
     cluster.open(1).unwrap();
     never_leads(&mut cluster, 10);
@@ -96,7 +106,10 @@ fn a_founder_that_has_led_alone_follows_no_leader_that_never_met_it() {
     cluster.roll_back(1);
     cluster.close(2);
     cluster.close(3);
+    let leader = cluster.nodes[3].take();
     cluster.open(1).unwrap();
+    cluster.ticks(20);
+    cluster.nodes[3] = leader;
     cluster.ticks(5);
     assert_eq!(cluster.errors.len(), 1);
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
 mod cluster;
+mod forks;
 mod founder;
 mod leaderless;
 
@@ -20,10 +21,12 @@ use afterimage_testing::{files_in, segments};
 
 use self::cluster::{Cluster, copy_files};
 
-/// For `golden.rs`: a member with a command of zeros, which knows the promises of one of its peers.
+/// For `golden.rs`: a member with a snapshot and a command of zeros, which knows one peer's promises.
 pub fn write_member(dir: &Path) {
     let cut = Some((NodeId(3), NodeId(2)));
     let mut cluster = Cluster::with_cut(3, Some(RepairOptions::default()), cut);
+    cluster.save_snapshot(2);
+    cluster.propose(&[0; 1200]);
     copy_files(&cluster.close(2), dir);
 }
 

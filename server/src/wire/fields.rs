@@ -73,6 +73,8 @@ pub enum Field {
     IsDisputed = 28,
     /// In a message: the sender's applied index, or 0 while it can't work.
     ReadyUpto = 29,
+    /// In a message: the history of its `Envelope`.
+    History = 30,
 }
 
 /// A frame can't make its reader remember more fields than this.

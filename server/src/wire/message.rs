@@ -39,7 +39,9 @@ impl<S> Framed<S> {
     pub fn push_envelope(&mut self, envelope: Envelope, fields: Fields) {
         let fields = match self.version {
             Version::V1 | Version::V2 => fields,
-            _ => fields.with_bytes(Field::Attachment, envelope.attachment()),
+            _ => fields
+                .with_bytes(Field::Attachment, envelope.attachment())
+                .with_bytes(Field::History, envelope.history()),
         };
         match envelope.into_message().map(PeerMessage::from) {
             message if self.version >= Version::V3 => self.push_with(&message, &fields),
@@ -62,7 +64,8 @@ impl Version {
         }
         let (message, fields) = self.decode::<Option<PeerMessage>>(frame)?;
         let message = message.map(|message| message.between(from, to));
-        let envelope = Envelope::from_parts(from, to, message, fields.bytes(Field::Attachment));
+        let envelope = Envelope::from_parts(from, to, message, fields.bytes(Field::Attachment))
+            .and_then(|it| it.with_history(fields.bytes(Field::History)));
         let garbage = || WireError::Garbage("its attachment is invalid".to_owned());
         Ok((envelope.ok_or_else(garbage)?, fields))
     }

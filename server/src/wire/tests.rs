@@ -327,7 +327,29 @@ fn the_state_of_a_repair() {
     let longer = [golden, numbers(&[1, 2])].concat();
     assert_eq!(repair.to_bytes(), longer);
     assert!(repair.to_string().contains("member 2 is not heard"));
-    assert_eq!(RepairStatus::from_bytes(&longer), Some(repair));
+    assert_eq!(RepairStatus::from_bytes(&longer), Some(repair.clone()));
+
+    repair.forked = vec![NodeId(7)];
+    let longest = [longer, numbers(&[1, 7])].concat();
+    assert_eq!(repair.to_bytes(), longest);
+    assert_eq!(RepairStatus::from_bytes(&longest), Some(repair));
+}
+
+#[test]
+fn the_history_of_a_message() {
+    let clearance = numbers(&[7, 8, 3, 9, 5, 1, 1, 1, 3, 9, 1]);
+    let with = |history: &[u8]| {
+        Envelope::from_parts(NodeId(1), NodeId(2), None, &clearance)?.with_history(history)
+    };
+    // Two terms, each as first index, term and nonce; the last and the committed index; a term set aside.
+    let golden = numbers(&[2, 1, 1, 77, 6, 3, 88, 9, 5, 1, 10, 4, 99]);
+    assert_eq!(with(&golden).unwrap().history(), golden);
+    assert_eq!(
+        with(&[&golden[..], b"later"].concat()).unwrap().history(),
+        golden
+    );
+    assert!((1..golden.len()).all(|len| with(&golden[..len]).is_none()));
+    assert_eq!(with(&numbers(&[2, 6, 3, 88, 1, 1, 77, 9, 5, 0])), None);
 }
 
 #[test]

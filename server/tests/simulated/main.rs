@@ -62,6 +62,8 @@ fn check_log() {
         // All parties are correct, so only a slow one may be turned away.
         let is_refusal = line.starts_with("closed a connection") && !line.contains("timed out");
         assert!(!is_refusal, "{line}");
+        // Each fault leaves a witness in reach, so no history may fork.
+        assert!(!line.contains("has another history"), "{line}");
         // Otherwise a repair would hide a bug that loses or corrupts data.
         let signs = ["is corrupt", "is kept as", "repairs itself from its peers"];
         let is_repair = signs.iter().any(|sign| line.contains(sign));

@@ -43,34 +43,35 @@ const LOST_FILES: &[&str] = &["a repair without damage"];
 const LOST_COMMIT: &[&str] = &[
     "two terms of committed entry",
     "two applied entries",
+    "has another history",
     "what is committed or verified",
     "it acknowledges entries that were never sent",
 ];
 
 bugs! {
-    Rule::FailedSyncsAreFinal, 1521, LOST_FILES, quick;
-    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 283, LOST_FILES, quick;
-    Rule::CleaningWaitsForTheSnapshot, 1161, LOST_FILES, quick;
-    Rule::OneVoteATerm, 462, &["two leaders of term"], quick;
+    Rule::FailedSyncsAreFinal, 1732, LOST_FILES, quick;
+    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 288, LOST_FILES, quick;
+    Rule::CleaningWaitsForTheSnapshot, 1184, LOST_FILES, quick;
+    Rule::OneVoteATerm, 636, &["two leaders of term"], quick;
     Rule::FollowersAcknowledgeWhatIsDurable, 410, &["remembers more of it"], quick;
-    Rule::ReadsAskAQuorum, 1336, &["not linearizable"], quick;
-    Rule::InstallsBringTheirMembers, 105, &["two memberships at"], quick;
+    Rule::ReadsAskAQuorum, 1379, &["not linearizable"], quick;
+    Rule::InstallsBringTheirMembers, 126, &["two memberships at"], quick;
     LaterRule::MachinesRunOutsideTheNode, 6, &["does not report its status"], slow;
     LaterRule::StalledLeadersHandOver, 859, &["the disk of leader"], quick;
-    LaterRule::LaggingLeadersHandOver, 102, &["the state machine of leader"], quick;
-    LaterRule::SuccessorsHaveApplied, 66, &["hands over to node"], slow;
-    LaterRule::PiecesFollowTheLink, 4134, &["unavailable"], thin;
-    LaterRule::LogsAreKeptForCatchingUp, 386, &["does not catch up"], thin;
+    LaterRule::LaggingLeadersHandOver, 118, &["the state machine of leader"], quick;
+    LaterRule::SuccessorsHaveApplied, 67, &["hands over to node"], slow;
+    LaterRule::PiecesFollowTheLink, 4136, &["unavailable"], thin;
+    LaterRule::LogsAreKeptForCatchingUp, 424, &["does not catch up"], thin;
     LaterRule::LearnersThatKeepUpArePromoted, 250, &["is not promoted"], distant;
-    LaterRule::ChangesKeepAWorkingMajority, 3090, &["accepts the voters"], quick;
-    LaterRule::RemovedMembersAreTold, 97, &["is not told of its removal"], quick;
+    LaterRule::ChangesKeepAWorkingMajority, 3353, &["accepts the voters"], quick;
+    LaterRule::RemovedMembersAreTold, 100, &["is not told of its removal"], quick;
     LaterRule::SnapshotsFollowFreeSpace, 289, &["out of space"], finite;
     LaterRule::TrailsFollowFreeSpace, 465, &["out of space"], finite;
     LaterRule::FollowersCatchUpToRead, 2, &["not linearizable"], quick;
-    LaterRule::LostForwardsAreUnknown, 75, &["reported as without effect", "two indexes of the write"], quick;
-    LaterRule::DamagedTailsAreNotTorn, 989, &["no repair", "two terms of committed entry"], damaged;
+    LaterRule::LostForwardsAreUnknown, 89, &["reported as without effect", "two indexes of the write"], quick;
+    LaterRule::DamagedTailsAreNotTorn, 1141, &["no repair", "two terms of committed entry", "has another history"], damaged;
     LaterRule::DamagedFilesAreKept, 61, &["no repair"], damaged;
-    LaterRule::LostEntriesStillCountInVotes, 701, LOST_COMMIT, damaged;
+    LaterRule::LostEntriesStillCountInVotes, 733, LOST_COMMIT, damaged;
     LaterRule::ForgetfulMembersDoNotVote, 109, LOST_COMMIT, damaged;
     LaterRule::PeersRememberIncarnations, 109, LOST_COMMIT, damaged;
     LaterRule::EntriesAreGatheredWithoutALeader, 21, &["no repair"], damaged;

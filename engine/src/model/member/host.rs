@@ -123,7 +123,7 @@ impl Member {
                 let (_, data) = self.pieces.take().expect("all have arrived");
                 let words = data.as_chunks().0.iter();
                 let state = Vec::from_iter(words.map(|word| Digest(u32::from_le_bytes(*word))));
-                let kept_suffix = self.install(&meta, &state);
+                let kept_suffix = self.install(&meta, self.raft.offered_terms.clone(), &state);
                 return self.raft.snapshot_installed(&meta, kept_suffix, &self.log);
             }
         }

@@ -13,6 +13,7 @@ use crate::entry::{EntryKind, SnapshotMeta};
 use crate::error::Result;
 use crate::ids::{Index, NodeId, Term};
 use crate::membership::Membership;
+use crate::raft::history::TermStart;
 use crate::raft::{Change, Config, LogView, Raft};
 use crate::repair::memory::Memory;
 use crate::repair::protocol::{Context, Disk, Protocol};
@@ -52,7 +53,7 @@ pub(super) enum Input {
     Restart,
     Damage(Damage),
     AcceptLoss,
-    /// An operator empties the directory of a founder that has diverged, and starts it as a joiner.
+    /// An operator empties the directory of a member that has diverged, and starts it as a joiner.
     Rejoin,
 }
 
@@ -68,6 +69,8 @@ impl Input {
 #[derive(Hash)]
 pub(super) struct Packet {
     pub envelope: Envelope,
+    /// An envelope's hash leaves this out.
+    history: Vec<u8>,
     /// What the sender had really promised by then.
     promise: Promise,
 }
@@ -163,6 +166,11 @@ impl Member {
         self.saved().is_diverged
     }
 
+    /// The peers that it has found to have another history.
+    pub fn forked(&self) -> Vec<NodeId> {
+        self.protocol.status(&self.raft, None).forked
+    }
+
     pub fn saved(&self) -> &Memory {
         self.files.memory.as_ref().expect("an open writes it")
     }
@@ -215,8 +223,6 @@ impl Member {
         if self.doubt().is_none() && self.protocol.memory().lineage != self.saved().lineage {
             self.truth.is_repaired();
         }
-        let is_alone = self.raft.is_leader() && self.raft.membership().voters == [id];
-        self.truth.has_led_alone |= is_alone && self.truth.has_silent_loss;
         self.raft.take_events();
         self.raft.forget_time();
         self.protocol.outputs.events.clear();
@@ -226,7 +232,11 @@ impl Member {
             if let Some(stamp) = envelope.stamp.as_mut().filter(|_| !is_remembered) {
                 stamp.promised = Default::default();
             }
-            Packet { envelope, promise }
+            Packet {
+                history: envelope.history(),
+                envelope,
+                promise,
+            }
         };
         let envelopes = std::mem::take(&mut self.protocol.outputs.envelopes);
         Ok(envelopes.into_iter().map(pack).collect())
@@ -341,10 +351,18 @@ impl Member {
         Ok(())
     }
 
-    fn receive(&mut self, Packet { envelope, promise }: &Packet) -> Result<()> {
+    fn receive(
+        &mut self,
+        Packet {
+            envelope, promise, ..
+        }: &Packet,
+    ) -> Result<()> {
         if let Some(message) = self.ask(|protocol, cx| protocol.receive(envelope.clone(), cx))? {
-            // A server would drop it.
             let checked = self.raft.check_message(&message, &self.log)?;
+            // A server drops what it refuses. Within the fault model, `TwoLeaders` shows this cause.
+            if checked.is_err_and(|why| why.0 == "the term has another leader") {
+                return Ok(());
+            }
             assert!(checked.is_ok(), "{}: {checked:?}", envelope.name());
             self.raft.step(message, &self.log, 0)?;
         }
@@ -382,13 +400,16 @@ impl Member {
                 last_term: self.log.position(state.len()).term,
                 membership: self.raft.membership_at(last_index).clone(),
             };
-            self.install(&meta, &state);
+            let terms = self.protocol.snapshot_terms(last_index, &self.raft);
+            self.install(&meta, terms, &state);
             self.raft.snapshot_saved(last_index);
         }
     }
 
-    fn install(&mut self, meta: &SnapshotMeta, state: &[Digest]) -> bool {
-        Arc::make_mut(&mut self.files).log.install(meta, state);
+    fn install(&mut self, meta: &SnapshotMeta, terms: Vec<TermStart>, state: &[Digest]) -> bool {
+        let durable = &mut Arc::make_mut(&mut self.files).log;
+        durable.snapshot_terms = terms;
+        durable.install(meta, state);
         self.log.install(meta, state)
     }
 }

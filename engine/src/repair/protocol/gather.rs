@@ -94,6 +94,10 @@ impl Protocol {
         let mut peers = self.peers(cx.raft);
         peers.extend(self.gather.heard_ticks.keys());
         peers.extend(self.unheard(cx.raft));
+        // An operator must choose between the histories. An accepted loss would take the longer one.
+        if self.opponents().next().is_some() {
+            peers.clear();
+        }
         for to in peers {
             self.send_note(to, Note::Holdings(holdings.clone()), cx.raft);
         }
@@ -132,7 +136,12 @@ impl Protocol {
             Some(Doubt::Entries(bound)) => Some(bound),
             _ => None,
         });
-        next_wanted(ends, raft.matched_index(), worth, &spans)
+        let committed = if rule!(FetchesKeepRememberedCommits) {
+            self.committed(raft)
+        } else {
+            Index(0)
+        };
+        next_wanted(ends, raft.matched_index().max(committed), worth, &spans)
     }
 
     /// Asks for the next entries or piece, unless some are on their way to this member or to its
@@ -143,7 +152,6 @@ impl Protocol {
             // It could not be elected with them.
             && (cx.raft.doubt() != Some(Doubt::Votes) || self.memory.accepts_loss())
             && cx.raft.may_adopt(cx.log)
-            && !cx.raft.may_have_led_alone()
             && rule!(EntriesAreGatheredWithoutALeader);
         let Some(ends) = (if may_fetch { term_ends(cx)? } else { None }) else {
             return Ok(false);

@@ -5,9 +5,10 @@
 //! with its own disk. Any other message counts only if its sender and its receiver have admitted
 //! each other, so nothing of an earlier incarnation is taken for the present one's.
 
+use super::forks::Fork;
 use super::{Context, Protocol};
 use crate::error::Result;
-use crate::ids::NodeId;
+use crate::ids::{Index, NodeId};
 use crate::raft::{Body, Message, Raft};
 use crate::repair::envelope::{Content, Hello, Note, Recall, Stamp};
 use crate::repair::memory::{Incarnation, Peer};
@@ -25,15 +26,10 @@ pub(super) struct Session {
     pub is_confirmed: bool,
     pub recall: Recall,
     pub needs_clearance: bool,
+    pub fork: Option<Fork>,
     hellos: u32,
     /// When the peer gets a hello, unless another message goes to it first.
     pub greet_tick: u64,
-}
-
-/// Such a leader need not remember the sole voter, but only that voter can have added it.
-fn is_from_unknown_leader(envelope: &Envelope, raft: &Raft) -> bool {
-    raft.may_have_led_alone()
-        && (envelope.message()).is_some_and(|it| raft.is_from_unknown_leader(it))
 }
 
 impl Protocol {
@@ -63,8 +59,7 @@ impl Protocol {
     /// Whether the envelope's content counts. Any other only takes part in a handshake.
     pub fn accepts(&self, envelope: &Envelope, raft: &Raft) -> bool {
         match &envelope.stamp {
-            _ if self.memory.is_diverged => false,
-            Some(_) if is_from_unknown_leader(envelope, raft) => false,
+            _ if !self.is_of_own_history(envelope, raft) => false,
             Some(stamp) => {
                 let takes_any = || {
                     !rule!(EarlierIncarnationsAreIgnored)
@@ -85,6 +80,15 @@ impl Protocol {
         if envelope.to != own || from == own || self.memory.is_diverged {
             return Ok(None);
         }
+        // The core keeps them for the install, if it takes this piece as the last one.
+        if envelope.snapshot_end().is_some() && !cx.raft.is_storing_piece() {
+            let history = envelope
+                .outline
+                .0
+                .as_ref()
+                .map(|it| it.history.starts.clone());
+            cx.raft.offered_terms = history.unwrap_or_default();
+        }
         let Some(stamp) = envelope.stamp else {
             let is_accepted = self.accepts(&envelope, cx.raft);
             return Ok(envelope.into_message().filter(|_| is_accepted));
@@ -94,7 +98,7 @@ impl Protocol {
             _ => None,
         };
         if let Some(hello) = &hello {
-            self.compare(from, hello, cx);
+            self.compare(&envelope, hello, cx);
             if self.memory.is_diverged {
                 return Ok(None);
             }
@@ -108,11 +112,11 @@ impl Protocol {
             let compared = hello.and_then(|hello| hello.remembered);
             self.greet(from, compared, !is_in_session, cx);
         }
-        if is_in_session && is_from_unknown_leader(&envelope, cx.raft) {
-            self.lose_votes(from, cx);
-            return Ok(None);
-        }
         if !self.accepts(&envelope, cx.raft) {
+            // Even a message that ends a fork is dropped, because the host has not checked it.
+            if is_in_session {
+                self.compare_histories(&envelope, cx);
+            }
             return Ok(None);
         }
         // A hello binds it to nothing, and its own set-aside entries may yet name another witness.
@@ -129,27 +133,29 @@ impl Protocol {
     }
 
     /// Compares what a peer remembers of this member with its disk.
-    fn compare(&mut self, from: NodeId, hello: &Hello, cx: &mut Context<'_>) {
+    fn compare(&mut self, envelope: &Envelope, hello: &Hello, cx: &mut Context<'_>) {
         let has_forgotten = |it: Peer| self.memory.has_forgotten(&it, self.at_open);
         // One repair makes up for all earlier incarnations.
         if self.recall == Recall::Kept && hello.remembered.is_some_and(has_forgotten) {
-            self.lose_votes(from, cx);
+            self.lose_votes(envelope, cx);
         }
     }
 
     /// A peer has shown that this disk has gone back in time.
-    fn lose_votes(&mut self, from: NodeId, cx: &mut Context<'_>) {
-        self.memory.is_diverged =
-            cx.raft.may_have_led_alone() && rule!(SoleVotersStopWhenRolledBack);
+    fn lose_votes(&mut self, envelope: &Envelope, cx: &mut Context<'_>) {
+        let raft = &mut *cx.raft;
+        // An older version or transport sends no outline, which would show what was committed alone.
+        let may_have_led_alone = raft.membership().voters == [self.memory.id]
+            && raft.doubt().is_none()
+            && raft.history.last > Index(0);
+        if may_have_led_alone && envelope.outline.0.is_none() {
+            return self.stop_for_good(envelope.from, raft);
+        }
         (self.recall, self.has_clearance, self.is_repairing) = (Recall::Lost, false, true);
-        cx.raft.raise_doubt(Some(Doubt::Votes));
-        self.outputs.events.push(if self.memory.is_diverged {
-            RepairEvent::Diverged { noticed_by: from }
-        } else {
-            RepairEvent::InDoubt {
-                doubt: Doubt::Votes,
-                noticed_by: Some(from),
-            }
+        raft.raise_doubt(Some(Doubt::Votes));
+        self.outputs.events.push(RepairEvent::InDoubt {
+            doubt: Doubt::Votes,
+            noticed_by: Some(envelope.from),
         });
     }
 
@@ -228,6 +234,9 @@ impl Protocol {
     pub(super) fn tick_sessions(&mut self, cx: &Context<'_>) {
         for session in self.sessions.values_mut() {
             session.hellos = 0;
+            if let Some(fork) = &mut session.fork {
+                fork.ticks_left = fork.ticks_left.saturating_sub(1);
+            }
         }
         self.note_commits(cx.raft);
         let mut ids = self.peers(cx.raft);
@@ -241,6 +250,8 @@ impl Protocol {
                 ids.insert(*id);
             }
         }
+        // A peer of another history must go on hearing of that, even if this log does not name it.
+        ids.extend(self.opponents());
         let tells = rule!(FollowersTellEachOther);
         for id in ids {
             let session = self.sessions.entry(id).or_default();
@@ -282,6 +293,9 @@ impl Protocol {
             self.memory.promised.raise_to(raft.promised_by(message));
         }
         let is_hello = matches!(&content, Content::Repair(it) if matches!(**it, Note::Hello(_)));
+        if !is_hello && self.fork_with(to).is_some() {
+            return;
+        }
         if let Some(session) = self.sessions.get_mut(&to)
             && (session.is_confirmed || is_hello)
         {
@@ -294,11 +308,14 @@ impl Protocol {
             recall: self.recall,
             needs_clearance: raft.doubt().is_some() && !self.has_clearance,
         };
-        self.outputs.envelopes.push(Envelope {
+        let mut envelope = Envelope {
             from: self.memory.id,
             to,
             stamp: Some(stamp),
             content,
-        });
+            outline: Default::default(),
+        };
+        envelope.outline.0 = Some(self.outline_for(&envelope, raft));
+        self.outputs.envelopes.push(envelope);
     }
 }

@@ -84,6 +84,8 @@ impl Protocol {
         }
         outranked.extend(all.keys());
         let terms = self.memory.peers.values().map(|peer| peer.promised.term);
+        // A term that is left only in a file set aside must not get a second leader either.
+        let terms = terms.chain(all.values().flat_map(|it| &it.spans).map(|span| span.term));
         raft.enter_term_after(terms.fold(raft.term(), Term::max));
         false
     }

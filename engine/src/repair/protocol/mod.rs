@@ -4,11 +4,13 @@
 //! | part | decides |
 //! |---|---|
 //! | `handshake` | whose messages count, and whether this disk has gone back in time |
+//! | `forks` | whether a peer has another history, and whether this member must stop |
 //! | `clearance` | when a doubt ends under a leader |
 //! | `gather` | what to fetch while there is no leader |
 //! | `loss` | what the cluster would lose, and when a doubt ends that an operator has given up |
 
 mod clearance;
+mod forks;
 mod gather;
 mod handshake;
 mod loss;
@@ -27,6 +29,7 @@ use crate::entry::Entry;
 use crate::error::Result;
 use crate::ids::NodeId;
 use crate::knob::{Knob, Limit};
+use crate::raft::history::TermStart;
 use crate::raft::{Config, LogView, Raft, SnapshotRead};
 use crate::rule::rule;
 
@@ -35,6 +38,7 @@ const FETCH_BYTES_MAX: Limit<usize> = Limit(256 << 10, Knob::FetchBytes);
 /// What the protocol reads of a member's disk, besides its log.
 pub(crate) trait Disk {
     fn snapshot_end(&self) -> Position;
+    fn snapshot_terms(&self) -> Vec<TermStart>;
     /// What the file `member` durably says.
     fn saved_doubt(&self) -> Option<Doubt>;
     /// That, or the doubt of a save that is under way.
@@ -92,6 +96,8 @@ pub(crate) struct Protocol {
     /// It still waits for peers that may know of a rollback.
     is_starting: bool,
     sessions: BTreeMap<NodeId, Session>,
+    /// The terms of the entries in the files that were set aside.
+    terms_aside: Vec<TermStart>,
     gather: Gather,
     ticks: u64,
     timeout_ticks: u64,
@@ -116,12 +122,14 @@ impl Protocol {
             is_repairing: memory.doubt.is_some(),
             is_starting: true,
             sessions: BTreeMap::new(),
+            terms_aside: Vec::new(),
             gather: Gather::default(),
             ticks: 0,
             timeout_ticks: config.election_ticks.into(),
             fetch_bytes_max: config.append_bytes_max.min(FETCH_BYTES_MAX.get()),
             memory,
         };
+        protocol.recall_terms(cx);
         let doubt = protocol.memory.doubt;
         cx.raft.begin_incarnation(last, doubt);
         let noticed_by = None;
@@ -157,6 +165,7 @@ impl Protocol {
         if self.ticks.is_multiple_of(self.timeout_ticks) {
             self.is_save_due = true;
             self.finish_upgrade(cx.raft);
+            self.review_terms_aside(cx);
         }
         self.tick_gather(cx)?;
         self.tick_sessions(cx);
@@ -174,10 +183,17 @@ impl Protocol {
     pub fn review(&mut self, cx: &mut Context<'_>) -> Result<Option<&Memory>> {
         cx.raft.review_doubt(cx.log)?;
         self.ask_for_next_piece(cx);
-        let doubt = cx.raft.doubt();
+        // A member that stops because of a fork has lost nothing by that.
+        let doubt = if self.memory.is_diverged {
+            self.memory.doubt
+        } else {
+            cx.raft.doubt()
+        };
+        self.is_save_due |= self.has_unsaved_term(cx.raft);
         if !std::mem::take(&mut self.is_save_due) && self.memory.doubt == doubt {
             return Ok(None);
         }
+        self.remember_history(cx.raft);
         let memory = &mut self.memory;
         memory.doubt = doubt;
         if doubt.is_none() {
@@ -201,7 +217,7 @@ impl Protocol {
     pub fn status(&self, raft: &Raft, doubt: Option<Doubt>) -> RepairStatus {
         // Only a leader is sure to hear when a peer's doubt ends.
         let is_in_doubt = |(id, session): (&NodeId, &Session)| {
-            (session.needs_clearance && raft.is_leader()).then_some(*id)
+            (session.needs_clearance && session.fork.is_none() && raft.is_leader()).then_some(*id)
         };
         let holdings = self.gather.holdings.clone();
         RepairStatus {
@@ -210,6 +226,7 @@ impl Protocol {
             missing: super::holdings::missing(&holdings),
             holdings,
             unheard: self.unheard(raft),
+            forked: self.forked(raft),
         }
     }
 
@@ -237,7 +254,7 @@ impl Protocol {
             !raft.membership().voters.is_empty() && self.peers(raft).iter().all(has_met);
         self.memory.is_upgrading &= !has_met_all;
         if !self.memory.is_upgrading {
-            raft.link_terms();
+            raft.link_terms(self.memory.incarnation().nonce);
         }
     }
 
