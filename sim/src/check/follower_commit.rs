@@ -1,14 +1,15 @@
 //! Checks that a follower commits no further than its leader has *shown* it: the last index that an
-//! append to it reached (Raft, figure 2: min(leaderCommit, index of last new entry)).
+//! append or a snapshot reached (Raft, figure 2: min(leaderCommit, index of last new entry)).
 //!
 //! A later entry may be stale and about to be replaced. Random runs rarely go on to apply a wrong
 //! entry, so this checker catches the cause.
 
 use std::collections::BTreeMap;
 
+use afterimage_engine::raft::Body;
 use afterimage_engine::{Event, Index, NodeId, Role, Term};
 
-use super::{CheckResult, Checker, ClusterModel, broken};
+use super::{CheckResult, Checked, Checker, ClusterModel, Fact, Observation, broken};
 use crate::member::Claim;
 use crate::trace::{Record, TraceEvent};
 
@@ -22,7 +23,26 @@ pub struct FollowerCommit {
     followers: BTreeMap<NodeId, Term>,
 }
 
+impl FollowerCommit {
+    fn show(&mut self, to: NodeId, term: Term, end: Index) {
+        let shown = self.shown.entry((to, term)).or_default();
+        *shown = end.max(*shown);
+    }
+}
+
 impl Checker for FollowerCommit {
+    /// A follower that has a snapshot's last entry commits it without an install.
+    #[inline(always)]
+    fn observe(&mut self, seen: Observation, _: &ClusterModel) -> Checked {
+        if let Observation::Fact(id, Fact::Takes(envelope, _), _) = seen
+            && let Some(message) = envelope.message()
+            && let Body::Snapshot { meta, .. } = &message.body
+        {
+            self.show(id, message.term, meta.last_index);
+        }
+        Ok(())
+    }
+
     #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = || model.node(id);
@@ -60,8 +80,7 @@ impl Checker for FollowerCommit {
         if let TraceEvent::Sent(sent) = &record.event
             && let Claim::Leads(term, Some(end)) = sent.claim
         {
-            let shown = self.shown.entry((sent.to, term)).or_default();
-            *shown = end.max(*shown);
+            self.show(sent.to, term, end);
         }
         Ok(())
     }
@@ -70,8 +89,8 @@ impl Checker for FollowerCommit {
 #[cfg(test)]
 mod tests {
     use afterimage_engine::Role::Follower;
-    use afterimage_engine::raft::Body;
-    use afterimage_engine::{Index, Term};
+    use afterimage_engine::raft::{Body, Message};
+    use afterimage_engine::{Index, NodeId, SnapshotMeta, Term};
 
     use super::super::testing::*;
     use crate::verdict::Invariant::StateMachineSafety as RULE;
@@ -94,6 +113,34 @@ mod tests {
             .sent(2, 1, 2, up_to(2));
         start.committed(1, 2, 2).passes();
         start.committed(1, 3, 2).breaks(RULE);
+        let meta = SnapshotMeta {
+            last_index: Index(3),
+            last_term: Term(1),
+            ..SnapshotMeta::default()
+        };
+        let (offset, data, done) = (0, Vec::new(), false);
+        let (from, to, term) = (NodeId(2), NodeId(1), Term(2));
+        let body = Body::Snapshot {
+            meta,
+            offset,
+            data,
+            done,
+        };
+        let piece = Message {
+            from,
+            to,
+            term,
+            body,
+        }
+        .into();
+        let offered = start
+            .append(1, "1/4")
+            .observed()
+            .fact(1, super::Fact::Takes(&piece, 1));
+        offered.then(|it| it.committed(1, 3, 2)).passes();
+        offered
+            .then(|it| it.committed(1, 4, 2))
+            .breaks("follower-commit");
         // Appends of an earlier term do not count.
         start.role(1, 3, Follower).committed(1, 2, 3).breaks(RULE);
         // They count again after a restart that loses the later term.
