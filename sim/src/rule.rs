@@ -145,6 +145,8 @@ rules! {
         "A rolled-back member does not count while a peer in reach remembers what it has lost.",
     LoneFounderStops = "lone-founder-stops" under StateMachineSafety, Other:
         "A founder that has led alone on a rolled-back disk stops when its peers are back.",
+    ForksStayApart = "forks-stay-apart" under StateMachineSafety, Other:
+        "Members whose histories have forked notice it, and neither takes entries or a snapshot of the other.",
     LossAccepted = "loss-accepted" under Converges, Other:
         "Accepting a loss succeeds on each member of a cluster that waits for an operator.",
 }

@@ -177,9 +177,30 @@ const FOUNDED_ALONE: &str = "plan 3\nscenario repair\ncluster nodes=1 spares=2 d
     s5 @1200 transfer n2\ns6 @2000 roll_back n1 by=1450\n";
 
 #[test]
-fn a_founder_that_goes_back_stops_and_joins_again() {
+fn a_founder_that_goes_back_in_reach_of_its_peers_is_repaired() {
     let report = run(FOUNDED_ALONE, false);
-    assert_eq!(report.faults["founder-replaced"], 1);
+    assert!(!report.faults.contains_key("founder-replaced") && report.waited().is_none());
+}
+
+#[test]
+fn a_run_outside_the_fault_model_fails_if_two_histories_are_joined() {
+    let plan = "plan 4\nscenario repair\ncluster nodes=3 duration_ms=4000\n\
+        s1 @500 transfer n1\ns2 @1000 partition n3 for=1000\ns3 @1500 transfer n2\n\
+        s4 @2000 kill n1 down=1500\ns5 @2000 roll_back n2 by=1000\n";
+    let report = try_run(plan, false);
+    assert_eq!(
+        report.outside_fault_model(),
+        Some(UnnoticedLoss::WitnessesAway)
+    );
+    assert_eq!(report.faults["forked-member-replaced"], 1);
+    for bug in ["reused-term-joins-histories", "diverged-founder-rejoins"] {
+        let verdict = run_with_bug(plan, bug).verdict;
+        assert_eq!(
+            verdict,
+            Verdict::Fail(Invariant::StateMachineSafety),
+            "{bug}"
+        );
+    }
 }
 
 #[test]
@@ -247,7 +268,7 @@ fn a_removed_server_is_a_witness_while_it_runs() {
     let plan = "plan 3\nscenario repair\nseed 0x2cf5\ncluster nodes=1 spares=1 duration_ms=1000\n\
         workload clients=0\ns18 @358 add_learner n2 for=0\ns1 @422 remove n2 for=0\n\
         s20 @437 roll_back n1 down=0 by=79\n";
-    assert_eq!(run(plan, false).faults["founder-replaced"], 1);
+    assert!(run(plan, false).waited().is_some());
     let plan = format!("{plan}s21 @437 kill n2 down=500\n");
     let cause = try_run(&plan, false).outside_fault_model();
     assert_eq!(cause, Some(UnnoticedLoss::FounderAlone));

@@ -161,10 +161,11 @@ pub(super) fn check_encoding(sent: &Envelope) {
     {
         return;
     }
-    let message = sent.clone().into_message();
-    let decoded = Envelope::from_parts(sent.sender(), sent.receiver(), message, &sent.attachment());
+    let (message, history) = (sent.clone().into_message(), sent.history());
+    let decoded = Envelope::from_parts(sent.sender(), sent.receiver(), message, &sent.attachment())
+        .and_then(|it| it.with_history(&history));
     assert!(
-        decoded.as_ref() == Some(sent),
+        decoded.is_some_and(|it| it == *sent && it.history() == history),
         "its message `{sent}` changes when it is encoded and decoded"
     );
 }

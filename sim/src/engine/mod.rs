@@ -88,6 +88,23 @@ impl Engine {
         self.node.repair_status().unheard
     }
 
+    pub(crate) fn forked(&self) -> Vec<NodeId> {
+        self.node.repair_status().forked
+    }
+
+    pub(crate) fn voters(&self) -> usize {
+        self.node.membership().voters.len()
+    }
+
+    pub(crate) fn lists(&self, id: NodeId) -> bool {
+        let members = self.node.membership();
+        members.voters.contains(&id) || members.learners.contains(&id)
+    }
+
+    pub(crate) fn refuses(&self, envelope: &Envelope) -> bool {
+        self.closing.is_none() && matches!(self.node.check_envelope(envelope), Ok(Err(_)))
+    }
+
     pub(crate) fn knows_sender(&self, envelope: &Envelope) -> bool {
         self.closing.is_none() && self.node.knows_sender(envelope)
     }

@@ -318,7 +318,7 @@ seeded_bugs! {
         source: "Kafka #12653",
         rows: &[34],
         cause: "up first";
-    "transfer-not-resumed" in "raft-3" by seed 442: Rule(Rule::FollowersSayWhereATransferGoesOn),
+    "transfer-not-resumed" in "raft-3" by seed 123: Rule(Rule::FollowersSayWhereATransferGoesOn),
         breaks "converges",
         "a follower that restarted in a transfer does not say where it must go on",
         source: "LogCabin #174",
@@ -419,7 +419,7 @@ seeded_bugs! {
         "a leader counts its own entries before they are durable",
         source: "Raft thesis, 10.2.1",
         cause: "commit";
-    "misses-newer-term" in "raft-3" by seed 447: Rule(Rule::LeadersStepDownForNewerTerms),
+    "misses-newer-term" in "raft-3" by seed 155: Rule(Rule::LeadersStepDownForNewerTerms),
         breaks "heeds-newer-term",
         "a leader does not step down for a newer term in an answer",
         source: "Raft, 5.1",
@@ -449,12 +449,12 @@ seeded_bugs! {
         "a truncated change stays in effect",
         source: "Camunda #57393",
         cause: "truncate";
-    "learners-count" in "membership-5" by seed 1: Rule(Rule::LearnersDoNotVote),
+    "learners-count" in "membership-5" by seed 53: Rule(Rule::LearnersDoNotVote),
         breaks "membership-safety",
         "learners vote, and what they have counts towards a quorum of the voters",
         source: "ra #427",
         cause: "role leader";
-    "snapshot-of-newest-members" in "membership-5" by seed 5: Rule(Rule::SnapshotsHaveTheMembersOfTheirEnd),
+    "snapshot-of-newest-members" in "membership-5" by seed 1: Rule(Rule::SnapshotsHaveTheMembersOfTheirEnd),
         breaks "membership-safety",
         "a snapshot has the newest membership, not that of its last entry",
         source: "canonical/raft #250",
@@ -484,7 +484,7 @@ seeded_bugs! {
         "the cleaner removes what an open reader has yet to read",
         source: "Camunda #4103",
         cause: "purged first";
-    "applies-inside-the-node" in "serving" by seed 19: Later(LaterRule::MachinesRunOutsideTheNode),
+    "applies-inside-the-node" in "serving" by seed 139: Later(LaterRule::MachinesRunOutsideTheNode),
         breaks "majority-serves",
         "heartbeats and votes wait while the state machine works";
     "stalled-leader-stays" in "serving" by seed 1: Later(LaterRule::StalledLeadersHandOver),
@@ -505,7 +505,7 @@ seeded_bugs! {
     "thin-link-flooded" in "serving" by seed 174: Later(LaterRule::AppendsFollowTheLink),
         breaks "member-catches-up",
         "more entries are sent than a thin link can queue, and then sent again";
-    "promotion-needs-no-lag" in "serving" by seed 35: Later(LaterRule::LearnersThatKeepUpArePromoted),
+    "promotion-needs-no-lag" in "serving" by seed 4: Later(LaterRule::LearnersThatKeepUpArePromoted),
         breaks "learner-promoted",
         "a learner is promoted only at a moment when it has every committed entry";
     "live-voter-removed" in "serving" by seed 13: Later(LaterRule::ChangesKeepAWorkingMajority),
@@ -514,25 +514,25 @@ seeded_bugs! {
     "removed-never-told" in "serving" by seed 31: Later(LaterRule::RemovedMembersAreTold),
         breaks "member-catches-up",
         "a removed member never learns of its removal, and campaigns forever";
-    "snapshots-ignore-space" in "serving" by seed 2: Later(LaterRule::SnapshotsFollowFreeSpace),
+    "snapshots-ignore-space" in "serving" by seed 6: Later(LaterRule::SnapshotsFollowFreeSpace),
         breaks "majority-serves",
         "the log fills the disk, and no snapshot is saved to purge it";
     "trail-ignores-space" in "serving" by seed 2: Later(LaterRule::TrailsFollowFreeSpace),
         breaks "member-catches-up",
         "the entries that a snapshot covers are kept although the disk is full";
-    "full-log-never-commits" in "serving" by seed 136: Later(LaterRule::FullLogsCanCommit),
+    "full-log-never-commits" in "serving" by seed 126: Later(LaterRule::FullLogsCanCommit),
         breaks "majority-serves",
         "after a restart on full disks, the new leader's first entry gets no space";
     "damaged-tail-taken-for-torn" in "repair" by seed 15: Later(LaterRule::DamagedTailsAreNotTorn),
         breaks "converges",
         "a flipped bit in the last batch is taken for a torn write, and the member votes without it";
-    "torn-tail-doubted" in "repair" by seed 32: Later(LaterRule::TornTailsCauseNoDoubt),
+    "torn-tail-doubted" in "repair" by seed 12: Later(LaterRule::TornTailsCauseNoDoubt),
         breaks "doubt-explained",
         "an ordinary torn write puts its member in doubt";
-    "zeros-not-masked" in "repair" by seed 243: Later(LaterRule::SparseRecordsAreMasked),
+    "zeros-not-masked" in "repair" by seed 125: Later(LaterRule::SparseRecordsAreMasked),
         breaks "loss-admitted",
         "a damaged command of zeros looks as if it had never been written";
-    "append-grows-the-file" in "repair" by seed 597: Later(LaterRule::MembersAppendIntoAllocatedSpace),
+    "append-grows-the-file" in "repair" by seed 533: Later(LaterRule::MembersAppendIntoAllocatedSpace),
         breaks "doubt-explained",
         "after a power cut the end of the log has stale data, which looks like damage";
     "damaged-entry-forgotten" in "repair" by seed 15: Later(LaterRule::DamagedEntriesKeepTheirIdentity),
@@ -541,7 +541,7 @@ seeded_bugs! {
     "damaged-file-deleted" in "repair" by seed 39: Later(LaterRule::DamagedFilesAreKept),
         breaks "converges",
         "a damaged segment is deleted, with the only copies of its other entries";
-    "damaged-vote-ignored" in "repair" by seed 12: Later(LaterRule::LostVotesAreDoubted),
+    "damaged-vote-ignored" in "repair" by seed 24: Later(LaterRule::LostVotesAreDoubted),
         breaks "loss-admitted",
         "a member with a damaged hard state goes on with an older one";
     "missing-segment-unnoticed" in "repair" by seed 24: Later(LaterRule::MembersRememberTheirLog),
@@ -550,19 +550,19 @@ seeded_bugs! {
     "votes-by-shortened-log" in "repair" by seed 15: Later(LaterRule::LostEntriesStillCountInVotes),
         breaks "doubt-limits-votes",
         "a member votes for a candidate that lacks the entries which it has lost";
-    "wiped-member-votes" in "repair" by seed 5: Later(LaterRule::ForgetfulMembersDoNotVote),
+    "wiped-member-votes" in "repair" by seed 8: Later(LaterRule::ForgetfulMembersDoNotVote),
         breaks "doubt-limits-votes",
         "a member votes although it may have forgotten a vote";
-    "wiped-member-counted" in "repair" by seed 96: Later(LaterRule::ForgetfulMembersDoNotCount),
+    "wiped-member-counted" in "repair" by seed 15: Later(LaterRule::ForgetfulMembersDoNotCount),
         breaks "doubt-limits-commits",
         "a leader commits with the word of a member that may have forgotten a vote";
-    "catching-up-restores-vote" in "repair" by seed 14: Later(LaterRule::VotesReturnAfterANewCommit),
+    "catching-up-restores-vote" in "repair" by seed 12: Later(LaterRule::VotesReturnAfterANewCommit),
         breaks "doubt-lasts",
         "a wiped member counts again as soon as it has the leader's log";
-    "wipe-unnoticed" in "repair" by seed 8: Later(LaterRule::PeersRememberIncarnations),
+    "wipe-unnoticed" in "repair" by seed 5: Later(LaterRule::PeersRememberIncarnations),
         breaks "witness-heeded",
         "a member with an empty directory is taken for one that starts late";
-    "rollback-unnoticed" in "repair" by seed 5: Later(LaterRule::PeersRememberPromises),
+    "rollback-unnoticed" in "repair" by seed 9: Later(LaterRule::PeersRememberPromises),
         breaks "witness-heeded",
         "a member that went back in time since its last start is not noticed";
     "repaired-again" in "missed-repair" by seed 1: Later(LaterRule::RepairedMembersStayRepaired),
@@ -571,13 +571,13 @@ seeded_bugs! {
     "leader-trusts-old-progress" in "repair" by seed 14: Later(LaterRule::LeadersProbeRestartedMembers),
         breaks "lost-entries-resent",
         "a leader never sends the entries that a member has acknowledged and lost";
-    "only-leaders-repair" in "repair" by seed 5: Later(LaterRule::EntriesAreGatheredWithoutALeader),
+    "only-leaders-repair" in "repair" by seed 9: Later(LaterRule::EntriesAreGatheredWithoutALeader),
         breaks "converges",
         "the cluster waits forever, although its members together have all entries";
     "state-dropped-at-damage" in "repair" by seed 58: Later(LaterRule::AppliedStatesAreSavedFirst),
         breaks "converges",
         "members whose snapshots are damaged restart, and lose the state in their memory";
-    "no-scrub" in "repair" by seed 58: Later(LaterRule::MembersScrub),
+    "no-scrub" in "repair" by seed 82: Later(LaterRule::MembersScrub),
         breaks "converges",
         "damage stays on the disk until it is needed";
     "backup-after-wipe-unnoticed" in "repair" by seed 79: Later(LaterRule::PeersRememberRepairs),
@@ -592,25 +592,28 @@ seeded_bugs! {
     "vote-not-scrubbed" in "repair" by seed 143: Later(LaterRule::VotesAreScrubbed),
         breaks "converges",
         "a damaged hard state is found only at the next start, when memory no longer has the vote";
-    "rollback-behind-dead-tail" in "repair" by seed 167: Later(LaterRule::PromisesNameTheirTerm),
+    "rollback-behind-dead-tail" in "repair" by seed 62: Later(LaterRule::PromisesNameTheirTerm),
         breaks "witness-heeded",
         "a long tail of an older term is taken for the entries that a member has acknowledged";
-    "rollback-behind-restart" in "repair" by seed 89: Later(LaterRule::OpensAreRemembered),
+    "rollback-behind-restart" in "repair" by seed 23: Later(LaterRule::OpensAreRemembered),
         breaks "witness-heeded",
         "a restart in a later term hides a rollback from a peer that was away";
     "acts-before-witness" in "repair" by seed 1: Later(LaterRule::StartsWaitForPeers),
         breaks "start-awaits-peers",
         "a member that went back in time votes before a peer in reach has told it so";
-    "diverged-founder-rejoins" in "repair" by seed 41: Later(LaterRule::SoleVotersStopWhenRolledBack),
+    "diverged-founder-rejoins" in "repair" by seed 41: Later(LaterRule::OutnumberedMembersStop),
         breaks "lone-founder-stops",
-        "a sole founder that went back in time and led alone rejoins with its own state";
-    "only-leaders-send-snapshots" in "repair" by seed 5: Later(LaterRule::SnapshotsAreGatheredWithoutALeader),
+        "a sole founder that went back in time and led alone goes on beside its peers";
+    "reused-term-joins-histories" in "repair" by seed 187: Later(LaterRule::TermsAreToldApart),
+        breaks "forks-stay-apart",
+        "after a rollback that was noticed late, the entries of two leaders of one term count as the same";
+    "only-leaders-send-snapshots" in "repair" by seed 9: Later(LaterRule::SnapshotsAreGatheredWithoutALeader),
         breaks "converges",
         "the cluster waits forever, although one member has an intact snapshot";
-    "dead-tail-blocks-fetch" in "repair" by seed 126: Later(LaterRule::DeadTailsAreGivenUp),
+    "dead-tail-blocks-fetch" in "repair" by seed 121: Later(LaterRule::DeadTailsAreGivenUp),
         breaks "converges",
         "without a leader, a member keeps a dead tail and can't fetch the entries that it needs";
-    "first-starter-wins-after-loss" in "repair" by seed 84: Later(LaterRule::TheBestLogWinsAfterALoss),
+    "first-starter-wins-after-loss" in "repair" by seed 194: Later(LaterRule::TheBestLogWinsAfterALoss),
         breaks "converges",
         "after an accepted loss the first majority to start decides, and the best log is overwritten";
     "late-message-outlives-restart" in "repair" by seed 9: Later(LaterRule::EarlierIncarnationsAreIgnored),
@@ -619,7 +622,7 @@ seeded_bugs! {
     "doubt-ends-before-sync" in "repair" by seed 1: Later(LaterRule::DoubtsEndWhenDurable),
         breaks "doubt-lasts",
         "a doubt ends when the lost entries are appended again, and not when they are durable";
-    "fetched-snapshot-keeps-term" in "repair" by seed 5: Later(LaterRule::GatheredSnapshotsRaiseTheTerm),
+    "fetched-snapshot-keeps-term" in "repair" by seed 29: Later(LaterRule::GatheredSnapshotsRaiseTheTerm),
         breaks "append-evidence",
         "without a leader, a member installs a snapshot of a later term than its own";
     "moved-before-doubted" in "salvage" by seed 2: Later(LaterRule::DoubtsAreRecordedFirst),
@@ -633,7 +636,7 @@ seeded_bugs! {
         breaks "request-answered",
         "a leader that is deposed before its first commit never answers the reads that it holds",
         cause: "converge";
-    "replaced-command-refused" in "dense" by seed 7: Later(LaterRule::ReplacedCommandsAreUnknown),
+    "replaced-command-refused" in "dense" by seed 9: Later(LaterRule::ReplacedCommandsAreUnknown),
         breaks "refusal-evidence",
         "a command whose entry is replaced is said to have had no effect",
         cause: "reply";

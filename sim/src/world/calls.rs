@@ -101,6 +101,12 @@ impl World {
     }
 
     pub(super) fn handle(&mut self, node: NodeId, input: Input<AnyMessage>) {
+        if let Input::Message { message, .. } = &input
+            && self.has_left_fault_model()
+            && self.is_refused(node, message)
+        {
+            return;
+        }
         let outcome = self.call(node, Command::Handle(input));
         self.after_call(node, outcome, None);
     }

@@ -199,7 +199,7 @@ impl World {
     /// Ends the process. It is started again later, unless it can't repair its damaged files.
     fn open_failed(&mut self, node: NodeId, error: &Error) {
         self.take_records(node);
-        if self.replace_founder(node, error) {
+        if self.replace_member(node, error) {
             return;
         }
         let blame = match Blame::of(&**error) {
@@ -220,7 +220,7 @@ impl World {
     /// The process ended by itself, for example after a failed sync or a failed read. The disk's
     /// cache survives, and the process is started again.
     pub(super) fn died(&mut self, node: NodeId, error: &Error) {
-        if self.replace_founder(node, error) {
+        if self.replace_member(node, error) {
             return;
         }
         self.end_process(node, blame::died(&**error));

@@ -14,7 +14,7 @@ mod clients;
 mod connections;
 mod converge;
 mod effects;
-mod founder;
+mod forks;
 mod health;
 mod holds;
 mod lag;
@@ -284,7 +284,7 @@ impl World {
         let excuse =
             (self.repair().zip(violation)).and_then(|(check, violation)| check.excuse(violation));
         if let Some(act) = excuse.cloned()
-            && self.watch_lone_founder(&act)
+            && self.watch_forks(&act)
         {
             self.recorder.leave_fault_model(act.cause, &act.what);
         }
@@ -341,8 +341,10 @@ impl World {
             SimEvent::Heal if self.is_healed() => {}
             SimEvent::Heal => self.end_faults(),
             SimEvent::CheckAvailable => self.check_available(),
-            SimEvent::CheckConverged
-                if self.repair().is_some_and(|it| it.lone_founder.is_some()) => {}
+            SimEvent::CheckConverged if self.has_left_fault_model() => {
+                // The queue must not run empty.
+                self.queue_in(timeout_us(&self.plan), SimEvent::CheckConverged);
+            }
             SimEvent::CheckConverged => self.check_converged(),
         }
     }

@@ -1,5 +1,5 @@
 //! What the simulated operator does when members can't repair themselves, as `docs/repair.md` says.
-//! It replaces the disk of a founder that has stopped, and accepts a loss for a cluster that waits.
+//! It replaces the disk of a member that has stopped, and accepts a loss for a cluster that waits.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,7 +11,6 @@ use super::machine::Duty;
 use super::repair::engine;
 use super::{SimEvent, World, timeout_us};
 use crate::blame::Blame;
-use crate::check::repair::RepairFact;
 use crate::check::{DISK_WIPED, Exemption};
 use crate::disk::Fates;
 use crate::engine::{DIR, Engine};
@@ -25,9 +24,9 @@ const REPLACE_US: u64 = 200_000;
 const START_GAP_TIMEOUTS_MAX: u64 = 8;
 
 impl World {
-    /// Starts a sole voter whose disk went back again, as a joiner with an empty disk, if it has
-    /// stopped for that. Returns whether it has. For any other member, the error fails the run.
-    pub(super) fn replace_founder(&mut self, node: NodeId, error: &Error) -> bool {
+    /// Starts a member again as a joiner with an empty disk, if it has rightly stopped for good.
+    /// Returns whether it has.
+    pub(super) fn replace_member(&mut self, node: NodeId, error: &Error) -> bool {
         let Some(check) = self.repair() else {
             return false;
         };
@@ -37,14 +36,14 @@ impl World {
         let is_damaged = Blame::of(&**error) == Blame::Corruption
             || (machine.failed_opens > 0
                 && error.downcast_ref().is_some_and(EngineError::is_damage));
+        let is_sole_founder = self.plan.cluster.nodes == 1 && node == NodeId(1);
         // It refuses damage on a copy from before it had a peer.
         let has_outgrown_disk = is_damaged
             && !machine.is_up()
-            && self.plan.cluster.nodes == 1
-            && node == NodeId(1)
+            && is_sole_founder
             && check.has_gone_back(node)
             && !self.recorder.model().is_quorum(|id| id == node);
-        if !(has_diverged && check.may_have_led_alone(node) || has_outgrown_disk) {
+        if !(has_diverged && self.has_left_fault_model() || has_outgrown_disk) {
             return false;
         }
         let stopped = TraceEvent::Died {
@@ -53,10 +52,13 @@ impl World {
             corrupt: false,
         };
         self.end_process(node, stopped);
-        self.recorder.fault("founder-replaced");
+        self.recorder.fault(if is_sole_founder {
+            "founder-replaced"
+        } else {
+            "forked-member-replaced"
+        });
         self.replace_disk(node, (self.plan.new_disk(node), 0), DISK_WIPED);
         self.machine(node).joins = true;
-        self.tell_repair(node, RepairFact::Stops);
         self.boot_in(node, REPLACE_US);
         true
     }

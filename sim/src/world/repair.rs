@@ -82,6 +82,7 @@ impl World {
         let timeout_ticks = self.plan.cluster.election_ticks.into();
         if let Some(check) = self.repair()
             && check.ticks(node).is_multiple_of(timeout_ticks)
+            && !self.has_left_fault_model()
         {
             self.judge_waste(node);
             if self.is_whole_again(node) {
@@ -98,7 +99,7 @@ impl World {
         }
     }
 
-    fn is_in_reach(&self, node: NodeId, peer: NodeId) -> bool {
+    pub(super) fn is_in_reach(&self, node: NodeId, peer: NodeId) -> bool {
         let machine = &self.machines[peer.0 as usize - 1];
         machine.is_up()
             && machine.paused_until_us.max(machine.busy_until_us) <= self.now_us
@@ -222,10 +223,14 @@ impl World {
             let machine = &self.machines[id.0 as usize - 1];
             // Without a peer, a founder refuses a damaged directory.
             let refuses = machine.failed_opens > 0 && model.is_quorum(|voter| voter == id);
-            // The disk of the only voter may have gone back to voters that have left since.
+            // The disk of the only voter may have gone back to voters that have left since, and are
+            // stopped or have lost their votes.
             let is_stranded = check.has_gone_back(id)
                 && (model.node(id).membership.as_ref()).is_some_and(|(_, members)| {
-                    let is_active = |voter: &&NodeId| self.active().any(|it| it == **voter);
+                    let is_active = |voter: &&NodeId| {
+                        self.active().any(|it| it == **voter)
+                            && (**voter == id || check.doubt(**voter) != Some(Doubt::Votes))
+                    };
                     members.voters.iter().filter(is_active).count() * 2 <= members.voters.len()
                         && model.is_quorum(|voter| voter == id)
                 });

@@ -3,7 +3,7 @@
 use afterimage_engine::repair::{Doubt, Position};
 use afterimage_engine::{Index, NodeId};
 
-use super::{Held, Judged, LoneFounder, RepairCheck, Word};
+use super::{Held, Judged, RepairCheck, Word};
 use crate::check::{Checked, Checker, ClusterModel, Exemption, Observation};
 use crate::model::Finding;
 use crate::trace::Contents;
@@ -39,18 +39,13 @@ pub(crate) enum RepairFact<'a> {
         /// The member can still tell where its log ended.
         is_identified: bool,
     },
-    /// It has led alone on a rolled-back disk, and its peers are back.
-    MustStop,
-    /// It has stopped because it may have led alone.
-    Stops,
+    /// It has acted on a loss, and the run has left the fault model.
+    LeavesFaultModel,
 }
 
 impl Checker for RepairCheck {
     #[inline(always)]
     fn observe(&mut self, seen: Observation, model: &ClusterModel) -> Checked {
-        if self.lone_founder.is_some() {
-            self.watch_founder(seen, model);
-        }
         let (node, checked) = match seen {
             Observation::Record(record) => (record.node, self.check_record(record, model)),
             Observation::Repair(id, fact) => (Some(id), self.check_fact(id, fact, model)),
@@ -76,6 +71,9 @@ impl RepairCheck {
         match *fact {
             RepairFact::LosesWrites(held) => self.count_unwritten(id, held, model),
             RepairFact::Opens(doubt, contents) => {
+                let is_silent = self.member(id).silently_back_to.is_some() || self.loses_writes(id);
+                self.forks
+                    .opens(id, contents, is_silent || doubt == Some(Doubt::Votes));
                 let has_lost = self.opened(id, doubt, contents, model);
                 self.open_has_lost = has_lost == Ok(true);
                 has_lost?;
@@ -113,11 +111,7 @@ impl RepairCheck {
                     self.survivors.without_identities.insert(id);
                 }
             }
-            RepairFact::MustStop => self.lone_founder = Some(LoneFounder::new(id)),
-            RepairFact::Stops => {
-                self.lone_founder
-                    .take_if(|it| it.id == id && it.offence.is_none());
-            }
+            RepairFact::LeavesFaultModel => self.forks.is_watched = true,
         }
         Ok(())
     }

@@ -8,9 +8,10 @@
 //! - `unnoticed`: a loss that the member does not know of, and what it does without the lost data.
 //! - `telling`: each voter gets the chance to be such a witness.
 //! - `survivors`: whether enough is left for the cluster to recover.
+//! - `forks`: what must hold even outside the fault model.
 
 mod facts;
-mod founder;
+mod forks;
 mod survivors;
 mod telling;
 mod unnoticed;
@@ -20,10 +21,10 @@ mod word;
 use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_engine::repair::{Doubt, Position};
-use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
+use afterimage_engine::{Event, Index, NodeId, Term};
 
 pub(crate) use self::facts::RepairFact;
-use self::founder::LoneFounder;
+use self::forks::Forks;
 pub(crate) use self::survivors::{Held, Survivors};
 use self::telling::Telling;
 pub(crate) use self::unnoticed::Act;
@@ -55,7 +56,7 @@ pub(crate) struct RepairCheck {
     members: BTreeMap<NodeId, MemberModel>,
     witnesses: Witnesses,
     ends: Ends,
-    appended: BTreeSet<EntryId>,
+    pub forks: Forks,
     pub survivors: Survivors,
     /// A crash after a short write may leave a part of a CRC, which looks like damage.
     has_ambiguous_tails: bool,
@@ -71,8 +72,6 @@ pub(crate) struct RepairCheck {
     pub is_loss_accepted: bool,
     /// The latest open has lost data, so the other checkers must begin anew with its store.
     pub open_has_lost: bool,
-    /// Only after the run has left the fault model.
-    pub lone_founder: Option<LoneFounder>,
 }
 
 #[derive(Clone, Default)]
@@ -90,7 +89,6 @@ struct MemberModel {
     /// Its disk has dropped a write, and has not been found complete since.
     loses_writes: bool,
     has_gone_back: bool,
-    may_have_led_alone: bool,
     /// The losses that it does not know of.
     gaps: Vec<Gap>,
     /// Those that it has learned of in this incarnation, perhaps not durably.
@@ -178,11 +176,6 @@ impl RepairCheck {
 
     pub fn word(&self, id: NodeId) -> Word {
         self.members.get(&id).map(|it| it.word).unwrap_or_default()
-    }
-
-    /// Whether the member's present process has said this.
-    fn is_current(&self, id: NodeId, word: Word) -> bool {
-        self.word(id).incarnation == word.incarnation
     }
 
     pub fn loses_writes(&self, id: NodeId) -> bool {
@@ -333,7 +326,11 @@ impl RepairCheck {
             gap.in_reach.clone_from(&peers);
             gap.may_be_on_record = false;
         }
-        if let Some(entry) = contents.entries.iter().find(|e| !self.appended.contains(e)) {
+        if let Some(entry) = contents
+            .entries
+            .iter()
+            .find(|e| !self.forks.was_appended(e))
+        {
             let (term, index) = (entry.term, entry.index);
             return breaks(
                 RuleId::RepairInventsNothing,
@@ -397,6 +394,9 @@ impl RepairCheck {
                 self.survivors.without_identities.insert(id);
             }
         }
+        if let TraceEvent::Engine(event) = &record.event {
+            self.forks.observe(id, event);
+        }
         if let TraceEvent::Sent(sent) = &record.event {
             self.member(id).telling.sends_to(sent.to);
             self.sends(id, sent.to, sent.claim, model)?;
@@ -405,6 +405,7 @@ impl RepairCheck {
             TraceEvent::Boot { incarnation } => {
                 self.review(id, model);
                 self.member(id).boot(*incarnation);
+                self.forks.boots(id);
             }
             TraceEvent::Died { corrupt: true, .. } => self.stops(id),
             TraceEvent::Killed | TraceEvent::PowerCut(_) | TraceEvent::Died { .. } => {
@@ -429,7 +430,6 @@ impl RepairCheck {
                     *end = entry.index.max(*end);
                     self.member(id).telling.appends(entry.index);
                 }
-                self.appended.extend(entries);
             }
             TraceEvent::Engine(
                 Event::SnapshotSaved { meta } | Event::SnapshotInstalled { meta, .. },
@@ -493,6 +493,7 @@ impl RepairCheck {
             (OpKind::Sync, OpOutcome::Ok) if op.path.ends_with("/member") => {
                 self.member(id).saves += 1;
                 self.witnesses.saves(id);
+                self.forks.saves(id);
             }
             (_, OpOutcome::Injected(_)) => self.survivors.lose_memory(id),
             _ => {}

@@ -241,18 +241,8 @@ impl RepairCheck {
         self.members.get(&id).is_some_and(|it| it.has_gone_back)
     }
 
-    /// Whether it was the only voter that it knew when it learned of that.
-    pub fn may_have_led_alone(&self, id: NodeId) -> bool {
-        self.members
-            .get(&id)
-            .is_some_and(|it| it.may_have_led_alone)
-    }
-
     /// The member's doubt changes while it runs.
     pub fn learns(&mut self, id: NodeId, doubt: Option<Doubt>, model: &ClusterModel) -> Judged {
-        let member = self.member(id);
-        member.may_have_led_alone |=
-            doubt == Some(Doubt::Votes) && member.has_gone_back && model.is_only_voter(id);
         self.may_lower_doubt(id, doubt, model)?;
         self.says(id, doubt)
     }

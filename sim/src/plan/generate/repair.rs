@@ -85,7 +85,10 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     if has_sole_founder {
         ordeal.grow();
     }
-    if has_sole_founder && ordeal.rng().chance(ratio(1, 2)) {
+    // It is rare, because most of its runs are outside the fault model.
+    if stream("fork").chance(ratio(1, 64)) {
+        ordeal.late_witness();
+    } else if has_sole_founder && ordeal.rng().chance(ratio(1, 2)) {
         ordeal.founder_goes_back();
     } else {
         (*ordeal.rng().pick(ORDEALS))(&mut ordeal);
@@ -262,6 +265,38 @@ impl Ordeal {
         for _ in 0..self.rng().between(1, 3) {
             let (at_ms, down_ms) = (at_ms + away_ms - self.rng().between(50, 500), 10);
             self.generator.push(at_ms, Action::Kill { target, down_ms });
+        }
+    }
+
+    /// A bare majority goes on alone, mostly in a new term. All but one of it are rolled back, and use
+    /// that term again with the others. The witness returns late, perhaps to damaged members.
+    fn late_witness(&mut self) {
+        let (witness, mut others) = self.leader_and_others(1500);
+        let mut behind = others.split_off(others.len().div_ceil(2));
+        let (at_ms, by_ms) = (3200, 1000);
+        if !behind.is_empty() {
+            behind.sort_unstable();
+            self.generator
+                .cut_off(at_ms - by_ms, Side::Nodes(behind), false, by_ms);
+        }
+        if self.rng().chance(ratio(3, 4)) {
+            let elected_ms = at_ms - self.rng().between(50, by_ms);
+            self.ask(elected_ms, Ask::Transfer, others[0], 50);
+        }
+        let (target, down_ms) = (Target::Node(witness), self.rng().between(800, 4000));
+        if self.rng().chance(ratio(1, 2)) {
+            self.generator.push(at_ms, Action::Kill { target, down_ms });
+        } else {
+            self.generator
+                .cut_off(at_ms, Side::Nodes(vec![witness]), false, down_ms);
+        }
+        for id in others {
+            self.lose(at_ms, Target::Node(id), Loss::RollBack { by_ms });
+        }
+        if self.rng().chance(ratio(1, 2)) {
+            for target in self.members() {
+                self.harm(at_ms + down_ms - 1, target);
+            }
         }
     }
 

@@ -1,0 +1,85 @@
+//! Goes on with a run that has left the fault model, and checks that forked histories stay apart.
+//! `check/repair/forks.rs` watches each member's log meanwhile.
+
+use std::any::Any;
+
+use afterimage_engine::NodeId;
+
+use super::repair::engine;
+use super::{World, timeout_us};
+use crate::check::repair::{Act, RepairFact};
+use crate::fault_model::UnnoticedLoss;
+use crate::member::erased::AnyMessage;
+use crate::model::{Finding, RuleId};
+
+/// The members have this many election timeouts to notice a fork, once the faults have ended.
+const NOTICE_TIMEOUTS: u64 = 20;
+
+impl World {
+    pub(super) fn has_left_fault_model(&self) -> bool {
+        self.repair().is_some_and(|it| it.forks.is_watched)
+    }
+
+    /// Whether the member drops the message as invalid, as it may if a term has two leaders.
+    pub(super) fn is_refused(&mut self, to: NodeId, message: &AnyMessage) -> bool {
+        let envelope = (&**message as &dyn Any).downcast_ref();
+        (envelope.zip(engine(self.machine(to)))).is_some_and(|(it, member)| member.refuses(it))
+    }
+
+    /// Carries out the rest of the plan, and accepts the loss if the cluster then waits. Returns
+    /// whether the members have kept the promise.
+    pub(super) fn watch_forks(&mut self, act: &Act) -> bool {
+        self.tell_repair(act.member, RepairFact::LeavesFaultModel);
+        let mut offence = self.run_until_offence();
+        let waits = self.leader().is_none() && !self.is_finished && !self.recorder.is_overruled();
+        if offence.is_none() && waits && self.accept_loss() {
+            offence = self.run_until_offence();
+        }
+        if let Some((id, does)) = offence {
+            let (rule, since) = if (id, act.cause) == (act.member, UnnoticedLoss::FounderAlone) {
+                (
+                    RuleId::LoneFounderStops,
+                    "has led alone after its disk went back, and ",
+                )
+            } else {
+                (RuleId::ForksStayApart, "")
+            };
+            let detail = format!("n{id} {since}{does}; {}", act.what);
+            self.recorder.overrule(Finding::of_node(id, rule, detail));
+        }
+        !self.recorder.is_overruled()
+    }
+
+    fn run_until_offence(&mut self) -> Option<(NodeId, String)> {
+        let (from_us, for_us) = (self.now_us, NOTICE_TIMEOUTS * timeout_us(&self.plan));
+        let offence = |world: &World| world.repair()?.forks.offence.clone();
+        self.run_while(|world| {
+            offence(world).is_none()
+                && !world.is_finished
+                && !world.recorder.is_overruled()
+                && (world.healed_us).is_none_or(|at_us| world.now_us < at_us.max(from_us) + for_us)
+        });
+        let mut ids = self.active().filter(|_| self.is_healed());
+        offence(self).or_else(|| ids.find_map(|id| Some((id, self.ignored_fork(id)?))))
+    }
+
+    /// A member must name each peer of another history, and must stop if those outnumber it.
+    fn ignored_fork(&self, id: NodeId) -> Option<String> {
+        let member = |id: NodeId| engine(&self.machines[id.0 as usize - 1]);
+        let (own, forks) = (member(id)?, &self.repair()?.forks);
+        let meets = |peer: NodeId| {
+            (own.lists(peer) || member(peer).is_some_and(|it| it.lists(id)))
+                && self.is_in_reach(id, peer)
+                && self.is_in_reach(peer, id)
+        };
+        let others = Vec::from_iter(
+            self.active()
+                .filter(|it| meets(*it) && forks.have_forked(id, *it)),
+        );
+        if let Some(peer) = others.iter().find(|it| !own.forked().contains(it)) {
+            return Some(format!("has not noticed that n{peer} has another history"));
+        }
+        (2 * others.len() > own.voters())
+            .then(|| format!("still runs, although {others:?} have another history"))
+    }
+}
