@@ -258,3 +258,31 @@ fn a_member_is_left_in_doubt_unless_its_loss_is_accepted() {
     shell.text("log repair log --accept-loss --yes", 0);
     assert!(!shell.text("log verify log", 0).contains(doubt));
 }
+
+#[test]
+fn a_member_that_has_stopped_for_a_fork_is_not_clean() {
+    const IS_DIVERGED_AT: usize = 248;
+    let shell = Shell::new();
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../engine/tests/golden/v3/member");
+    fs::create_dir(shell.path("log")).unwrap();
+    for file in afterimage_testing::files_in(&golden) {
+        fs::copy(&file, shell.path("log").join(file.file_name().unwrap())).unwrap();
+    }
+    fs::create_dir(shell.path("log/outvoted-1")).unwrap();
+    assert!(
+        shell
+            .text("log verify log", 0)
+            .contains("outvoted-1: a server's copy")
+    );
+    let mut bytes = fs::read(shell.path("log/member")).unwrap();
+    for sector in bytes.chunks_mut(512).take(2) {
+        sector[IS_DIVERGED_AT] = 1;
+        afterimage_testing::seal(sector);
+    }
+    fs::write(shell.path("log/member"), bytes).unwrap();
+    assert!(
+        shell
+            .text("log verify log", 1)
+            .contains("its history has forked")
+    );
+}

@@ -29,8 +29,9 @@ pub fn verify(args: &LogArgs) -> Result<Status, Error> {
 const MEMBER_REMEDY: &str = "start the member: it sets the damage aside, and gets the rest from its \
                              peers. Restore no backup, and remove no file";
 
-const DIVERGED_REMEDY: &str = "it may have committed entries that its peers never had. Move the \
-                               directory away, and start the member as one that joins";
+const DIVERGED_REMEDY: &str = "it may have committed entries that its peers never had. To keep those, \
+                               recover a cluster from it. Otherwise move the directory and the state \
+                               machine's files away, and start the member as one that joins";
 
 pub struct Findings {
     verified: Verified,
@@ -68,7 +69,7 @@ impl Findings {
     }
 
     pub fn is_clean(&self) -> bool {
-        self.verified.is_clean() && self.doubt().is_none()
+        self.verified.is_clean() && self.doubt().is_none() && !self.is_diverged()
     }
 
     pub fn remedy(&self, problem: &Problem) -> &'static str {
@@ -88,6 +89,8 @@ pub fn print(out: &mut Out, dir: &Path, findings: &Findings) -> Result<(), Error
     let count = plural(verified.problems.len() as u64, "problem");
     let verdict = if findings.is_clean() {
         styled(GREEN, "clean")
+    } else if findings.is_diverged() {
+        styled(RED, "its history has forked, and it starts no more")
     } else if verified.is_clean() {
         styled(RED, "its repair is not finished")
     } else {
