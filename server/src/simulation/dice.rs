@@ -58,8 +58,8 @@ pub enum Stream {
 }
 
 thread_local! {
-    /// Each run has a thread of its own.
-    static NEMESIS: RefCell<Dice> = const { RefCell::new(Dice { state: 0, number: 0 }) };
+    /// Each run has a thread of its own. A scripted run does not call `seed`, and draws from this.
+    static NEMESIS: RefCell<Dice> = RefCell::new(Dice::new(Stream::Episodes, 0));
 }
 
 /// Call this first in a run.

@@ -92,7 +92,8 @@ async fn spread(world: &World, victim: NodeId, right: NodeId) {
     // It fails if the victim is not there, which only leaves the flaw where it is.
     drop(world.patient_client().snapshot(victim).await);
     restart_all(world);
-    sleep(6 * ELECTION_TIMEOUT).await;
+    // Without a pause, the right member is gone before the copy asks for a comparison.
+    sleep(pick(&[0, 6, 6]) * ELECTION_TIMEOUT).await;
     leave_behind(world, &[right]).await;
 }
 
@@ -149,10 +150,8 @@ async fn await_agreement(
             .iter()
             .all(|(status, is_flawed)| status.state_alarm.is_none() && *is_flawed == Some(false))
         {
-            if all
-                .iter()
-                .any(|(status, _)| status.metrics.state_rebuilds > 0)
-            {
+            for (status, _) in all.iter().filter(|(it, _)| it.metrics.state_rebuilds > 0) {
+                check_kept_copy(world, status.id);
                 world.monitor.count(Seen::StateRebuilt);
             }
             return;
@@ -165,6 +164,19 @@ async fn await_agreement(
             undisputed_at = now();
         }
     }
+}
+
+/// The files of an outvoted state must outlast a power cut.
+fn check_kept_copy(world: &World, id: NodeId) {
+    let disk = NodeDisk::of(world.machine(id));
+    let [kept, durable] = [disk.files(), disk.durable_files()].map(|mut files| {
+        files.retain(|path, _| path.starts_with("raft/outvoted-"));
+        files
+    });
+    assert!(
+        !kept.is_empty() && kept == durable,
+        "node {id} has no durable copy of its outvoted state"
+    );
 }
 
 /// Follows "Deciding a dispute" in `docs/alarms.md`. Returns whether all its steps have succeeded.

@@ -261,7 +261,7 @@ fn a_transfer_waits_for_a_restore() {
 
 #[test]
 fn a_leader_that_is_removed_or_stalled_passes_over_a_member_that_restores() {
-    let rules = [(LaterRule::SuccessorsHaveApplied, "can't serve")];
+    let rules = [(LaterRule::SuccessorsHaveApplied, "hands over to")];
     check_with(
         Some(Slow::Restore),
         4,
@@ -276,7 +276,11 @@ fn a_leader_that_is_removed_or_stalled_passes_over_a_member_that_restores() {
             }
             client.propose("work 0 a ").await.unwrap();
             let next = world.monitor.state().leaders.values().nth(before).copied();
-            assert_eq!(next, Some(NodeId(2)), "the successor can't serve");
+            assert_eq!(
+                next,
+                Some(NodeId(2)),
+                "the leader hands over to a member that can't serve"
+            );
         },
     );
 }
@@ -294,7 +298,7 @@ fn snapshots_take_no_flaw_to_all_members() {
         (LaterRule::CopiesHaveNoVote, "has reached all"),
         (LaterRule::DisputesStopSnapshots, "has reached all"),
     ];
-    check(4, &rules, |world, _| async move {
+    check(8, &rules, |world, _| async move {
         diverge(&world, LEADER, /* spreads */ true).await;
     });
 }

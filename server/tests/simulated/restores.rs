@@ -74,10 +74,20 @@ async fn start_restored(heir: Machine, dir: &'static str) {
 }
 
 /// Makes a call of any kind, and returns the clusters that it has used.
-async fn call(client: &mut Client, key: String, running: &[Machine]) -> Vec<String> {
+async fn call(
+    client: &mut Client,
+    key: String,
+    running: &[Machine],
+    is_pinned: bool,
+) -> Vec<String> {
     let answer = match draw(0..4) {
         0 => client.read("a").await,
         1 => client.read_any("a", Freshness::Linearizable).await,
+        // Any cluster may answer the stale read of a client that has made no other call.
+        2 if !is_pinned => {
+            drop(client.read_any("a", Freshness::Stale).await);
+            client.read("a").await
+        }
         2 => client.read_any("a", Freshness::Stale).await,
         _ => {
             // Whatever the client is told, the effect counts.
@@ -115,7 +125,8 @@ async fn restored_on_each_machine() -> Met {
         let down = running.remove(round % 3);
         stop(&[down]);
         let calls = clients.iter_mut().enumerate();
-        let calls = calls.map(|(n, client)| call(client, format!("k{round}-{n}"), &running));
+        let calls =
+            calls.map(|(n, client)| call(client, format!("k{round}-{n}"), &running, round > 0));
         used.extend(join_all(calls).await.concat());
         assert_eq!(used.len(), 1, "a client has used the clusters {used:?}");
         down.serve("new", &[]);
