@@ -7,6 +7,8 @@
 #[cfg(madsim)]
 pub mod model;
 pub mod rounds;
+#[cfg(test)]
+mod tests;
 mod trust;
 mod verdict;
 
@@ -71,6 +73,9 @@ struct Ledger {
     begun: Index,
     /// A majority has agreed after this entry, without this member.
     superseded: Index,
+    /// The end of the newest snapshot that has left, and the last marker at which this member has agreed.
+    sent_upto: Index,
+    agreed_upto: Index,
     /// How often the state was replaced.
     epoch: u64,
     /// The peers that were in a dispute when they were heard, since the last marker.
@@ -216,16 +221,25 @@ impl Comparisons {
         }) && reputation.admit_snapshot(last)
     }
 
-    /// During a dispute, a member that falls behind can catch up only from the log.
+    /// During a dispute, a member that falls behind can catch up only from the log. And until a copy has
+    /// been agreed, a snapshot could replace the last independent state.
     pub fn holds_log(&self) -> bool {
-        self.trust().is_disputed() && LaterRule::DisputesStopSnapshots.is_kept()
+        let ledger = lock(&self.ledger);
+        let is_copied = ledger.sent_upto.max(ledger.reputation.copied_upto) > ledger.agreed_upto;
+        (ledger.reputation.trust.is_disputed() || (is_copied && self.state_version.is_some()))
+            && LaterRule::DisputesStopSnapshots.is_kept()
     }
 
-    pub fn may_send_snapshot(&self, to: NodeId) -> bool {
-        let ledger = lock(&self.ledger);
-        ledger
+    /// Whether a piece of the snapshot up to `last` may leave. If so, it counts as sent.
+    pub fn release_snapshot(&self, to: NodeId, last: Index) -> bool {
+        let mut ledger = lock(&self.ledger);
+        let may_leave = ledger
             .reputation
-            .may_send_snapshot(ledger.discarded.contains(&to))
+            .may_send_snapshot(ledger.discarded.contains(&to));
+        if may_leave {
+            ledger.sent_upto = ledger.sent_upto.max(last);
+        }
+        may_leave
     }
 
     /// If the state is to be compared now, the entry that must be applied first.
@@ -280,6 +294,7 @@ impl Comparisons {
                  disputing,
                  begun,
                  superseded,
+                 agreed_upto,
                  ..
              }| {
                 for at in 0..rounds.len() {
@@ -303,6 +318,9 @@ impl Comparisons {
                     };
                     if verdict.is_final() || is_complete {
                         own.verdict = verdict;
+                    }
+                    if verdict == Verdict::Agreed {
+                        *agreed_upto = own.index.max(*agreed_upto);
                     }
                     // A snapshot may have kept a wrong state that later commands have overwritten.
                     if !is_outdated || verdict == Verdict::Outvoted {
@@ -388,35 +406,5 @@ impl Comparisons {
             .iter()
             .map(|it| it.own.clone())
             .collect()
-    }
-}
-
-#[test]
-fn an_open_round_does_not_renew_a_dispute_that_a_majority_has_ended() {
-    let comparisons = Comparisons {
-        node: 1,
-        state_version: Some(0),
-        ..Comparisons::default()
-    };
-    let is_disputed = || {
-        comparisons.judge(&[1, 2, 3].map(NodeId), |_| false);
-        comparisons.trust().is_disputed()
-    };
-    for marker in [5, 9].map(Index) {
-        comparisons.begin(marker, || Box::new(std::io::empty()));
-        comparisons.hashed(marker, 1);
-        let other = Ballot {
-            digest: 2,
-            is_vote: true,
-        };
-        lock(&comparisons.ledger)
-            .rounds
-            .back_mut()
-            .unwrap()
-            .ballots
-            .insert(NodeId(2), other);
-        assert!(is_disputed());
-        comparisons.yield_to_majority(marker);
-        assert!(!is_disputed());
     }
 }

@@ -281,7 +281,7 @@ impl Core {
     fn send_envelopes(&mut self) {
         let comparisons = &self.shared.comparisons;
         let may_leave = |it: &Envelope| {
-            snapshot_in(it).is_none() || comparisons.may_send_snapshot(it.receiver())
+            snapshot_in(it).is_none_or(|last| comparisons.release_snapshot(it.receiver(), last))
         };
         self.links
             .send(&self.shared, self.node.drain_envelopes().filter(may_leave));
