@@ -51,22 +51,25 @@ pub async fn strike(
     let (mut operator, backup) = (cluster.client(), cluster.dir.path().join("backup"));
     let operate = async {
         progress(history, draw("delay", 200) as u64).await;
-        let result = match call {
-            "backup" => operator
-                .backup(&backup)
-                .await
-                .map(|_| fs::remove_file(&backup).unwrap()),
-            "compare" => operator.compare_states().await.map(drop),
-            "transfer" => operator.transfer_leadership(at).await,
-            _ => operator.snapshot(at).await.map(drop),
+        // The fault may fail the call, but a repetition must succeed in the end.
+        let succeeds = async {
+            loop {
+                let result = match call {
+                    "backup" => operator
+                        .backup(&backup)
+                        .await
+                        .map(|_| fs::remove_file(&backup).unwrap()),
+                    "compare" => operator.compare_states().await.map(drop),
+                    "transfer" => operator.transfer_leadership(at).await,
+                    _ => operator.snapshot(at).await.map(drop),
+                };
+                match result {
+                    Err(Error::Unavailable(_) | Error::Unknown(_)) => progress(history, 300).await,
+                    result => return result.unwrap(),
+                };
+            }
         };
-        assert!(
-            matches!(
-                result,
-                Ok(()) | Err(Error::Unavailable(_) | Error::Unknown(_))
-            ),
-            "{result:?}"
-        );
+        patiently(call, succeeds).await;
     };
     let dir = cluster.dir.path().join(format!("kv-data/{victim}"));
     let harm = async {
