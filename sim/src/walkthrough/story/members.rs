@@ -158,8 +158,22 @@ pub(super) fn explain_save(
 ) -> Option<Explanation> {
     let last = meta.last_index;
     let covered = |event| Configuration::set_by(event).filter(|change| change.since <= last);
+    let founded = || {
+        let founders = |event: &TraceEvent| match event {
+            TraceEvent::Members(members) if members.voters.contains(&node) => Some(members.clone()),
+            _ => None,
+        };
+        let (at, members) = run.events(0..run.failed_at).pick(founders).next()?;
+        Some((
+            at,
+            Configuration {
+                since: Index(0),
+                members,
+            },
+        ))
+    };
     let (changed_at, Configuration { since, members }) =
-        run.latest(node, run.failed_at, covered)?;
+        run.latest(node, run.failed_at, covered).or_else(founded)?;
     if members == meta.membership {
         return None;
     }
