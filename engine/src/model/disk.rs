@@ -186,6 +186,12 @@ impl Disk for Files {
         self.aside.iter().map(span).collect()
     }
 
+    fn terms_aside(&self) -> Vec<TermStart> {
+        self.records_aside()
+            .filter_map(|it| TermStart::of_blank(it.into()))
+            .collect()
+    }
+
     fn entries_aside(&self, first: Position) -> Result<Vec<Entry>> {
         let mut entries = self.records_aside();
         let found = entries.find(|entry| Position::of(entry) == first);

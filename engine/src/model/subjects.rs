@@ -199,10 +199,21 @@ pub(super) const REUSED_TERM: Bounds = Bounds {
 pub(super) const DAMAGED_FORK: Bounds = Bounds {
     steps: 2,
     victims: &[1, 2, 3],
-    damages: |it| !it.is_silent(),
+    damages: |it| !it.is_silent() && it != Damage::MemberFile,
     limits: &[(Damages, 2), (Consents, 1)],
     more: &[(Consents, 1), (Elections, 1)],
     ..REUSED_TERM
+};
+
+/// Only the first entry of a term, in a file that was set aside, still has its nonce. Nothing has it if
+/// that entry is lost together with the file `member`, which `docs/repair.md` states as a limit.
+pub(super) const NONCE_ASIDE: Bounds = Bounds {
+    steps: 3,
+    more_steps: 0,
+    victims: &[2],
+    damages: |it| matches!(it, Damage::Entry(1) | Damage::MemberFile),
+    limits: &[(Damages, 2), (Elections, 1)],
+    ..DAMAGED_FORK
 };
 
 /// Member 3 has won a new term without an entry that member 1 has committed, and has sent nothing yet.

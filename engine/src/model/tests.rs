@@ -43,6 +43,7 @@ searches! {
     late_witness: LATE_WITNESS,
     reused_term: REUSED_TERM,
     damaged_fork: DAMAGED_FORK,
+    nonce_aside: NONCE_ASIDE,
     damaged_witness: DAMAGED_WITNESS,
     incomplete_leader: INCOMPLETE_LEADER,
     second_loss: SECOND_LOSS,

@@ -88,7 +88,7 @@ impl<S: StateMachine> Node<S> {
             && let Some(envelope) = self.backlog.held.pop_front()
         {
             self.backlog.held_ticks = 0;
-            // It was checked against an earlier state.
+            // The message was checked against an earlier state.
             if self.is_of_own_history(&envelope)
                 && let Some(message) = envelope.into_message()
                 && self.check_message(&message)?.is_ok()

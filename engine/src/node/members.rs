@@ -15,6 +15,13 @@ impl<S: StateMachine> Node<S> {
     /// loses its leadership before that, the next leader may undo the change: check that leader's
     /// [`Node::membership`].
     pub fn change_membership(&mut self, change: Change) -> Result<Result<(Index, Term), Refused>> {
+        if let Change::Promote(id) = change
+            && self.is_leader()
+            && self.membership().learners.contains(&id)
+            && self.is_first_peer_unsaved()
+        {
+            return Ok(Err(Refused::NotCaughtUp(id)));
+        }
         let now_ms = self.host.env.now_ms();
         let answer = self.raft.change_membership(change, now_ms, &self.store)?;
         self.drain()?; // carries out what Raft has decided

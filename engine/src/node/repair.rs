@@ -61,6 +61,10 @@ impl Disk for Files<'_> {
         self.aside.spans().collect()
     }
 
+    fn terms_aside(&self) -> Vec<TermStart> {
+        self.aside.terms.clone()
+    }
+
     fn entries_aside(&self, first: Position) -> Result<Vec<Entry>> {
         self.aside.entries(&self.store.directory(), first)
     }
@@ -224,6 +228,12 @@ impl<S: StateMachine> Node<S> {
             )
         });
         self.store.prepare_repair(cause.clone(), memory, state)
+    }
+
+    /// A sole founder refuses damage until it has saved a peer, so no second voter may depend on it yet.
+    pub(super) fn is_first_peer_unsaved(&self) -> bool {
+        let has_peer = |it: &Repairer| !it.protocol.memory().peers.is_empty();
+        self.repairer.as_deref().is_some_and(has_peer) && self.store.saved_memory().peers.is_empty()
     }
 
     /// The terms that a snapshot of the applied state stores.

@@ -6,7 +6,7 @@
 
 use std::ops::RangeInclusive;
 
-use crate::entry::{Entry, EntryKind};
+use crate::entry::{Entry, EntryKind, EntryRef};
 use crate::ids::{Index, Term};
 use crate::repair::Position;
 use crate::rule::rule;
@@ -30,6 +30,20 @@ pub(crate) struct TermStart {
 }
 
 impl TermStart {
+    /// `None` unless this is the first entry of its term, and has a nonce.
+    pub fn of_blank(entry: EntryRef<'_>) -> Option<Self> {
+        let (EntryKind::Blank, [prev_term, nonce, ..]) = (entry.kind, entry.data.as_chunks().0)
+        else {
+            return None;
+        };
+        let start = TermStart {
+            first: entry.index,
+            term: entry.term,
+            nonce: u64::from_le_bytes(*nonce),
+        };
+        (u64::from_le_bytes(*prev_term) != entry.term.0).then_some(start)
+    }
+
     fn gap(first: Index) -> Self {
         TermStart {
             first,
@@ -42,13 +56,6 @@ impl TermStart {
 /// The data of a blank entry. `repair/survey.rs` reads the term.
 pub(super) fn blank_data(prev_term: Term, nonce: u64) -> Vec<u8> {
     [prev_term.0.to_le_bytes(), nonce.to_le_bytes()].concat()
-}
-
-fn nonce_in(entry: &Entry) -> u64 {
-    match (entry.kind, entry.data.as_chunks().0) {
-        (EntryKind::Blank, [_prev_term, nonce, ..]) => u64::from_le_bytes(*nonce),
-        _ => 0,
-    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -90,7 +97,8 @@ impl History {
                 self.starts.truncate(self.count_upto(entry.index.prev()));
             }
             if self.starts.last().is_none_or(|it| it.term != entry.term) {
-                let (first, term, nonce) = (entry.index, entry.term, nonce_in(entry));
+                let (first, term) = (entry.index, entry.term);
+                let nonce = TermStart::of_blank(entry.into()).map_or(0, |it| it.nonce);
                 self.starts.push(TermStart { first, term, nonce });
             }
             self.last = entry.index;

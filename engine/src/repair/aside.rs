@@ -13,6 +13,7 @@ use crate::host::Env;
 use crate::ids::Index;
 use crate::job::run_now;
 use crate::log::segment::SegmentHeader;
+use crate::raft::history::TermStart;
 
 const DAMAGED: &str = "damaged-";
 const DISPLACED: &str = "displaced-";
@@ -44,11 +45,12 @@ pub(crate) async fn link(dir: &Dir, env: &dyn Env, name: &str, incarnation: u64)
 pub(crate) struct Aside {
     /// Each with its name and its nonce.
     segments: Vec<(String, u64, Vec<Piece>)>,
+    pub terms: Vec<TermStart>,
 }
 
 impl Aside {
     pub async fn read(dir: &Dir) -> Result<Self> {
-        let mut segments = Vec::new();
+        let (mut segments, mut terms) = (Vec::new(), Vec::new());
         for name in dir.list().await? {
             if !is_aside(&name) || !name.contains("-log-") {
                 continue;
@@ -56,11 +58,12 @@ impl Aside {
             let (mut bytes, _) = read_tolerantly(&dir.open(&name).await?).await?;
             let header = bytes.first_chunk().map(corrected);
             if let Some(Ok(Some(header))) = header.as_ref().map(SegmentHeader::decode) {
-                let pieces = survey(&mut bytes, &header, Index(u64::MAX)).pieces;
-                segments.push((name, header.nonce, pieces));
+                let found = survey(&mut bytes, &header, Index(u64::MAX));
+                terms.extend(found.terms);
+                segments.push((name, header.nonce, found.pieces));
             }
         }
-        Ok(Aside { segments })
+        Ok(Aside { segments, terms })
     }
 
     pub fn spans(&self) -> impl Iterator<Item = Span> {

@@ -11,6 +11,7 @@ use crate::knob::{Knob, Limit};
 use crate::log::record::{self, ALIGN, HEADER, Parsed, RecordHeader, Seed};
 use crate::log::segment::{Mark, SegmentHeader, start_mark};
 use crate::log::torn::is_unwritten;
+use crate::raft::history::TermStart;
 use crate::rule::rule;
 
 const READ_BYTES: Limit<usize> = Limit(64 << 10, Knob::SurveyBytes);
@@ -103,6 +104,8 @@ pub(crate) struct Piece {
 pub(crate) struct Survey {
     /// Also those that a later segment has replaced: they are entries of some log of the cluster.
     pub pieces: Vec<Piece>,
+    /// The terms whose first entry is intact.
+    pub terms: Vec<TermStart>,
     /// The end of the undamaged records at the start, or of those that count.
     pub sound_end: Mark,
     /// The records that count are followed by damage, and not by unwritten space.
@@ -186,6 +189,7 @@ pub(crate) fn survey(bytes: &mut [u8], segment: &SegmentHeader, until: Index) ->
     let (seed, start) = (Seed::new(segment.nonce), start_mark(segment));
     let mut survey = Survey {
         pieces: Vec::new(),
+        terms: Vec::new(),
         sound_end: start,
         is_damaged: false,
         last: None,
@@ -247,6 +251,11 @@ pub(crate) fn survey(bytes: &mut [u8], segment: &SegmentHeader, until: Index) ->
             is_intact,
             prev_term: follows.then_some(last.term).or_else(named),
         };
+        if is_intact {
+            survey
+                .terms
+                .extend(TermStart::of_blank(header.entry(&bytes[at..end])));
+        }
         add(&mut survey.pieces, span, at..end);
         (last, is_adjacent, next_at) = (span.end(), true, Some(end));
     }

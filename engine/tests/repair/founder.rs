@@ -95,7 +95,13 @@ fn a_founder_that_has_led_alone_rejoins_only_without_its_directory() {
 
 #[test]
 fn a_founder_that_has_led_alone_follows_no_leader_that_never_met_it() {
+    meets_a_stranger(true);
+    meets_a_stranger(false);
+}
+
+fn meets_a_stranger(carries_history: bool) {
     let mut cluster = grown();
+    cluster.carries_history = carries_history;
     cluster.close(1);
     cluster.ticks(40);
     let stranger = cluster.add_learner();

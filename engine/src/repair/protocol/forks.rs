@@ -3,6 +3,8 @@
 //! Each envelope has an [`Outline`] of its sender's log, and counts only if that agrees with the
 //! receiver's. This needs no memory of the peer. A member that is outnumbered stops for good.
 
+use std::cmp::Reverse;
+
 use super::{Context, Protocol};
 use crate::ids::{Index, NodeId};
 use crate::raft::history::{History, TermStart};
@@ -33,7 +35,10 @@ impl Protocol {
         self.memory.committed = self
             .surviving_commit(cx.raft)
             .unwrap_or(self.memory.committed);
-        self.terms_aside.clone_from(&self.memory.terms);
+        self.terms_aside = [cx.disk.terms_aside(), self.memory.terms.clone()].concat();
+        self.terms_aside
+            .sort_by_key(|it| Reverse((it.term, it.nonce)));
+        self.terms_aside.dedup();
         self.review_terms_aside(cx);
     }
 
@@ -189,7 +194,14 @@ impl Protocol {
     /// An index at which the sender's history differs from this member's. A leader of this term or a
     /// later one must have all that is committed here, if this member `knows_term`.
     fn contradiction(&self, envelope: &Envelope, knows_term: bool, raft: &Raft) -> Option<Index> {
-        let (theirs, committed) = (envelope.outline.0.as_ref()?, self.committed(raft));
+        let Some(theirs) = &envelope.outline.0 else {
+            // An older version or transport. Only a sole voter itself can have added another leader.
+            let is_stranger = envelope.stamp.is_some()
+                && raft.may_have_led_alone()
+                && raft.is_from_unknown_leader(envelope.message()?);
+            return is_stranger.then_some(raft.history.last);
+        };
+        let committed = self.committed(raft);
         let leads = envelope.message().is_some_and(|it| {
             it.term >= raft.term()
                 && matches!(it.body, Body::Append { .. } | Body::Heartbeat { .. })

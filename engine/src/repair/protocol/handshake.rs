@@ -8,7 +8,7 @@
 use super::forks::Fork;
 use super::{Context, Protocol};
 use crate::error::Result;
-use crate::ids::{Index, NodeId};
+use crate::ids::NodeId;
 use crate::raft::{Body, Message, Raft};
 use crate::repair::envelope::{Content, Hello, Note, Recall, Stamp};
 use crate::repair::memory::{Incarnation, Peer};
@@ -80,7 +80,7 @@ impl Protocol {
         if envelope.to != own || from == own || self.memory.is_diverged {
             return Ok(None);
         }
-        // The core keeps them for the install, if it takes this piece as the last one.
+        // The core keeps the terms for the install, if it takes this piece as the last one.
         if envelope.snapshot_end().is_some() && !cx.raft.is_storing_piece() {
             let history = envelope
                 .outline
@@ -144,11 +144,7 @@ impl Protocol {
     /// A peer has shown that this disk has gone back in time.
     fn lose_votes(&mut self, envelope: &Envelope, cx: &mut Context<'_>) {
         let raft = &mut *cx.raft;
-        // An older version or transport sends no outline, which would show what was committed alone.
-        let may_have_led_alone = raft.membership().voters == [self.memory.id]
-            && raft.doubt().is_none()
-            && raft.history.last > Index(0);
-        if may_have_led_alone && envelope.outline.0.is_none() {
+        if envelope.outline.0.is_none() && raft.may_have_led_alone() {
             return self.stop_for_good(envelope.from, raft);
         }
         (self.recall, self.has_clearance, self.is_repairing) = (Recall::Lost, false, true);

@@ -47,7 +47,9 @@ pub(crate) trait Disk {
     }
     /// The entries in the files that were set aside.
     fn spans_aside(&self) -> Vec<Span>;
-    /// Some of those, of one term, from `first` on.
+    /// The terms whose first entry is intact among those.
+    fn terms_aside(&self) -> Vec<TermStart>;
+    /// Some of the entries, of one term, from `first` on.
     fn entries_aside(&self, first: Position) -> Result<Vec<Entry>>;
     /// Whether the host reads this later, and then calls [`Protocol::pass_on_entries`].
     fn defers_fetch(&self, _to: NodeId, _first: Position, _bytes_max: usize) -> bool {
