@@ -292,7 +292,7 @@ fn a_plan_that_misses_the_default_nodes_is_checked_on_those_of_its_bug() {
 #[test]
 fn any_number_of_disks_may_go_bad_where_only_safety_is_asked() {
     let shell = Shell::new();
-    let report = shell.json("run --seeds 5 --unbounded --twice", 0);
+    let report = shell.json("run --first-seed 40 --seeds 5 --unbounded --twice", 0);
     // One seed rolls a member back while no witness is in reach.
     let outside = report["outside_fault_model"].as_array().expect("a list");
     assert_eq!(outside.len(), 1, "{report}");

@@ -13,7 +13,7 @@ const UNNOTICED: &str = "plan 3\nscenario repair\ncluster duration_ms=5000\n\
 
 /// The first of three seeds of `repair`, of which one is outside the fault model. If the generator
 /// changes, `cargo sim run --scenario repair` names such a seed.
-const FIRST_SEED: u64 = 2;
+const FIRST_SEED: u64 = 40;
 
 #[test]
 fn a_replay_is_inconclusive_and_meets_no_expectation() {

@@ -184,13 +184,13 @@ fn a_founder_that_goes_back_in_reach_of_its_peers_is_repaired() {
 
 #[test]
 fn a_run_outside_the_fault_model_fails_if_two_histories_are_joined() {
-    let plan = "plan 4\nscenario repair\ncluster nodes=3 duration_ms=4000\n\
+    let plan = "plan 4\nscenario repair\ncluster nodes=3 duration_ms=4000\nworkload clients=0\n\
         s1 @500 transfer n1\ns2 @1000 partition n3 for=1000\ns3 @1500 transfer n2\n\
         s4 @2000 kill n1 down=1500\ns5 @2000 roll_back n2 by=1000\n";
     let report = try_run(plan, false);
     assert_eq!(
         report.outside_fault_model(),
-        Some(UnnoticedLoss::WitnessesAway)
+        Some(UnnoticedLoss::WitnessesForgot)
     );
     assert_eq!(report.faults["forked-member-replaced"], 1);
     for bug in ["reused-term-joins-histories", "diverged-founder-rejoins"] {
@@ -230,7 +230,7 @@ fn a_founder_is_checked_against_entries_that_all_members_have_purged() {
         s1 @400 add_learner n2\ns4 @450 promote n2\ns5 @500 add_learner n3\ns6 @550 promote n3\n\
         s2 @2500 wipe n1 down=0\ns3 @2500 partition n1 for=450\n";
     let report = try_run(plan, false);
-    assert!(report.detail().starts_with("n1: 1/2 is two entries"));
+    assert!(report.detail().starts_with("n1: 1/1 is two entries"));
     let cause = report.outside_fault_model();
     assert_eq!(cause, Some(UnnoticedLoss::FounderAlone));
 }
@@ -238,7 +238,7 @@ fn a_founder_is_checked_against_entries_that_all_members_have_purged() {
 /// n1 is wiped while its first append stalls, so it has sent and committed nothing.
 #[test]
 fn a_founder_can_lose_its_vote_for_itself() {
-    let plan = "plan 3\nscenario repair\nseed 0x89907b\ncluster nodes=1 duration_ms=398\n\
+    let plan = "plan 3\nscenario repair\nseed 4\ncluster nodes=1 duration_ms=398\n\
         disk stall=1/100\nworkload clients=2\ns12 @342 wipe n1 down=0\n";
     let report = try_run(plan, false);
     assert!(report.detail().contains("lost its votes up to term 1, and"));
@@ -256,7 +256,7 @@ fn an_election_that_is_itself_the_violation_is_explained_by_its_voters_losses() 
     let report = try_run(plan, false);
     assert_eq!(
         report.detail().split(';').next(),
-        Some("n1 and n2 lead in term 1")
+        Some("n1 and n3 lead in term 1")
     );
     let cause = report.outside_fault_model();
     assert_eq!(cause, Some(UnnoticedLoss::WitnessesAway));
@@ -284,7 +284,8 @@ fn a_server_that_left_long_ago_is_no_peer_of_a_founder() {
     let report = try_run(&format!("{plan}s11 @4000 partition n2 for=900\n"), false);
     let cause = report.outside_fault_model();
     assert_eq!(cause, Some(UnnoticedLoss::FounderAlone));
-    assert_eq!(report.faults["founder-replaced"], 1);
+    // Neither of the two has an entry of the lost history.
+    assert!(!report.faults.contains_key("forked-member-replaced"));
 }
 
 /// n2 takes a message that n1 sent before its rollback, while n1 leads alone.

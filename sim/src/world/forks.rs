@@ -5,15 +5,12 @@ use std::any::Any;
 
 use afterimage_engine::NodeId;
 
+use super::World;
 use super::repair::engine;
-use super::{World, timeout_us};
 use crate::check::repair::{Act, RepairFact};
 use crate::fault_model::UnnoticedLoss;
 use crate::member::erased::AnyMessage;
 use crate::model::{Finding, RuleId};
-
-/// The members have this many election timeouts to notice a fork, once the faults have ended.
-const NOTICE_TIMEOUTS: u64 = 20;
 
 impl World {
     pub(super) fn has_left_fault_model(&self) -> bool {
@@ -31,7 +28,12 @@ impl World {
     pub(super) fn watch_forks(&mut self, act: &Act) -> bool {
         self.tell_repair(act.member, RepairFact::LeavesFaultModel);
         let mut offence = self.run_until_offence();
-        let waits = self.leader().is_none() && !self.is_finished && !self.recorder.is_overruled();
+        let waits = self.leader().is_none()
+            && self
+                .active()
+                .all(|id| self.machines[id.0 as usize - 1].is_up())
+            && !self.is_finished
+            && !self.recorder.is_overruled();
         if offence.is_none() && waits && self.accept_loss() {
             offence = self.run_until_offence();
         }
@@ -51,7 +53,7 @@ impl World {
     }
 
     fn run_until_offence(&mut self) -> Option<(NodeId, String)> {
-        let (from_us, for_us) = (self.now_us, NOTICE_TIMEOUTS * timeout_us(&self.plan));
+        let (from_us, for_us) = (self.now_us, self.plan.cluster.converge_ms * 1000);
         let offence = |world: &World| world.repair()?.forks.offence.clone();
         self.run_while(|world| {
             offence(world).is_none()
