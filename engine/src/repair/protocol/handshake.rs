@@ -169,6 +169,10 @@ impl Protocol {
                 if session.is_some_and(|session| stamp.recall < session.recall) {
                     peer.incarnation = known.incarnation;
                 }
+                // No session shows the order after a restart, but only a new lineage ends a doubt.
+                if peer.incarnation.lineage == known.incarnation.lineage {
+                    peer.incarnation.doubts_votes |= known.incarnation.doubts_votes;
+                }
             }
             // A late hello of an earlier incarnation has not seen what is remembered now.
             _ if known.is_some() && hello.checked != known => return,
