@@ -62,7 +62,8 @@ pub(super) struct Client {
     is_reader: bool,
     rng: SimRng,
     puts: u64,
-    /// The puts that it has given up on a timeout since the faults ended.
+    /// The puts that it has given up on a timeout since the faults ended. Each lengthens its timeout,
+    /// and an overdue client gets the longest.
     given_up: u64,
     /// The repeated requests that members have worked off since then, after the first answer.
     pub surplus_answers: u64,
@@ -215,6 +216,10 @@ impl World {
     pub(super) fn redirect(&mut self, client: u64, node: NodeId) {
         let index = client as usize - 1;
         self.clients[index].leader = Some(node);
+        // A client that gives each put up sooner than a round trip would never see an answer.
+        if !self.may_repeat_puts() {
+            self.clients[index].given_up = PATIENCE_MS;
+        }
         self.retry(index);
     }
 

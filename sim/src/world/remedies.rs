@@ -71,7 +71,13 @@ impl World {
             return false;
         };
         let model = self.recorder.model();
-        let first_lost = check.first_lost(self.held_with(check), model);
+        let mut held = self.held_with(check);
+        // A server whose addition is not committed offers its snapshot too.
+        let covered = self
+            .active()
+            .map(|id| model.node(id).store.snapshot_index());
+        held.covered.index = covered.fold(held.covered.index, Ord::max);
+        let first_lost = check.first_lost(held, model);
         // The checkers can't take a committed change of the membership back.
         let changed_at = model.members.as_ref().map(|(index, _)| *index);
         if first_lost.is_some() && first_lost <= changed_at {
