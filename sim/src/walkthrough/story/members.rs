@@ -158,22 +158,9 @@ pub(super) fn explain_save(
 ) -> Option<Explanation> {
     let last = meta.last_index;
     let covered = |event| Configuration::set_by(event).filter(|change| change.since <= last);
-    let founded = || {
-        let founders = |event: &TraceEvent| match event {
-            TraceEvent::Members(members) if members.voters.contains(&node) => Some(members.clone()),
-            _ => None,
-        };
-        let (at, members) = run.events(0..run.failed_at).pick(founders).next()?;
-        Some((
-            at,
-            Configuration {
-                since: Index(0),
-                members,
-            },
-        ))
-    };
-    let (changed_at, Configuration { since, members }) =
-        run.latest(node, run.failed_at, covered).or_else(founded)?;
+    let (changed_at, changed) = run.latest(node, run.failed_at, covered).unzip();
+    let founded = Some(Configuration::founded(run)).filter(|it| it.members.voters.contains(&node));
+    let Configuration { since, members } = changed.or(founded)?;
     if members == meta.membership {
         return None;
     }
@@ -187,10 +174,11 @@ pub(super) fn explain_save(
         finding: format!("n{node} saved a snapshot with the wrong members: {wrong}, not {right}."),
         reason: "A node that starts from it counts its majorities among the wrong nodes.".into(),
         fix: "Store in a snapshot the members that count at the last entry that it covers.",
-        notes: vec![
-            Note::new(changed_at, Tone::Promise, changes),
-            Note::new(run.failed_at, Tone::Mistake, saves).related_to([changed_at]),
-        ],
+        notes: (changed_at
+            .map(|at| Note::new(at, Tone::Promise, changes))
+            .into_iter())
+        .chain([Note::new(run.failed_at, Tone::Mistake, saves).related_to(changed_at)])
+        .collect(),
         ..Explanation::default()
     })
 }
@@ -202,6 +190,13 @@ struct Configuration {
 }
 
 impl Configuration {
+    fn founded(run: &History) -> Configuration {
+        Configuration {
+            since: Index(0),
+            members: Membership::of((1..=run.plan.cluster.nodes.into()).map(NodeId)),
+        }
+    }
+
     fn set_by(event: &TraceEvent) -> Option<Configuration> {
         let TraceEvent::Engine(Event::MembershipChanged { index, membership }) = event else {
             return None;
@@ -217,10 +212,7 @@ impl Configuration {
 fn in_use_by(run: &History, node: NodeId) -> Configuration {
     match run.latest(node, run.failed_at + 1, Configuration::set_by) {
         Some((_, changed)) => changed,
-        None => Configuration {
-            since: Index(0),
-            members: Membership::of((1..=run.plan.cluster.nodes.into()).map(NodeId)),
-        },
+        None => Configuration::founded(run),
     }
 }
 
