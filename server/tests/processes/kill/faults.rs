@@ -64,7 +64,10 @@ pub async fn strike(
                     _ => operator.snapshot(at).await.map(drop),
                 };
                 match result {
-                    Err(Error::Unavailable(_) | Error::Unknown(_)) => progress(history, 300).await,
+                    Err(error @ (Error::Unavailable(_) | Error::Unknown(_))) => {
+                        println!("{call} is repeated: {error}");
+                        progress(history, 300).await
+                    }
                     result => return result.unwrap(),
                 };
             }
