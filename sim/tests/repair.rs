@@ -186,11 +186,11 @@ fn a_founder_that_goes_back_in_reach_of_its_peers_is_repaired() {
 fn a_run_outside_the_fault_model_fails_if_two_histories_are_joined() {
     let plan = "plan 4\nscenario repair\ncluster nodes=3 duration_ms=4000\nworkload clients=0\n\
         s1 @500 transfer n1\ns2 @1000 partition n3 for=1000\ns3 @1500 transfer n2\n\
-        s4 @2000 kill n1 down=1500\ns5 @2000 roll_back n2 by=1000\n";
+        s4 @2000 partition n1 for=1500\ns5 @2000 roll_back n2 by=1000\n";
     let report = try_run(plan, false);
     assert_eq!(
         report.outside_fault_model(),
-        Some(UnnoticedLoss::WitnessesForgot)
+        Some(UnnoticedLoss::WitnessesAway)
     );
     assert_eq!(report.faults["forked-member-replaced"], 1);
     for bug in ["reused-term-joins-histories", "diverged-founder-rejoins"] {
