@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::{Client, NO_ANSWER};
+use super::Client;
+use super::attempts::NO_ANSWER;
 use crate::backup::{Incoming, SNAPSHOT_POLL};
 use crate::call::{Answer, Call};
 use crate::net::Line;
