@@ -41,6 +41,8 @@ pub struct Core {
     waiting: BTreeMap<Session, Caller>,
     /// Requests that the node gets together, so that they share a sync and a message.
     batch: Vec<Request>,
+    /// Only its capacity outlasts a flush.
+    outputs: Vec<Output>,
     /// Changes of the members or the leader that have begun.
     pending: Vec<(Pending, Caller)>,
     reads: Session,
@@ -68,6 +70,7 @@ impl Core {
             links,
             waiting: BTreeMap::new(),
             batch: Vec::new(),
+            outputs: Vec::new(),
             pending: Vec::new(),
             reads: Session {
                 client: READ_CLIENT,
@@ -88,7 +91,7 @@ impl Core {
     pub fn take(&mut self, work: Work) -> Result<()> {
         match work {
             Work::Call(call, caller) => self.call(call, caller),
-            Work::Message(message, refuse) => self.message(message, &refuse),
+            Work::Message(message, refuse) => self.message(*message, &refuse),
             Work::Tick(taken) => {
                 let _ = taken.send(());
                 self.tick()
@@ -259,7 +262,9 @@ impl Core {
         }
         self.send_envelopes();
         self.announce();
-        for output in self.node.outputs() {
+        let mut outputs = std::mem::take(&mut self.outputs);
+        outputs.extend(self.node.drain_outputs());
+        for output in outputs.drain(..) {
             match output {
                 Output::Send(_) => unreachable!("a node that repairs itself sends envelopes"),
                 Output::Reply {
@@ -269,6 +274,7 @@ impl Core {
                 } => self.reply(Session { client, sequence }, reply),
             }
         }
+        self.outputs = outputs;
         self.settle_pending();
         let leading = self.node.is_leader().then(|| self.node.term());
         if std::mem::replace(&mut self.leading, leading) != leading && leading.is_none() {

@@ -183,15 +183,17 @@ async fn answer(
         } else {
             _guest_call = slots.guest_call().filter(|_| call.is_of_operator());
             if _guest_call.is_none() {
-                return Ok(Held(turn_away(shared).await?, None));
+                return Ok(Held(Box::pin(turn_away(shared)).await?, None));
             }
         }
     }
     match call {
-        Call::BeginBackup if access.may_operate => Ok(Held(backup.begin(shared).await?, None)),
+        Call::BeginBackup if access.may_operate => {
+            Ok(Held(Box::pin(backup.begin(shared)).await?, None))
+        }
         Call::NextPiece if access.may_operate => Ok(Held(backup.next().await, None)),
         Call::Snapshot { node: None, .. } if access.may_operate => {
-            Ok(Held(backup.prepare(shared, call).await?, None))
+            Ok(Held(Box::pin(backup.prepare(shared, call)).await?, None))
         }
         call => forward::route(shared, access, call, working).await,
     }

@@ -105,7 +105,9 @@ async fn serve_peer(
             }
             notice_upgrade(shared, message.entries());
             notice_marker(shared, message.entries());
-            let sent = shared.inbox.send(Work::Message(message, refuse.clone()));
+            let sent = shared
+                .inbox
+                .send(Work::Message(Box::new(message), refuse.clone()));
             sent.await.map_err(|_| WireError::Closed)?;
         }
     };

@@ -25,7 +25,12 @@ pub async fn objection(shared: &Shared, call: &Call) -> Result<Option<Answer>, E
     let (Call::AddLearner(id, _) | Call::Promote(id)) = call else {
         return Ok(None);
     };
-    let (id, status) = (NodeId(*id), shared.status().await?);
+    // Boxed, or every call would move its large state.
+    Box::pin(objection_to(shared, call, NodeId(*id))).await
+}
+
+async fn objection_to(shared: &Shared, call: &Call, id: NodeId) -> Result<Option<Answer>, Error> {
+    let status = shared.status().await?;
     // By the time that the core gets the call, it may lead, and would take it unchecked.
     if status.role != Role::Leader {
         return Ok(Some(shared.redirect(status.leader)));

@@ -3,8 +3,6 @@
 //! Each is a number, a length and that many bytes. A reader skips the numbers that it does not
 //! know, so adding a field needs no new version.
 
-use std::collections::BTreeMap;
-
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_bytes::Bytes;
@@ -79,55 +77,105 @@ pub enum Field {
 
 /// A frame can't make its reader remember more fields than this.
 const FIELDS_MAX: usize = 256;
+/// The fields of a message between peers mostly fit into this many bytes.
+const USUAL_BYTES: usize = 256;
 
+/// They stay encoded, so that a frame needs one allocation for all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Fields(BTreeMap<u32, Vec<u8>>);
+pub struct Fields(Vec<u8>);
 
 impl Fields {
     /// Sets a field. A default value is left out.
-    pub fn with<T: Serialize + Default + PartialEq>(mut self, field: Field, value: &T) -> Self {
-        if *value != T::default() {
-            let bytes = postcard::to_allocvec(value).expect("every field can be encoded");
-            self.0.insert(field as u32, bytes);
+    pub fn with<T: Serialize + Default + PartialEq>(self, field: Field, value: &T) -> Self {
+        if *value == T::default() {
+            return self;
         }
-        self
+        let bytes = postcard::to_allocvec(value).expect("every field can be encoded");
+        self.with_bytes(field, &bytes)
     }
 
     /// Sets a field whose value the engine has encoded. An empty one is left out.
-    pub fn with_bytes(mut self, field: Field, bytes: Vec<u8>) -> Self {
-        if !bytes.is_empty() {
-            self.0.insert(field as u32, bytes);
+    pub fn with_bytes(mut self, field: Field, bytes: &[u8]) -> Self {
+        if bytes.is_empty() {
+            return self;
         }
-        self
+        // The order of the numbers makes the bytes of a frame independent of the order of the calls.
+        let number = field as u32;
+        let [at, end] = [number, number + 1].map(|least| {
+            let next = split(&self.0).find(|it| it.number >= least);
+            next.map_or(self.0.len(), |it| it.offset)
+        });
+        self.0.drain(at..end);
+        let len = self.0.len();
+        self.0.reserve(USUAL_BYTES.saturating_sub(len));
+        let out = postcard::to_extend(&(number, Bytes::new(bytes)), self.0);
+        let mut out = out.expect("a number and bytes can be encoded");
+        out[at..].rotate_left(len - at);
+        Fields(out)
+    }
+
+    fn find(&self, field: Field) -> Option<&[u8]> {
+        Some(split(&self.0).find(|it| it.number == field as u32)?.bytes)
     }
 
     pub fn bytes(&self, field: Field) -> &[u8] {
-        self.0.get(&(field as u32)).map_or(&[], Vec::as_slice)
+        self.find(field).unwrap_or_default()
     }
 
     /// A field that is absent has its default value.
     pub fn get<T: DeserializeOwned + Default>(&self, field: Field) -> Result<T, WireError> {
-        let bytes = self.0.get(&(field as u32));
-        bytes.map_or_else(|| Ok(T::default()), |bytes| decode(bytes))
+        self.find(field).map_or_else(|| Ok(T::default()), decode)
     }
 
-    pub(super) fn encode(&self, out: Vec<u8>) -> Vec<u8> {
-        self.0.iter().fold(out, |out, (number, bytes)| {
-            let out = postcard::to_extend(&(number, Bytes::new(bytes)), out);
-            out.expect("a number and bytes can be encoded")
-        })
+    pub(super) fn encode(&self, mut out: Vec<u8>) -> Vec<u8> {
+        out.extend_from_slice(&self.0);
+        out
     }
 
-    pub(super) fn decode(mut rest: &[u8]) -> Result<Self, WireError> {
-        let mut fields = BTreeMap::new();
+    pub(super) fn decode(all: &[u8]) -> Result<Self, WireError> {
+        let (mut rest, mut count, mut highest) = (all, 0, None);
         while !rest.is_empty() {
-            let ((number, bytes), after) = postcard::take_from_bytes::<(u32, &[u8])>(rest)?;
-            if fields.insert(number, bytes.to_vec()).is_some() || fields.len() > FIELDS_MAX {
+            let ((number, _), after) = postcard::take_from_bytes::<(u32, &[u8])>(rest)?;
+            let is_repeated =
+                Some(number) <= highest && split(all).take(count).any(|it| it.number == number);
+            if is_repeated || count == FIELDS_MAX {
                 let why = format!("it repeats a field, or has over {FIELDS_MAX}");
                 return Err(WireError::Garbage(why));
             }
-            rest = after;
+            (rest, count, highest) = (after, count + 1, highest.max(Some(number)));
         }
-        Ok(Fields(fields))
+        Ok(Fields(all.to_vec()))
     }
+}
+
+struct Encoded<'a> {
+    offset: usize,
+    number: u32,
+    bytes: &'a [u8],
+}
+
+fn split(all: &[u8]) -> impl Iterator<Item = Encoded<'_>> {
+    let mut rest = all;
+    std::iter::from_fn(move || {
+        let offset = all.len() - rest.len();
+        let ((number, bytes), after) = postcard::take_from_bytes(rest).ok()?;
+        rest = after;
+        Some(Encoded {
+            offset,
+            number,
+            bytes,
+        })
+    })
+}
+
+#[test]
+fn fields_are_sorted_and_the_last_value_counts() {
+    let fields = (Fields::default().with(Field::Format, &1u8))
+        .with(Field::Node, &2u8)
+        .with(Field::IsRemoved, &3u8)
+        .with(Field::Format, &(4u8, 4u8));
+    assert_eq!(fields.encode(vec![]), [2, 1, 3, 5, 2, 4, 4, 13, 1, 2]);
+    let unsorted = Fields::decode(&[13, 1, 2, 2, 1, 3]).unwrap();
+    assert_eq!(unsorted.bytes(Field::IsRemoved), [3]);
+    assert!(Fields::decode(&[2, 0, 13, 0, 2, 0]).is_err());
 }

@@ -40,8 +40,8 @@ impl<S> Framed<S> {
         let fields = match self.version {
             Version::V1 | Version::V2 => fields,
             _ => fields
-                .with_bytes(Field::Attachment, envelope.attachment())
-                .with_bytes(Field::History, envelope.history()),
+                .with_bytes(Field::Attachment, &envelope.attachment())
+                .with_bytes(Field::History, &envelope.history()),
         };
         match envelope.into_message().map(PeerMessage::from) {
             message if self.version >= Version::V3 => self.push_with(&message, &fields),

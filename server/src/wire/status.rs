@@ -137,7 +137,7 @@ pub fn to_fields(status: &Status) -> Fields {
     Fields::default()
         .with_bytes(
             Field::Repair,
-            if is_repairing {
+            &if is_repairing {
                 status.repair.to_bytes()
             } else {
                 Vec::new()

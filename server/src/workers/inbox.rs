@@ -19,8 +19,8 @@ const QUEUE_BYTES_MAX: usize = 32 << 20;
 
 pub enum Work {
     Call(Call, Caller),
-    /// With the way to close its connection, and say why.
-    Message(Envelope, mpsc::Sender<String>),
+    /// With the way to close its connection, and say why. The box keeps the far more frequent calls small.
+    Message(Box<Envelope>, mpsc::Sender<String>),
     /// With the way to say that it was taken.
     Tick(oneshot::Sender<()>),
     /// For a backup.
