@@ -68,6 +68,10 @@ impl Choices<'_> {
             // Without a peer, an open refuses damaged files.
             let has_peers = !member.saved().peers.is_empty();
             damages.retain(|it| (self.bounds.damages)(*it) && (has_peers || it.is_silent()));
+            // A stated limit: `member` may have the last copy of the nonce of entries set aside.
+            if self.bounds.has_late_witnesses && !member.files().aside.is_empty() {
+                damages.retain(|it| *it != Damage::MemberFile);
+            }
             inputs.extend(damages.into_iter().map(Input::Damage));
         }
         triggers.extend(inputs.into_iter().map(|input| Trigger::Input((id, input))));

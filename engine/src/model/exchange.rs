@@ -99,8 +99,13 @@ impl<'a> Exchange<'a> {
         } = self.cluster;
         for id in witnesses.meet(&self.step, stalled_saves, self.table).ids() {
             // A witness that has stopped tells nobody.
-            let has_stopped = self.cluster.members(self.table).any(Member::is_diverged);
-            if !self.cluster.member(id, self.table).has_noticed() && !has_stopped {
+            let runs = |id| !self.cluster.member(id, self.table).is_diverged();
+            let mut met = self
+                .cluster
+                .witnesses
+                .in_reach(id, &self.step, self.table)
+                .ids();
+            if !self.cluster.member(id, self.table).has_noticed() && runs(id) && met.any(runs) {
                 return Err(Violation::Unnoticed(id));
             }
         }

@@ -199,7 +199,7 @@ pub(super) const REUSED_TERM: Bounds = Bounds {
 pub(super) const DAMAGED_FORK: Bounds = Bounds {
     steps: 2,
     victims: &[1, 2, 3],
-    damages: |it| !it.is_silent() && it != Damage::MemberFile,
+    damages: |it| !it.is_silent(),
     limits: &[(Damages, 2), (Consents, 1)],
     more: &[(Consents, 1), (Elections, 1)],
     ..REUSED_TERM

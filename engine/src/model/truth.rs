@@ -155,8 +155,12 @@ impl Witnesses {
         met
     }
 
-    /// Whether the member can exchange messages with a witness throughout the step.
     fn is_in_reach(&self, id: NodeId, step: &Step, table: &Table) -> bool {
+        self.in_reach(id, step, table) != Group::default()
+    }
+
+    /// The witnesses with which the member can exchange messages throughout the step.
+    pub fn in_reach(&self, id: NodeId, step: &Step, table: &Table) -> Group {
         let is_disturbed = |witness: NodeId| match step.fault {
             Some(Fault {
                 kind: FaultKind::Lose | FaultKind::Hold,
@@ -168,7 +172,9 @@ impl Witnesses {
             }
             fault => fault.is_some_and(|fault| fault.kind == FaultKind::Cut),
         };
-        let mut witnesses = self.awaited[place(id)].unwrap_or_default().ids();
-        witnesses.any(|witness| step.reach.has(witness) && !is_disturbed(witness))
+        let witnesses = self.awaited[place(id)].unwrap_or_default().ids();
+        witnesses
+            .filter(|it| step.reach.has(*it) && !is_disturbed(*it))
+            .collect()
     }
 }

@@ -64,7 +64,7 @@ pub struct Raft {
     pub(super) abstain_ticks: u64,
     /// The members whose state machines could not serve now, as far as the host knows.
     pub(crate) unready: Vec<NodeId>,
-    /// Both only on a node that repairs itself: see `doubt.rs`.
+    /// Only a node that repairs itself has a doubt or a nonce: see `doubt.rs` and `history.rs`.
     pub(super) doubt: Option<Doubt>,
     pub(super) nonce: Option<u64>,
     pub(crate) history: History,

@@ -103,6 +103,24 @@ fn a_member_that_was_only_away_catches_up_across_forgotten_terms() {
     cluster.open(1).unwrap();
     cluster.ticks(60);
     assert!(cluster.is_sound());
+    cluster.close(1);
+    assert!(log_of(&cluster, 1).len() < 25, "it has got no snapshot");
+}
+
+#[test]
+fn an_installed_snapshot_has_the_terms_of_its_history() {
+    let mut cluster = forked(true, 2);
+    change_leaders(&mut cluster, 3);
+    cluster.propose(&[0; 3000]);
+    cluster.propose(&[0; 3000]);
+    save_and_restart(&mut cluster);
+    let joiner = cluster.add_learner();
+    cluster.close(2);
+    cluster.close(3);
+    cluster.open(joiner.0).unwrap();
+    cluster.open(1).unwrap();
+    cluster.ticks(60);
+    assert_eq!(cluster.node(joiner.0).repair_status().forked, [NodeId(1)]);
 }
 
 #[test]

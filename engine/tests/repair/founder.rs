@@ -76,7 +76,8 @@ fn a_founder_that_has_led_alone_rejoins_only_without_its_directory() {
         }
         cluster.open(2).unwrap();
         cluster.open(3).unwrap();
-        cluster.ticks(5);
+        // The first tick brings the handshake. From then on, it can answer no client.
+        never_leads(&mut cluster, 5);
         assert_eq!(cluster.errors.len(), 1, "{is_wiped} {starts}");
         assert!(cluster.open(1).unwrap_err().is_divergence());
         let inspector = Inspector::open_to_repair(Arc::new(OsFs), &cluster.path(1)).unwrap();

@@ -13,6 +13,12 @@ use crate::member::erased::AnyMessage;
 use crate::model::{Finding, RuleId};
 
 impl World {
+    /// Nothing else excuses a member that stops for good, or refuses a message.
+    pub(super) fn has_fork(&self) -> bool {
+        self.repair()
+            .is_some_and(|it| it.forks.is_watched && it.forks.has_any())
+    }
+
     pub(super) fn has_left_fault_model(&self) -> bool {
         self.repair().is_some_and(|it| it.forks.is_watched)
     }
@@ -21,6 +27,7 @@ impl World {
     pub(super) fn is_refused(&mut self, to: NodeId, message: &AnyMessage) -> bool {
         let envelope = (&**message as &dyn Any).downcast_ref();
         (envelope.zip(engine(self.machine(to)))).is_some_and(|(it, member)| member.refuses(it))
+            && self.has_fork()
     }
 
     /// Carries out the rest of the plan, and accepts the loss if the cluster then waits. Returns

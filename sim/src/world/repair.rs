@@ -133,6 +133,9 @@ impl World {
             return Claim::Nothing;
         }
         self.recorder.fact(to, Fact::Takes(envelope, number));
+        if matches!(envelope.name(), "snapshot" | "fetched-piece") {
+            self.tell_repair(to, RepairFact::TakesPiece(from));
+        }
         let last = envelope.message().and_then(|message| match message.body {
             Body::Vote {
                 last_index,
@@ -227,11 +230,8 @@ impl World {
             // stopped or have lost their votes.
             let is_stranded = check.has_gone_back(id)
                 && (model.node(id).membership.as_ref()).is_some_and(|(_, members)| {
-                    let is_active = |voter: &&NodeId| {
-                        self.active().any(|it| it == **voter)
-                            && (**voter == id || check.doubt(**voter) != Some(Doubt::Votes))
-                    };
-                    members.voters.iter().filter(is_active).count() * 2 <= members.voters.len()
+                    let running = self.active().map(|it| (it, check.doubt(it)));
+                    lacks_voters(id, &members.voters, running)
                         && model.is_quorum(|voter| voter == id)
                 });
             self.is_in_core(id)
@@ -257,4 +257,29 @@ impl World {
             Some(WaitCause::VotesForgotten)
         }
     }
+}
+
+/// Whether too few of the `running` members could vote for member `id`.
+fn lacks_voters(
+    id: NodeId,
+    voters: &[NodeId],
+    running: impl Iterator<Item = (NodeId, Option<Doubt>)>,
+) -> bool {
+    let able = running
+        .filter(|(it, doubt)| voters.contains(it) && (*it == id || *doubt != Some(Doubt::Votes)));
+    able.count() * 2 <= voters.len()
+}
+
+#[test]
+fn only_a_voter_that_is_stopped_or_without_its_votes_strands_a_member() {
+    let (voters, lost) = ([NodeId(1), NodeId(2)], Some(Doubt::Votes));
+    let lacks = |peer, doubt| {
+        lacks_voters(
+            NodeId(1),
+            &voters,
+            [(NodeId(1), lost), (NodeId(peer), doubt)].into_iter(),
+        )
+    };
+    assert!(lacks(2, lost) && lacks(3, None));
+    assert!(!lacks(2, None) && !lacks(2, Some(Doubt::Entries(Position::default()))));
 }

@@ -19,6 +19,8 @@ pub(crate) enum RepairFact<'a> {
     /// These peers run, and their links to the member work.
     Reaches(&'a [NodeId]),
     SendsLateTo(NodeId),
+    /// It takes a piece of this peer's snapshot.
+    TakesPiece(NodeId),
     Takes {
         from: NodeId,
         word: Word,
@@ -111,6 +113,7 @@ impl RepairCheck {
                     self.survivors.without_identities.insert(id);
                 }
             }
+            RepairFact::TakesPiece(from) => self.forks.takes_piece(id, from),
             RepairFact::LeavesFaultModel => self.forks.is_watched = true,
         }
         Ok(())

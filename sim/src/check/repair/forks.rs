@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use afterimage_engine::repair::Position;
-use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
+use afterimage_engine::{EntryId, Event, Index, NodeId, SnapshotMeta, Term};
 
 use super::witness::SAVES_UNTIL_DURABLE;
 use crate::trace::Contents;
@@ -18,11 +18,17 @@ fn key(entry: &EntryId) -> Key {
     (Position::new(entry.term, entry.index), entry.fingerprint)
 }
 
+fn only(mut entries: impl Iterator<Item = Key>) -> Option<Key> {
+    entries.next().filter(|_| entries.next().is_none())
+}
+
 #[derive(Clone, Default)]
 pub(crate) struct Forks {
     /// Each entry, and the one before it in its leader's log, if that is known.
     parents: BTreeMap<Key, Option<Key>>,
     members: BTreeMap<NodeId, Branch>,
+    /// The last entry of each term that any member has committed.
+    commits: BTreeMap<Term, Index>,
     /// The run has left the fault model. Until then, the other checkers demand more.
     pub is_watched: bool,
     /// The first member that has broken the promise, and what it has done.
@@ -34,6 +40,8 @@ pub(crate) struct Forks {
 struct Branch {
     log_end: Option<Key>,
     applied: Option<Key>,
+    /// The end of the log of the member whose piece of a snapshot it has taken last.
+    snapshot_source: Option<Key>,
     /// The last entry that the member knows to be committed: now, and at each of its last saves.
     committed: [Option<Key>; 1 + SAVES_UNTIL_DURABLE as usize],
 }
@@ -52,8 +60,35 @@ impl Forks {
 
     /// A snapshot names only the position of its last entry.
     fn only_entry_at(&self, term: Term, index: Index) -> Option<Key> {
-        let mut entries = self.entries_at(term, index);
-        entries.next().filter(|_| entries.next().is_none())
+        only(self.entries_at(term, index))
+    }
+
+    /// The entries at this position that can end the snapshot which the member has received.
+    fn received_at(&self, id: NodeId, meta: &SnapshotMeta) -> impl Iterator<Item = Key> {
+        let source = self.members.get(&id).and_then(|it| it.snapshot_source);
+        let is_clear = self
+            .only_entry_at(meta.last_term, meta.last_index)
+            .is_some();
+        (self.entries_at(meta.last_term, meta.last_index))
+            .filter(move |end| is_clear || !source.is_some_and(|it| self.are_apart(*end, it)))
+    }
+
+    pub(super) fn takes_piece(&mut self, id: NodeId, from: NodeId) {
+        let source = self.members.get(&from).and_then(|it| it.log_end);
+        self.members.entry(id).or_default().snapshot_source = source;
+    }
+
+    /// Whether a term has had two leaders, or a leader has lacked a committed entry.
+    pub fn has_any(&self) -> bool {
+        let all = self.parents.iter();
+        let firsts = all.filter(|(it, parent)| parent.is_none_or(|p| p.0.term != it.0.term));
+        let firsts = Vec::from_iter(firsts.map(|(it, _)| *it));
+        let lacks_commit = |first: &Key| {
+            let earlier = self.commits.range(..first.0.term);
+            (earlier.flat_map(|(term, index)| self.entries_at(*term, *index)))
+                .any(|it| self.are_apart(it, *first))
+        };
+        firsts.windows(2).any(|it| it[0].0.term == it[1].0.term) || firsts.iter().any(lacks_commit)
     }
 
     /// Whether no log can have both entries.
@@ -123,7 +158,7 @@ impl Forks {
                 meta,
                 kept_suffix: false,
             } => {
-                let end = self.only_entry_at(meta.last_term, meta.last_index);
+                let end = only(self.received_at(id, meta));
                 self.members.entry(id).or_default().log_end = end;
             }
             Event::Restored {
@@ -131,6 +166,10 @@ impl Forks {
                 last_term,
             } => {
                 self.applies(id, self.only_entry_at(*last_term, *last_index));
+            }
+            Event::Committed { index, term } => {
+                let last = self.commits.entry(*term).or_default();
+                *last = (*last).max(*index);
             }
             Event::Applied { entry } => self.applies(id, Some(key(entry))),
             _ => {}
@@ -153,11 +192,68 @@ impl Forks {
         let committed = branch.committed[0]?;
         let is_given_up = match event {
             Event::Appended { entries } => self.are_apart(key(entries.last()?), committed),
-            Event::SnapshotInstalled { meta, .. } => (self
-                .entries_at(meta.last_term, meta.last_index))
-            .all(|end| self.are_apart(end, committed)),
+            Event::SnapshotInstalled { meta, .. } => self
+                .received_at(id, meta)
+                .all(|end| self.are_apart(end, committed)),
             _ => false,
         };
         is_given_up.then(|| format!("takes a log without {}, which it has applied", committed.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The member's log begins with an entry of this term.
+    fn begin(forks: &mut Forks, id: u64, term: u64, fingerprint: u32, is_committed: bool) {
+        let (id, index, term) = (NodeId(id), Index(1), Term(term));
+        let entry = EntryId {
+            index,
+            term,
+            fingerprint,
+        };
+        forks.observe(
+            id,
+            &Event::Appended {
+                entries: vec![entry],
+            },
+        );
+        if is_committed {
+            forks.observe(id, &Event::Committed { index, term });
+            forks.observe(id, &Event::Applied { entry });
+        }
+    }
+
+    #[test]
+    fn a_dead_tail_is_no_fork() {
+        for (term, is_committed, is_fork) in [(2, false, false), (2, true, true), (1, false, true)]
+        {
+            let mut forks = Forks::default();
+            begin(&mut forks, 1, 1, 10, is_committed);
+            begin(&mut forks, 2, term, 20, false);
+            assert_eq!(forks.has_any(), is_fork);
+        }
+    }
+
+    #[test]
+    fn a_snapshot_is_of_its_senders_history() {
+        for (sender, is_offence) in [(2, false), (3, true)] {
+            let mut forks = Forks::default();
+            for (id, fingerprint) in [(1, 10), (2, 10), (3, 30)] {
+                begin(&mut forks, id, 1, fingerprint, true);
+            }
+            forks.takes_piece(NodeId(1), NodeId(sender));
+            let meta = SnapshotMeta {
+                last_index: Index(1),
+                last_term: Term(1),
+                membership: Default::default(),
+            };
+            let install = Event::SnapshotInstalled {
+                meta,
+                kept_suffix: false,
+            };
+            assert_eq!(forks.offence_in(NodeId(1), &install).is_some(), is_offence);
+        }
     }
 }
