@@ -49,11 +49,12 @@ pub mod __private {
     pub use crate::explain::text::groups;
     pub use crate::explain::timeline::pending_before;
     pub use crate::explore::own::launcher::{
-        Caller, EncodedAck, Launch, Launched, Launcher, Report,
+        Access, Caller, Deed, EncodedAck, Launch, Launched, Launcher, Report, SwitchPoint,
+        ThreadReport, Timers, Tracing,
     };
     pub use crate::explore::own::saved::SavedResult;
     pub use crate::explore::own::schedule::{Schedule, Switch};
-    pub use crate::explore::own::schedules::{explore_schedules, forwarding_acks};
+    pub use crate::explore::own::schedules::{ScheduleOptions, explore_schedules, forwarding_acks};
     pub use crate::health::{Ailment, HealthRecord};
     pub use crate::interposer::{
         INTERPOSER, Interposer, begin_run, report_escape, take_escape, write_back_maps,

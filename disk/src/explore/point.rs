@@ -7,7 +7,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::disk::{Capture, Keep, OpKind, SimFs};
+use crate::disk::{Capture, Fates, Keep, OpKind, SimFs, Unit};
+use crate::rng::hash;
 
 /// A crash point: a moment at which the power may go, or the process may die.
 #[derive(Debug)]
@@ -19,6 +20,50 @@ pub struct Point<P> {
     pub promised: P,
     /// A hash of `promised`. A state that was checked with the same promises is skipped.
     pub key: u64,
+}
+
+impl<P> Point<P> {
+    pub(crate) fn fork(&self) -> Self
+    where
+        P: Copy,
+    {
+        Point {
+            place: self.place.clone(),
+            disk: self.disk.fork(),
+            ..*self
+        }
+    }
+
+    /// The disk on which the next run starts.
+    pub(crate) fn crashed(&self, kind: &CrashKind) -> SimFs {
+        let disk = self.disk.fork();
+        match kind {
+            CrashKind::Cut(keep) => disk.power_cut_unreported(&Fates::Explicit(keep.clone())),
+            CrashKind::Kill => disk.kill(),
+        }
+        disk
+    }
+
+    /// If nothing is pending, a kill of the process leaves the same as a power cut. A
+    /// read-only filesystem has to be mounted again before anything can recover on it.
+    pub(crate) fn has_kill(&self, pending: &[Unit]) -> bool {
+        !pending.is_empty() && !self.disk.is_read_only()
+    }
+
+    /// The key of the state that a power cut leaves, from the hash of its image.
+    pub(crate) fn key_after_cut(&self, image: u64) -> u64 {
+        hash(&[image, self.key])
+    }
+
+    pub(crate) fn key_after_kill(&self, pending: &[Unit]) -> u64 {
+        // What is pending can still be lost later, so the IDs of its operations are in the key.
+        let mut parts = vec![self.disk.image_hash(), self.key];
+        let op_hash = |unit: &Unit| hash(&[unit.op.boot.into(), unit.op.n.into()]);
+        parts.extend(pending.iter().map(op_hash));
+        // After a failed sync the same changes are pending, but no later sync writes them.
+        parts.extend(self.disk.failed_syncs_hash());
+        hash(&parts)
+    }
 }
 
 /// Where in a run the crash comes.

@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use super::point::{CrashKind, Point, RecoveryRun, Trail};
 use crate::choices::{Level, Limits, choices};
-use crate::disk::{Fates, SimFs, Unit};
+use crate::disk::SimFs;
 use crate::parallel;
-use crate::rng::hash;
 use crate::shard::Shard;
 
 /// The number of runs that are done in parallel before their results are merged. It is fixed, so
@@ -74,6 +73,15 @@ pub struct Counts {
     pub recoveries: u64,
 }
 
+impl Counts {
+    pub(crate) fn add(&mut self, other: Counts) {
+        self.crash_points += other.crash_points;
+        self.states += other.states;
+        self.distinct_images += other.distinct_images;
+        self.recoveries += other.recoveries;
+    }
+}
+
 /// A crash, or a series of crashes, after which a rule is broken.
 #[derive(Debug)]
 pub struct FailedRecovery<V> {
@@ -130,12 +138,20 @@ pub fn search<S: SystemUnderTest>(
     bounds: Bounds,
     watch: &mut dyn FnMut(&Counts) -> bool,
 ) -> SearchResult<S::Violation> {
-    search_beyond(&mut Known::new(), system, points, bounds, watch)
+    search_beyond(
+        &mut Known::new(),
+        system,
+        points,
+        bounds,
+        &mut |counts, _| watch(counts),
+    )
 }
 
 /// For each state seen so far, the greatest `Task::crashes_left` with which it was queued. The key
 /// is a hash of the image, the promises and, after a kill, the unsynced changes.
 pub(crate) type Known = BTreeMap<u64, u32>;
+
+type Watch<'a, V> = dyn FnMut(&Counts, &[FailedRecovery<V>]) -> bool + 'a;
 
 /// Like [`search`], but skips the states of earlier searches, which must all have passed.
 pub(crate) fn search_beyond<S: SystemUnderTest>(
@@ -143,7 +159,7 @@ pub(crate) fn search_beyond<S: SystemUnderTest>(
     system: &S,
     points: Vec<Point<S::Promised>>,
     bounds: Bounds,
-    watch: &mut dyn FnMut(&Counts) -> bool,
+    watch: &mut Watch<'_, S::Violation>,
 ) -> SearchResult<S::Violation> {
     let mut search = Exploration {
         system,
@@ -182,7 +198,7 @@ impl<S: SystemUnderTest> Exploration<'_, S> {
     fn run(
         &mut self,
         points: Vec<Point<S::Promised>>,
-        watch: &mut dyn FnMut(&Counts) -> bool,
+        watch: &mut Watch<'_, S::Violation>,
     ) -> bool {
         let crashes_left = self.bounds.depth.saturating_sub(1);
         let mut points = points.into_iter();
@@ -211,16 +227,14 @@ impl<S: SystemUnderTest> Exploration<'_, S> {
         true
     }
 
-    fn should_go_on(&self, watch: &mut dyn FnMut(&Counts) -> bool) -> bool {
-        watch(&self.counts) && self.found.len() < self.bounds.violations
+    fn should_go_on(&self, watch: &mut Watch<'_, S::Violation>) -> bool {
+        watch(&self.counts, &self.found) && self.found.len() < self.bounds.violations
     }
 
     fn merge(&mut self, results: Vec<TaskResult<S::Promised, S::Violation>>) {
         let first = self.stack.len();
         for result in results {
-            self.counts.crash_points += result.counts.crash_points;
-            self.counts.states += result.counts.states;
-            self.counts.recoveries += result.counts.recoveries;
+            self.counts.add(result.counts);
             self.is_capped |= result.is_capped;
             if self.found.len() < self.bounds.violations {
                 self.found.extend(result.found);
@@ -251,11 +265,7 @@ impl<S: SystemUnderTest> Exploration<'_, S> {
     fn recover(&self, task: Task<S::Promised>) -> TaskResult<S::Promised, S::Violation> {
         let mut result = TaskResult::default();
         result.counts.recoveries = 1;
-        let disk = task.point.disk.fork();
-        match &task.crash_kind {
-            CrashKind::Cut(keep) => disk.power_cut_unreported(&Fates::Explicit(keep.clone())),
-            CrashKind::Kill => disk.kill(),
-        }
+        let disk = task.point.crashed(&task.crash_kind);
         let (promised, with_points) = (&task.point.promised, task.crashes_left > 0);
         let run = self
             .system
@@ -320,21 +330,13 @@ impl<S: SystemUnderTest> Exploration<'_, S> {
             choice.write(&mut kept);
             let image = predictor.hash(&kept);
             let crash_kind = || CrashKind::Cut(predictor.keep(&kept));
-            add(hash(&[image, point.key]), Some(image), &crash_kind);
+            add(point.key_after_cut(image), Some(image), &crash_kind);
         }
-        let units = predictor.units();
-        // If nothing is pending, a kill of the process leaves the same as a power cut. A
-        // read-only filesystem has to be mounted again before anything can recover on it.
-        if !units.is_empty() && !point.disk.is_read_only() {
+        if point.has_kill(predictor.units()) {
             result.counts.states += 1;
-            let image = point.disk.image_hash();
-            // What is pending can still be lost later, so the IDs of its operations are in the key.
-            let mut parts = vec![image, point.key];
-            let op_hash = |unit: &Unit| hash(&[unit.op.boot.into(), unit.op.n.into()]);
-            parts.extend(units.iter().map(op_hash));
-            // After a failed sync the same changes are pending, but no later sync writes them.
-            parts.extend(point.disk.failed_syncs_hash());
-            add(hash(&parts), None, &|| CrashKind::Kill);
+            add(point.key_after_kill(predictor.units()), None, &|| {
+                CrashKind::Kill
+            });
         }
     }
 }

@@ -104,6 +104,26 @@ impl<'a> Origin<'a> {
         })
     }
 
+    /// [`Origin::place`], and the innermost line of the first and the last dependency on the way. A
+    /// store's thread mostly waits within a channel or a lock of another crate.
+    pub(crate) fn describe_packages(self) -> Option<String> {
+        let own = self.innermost(Code::OwnLine);
+        let inner = self.0[..own.unwrap_or(self.0.len())].iter();
+        let mut lines = Vec::from_iter(
+            inner
+                .filter(|it| code_of(it) == Code::PackageLine)
+                .map(|it| &*it.place),
+        );
+        lines.dedup_by_key(|place| place.split('/').next());
+        let [last, .., first] = lines[..] else {
+            return self.describe();
+        };
+        Some(match own {
+            Some(own) => format!("{}, through {first} and {last}", self.0[own].place),
+            None => format!("{first}, through {last}"),
+        })
+    }
+
     pub(crate) fn has_line(self) -> bool {
         self.best() != self.innermost(Code::Function)
     }

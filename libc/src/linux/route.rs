@@ -48,6 +48,14 @@ pub(super) fn set_errno(errno: c_int) {
 
 #[inline(always)]
 pub(super) fn route(call: &Call) -> Option<isize> {
+    threads::uncounted(
+        #[inline(always)]
+        || dispatch(call),
+    )
+}
+
+#[inline(always)]
+fn dispatch(call: &Call) -> Option<isize> {
     match describe(call.number())?.1 {
         Shape::Descriptors(indexes) => {
             let mut fds = indexes.iter().map(|index| call.int(*index));

@@ -61,17 +61,26 @@ pub(super) fn install() -> io::Result<()> {
         sigaction(SIGSYS, std::ptr::null(), &raw mut former);
         former
     });
-    handle(SIGSYS, on_trap, SA_NODEFER)?;
+    handle(SIGSYS, on_trap, SA_NODEFER, None)?;
     add_filter(&mut filter())
 }
 
 pub(super) type Handler = unsafe extern "C" fn(c_int, *mut siginfo_t, *mut ucontext_t);
 
-pub(super) fn handle(signal: c_int, handler: Handler, flags: c_int) -> io::Result<()> {
+/// The signal `deferred` waits while the handler runs.
+pub(super) fn handle(
+    signal: c_int,
+    handler: Handler,
+    flags: c_int,
+    deferred: Option<c_int>,
+) -> io::Result<()> {
     // SAFETY: zeros are a valid `sigaction`, and the handler has the type that `SA_SIGINFO` demands.
     let result = unsafe {
         let mut action: sigaction = mem::zeroed();
         (action.sa_sigaction, action.sa_flags) = (handler as usize, SA_SIGINFO | flags);
+        if let Some(signal) = deferred {
+            sigaddset(&raw mut action.sa_mask, signal);
+        }
         sigaction(signal, &raw const action, std::ptr::null_mut())
     };
     (result == 0)

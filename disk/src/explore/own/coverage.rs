@@ -53,6 +53,17 @@ pub(super) const ALL_ACKS: &str = "acknowledgements: the check passes on an empt
 const OTHER_ERRORS: &str = "wrong answers after a fault, unless they are `Inconsistent`";
 const INCOMPLETE: [&str; 4] = [REAL_READS, ALL_ACKS, LATER_ACKS, CAPPED];
 
+pub(super) const SOME_FAULTS: &str = "some I/O faults";
+pub(super) const SOME_PLAIN_CRASHES: &str = "some crashes of the first schedule";
+pub(super) const SOME_OTHER_CRASHES: &str = "some crashes after a thread switch or a fault";
+pub(super) const SOME_DEEP_CRASHES: &str = "some crashes or faults during a recovery";
+const OVER_BUDGET: [&str; 4] = [
+    SOME_FAULTS,
+    SOME_PLAIN_CRASHES,
+    SOME_OTHER_CRASHES,
+    SOME_DEEP_CRASHES,
+];
+
 /// What happened in this run, if crashes follow it.
 pub(super) fn seen_in(explore: &Explore, role: Role, run: &ProcessRun) -> Seen {
     let is_recovery = matches!(role, Role::Recovery(_));
@@ -132,11 +143,16 @@ pub(super) fn write(f: &mut fmt::Formatter<'_>, not_covered: &[&'static str]) ->
         .iter()
         .partition(|item| INCOMPLETE.contains(item));
     absent.retain(|item| !not_tried.contains(item));
+    let over_budget = Vec::from_iter(absent.extract_if(.., |item| OVER_BUDGET.contains(item)));
     let lines = [
         ("also tried", tried.join(", ")),
         ("not covered, because it did not happen", absent.join(", ")),
         ("not tried", not_tried.join("; ")),
         ("INCOMPLETE, not tried", incomplete.join("; ")),
+        (
+            "INCOMPLETE, left out for lack of `effort`",
+            over_budget.join("; "),
+        ),
     ];
     let mut lines = lines.iter().filter(|(_, items)| !items.is_empty());
     lines.try_for_each(|(title, items)| write!(f, "\n{title}: {items}"))

@@ -6,12 +6,12 @@
 //! replayed, and the first one replaces the series that the search found. So the explanation, the
 //! trace and the replay key are of one crash.
 
+use super::effort::Limit;
 use super::fault_report;
 use super::process::{self, ProcessRun};
-use super::progress::ProgressLog;
 use super::replay::{Replay, Stage};
 use super::series::{Crash, Series};
-use super::store::{Acked, Store};
+use super::store::Acked;
 use super::under_test::StoreUnderTest;
 use crate::diagnostic::{Diagnostic, PLAIN, Topic};
 use crate::disk::{Fates, OpOutcome, OpRecord, Unit};
@@ -30,11 +30,13 @@ const FINDINGS_MAX: usize = 10;
 /// this many events before the crash are, with this many checks.
 const SAMPLED_EVENTS: usize = 64;
 const SAMPLED_CHECKS: u64 = 5_000;
+/// The same holds for a store that is too slow for this many checks at each crash point.
+const CHECKS_PER_POINT: u64 = 4;
 
 /// The explanation, and the series that it is about.
 pub(super) fn explain(under_test: &StoreUnderTest<'_>, series: Series) -> (Series, String) {
     let replay = Replay::of(under_test, &series);
-    let explained = if !replay.fails_only_at_the_end() {
+    let explained = if !replay.fails_only_at_the_end() || series == Series::default() {
         (None, String::new())
     } else if series.has_faults() {
         (None, fault_report::text(under_test, &series, &replay))
@@ -71,8 +73,9 @@ fn unexplained(under_test: &StoreUnderTest<'_>, series: &Series) -> String {
 }
 
 struct Recorded<'a> {
-    store: &'a dyn Store,
-    progress: &'a ProgressLog,
+    under_test: &'a StoreUnderTest<'a>,
+    /// `None` if the runs are cheap enough for a complete search.
+    limit: Option<Limit<'a>>,
     recording: Recording,
     /// For each event, the number of its operation in its process. `None`: an acknowledgement.
     numbers: Vec<Option<u32>>,
@@ -93,13 +96,15 @@ impl<'a> Recorded<'a> {
             .iter()
             .rposition(|crash| crash.kind != CrashKind::Kill);
         let first = last_cut.map_or(0, |index| index + 1);
-        let is_sampled = under_test.explore.seeds.is_some();
+        let is_sampled = under_test.explore.seeds.is_some()
+            || under_test.effort.runs_per_stage()
+                < CHECKS_PER_POINT * replay.stages[earlier.len()].run.points.len() as u64;
         let mut recording = Recording::starting_on(&replay.stages[first].disk);
-        let mut acked = vec![replay.stages[first].role.acked()];
+        let mut acked = vec![replay.stages[first].run.acked(0)];
         let (mut numbers, mut starts, mut last) = (Vec::new(), Vec::new(), None);
         for index in first..series.crashes.len() {
             let Stage { disk, role, .. } = &replay.stages[index];
-            let run = ProcessRun::recorded(under_test.store, disk, *role, &mut recording);
+            let run = ProcessRun::recorded(under_test, disk, *role, &mut recording);
             let crash = (index < earlier.len() || is_sampled).then(|| &series.crashes[index]);
             let stage = Stage::new(disk.clone(), *role, run, crash);
             starts.push(numbers.len());
@@ -114,8 +119,9 @@ impl<'a> Recorded<'a> {
             last = Some(stage.run);
         }
         Some(Recorded {
-            store: under_test.store,
-            progress: &under_test.progress,
+            under_test,
+            limit: (is_sampled || under_test.store.is_scheduled())
+                .then(|| under_test.effort.limit_stage()),
             recording,
             numbers,
             starts,
@@ -140,15 +146,17 @@ impl<'a> Recorded<'a> {
             profile: explore.profile,
             level: explore.bounds.level,
             // Jobs check ahead, and a search that is stopped takes their verdicts.
-            jobs: if self.checks_max < u64::MAX {
+            jobs: if self.limit.is_some() {
                 1
             } else {
                 explore.bounds.jobs
             },
             findings_max: FINDINGS_MAX,
-            safe_events: self
-                .last_start()
-                .max(explore.seeds.map_or(0, |_| sampled_from)),
+            safe_events: self.last_start().max(if self.checks_max < u64::MAX {
+                sampled_from
+            } else {
+                0
+            }),
             ..Options::default()
         };
         let mut outcome = explain::search_recording(&self.recording, options, self);
@@ -164,14 +172,15 @@ impl<'a> Recorded<'a> {
             .filter_map(|(finding, mut diagnostic)| {
                 let mut series = series.clone();
                 *series.crashes.last_mut()? = self.crash_of(&finding.crash)?;
-                diagnostic.message = Replay::of(under_test, &series).violation?;
+                let replay = Replay::of(under_test, &series);
+                diagnostic.message = replay.violation?;
                 self.note_inherited(finding, &mut diagnostic);
-                (!finding.unexplained).then_some((diagnostic, series))
+                (!finding.unexplained).then_some((diagnostic, series, replay.key))
             });
         let mut all = Vec::from_iter(replayed);
-        all.sort_by_key(|(diagnostic, _)| diagnostic.rank);
+        all.sort_by_key(|(diagnostic, ..)| diagnostic.rank);
         match all.first() {
-            Some((_, first)) => (Some(first.clone()), text(self.store, &all)),
+            Some((_, first, _)) => (Some(first.clone()), text(&all)),
             None => (None, unexplained(under_test, series)),
         }
     }
@@ -229,7 +238,7 @@ impl<'a> Recorded<'a> {
     }
 }
 
-fn text(store: &dyn Store, all: &[(Diagnostic, Series)]) -> String {
+fn text(all: &[(Diagnostic, Series, String)]) -> String {
     let mut paragraphs = Vec::new();
     if let earlier @ 1.. = all[0].1.crashes.len() - 1 {
         paragraphs.push(paragraph(&format!(
@@ -238,13 +247,9 @@ fn text(store: &dyn Store, all: &[(Diagnostic, Series)]) -> String {
             earlier + 1
         )));
     }
-    paragraphs.extend(all.iter().map(|(diagnostic, _)| diagnostic.render(PLAIN)));
+    paragraphs.extend(all.iter().map(|(diagnostic, ..)| diagnostic.render(PLAIN)));
     if all.len() > 1 {
-        let keys = Vec::from_iter(
-            all[1..]
-                .iter()
-                .map(|(_, series)| format!("'{}'", store.key(series))),
-        );
+        let keys = Vec::from_iter(all[1..].iter().map(|(.., key)| format!("'{key}'")));
         paragraphs.push(format!(
             "The trace below is of the first of these. The replay keys of the others:\n  {}\n",
             keys.join("\n  ")
@@ -280,11 +285,15 @@ fn paragraph(text: &str) -> String {
 
 impl StateChecker for Recorded<'_> {
     fn check(&self, request: &CheckRequest<'_>) -> Result<Verdict, CheckError> {
-        self.progress.count_run();
-        Ok(process::check(self.store, request.disk, self.acked[request.acknowledged]).into())
+        Ok(process::check(
+            self.under_test,
+            request.disk,
+            self.acked[request.acknowledged],
+        )
+        .into())
     }
 
     fn go_on(&self, progress: &Progress) -> bool {
-        progress.checks < self.checks_max
+        progress.checks < self.checks_max && !self.limit.as_ref().is_some_and(Limit::is_reached)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{REPLAY, coverage};
+use super::{REPLAY, coverage, schedule};
 use crate::explore::search::Counts;
 use crate::lines::wrapped;
 use crate::numbers::plural;
@@ -67,7 +67,7 @@ pub struct ExploredSchedules {
     pub explored: Explored,
     /// How many schedules of the workload were run.
     pub schedules: u64,
-    /// Those whose file calls differ from those of all earlier ones. Only they are crashed.
+    /// Those whose file calls, without a fault, differ from those of all earlier ones.
     pub distinct_schedules: u64,
     /// The most threads that a run of the workload has started, its first one included.
     pub threads: u32,
@@ -76,6 +76,7 @@ pub struct ExploredSchedules {
     /// The system did not let address space layout randomization be turned off. A store that depends
     /// on addresses then takes another course in the next run of the test.
     pub has_random_addresses: bool,
+    pub(super) notes: Vec<String>,
 }
 
 impl ExploredSchedules {
@@ -103,6 +104,9 @@ impl fmt::Display for ExploredSchedules {
                 self.distinct_schedules,
                 self.digest
             )?;
+            self.notes
+                .iter()
+                .try_for_each(|note| write!(f, "\n{note}"))?;
         }
         if self.has_random_addresses {
             f.write_str(
@@ -153,7 +157,27 @@ impl fmt::Display for Failure {
             return Ok(());
         }
         write!(f, "{}", self.trace)?;
-        let command = format!("{REPLAY}='{}' cargo test {test}", self.crashes);
+        // Thread switches fit only the build that has found them.
+        let profile = profile_flag().filter(|_| self.crashes.starts_with(schedule::PREFIX));
+        let command = format!(
+            "{REPLAY}='{}' cargo test {}{test}",
+            self.crashes,
+            profile.unwrap_or_default()
+        );
         write!(f, "see it again: {}", command.trim_end())
+    }
+}
+
+/// Cargo puts a test into `PROFILE/deps`.
+fn profile_flag() -> Option<String> {
+    let program = std::env::current_exe().ok()?;
+    let deps = program.parent().filter(|it| it.ends_with("deps"))?;
+    match deps.parent()?.file_name()?.to_str()? {
+        "debug" => None,
+        "release" => Some("--release ".to_owned()),
+        name => (name
+            .chars()
+            .all(|it| it.is_alphanumeric() || "-_".contains(it)))
+        .then(|| format!("--profile {name} ")),
     }
 }

@@ -128,7 +128,7 @@ fn sequel(stage: &Stage, at: usize) -> Vec<String> {
 fn source(under_test: &StoreUnderTest<'_>, stage: &Stage, op: &OpRecord) -> Option<String> {
     let number = op.kind.mutates().then_some(op.n as u32)?;
     let mut recording = Recording::starting_on(&stage.disk);
-    let run = ProcessRun::recorded(under_test.store, &stage.disk, stage.role, &mut recording);
+    let run = ProcessRun::recorded(under_test, &stage.disk, stage.role, &mut recording);
     let numbers = numbers_of(&Stage::new(stage.disk.clone(), stage.role, run, None));
     let event = numbers.iter().position(|found| *found == Some(number))?;
     Origin::of(&recording, recording.events.get(event)?.stack).describe()

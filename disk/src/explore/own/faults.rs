@@ -47,38 +47,39 @@ impl Fault {
     }
 }
 
-/// Each way in which one of these operations may go wrong, as the faults to arm for it.
-pub(super) fn all(ops: &[OpRecord]) -> Vec<Vec<Fault>> {
+/// Each way in which one of these operations may go wrong, as its index and the faults to arm for it.
+pub(super) fn by_operation(ops: &[OpRecord]) -> Vec<(usize, Vec<Fault>)> {
     let mut all = Vec::new();
     let mut counts: BTreeMap<OpKind, u64> = BTreeMap::new();
     let mut shortened = 0;
-    for op in ops {
+    for (at, op) in ops.iter().enumerate() {
+        let mut add = |faults| all.push((at, faults));
         let count = counts.entry(op.kind).or_default();
         *count += 1;
         let nth = *count;
         let once = |kind| Fault::once(kind, op.kind, nth);
-        all.push(vec![once(FaultKind::Eio)]);
+        add(vec![once(FaultKind::Eio)]);
         if op.kind.mutates() {
-            all.push(vec![once(FaultKind::EioDone)]);
+            add(vec![once(FaultKind::EioDone)]);
         }
         if op.kind.mutates() && !matches!(op.kind, OpKind::Unlink | OpKind::RemoveDir) {
-            all.push(vec![once(FaultKind::Enospc)]);
+            add(vec![once(FaultKind::Enospc)]);
         }
         if op.kind != OpKind::Write {
             continue;
         }
         let last = nth + FULL_WRITES - 1;
-        all.push(vec![Fault {
+        add(vec![Fault {
             last,
             ..once(FaultKind::Enospc)
         }]);
         if can_be_short(op.kind, op.offset, op.len) {
             shortened += 1;
             let short = Fault::once(FaultKind::Short, op.kind, shortened);
-            all.push(vec![short]);
+            add(vec![short]);
             // The disk fills up in the middle of the write.
             let rest = Fault::once(FaultKind::Enospc, op.kind, nth + 1);
-            all.push(vec![short, rest]);
+            add(vec![short, rest]);
         }
     }
     all

@@ -3,11 +3,13 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use afterimage_fs::Fs;
 use serde::{Deserialize, Serialize};
 
 use super::schedule::{Schedule, Switch};
+pub use super::switch_point::{Access, SwitchPoint};
 use crate::recording::origin::Origin;
 use crate::recording::stacks::Stacks;
 
@@ -16,6 +18,9 @@ pub trait Launcher: Sync {
     fn run(&self, launch: &Launch, fs: Arc<dyn Fs>, report: &mut dyn FnMut(Report)) -> Launched;
 
     fn has_random_addresses(&self) -> bool;
+
+    /// Where a thread can be preempted, in words.
+    fn switch_points(&self) -> String;
 }
 
 /// All that decides what a process does, besides its disk.
@@ -28,10 +33,29 @@ pub struct Launch {
     pub seed: u64,
     /// For how long its machine has existed.
     pub age_s: u64,
+    pub timers: Timers,
     /// These ask for more reports, and do not change what it does.
+    pub tracing: Tracing,
     pub wants_stacks: bool,
     pub wants_calls: bool,
     pub wants_output: bool,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Timers {
+    /// A thread that can run is kept waiting for at most this long.
+    pub stall_ns_max: u64,
+    /// The other threads may go on for this long after the workload has returned.
+    pub linger_ns: u64,
+}
+
+/// Which switch points a process lists.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum Tracing {
+    Nothing,
+    Calls,
+    /// The calls and the atomics.
+    Atomics,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -49,11 +73,41 @@ impl fmt::Debug for EncodedAck {
 
 /// What a process does, at the moment when it does so.
 pub enum Report {
-    /// The next change or acknowledgement is another thread's than the last one.
-    Turn(Caller),
+    Turn(Caller, Deed),
     Ack(EncodedAck),
-    /// A file operation or an acknowledgement in words, with its thread and a hash of its data.
-    Call(String),
+}
+
+/// Why a trace names a thread. Threads count from 1.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum Deed {
+    /// It makes the next change or acknowledgement, and has not made the last one.
+    Changes,
+    Opens,
+    GivesWay {
+        to: u32,
+    },
+    Stalls {
+        to: u32,
+        ns: u64,
+    },
+    WakesSpuriously,
+    Lingers,
+}
+
+impl Deed {
+    /// What the scheduler does to the thread, if anything.
+    pub(super) fn intervention(self) -> Option<String> {
+        Some(match self {
+            Deed::Changes | Deed::Opens => return None,
+            Deed::GivesWay { to } => format!("gives way to thread {to}"),
+            Deed::Stalls { to, ns } => format!(
+                "a stall of {:.1?} lets the timer of thread {to} fire",
+                Duration::from_nanos(ns)
+            ),
+            Deed::WakesSpuriously => "a spurious wake-up ends its wait".to_owned(),
+            Deed::Lingers => "the workload returns, and its threads and timers linger".to_owned(),
+        })
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -66,7 +120,7 @@ pub struct Caller {
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.thread)?;
-        match Origin(&Stacks::resolve(&self.stack)).describe() {
+        match Origin(&Stacks::resolve(&self.stack)).describe_packages() {
             Some(place) => write!(f, " at {place}"),
             None => Ok(()),
         }
@@ -78,7 +132,28 @@ pub struct Launched {
     pub error: Option<String>,
     /// No injected fault excuses the error.
     pub is_inconsistent: bool,
-    pub threads: u32,
+    pub caught_panic: Option<String>,
+    pub threads: Vec<ThreadReport>,
+    /// The age of its machine at its end.
+    pub age_s: u64,
+    /// An estimate that is the same in each run.
+    pub cost_us: u64,
+    /// Each file operation and acknowledgement in words, with its thread and a hash of its data.
+    pub calls: Vec<String>,
+    #[serde(skip)]
+    pub points: Vec<SwitchPoint>,
+    /// It had too many switch points or threads to list them all, or was killed.
+    pub lacks_points: bool,
+    /// A hash of the steps and atomics of all threads up to the last switch.
+    pub course: Option<u64>,
+    /// The first switch of its schedule that could not be made.
+    pub missed_switch: Option<Switch>,
     /// Where it departed from the plain schedule. `None`: too often to be listed.
     pub switches: Option<Vec<Switch>>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ThreadReport {
+    pub name: String,
+    pub has_used_disk: bool,
 }

@@ -1,19 +1,21 @@
 //! Tests a store of your own against every crash: [`Explore`] is what a test calls.
 
 mod coverage;
+mod effort;
 mod explanation;
 mod explored;
 mod fault_report;
 mod faults;
 pub(crate) mod launcher;
 mod process;
-mod progress;
 mod replay;
 pub(crate) mod saved;
 pub(crate) mod schedule;
 pub(crate) mod schedules;
 mod series;
+mod shrink;
 mod store;
+mod switch_point;
 mod under_test;
 mod vacuity;
 
@@ -252,7 +254,7 @@ impl Explore {
         let Ok(key) = std::env::var(REPLAY) else {
             return under_test.run();
         };
-        under_test.replayed(&parsed(&key, &key))
+        under_test.replayed(&parsed(&key, &key), None)
     }
 }
 

@@ -5,7 +5,9 @@
 use std::sync::Arc;
 
 use super::faults::Fault;
-use super::store::{Ack, Acked, Observer, Role, Stop, Store, Turn};
+use super::launcher::Launched;
+use super::store::{Ack, Acked, Observer, Role, Stop, Turn};
+use super::under_test::StoreUnderTest;
 use crate::disk::{OpOutcome, OpRecord, SimFs};
 use crate::explore::point::{Place, Point};
 use crate::recording::{Recording, Tape};
@@ -16,8 +18,9 @@ pub(super) struct ProcessRun {
     /// All its file operations, reads included.
     pub ops: Vec<OpRecord>,
     pub acks: Vec<Ack>,
-    /// Empty unless its threads are scheduled.
+    /// These two are empty unless its threads are scheduled.
     pub turns: Vec<Turn>,
+    pub launched: Launched,
     /// One before each mutating operation, and one at the end.
     pub points: Vec<Point<Acked>>,
     pub stop: Option<Stop>,
@@ -25,25 +28,35 @@ pub(super) struct ProcessRun {
 
 impl ProcessRun {
     /// Runs on a copy of `disk`.
-    pub fn new(store: &dyn Store, disk: &SimFs, role: Role, faults: &[Fault]) -> Self {
+    pub fn new(
+        under_test: &StoreUnderTest<'_>,
+        disk: &SimFs,
+        role: Role,
+        faults: &[Fault],
+    ) -> Self {
         let disk = disk.fork();
         for fault in faults {
             fault.arm(&disk);
         }
-        ProcessRun::on(store, &disk, role, None)
+        ProcessRun::on(under_test, &disk, role, None)
     }
 
     /// The same without faults. Appends to `recording`, which must end with the files of `disk`.
     pub fn recorded(
-        store: &dyn Store,
+        under_test: &StoreUnderTest<'_>,
         disk: &SimFs,
         role: Role,
         recording: &mut Recording,
     ) -> Self {
-        ProcessRun::on(store, &disk.fork(), role, Some(recording))
+        ProcessRun::on(under_test, &disk.fork(), role, Some(recording))
     }
 
-    fn on(store: &dyn Store, disk: &SimFs, role: Role, recording: Option<&mut Recording>) -> Self {
+    fn on(
+        under_test: &StoreUnderTest<'_>,
+        disk: &SimFs,
+        role: Role,
+        recording: Option<&mut Recording>,
+    ) -> Self {
         disk.record_ops(true);
         disk.capture(true);
         let mut fs = disk.boot();
@@ -53,17 +66,21 @@ impl ProcessRun {
             fs = Arc::new(tape.clone());
         }
         let observer = Observer::new(disk, tape.clone());
-        let (acks, result) = store.run(disk, fs, role, Some(observer.clone()));
+        let mut ended = under_test.run_store(disk, fs, role, Some(observer.clone()));
+        for ack in &mut ended.acks {
+            ack.acked.age_s = ended.launched.age_s;
+        }
         if let (Some(recording), Some(tape)) = (recording, tape) {
             *recording = tape.take();
         }
         let mut run = ProcessRun {
             role,
             ops: disk.take_ops(),
-            acks,
+            acks: ended.acks,
+            launched: ended.launched,
             turns: observer.take_turns(),
             points: Vec::new(),
-            stop: result.err(),
+            stop: ended.result.err(),
         };
         let mutating = (0..).zip(&run.ops).filter(|(_, op)| op.kind.mutates());
         let places = mutating
@@ -91,7 +108,9 @@ impl ProcessRun {
     /// All that was acknowledged, up to the first `count` acknowledgements of this process.
     pub fn acked(&self, count: usize) -> Acked {
         let last = self.acks[..count].last();
-        last.map_or(self.role.acked(), |ack| ack.acked)
+        let mut acked = last.map_or(self.role.acked(), |ack| ack.acked);
+        acked.age_s = self.launched.age_s;
+        acked
     }
 
     /// The index in `ops` of the mutating operation `nth`, or their number if there is none.
@@ -119,10 +138,14 @@ impl ProcessRun {
         (stop.is_inconsistent || self.first_fault().is_none()).then_some(&*stop.message)
     }
 
+    pub fn is_idle(&self) -> bool {
+        self.points.len() == 1 && self.acks.is_empty()
+    }
+
     /// The crash points that no other run has: those after the fault, if there was one. There are
     /// none if the process changed and acknowledged nothing.
     pub fn into_new_points(mut self) -> Vec<Point<Acked>> {
-        if self.points.len() == 1 && self.acks.is_empty() {
+        if self.is_idle() {
             return Vec::new();
         }
         let mutations = self.first_fault().map_or(0, |index| self.ops[index].n);
@@ -131,7 +154,11 @@ impl ProcessRun {
 }
 
 /// Runs the recovery on `disk` itself, only for its verdict.
-pub(super) fn check(store: &dyn Store, disk: &SimFs, acked: Acked) -> Result<(), String> {
-    let (_, result) = store.run(disk, disk.boot(), Role::Recovery(acked), None);
-    result.map_err(|stop| stop.message)
+pub(super) fn check(
+    under_test: &StoreUnderTest<'_>,
+    disk: &SimFs,
+    acked: Acked,
+) -> Result<(), String> {
+    let ended = under_test.run_store(disk, disk.boot(), Role::Recovery(acked), None);
+    ended.result.map_err(|stop| stop.message)
 }

@@ -1,11 +1,18 @@
 //! Runs one series of faults and crashes from the start, and writes its trace.
 
+use std::io::ErrorKind;
+
+use super::launcher::Deed;
 use super::process::ProcessRun;
 use super::series::{Crash, Series};
 use super::store::{Role, Turn};
 use super::under_test::StoreUnderTest;
 use crate::disk::{CrashPoint, CrashReport, Fates, OpOutcome, OpRecord, SimFs};
 use crate::explore::point::CrashKind;
+use crate::rng::hash;
+
+/// A trace shows at most this many thread switches in a row.
+const SWITCHES_MAX: usize = 4;
 
 /// One process of a series.
 pub(super) struct Stage {
@@ -22,6 +29,7 @@ pub(super) struct Stage {
 pub(super) struct Replay {
     pub stages: Vec<Stage>,
     pub trace: String,
+    pub key: String,
     /// What the last process found wrong.
     pub violation: Option<String>,
 }
@@ -43,14 +51,15 @@ impl Replay {
         let mut replay = Replay {
             stages: Vec::new(),
             trace: String::new(),
+            key: String::new(),
             violation: None,
         };
         let (mut disk, mut role) = (under_test.new_disk(), Role::Workload);
         for (index, faults) in series.faults().enumerate() {
             let crash = series.crashes.get(index);
-            let run = ProcessRun::new(under_test.store, &disk, role, faults);
+            let run = ProcessRun::new(under_test, &disk, role, faults);
             let stage = Stage::new(disk.clone(), role, run, crash);
-            replay.add_process(&stage);
+            replay.add_process(&stage, crash.is_none());
             if let Some(crash) = crash {
                 disk = stage.run.point(crash.nth).disk.fork();
                 role = Role::Recovery(stage.run.acked(stage.acks));
@@ -65,7 +74,34 @@ impl Replay {
             }
             replay.stages.push(stage);
         }
+        replay.key = under_test.store.key(series, replay.course());
         replay
+    }
+
+    fn course(&self) -> Option<u16> {
+        let all = Vec::from_iter(self.stages.iter().filter_map(|it| it.run.launched.course));
+        (!all.is_empty()).then(|| hash(&all) as u16)
+    }
+
+    /// What a key asks for, and this replay of it has not done.
+    pub fn misfit(&self, series: &Series, course: Option<u16>) -> Option<String> {
+        for (index, (Stage { run, .. }, faults)) in
+            self.stages.iter().zip(series.faults()).enumerate()
+        {
+            let nth = series.crashes.get(index).map_or(0, |crash| crash.nth);
+            if let Some(switch) = run.launched.missed_switch {
+                return Some(format!("the thread switch {switch} can't be made"));
+            } else if let (Some(fault), None) = (faults.first(), run.first_fault()) {
+                return Some(format!("no operation meets the fault {fault}"));
+            } else if run.point(nth).place.nth != nth {
+                return Some(format!(
+                    "process {} has no operation {nth} to crash at",
+                    index + 1
+                ));
+            }
+        }
+        (course.is_some() && course != self.course())
+            .then(|| "the threads take other steps before their switches".to_owned())
     }
 
     /// Whether the last process fails, and is the first to do so.
@@ -93,7 +129,13 @@ impl Replay {
     }
 
     /// Adds the acknowledgements and the file operations, except successful reads.
-    fn add_process(&mut self, stage: &Stage) {
+    fn add_process(&mut self, stage: &Stage, is_last: bool) {
+        // An error such as "No such file" names neither its path nor its thread.
+        let is_missing = |op: &OpRecord| op.outcome == OpOutcome::Refused(ErrorKind::NotFound);
+        let lookups = stage.run.turns.iter().filter(|it| it.deed == Deed::Opens);
+        let missing = lookups
+            .filter(|_| is_last && stage.run.violation().is_some())
+            .rfind(|it| stage.run.ops.get(it.ops_before).is_some_and(is_missing));
         let mut acks = stage.run.acks[..stage.acks].iter().enumerate().peekable();
         let mut turns = &stage.run.turns[..];
         for index in 0..=stage.ops {
@@ -105,18 +147,40 @@ impl Replay {
             if let Some(op) = op.filter(|op| op.counts()) {
                 self.add_turn(&mut turns, index, stage.run.acks_before(index));
                 self.add_op(op);
+            } else if let Some((op, turn)) = op.zip(missing.filter(|it| it.ops_before == index)) {
+                self.add_turn(&mut turns, index, stage.run.acks_before(index));
+                self.trace += &format!(
+                    "       open       {}  not found by {}\n",
+                    op.path, turn.caller
+                );
             }
         }
         // The operation before which the crash comes is shown too.
-        if stage.ops < stage.run.ops.len() && stage.acks == stage.run.acks_before(stage.ops) {
+        if stage.acks == stage.run.acks_before(stage.ops) {
             self.add_turn(&mut turns, stage.ops, stage.acks);
         }
     }
 
-    /// Names the thread that runs after these operations and acknowledgements, if it is another one.
+    /// Names the thread that runs after these operations and acknowledgements, if it is another one,
+    /// and what the scheduler has done until then.
     fn add_turn(&mut self, turns: &mut &[Turn], ops: usize, acks: usize) {
         let begun = turns.partition_point(|it| it.ops_before <= ops && it.acks_before <= acks);
-        if let Some(turn) = turns.split_off(..begun).and_then(<[Turn]>::last) {
+        let begun = turns.split_off(..begun).unwrap_or_default();
+        let mut switches = 0;
+        for Turn { caller, deed, .. } in begun {
+            let is_switch = matches!(deed, Deed::GivesWay { .. });
+            switches += usize::from(is_switch);
+            if let Some(what) = deed
+                .intervention()
+                .filter(|_| !is_switch || switches <= SWITCHES_MAX)
+            {
+                self.trace += &format!("  >> {caller}: {what}\n");
+            }
+        }
+        if switches > SWITCHES_MAX {
+            self.trace += &format!("  >> and {} more\n", switches - SWITCHES_MAX);
+        }
+        if let Some(turn) = begun.iter().rfind(|it| it.deed == Deed::Changes) {
             self.trace += &format!("  -- {}\n", turn.caller);
         }
     }

@@ -14,6 +14,7 @@ pub struct SavedResult {
     threads: u32,
     digest: u64,
     has_random_addresses: bool,
+    notes: Vec<String>,
 }
 
 impl From<&ExploredSchedules> for SavedResult {
@@ -37,6 +38,7 @@ impl From<&ExploredSchedules> for SavedResult {
             schedules: [it.schedules, it.distinct_schedules],
             threads: it.threads,
             digest: it.digest,
+            notes: it.notes.clone(),
             has_random_addresses: it.has_random_addresses,
         }
     }
@@ -68,6 +70,7 @@ impl From<SavedResult> for ExploredSchedules {
             distinct_schedules: it.schedules[1],
             threads: it.threads,
             digest: it.digest,
+            notes: it.notes.clone(),
             has_random_addresses: it.has_random_addresses,
         }
     }

@@ -1,12 +1,16 @@
 //! Which thread runs when, and its part of a replay key.
 //!
 //! ```text
-//! schedule = "threads=" (seed | "plain" | switch *("," switch))
-//! switch   = thread "." step ">" thread
+//! schedule = "threads=" (seed | "plain" | switch *("," switch)) ["~" course]
+//! switch   = thread "." step ["+" atomic] ">" thread
 //! ```
 //! In the *plain* schedule, a thread runs until it blocks or yields, and is followed by the next one
 //! that can run. `2.7>3` departs from that: at its seventh step, thread 2 gives way to thread 3. Steps
-//! count for each thread, so that a switch keeps its meaning when an earlier one is dropped.
+//! count for each thread, so that a switch keeps its meaning when an earlier one is dropped. With
+//! `2.7+5>3`, thread 2 gives way before its fifth atomic instruction after that step.
+//!
+//! Those numbers mean something else in another build. So the *course* is a hash of what the threads of all
+//! processes have done up to their last switch.
 
 use std::fmt;
 use std::str::FromStr;
@@ -26,11 +30,64 @@ pub enum Schedule {
 pub struct Switch {
     pub from: u32,
     pub step: u64,
+    /// 0: at the step itself.
+    pub atomic: u32,
     pub to: u32,
 }
 
 impl Schedule {
     pub const PLAIN: Schedule = Schedule::Switches(Vec::new());
+
+    /// Empty for a seed.
+    pub fn switches(&self) -> &[Switch] {
+        match self {
+            Schedule::Seed(_) => &[],
+            Schedule::Switches(all) => all,
+        }
+    }
+}
+
+impl fmt::Display for Switch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Switch {
+            from,
+            step,
+            atomic,
+            to,
+        } = self;
+        match atomic {
+            0 => write!(f, "{from}.{step}>{to}"),
+            _ => write!(f, "{from}.{step}+{atomic}>{to}"),
+        }
+    }
+}
+
+/// The first word of a replay key.
+pub(super) struct Key {
+    pub schedule: Schedule,
+    pub course: Option<u16>,
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.schedule.fmt(f)?;
+        self.course.iter().try_for_each(|it| write!(f, "~{it:04x}"))
+    }
+}
+
+impl FromStr for Key {
+    type Err = String;
+
+    fn from_str(word: &str) -> Result<Self, String> {
+        let parts = word
+            .split_once('~')
+            .and_then(|(it, course)| Some((it, u16::from_str_radix(course, 16).ok()?)));
+        let (schedule, course) = parts.unzip();
+        Ok(Key {
+            schedule: schedule.unwrap_or(word).parse()?,
+            course,
+        })
+    }
 }
 
 impl fmt::Display for Schedule {
@@ -39,11 +96,10 @@ impl fmt::Display for Schedule {
             Schedule::Seed(seed) => write!(f, "{PREFIX}{seed}"),
             Schedule::Switches(all) if all.is_empty() => write!(f, "{PREFIX}plain"),
             Schedule::Switches(all) => {
-                let word = |Switch { from, step, to }: &Switch| format!("{from}.{step}>{to}");
                 write!(
                     f,
                     "{PREFIX}{}",
-                    Vec::from_iter(all.iter().map(word)).join(",")
+                    Vec::from_iter(all.iter().map(Switch::to_string)).join(",")
                 )
             }
         }
@@ -57,9 +113,11 @@ impl FromStr for Schedule {
         let switch = |text: &str| {
             let (from, rest) = text.split_once('.')?;
             let (step, to) = rest.split_once('>')?;
+            let (step, atomic) = step.split_once('+').unwrap_or((step, "0"));
             Some(Switch {
                 from: from.parse().ok()?,
                 step: step.parse().ok()?,
+                atomic: atomic.parse().ok()?,
                 to: to.parse().ok()?,
             })
         };
@@ -82,8 +140,13 @@ mod tests {
 
     #[test]
     fn a_schedule_is_read_as_it_was_written() {
-        for word in ["threads=plain", "threads=17", "threads=2.7>3,1.10>2"] {
-            assert_eq!(word.parse::<Schedule>().unwrap().to_string(), word);
+        for word in [
+            "threads=plain",
+            "threads=17",
+            "threads=2.7>3,1.10>2",
+            "threads=2.0+5>3~0a1f",
+        ] {
+            assert_eq!(word.parse::<Key>().unwrap().to_string(), word);
         }
         for word in [
             "4:none",
@@ -91,8 +154,9 @@ mod tests {
             "threads=2>3",
             "threads=2.7>3,",
             "threads=-1",
+            "threads=1~",
         ] {
-            assert!(word.parse::<Schedule>().is_err(), "{word}");
+            assert!(word.parse::<Key>().is_err(), "{word}");
         }
     }
 }

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use afterimage_fs::Fs;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::launcher::Caller;
+use super::launcher::{Caller, Deed, Launched};
 use super::series::Series;
 use super::{Acks, Inconsistent, Outcome};
 use crate::disk::SimFs;
@@ -27,13 +27,22 @@ pub(super) trait Store: Sync {
     fn run(&self, disk: &SimFs, fs: Arc<dyn Fs>, role: Role, observer: Option<Observer>) -> Ended;
 
     /// The replay key of a series.
-    fn key(&self, series: &Series) -> String {
+    fn key(&self, series: &Series, _course: Option<u16>) -> String {
         series.to_string()
+    }
+
+    fn is_scheduled(&self) -> bool {
+        false
     }
 }
 
 /// What a process has acknowledged, and how it ended.
-pub type Ended = (Vec<Ack>, Result<(), Stop>);
+pub struct Ended {
+    pub acks: Vec<Ack>,
+    pub result: Result<(), Stop>,
+    /// Empty unless its threads are scheduled.
+    pub launched: Launched,
+}
 
 /// Which closure a process runs.
 #[derive(Debug, Clone, Copy)]
@@ -74,6 +83,8 @@ pub struct Acked {
     count: usize,
     /// A hash of the whole list.
     pub key: u64,
+    /// No process before the crash has seen its machine older than this.
+    pub age_s: u64,
 }
 
 /// One acknowledgement of a process.
@@ -95,12 +106,13 @@ pub struct Observer {
     turns: Arc<Mutex<Vec<Turn>>>,
 }
 
-/// From this moment on, the changes and acknowledgements of a process are those of one thread.
+/// What one thread of a process does at this moment.
 #[derive(Debug, Clone)]
 pub struct Turn {
     pub ops_before: usize,
     pub acks_before: usize,
     pub caller: Caller,
+    pub deed: Deed,
 }
 
 impl Observer {
@@ -117,12 +129,13 @@ impl Observer {
         (self.disk.op_count() - self.ops_at_start) as usize
     }
 
-    pub fn begin_turn(&self, acks_before: usize, caller: Caller) {
+    pub fn begin_turn(&self, acks_before: usize, caller: Caller, deed: Deed) {
         let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
         turns.push(Turn {
             ops_before: self.ops(),
             acks_before,
             caller,
+            deed,
         });
     }
 
@@ -174,7 +187,11 @@ impl<A: Clone> AckLists<A> {
         let result = self.with_list(role.acked(), &mut |acked| process(acked, &acks));
         let list = acks.list.into_inner();
         let list = list.unwrap_or_else(PoisonError::into_inner);
-        (self.keep(role.acked(), list), result)
+        Ended {
+            acks: self.keep(role.acked(), list),
+            result,
+            launched: Launched::default(),
+        }
     }
 
     fn runs(&self) -> MutexGuard<'_, Vec<Arc<Run<A>>>> {
@@ -209,7 +226,12 @@ impl<A: Clone> AckLists<A> {
             Ack {
                 ops_before,
                 text,
-                acked: Acked { run, count, key },
+                acked: Acked {
+                    run,
+                    count,
+                    key,
+                    age_s: 0,
+                },
             }
         });
         acks.collect()

@@ -1,39 +1,46 @@
-//! Connects a user's store to the crash search, exhaustive or random, and shrinks what it finds.
+//! Connects a user's store to the crash search, exhaustive or random.
 //!
 //! The search knows only crash points. So a process that may meet faults is run once without them
 //! and once for each, and its crash points are those of all these runs. `Place::step` says which
 //! faults led to a point.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use afterimage_fs::Fs;
+
 use super::coverage::{self, Seen};
+use super::effort::Effort;
 use super::faults::{self, Fault};
 use super::process::{self, ProcessRun};
-use super::progress::ProgressLog;
 use super::replay::Replay;
 use super::series::{Crash, Series};
-use super::store::{Acked, Role, Store};
-use super::{Explore, Explored, Failure, explanation, vacuity};
+use super::shrink::report_of;
+use super::store::{Acked, Ended, Observer, Role, Store};
+use super::{Explore, Explored, Failure, vacuity};
 use crate::disk::{Fates, SimFs};
 use crate::explore::point::{CrashKind, Place, Point, RecoveryRun};
-use crate::explore::search::{Counts, Known, SystemUnderTest, search_beyond};
-use crate::interposer;
+use crate::explore::search::{
+    Bounds, Counts, FailedRecovery, Known, SystemUnderTest, search_beyond,
+};
 use crate::real_io::watch_real_io;
 use crate::rng::SimRng;
+use crate::{interposer, parallel};
+
+/// So many random series are tried in parallel. It is fixed, so that the result does not depend on the jobs.
+const SEED_BATCH: usize = 16;
 
 pub(super) struct StoreUnderTest<'a> {
     pub explore: Explore,
     pub store: &'a dyn Store,
     /// The faults of each `Place::step` from 1 on.
     steps: Mutex<Vec<Vec<Fault>>>,
-    seen: Mutex<Seen>,
+    seen: Arc<Mutex<Seen>>,
     /// The states that earlier searches have checked.
-    pub known: Mutex<Known>,
+    known: Arc<Mutex<Known>>,
     /// Where the seeds of the next random search begin.
-    next_seed: AtomicU64,
-    pub progress: Arc<ProgressLog>,
+    next_seed: Arc<AtomicU64>,
+    pub effort: Arc<Effort>,
 }
 
 /// What one search found.
@@ -49,19 +56,51 @@ impl<'a> StoreUnderTest<'a> {
             explore,
             store,
             steps: Mutex::default(),
-            seen: Mutex::new(BTreeSet::new()),
-            known: Mutex::default(),
-            next_seed: AtomicU64::new(0),
-            progress: Arc::new(ProgressLog::new()),
+            seen: Arc::default(),
+            known: Arc::default(),
+            next_seed: Arc::default(),
+            effort: Arc::new(Effort::new()),
         }
     }
 
     /// The same store, for a search that owes nothing to the earlier ones.
     pub fn anew(&self, explore: Explore) -> Self {
         StoreUnderTest {
-            progress: self.progress.clone(),
+            effort: self.effort.clone(),
             ..StoreUnderTest::new(explore, self.store)
         }
+    }
+
+    /// The same exploration, with another schedule of the store.
+    pub fn on<'b>(&self, store: &'b dyn Store) -> StoreUnderTest<'b> {
+        StoreUnderTest {
+            explore: self.explore,
+            store,
+            steps: Mutex::default(),
+            seen: self.seen.clone(),
+            known: self.known.clone(),
+            next_seed: self.next_seed.clone(),
+            effort: self.effort.clone(),
+        }
+    }
+
+    pub fn begin_seeds_at(&self, seed: u64) {
+        self.next_seed.store(seed << 32 >> 1, Relaxed);
+    }
+
+    /// Every process is run through here, so that its cost counts.
+    pub fn run_store(
+        &self,
+        disk: &SimFs,
+        fs: Arc<dyn Fs>,
+        role: Role,
+        observer: Option<Observer>,
+    ) -> Ended {
+        let ops_before = disk.op_count();
+        let ended = self.store.run(disk, fs, role, observer);
+        self.effort
+            .count_run(20 * (1 + disk.op_count() - ops_before) + ended.launched.cost_us);
+        ended
     }
 
     pub fn new_disk(&self) -> SimFs {
@@ -99,23 +138,29 @@ impl<'a> StoreUnderTest<'a> {
     }
 
     /// Only this series, from a replay key.
-    pub fn replayed(&self, series: &Series) -> Explored {
-        let (report, fails) = self.replay(series);
+    pub fn replayed(&self, series: &Series, course: Option<u16>) -> Explored {
+        let replay = Replay::of(self, series);
+        let misfit = replay.misfit(series, course).map(|why| {
+            Failure::without_replay(
+                format!("the replay key does not fit this build: {why}"),
+                "So this run says nothing about the failure. Use the code, the options and the Cargo profile \
+                 that have printed the key. To check a fix, run the test without a key.",
+            )
+        });
+        let (fails, report) = (replay.violation.is_some(), report_of(replay));
         // The user asked for a replay in order to read it, so it is printed even if nothing fails.
         print!("{}", report.trace);
         Explored {
             counts: Counts::default(),
             not_covered: vec![coverage::REPLAYED],
-            failure: fails.then_some(report),
+            failure: fails.then_some(report).or(misfit),
         }
     }
 
     /// For a pass, returns what has turned out to be untested.
-    pub fn verdict(&self, counts: &mut Counts) -> Result<Vec<&'static str>, Failure> {
-        let (workload, real_io) =
-            watch_real_io(|| self.run_process(&self.new_disk(), Role::Workload, &[]));
-        self.check_workload(&workload)?;
-        let mut limits = Vec::from_iter(vacuity::before_search(self, &workload, real_io)?);
+    fn verdict(&self, counts: &mut Counts) -> Result<Vec<&'static str>, Failure> {
+        let mut limits = Vec::new();
+        let workload = self.begin(&mut limits)?;
         let searched = self.search();
         *counts = searched.counts;
         // A thread that outlives its run may be refused at any time, and fails all later runs.
@@ -123,28 +168,45 @@ impl<'a> StoreUnderTest<'a> {
             return Err(Failure::without_replay(escape, ""));
         }
         if let Some(found) = searched.simplest {
-            return Err(self.failure(found));
+            return Err(self.failure(found).0);
         }
-        let uses_disk = lock(&self.seen).contains(coverage::RECOVERY_USES_DISK);
-        limits.extend(vacuity::after_pass(self, &workload, counts, uses_disk)?);
+        limits.extend(self.conclude(&workload, counts)?);
         limits.extend(searched.is_capped.then_some(coverage::CAPPED));
         Ok(limits)
     }
 
-    pub fn check_workload(&self, workload: &ProcessRun) -> Result<(), Failure> {
+    /// Runs the workload without a crash, and fails if a search would mean nothing.
+    pub fn begin(&self, limits: &mut Vec<&'static str>) -> Result<ProcessRun, Failure> {
+        let (workload, real_io) =
+            watch_real_io(|| self.run_process(&self.new_disk(), Role::Workload, &[]));
+        self.check_workload(&workload)?;
+        limits.extend(vacuity::before_search(self, &workload, real_io)?);
+        Ok(workload)
+    }
+
+    /// Fails if the search that has passed could not have failed.
+    pub fn conclude(
+        &self,
+        workload: &ProcessRun,
+        counts: &Counts,
+    ) -> Result<Option<&'static str>, Failure> {
+        let uses_disk = lock(&self.seen).contains(coverage::RECOVERY_USES_DISK);
+        vacuity::after_pass(self, workload, counts, uses_disk)
+    }
+
+    fn check_workload(&self, workload: &ProcessRun) -> Result<(), Failure> {
         let Some(what) = workload.violation() else {
             return Ok(());
         };
         let hint = vacuity::hint(workload);
         Err(Failure {
             what: format!("the workload failed before any crash: {what}{hint}"),
-            ..self.replay(&Series::default()).0
+            ..report_of(Replay::of(self, &Series::default()))
         })
     }
 
     pub fn run_process(&self, disk: &SimFs, role: Role, faults: &[Fault]) -> ProcessRun {
-        self.progress.count_run();
-        let run = ProcessRun::new(self.store, disk, role, faults);
+        let run = ProcessRun::new(self, disk, role, faults);
         let seen = coverage::seen_in(&self.explore, role, &run);
         lock(&self.seen).extend(seen);
         run
@@ -170,15 +232,31 @@ impl<'a> StoreUnderTest<'a> {
                 is_capped: false,
             };
         }
-        let (known, bounds) = (&mut *lock(&self.known), self.explore.bounds);
-        let result = search_beyond(known, self, workload.points, bounds, &mut |_| true);
-        let found = result.found.into_iter().map(|found| {
-            let crashes = found.trail.crashes().into_iter();
-            Series {
-                crashes: crashes.map(|crash| self.crash(crash)).collect(),
-                last_faults: found.violation,
+        let series_of = |found: &FailedRecovery<Vec<Fault>>| Series {
+            crashes: Vec::from_iter(found.trail.crashes().into_iter().map(|it| self.crash(it))),
+            last_faults: found.violation.clone(),
+        };
+        let watch = &mut |_: &Counts, found: &[_]| {
+            if let Some(first) = found.first() {
+                self.announce(&series_of(first));
             }
+            !self.effort.has_searched_enough()
+        };
+        let (known, bounds) = (&mut *lock(&self.known), self.explore.bounds);
+        // Single crashes are a small part of the work, and show most bugs.
+        let single = (bounds.depth > 1).then(|| {
+            let points = workload.points.iter().map(Point::fork).collect();
+            search_beyond(
+                &mut known.clone(),
+                self,
+                points,
+                Bounds { depth: 1, ..bounds },
+                watch,
+            )
         });
+        let result = (single.filter(|it| !it.found.is_empty()))
+            .unwrap_or_else(|| search_beyond(known, self, workload.points, bounds, watch));
+        let found = result.found.iter().map(series_of);
         Searched {
             counts: result.counts,
             simplest: found.min_by_key(Series::complexity),
@@ -199,6 +277,10 @@ impl<'a> StoreUnderTest<'a> {
         let all_faults = self.faults_for(&run);
         let mut points = run.into_new_points();
         for faults in all_faults {
+            // Only the workload's runs are not in parallel, and so see the same cost each time.
+            if matches!(role, Role::Workload) && self.effort.has_searched_enough() {
+                break;
+            }
             let run = self.run_process(disk, role, &faults);
             if run.violation().is_some() {
                 return failed(faults);
@@ -215,9 +297,13 @@ impl<'a> StoreUnderTest<'a> {
         }
     }
 
-    fn faults_for(&self, run: &ProcessRun) -> Vec<Vec<Fault>> {
+    pub fn faults_for(&self, run: &ProcessRun) -> Vec<Vec<Fault>> {
         if self.explore.io_faults {
-            faults::all(&run.ops)
+            Vec::from_iter(
+                faults::by_operation(&run.ops)
+                    .into_iter()
+                    .map(|(_, faults)| faults),
+            )
         } else {
             Vec::new()
         }
@@ -245,13 +331,22 @@ impl<'a> StoreUnderTest<'a> {
     /// Tries a random series for each seed, until one fails.
     fn try_seeds(&self, seeds: u64) -> Searched {
         let run = self.run_process(&self.new_disk(), Role::Workload, &[]);
-        let at_once = run.violation().map(|_| Series::default());
+        let mut simplest = run.violation().map(|_| Series::default());
         let workload = (self.faults_for(&run), run.into_new_points());
         let mut counts = Counts::default();
         let first = self.next_seed.fetch_add(seeds, Relaxed);
         let mut seeds = first..first.saturating_add(seeds);
-        let simplest =
-            at_once.or_else(|| seeds.find_map(|seed| self.try_seed(&workload, seed, &mut counts)));
+        while simplest.is_none() && !seeds.is_empty() && !self.effort.has_searched_enough() {
+            let batch = seeds.by_ref().take(SEED_BATCH).collect();
+            let tried = parallel::map(self.explore.bounds.jobs, batch, |seed| {
+                let mut counts = Counts::default();
+                (self.try_seed(&workload, seed, &mut counts), counts)
+            });
+            simplest = tried.into_iter().find_map(|(found, of_seed)| {
+                counts.add(of_seed);
+                found
+            });
+        }
         Searched {
             counts,
             simplest,
@@ -313,80 +408,13 @@ impl<'a> StoreUnderTest<'a> {
     }
 
     /// Whether a recovery fails that no crash follows.
-    fn check_last(&self, disk: &SimFs, acked: Acked) -> bool {
-        self.progress.count_run();
+    pub fn check_last(&self, disk: &SimFs, acked: Acked) -> bool {
         let ops_before = disk.op_count();
-        let fails = process::check(self.store, disk, acked).is_err();
+        let fails = process::check(self, disk, acked).is_err();
         if disk.op_count() > ops_before {
             lock(&self.seen).insert(coverage::RECOVERY_USES_DISK);
         }
         fails
-    }
-
-    /// Builds the report. Its message, trace and key all come from one replay.
-    pub fn failure(&self, found: Series) -> Failure {
-        let shrunk = self.shrink(self.simpler(&found).unwrap_or(found));
-        let (series, explanation) = explanation::explain(self, shrunk);
-        Failure {
-            explanation,
-            ..self.replay(&series).0
-        }
-    }
-
-    /// A failure that needs no faults, or fewer crashes. The search stops at its first failures,
-    /// and they may be deep ones.
-    fn simpler(&self, found: &Series) -> Option<Series> {
-        let (mut explore, crashes) = (self.explore, found.crashes.len() as u32);
-        let mut searches = Vec::new();
-        if found.has_faults() {
-            searches.extend((1..=explore.bounds.depth).map(|depth| (false, depth)));
-        }
-        searches.extend((1..crashes).map(|depth| (found.has_faults(), depth)));
-        searches.into_iter().find_map(|bounds| {
-            (explore.io_faults, explore.bounds.depth) = bounds;
-            self.anew(explore).search().simplest
-        })
-    }
-
-    /// Drops each fault, and each unsynced change that survived, if the series fails without it.
-    fn shrink(&self, mut series: Series) -> Series {
-        let try_without = |series: &mut Series, drop: &dyn Fn(&mut Series)| {
-            let mut smaller = series.clone();
-            drop(&mut smaller);
-            if smaller != *series && Replay::of(self, &smaller).fails_only_at_the_end() {
-                *series = smaller;
-            }
-        };
-        for index in 0..series.crashes.len() {
-            try_without(&mut series, &|series| series.crashes[index].faults.clear());
-            let CrashKind::Cut(keep) = series.crashes[index].kind.clone() else {
-                continue;
-            };
-            for unit in keep.units() {
-                try_without(&mut series, &|series| {
-                    if let CrashKind::Cut(keep) = &mut series.crashes[index].kind {
-                        keep.remove(unit);
-                    }
-                });
-            }
-        }
-        series
-    }
-
-    /// The report on a series, without an explanation, and whether the series did fail.
-    pub fn replay(&self, series: &Series) -> (Failure, bool) {
-        let replay = Replay::of(self, series);
-        let fails = replay.violation.is_some();
-        let failure = Failure {
-            what: replay.violation.unwrap_or_else(|| {
-                "the workload does not do the same each time: these crashes pass when repeated"
-                    .to_owned()
-            }),
-            explanation: String::new(),
-            crashes: self.store.key(series),
-            trace: replay.trace,
-        };
-        (failure, fails)
     }
 }
 

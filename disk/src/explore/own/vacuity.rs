@@ -16,9 +16,18 @@ const NOT_SIMULATED: &str = "Only `afterimage_disk::std_fs` and the `Fs` that th
     `std::fs`. There, select the import with a Cargo feature. `afterimage_libc::mount` simulates \
     `std::fs` itself.";
 
+fn not_simulated(under_test: &StoreUnderTest<'_>) -> &'static str {
+    if under_test.store.is_scheduled() {
+        "Only the files below the directory of the mount are simulated."
+    } else {
+        NOT_SIMULATED
+    }
+}
+
 /// What to add to the error of a workload that failed without any crash.
 pub(super) fn hint(workload: &ProcessRun) -> String {
-    if workload.ops.is_empty() {
+    // A scheduled store has a mount.
+    if workload.ops.is_empty() && workload.launched.threads.is_empty() {
         let text = format!("It has not touched the simulated disk. {NOT_SIMULATED}");
         format!("\n{}", wrapped("", "", &text).join("\n"))
     } else {
@@ -37,13 +46,13 @@ pub(super) fn before_search(
         let acks = plural(workload.acks.len() as u64, "acknowledgement");
         return Err(vacuous(
             &format!("the workload made {acks}, and changed nothing on the simulated disk"),
-            NOT_SIMULATED,
+            not_simulated(under_test),
         ));
     }
     let end = workload.point(0);
     // What is read only once is the setup of a library, not the store's data.
     let reads = (0..2).all(|_| {
-        let check = || process::check(under_test.store, &end.disk.fork(), end.promised);
+        let check = || process::check(under_test, &end.disk.fork(), end.promised);
         watch_real_io(check).1.reads > 0
     });
     if reads && of_workload.writes > 0 && is_strict(under_test) && !under_test.explore.allow_real_io
@@ -68,14 +77,14 @@ pub(super) fn after_pass(
     counts: &Counts,
     uses_disk: bool,
 ) -> Result<Option<&'static str>, Failure> {
-    let name = under_test.recovery_name();
+    let (name, advice) = (under_test.recovery_name(), not_simulated(under_test));
     if counts.recoveries == 0 {
         return Err(vacuous("no crash was tried", "Ask for at least one seed."));
     }
     if !uses_disk {
         return Err(vacuous(
             &format!("the {name} never touched the simulated disk"),
-            &format!("It has to open the store anew, and not use one in memory. {NOT_SIMULATED}"),
+            &format!("It has to open the store anew, and not use one in memory. {advice}"),
         ));
     }
     let (Some(first), Some(last)) = (workload.acks.first(), workload.acks.last()) else {
@@ -85,7 +94,7 @@ pub(super) fn after_pass(
     // because the workload may delete what it wrote.
     let rejects = |disk: &SimFs, skipped: usize| {
         let mut acks = workload.acks[skipped..].iter().rev();
-        acks.any(|ack| process::check(under_test.store, &disk.fork(), ack.acked).is_err())
+        acks.any(|ack| process::check(under_test, &disk.fork(), ack.acked).is_err())
     };
     let between = &workload.ops[first.ops_before..last.ops_before];
     let next_change = between.iter().find(|op| is_change(op));
@@ -98,7 +107,7 @@ pub(super) fn after_pass(
             &format!("the {name} passes on an empty disk, whatever was acknowledged"),
             &format!(
                 "So it would not notice a loss. Either it does not look for what was \
-                 acknowledged, or it finds that in memory or in real files. {NOT_SIMULATED}"
+                 acknowledged, or it finds that in memory or in real files. {advice}"
             ),
         ));
     }

@@ -27,3 +27,7 @@ pub(super) unsafe fn system_call(_: c_long, _: [usize; 6], _: &mut u64) -> Optio
 }
 
 pub(super) fn end_with(_: &str) {}
+
+pub(super) fn uncounted<T>(work: impl FnOnce() -> T) -> T {
+    work()
+}

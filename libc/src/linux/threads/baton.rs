@@ -4,16 +4,16 @@
 use std::cell::Cell;
 use std::ffi::c_void;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, AtomicUsize};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 
-use afterimage_disk::__private::Schedule;
+use afterimage_disk::__private::{Access, Deed, Launch, ThreadReport};
 use libc::*;
 
-use super::kernel::{real, real_plain};
-use super::process;
-use super::scheduler::{Id, Scheduler, Step, Stuck, Wait};
+use super::kernel::{cpu_time_ms, real, real_plain};
+use super::scheduler::{Id, Next, Place, Scheduler, Step, Stuck, Wait};
 use super::stuck::{Halt, Waiter};
+use super::{atomics, process};
 use crate::linux::hooks::Start;
 use crate::linux::lock;
 use crate::linux::mount::{self, MountState};
@@ -26,14 +26,13 @@ const SYNC_NS: u64 = 1_000_000;
 const SLEEP: u32 = 0;
 const RUN: u32 = 1;
 const REPORT: u32 = 2;
+const BURY: u32 = 3;
 
 static TABLE: OnceLock<Mutex<Table>> = OnceLock::new();
 /// The kernel's ID of the holder.
 pub(super) static HOLDER: AtomicI32 = AtomicI32::new(0);
 /// Changes whenever the holder makes a call.
 pub(super) static PROGRESS: AtomicU64 = AtomicU64::new(0);
-/// That of a thread which has passed the baton at its end, or 0.
-static DYING: AtomicI32 = AtomicI32::new(0);
 
 thread_local! {
     static OWN: Cell<Option<&'static Seat>> = const { Cell::new(None) };
@@ -43,6 +42,11 @@ thread_local! {
 pub(super) struct Table {
     pub scheduler: Scheduler,
     seats: Vec<&'static Seat>,
+    /// The thread that is ending, and how many atomics it had left.
+    dying: (Id, u32),
+    /// For how long the threads may run without a call, and the CPU time at which that ends.
+    patience_ms: u64,
+    hangs_at_ms: u64,
 }
 
 type Name = [u8; 16];
@@ -54,6 +58,10 @@ struct Seat {
     task: AtomicI32,
     /// A thread that keeps this name has none of its own.
     inherited_name: Name,
+    /// As of its first wait.
+    name: OnceLock<Name>,
+    /// The word that the kernel clears at the thread's end, or 0 if the kernel does not tell.
+    exit_word: AtomicUsize,
 }
 
 impl Table {
@@ -63,13 +71,25 @@ impl Table {
             word: AtomicU32::new(SLEEP),
             task: AtomicI32::new(0),
             inherited_name: kernel_name(),
+            name: OnceLock::new(),
+            exit_word: AtomicUsize::new(0),
         }));
         self.seats.push(seat);
         seat
     }
 
-    pub fn count(&self) -> usize {
-        self.seats.len()
+    pub fn threads(&self) -> Vec<ThreadReport> {
+        Vec::from_iter(self.seats.iter().map(|seat| ThreadReport {
+            name: seat.title(*seat.name.get().unwrap_or(&seat.inherited_name)),
+            has_used_disk: self.scheduler.has_used_disk(seat.id),
+        }))
+    }
+
+    /// The thread whose end wakes this futex.
+    pub fn joined_at(&self, address: usize) -> Option<Id> {
+        self.seats
+            .iter()
+            .rposition(|seat| seat.exit_word.load(SeqCst) == address)
     }
 
     pub fn task_of(&self, id: Id) -> Option<pid_t> {
@@ -108,23 +128,75 @@ impl Seat {
                     report_own_wait();
                     self.set(SLEEP);
                 }
+                BURY => self.bury(),
                 _ => self.futex(FUTEX_WAIT, SLEEP),
             }
         }
         self.word.store(SLEEP, SeqCst);
         HOLDER.store(self.task.load(SeqCst), SeqCst);
-        // Until the kernel has ended it, a join would still wait, and its stack is not free.
-        let dying = DYING.swap(0, SeqCst) as usize;
-        while dying != 0 && real_plain(SYS_tgkill, &[real_pid(), dying, 0]) == 0 {
+    }
+
+    /// Takes the last step of a thread that is ending. The kernel then clears the word on which a join
+    /// waits, and marks each robust mutex that the thread held. Until then, its stack is not free either.
+    fn bury(&self) {
+        self.word.store(SLEEP, SeqCst);
+        let mut guard = table();
+        let (id, atomics_left) = guard.dying;
+        let task = guard.seats[id].task.load(SeqCst) as usize;
+        while real_plain(SYS_tgkill, &[real_pid(), task, 0]) == 0 {
             real_plain(SYS_sched_yield, &[]);
         }
+        guard.scheduler.wake(usize::MAX, |wait| {
+            // SAFETY: a thread waits on this word, and no other thread runs.
+            matches!(wait, Wait::Futex { address, expected, is_shared: true, .. } if unsafe { (address as *const u32).read_volatile() } != expected)
+        });
+        let next = guard
+            .scheduler
+            .step(id, Step::End, Place::default(), atomics_left);
+        drop(guard);
+        let (next, deed) = next.unwrap_or_else(|stuck| report_all(self, stuck));
+        if let Some(deed) = deed {
+            process::note(id, deed);
+        }
+        let seat = table().seats[next];
+        seat.set(RUN);
+    }
+
+    /// Lets the chosen thread run, and returns when it is this one's turn again.
+    fn pass(&self, chosen: Result<Next, Stuck>) {
+        let (next, deed) = chosen.unwrap_or_else(|stuck| report_all(self, stuck));
+        if let Some(deed) = deed {
+            process::note(self.id, deed);
+        }
+        if next != self.id {
+            let seat = table().seats[next];
+            seat.set(RUN);
+            self.await_turn();
+        }
+        atomics::trap_after(table().scheduler.atomics_until_trap(self.id));
     }
 
     fn take(&'static self) {
         self.task
             .store(real_plain(SYS_gettid, &[]) as pid_t, SeqCst);
+        // SAFETY: it writes one pointer. Only a report reads it, so a kernel may refuse.
+        unsafe { prctl(PR_GET_TID_ADDRESS, self.exit_word.as_ptr()) };
         OWN.set(Some(self));
-        inside(|| self.await_turn());
+        inside(|| {
+            self.await_turn();
+            self.pass(Ok((self.id, None)));
+        });
+        atomics::set_counted(true);
+    }
+
+    /// Such as `thread 2 "flusher"`.
+    fn title(&self, name: Name) -> String {
+        let number = self.id + 1;
+        if name == self.inherited_name {
+            return format!("thread {number}");
+        }
+        let name = String::from_utf8_lossy(&name);
+        format!("thread {number} {:?}", name.trim_end_matches('\0'))
     }
 }
 
@@ -139,17 +211,11 @@ fn kernel_name() -> Name {
     name
 }
 
-/// Such as `thread 2 "flusher"`.
 pub(super) fn own_name() -> String {
-    let Some(seat) = OWN.get() else {
-        return "a thread that is not scheduled".to_owned();
-    };
-    let (name, number) = (kernel_name(), seat.id + 1);
-    if name == seat.inherited_name {
-        return format!("thread {number}");
-    }
-    let name = String::from_utf8_lossy(&name);
-    format!("thread {number} {:?}", name.trim_end_matches('\0'))
+    OWN.get().map_or_else(
+        || "a thread that is not scheduled".to_owned(),
+        |seat| seat.title(kernel_name()),
+    )
 }
 
 /// `None` for a thread that is not scheduled.
@@ -161,9 +227,17 @@ pub(super) fn table() -> MutexGuard<'static, Table> {
     lock(TABLE.wait())
 }
 
-pub(super) fn prepare(schedule: Schedule) {
-    let (scheduler, seats) = (Scheduler::new(schedule), Vec::new());
-    TABLE.get_or_init(|| Mutex::new(Table { scheduler, seats }));
+pub(super) fn prepare(launch: &Launch, patience_ms: u64) {
+    let (scheduler, seats) = (Scheduler::new(launch), Vec::new());
+    TABLE.get_or_init(|| {
+        Mutex::new(Table {
+            scheduler,
+            seats,
+            dying: (0, 0),
+            patience_ms,
+            hangs_at_ms: 0,
+        })
+    });
 }
 
 /// Makes this thread the first one.
@@ -179,15 +253,20 @@ pub(super) fn is_inside() -> bool {
 }
 
 pub(super) fn inside<T>(work: impl FnOnce() -> T) -> T {
-    let outer = IS_INSIDE.replace(true);
+    let (outer, is_counted) = (IS_INSIDE.replace(true), atomics::set_counted(false));
     let value = work();
     PROGRESS.fetch_add(1, SeqCst);
     IS_INSIDE.set(outer);
+    atomics::set_counted(is_counted);
     value
 }
 
 /// Returns when it is this thread's turn again: false if its wait has timed out.
 pub(super) fn step(step: Step) -> bool {
+    step_at(step, Access::Calls)
+}
+
+fn step_at(step: Step, access: Access) -> bool {
     let Some(own) = OWN.get() else {
         return true;
     };
@@ -195,20 +274,49 @@ pub(super) fn step(step: Step) -> bool {
         return true;
     }
     inside(|| {
-        let next = choose(own, step);
-        if next.id != own.id {
-            next.set(RUN);
-            own.await_turn();
+        if matches!(step, Step::Wait(..)) {
+            own.name.get_or_init(kernel_name);
         }
+        let place = Place {
+            context: atomics::context(0, (&raw const step).addr()),
+            access,
+            address: 0,
+        };
+        let chosen = table().scheduler.step(own.id, step, place, atomics::left());
+        own.pass(chosen);
         !table().scheduler.has_timed_out(own.id)
     })
 }
 
-fn choose(own: &Seat, step: Step) -> &'static Seat {
-    let chosen = table().scheduler.step(own.id, step);
-    match chosen {
-        Ok(next) => table().seats[next],
-        Err(stuck) => report_all(own, stuck),
+/// Returns when the thread may carry out the atomic instruction at which it has trapped.
+pub(super) fn at_atomic(place: Place) {
+    let own = OWN
+        .get()
+        .expect("only a scheduled thread counts its atomics");
+    inside(|| {
+        let mut guard = table();
+        let slices = guard.scheduler.slices;
+        let chosen = guard.scheduler.at_atomic(own.id, place);
+        let hangs = guard.scheduler.slices > slices && {
+            if slices == 0 {
+                guard.hangs_at_ms = cpu_time_ms() + guard.patience_ms;
+            }
+            cpu_time_ms() > guard.hangs_at_ms
+        };
+        drop(guard);
+        if hangs {
+            process::report_wait(Waiter::Computes);
+            process::halt(Halt::Hang);
+        }
+        own.pass(chosen);
+    });
+}
+
+/// Lets the other threads and their timers go on for a while, after the workload has returned.
+pub(super) fn linger() {
+    if let Some(wait) = inside(|| table().scheduler.linger()) {
+        inside(|| process::note(0, Deed::Lingers));
+        step(wait);
     }
 }
 
@@ -243,17 +351,22 @@ fn report_own_wait() {
 
 /// Another thread may run before the call and after it, as it may while the kernel works.
 pub(in crate::linux) fn file_call<T>(is_sync: bool, work: impl FnOnce() -> T) -> T {
-    if me().is_none() || is_inside() {
+    let Some(me) = me().filter(|_| !is_inside()) else {
         return work();
-    }
-    step(Step::Continue);
+    };
+    let access = if is_sync {
+        Access::Syncs
+    } else {
+        Access::Calls
+    };
+    step_at(Step::Continue, access);
     let value = inside(|| {
         table()
             .scheduler
-            .work(if is_sync { SYNC_NS } else { CALL_NS });
+            .work(me, if is_sync { SYNC_NS } else { CALL_NS });
         work()
     });
-    step(Step::Continue);
+    step_at(Step::Continue, access);
     value
 }
 
@@ -280,7 +393,7 @@ pub(in crate::linux) unsafe fn create(
         let new = unsafe { &*new.cast::<NewThread>() };
         new.seat.wait().take();
         if let Some(mount) = new.mount {
-            mount.adopt();
+            inside(|| mount.adopt());
         }
         // SAFETY: the caller's promise.
         unsafe { (new.start)(new.arg) }
@@ -311,11 +424,11 @@ pub(super) fn end_thread() {
         return;
     };
     IS_INSIDE.set(true);
-    // A join waits until the kernel clears the word with this ID.
-    let task = own.task.load(SeqCst);
-    let joins = |wait| matches!(wait, Wait::Futex { expected, .. } if expected == task as u32);
-    table().scheduler.wake(usize::MAX, joins);
-    let next = choose(own, Step::End);
-    DYING.store(task, SeqCst);
-    next.set(RUN);
+    own.name.get_or_init(kernel_name);
+    let mut guard = table();
+    guard.dying = (own.id, atomics::left());
+    let other = guard.scheduler.alive().find(|(id, _)| *id != own.id);
+    let other = guard.seats[other.expect("the first thread ends with its process").0];
+    drop(guard);
+    other.set(BURY);
 }

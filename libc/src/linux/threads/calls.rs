@@ -9,9 +9,10 @@ use afterimage_disk::rng::SimRng;
 use libc::*;
 
 use super::baton::{self, inside, step, table};
+use super::events::announce;
 use super::kernel::{TRAPPED, real, real_plain};
-use super::process;
 use super::scheduler::{Id, Scheduler, Step, Wait};
+use super::{atomics, process, watchdog};
 use crate::linux::lock;
 use crate::linux::route::unobserved;
 
@@ -42,9 +43,14 @@ pub(super) fn prepare(seed: u64, age_s: u64) {
     });
 }
 
+/// That of the machine at this time of the process, rounded up.
+pub(super) fn age_s(now_ns: u64) -> u64 {
+    MACHINE.wait().age_s + now_ns.div_ceil(NS_PER_S)
+}
+
 /// The arguments of a system call. Its methods are unsafe because they trust the pointers among them.
 #[derive(Clone, Copy)]
-struct Args([usize; 6]);
+pub(super) struct Args(pub [usize; 6]);
 
 /// `None` if `kernel` does not trap this call. `mask` has the signals that the caller blocks.
 ///
@@ -60,7 +66,7 @@ pub(in crate::linux) unsafe fn system_call(
     TRAPPED.contains(&number).then(|| unsafe {
         match baton::me() {
             _ if number == SYS_rt_sigprocmask => Args(args).block_signals(mask),
-            Some(me) => Args(args).simulate(number, me),
+            Some(me) => atomics::uncounted(|| Args(args).simulate(number, me)),
             None => real(number, &args),
         }
     })
@@ -71,12 +77,12 @@ fn random_word() -> Option<u32> {
     baton::me().map(|_| inside(|| lock(&MACHINE.wait().rng).next_u64() as u32))
 }
 
-fn scheduler<T>(work: impl FnOnce(&mut Scheduler) -> T) -> T {
+pub(super) fn scheduler<T>(work: impl FnOnce(&mut Scheduler) -> T) -> T {
     inside(|| work(&mut table().scheduler))
 }
 
 /// For a call that neither waits nor works. It may be that of a loop which polls.
-fn idle(result: isize) -> isize {
+pub(super) fn idle(result: isize) -> isize {
     if !baton::is_inside() && scheduler(Scheduler::idle).is_multiple_of(IDLE_CALLS_PER_YIELD) {
         step(Step::Yield);
     }
@@ -97,16 +103,23 @@ fn now_ns(clock: usize) -> u64 {
     start_ns(clock).saturating_add(scheduler(|it| it.now_ns()))
 }
 
-fn after(ns: u64) -> u64 {
+pub(super) fn after(ns: u64) -> u64 {
     scheduler(|it| it.now_ns()).saturating_add(ns)
 }
 
 /// A wait of more than 200 years has no end.
-fn wait(wait: Wait, deadline_ns: Option<u64>) -> bool {
+pub(super) fn wait(wait: Wait, deadline_ns: Option<u64>) -> bool {
     step(Step::Wait(
         wait,
         deadline_ns.filter(|ns| *ns < 200 * 365 * 86_400 * NS_PER_S),
     ))
+}
+
+/// The kernel's ID of the thread with this simulated one. Any other number stays as it is.
+fn real_task(id: usize) -> usize {
+    let own = (id as u32 as usize).checked_sub(MACHINE.wait().pid);
+    own.and_then(|it| inside(|| table().task_of(it)))
+        .map_or(id, |it| it as usize)
 }
 
 fn fill_randomly(bytes: &mut [u8]) {
@@ -118,7 +131,7 @@ fn fill_randomly(bytes: &mut [u8]) {
     });
 }
 
-fn refuse(what: &str) -> isize {
+pub(super) fn refuse(what: &str) -> isize {
     process::end_with(&format!(
         "not simulated: the scheduler does not support {what}"
     ));
@@ -133,6 +146,7 @@ impl Args {
     unsafe fn simulate(self, number: c_long, me: Id) -> isize {
         let ([a, b, c, ..], pid) = (self.0, MACHINE.wait().pid);
         match number {
+            _ if self.has_invalid_time(number) => -EINVAL as isize,
             SYS_futex => self.futex(),
             SYS_sched_yield => {
                 scheduler(Scheduler::idle);
@@ -176,18 +190,25 @@ impl Args {
             }
             SYS_sched_getaffinity if b < 8 => -EINVAL as isize,
             SYS_sched_getaffinity => idle(self.put(2, u64::from(CPUS.0)) + 8),
+            SYS_sched_setaffinity if self.get::<u8>(2).is_some_and(|cpus| cpus & CPUS.0 != 0) => {
+                idle(0)
+            }
+            SYS_sched_setaffinity => -EINVAL as isize,
             SYS_getcpu => idle(self.put(0, 0_u32) + self.put(1, 0_u32)),
             SYS_getpid => idle(pid as isize),
             SYS_gettid => idle((pid + me) as isize),
             SYS_kill if a == pid => real(number, &[baton::real_pid(), b]),
-            SYS_tgkill if a == pid => {
-                let task = b
-                    .checked_sub(pid)
-                    .and_then(|id| inside(|| table().task_of(id)));
-                real(
-                    number,
-                    &[baton::real_pid(), task.map_or(b, |it| it as usize), c],
-                )
+            // Its handler would run beside the holder of the baton.
+            SYS_tgkill if a == pid && c != 0 && real_task(b) != real_task(pid + me) => {
+                refuse("a signal to another thread")
+            }
+            SYS_tgkill if a == pid => real(number, &[baton::real_pid(), real_task(b), c]),
+            SYS_sched_getparam
+            | SYS_sched_setparam
+            | SYS_sched_getscheduler
+            | SYS_sched_setscheduler => real(number, &[real_task(a), b, c]),
+            SYS_getpriority | SYS_setpriority | SYS_ioprio_get | SYS_ioprio_set => {
+                real(number, &[a, real_task(b), c])
             }
             SYS_kill | SYS_tgkill => real(number, &self.0),
 
@@ -195,22 +216,40 @@ impl Args {
             SYS_epoll_pwait2 => self.poll(SYS_epoll_wait, 3, self.ns(3)),
             SYS_poll => self.poll(SYS_poll, 2, self.ms(2)),
             SYS_ppoll => self.poll(SYS_poll, 2, self.ns(2)),
-            SYS_read => self.read_own_file().unwrap_or_else(|| self.receive(number)),
-            SYS_recvfrom if self.0[3] as c_int & MSG_DONTWAIT != 0 => idle(real(number, &self.0)),
-            SYS_recvfrom => self.receive(number),
-            SYS_write | SYS_writev | SYS_sendto | SYS_sendmsg | SYS_epoll_ctl | SYS_close
-            | SYS_shutdown => {
-                let result = real(number, &self.0);
-                // The descriptors that the scheduler closes for itself must not change the schedule.
-                let may_signal = a as c_int > STDERR_FILENO && !baton::is_inside();
-                if may_signal && scheduler(|it| it.wake(usize::MAX, |it| it == Wait::Event)) > 0 {
-                    step(Step::Continue);
-                }
-                result
+            SYS_read if let Some(result) = self.read_own_file() => result,
+            SYS_read | SYS_readv | SYS_recvfrom | SYS_recvmsg | SYS_accept | SYS_accept4 => {
+                idle(self.transfer(number))
+            }
+            SYS_write | SYS_writev | SYS_sendto | SYS_sendmsg => self.transfer(number),
+            SYS_epoll_ctl | SYS_close | SYS_shutdown | SYS_connect => {
+                announce(a, real(number, &self.0))
             }
             SYS_select | SYS_pselect6 => refuse("`select` with descriptors. Use `poll` or epoll"),
             SYS_futex_waitv => refuse("`futex_waitv`"),
             _ => refuse("the kernel's timers, such as `timerfd` and `alarm`"),
+        }
+    }
+
+    unsafe fn has_invalid_time(self, number: c_long) -> bool {
+        let is_bad = |index| {
+            self.get::<[u64; 2]>(index)
+                .is_some_and(|[s, ns]| (s as i64) < 0 || ns >= NS_PER_S)
+        };
+        let has_bad_clock = self.0[0] as clockid_t > CLOCK_TAI;
+        match number {
+            SYS_nanosleep => is_bad(0),
+            SYS_clock_nanosleep => has_bad_clock || is_bad(2),
+            SYS_clock_gettime => has_bad_clock,
+            SYS_ppoll => is_bad(2),
+            SYS_epoll_pwait2 => is_bad(3),
+            SYS_futex => {
+                matches!(
+                    self.0[1] as c_int & FUTEX_CMD_MASK,
+                    FUTEX_WAIT | FUTEX_WAIT_BITSET
+                ) && is_bad(3)
+            }
+            SYS_pselect6 => is_bad(4),
+            _ => false,
         }
     }
 
@@ -245,7 +284,7 @@ impl Args {
         Some(ms * 1_000_000)
     }
 
-    fn sleep(self, deadline_ns: Option<u64>) -> isize {
+    pub fn sleep(self, deadline_ns: Option<u64>) -> isize {
         if deadline_ns.is_some_and(|ns| ns <= after(0)) {
             scheduler(Scheduler::idle);
             step(Step::Yield);
@@ -265,7 +304,7 @@ impl Args {
             (Some(set), SIG_SETMASK) => set,
             _ => return -EINVAL as isize,
         };
-        let ours = 1 << (SIGSYS - 1) | 1 << (SIGTRAP - 1);
+        let ours = 1 << (SIGSYS - 1) | 1 << (SIGTRAP - 1) | 1 << (watchdog::SIGNAL - 1);
         self.put(2, std::mem::replace(mask, new & !ours))
     }
 
@@ -293,6 +332,7 @@ impl Args {
                     address,
                     expected,
                     bits,
+                    is_shared: operation & FUTEX_PRIVATE_FLAG == 0,
                 };
                 if wait(futex, deadline_ns) {
                     0
@@ -322,36 +362,6 @@ impl Args {
             }
             _ => refuse("futexes with priority inheritance, or `FUTEX_WAKE_OP`"),
         }
-    }
-
-    /// Asks the kernel without waiting, and again whenever a thread has written to a real descriptor.
-    /// The timeout is the last of the arguments.
-    unsafe fn poll(self, number: c_long, timeout: usize, ns: Option<u64>) -> isize {
-        let deadline_ns = ns.map(after);
-        loop {
-            match real(number, &self.0[..timeout]) {
-                0 if ns == Some(0) => return self.sleep(deadline_ns),
-                0 if wait(Wait::Event, deadline_ns) => {}
-                // It is the watchdog's signal.
-                result if result == -EINTR as isize => {}
-                result => return idle(result),
-            }
-        }
-    }
-
-    /// A read of a real descriptor, which may block.
-    unsafe fn receive(self, number: c_long) -> isize {
-        let (fd, events, revents) = (self.0[0] as c_int, POLLIN, 0);
-        let mut wanted = pollfd {
-            fd,
-            events,
-            revents,
-        };
-        let blocks = real(SYS_fcntl, &[self.0[0], F_GETFL as usize]) & O_NONBLOCK as isize == 0;
-        while blocks && real(SYS_poll, &[(&raw mut wanted).addr(), 1]) == 0 {
-            wait(Wait::Event, None);
-        }
-        idle(real(number, &self.0))
     }
 
     /// `None` unless it reads one of the kernel's files about random numbers or the CPUs.

@@ -4,13 +4,15 @@
 
 use std::io::{self, ErrorKind};
 
-use afterimage_disk::__private::{EncodedAck, Launch, Launched};
+use afterimage_disk::__private::{Deed, EncodedAck, Launch, Launched};
 use libc::*;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::atomics::{Module, TRAPPED_AT};
 use super::kernel::real;
 use super::remote::Request;
+use super::scheduler::Id;
 use super::stuck::{Halt, Waiter};
 use crate::linux::trap::OWN_CODE;
 
@@ -32,13 +34,18 @@ pub(super) enum Message {
     /// From a template.
     Ready {
         has_random_addresses: bool,
+        patched: Vec<Module>,
     },
     /// Each begins with the name of its thread.
     File(String, Request),
     Ack(String, EncodedAck),
     /// One for each thread that can't go on.
     Waits(String, Waiter),
-    End(Launched, Option<Halt>),
+    Note(Id, Deed),
+    Panics(Id, String),
+    Catches(Id),
+    /// Its bytes are the switch points.
+    End(Box<Launched>, Option<Halt>),
 }
 
 /// Return addresses in the executable, as offsets: it has another address in each process.
@@ -55,7 +62,9 @@ impl Stack {
         let own = (addresses.iter().map(|it| it.addr() as u64)).filter(|it| OWN_CODE.contains(it));
         let mut stack = Stack::EMPTY;
         for (offset, address) in stack.0.iter_mut().zip(own) {
-            *offset = (address - OWN_CODE.start) as u32;
+            // A reader steps back from a return address, and this one is the instruction itself.
+            let is_exact = address == TRAPPED_AT.get() as u64;
+            *offset = (address - OWN_CODE.start) as u32 + u32::from(is_exact);
         }
         stack
     }
@@ -88,14 +97,19 @@ impl Channel {
         let mut frame = Vec::with_capacity(PREFIX_BYTES + 200 + bytes.len());
         frame.resize(PREFIX_BYTES, 0);
         serde_json::to_writer(&mut frame, message)?;
-        let len = |len| u32::try_from(len).map_err(|_| ErrorKind::FileTooLarge);
-        let lens = [len(frame.len() - PREFIX_BYTES)?, len(bytes.len())?];
-        let offsets = stack.0.iter().take_while(|offset| **offset != 0);
-        for (place, word) in frame.chunks_mut(4).zip(lens.iter().chain(offsets)) {
-            place.copy_from_slice(&word.to_le_bytes());
-        }
+        write_prefix(&mut frame, stack, bytes.len())?;
         frame.extend_from_slice(bytes);
         self.write_all(&frame)
+    }
+
+    /// For a message of a few numbers. It does not allocate.
+    pub fn send_short(self, message: &Message, stack: &Stack) -> io::Result<()> {
+        let mut frame = io::Cursor::new([0; PREFIX_BYTES + 128]);
+        frame.set_position(PREFIX_BYTES as u64);
+        serde_json::to_writer(&mut frame, message)?;
+        let len = frame.position() as usize;
+        write_prefix(&mut frame.get_mut()[..len], stack, 0)?;
+        self.write_all(&frame.get_ref()[..len])
     }
 
     /// A frame without a message. It does not allocate.
@@ -150,6 +164,17 @@ impl Channel {
             real(SYS_read, &[self.0 as usize, at + done, len])
         })
     }
+}
+
+/// `frame` ends with its message.
+fn write_prefix(frame: &mut [u8], stack: &Stack, bytes: usize) -> io::Result<()> {
+    let len = |len| u32::try_from(len).map_err(|_| ErrorKind::FileTooLarge);
+    let lens = [len(frame.len() - PREFIX_BYTES)?, len(bytes)?];
+    let offsets = stack.0.iter().take_while(|offset| **offset != 0);
+    for (place, word) in frame.chunks_mut(4).zip(lens.iter().chain(offsets)) {
+        place.copy_from_slice(&word.to_le_bytes());
+    }
+    Ok(())
 }
 
 /// `call` gets the number of bytes that are done, and that of the rest.

@@ -6,8 +6,11 @@ use std::fmt::Debug;
 use std::marker::PhantomData;
 use std::panic::Location;
 use std::sync::Arc;
+use std::time::Duration;
 
-use afterimage_disk::__private::{EncodedAck, SavedResult, explore_schedules, forwarding_acks};
+use afterimage_disk::__private::{
+    EncodedAck, SavedResult, ScheduleOptions, Timers, explore_schedules, forwarding_acks,
+};
 use afterimage_disk::explore::{Acks, Explore, ExploredSchedules, Outcome};
 use afterimage_disk::fs::Fs;
 use serde::Serialize;
@@ -19,14 +22,21 @@ use super::template::{self, History};
 use crate::linux::mount::Mount;
 use crate::linux::node;
 
-const SCHEDULES: u64 = 16;
+const DEFAULTS: ScheduleOptions = ScheduleOptions {
+    schedules: None,
+    effort: 1.0,
+    timers: Timers {
+        stall_ns_max: 1_000_000_000,
+        linger_ns: 600_000_000_000,
+    },
+};
 
 thread_local! {
     static EARLIER: RefCell<VecDeque<SavedResult>> = const { RefCell::new(VecDeque::new()) };
 }
 
 impl Mount {
-    /// Explores a store that has threads. They run one at a time, in an order that a seed decides, with
+    /// Explores a store that has threads. They run one at a time, in an order that a search decides, with
     /// simulated clocks and random numbers and four CPUs. Only on x86-64.
     ///
     /// ```no_run
@@ -49,7 +59,7 @@ impl Mount {
     pub fn schedule_threads(&self, explore: Explore) -> ExploreThreads<'_> {
         ExploreThreads {
             explore,
-            schedules: SCHEDULES,
+            options: DEFAULTS,
             mount: PhantomData,
         }
     }
@@ -60,14 +70,44 @@ impl Mount {
 #[must_use = "it does nothing until it is run"]
 pub struct ExploreThreads<'a> {
     explore: Explore,
-    schedules: u64,
+    options: ScheduleOptions,
     mount: PhantomData<&'a Mount>,
 }
 
 impl ExploreThreads<'_> {
-    /// How many schedules of the workload are tried, each with its crashes. The default is 16.
+    /// Tries this many schedules of the workload, each with all the faults and crashes that the
+    /// [`Explore`] asks for, however long that takes. By default, [`ExploreThreads::effort`] decides.
     pub fn schedules(mut self, schedules: u64) -> Self {
-        self.schedules = schedules.max(1);
+        self.options.schedules = Some(schedules.max(1));
+        self
+    }
+
+    /// Scales the budget for schedules, faults and crashes. The default of 1 is about a minute of one
+    /// CPU. The budget counts the store's work and not the time, so the result is the same on each machine.
+    ///
+    /// # Panics
+    ///
+    /// Unless the factor is positive and finite.
+    pub fn effort(mut self, factor: f64) -> Self {
+        assert!(
+            factor > 0.0 && factor.is_finite(),
+            "the effort must be a positive number, and is {factor}"
+        );
+        self.options.effort = factor;
+        self
+    }
+
+    /// For how long a thread that could run may be kept waiting, so that a timer fires first. The
+    /// default is a second, and zero turns such stalls off.
+    pub fn stall_max(mut self, duration: Duration) -> Self {
+        self.options.timers.stall_ns_max = nanoseconds(duration);
+        self
+    }
+
+    /// For how much simulated time the other threads may go on after the workload has returned, so
+    /// that their timers fire. The default is ten minutes, and zero ends them at once.
+    pub fn linger(mut self, duration: Duration) -> Self {
+        self.options.timers.linger_ns = nanoseconds(duration);
         self
     }
 
@@ -117,10 +157,15 @@ impl ExploreThreads<'_> {
             earlier: EARLIER.with_borrow(VecDeque::clone),
             place: place.to_string(),
         });
-        let explored = explore_schedules(self.explore, recovery_acks, self.schedules, &templates);
+        let explored = explore_schedules(self.explore, recovery_acks, self.options, &templates);
         EARLIER.with_borrow_mut(|earlier| earlier.push_back((&explored).into()));
         explored
     }
+}
+
+/// At most ten years, so that the clock of a recovery does not overflow.
+fn nanoseconds(duration: Duration) -> u64 {
+    duration.min(Duration::from_hours(10 * 365 * 24)).as_nanos() as u64
 }
 
 fn program<'a, A, W, R>(workload: &'a W, recovery: &'a R) -> Box<Program<'a>>

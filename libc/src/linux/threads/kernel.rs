@@ -23,6 +23,15 @@ pub(super) const TRAPPED: &[c_long] = &[
     SYS_time,
     SYS_getrandom,
     SYS_sched_getaffinity,
+    SYS_sched_setaffinity,
+    SYS_sched_getparam,
+    SYS_sched_setparam,
+    SYS_sched_getscheduler,
+    SYS_sched_setscheduler,
+    SYS_getpriority,
+    SYS_setpriority,
+    SYS_ioprio_get,
+    SYS_ioprio_set,
     SYS_getcpu,
     SYS_getpid,
     SYS_gettid,
@@ -38,7 +47,12 @@ pub(super) const TRAPPED: &[c_long] = &[
     SYS_select,
     SYS_pselect6,
     SYS_read,
+    SYS_readv,
     SYS_recvfrom,
+    SYS_recvmsg,
+    SYS_accept,
+    SYS_accept4,
+    SYS_connect,
     SYS_write,
     SYS_writev,
     SYS_sendto,
@@ -99,6 +113,22 @@ pub(super) fn real_plain(number: c_long, args: &[usize]) -> isize {
     ));
     // SAFETY: none of them has a pointer.
     unsafe { real(number, args) }
+}
+
+/// The real CPU time of this process.
+pub(super) fn cpu_time_ms() -> u64 {
+    let mut time = [0_u64; 2];
+    // SAFETY: it gets room for a `timespec`.
+    unsafe {
+        real(
+            SYS_clock_gettime,
+            &[
+                CLOCK_PROCESS_CPUTIME_ID as usize,
+                time.as_mut_ptr() as usize,
+            ],
+        )
+    };
+    time[0] * 1000 + time[1] / 1_000_000
 }
 
 /// For this thread, and the threads and processes that it starts.
@@ -175,7 +205,10 @@ fn overwrite(library: *mut c_void, name: &CStr, stub: &[u8]) -> io::Result<()> {
     if address.is_null() {
         return Ok(());
     }
-    // This file ignores that the pages are read-only.
-    let memory = File::options().write(true).open("/proc/self/mem")?;
-    memory.write_all_at(stub, address as u64)
+    memory()?.write_all_at(stub, address as u64)
+}
+
+/// This file ignores that pages are read-only.
+pub(super) fn memory() -> io::Result<File> {
+    File::options().write(true).open("/proc/self/mem")
 }

@@ -11,15 +11,15 @@ use std::process::{Child, Command, ExitStatus};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::{env, thread};
 
-use afterimage_disk::__private::{Caller, Launch, Launched, Launcher, Report, on_behalf_of};
+use afterimage_disk::__private::{Launch, Launched, Launcher, Report};
 use afterimage_disk::fs::Fs;
 use afterimage_disk::lines::safe_for_logs;
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::channel::{Channel, Frame, Message, Order, Received, Stack};
+use super::atomics::{Module, PATCHES};
+use super::channel::{Channel, Message, Order, Received, Stack};
 use super::remote::Server;
-use super::stuck::{self, Halt};
 use super::template::{History, MARK};
+use super::transcript::{Transcript, in_sequence};
 use crate::linux::lock;
 use crate::linux::maps::memory_file;
 
@@ -34,6 +34,7 @@ pub(super) struct Templates {
     test: String,
     history: History,
     has_random_addresses: bool,
+    patched: Vec<Module>,
     idle: Mutex<VecDeque<Template>>,
     returned: Condvar,
     /// The first report of a hang stands for all: each names another place in the same loop.
@@ -51,7 +52,7 @@ impl Templates {
         let Some(test) = thread::current().name().map(str::to_owned) else {
             panic!("call `schedule_threads` on the thread of a test, which has that test's name");
         };
-        let (first, has_random_addresses) = Template::start(&test, &history);
+        let (first, has_random_addresses, patched) = Template::start(&test, &history);
         // Two take turns, so that a run is compared with one in another process of the test.
         let second = (!has_random_addresses).then(|| Template::start(&test, &history).0);
         Templates {
@@ -59,6 +60,7 @@ impl Templates {
             test,
             history,
             has_random_addresses,
+            patched,
             returned: Condvar::new(),
             hang: OnceLock::new(),
         }
@@ -72,13 +74,14 @@ impl Templates {
         taken.unwrap_or_else(|| Template::start(&self.test, &self.history).0)
     }
 
+    /// Also returns the status of a process that has not ended in order.
     fn serve(
         &self,
         channel: Channel,
         launch: &Launch,
         fs: Arc<dyn Fs>,
         report: &mut dyn FnMut(Report),
-    ) -> io::Result<Result<Launched, ExitStatus>> {
+    ) -> io::Result<(Launched, Option<ExitStatus>)> {
         let patience_ms = self.hang.get().map_or(PATIENCE_MS, |_| SHORT_PATIENCE_MS);
         channel.write_all(&[0])?;
         let order = Order {
@@ -86,53 +89,15 @@ impl Templates {
             patience_ms,
         };
         channel.send(&order, &Stack::EMPTY, &[])?;
-        let mut server = Server::new(fs, channel);
-        let (mut last_thread, mut waiters, mut ended) = (String::new(), Vec::new(), None);
+        let (mut server, mut transcript) =
+            (Server::new(fs, channel), Transcript::new(launch, report));
         loop {
-            let Frame {
-                message,
-                stack,
-                bytes,
-            } = match channel.receive()? {
-                Received::Frame(frame) => frame,
-                Received::Exit(status) => return Ok(ended.ok_or(ExitStatus::from_raw(status))),
-            };
-            let stack = stack.addresses();
-            let mut note = |thread: String, is_change: bool, call: &dyn Fn() -> String| {
-                if launch.wants_calls {
-                    report(Report::Call(format!("{thread}: {}", call())));
+            match channel.receive()? {
+                Received::Frame(frame) => transcript.take(frame, &mut server)?,
+                Received::Exit(status) => {
+                    let status = (!transcript.has_ended()).then(|| ExitStatus::from_raw(status));
+                    return Ok((transcript.finish(&self.hang), status));
                 }
-                if is_change && thread != last_thread {
-                    last_thread.clone_from(&thread);
-                    let stack = stack.clone();
-                    report(Report::Turn(Caller { thread, stack }));
-                }
-            };
-            match message {
-                Message::File(thread, request) => {
-                    note(thread, request.changes(), &|| match bytes.len() {
-                        0 => format!("{request:?}"),
-                        len => format!("{request:?}, {len} bytes, hash {:016x}", xxh3_64(&bytes)),
-                    });
-                    on_behalf_of(stack, || server.answer(&request, &bytes))?;
-                }
-                Message::Ack(thread, ack) => {
-                    note(thread, true, &|| format!("ack {}", ack.text));
-                    on_behalf_of(stack, || report(Report::Ack(ack)));
-                }
-                Message::Waits(thread, waiter) => waiters.push((Caller { thread, stack }, waiter)),
-                Message::End(mut launched, halt) => {
-                    if let Some(halt) = halt {
-                        let mut text = stuck::describe(halt, &waiters);
-                        if halt == Halt::Hang {
-                            text = self.hang.get_or_init(|| text).clone();
-                        }
-                        let panic = launched.error.map(|panic| panic + "; then: ");
-                        launched.error = Some(panic.unwrap_or_default() + &text);
-                    }
-                    ended = Some(launched);
-                }
-                Message::Ready { .. } => return Err(io::ErrorKind::InvalidData.into()),
             }
         }
     }
@@ -148,37 +113,62 @@ impl Launcher for Templates {
         if launch.wants_output {
             eprint!("{output}");
         }
-        let served = served.unwrap_or_else(|error| panic!("a template broke: {error}\n{output}"));
-        served.unwrap_or_else(|status| {
+        let (mut launched, status) =
+            served.unwrap_or_else(|error| panic!("a template broke: {error}\n{output}"));
+        if let Some(status) = status {
             let last = output.lines().rfind(|line| !line.trim().is_empty());
             let last = last.map_or(String::new(), |line| format!(", after {line:?}"));
             let status = status.to_string().replace(" (core dumped)", "");
-            Launched {
-                error: Some(format!("the process ended with {status}{last}")),
-                ..Launched::default()
-            }
-        })
+            launched.error = in_sequence(
+                launched.error,
+                Some(format!("the process ended with {status}{last}")),
+            );
+        }
+        launched
     }
 
     fn has_random_addresses(&self) -> bool {
         self.has_random_addresses
     }
+
+    fn switch_points(&self) -> String {
+        let has = |module| self.patched.contains(&module);
+        let pthread = if has(Module::Pthread) {
+            ", pthread locks"
+        } else {
+            ""
+        };
+        let atomics = if !has(Module::Executable) {
+            ", but NO atomics and no free Rust locks, which need a position-independent executable"
+        } else if PATCHES.iter().any(|(patch, _)| patch.has_loads()) {
+            " and the executable's atomics (loads and plain stores only in unoptimized Rust)"
+        } else {
+            " and the executable's atomics (no loads or plain stores in this build)"
+        };
+        format!("calls{pthread}{atomics}")
+    }
 }
 
 impl Template {
-    /// Also returns whether it has random addresses.
-    fn start(test: &str, history: &History) -> (Template, bool) {
+    /// Also returns whether it has random addresses, and in which modules it counts atomics.
+    fn start(test: &str, history: &History) -> (Template, bool, Vec<Module>) {
         let spawned = Template::spawn(test);
         let mut template = spawned.unwrap_or_else(|it| panic!("the test can't start itself: {it}"));
         let channel = template.channel();
-        let sent = channel.send(history, &Stack::EMPTY, &[]);
+        let sent = channel.send(history, &Stack::EMPTY, &[]).and_then(|()| {
+            for (patch, code) in &*PATCHES {
+                channel.send(&Some(patch), &Stack::EMPTY, code)?;
+            }
+            channel.send(&None::<()>, &Stack::EMPTY, &[])
+        });
         match sent
             .and_then(|()| channel.receive_frame())
             .map(|it| it.message)
         {
             Ok(Message::Ready {
                 has_random_addresses,
-            }) => (template, has_random_addresses),
+                patched,
+            }) => (template, has_random_addresses, patched),
             _ => panic!(
                 "`schedule_threads` runs the test {test:?} again in a process of its own, but that \
                  did not begin this exploration. It printed:\n{}",
@@ -204,6 +194,7 @@ impl Template {
         command.env(MARK, format!("{:010}", std::process::id()));
         command.envs([("GLIBC_TUNABLES", TUNABLES), ("RUST_BACKTRACE", "0")]);
         command.env_remove("AFTERIMAGE_REPLAY");
+        command.env_remove("AFTERIMAGE_SEED");
         command.env_remove("RUST_LIB_BACKTRACE");
         command.stdin(OwnedFd::from(theirs));
         command

@@ -6,24 +6,31 @@
 //! over a `channel`.
 //!
 //! In the process, `kernel` traps the system calls that wait, or that tell the time or a random
-//! number, and `calls` simulates them. At each such call and each file call, the `scheduler` asks its
-//! `strategy` for the next thread, and the present one passes the `baton`. The `watchdog` finds a
-//! thread that makes no call.
+//! number, and `calls` and `events` simulate them. At each such call, each file call and some `atomics`,
+//! the `scheduler` asks its `strategy` for the next thread, and the present one passes the `baton`. The
+//! `watchdog` finds a thread that has none of those.
 
+mod atomics;
 mod baton;
 mod calls;
 mod channel;
+mod events;
 mod explore;
 mod kernel;
 mod launcher;
+mod panics;
 mod process;
+mod record;
 mod remote;
 mod scheduler;
 mod strategy;
 mod stuck;
+mod symbols;
 mod template;
+mod transcript;
 mod watchdog;
 
+pub(super) use atomics::uncounted;
 pub(super) use baton::{create, file_call};
 pub(super) use calls::system_call;
 pub use explore::ExploreThreads;

@@ -1,9 +1,9 @@
 //! One run of a workload or a recovery, in a process that a template has forked.
 
 use std::sync::{Arc, Mutex, OnceLock};
-use std::{io, panic, thread};
+use std::{io, thread};
 
-use afterimage_disk::__private::{EncodedAck, Launched, begin_run, write_back_maps};
+use afterimage_disk::__private::{Deed, EncodedAck, Launched, begin_run, write_back_maps};
 use afterimage_disk::explore::{Inconsistent, Outcome};
 use afterimage_disk::fs::Fs;
 use afterimage_disk::panics;
@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 
 use super::channel::{Channel, Frame, Message, Order, Stack};
 use super::remote::{RemoteFs, Request};
+use super::scheduler::Id;
 use super::stuck::{Halt, Waiter};
 use super::{baton, calls, watchdog};
 use crate::linux::lock;
@@ -30,8 +31,6 @@ struct Process {
     exchange: Mutex<()>,
     disk: Disk,
     wants_stacks: bool,
-    /// The first one of a thread other than the closure's.
-    panic: OnceLock<String>,
 }
 
 static PROCESS: OnceLock<Process> = OnceLock::new();
@@ -48,15 +47,17 @@ pub(super) fn run(channel: Channel, program: &Program) -> ! {
         exchange: Mutex::new(()),
         disk: fs.clone().into(),
         wants_stacks: launch.wants_stacks,
-        panic: OnceLock::new(),
     });
-    baton::prepare(launch.schedule);
+    baton::prepare(&launch, message.patience_ms);
     calls::prepare(launch.seed, launch.age_s);
     let closure = program(launch.acked.as_deref()).unwrap_or_else(|it| end(Some(it), true, None));
     let first = || {
         baton::begin();
         let _run = begin_run(|| launch.seed);
         let result = std_fs::on(process.disk.clone(), || panics::caught(|| closure(fs)));
+        if launch.acked.is_none() && matches!(result, Ok(Ok(()))) {
+            baton::linger();
+        }
         baton::inside(|| {
             write_back_maps();
             match result {
@@ -73,21 +74,6 @@ pub(super) fn run(channel: Channel, program: &Program) -> ! {
             Err(error) => end(Some(format!("no thread can start: {error}")), true, None),
         }
     })
-}
-
-/// A worker's panic fails the run, because the closure may never hear of it.
-pub(super) fn watch_panics() {
-    let former = panic::take_hook();
-    panic::set_hook(Box::new(move |info| {
-        if let Some(process) = PROCESS
-            .get()
-            .filter(|_| baton::me().is_some_and(|id| id > 0))
-        {
-            let text = info.to_string().replace(":\n", ": ").replace('\n', ": ");
-            (process.panic).get_or_init(|| format!("{} {text}", baton::own_name()));
-        }
-        former(info);
-    }));
 }
 
 /// The disk, if the caller is scheduled.
@@ -121,7 +107,10 @@ pub(super) fn ask<T: DeserializeOwned>(request: Request, bytes: &[u8]) -> io::Re
     );
     // It is a step of its own if the store uses the `Fs` or `std_fs`.
     baton::file_call(is_sync, || {
-        let (stack, _turn) = (process.stack(request.changes()), lock(&process.exchange));
+        let (stack, _turn) = (
+            process.stack(request.changes() || matches!(request, Request::Open(_))),
+            lock(&process.exchange),
+        );
         let message = Message::File(baton::own_name(), request);
         process.channel.send(&message, &stack, bytes)?;
         Ok(process.channel.receive_frame().unwrap_or_else(|_| exit()))
@@ -138,8 +127,26 @@ pub(super) fn acknowledge(encode: &dyn Fn() -> Result<EncodedAck, String>) {
 }
 
 pub(super) fn report_wait(waiter: Waiter) {
-    let message = Message::Waits(baton::own_name(), waiter);
-    PROCESS.wait().tell(&message, &Stack::capture());
+    report(&Message::Waits(baton::own_name(), waiter));
+}
+
+/// Sends a message with the caller's stack.
+pub(super) fn report(message: &Message) {
+    baton::inside(|| PROCESS.wait().tell(message, &Stack::capture()));
+}
+
+/// Tells a trace what the scheduler does to this thread. It does not allocate.
+pub(super) fn note(thread: Id, deed: Deed) {
+    let process = PROCESS.wait();
+    let stack = process.stack(baton::me() == Some(thread) && deed != Deed::Lingers);
+    if process.wants_stacks
+        && process
+            .channel
+            .send_short(&Message::Note(thread, deed), &stack)
+            .is_err()
+    {
+        exit();
+    }
 }
 
 /// Must follow the reports of the waits.
@@ -157,18 +164,20 @@ pub(in crate::linux) fn end_with(text: &str) {
 
 fn end(error: Option<String>, is_inconsistent: bool, halt: Option<Halt>) -> ! {
     let process = PROCESS.wait();
-    let error = match (process.panic.get(), error) {
-        (Some(panic), Some(error)) => Some(format!("{panic}; then: {error}")),
-        (panic, error) => error.or_else(|| panic.cloned()),
-    };
     let table = baton::table();
     let launched = Launched {
         error,
         is_inconsistent,
-        threads: table.count() as u32,
-        switches: table.scheduler.switches().map(Vec::from),
+        threads: table.threads(),
+        age_s: calls::age_s(table.scheduler.now_ns()),
+        ..table.scheduler.report()
     };
-    process.tell(&Message::End(launched, halt), &Stack::EMPTY);
+    let (message, points) = (
+        Message::End(Box::new(launched), halt),
+        table.scheduler.record.encoded_points(),
+    );
+    // Without the test, there is nobody to tell of an error.
+    drop(process.channel.send(&message, &Stack::EMPTY, points));
     exit()
 }
 

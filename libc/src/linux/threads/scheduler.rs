@@ -1,8 +1,11 @@
 //! What each thread waits for, the simulated time, and which thread runs next. No thread is touched
 //! here. Only `add` allocates, because a step may come from within the allocator.
 
-use afterimage_disk::__private::{Schedule, Switch};
+use afterimage_disk::__private::{
+    Access, Deed, Launch, Launched, Switch, SwitchPoint, Timers, Tracing,
+};
 
+use super::record::Record;
 use super::strategy::{Choice, Strategy};
 
 /// From 0. Reports and replay keys count from 1.
@@ -12,9 +15,12 @@ pub(super) type Id = usize;
 pub(super) const STEPS_MAX: u64 = 200_000;
 /// A thread that has taken this many steps in a row gives way.
 const TURN_STEPS_MAX: u64 = 1000;
-/// A thread that can run is kept waiting for at most this long.
-const STALL_NS_MAX: u64 = 1_000_000_000;
-const SWITCHES_MAX: usize = 2000;
+/// So does a thread after about this many atomics without a step, its *time slice*. It may spin.
+const SLICE_ATOMICS: u32 = 2000;
+/// After the workload has returned, the other threads may take this many steps.
+const LINGER_STEPS_MAX: u64 = 400;
+/// Each of them then starts this many timers, or only two more once it makes file calls.
+const LINGER_WAKES_MAX: u32 = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Wait {
@@ -22,12 +28,16 @@ pub(super) enum Wait {
         address: usize,
         expected: u32,
         bits: u32,
+        /// The kernel itself wakes only such a futex.
+        is_shared: bool,
     },
     /// For a real descriptor, such as a pipe or that of epoll.
     Event,
     Time,
     /// For any other thread to change the memory that its loop reads.
     Spin,
+    /// For the other threads, after the workload has returned.
+    Linger,
 }
 
 /// What the running thread does at a step.
@@ -35,12 +45,25 @@ pub(super) enum Wait {
 pub(super) enum Step {
     Continue,
     Yield,
+    /// It has used up its time slice.
+    SliceEnd,
     /// With the time at which it gives up.
     Wait(Wait, Option<u64>),
     /// It was woken from `Wait::Spin`, and has changed nothing since.
     SpinAgain,
     End,
 }
+
+/// Where a thread is at a switch point: see `SwitchPoint`.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Place {
+    pub access: Access,
+    pub address: u64,
+    pub context: u64,
+}
+
+/// The thread that runs next, and what a trace says if that departs from the plain schedule.
+pub(super) type Next = (Id, Option<Deed>);
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Stuck {
@@ -59,19 +82,42 @@ struct Thread {
     /// Its last step was in a loop without calls.
     has_spun: bool,
     steps: u64,
+    /// The number of atomics since its last step at which it traps next, and at which its slice ends.
+    trap_at: u32,
+    slice: u32,
+    has_used_disk: bool,
+    /// How much of `LINGER_WAKES_MAX` it has used, and whether it has worked since the last of them.
+    wakes: u32,
+    has_worked: bool,
 }
 
 impl Thread {
     fn can_run(&self) -> bool {
         !self.has_ended && self.wait.is_none()
     }
+
+    /// A periodic worker would otherwise add the same crash points again and again.
+    fn ration_timers(&mut self) {
+        if self.deadline_ns.is_some() {
+            self.wakes += if std::mem::take(&mut self.has_worked) {
+                LINGER_WAKES_MAX / 2
+            } else {
+                1
+            };
+            self.deadline_ns.take_if(|_| self.wakes > LINGER_WAKES_MAX);
+        }
+    }
 }
 
 pub(super) struct Scheduler {
     threads: Vec<Thread>,
     strategy: Strategy,
-    /// Has room for one more than `SWITCHES_MAX`.
-    switches: Vec<Switch>,
+    pub record: Record,
+    timers: Timers,
+    /// The step at which the workload has returned.
+    lingers_since: Option<u64>,
+    /// The number of slices in a row that have ended without a call.
+    pub slices: u64,
     now_ns: u64,
     steps: u64,
     steps_at_ack: u64,
@@ -81,11 +127,14 @@ pub(super) struct Scheduler {
 }
 
 impl Scheduler {
-    pub fn new(schedule: Schedule) -> Self {
+    pub fn new(launch: &Launch) -> Self {
         Scheduler {
             threads: Vec::new(),
-            strategy: Strategy::new(schedule),
-            switches: Vec::with_capacity(SWITCHES_MAX + 1),
+            strategy: Strategy::new(launch.schedule.clone()),
+            record: Record::new(launch.tracing),
+            timers: launch.timers,
+            lingers_since: None,
+            slices: 0,
             now_ns: 0,
             steps: 0,
             steps_at_ack: 0,
@@ -104,7 +153,8 @@ impl Scheduler {
         self.now_ns
     }
 
-    pub fn work(&mut self, ns: u64) {
+    pub fn work(&mut self, me: Id, ns: u64) {
+        (self.threads[me].has_used_disk, self.threads[me].has_worked) = (true, true);
         self.now_ns = self.now_ns.saturating_add(ns);
         self.idle_calls = 0;
     }
@@ -144,19 +194,85 @@ impl Scheduler {
         all.filter_map(|(id, it)| (!it.has_ended).then_some((id, it.wait)))
     }
 
-    /// `None` if there were too many.
-    pub fn switches(&self) -> Option<&[Switch]> {
-        (self.switches.len() <= SWITCHES_MAX).then_some(&self.switches)
+    pub fn has_used_disk(&self, id: Id) -> bool {
+        self.threads[id].has_used_disk
     }
 
-    /// Returns the thread that runs next, which may be `me`.
-    pub fn step(&mut self, me: Id, mut step: Step) -> Result<Id, Stuck> {
+    /// Whether another thread can run, now or after its timer.
+    pub fn has_rival(&self, me: Id) -> bool {
+        let mut all = self.threads.iter().enumerate();
+        all.any(|(id, it)| {
+            id != me && (it.can_run() || it.deadline_ns.is_some() || it.wait == Some(Wait::Spin))
+        })
+    }
+
+    pub fn report(&self) -> Launched {
+        self.record.report(self.strategy.listed())
+    }
+
+    /// The step with which the first thread lets the others go on, if any can.
+    pub fn linger(&mut self) -> Option<Step> {
+        self.acknowledge();
+        self.lingers_since = Some(self.steps);
+        let until_ns = self.now_ns.saturating_add(self.timers.linger_ns);
+        (until_ns > self.now_ns && self.has_rival(0))
+            .then_some(Step::Wait(Wait::Linger, Some(until_ns)))
+    }
+
+    /// How many more atomics the running thread may begin before it traps.
+    pub fn atomics_until_trap(&mut self, me: Id) -> u32 {
+        let is_traced = self.record.tracing == Tracing::Atomics && self.threads.len() > 1;
+        let thread = &mut self.threads[me];
+        let passed = thread.trap_at;
+        // With a fixed length, each slice of a loop could end while the loop holds its lock.
+        thread.slice = SLICE_ATOMICS + (thread.steps * thread.steps % 251) as u32;
+        let wanted = if is_traced {
+            Some(passed + 1)
+        } else {
+            self.strategy.next_atomic(me, thread.steps, passed)
+        };
+        thread.trap_at = wanted.map_or(thread.slice, |it| it.min(thread.slice));
+        thread.trap_at - passed
+    }
+
+    /// The thread has trapped before an atomic.
+    pub fn at_atomic(&mut self, me: Id, place: Place) -> Result<Next, Stuck> {
+        if self.threads[me].trap_at == self.threads[me].slice {
+            return self.step(me, Step::SliceEnd, place, 0);
+        }
+        Ok(self.choose(me, Step::Continue, place))
+    }
+
+    /// `atomics_left`: what is left of `atomics_until_trap`.
+    pub fn step(
+        &mut self,
+        me: Id,
+        mut step: Step,
+        place: Place,
+        atomics_left: u32,
+    ) -> Result<Next, Stuck> {
         (self.steps, self.turn_steps) = (self.steps + 1, self.turn_steps + 1);
+        let trap_at = std::mem::take(&mut self.threads[me].trap_at);
+        self.record.step(me, trap_at.saturating_sub(atomics_left));
         // A loop may have given way while it held a lock. Its next call then wakes a thread that waits
         // for that lock, which would never get it if the loop went on.
-        let spins = matches!(step, Step::Wait(Wait::Spin, _) | Step::SpinAgain);
+        let spins = matches!(
+            step,
+            Step::Wait(Wait::Spin, _) | Step::SpinAgain | Step::SliceEnd
+        );
         let has_spun = std::mem::replace(&mut self.threads[me].has_spun, spins);
-        if step == Step::Continue && (has_spun || self.turn_steps > TURN_STEPS_MAX) {
+        self.slices = if step == Step::SliceEnd {
+            self.slices + 1
+        } else {
+            0
+        };
+        if step == Step::SliceEnd {
+            // Time passes ever faster, as in `idle`. A long computation is no lack of progress.
+            self.now_ns = self
+                .now_ns
+                .saturating_add(20_000 + self.slices.pow(2) / 100);
+            (step, self.steps_at_ack) = (Step::Yield, self.steps_at_ack + 1);
+        } else if step == Step::Continue && (has_spun || self.turn_steps > TURN_STEPS_MAX) {
             step = Step::Yield;
         }
         if step != Step::SpinAgain {
@@ -165,10 +281,16 @@ impl Scheduler {
         let thread = &mut self.threads[me];
         (thread.steps, thread.since, thread.has_timed_out) = (thread.steps + 1, self.steps, false);
         match step {
-            Step::Continue | Step::Yield => {}
+            Step::Continue | Step::Yield | Step::SliceEnd => {}
             Step::Wait(wait, until) => (thread.wait, thread.deadline_ns) = (Some(wait), until),
             Step::SpinAgain => thread.wait = Some(Wait::Spin),
             Step::End => thread.has_ended = true,
+        }
+        if let Some(since) = self.lingers_since {
+            if self.steps - since > LINGER_STEPS_MAX && self.wake(1, |it| it == Wait::Linger) > 0 {
+                return Ok((0, None));
+            }
+            self.threads[me].ration_timers();
         }
         if self.steps - self.steps_at_ack > STEPS_MAX {
             return Err(Stuck::Livelock);
@@ -178,39 +300,77 @@ impl Scheduler {
             let deadlines = self.threads.iter().filter_map(|it| it.deadline_ns);
             self.advance_to(deadlines.min().ok_or(Stuck::Deadlock)?);
         }
-        let next = self.choose(me, step);
-        if next != me || step != Step::Continue {
-            self.turn_steps = 0;
-        }
-        Ok(next)
+        Ok(self.choose(me, step, place))
     }
 
-    fn choose(&mut self, me: Id, step: Step) -> Id {
+    fn choose(&mut self, me: Id, step: Step, place: Place) -> Next {
         let (threads, count) = (&self.threads, self.threads.len());
         let first = me + usize::from(step != Step::Continue);
         let mut in_turn = (first..first + count).map(|id| id % count);
         let plain = in_turn.find(|id| threads[*id].can_run());
         let plain = plain.expect("a thread can run");
-        let soon_ns = self.now_ns.saturating_add(STALL_NS_MAX);
-        let next = self.strategy.choose(&Choice {
+        let soon_ns = self.now_ns.saturating_add(self.timers.stall_ns_max);
+        let is_due_soon = |it: &Thread| {
+            it.wait != Some(Wait::Linger) && it.deadline_ns.is_some_and(|ns| ns <= soon_ns)
+        };
+        let choice = Choice {
             me,
             nth: threads[me].steps,
+            atomic: threads[me].trap_at,
             step,
             plain,
             can_run: &|id| threads.get(id).is_some_and(Thread::can_run),
-            is_due_soon: &|id| {
-                let deadline_ns = threads.get(id).and_then(|it| it.deadline_ns);
-                deadline_ns.is_some_and(|ns| ns <= soon_ns)
-            },
+            is_due_soon: &|id| threads.get(id).is_some_and(is_due_soon),
+        };
+        let (from, step_number, atomic) = (me as u32 + 1, choice.nth, choice.atomic);
+        if self.record.tracing != Tracing::Nothing && count > 1 {
+            let (
+                Place {
+                    access,
+                    address,
+                    context,
+                },
+                [free, preempting],
+            ) = (place, choice.alternatives(count));
+            self.record.point(
+                SwitchPoint {
+                    thread: from,
+                    step: step_number,
+                    atomic,
+                    access,
+                    address,
+                    context,
+                    free,
+                    preempting,
+                },
+                count,
+            );
+        }
+        let next = self.strategy.choose(&choice);
+        if next != me || step != Step::Continue {
+            self.turn_steps = 0;
+        }
+        if next == plain {
+            return (next, None);
+        }
+        let to = next as u32 + 1;
+        self.record.switch(Switch {
+            from,
+            step: step_number,
+            atomic,
+            to,
         });
-        if next != plain && self.switches.len() <= SWITCHES_MAX {
-            let (from, step, to) = (me as u32 + 1, threads[me].steps, next as u32 + 1);
-            self.switches.push(Switch { from, step, to });
-        }
-        if let Some(deadline_ns) = threads[next].deadline_ns {
-            self.advance_to(deadline_ns);
-        }
-        next
+        let deadline_ns = self.threads[next].deadline_ns;
+        let deed = match deadline_ns {
+            Some(deadline_ns) => {
+                let ns = deadline_ns.saturating_sub(self.now_ns);
+                self.advance_to(deadline_ns);
+                Deed::Stalls { to, ns }
+            }
+            None if self.threads[next].wait.take().is_some() => Deed::WakesSpuriously,
+            None => Deed::GivesWay { to },
+        };
+        (next, Some(deed))
     }
 
     fn advance_to(&mut self, ns: u64) {

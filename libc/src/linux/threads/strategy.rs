@@ -2,13 +2,16 @@
 //! 2010). There, the thread of the highest priority runs, and at a few steps its priority drops. PCT
 //! needs the length of the run to place those steps; we draw their frequency instead.
 
-use afterimage_disk::__private::{Schedule, Switch};
+use afterimage_disk::__private::{Schedule, Switch, SwitchPoint};
 use afterimage_disk::rng::SimRng;
 
-use super::scheduler::{Id, Step};
+use super::scheduler::{Id, Step, Wait};
 
 /// Each seed drops a priority at one in so many steps.
 const CHANGE_ONE_IN: [u64; 5] = [3, 6, 16, 50, 200];
+/// The same for atomics, up to a number of times in each run.
+const ATOMIC_CHANGE_ONE_IN: [u64; 6] = [10, 50, 300, 3000, 50_000, 1 << 30];
+const ATOMIC_CHANGES_MAX: u64 = 50;
 const STALLS_MAX: u64 = 3;
 /// Allocated at once, so that the heap of the store's threads is the same with either strategy.
 const THREADS_EXPECTED: usize = 1024;
@@ -17,12 +20,35 @@ pub(super) struct Choice<'a> {
     pub me: Id,
     /// The number of this step among those of `me`.
     pub nth: u64,
+    /// The number of this atomic since that step, or 0.
+    pub atomic: u32,
     pub step: Step,
     /// The next thread of the plain schedule.
     pub plain: Id,
     pub can_run: &'a dyn Fn(Id) -> bool,
     /// Whether a thread's timer ends soon. To choose it is to *stall* all others until then.
     pub is_due_soon: &'a dyn Fn(Id) -> bool,
+}
+
+impl Choice<'_> {
+    /// A thread that begins to wait on a futex may also go on itself, which is a spurious wake-up.
+    fn allows(&self, id: Id) -> bool {
+        (self.can_run)(id)
+            || (self.is_due_soon)(id)
+            || id == self.me && matches!(self.step, Step::Wait(Wait::Futex { .. }, None))
+    }
+
+    /// `SwitchPoint::free` and `SwitchPoint::preempting`. A choice at a yield is not free, or a loop that
+    /// yields would have endless schedules without a preemption.
+    pub fn alternatives(&self, threads: usize) -> [u64; 2] {
+        let (mut masks, has_stopped) = ([0; 2], !(self.can_run)(self.me));
+        for id in 0..threads.min(SwitchPoint::THREADS_MAX) {
+            if id != self.plain && self.allows(id) {
+                masks[usize::from(!(has_stopped && (self.can_run)(id)))] |= 1 << id;
+            }
+        }
+        masks
+    }
 }
 
 pub(super) enum Strategy {
@@ -36,6 +62,8 @@ pub(super) struct Priorities {
     /// The highest first.
     order: Vec<Id>,
     change_one_in: u64,
+    atomic_change_one_in: u64,
+    atomic_changes_left: u64,
     stalls_left: u64,
 }
 
@@ -50,6 +78,8 @@ impl Strategy {
                 let mut rng = SimRng::new(seed, "schedule");
                 Strategy::Drawn(Box::new(Priorities {
                     change_one_in: *rng.pick(&CHANGE_ONE_IN),
+                    atomic_change_one_in: *rng.pick(&ATOMIC_CHANGE_ONE_IN),
+                    atomic_changes_left: ATOMIC_CHANGES_MAX,
                     stalls_left: rng.below(STALLS_MAX + 1),
                     order: Vec::with_capacity(THREADS_EXPECTED),
                     rng,
@@ -65,15 +95,38 @@ impl Strategy {
         }
     }
 
+    pub fn listed(&self) -> &[Switch] {
+        match self {
+            Strategy::Listed(switches) => switches,
+            Strategy::Drawn(_) => &[],
+        }
+    }
+
+    /// The first atomic after `passed` at which the thread may have to give way, before its next step.
+    pub fn next_atomic(&mut self, me: Id, step: u64, passed: u32) -> Option<u32> {
+        match self {
+            Strategy::Listed(switches) => {
+                let from = me as u32 + 1;
+                let next =
+                    switches.get(switches.partition_point(|it| {
+                        (it.from, it.step, it.atomic) <= (from, step, passed)
+                    }))?;
+                ((next.from, next.step) == (from, step)).then_some(next.atomic)
+            }
+            Strategy::Drawn(it) => (it.atomic_changes_left > 0 && it.order.len() > 1)
+                .then(|| passed + 1 + it.rng.below(2 * it.atomic_change_one_in) as u32),
+        }
+    }
+
     pub fn choose(&mut self, choice: &Choice) -> Id {
         let chosen = match self {
             Strategy::Drawn(priorities) => priorities.choose(choice),
             Strategy::Listed(switches) => {
-                let now = (choice.me as u32 + 1, choice.nth);
-                let found = switches.binary_search_by_key(&now, |it| (it.from, it.step));
+                let now = (choice.me as u32 + 1, choice.nth, choice.atomic);
+                let found = switches.binary_search_by_key(&now, |it| (it.from, it.step, it.atomic));
                 let to = (found.ok()).and_then(|at| (switches[at].to as usize).checked_sub(1));
                 // Shrinking may have removed the switch that made this one possible.
-                to.filter(|id| (choice.can_run)(*id) || (choice.is_due_soon)(*id))
+                to.filter(|id| choice.allows(*id))
             }
         };
         chosen.unwrap_or(choice.plain)
@@ -83,7 +136,10 @@ impl Strategy {
 impl Priorities {
     fn choose(&mut self, choice: &Choice) -> Option<Id> {
         let own = self.order.iter().position(|id| *id == choice.me)?;
-        let changes = self.rng.below(self.change_one_in) == 0;
+        self.atomic_changes_left = self
+            .atomic_changes_left
+            .saturating_sub((choice.atomic > 0).into());
+        let changes = choice.atomic > 0 || self.rng.below(self.change_one_in) == 0;
         if choice.step == Step::End {
             self.order.remove(own);
         } else if changes || choice.step == Step::Yield {

@@ -47,7 +47,7 @@ impl Waiter {
     pub fn of(wait: Option<Wait>, table: &Table) -> Self {
         match wait {
             None => Waiter::Ready,
-            Some(Wait::Futex { expected, .. }) if let Some(id) = table.id_of(expected) => {
+            Some(Wait::Futex { address, .. }) if let Some(id) = table.joined_at(address) => {
                 Waiter::Join(id)
             }
             Some(Wait::Futex { address, .. }) => {
@@ -59,7 +59,7 @@ impl Waiter {
                 Waiter::Futex(owner.and_then(|task| table.id_of(task)))
             }
             Some(Wait::Event) => Waiter::Event,
-            Some(Wait::Time) => Waiter::Time,
+            Some(Wait::Time | Wait::Linger) => Waiter::Time,
             Some(Wait::Spin) => Waiter::Spin,
         }
     }

@@ -12,9 +12,9 @@ use afterimage_disk::explore::ExploredSchedules;
 use libc::*;
 use serde::{Deserialize, Serialize};
 
-use super::channel::{Channel, Message, Stack};
+use super::channel::{Channel, Frame, Message, Stack};
 use super::process::{self, Program};
-use super::{kernel, watchdog};
+use super::{atomics, kernel, panics, watchdog};
 use crate::linux::task::Task;
 
 /// Has the ID of the test's process. So a program that a template starts is not taken for one.
@@ -82,6 +82,15 @@ pub(super) fn reach(place: &Location, program: &Program) -> ExploredSchedules {
 }
 
 fn prepare() -> io::Result<()> {
+    let mut patches = Vec::new();
+    while let Frame {
+        message: Some(patch),
+        bytes,
+        ..
+    } = CHANNEL.receive_frame()?
+    {
+        patches.push((patch, bytes));
+    }
     // SAFETY: it takes no arguments.
     let harness = Task(unsafe { getpid() });
     let own = 1 + usize::from(harness != Task::current());
@@ -102,13 +111,15 @@ fn prepare() -> io::Result<()> {
         thread::yield_now();
     }
     Stack::capture();
-    process::watch_panics();
+    panics::watch();
     watchdog::install()?;
+    let patched = atomics::install(patches)?;
     kernel::install()?;
     // SAFETY: this value only asks.
     let has_random_addresses = unsafe { personality(0xFFFF_FFFF) } & ADDR_NO_RANDOMIZE == 0;
     let ready = Message::Ready {
         has_random_addresses,
+        patched,
     };
     CHANNEL.send(&ready, &Stack::EMPTY, &[])
 }

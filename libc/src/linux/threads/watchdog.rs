@@ -1,4 +1,4 @@
-//! Finds the holder of the baton in a loop without calls, with no help from the compiler.
+//! Finds the holder of the baton in a loop without calls and atomics, with no help from the compiler.
 //!
 //! The watchdog signals a thread that has made no call for a while. That thread then runs one
 //! instruction at a time, by the CPU's trap flag, and notes its registers after each. If they repeat,
@@ -19,20 +19,22 @@ use libc::*;
 
 use super::baton::{self, HOLDER, PROGRESS};
 use super::kernel::real_plain;
-use super::process;
 use super::scheduler::{Step, Wait};
 use super::stuck::{Halt, Waiter};
+use super::{atomics, process};
 use crate::linux::task::Task;
 use crate::linux::trap;
 
+/// The last real-time signal. The kernel would merge a `SIGTRAP` with that of a step or a breakpoint.
+pub(super) const SIGNAL: c_int = 64;
 const TRAP_FLAG: i64 = 0x100;
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// The first probe follows this many instructions, and each further one four times as many.
 const PROBE_LEN_MIN: usize = 128;
 const PROBE_LEN_MAX: usize = 128 << 10;
 /// A probe waits until the thread has had this much CPU time for each of its instructions. So most of
 /// the time goes to a thread that only computes.
-const CPU_TIME_PER_STEP: Duration = Duration::from_micros(12);
+const CPU_TIME_PER_STEP: Duration = Duration::from_micros(100);
 /// Fewer could be the flags of a counter in memory.
 const CYCLES_MIN: usize = 4;
 const NAP_NS: u64 = 1_000_000;
@@ -49,8 +51,7 @@ const COMPUTES: usize = usize::MAX;
 const IN_KERNEL: usize = usize::MAX - 1;
 /// The request is void unless `PROGRESS` is still this.
 static WANTED_AT: AtomicU64 = AtomicU64::new(0);
-/// `PROGRESS`, while a probe runs. The kernel would merge a signal of the watchdog with a step's, and
-/// the thread would give way one instruction late.
+/// `PROGRESS`, while a probe runs.
 static PROBING_AT: AtomicU64 = AtomicU64::new(u64::MAX);
 
 thread_local! {
@@ -60,6 +61,8 @@ thread_local! {
 #[derive(Clone, Copy)]
 struct Probe {
     progress: u64,
+    /// A loop with atomics needs no probe, because its time slice ends.
+    atomics_left: u32,
     /// Only the instructions' addresses are compared.
     is_for_a_nap: bool,
     phase: Phase,
@@ -98,7 +101,9 @@ impl Cycle {
 }
 
 pub(super) fn install() -> io::Result<()> {
-    trap::handle(SIGTRAP, on_signal, SA_RESTART)
+    // A handler's own code may meet a breakpoint.
+    trap::handle(SIGTRAP, on_signal, SA_RESTART | SA_NODEFER, Some(SIGNAL))?;
+    trap::handle(SIGNAL, on_signal, SA_RESTART, None)
 }
 
 #[allow(clippy::disallowed_methods, reason = "it watches for real hangs")]
@@ -106,21 +111,22 @@ pub(super) fn watch(patience_ms: u64) -> ! {
     let patience = Duration::from_millis(patience_ms);
     loop {
         let (progress, holder) = (PROGRESS.load(SeqCst), Task(HOLDER.load(SeqCst)));
-        let (cpu_before, mut len) = (holder.cpu_time(), PROBE_LEN_MIN);
-        let (mut last_cpu, mut still_since) = (cpu_before, Instant::now());
+        let (mut used, mut len) = (Duration::ZERO, PROBE_LEN_MIN);
+        let (mut last_cpu, mut still_since) = (holder.cpu_time(), Instant::now());
         loop {
             thread::sleep(LOOK_EVERY);
             if (PROGRESS.load(SeqCst), HOLDER.load(SeqCst)) != (progress, holder.0) {
                 break;
             }
             let cpu = holder.cpu_time().filter(|_| holder.0 != 0);
-            let used = cpu
-                .zip(cpu_before)
-                .map_or(Duration::ZERO, |(a, b)| a.saturating_sub(b));
+            let is_free = PROBING_AT.load(SeqCst) != progress;
+            // A probe's own time must not make the next one due.
+            if let Some((now, before)) = cpu.zip(last_cpu).filter(|_| is_free) {
+                used += now.saturating_sub(before);
+            }
             if std::mem::replace(&mut last_cpu, cpu) != cpu {
                 still_since = Instant::now();
             }
-            let is_free = PROBING_AT.load(SeqCst) != progress;
             let is_due = len <= PROBE_LEN_MAX && used > CPU_TIME_PER_STEP * len as u32;
             let wanted = if is_free && is_due {
                 len *= 4;
@@ -137,20 +143,36 @@ pub(super) fn watch(patience_ms: u64) -> ! {
             WANTED_AT.store(progress, SeqCst);
             real_plain(
                 SYS_tgkill,
-                &[baton::real_pid(), holder.0 as usize, SIGTRAP as usize],
+                &[baton::real_pid(), holder.0 as usize, SIGNAL as usize],
             );
         }
     }
 }
 
-unsafe extern "C" fn on_signal(_: c_int, info: *mut siginfo_t, context: *mut ucontext_t) {
+unsafe extern "C" fn on_signal(number: c_int, info: *mut siginfo_t, context: *mut ucontext_t) {
     // SAFETY: the kernel passes a description of the signal, and the registers of this thread.
     let (code, registers) = unsafe { ((*info).si_code, &mut (*context).uc_mcontext) };
-    let (progress, probe) = (PROGRESS.load(SeqCst), PROBE.get());
+    if (number, code) == (SIGTRAP, SI_KERNEL) && atomics::on_breakpoint(&mut registers.gregs) {
+        return;
+    }
     let is_in_store = baton::me().is_some() && !baton::is_inside();
-    let probe = probe.filter(|it| is_in_store && it.progress == progress);
-    let next = match code {
-        TRAP_TRACE => probe.and_then(|it| {
+    if number == SIGNAL || code == TRAP_TRACE {
+        return atomics::uncounted(|| follow(number == SIGTRAP, is_in_store, registers));
+    }
+    // SAFETY: a breakpoint of the program ends it, as it would without this handler.
+    unsafe {
+        signal(SIGTRAP, SIG_DFL);
+        raise(SIGTRAP);
+    }
+}
+
+/// Takes a step of a probe, or else a request of the watchdog.
+fn follow(is_step: bool, is_in_store: bool, registers: &mut mcontext_t) {
+    let (progress, probe) = (PROGRESS.load(SeqCst), PROBE.get());
+    let probe = probe
+        .filter(|it| is_in_store && (it.progress, it.atomics_left) == (progress, atomics::left()));
+    let next = match probe {
+        _ if is_step => probe.and_then(|it| {
             let place = registers.gregs[REG_RIP as usize] as u64;
             let state = if it.is_for_a_nap {
                 place
@@ -162,19 +184,14 @@ unsafe extern "C" fn on_signal(_: c_int, info: *mut siginfo_t, context: *mut uco
                 it.phase.next((place, state), it.is_for_a_nap)?,
             ))
         }),
-        SI_TKILL if probe.is_some() => return,
-        SI_TKILL if is_in_store && WANTED_AT.load(SeqCst) == progress => Some(begin()),
-        SI_TKILL => None,
-        // SAFETY: a breakpoint of the program ends it, as it would without this handler.
-        _ => unsafe {
-            signal(SIGTRAP, SIG_DFL);
-            raise(SIGTRAP);
-            None
-        },
+        Some(_) => return,
+        None if is_in_store && WANTED_AT.load(SeqCst) == progress => begin(),
+        None => None,
     };
     let progress = PROGRESS.load(SeqCst);
     PROBE.set(next.map(|(is_for_a_nap, phase)| Probe {
         progress,
+        atomics_left: atomics::left(),
         is_for_a_nap,
         phase,
     }));
@@ -184,17 +201,21 @@ unsafe extern "C" fn on_signal(_: c_int, info: *mut siginfo_t, context: *mut uco
 }
 
 /// Returns whether the probe is for a nap, and its first phase.
-fn begin() -> (bool, Phase) {
+fn begin() -> Option<(bool, Phase)> {
     let may_nap = || {
         let has_peers = baton::inside(|| baton::table().scheduler.alive().count() > 1);
         has_peers && (NAPS_LEFT.fetch_update(SeqCst, SeqCst, |it| it.checked_sub(1))).is_ok()
     };
     let records = |wanted| Phase::Records { len: 0, wanted };
     let waiter = match WANTED.load(SeqCst) {
-        COMPUTES if may_nap() => return (true, records(PROBE_LEN_MAX)),
+        COMPUTES if may_nap() => return Some((true, records(PROBE_LEN_MAX))),
         COMPUTES => Waiter::Computes,
         IN_KERNEL => Waiter::InKernel,
-        wanted => return (false, records(wanted)),
+        wanted if baton::table().scheduler.has_rival(baton::me()?) => {
+            return Some((false, records(wanted)));
+        }
+        // With nobody to give way to, a spin is a deadlock. That is rare, so its probes come later.
+        wanted => return (wanted >= 16 * PROBE_LEN_MIN).then(|| (false, records(wanted / 16))),
     };
     baton::inside(|| {
         process::report_wait(waiter);
