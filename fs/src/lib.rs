@@ -11,6 +11,7 @@ use std::any::Any;
 use std::ffi::OsString;
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -115,6 +116,18 @@ pub trait File: Send + Sync + fmt::Debug {
     /// Tells the system how a range will be used soon. The advice may be ignored. It has no
     /// effect on what is durable or read, and does not wait for the disk.
     fn advise(&self, _advice: Advice, _offset: u64, _len: u64) {}
+    /// Syncs the pages that hold these bytes, as `msync` does. The default is an error, because a
+    /// sync of the whole file would hide the loss of its other pages from a test.
+    #[doc(hidden)]
+    fn sync_pages(&self, _mode: SyncMode, _bytes: Range<u64>) -> io::Result<()> {
+        let what = "a sync of a range through a `File` that does not forward `sync_pages`";
+        Err(io::Error::new(io::ErrorKind::Unsupported, what))
+    }
+    /// The ranges outside of which the file has only holes. `None`, the default: not known.
+    #[doc(hidden)]
+    fn data_ranges(&self) -> Option<Vec<Range<u64>>> {
+        None
+    }
 }
 
 /// The identity of a file, whatever its names are.

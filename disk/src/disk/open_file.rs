@@ -6,8 +6,9 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use afterimage_fs::{File, FileExt, Inode, SyncMode};
+use rangemap::RangeSet;
 
-use super::image::{BLOCK, SECTOR};
+use super::image::{BLOCK, SECTOR, start_of};
 use super::operate::{Attempt, Call, On};
 use super::process::SharedState;
 use super::state::State;
@@ -154,6 +155,23 @@ impl File for OpenFile {
     /// other pending changes.
     fn sync(&self, mode: SyncMode) -> io::Result<()> {
         self.sync_covering(mode, None)
+    }
+
+    fn sync_pages(&self, mode: SyncMode, bytes: Range<u64>) -> io::Result<()> {
+        let end = bytes.end.div_ceil(BLOCK).saturating_mul(BLOCK);
+        self.sync_covering(mode, Some(bytes.start / BLOCK * BLOCK..end))
+    }
+
+    fn data_ranges(&self) -> Option<Vec<Range<u64>>> {
+        let disk = self.disk.state();
+        let file = disk.is_live(self.epoch).then(|| disk.file(self.inode))?;
+        let blocks = file
+            .cache
+            .iter()
+            .map(|(sector, _)| start_of(sector) / BLOCK * BLOCK);
+        let ranges = blocks.map(|start| start..file.cache_len.min(start + BLOCK));
+        let merged = RangeSet::from_iter(ranges.filter(|range| !range.is_empty()));
+        Some(Vec::from_iter(merged))
     }
 
     fn write_through(&self, buf: &[u8], offset: u64) -> Option<io::Result<()>> {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fmt, io};
@@ -30,7 +30,7 @@ struct State {
     /// The number of files so far.
     files: u64,
     stacks: Stacks,
-    /// The ranges of the syncs that a write-through stands for.
+    /// The ranges of the syncs that cover only a part of their file.
     details: Vec<Detail>,
     /// Set by `Tape::marking`.
     marked: Option<SimFs>,
@@ -146,6 +146,13 @@ impl State {
             data,
             by,
         });
+    }
+
+    fn sync_range(&mut self, file: FileId, mode: SyncMode, range: Range<u64>) {
+        let data_only = mode == SyncMode::Data;
+        self.push(Op::Sync { file, data_only });
+        let (at, bytes) = (self.recording.events.len(), vec![range]);
+        self.details.push(Detail::Ranges { at, bytes });
     }
 
     fn push(&mut self, op: Op) {
@@ -316,17 +323,26 @@ impl File for TapedFile {
         result
     }
 
+    fn sync_pages(&self, mode: SyncMode, bytes: Range<u64>) -> io::Result<()> {
+        let result = self.file.sync_pages(mode, bytes.clone());
+        match &result {
+            Ok(()) => self.tape.state().sync_range(self.id, mode, bytes),
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
+            Err(_) => self.tape.state().push(Op::SyncFailed { file: self.id }),
+        }
+        result
+    }
+
+    fn data_ranges(&self) -> Option<Vec<Range<u64>>> {
+        self.file.data_ranges()
+    }
+
     fn write_through(&self, buf: &[u8], offset: u64) -> Option<io::Result<()>> {
         let result = self.file.write_through(buf, offset)?;
         Some(result.map(|()| {
-            self.tape.state().write(self.id, buf, offset);
-            self.tape.state().push(Op::Sync {
-                file: self.id,
-                data_only: true,
-            });
-            let (mut state, range) = (self.tape.state(), offset..offset + buf.len() as u64);
-            let (at, bytes) = (state.recording.events.len(), vec![range]);
-            state.details.push(Detail::Ranges { at, bytes });
+            let mut state = self.tape.state();
+            state.write(self.id, buf, offset);
+            state.sync_range(self.id, SyncMode::Data, offset..offset + buf.len() as u64);
         }))
     }
 

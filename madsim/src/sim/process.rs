@@ -2,6 +2,7 @@
 //! passes every operation through the [`Machine`], which injects faults and records them.
 
 use std::ffi::OsString;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -197,5 +198,13 @@ impl File for Observed<Box<dyn File>> {
 
     fn sync(&self, mode: SyncMode) -> io::Result<()> {
         self.operate(OpKind::Sync, |file| file.sync(mode))
+    }
+
+    fn sync_pages(&self, mode: SyncMode, bytes: Range<u64>) -> io::Result<()> {
+        self.operate(OpKind::Sync, |file| file.sync_pages(mode, bytes))
+    }
+
+    fn data_ranges(&self) -> Option<Vec<Range<u64>>> {
+        self.inner.data_ranges()
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -55,6 +56,12 @@ pub(super) enum Request {
     },
     SyncData(u64),
     SyncAll(u64),
+    SyncPages {
+        file: u64,
+        data_only: bool,
+        bytes: Range<u64>,
+    },
+    DataRanges(u64),
     /// With a place in `ADVICE`.
     Advise(u64, usize, u64, u64),
 }
@@ -66,7 +73,10 @@ impl Request {
         !matches!(
             self,
             SymlinkTarget(_) | FreeSpace(_) | InodeAt(_) | Inode(_) | Close(_) | Advise(..)
-        ) && !matches!(self, Open(_) | List(_) | Read { .. } | Len(_))
+        ) && !matches!(
+            self,
+            Open(_) | List(_) | Read { .. } | Len(_) | DataRanges(_)
+        )
     }
 }
 
@@ -255,6 +265,19 @@ impl File for Handle {
         })
     }
 
+    fn sync_pages(&self, mode: SyncMode, bytes: Range<u64>) -> io::Result<()> {
+        let (file, data_only) = (self.0, mode == SyncMode::Data);
+        ask(Request::SyncPages {
+            file,
+            data_only,
+            bytes,
+        })
+    }
+
+    fn data_ranges(&self) -> Option<Vec<Range<u64>>> {
+        ask_about(Request::DataRanges(self.0))
+    }
+
     fn advise(&self, advice: Advice, offset: u64, len: u64) {
         if let Some(place) = ADVICE.iter().position(|it| *it == advice) {
             ask_about::<()>(Request::Advise(self.0, place, offset, len));
@@ -334,6 +357,19 @@ impl Server {
             }
             Request::SyncData(file) => self.reply(files[file].sync(SyncMode::Data)),
             Request::SyncAll(file) => self.reply(files[file].sync(SyncMode::All)),
+            Request::SyncPages {
+                file,
+                data_only,
+                bytes,
+            } => {
+                let mode = if *data_only {
+                    SyncMode::Data
+                } else {
+                    SyncMode::All
+                };
+                self.reply(files[file].sync_pages(mode, bytes.clone()))
+            }
+            Request::DataRanges(file) => self.reply(Ok(files[file].data_ranges())),
             Request::Advise(file, advice, offset, len) => {
                 files[file].advise(ADVICE[*advice], *offset, *len);
                 self.reply(Ok(()))
