@@ -3,7 +3,6 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::OpenOptionsExt;
 use std::process::Command;
 use std::thread;
 
@@ -47,7 +46,7 @@ fn a_raw_system_call_is_simulated_unless_it_is_for_a_real_file() {
 fn what_the_disk_lacks_is_reported() {
     let mount = mount("/sim");
     on(&SimFs::new(1), || {
-        let mut file = File::create_new("/sim/a").unwrap();
+        let file = File::create_new("/sim/a").unwrap();
         let fd = file.as_raw_fd();
         // SAFETY: it takes no pointer. It has no hook either.
         unsafe { libc::syncfs(fd) };
@@ -59,17 +58,6 @@ fn what_the_disk_lacks_is_reported() {
         file.lock().unwrap();
         File::open("/sim/a").unwrap().lock().unwrap_err();
         assert_escape(&mount, &["flock", "waiting for a lock"]);
-
-        let mut synchronous = File::options()
-            .write(true)
-            .custom_flags(libc::O_DSYNC)
-            .open("/sim/a")
-            .unwrap();
-        file.write_all(b"x").unwrap();
-        synchronous.write_all(b"y").unwrap_err();
-        assert_escape(&mount, &["O_DSYNC"]);
-        file.sync_data().unwrap();
-        synchronous.write_all(b"y").unwrap();
     });
     File::open("/sim/a").unwrap_err();
     assert_escape(&mount, &["no node"]);

@@ -2,8 +2,10 @@
 #![allow(unsafe_code, clippy::disallowed_methods)]
 
 mod calls;
+mod durability;
 mod escapes;
 mod maps;
+mod pages;
 mod stores;
 #[cfg(target_arch = "x86_64")]
 mod threads;

@@ -5,21 +5,14 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, symlink};
 use std::path::Path;
 
-use afterimage_disk::disk::SimFs;
-use afterimage_disk::explore::{Explore, Explored, Inconsistent};
+use afterimage_disk::disk::{FailTrigger, FaultKind, Profile, SimFs};
+use afterimage_disk::explore::{Explore, Inconsistent};
 use afterimage_libc::mount;
-use libc::{MS_ASYNC, MS_SYNC, PROT_READ, PROT_WRITE};
+use afterimage_prerequisites::require;
+use libc::*;
 
 use crate::on;
-use crate::stores::{open_log, require};
-
-const PAGE: usize = 4096;
-
-fn open(path: &Path) -> File {
-    let mut options = File::options();
-    options.read(true).write(true).create(true).truncate(false);
-    options.open(path).unwrap()
-}
+use crate::pages::{Map, PAGE, RW, create, open, put};
 
 /// Two pages, which are never unmapped.
 fn map(file: &File, access: i32, flags: i32) -> *mut u8 {
@@ -31,7 +24,7 @@ fn map(file: &File, access: i32, flags: i32) -> *mut u8 {
 }
 
 /// The steps must give the same values on a real directory and on the mount.
-fn assert_as_kernel(steps: impl Fn(&Path) -> Vec<String>) {
+pub fn assert_as_kernel(steps: impl Fn(&Path) -> Vec<String>) {
     let real = tempfile::tempdir().unwrap();
     let expected = steps(&real.path().canonicalize().unwrap());
     let _mount = mount("/sim");
@@ -41,7 +34,7 @@ fn assert_as_kernel(steps: impl Fn(&Path) -> Vec<String>) {
 #[test]
 fn maps_and_calls_see_each_others_changes() {
     assert_as_kernel(|dir| {
-        let file = open(&dir.join("a"));
+        let file = open(&dir.join("a"), O_RDWR | O_CREAT);
         file.write_all_at(b"old", 0).unwrap();
         let reader = map(&file, PROT_READ, libc::MAP_SHARED);
         let private = map(&file, PROT_READ | PROT_WRITE, libc::MAP_PRIVATE);
@@ -60,49 +53,157 @@ fn maps_and_calls_see_each_others_changes() {
     });
 }
 
-fn explore_map(flags: i32) -> Explored {
-    let _mount = mount("/sim");
-    Explore::new().depth(1).run(
-        |_, acks| {
-            open_log()?.set_len(2 * PAGE as u64)?;
-            let file = open(Path::new("/sim/log"));
-            file.sync_all()?;
-            let bytes = map(&file, PROT_READ | PROT_WRITE, libc::MAP_SHARED);
-            for key in 1..=2 {
-                // SAFETY: both pages are mapped.
-                unsafe {
-                    bytes.add(PAGE * (key as usize - 1)).write_volatile(key);
-                    assert_eq!(libc::msync(bytes.cast(), 2 * PAGE, flags), 0);
-                }
-                acks.ack(key);
-            }
-            Ok(())
-        },
-        |_, acked| require(acked),
-    )
+fn change_maps_between_calls(dir: &Path) -> Vec<String> {
+    let (path, mut seen) = (dir.join("a"), Vec::new());
+    let mut look = || {
+        seen.push(format!(
+            "{:?}",
+            Vec::from_iter(fs::read(&path).unwrap().into_iter().step_by(PAGE))
+        ))
+    };
+    let file = create(&path);
+    let mut map = Map::new(&file, PROT_READ, MAP_SHARED);
+    for (byte, len) in [(1, PAGE), (2, map.len)] {
+        // SAFETY: these pages are mapped.
+        assert_eq!(unsafe { mprotect(map.start, len, RW) }, 0);
+        map.store(0, byte);
+        look();
+    }
+    file.set_len(80 * PAGE as u64).unwrap();
+    map.store(1, 3);
+    // SAFETY: nothing else has the old address.
+    map.start = unsafe { mremap(map.start, map.len, 80 * PAGE, MREMAP_MAYMOVE) };
+    map.len = 80 * PAGE;
+    for (byte, step) in [(4, 7), (5, 1), (6, 2)] {
+        (2..80)
+            .step_by(step)
+            .for_each(|page| _ = map.store(page, byte));
+        look();
+    }
+    file.set_len(1).unwrap();
+    put(&file, 9, 7);
+    map.store(2, 6).store(9, 0);
+    drop(map);
+    look();
+    seen
 }
 
 #[test]
-fn a_store_into_a_map_is_durable_only_after_msync() {
-    explore_map(MS_SYNC).assert();
-    let failure = explore_map(MS_ASYNC).failure.unwrap();
-    assert!(failure.what.contains("is lost"), "{failure}");
+fn stores_are_found_after_mprotect_mremap_truncation_and_munmap() {
+    assert_as_kernel(change_maps_between_calls);
 }
 
 #[test]
-fn an_msync_of_a_part_does_not_make_the_rest_durable() {
-    let mount = mount("/sim");
+fn stores_are_found_without_the_kernels_dirty_bits() {
+    // SAFETY: the kernel copies the filter, which fails each `ioctl` of this thread.
+    unsafe {
+        let mut steps = [
+            BPF_STMT((BPF_LD | BPF_ABS) as u16, 0),
+            BPF_JUMP((BPF_JMP | BPF_JEQ) as u16, SYS_ioctl as u32, 0, 1),
+            BPF_STMT(BPF_RET as u16, SECCOMP_RET_ERRNO | ENOTTY as u32),
+            BPF_STMT(BPF_RET as u16, SECCOMP_RET_ALLOW),
+        ];
+        let (len, filter) = (steps.len() as u16, steps.as_mut_ptr());
+        prctl(PR_SET_NO_NEW_PRIVS, 1_u64, 0_u64, 0_u64, 0_u64);
+        assert_eq!(
+            syscall(
+                SYS_seccomp,
+                SECCOMP_SET_MODE_FILTER,
+                0,
+                &sock_fprog { len, filter }
+            ),
+            0
+        );
+    }
+    assert_as_kernel(change_maps_between_calls);
+    assert!(bytes_moved(0).iter().all(|bytes| *bytes < 1 << 20));
+}
+
+fn dirty_bits() -> Result<(), &'static str> {
+    // SAFETY: this is `UFFDIO_API` with `UFFD_FEATURE_WP_ASYNC`, on a descriptor of our own.
+    let works = unsafe {
+        let fd = syscall(SYS_userfaultfd, O_CLOEXEC | 1) as c_int;
+        ioctl(fd, 0xC018_AA3F, &mut [0xAA_u64, 1 << 15, 0]) | close(fd) == 0
+    };
+    works.then_some(()).ok_or("`userfaultfd` of Linux 6.7")
+}
+
+/// What this thread really reads and writes in order to map 256 MiB, and then to sync five stores.
+fn bytes_moved(data_bytes: usize) -> [u64; 2] {
+    let so_far = || -> u64 {
+        let counts = fs::read_to_string("/proc/thread-self/io").unwrap();
+        counts
+            .split_whitespace()
+            .flat_map(str::parse::<u64>)
+            .take(2)
+            .sum()
+    };
+    let (_mount, path) = (mount("/sim"), Path::new("/sim/a"));
     on(&SimFs::new(1), || {
-        let file = open(Path::new("/sim/a"));
-        file.set_len(2 * PAGE as u64).unwrap();
-        let bytes = map(&file, PROT_READ | PROT_WRITE, libc::MAP_SHARED);
-        // SAFETY: both pages are mapped.
-        unsafe {
-            bytes.add(PAGE).write_volatile(1);
-            assert_eq!(libc::msync(bytes.cast(), PAGE, MS_SYNC), -1);
+        let file = create(path);
+        file.write_all_at(&vec![1; data_bytes], 0).unwrap();
+        file.set_len(256 << 20).unwrap();
+        let (before, map, mapped) = (so_far(), Map::shared(path), so_far());
+        for page in [0, 0, 100, 5000, 60_000] {
+            map.store(page, 7);
+            file.sync_data().unwrap();
         }
+        [mapped - before, so_far() - mapped]
+    })
+}
+
+#[test]
+fn the_cost_of_a_map_follows_the_pages_touched() {
+    require!(dirty_bits());
+    assert!(bytes_moved(0)[0] < 10 * PAGE as u64);
+    assert!(bytes_moved(2 << 20)[1] < 6 * PAGE as u64);
+}
+
+#[test]
+fn after_a_failed_msync_only_another_store_makes_the_page_dirty() {
+    require!(dirty_bits());
+    let (_mount, path) = (mount("/sim"), Path::new("/sim/a"));
+    let disk = SimFs::with_profile(1, Profile::EXT4_ORDERED);
+    on(&disk, || {
+        let map = Map::new(&create(path), RW, MAP_SHARED);
+        let (pattern, nth, fault) = ("sync".parse().unwrap(), 1, FaultKind::Eio);
+        disk.arm_fail(FailTrigger {
+            pattern,
+            nth,
+            fault,
+        });
+        assert!(!map.store(0, 7).store(1, 7).sync(0, map.len, MS_SYNC));
+        // SAFETY: the page is mapped.
+        let loaded = unsafe { map.page(1).cast::<u8>().read_volatile() };
+        assert!(map.store(0, loaded).sync(0, map.len, MS_SYNC));
     });
-    assert!(mount.take_escapes()[0].contains("leaves other changes"));
+    assert_eq!([0, PAGE].map(|at| disk.durable_files()["a"][at]), [7, 0]);
+}
+
+#[test]
+fn only_a_real_mutex_loses_the_id_of_its_holder() {
+    let (_mount, path) = (mount("/sim"), Path::new("/sim/a"));
+    for robustness in [PTHREAD_MUTEX_ROBUST, PTHREAD_MUTEX_STALLED] {
+        // SAFETY: the mutex and its copy are within the map, and the file has as many bytes.
+        on(&SimFs::new(1), || unsafe {
+            let (map, mut options) = (Map::new(&create(path), RW, MAP_SHARED), std::mem::zeroed());
+            let mutex = map.page(1).cast::<[i32; 10]>().add(2);
+            pthread_mutexattr_setpshared(&raw mut options, PTHREAD_PROCESS_SHARED);
+            pthread_mutexattr_setrobust(&raw mut options, robustness);
+            pthread_mutex_init(mutex.cast(), &raw const options);
+            pthread_mutex_lock(mutex.cast());
+            let locked = *mutex;
+            *map.page(1).cast() = locked;
+            let bytes = fs::read(path).unwrap();
+            pthread_mutex_unlock(mutex.cast());
+            let [copy, _, saved] = bytes[PAGE..]
+                .as_ptr()
+                .cast::<[[i32; 10]; 3]>()
+                .read_unaligned();
+            assert_eq!(copy, locked);
+            assert_eq!((saved[0], saved[2], &saved[6..]), (1, 1, &[0; 4][..]));
+        });
+    }
 }
 
 #[test]

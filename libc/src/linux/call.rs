@@ -16,6 +16,10 @@ pub(super) const CREATES_PATH: c_long = -2;
 pub(super) const STARTS_PROCESS: c_long = -3;
 /// Stands for `realpath`, with room for `PATH_MAX` bytes in its second argument.
 pub(super) const RESOLVES_PATH: c_long = -4;
+/// Follows a `pthread_mutex_init` for several processes, with the mutex and a length of 1.
+pub(super) const SHARES_MUTEX: c_long = -5;
+/// Stands for an `mremap` that leaves the old map in place, so that nobody would watch the new one.
+pub(super) const DUPLICATES_MAP: c_long = -6;
 /// Not in the `libc` crate for every architecture.
 pub(super) const FADVISE: c_long = if cfg!(target_arch = "x86_64") {
     221
@@ -86,7 +90,8 @@ table! {
         RESOLVES_PATH;
     Shape::Paths(&[(Some(0), 1), (Some(2), 3)]) => RENAMEAT SYS_renameat2 SYS_linkat;
     Shape::Paths(&[(Some(1), 2)]) => SYS_symlinkat;
-    Shape::Global => SYS_sync SYS_msync SYS_io_uring_setup SYS_io_setup STARTS_PROCESS;
+    Shape::Global => SYS_sync SYS_msync SYS_io_uring_setup SYS_io_setup STARTS_PROCESS
+        SHARES_MUTEX DUPLICATES_MAP;
     Shape::Descriptors(&[0, 1]) => #[cfg(target_arch = "x86_64")]
         SYS_dup2;
     // `Call::of_system` turns these into the ones above.
@@ -249,16 +254,24 @@ impl Call {
 
     /// The buffers of a read or a write, without the empty ones.
     pub fn buffers(&self) -> Answer<Vec<iovec>> {
+        const VECTORED: [c_long; 6] = [
+            SYS_readv,
+            SYS_writev,
+            SYS_preadv,
+            SYS_pwritev,
+            SYS_preadv2,
+            SYS_pwritev2,
+        ];
         let (iov_base, iov_len) = (self.args[1] as *mut c_void, self.args[2]);
         let mut buffers = match self.number {
             SYS_read | SYS_write | SYS_pread64 | SYS_pwrite64 => vec![iovec { iov_base, iov_len }],
-            number if ![SYS_readv, SYS_writev, SYS_preadv, SYS_pwritev].contains(&number) => {
+            number if !VECTORED.contains(&number) => {
                 unreachable!("{} has no buffers", self.name)
             }
             _ if !(0..=UIO_MAXIOV).contains(&self.int(2)) => return errno(EINVAL),
             _ if self.int(2) == 0 => Vec::new(),
             _ if iov_base.is_null() => return errno(EFAULT),
-            // SAFETY: those four take an array and its length here.
+            // SAFETY: the vectored calls take an array and its length here.
             _ => unsafe { slice::from_raw_parts(iov_base.cast(), self.int(2) as usize) }.to_vec(),
         };
         buffers.retain(|buffer| buffer.iov_len > 0);

@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex};
 use afterimage_disk::__private::raw;
 use afterimage_disk::std_fs::{Disk, File};
 
-use super::escape::Answer;
 use super::lock;
 use super::maps::Mirrors;
 use super::mount::MountState;
@@ -39,8 +38,6 @@ pub(super) struct ProcessState {
     /// Unique, because SQLite shares its state between files with the same device and inode.
     pub device: u32,
     pub locks: Mutex<RecordLocks>,
-    /// By inode: a range that includes all writes which no sync has followed.
-    unsynced: Mutex<BTreeMap<u64, Range<u64>>>,
     pub mirrors: Mutex<Mirrors>,
     pub run: Option<Arc<Run>>,
 }
@@ -51,28 +48,9 @@ impl Default for ProcessState {
         ProcessState {
             device: DEVICES.fetch_add(1, Relaxed),
             locks: Mutex::default(),
-            unsynced: Mutex::default(),
             mirrors: Mutex::default(),
             run: Run::current(),
         }
-    }
-}
-
-impl ProcessState {
-    pub fn note_write(&self, inode: u64, bytes: Range<u64>) {
-        let mut unsynced = lock(&self.unsynced);
-        let all = unsynced.entry(inode).or_insert(bytes.clone());
-        *all = all.start.min(bytes.start)..all.end.max(bytes.end);
-    }
-
-    pub fn unsynced(&self, inode: u64) -> Option<Range<u64>> {
-        lock(&self.unsynced).get(&inode).cloned()
-    }
-
-    /// Must precede a sync. Fails once after a change of a memory map could not be written back.
-    pub fn begin_sync(&self, inode: u64) -> Answer<()> {
-        lock(&self.unsynced).remove(&inode);
-        lock(&self.mirrors).take_error(inode)
     }
 }
 

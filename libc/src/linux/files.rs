@@ -7,6 +7,7 @@ use std::slice;
 use std::sync::Arc;
 
 use afterimage_disk::__private::raw;
+use afterimage_disk::fs::SyncMode;
 use libc::*;
 
 use super::call::{Call, FADVISE, SENDFILE, SYNC_FILE_RANGE};
@@ -28,12 +29,13 @@ pub(super) fn carry_out(call: &Call, fd: c_int, open: &Arc<Description>) -> Answ
 
         SYS_read | SYS_readv => return read(call, open, None),
         SYS_pread64 | SYS_preadv => return read(call, open, Some(call.offset(3)?)),
-        SYS_write | SYS_writev => return write(call, open, None),
-        SYS_pwrite64 | SYS_pwritev => return write(call, open, Some(call.offset(3)?)),
+        SYS_write | SYS_writev => return write(call, open, None, open.flags),
+        SYS_pwrite64 | SYS_pwritev => return write(call, open, Some(call.offset(3)?), open.flags),
+        SYS_preadv2 | SYS_pwritev2 => return transfer_with_flags(call, open),
         SYS_lseek => return seek(call, open),
         SYS_getdents64 => return lock(&open.listing).read(call, open),
         SYS_fsync | SYS_fdatasync => {
-            open.process().begin_sync(open.inode)?;
+            lock(&open.process().mirrors).take_error(open.inode)?;
             match call.number() {
                 SYS_fsync => file.sync_all()?,
                 _ => file.sync_data()?,
@@ -66,6 +68,24 @@ pub(super) fn carry_out(call: &Call, fd: c_int, open: &Arc<Description>) -> Answ
     Ok(0)
 }
 
+fn transfer_with_flags(call: &Call, open: &Description) -> Answer {
+    let offset = (call.size(3) as i64 != -1)
+        .then(|| call.offset(3))
+        .transpose()?;
+    let flags = match call.int(5) & !RWF_HIPRI {
+        // As on a filesystem that lacks it. Callers then repeat the call without it.
+        flags if flags & RWF_NOWAIT != 0 => return errno(EOPNOTSUPP),
+        0 => 0,
+        RWF_DSYNC => O_DSYNC,
+        flags if flags & !RWF_DSYNC == RWF_SYNC => O_SYNC,
+        flags => return unsupported(&format!("the flags {flags:#x} of this call")),
+    };
+    match call.number() {
+        SYS_preadv2 => read(call, open, offset),
+        _ => write(call, open, offset, open.flags | flags),
+    }
+}
+
 fn read(call: &Call, open: &Description, offset: Option<u64>) -> Answer {
     let buffers = call.buffers()?;
     let mut bytes = vec![0; buffers.iter().map(|buffer| buffer.iov_len).sum()];
@@ -83,7 +103,7 @@ fn read(call: &Call, open: &Description, offset: Option<u64>) -> Answer {
     Ok(len)
 }
 
-fn write(call: &Call, open: &Description, offset: Option<u64>) -> Answer {
+fn write(call: &Call, open: &Description, offset: Option<u64>, flags: c_int) -> Answer {
     let mut bytes = Vec::new();
     for buffer in call.buffers()? {
         // SAFETY: a write may read its buffers.
@@ -92,29 +112,29 @@ fn write(call: &Call, open: &Description, offset: Option<u64>) -> Answer {
         });
     }
     let process = open.process();
-    // Linux syncs only the range. A sync of the whole file would hide the loss of the other writes.
-    if open.flags & O_DSYNC != 0 && process.unsynced(open.inode).is_some() {
-        return unsupported("an `O_DSYNC` write to a file that has other unsynced writes");
-    }
     let len = match offset {
         Some(offset) => open.file.write_at(&bytes, offset)?,
         None => (&open.file).write(&bytes)?,
     };
+    if len == 0 {
+        return Ok(0);
+    }
+    let sync = match flags & O_SYNC {
+        0 => None,
+        O_DSYNC => Some(SyncMode::Data),
+        _ => Some(SyncMode::All),
+    };
     let start = match offset {
         None => (&open.file).stream_position()? - len as u64,
         Some(offset) if open.flags & O_APPEND == 0 => offset,
-        // Linux has ignored the offset. Only a map needs the real one, whose lookup may meet a fault.
+        // Linux has ignored the offset. A lookup of the real one may meet a fault, so only a sync asks.
+        Some(_) if sync.is_some() => open.file.metadata()?.len() - len as u64,
         Some(_) => lock(&process.mirrors).len(open.inode).unwrap_or(0),
     };
     lock(&process.mirrors).write(open.inode, &bytes[..len], start)?;
-    match open.flags & O_SYNC {
-        _ if len == 0 => {}
-        O_SYNC => open.file.sync_all()?,
-        O_DSYNC => open.file.sync_data()?,
-        _ if offset.is_some() && open.flags & O_APPEND != 0 => {
-            process.note_write(open.inode, start..u64::MAX);
-        }
-        _ => process.note_write(open.inode, start..start + len as u64),
+    if let Some((mode, file)) = sync.zip(raw::contents(&open.file)) {
+        lock(&process.mirrors).take_error(open.inode)?;
+        file.sync_pages(mode, start..start + len as u64)?;
     }
     Ok(len)
 }

@@ -14,7 +14,10 @@ use std::sync::atomic::{AtomicPtr, Ordering::Relaxed};
 
 use libc::*;
 
-use super::call::{CREAT, CREATES_PATH, Call, READS_PATH, RESOLVES_PATH, STARTS_PROCESS};
+use super::call::{
+    CREAT, CREATES_PATH, Call, DUPLICATES_MAP, READS_PATH, RESOLVES_PATH, SHARES_MUTEX,
+    STARTS_PROCESS,
+};
 use super::node::Inheritance;
 use super::route::{get_errno, route, set_errno};
 use super::threads;
@@ -219,6 +222,37 @@ unsafe extern "C" fn __realpath_chk(path: Text, out: *mut c_char, len: usize) ->
 #[unsafe(no_mangle)]
 unsafe extern "C" fn realpath(path: Text, out: *mut c_char) -> *mut c_char {
     unsafe { __realpath_chk(path, out, PATH_MAX as usize) }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn mremap(at: Any, old: usize, new: usize, flags: c_int, to: Any) -> Any {
+    unsafe {
+        if (old == 0 || flags & MREMAP_DONTUNMAP != 0)
+            && let Some(result) = route(&Call::new("mremap", DUPLICATES_MAP, &[at as usize, 1]))
+        {
+            return with_errno(result) as Any;
+        }
+        real!(mremap(at: Any, old: usize, new: usize, flags: c_int, to: Any) -> Any)
+    }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pthread_mutex_init(mutex: Any, options: Any) -> c_int {
+    let mut sharing = PTHREAD_PROCESS_PRIVATE;
+    unsafe {
+        let error = real!(pthread_mutex_init(mutex: Any, options: Any) -> c_int);
+        if error == 0 && !options.is_null() {
+            pthread_mutexattr_getpshared(options.cast(), &raw mut sharing);
+        }
+        if sharing == PTHREAD_PROCESS_SHARED {
+            route(&Call::new(
+                "pthread_mutex_init",
+                SHARES_MUTEX,
+                &[mutex as usize, 1],
+            ));
+        }
+        error
+    }
 }
 
 /// redb takes its locks this way. std's futexes pass through here too.

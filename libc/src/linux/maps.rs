@@ -1,12 +1,20 @@
 //! Memory maps. A mapped file has a *mirror*: a real file in memory with the same bytes, which the
 //! kernel maps. Writes to the simulated file are repeated on the mirror. Stores into a shared map are
-//! found by comparison before each file call and each acknowledgement, and become writes of pages.
+//! found before each file call and each acknowledgement, and become writes of pages.
+
+mod dirty_bits;
+mod mutexes;
+mod regions;
+mod watch;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::ffi::CString;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, FromRawFd};
-use std::os::unix::fs::{FileExt as _, MetadataExt};
+use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
 use afterimage_disk::__private::raw;
@@ -14,15 +22,17 @@ use afterimage_disk::fs::{self, FileExt, SyncMode};
 use afterimage_disk::std_fs::Disk;
 use libc::*;
 
-use super::call::Call;
+use super::call::{Call, SHARES_MUTEX};
 use super::descriptors::{Description, ProcessState};
 use super::escape::{Answer, Escape, errno, errno_of, unsupported};
 use super::route::{get_errno, unobserved};
-use super::task::Task;
 use super::{lock, node};
+use mutexes::SharedMutexes;
+use regions::MirrorId;
+pub(super) use regions::Region;
+use watch::Watch;
 
-const PAGE: usize = 4096;
-const MIRROR_NAME: &std::ffi::CStr = c"afterimage-mirror";
+const PAGE: u64 = 4096;
 
 /// By the inode of the simulated file. A mirror lasts as long as its process.
 #[derive(Default)]
@@ -31,8 +41,9 @@ pub(super) struct Mirrors(BTreeMap<u64, Mirror>);
 struct Mirror {
     real: File,
     simulated: Arc<dyn fs::File>,
-    /// What the simulated file has, once a map can change the mirror.
-    clean: Option<Vec<u8>>,
+    /// Present once a map can change the mirror.
+    watch: Option<Watch>,
+    mutexes: SharedMutexes,
     /// That of a write-back, for the next sync.
     error: Option<c_int>,
 }
@@ -49,90 +60,56 @@ pub(super) fn memory_file(name: &std::ffi::CStr) -> io::Result<File> {
 }
 
 impl Mirror {
-    fn of(simulated: Arc<dyn fs::File>) -> io::Result<Self> {
-        let mut bytes = vec![0; simulated.len()? as usize];
-        simulated.read_exact_at(&mut bytes, 0)?;
-        let real = memory_file(MIRROR_NAME)?;
-        real.write_all_at(&bytes, 0)?;
+    fn new(id: MirrorId, simulated: Arc<dyn fs::File>) -> io::Result<Self> {
+        let (real, whole) = (memory_file(&CString::new(id.name())?)?, 0..simulated.len()?);
+        real.set_len(whole.end)?;
+        for range in simulated.data_ranges().unwrap_or_else(|| vec![whole]) {
+            let mut bytes = vec![0; (range.end - range.start) as usize];
+            simulated.read_exact_at(&mut bytes, range.start)?;
+            real.write_all_at(&bytes, range.start)?;
+        }
         Ok(Mirror {
             real,
             simulated,
-            clean: None,
+            watch: None,
+            mutexes: SharedMutexes::default(),
             error: None,
         })
     }
 
-    fn bytes(&self) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; self.real.metadata()?.len() as usize];
-        self.real.read_exact_at(&mut bytes, 0)?;
-        Ok(bytes)
-    }
-
     /// Like Linux, it counts a page as clean even if its write has failed.
-    fn write_back(&mut self, inode: u64, process: &ProcessState) -> io::Result<()> {
-        let Some(clean) = &self.clean else {
+    fn write_back(&mut self) -> io::Result<()> {
+        let Some(watch) = &mut self.watch else {
             return Ok(());
         };
-        let (now, mut result) = (self.bytes()?, Ok(()));
-        let pages = now.chunks(PAGE).zip(clean.chunks(PAGE));
-        for (at, (page, _)) in (0..)
-            .step_by(PAGE)
-            .zip(pages)
-            .filter(|(_, it)| it.0 != it.1)
-        {
-            process.note_write(inode, at..at + page.len() as u64);
-            result = result.and(self.simulated.write_all_at(&without_thread_ids(page), at));
-        }
-        self.clean = Some(now);
-        result
-    }
-}
-
-/// A locked `pthread_mutex_t` that processes share, as in LMDB's lock file, has the real ID of its
-/// holder, which differs in each run. On the disk it is held by another process.
-fn without_thread_ids(page: &[u8]) -> Vec<u8> {
-    const PROCESS_SHARED: u32 = 128;
-    const OTHER: u32 = 1;
-    let mut page = page.to_vec();
-    for at in (0..page.len().saturating_sub(39)).step_by(8) {
-        let words = page[at..].as_chunks_mut::<4>().0;
-        let [futex, _, owner, users, kind] =
-            [0, 1, 2, 3, 4].map(|it| u32::from_ne_bytes(words[it]));
-        let is_robust = futex & FUTEX_TID_MASK == owner;
-        if (users, kind & !0x3FF, kind & PROCESS_SHARED) == (1, 0, PROCESS_SHARED)
-            && (is_robust || matches!(futex, 1 | 2))
-            && (OTHER + 1..=FUTEX_TID_MASK).contains(&owner)
-            && Task(owner as pid_t).cpu_time().is_some()
-        {
-            words[2] = OTHER.to_ne_bytes();
-            if is_robust {
-                words[0] = (futex & !FUTEX_TID_MASK | OTHER).to_ne_bytes();
-                // Its links in the holder's list of such mutexes.
-                words[6..10].fill([0; 4]);
+        let mut first_error = None;
+        watch.take_dirty(&self.real, |offset, page| {
+            self.mutexes.hide_thread_ids(page, offset);
+            if let Err(error) = self.simulated.write_all_at(page, offset) {
+                first_error.get_or_insert(error);
             }
-        }
+        })?;
+        first_error.map_or(Ok(()), Err)
     }
-    page
 }
 
 impl Mirrors {
-    /// Repeats a write.
+    /// Repeats a write, which must not be empty.
     pub fn write(&mut self, inode: u64, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let Some(mirror) = self.0.get_mut(&inode).filter(|_| !bytes.is_empty()) else {
-            return Ok(());
-        };
-        if let Some(clean) = &mut mirror.clean {
-            let range = offset as usize..offset as usize + bytes.len();
-            clean.resize(clean.len().max(range.end), 0);
-            clean[range].copy_from_slice(bytes);
+        if let Some(mirror) = self.0.get_mut(&inode) {
+            mirror.real.write_all_at(bytes, offset)?;
+            if let Some(watch) = &mut mirror.watch {
+                watch.note_write(bytes, offset);
+            }
         }
-        mirror.real.write_all_at(bytes, offset)
+        Ok(())
     }
 
     pub fn len(&self, inode: u64) -> Option<u64> {
         Some(self.0.get(&inode)?.real.metadata().ok()?.len())
     }
 
+    /// Must precede a sync. Fails once after a store could not be written back.
     pub fn take_error(&mut self, inode: u64) -> Answer<()> {
         let error = self.0.get_mut(&inode).and_then(|it| it.error.take());
         error.map_or(Ok(()), errno)
@@ -144,56 +121,69 @@ pub(super) fn resizing(open: &Description, result: io::Result<()>) -> io::Result
     if let Some(mirror) = lock(&open.process().mirrors).0.get_mut(&open.inode) {
         let len = mirror.simulated.len()?;
         mirror.real.set_len(len)?;
-        if let Some(clean) = &mut mirror.clean {
-            clean.resize(len as usize, 0);
+        mirror.mutexes.0.split_off(&len);
+        if let Some(watch) = &mut mirror.watch {
+            watch.note_len(len);
         }
     }
     result
 }
 
-#[allow(clippy::disallowed_methods, reason = "a mirror is a real file")]
 pub(super) fn map(call: &Call, open: &Description) -> Answer {
     let (access, flags) = (call.int(2), call.int(3));
-    let writes = access & PROT_WRITE != 0 && flags & MAP_SHARED != 0;
+    let (is_shared, mode) = (flags & MAP_SHARED != 0, open.flags & O_ACCMODE);
+    if mode == O_WRONLY || is_shared && access & PROT_WRITE != 0 && mode != O_RDWR {
+        return errno(EACCES);
+    }
     let Some(simulated) = raw::contents(&open.file) else {
         return errno(ENODEV);
     };
-    if open.flags & O_ACCMODE == O_WRONLY || writes && open.flags & O_ACCMODE != O_RDWR {
-        return errno(EACCES);
-    }
+    let id = MirrorId {
+        device: open.process().device,
+        inode: open.inode,
+    };
     let mut mirrors = lock(&open.process().mirrors);
     let mirror = match mirrors.0.entry(open.inode) {
-        std::collections::btree_map::Entry::Occupied(known) => known.into_mut(),
-        std::collections::btree_map::Entry::Vacant(free) => free.insert(Mirror::of(simulated)?),
+        Entry::Occupied(known) => known.into_mut(),
+        Entry::Vacant(free) => free.insert(Mirror::new(id, simulated)?),
     };
-    if writes && mirror.clean.is_none() {
-        mirror.clean = Some(mirror.bytes()?);
+    // The present protection does not matter, since `mprotect` can change it.
+    let can_change_file = is_shared && mode == O_RDWR;
+    if can_change_file && mirror.watch.is_none() {
+        mirror.watch = Some(Watch::new(id, &mirror.real)?);
     }
-    // Through a descriptor that only reads, `mprotect` can't make an unwatched map writable.
-    let file = match mirror.clean {
-        Some(_) => mirror.real.try_clone()?,
-        None => File::open(format!("/proc/self/fd/{}", mirror.real.as_raw_fd()))?,
-    };
-    let (at, len, offset) = (call.size(0), call.size(1), call.size(5) as off_t);
+    // With a description of its own, the map has the caller's rights and merges with no neighbour.
+    let path = format!("/proc/self/fd/{}", mirror.real.as_raw_fd());
+    let file = File::options()
+        .read(true)
+        .write(can_change_file)
+        .open(path)?;
+    let (at, len, offset) = (
+        call.size(0) as *mut c_void,
+        call.size(1),
+        call.size(5) as u64,
+    );
     // SAFETY: it is the caller's own call, on a file with the same bytes.
-    match unsafe {
-        mmap(
-            at as *mut c_void,
-            len,
-            access,
-            flags,
-            file.as_raw_fd(),
+    let start = match unsafe { mmap(at, len, access, flags, file.as_raw_fd(), offset as off_t) } {
+        MAP_FAILED => return errno(get_errno()),
+        address => address as u64,
+    };
+    let addresses = start..start + (len as u64).next_multiple_of(PAGE);
+    if let Some(watch) = mirror.watch.as_mut().filter(|_| can_change_file) {
+        watch.add(Region {
+            mirror: id,
+            addresses,
             offset,
-        )
-    } {
-        MAP_FAILED => errno(get_errno()),
-        address => Ok(address as usize),
+            access,
+            is_shared,
+        });
     }
+    Ok(start as usize)
 }
 
 pub(super) fn write_back(process: &ProcessState) {
-    for (inode, mirror) in &mut lock(&process.mirrors).0 {
-        if let Err(error) = mirror.write_back(*inode, process) {
+    for mirror in lock(&process.mirrors).0.values_mut() {
+        if let Err(error) = mirror.write_back() {
             mirror.error = Some(errno_of(&error));
         }
     }
@@ -205,56 +195,57 @@ pub(super) fn write_back_of_node() {
     }
 }
 
-/// The place in a mirror that is mapped at an address.
-pub(super) struct Region {
-    mirror_inode: u64,
-    offset: u64,
+/// The memory that a call names by its first two arguments.
+pub(super) fn addresses(call: &Call) -> Range<u64> {
+    call.size(0) as u64..call.size(0).saturating_add(call.size(1)) as u64
 }
 
-impl Region {
-    /// The kernel is asked, because no hook sees `munmap` and `mremap`.
-    #[allow(clippy::disallowed_methods, reason = "it is the kernel's own file")]
-    pub fn at(address: usize) -> Option<Self> {
-        let maps = std::fs::read("/proc/self/maps").ok()?;
-        let (maps, name) = (
-            String::from_utf8_lossy(&maps),
-            MIRROR_NAME.to_string_lossy(),
-        );
-        maps.lines()
-            .filter(|it| it.contains(&*name))
-            .find_map(|line| {
-                let mut fields = line.split_whitespace();
-                let number = |text| u64::from_str_radix(text, 16).ok();
-                let (start, end) = fields.next()?.split_once('-')?;
-                let within = (address as u64).checked_sub(number(start)?)?;
-                ((address as u64) < number(end)?).then_some(Region {
-                    offset: number(fields.nth(1)?)? + within,
-                    mirror_inode: fields.nth(1)?.parse().ok()?,
-                })
-            })
-    }
-}
-
-pub(super) fn sync(call: &Call, region: &Region, disk: &Disk) -> Answer {
-    if !call.size(0).is_multiple_of(PAGE) {
-        return errno(EINVAL);
-    } else if call.int(2) & MS_SYNC == 0 || call.size(1) == 0 {
-        // `MS_ASYNC` does nothing on Linux.
-        return Ok(0);
-    }
+/// A call on memory, whose `addresses` overlap these regions.
+pub(super) fn carry_out(call: &Call, regions: &[Region], disk: &Disk) -> Answer {
     let process: &ProcessState = raw::attached(disk);
-    let is_mapped = |(_, it): &(&u64, &Mirror)| {
-        (it.real.metadata()).is_ok_and(|real| real.ino() == region.mirror_inode)
-    };
-    let found = (lock(&process.mirrors).0.iter().find(is_mapped))
-        .map(|(inode, mirror)| (*inode, mirror.simulated.clone()));
-    let (inode, file) = found.ok_or(Escape::FinishedRun)?;
-    let synced = region.offset..region.offset + call.size(1).next_multiple_of(PAGE) as u64;
-    // Linux syncs only the range. A sync of the whole file would hide the loss of the other writes.
-    if (process.unsynced(inode)).is_some_and(|it| it.start < synced.start || it.end > synced.end) {
-        return unsupported("an `msync` that leaves other changes of its file unsynced");
+    if regions.iter().any(|it| it.mirror.device != process.device) {
+        return Err(Escape::FinishedRun.into());
     }
-    process.begin_sync(inode)?;
-    file.sync(SyncMode::Data)?;
-    Ok(0)
+    let mirrors = &mut *lock(&process.mirrors);
+    let parts = (regions.iter().filter(|it| it.can_change_file()))
+        .map(|it| (it.mirror.inode, it.bytes_at(&addresses(call))));
+    match call.number() {
+        libc::SYS_msync => sync(call, mirrors, parts),
+        SHARES_MUTEX => {
+            // SAFETY: this call has an initialized mutex there.
+            let [.., kind] = unsafe { call.get::<[u32; mutexes::KIND + 1]>(0) }?;
+            for (inode, bytes) in parts {
+                (mirrors.0.entry(inode))
+                    .and_modify(|it| _ = it.mutexes.0.insert(bytes.start, kind));
+            }
+            Ok(0)
+        }
+        _ => unsupported("an `mremap` that duplicates a map"),
+    }
+}
+
+/// `parts` are the inodes that the call covers, each with a range of bytes.
+fn sync(
+    call: &Call,
+    mirrors: &mut Mirrors,
+    parts: impl Iterator<Item = (u64, Range<u64>)>,
+) -> Answer {
+    // The kernel checks the arguments, and syncs any real file in the range.
+    // SAFETY: it is the caller's own call.
+    let result = match unsafe { msync(call.size(0) as *mut c_void, call.size(1), call.int(2)) } {
+        0 => Ok(0),
+        // Linux reports a gap in the range after it has synced the rest.
+        _ if get_errno() == ENOMEM && addresses(call).end <= u64::MAX - PAGE => errno(ENOMEM),
+        _ => return errno(get_errno()),
+    };
+    // `MS_ASYNC` does nothing on Linux.
+    if call.int(2) & MS_SYNC != 0 {
+        for (inode, bytes) in parts {
+            mirrors.take_error(inode)?;
+            mirrors.0[&inode]
+                .simulated
+                .sync_pages(SyncMode::Data, bytes)?;
+        }
+    }
+    result
 }

@@ -13,7 +13,7 @@ use afterimage_disk::panics;
 use afterimage_disk::std_fs::{self, Disk};
 use libc::*;
 
-use super::call::{Call, STARTS_PROCESS, Shape, describe};
+use super::call::{Call, DUPLICATES_MAP, SHARES_MUTEX, STARTS_PROCESS, Shape, describe};
 use super::descriptors::{self, Description, ProcessState, is_simulated};
 use super::escape::{Answer, Escape, Refusal, errno, unsupported};
 use super::mount::{self, MountState};
@@ -66,7 +66,9 @@ fn dispatch(call: &Call) -> Option<isize> {
             (fd > STDERR_FILENO && call.writes()).then(|| guard(call, fd, b""))?
         }
         Shape::Paths(_) => is_observed().then(|| on_paths(call))?,
-        Shape::Global if call.number() == SYS_msync => on_map(call),
+        Shape::Global if matches!(call.number(), SYS_msync | SHARES_MUTEX | DUPLICATES_MAP) => {
+            on_map(call)
+        }
         Shape::Global => Some(answer(guarding()?, call, String::new, || {
             unsupported(match call.number() {
                 STARTS_PROCESS => "child processes",
@@ -194,16 +196,19 @@ fn on_paths(call: &Call) -> Option<isize> {
     ))
 }
 
-/// `None` unless the address is in a map of a simulated file.
+/// `None` unless the addresses overlap a map of a simulated file.
 fn on_map(call: &Call) -> Option<isize> {
     let mount = mount::own().filter(|_| is_observed())?;
-    let region = unobserved(|| maps::Region::at(call.size(0)))?;
+    let regions = unobserved(|| maps::Region::overlapping(&maps::addresses(call)));
+    if regions.as_ref().is_ok_and(Vec::is_empty) {
+        return None;
+    }
     let file = || "a memory map".to_owned();
     Some(answer(mount, call, file, || {
         node::admit(mount)?;
         let disk = node::disk().ok_or(Escape::NoNode)?;
         enter(&disk)?;
-        maps::sync(call, &region, &disk)
+        maps::carry_out(call, &regions?, &disk)
     }))
 }
 
