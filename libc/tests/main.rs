@@ -4,6 +4,7 @@
 mod calls;
 mod durability;
 mod escapes;
+mod locks;
 mod maps;
 mod pages;
 mod stores;

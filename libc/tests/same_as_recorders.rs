@@ -37,10 +37,9 @@ fn in_the_mount() {
         if let Some(failure) = explored.failure {
             // The explanation comes from a recording, which must have the ranges too.
             assert!(
-                failure.what.contains(LOST) && failure.explanation.contains("sync"),
+                failure.what.contains(LOST) && failure.explanation.contains("verified"),
                 "{name}: {failure}"
             );
-            println!("{name}: {failure}");
         }
     }
 }

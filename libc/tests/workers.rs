@@ -108,3 +108,21 @@ fn a_signal_that_no_filter_has_sent_ends_the_process() {
         .output();
     assert_eq!(output.unwrap().status.signal(), Some(libc::SIGSYS));
 }
+
+#[test]
+fn a_c11_thread_belongs_to_its_node() {
+    unsafe extern "C" {
+        fn thrd_create(thread: &mut usize, start: extern "C" fn(usize) -> i32, arg: usize) -> i32;
+        fn thrd_join(thread: usize, result: &mut i32) -> i32;
+    }
+    extern "C" fn work(arg: usize) -> i32 {
+        fs::write("/c11/a", "x").map_or(0, |()| -(arg as i32))
+    }
+    let (_mount, mut thread, mut result) = (mount("/c11").allow_threads(), 0, 0);
+    // SAFETY: these are the signatures of `threads.h`.
+    crate::on(&afterimage_disk::disk::SimFs::new(1), || unsafe {
+        assert_eq!(thrd_create(&mut thread, work, 5), 0);
+        thrd_join(thread, &mut result);
+    });
+    assert_eq!(result, -5);
+}

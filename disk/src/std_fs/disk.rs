@@ -10,6 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::ThreadId;
+use std::time::Duration;
 
 use afterimage_fs::Fs;
 
@@ -110,6 +111,8 @@ pub(super) struct State {
     /// files if they were made before this process.)
     names: FileNames,
     pub locks: Locks,
+    /// How often `lock_released` was notified.
+    pub lock_releases: u64,
     last_number: u64,
 }
 
@@ -161,14 +164,29 @@ impl Disk {
         // Linux releases the old lock first, even if it then can't take the new one. So others may
         // now get theirs.
         if state.locks.release_other_kind(handle, kind) {
-            self.shared.lock_released.notify_all();
+            self.announce_release(state);
         }
         state.locks.take(file, handle, kind)
     }
 
     pub(super) fn release_lock(&self, handle: u64) {
-        if self.state().locks.release(handle) {
-            self.shared.lock_released.notify_all();
+        let mut state = self.state();
+        if state.locks.release(handle) {
+            self.announce_release(&mut state);
+        }
+    }
+
+    pub(super) fn announce_release(&self, state: &mut State) {
+        state.lock_releases += 1;
+        self.shared.lock_released.notify_all();
+    }
+
+    pub(super) fn wait_for_release_after(&self, seen: u64, timeout: Option<Duration>) {
+        let state = self.state();
+        match timeout {
+            _ if state.lock_releases != seen => {}
+            Some(timeout) => drop(self.shared.lock_released.wait_timeout(state, timeout)),
+            None => drop(self.wait_for_release(state)),
         }
     }
 

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::ThreadId;
 
 use afterimage_fs::{self as fs, SyncMode};
 
@@ -29,6 +30,8 @@ struct Handle {
     file: FileId,
     /// Identifies this handle as the holder of an advisory lock.
     number: u64,
+    /// Whether the lock outlasts the handle.
+    leaves_lock: bool,
     position: Mutex<u64>,
 }
 
@@ -78,6 +81,7 @@ impl File {
             options,
             file,
             number,
+            leaves_lock: false,
             position: Mutex::new(0),
         }))
     }
@@ -132,6 +136,21 @@ impl File {
         }
     }
 
+    pub(super) fn lock_holder(&self) -> u64 {
+        self.0.number
+    }
+
+    pub(super) fn take_lock(&self, kind: LockKind) -> Result<(), ThreadId> {
+        let disk = &self.0.disk;
+        disk.take_lock(&mut disk.state(), self.0.file, self.0.number, kind)
+    }
+
+    pub(super) fn leave_lock(&mut self) {
+        Arc::get_mut(&mut self.0)
+            .expect("the file has no clone")
+            .leaves_lock = true;
+    }
+
     pub(super) fn is_dir(&self) -> bool {
         matches!(self.0.node, Node::Dir { .. })
     }
@@ -165,11 +184,13 @@ impl File {
     }
 
     pub fn try_lock(&self) -> Result<(), TryLockError> {
-        self.0.try_lock(LockKind::Exclusive)
+        self.take_lock(LockKind::Exclusive)
+            .or(Err(TryLockError::WouldBlock))
     }
 
     pub fn try_lock_shared(&self) -> Result<(), TryLockError> {
-        self.0.try_lock(LockKind::Shared)
+        self.take_lock(LockKind::Shared)
+            .or(Err(TryLockError::WouldBlock))
     }
 
     pub fn unlock(&self) -> io::Result<()> {
@@ -229,13 +250,6 @@ impl Handle {
         self.disk.fs.sync_dir(&Path::new(root).join(&*path))
     }
 
-    fn try_lock(&self, kind: LockKind) -> Result<(), TryLockError> {
-        let mut state = self.disk.state();
-        let disk = &self.disk;
-        let taken = disk.take_lock(&mut state, self.file, self.number, kind);
-        taken.map_err(|_| TryLockError::WouldBlock)
-    }
-
     /// Waits for the lock. `state` is the disk's mutex, which is released during each wait.
     fn lock(&self, mut state: MutexGuard<'_, State>, kind: LockKind) -> io::Result<()> {
         let disk = &self.disk;
@@ -256,7 +270,9 @@ impl Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        self.disk.release_lock(self.number);
+        if !self.leaves_lock {
+            self.disk.release_lock(self.number);
+        }
     }
 }
 

@@ -5,7 +5,10 @@ use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread::ThreadId;
+use std::time::Duration;
 
+use super::locks::LockKind;
 use super::{DirEntry, Disk, File, OpenOptions};
 
 type FindDisk = fn() -> Option<Disk>;
@@ -77,4 +80,42 @@ fn exists(disk: &Disk, path: &Path) -> bool {
 /// `path` must have no `..`, and not lead through a symbolic link. This meets no fault.
 pub fn symlink_target(disk: &Disk, path: &Path) -> Option<String> {
     disk.fs.symlink_target(path)
+}
+
+/// The number under which the file holds locks. Its process never uses that number again.
+pub fn lock_holder(file: &File) -> u64 {
+    file.lock_holder()
+}
+
+/// On a conflict, the error is the thread that took the other lock.
+pub fn try_lock(file: &File, is_shared: bool) -> Result<(), ThreadId> {
+    file.take_lock(if is_shared {
+        LockKind::Shared
+    } else {
+        LockKind::Exclusive
+    })
+}
+
+/// Makes the lock outlast the file, until [`release_lock`].
+pub fn leave_lock(file: &mut File) {
+    file.leave_lock();
+}
+
+pub fn release_lock(disk: &Disk, holder: u64) {
+    disk.release_lock(holder);
+}
+
+/// The number of releases of locks so far.
+pub fn lock_releases(disk: &Disk) -> u64 {
+    disk.state().lock_releases
+}
+
+/// Counts the release of a lock that `std_fs` does not keep, and wakes the waiting threads.
+pub fn announce_release(disk: &Disk) {
+    disk.announce_release(&mut disk.state());
+}
+
+/// Waits unless [`lock_releases`] has passed `seen`. It may return early.
+pub fn wait_for_release(disk: &Disk, seen: u64, timeout: Option<Duration>) {
+    disk.wait_for_release_after(seen, timeout);
 }

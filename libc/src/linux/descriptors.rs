@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::ffi::c_int;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use afterimage_disk::__private::raw;
 use afterimage_disk::std_fs::{Disk, File};
 
-use super::lock;
 use super::maps::Mirrors;
 use super::mount::MountState;
 use super::node::Run;
 use super::record_locks::{Owner, RecordLocks};
 use super::status::Listing;
+use super::{lock, locks};
 
 pub(super) const NUMBERS: Range<c_int> = 0x4000_0000..0x7000_0000;
 
@@ -31,6 +31,7 @@ pub(super) struct Description {
     pub inode: u64,
     pub is_dir: bool,
     pub listing: Mutex<Listing>,
+    pub has_locked: AtomicBool,
 }
 
 /// What the kernel would keep for one process of a node.
@@ -38,6 +39,8 @@ pub(super) struct ProcessState {
     /// Unique, because SQLite shares its state between files with the same device and inode.
     pub device: u32,
     pub locks: Mutex<RecordLocks>,
+    /// The inode and the lock holder of each closed description that a map may still keep.
+    pub closed_holders: Mutex<Vec<(u64, u64)>>,
     pub mirrors: Mutex<Mirrors>,
     pub run: Option<Arc<Run>>,
 }
@@ -48,6 +51,7 @@ impl Default for ProcessState {
         ProcessState {
             device: DEVICES.fetch_add(1, Relaxed),
             locks: Mutex::default(),
+            closed_holders: Mutex::default(),
             mirrors: Mutex::default(),
             run: Run::current(),
         }
@@ -60,13 +64,13 @@ impl Description {
     }
 
     pub fn as_owner(&self) -> Owner {
-        Owner::Description(std::ptr::from_ref(self).addr())
+        Owner::Description(raw::lock_holder(&self.file))
     }
 }
 
 impl Drop for Description {
     fn drop(&mut self) {
-        lock(&self.process().locks).release(self.inode, self.as_owner());
+        locks::close(self);
     }
 }
 
@@ -96,6 +100,8 @@ pub(super) fn close(fd: c_int) {
     let closed = lock(&OPEN).remove(&fd);
     if let Some(open) = closed {
         // As POSIX demands, even if the process has other descriptors of the file.
-        lock(&open.process().locks).release(open.inode, Owner::Process);
+        if lock(&open.process().locks).release(open.inode, Owner::Process) {
+            raw::announce_release(&open.disk);
+        }
     }
 }

@@ -42,7 +42,6 @@ impl From<Escape> for Refusal {
 impl From<io::Error> for Refusal {
     fn from(error: io::Error) -> Self {
         match errno_of(&error) {
-            EDEADLK => Escape::Unsupported(WAIT_FOR_LOCK.into()).into(),
             ENOSYS => Escape::Unsupported(error.to_string()).into(),
             errno => Refusal::Errno(errno),
         }
@@ -65,14 +64,12 @@ pub(super) fn errno_of(error: &io::Error) -> c_int {
         ErrorKind::FileTooLarge => EFBIG,
         ErrorKind::StorageFull => ENOSPC,
         ErrorKind::ReadOnlyFilesystem => EROFS,
-        ErrorKind::Deadlock => EDEADLK,
         ErrorKind::Unsupported => ENOSYS,
         // An injected error, an unreadable sector, or a process that has died.
         _ => EIO,
     }
 }
 
-pub(super) const WAIT_FOR_LOCK: &str = "waiting for a lock that the node holds itself";
 const RECORD: &str = "record the real program with `afterimage_recorder::Test`";
 
 impl Escape {

@@ -1,7 +1,7 @@
 //! The calls that take a descriptor.
 #![allow(non_upper_case_globals, reason = "libc's names")]
 
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::slice;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use libc::*;
 use super::call::{Call, FADVISE, SENDFILE, SYNC_FILE_RANGE};
 use super::descriptors::{self, Description};
 use super::escape::{Answer, errno, unsupported};
-use super::{lock, maps, record_locks, sqlite, status};
+use super::{lock, locks, maps, record_locks, sqlite, status};
 
 pub(super) fn carry_out(call: &Call, fd: c_int, open: &Arc<Description>) -> Answer {
     let file = &open.file;
@@ -46,14 +46,7 @@ pub(super) fn carry_out(call: &Call, fd: c_int, open: &Arc<Description>) -> Answ
         SYS_fallocate if call.int(1) == 0 => {
             maps::resizing(open, raw::allocate(file, call.offset(2)?, call.offset(3)?))?;
         }
-        SYS_flock => match (call.int(1) & !LOCK_NB, call.int(1) & LOCK_NB) {
-            (LOCK_UN, _) => file.unlock()?,
-            (LOCK_SH, 0) => file.lock_shared()?,
-            (LOCK_EX, 0) => file.lock()?,
-            (LOCK_SH, _) => file.try_lock_shared().map_err(io::Error::from)?,
-            (LOCK_EX, _) => file.try_lock().map_err(io::Error::from)?,
-            _ => return errno(EINVAL),
-        },
+        SYS_flock => return locks::flock(open, call.int(1)),
         SYS_mmap if sqlite::is_wal_index(open) => return sqlite::map_wal_index(call),
         SYS_mmap => return maps::map(call, open),
         // They make nothing durable, and change nothing about what a crash leaves.

@@ -309,3 +309,16 @@ unsafe extern "C" fn pthread_create(thread: Any, options: Any, start: Start, arg
     }
     error
 }
+
+/// glibc's own bypasses the symbol `pthread_create`. `thrd_join` keeps only the low half of the
+/// result, and both architectures return an `int` in the low half of a pointer's register.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn thrd_create(thread: Any, start: Start, arg: Any) -> c_int {
+    const THRD_ERROR: c_int = 2;
+    const THRD_NOMEM: c_int = 3;
+    match unsafe { pthread_create(thread, null_mut(), start, arg) } {
+        0 => 0,
+        ENOMEM => THRD_NOMEM,
+        _ => THRD_ERROR,
+    }
+}

@@ -21,6 +21,7 @@ use afterimage_disk::__private::raw;
 use afterimage_disk::fs::{self, FileExt, SyncMode};
 use afterimage_disk::std_fs::Disk;
 use libc::*;
+use rangemap::RangeMap;
 
 use super::call::{Call, SHARES_MUTEX};
 use super::descriptors::{Description, ProcessState};
@@ -44,6 +45,8 @@ struct Mirror {
     /// Present once a map can change the mirror.
     watch: Option<Watch>,
     mutexes: SharedMutexes,
+    /// By address, the lock holder of the description that was last mapped there.
+    holders: RangeMap<u64, u64>,
     /// That of a write-back, for the next sync.
     error: Option<c_int>,
 }
@@ -73,6 +76,7 @@ impl Mirror {
             simulated,
             watch: None,
             mutexes: SharedMutexes::default(),
+            holders: RangeMap::new(),
             error: None,
         })
     }
@@ -169,6 +173,9 @@ pub(super) fn map(call: &Call, open: &Description) -> Answer {
         address => address as u64,
     };
     let addresses = start..start + (len as u64).next_multiple_of(PAGE);
+    mirror
+        .holders
+        .insert(addresses.clone(), raw::lock_holder(&open.file));
     if let Some(watch) = mirror.watch.as_mut().filter(|_| can_change_file) {
         watch.add(Region {
             mirror: id,
@@ -179,6 +186,23 @@ pub(super) fn map(call: &Call, open: &Description) -> Answer {
         });
     }
     Ok(start as usize)
+}
+
+/// Whether a map of the description with this lock holder remains. A map that `mremap` has moved
+/// counts for each description that has mapped the file.
+pub(super) fn is_mapped_by(process: &ProcessState, inode: u64, holder: u64) -> bool {
+    let (mirrors, device) = (lock(&process.mirrors), process.device);
+    let Some(Mirror { holders, .. }) = mirrors.0.get(&inode) else {
+        return false;
+    };
+    let is_its = |region: &Region| {
+        holders
+            .get(&region.addresses.start)
+            .is_none_or(|it| *it == holder)
+    };
+    holders.iter().any(|it| *it.1 == holder)
+        && unobserved(|| Region::of(MirrorId { device, inode }))
+            .is_ok_and(|all| all.iter().any(is_its))
 }
 
 pub(super) fn write_back(process: &ProcessState) {

@@ -13,6 +13,7 @@ mod escape;
 mod files;
 mod hooks;
 mod links;
+mod locks;
 mod maps;
 pub mod mount;
 mod node;

@@ -103,6 +103,7 @@ fn open(mount: &'static MountState, path: &Path, mut flags: c_int) -> Answer<Des
         inode,
         is_dir,
         listing: Mutex::default(),
+        has_locked: false.into(),
     };
     if has(O_TRUNC) {
         maps::resizing(&open, Ok(()))?;

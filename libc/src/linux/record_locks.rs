@@ -3,13 +3,15 @@
 
 use std::io::Seek;
 use std::ops::Range;
+use std::thread::{self, ThreadId};
 
+use afterimage_disk::__private::raw;
 use libc::*;
 
 use super::call::Call;
 use super::descriptors::Description;
-use super::escape::{Answer, WAIT_FOR_LOCK, errno, unsupported};
-use super::lock;
+use super::escape::{Answer, errno};
+use super::{lock, locks};
 
 /// The end of a lock that covers the rest of the file, however long it gets.
 const ENDLESS: i128 = 1 << 63;
@@ -17,8 +19,8 @@ const ENDLESS: i128 = 1 << 63;
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Owner {
     Process,
-    /// By its address.
-    Description(usize),
+    /// By its `raw::lock_holder`.
+    Description(u64),
 }
 
 #[derive(Clone)]
@@ -28,15 +30,17 @@ struct RecordLock {
     bytes: Range<i128>,
     /// `F_RDLCK` or `F_WRLCK`; in a request also `F_UNLCK`.
     kind: c_int,
+    taker: ThreadId,
 }
 
 #[derive(Default)]
 pub(super) struct RecordLocks(Vec<RecordLock>);
 
 impl RecordLocks {
-    pub fn release(&mut self, inode: u64, owner: Owner) {
-        self.0
-            .retain(|held| (held.inode, held.owner) != (inode, owner));
+    /// Returns whether there was such a lock.
+    pub fn release(&mut self, inode: u64, owner: Owner) -> bool {
+        let is_meant = |held: &mut RecordLock| (held.inode, held.owner) == (inode, owner);
+        self.0.extract_if(.., is_meant).count() > 0
     }
 
     fn conflict(&self, new: &RecordLock) -> Option<&RecordLock> {
@@ -47,7 +51,10 @@ impl RecordLocks {
         })
     }
 
-    fn set(&mut self, new: RecordLock) {
+    fn set(&mut self, new: RecordLock) -> Result<(), ThreadId> {
+        if let Some(held) = self.conflict(&new) {
+            return Err(held.taker);
+        }
         let is_own = |held: &mut RecordLock| (held.inode, held.owner) == (new.inode, new.owner);
         for held in self.0.extract_if(.., is_own).collect::<Vec<_>>() {
             let Range { start, end } = held.bytes;
@@ -60,6 +67,7 @@ impl RecordLocks {
                 .extend(rests.map(|bytes| RecordLock { bytes, ..held }));
         }
         self.0.extend((new.kind != F_UNLCK).then_some(new));
+        Ok(())
     }
 }
 
@@ -75,6 +83,7 @@ pub(super) fn control(call: &Call, open: &Description) -> Answer {
         },
         bytes: bytes(&request, open)?,
         kind: request.l_type.into(),
+        taker: thread::current().id(),
     };
     if ![F_RDLCK, F_WRLCK, F_UNLCK].contains(&new.kind) {
         return errno(EINVAL);
@@ -83,10 +92,22 @@ pub(super) fn control(call: &Call, open: &Description) -> Answer {
         (new.kind, open.flags & O_ACCMODE),
         (F_RDLCK, O_WRONLY) | (F_WRLCK, O_RDONLY)
     );
-    let mut locks = lock(&open.process().locks);
-    match (command, locks.conflict(&new)) {
-        (F_GETLK | F_OFD_GETLK, None) => request.l_type = F_UNLCK as c_short,
-        (F_GETLK | F_OFD_GETLK, Some(held)) => {
+    let table = &open.process().locks;
+    if !matches!(command, F_GETLK | F_OFD_GETLK) {
+        if lacks_access {
+            return errno(EBADF);
+        }
+        let waits = matches!(command, F_SETLKW | F_OFD_SETLKW);
+        locks::acquire(open, waits, || lock(table).set(new.clone()))?;
+        if new.kind != F_WRLCK {
+            raw::announce_release(&open.disk);
+        }
+        return Ok(0);
+    }
+    locks::release_unmapped(open);
+    match lock(table).conflict(&new) {
+        None => request.l_type = F_UNLCK as c_short,
+        Some(held) => {
             let Range { start, end } = held.bytes;
             request = flock {
                 l_type: held.kind as c_short,
@@ -99,13 +120,6 @@ pub(super) fn control(call: &Call, open: &Description) -> Answer {
                     -1
                 },
             };
-        }
-        _ if lacks_access => return errno(EBADF),
-        (F_SETLKW | F_OFD_SETLKW, Some(_)) => return unsupported(WAIT_FOR_LOCK),
-        (_, Some(_)) => return errno(EAGAIN),
-        (_, None) => {
-            locks.set(new);
-            return Ok(0);
         }
     }
     // SAFETY: the two queries answer in the same structure.
