@@ -7,6 +7,7 @@ mod escapes;
 mod locks;
 mod maps;
 mod pages;
+mod rare_calls;
 mod stores;
 #[cfg(target_arch = "x86_64")]
 mod threads;

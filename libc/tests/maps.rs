@@ -28,7 +28,10 @@ pub fn assert_as_kernel(steps: impl Fn(&Path) -> Vec<String>) {
     let real = tempfile::tempdir().unwrap();
     let expected = steps(&real.path().canonicalize().unwrap());
     let _mount = mount("/sim");
-    assert_eq!(on(&SimFs::new(1), || steps(Path::new("/sim"))), expected);
+    let simulated = on(&SimFs::new(1), || steps(Path::new("/sim")));
+    for step in 0..simulated.len().max(expected.len()) {
+        assert_eq!(simulated.get(step), expected.get(step), "step {step}");
+    }
 }
 
 #[test]

@@ -20,6 +20,13 @@ pub(super) const RESOLVES_PATH: c_long = -4;
 pub(super) const SHARES_MUTEX: c_long = -5;
 /// Stands for an `mremap` that leaves the old map in place, so that nobody would watch the new one.
 pub(super) const DUPLICATES_MAP: c_long = -6;
+/// Stands for a function of libc that is not simulated, and reads the descriptor in its first argument.
+pub(super) const READS_FILE: c_long = -7;
+/// The same for one that writes to the descriptor.
+pub(super) const WRITES_FILE: c_long = -8;
+/// Stands for `freopen`, which is not simulated, with the arguments of `openat`.
+pub(super) const REOPENS_STREAM: c_long = -9;
+pub(super) const FCHMODAT2: c_long = 452;
 /// Not in the `libc` crate for every architecture.
 pub(super) const FADVISE: c_long = if cfg!(target_arch = "x86_64") {
     221
@@ -50,6 +57,7 @@ pub(super) struct Call {
 /// Which arguments name files.
 #[derive(Clone, Copy)]
 pub(super) enum Shape {
+    /// A call that writes does so to the first of these.
     Descriptors(&'static [usize]),
     /// Each path, after the descriptor of its directory if it has one.
     Paths(&'static [(Option<usize>, usize)]),
@@ -80,14 +88,18 @@ table! {
         SYS_pwritev SYS_preadv2 SYS_pwritev2 SYS_lseek SYS_fsync SYS_fdatasync SYS_syncfs
         SYNC_FILE_RANGE SYS_ftruncate SYS_fallocate FADVISE SYS_readahead SYS_fstat SYS_fstatfs
         SYS_fchmod SYS_fchown SYS_fchdir SYS_flock SYS_fcntl SYS_ioctl SYS_dup SYS_getdents64
-        SYS_fgetxattr SYS_fsetxattr SYS_flistxattr SYS_fremovexattr;
+        SYS_fgetxattr SYS_fsetxattr SYS_flistxattr SYS_fremovexattr READS_FILE WRITES_FILE;
+    Shape::Descriptors(&[2]) => SYS_epoll_ctl;
     Shape::Descriptors(&[0, 1]) => SYS_dup3 SENDFILE;
-    Shape::Descriptors(&[0, 2]) => SYS_copy_file_range SYS_splice;
+    Shape::Descriptors(&[2, 0]) => SYS_copy_file_range SYS_splice;
     Shape::Descriptors(&[4]) => SYS_mmap;
     AT => SYS_openat SYS_openat2 SYS_mkdirat SYS_mknodat SYS_unlinkat SYS_newfstatat SYS_statx
-        SYS_faccessat SYS_faccessat2 SYS_readlinkat SYS_fchmodat SYS_fchownat SYS_utimensat;
+        SYS_faccessat SYS_faccessat2 SYS_readlinkat SYS_fchmodat FCHMODAT2 SYS_fchownat
+        SYS_utimensat SYS_name_to_handle_at REOPENS_STREAM;
     PATH => SYS_truncate SYS_statfs SYS_chdir SYS_getxattr SYS_setxattr READS_PATH CREATES_PATH
-        RESOLVES_PATH;
+        RESOLVES_PATH SYS_lgetxattr SYS_lsetxattr SYS_listxattr SYS_llistxattr SYS_removexattr
+        SYS_lremovexattr;
+    Shape::Paths(&[(None, 1)]) => SYS_inotify_add_watch;
     Shape::Paths(&[(Some(0), 1), (Some(2), 3)]) => RENAMEAT SYS_renameat2 SYS_linkat;
     Shape::Paths(&[(Some(1), 2)]) => SYS_symlinkat;
     Shape::Global => SYS_sync SYS_msync SYS_io_uring_setup SYS_io_setup STARTS_PROCESS
@@ -97,7 +109,8 @@ table! {
     // `Call::of_system` turns these into the ones above.
     PATH => #[cfg(target_arch = "x86_64")]
         SYS_open SYS_creat SYS_stat SYS_lstat SYS_access SYS_readlink SYS_mkdir SYS_rmdir
-        SYS_unlink SYS_rename SYS_link SYS_symlink SYS_chmod;
+        SYS_unlink SYS_rename SYS_link SYS_symlink SYS_chmod SYS_chown SYS_lchown SYS_utime
+        SYS_utimes SYS_mknod;
 }
 
 impl Call {
@@ -144,6 +157,12 @@ impl Call {
                 SYS_link => return call(SYS_linkat, &[cwd, a, cwd, b]),
                 SYS_symlink => return call(SYS_symlinkat, &[a, cwd, b]),
                 SYS_chmod => return call(SYS_fchmodat, &[cwd, a]),
+                SYS_chown => return call(SYS_fchownat, &[cwd, a]),
+                SYS_lchown => {
+                    return call(SYS_fchownat, &[cwd, a, b, c, AT_SYMLINK_NOFOLLOW as usize]);
+                }
+                SYS_utime | SYS_utimes => return call(SYS_utimensat, &[cwd, a]),
+                SYS_mknod => return call(SYS_mknodat, &[cwd, a]),
                 _ => {}
             }
         }
@@ -162,7 +181,7 @@ impl Call {
     #[inline(always)]
     pub fn writes(&self) -> bool {
         match self.number {
-            SYS_openat => self.int(2) & (O_ACCMODE | O_CREAT | O_TRUNC) != 0,
+            SYS_openat | REOPENS_STREAM => self.int(2) & (O_ACCMODE | O_CREAT | O_TRUNC) != 0,
             // SAFETY: `open_how` begins with the flags.
             SYS_openat2 => unsafe { self.get::<c_int>(2) }
                 .is_ok_and(|flags| flags & (O_ACCMODE | O_CREAT | O_TRUNC) != 0),
@@ -170,9 +189,29 @@ impl Call {
             SYS_write | SYS_pwrite64 | SYS_writev | SYS_pwritev | SYS_ftruncate | SYS_truncate
             | SYS_fallocate | SYS_mkdirat | SYS_mknodat | SYS_unlinkat | SYS_renameat2
             | SYS_linkat | SYS_symlinkat | CREATES_PATH => true,
+            SYS_pwritev2 | SYS_copy_file_range | SYS_splice | SENDFILE | WRITES_FILE => true,
+            SYS_ioctl => matches!(self.int(1) as Ioctl, FICLONE | FICLONERANGE),
             // It gives away a write that had no hook, such as that of a C stream.
             SYS_fsync | SYS_fdatasync => true,
             _ => false,
+        }
+    }
+
+    /// The flags with `AT_SYMLINK_NOFOLLOW` and `AT_EMPTY_PATH`, or 0 if the call has none.
+    pub fn lookup_flags(&self) -> c_int {
+        match self.number {
+            SYS_statx => self.int(2),
+            SYS_newfstatat | SYS_utimensat | SYS_faccessat2 | FCHMODAT2 => self.int(3),
+            SYS_fchownat => self.int(4),
+            _ => 0,
+        }
+    }
+
+    /// The flags of `openat`, without those that `O_PATH` turns off.
+    pub fn open_flags(&self) -> c_int {
+        match self.int(2) {
+            flags if flags & O_PATH != 0 => flags & (O_PATH | O_DIRECTORY | O_NOFOLLOW),
+            flags => flags,
         }
     }
 

@@ -10,7 +10,7 @@ use afterimage_disk::__private::raw;
 use afterimage_disk::fs::SyncMode;
 use libc::*;
 
-use super::call::{Call, FADVISE, SENDFILE, SYNC_FILE_RANGE};
+use super::call::{Call, FADVISE, FCHMODAT2, SENDFILE, SYNC_FILE_RANGE};
 use super::descriptors::{self, Description};
 use super::escape::{Answer, errno, unsupported};
 use super::{lock, locks, maps, record_locks, sqlite, status};
@@ -25,6 +25,8 @@ pub(super) fn carry_out(call: &Call, fd: c_int, open: &Arc<Description>) -> Answ
             return status::of_file(call, &open.disk, &file.metadata()?);
         }
         SYS_fstatfs => return status::of_disk(call, &open.disk),
+        SYS_fchownat | FCHMODAT2 => {}
+        SYS_faccessat2 => return unsupported("`AT_EMPTY_PATH` in this call"),
         _ if open.flags & O_PATH != 0 => return errno(EBADF),
 
         SYS_read | SYS_readv => return read(call, open, None),
@@ -56,6 +58,7 @@ pub(super) fn carry_out(call: &Call, fd: c_int, open: &Arc<Description>) -> Answ
         SYS_copy_file_range => return errno(EXDEV),
         SENDFILE | SYS_splice => return errno(EINVAL),
         SYS_ioctl => return errno(ENOTTY),
+        SYS_epoll_ctl => return errno(EPERM),
         _ => return unsupported("this call"),
     }
     Ok(0)

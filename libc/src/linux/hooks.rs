@@ -9,15 +9,17 @@
 
 use std::ffi::CStr;
 use std::mem::transmute;
+use std::os::fd::AsRawFd;
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicPtr, Ordering::Relaxed};
 
 use libc::*;
 
 use super::call::{
-    CREAT, CREATES_PATH, Call, DUPLICATES_MAP, READS_PATH, RESOLVES_PATH, SHARES_MUTEX,
-    STARTS_PROCESS,
+    CREAT, CREATES_PATH, Call, DUPLICATES_MAP, FCHMODAT2, READS_FILE, READS_PATH, REOPENS_STREAM,
+    RESOLVES_PATH, SENDFILE, SHARES_MUTEX, STARTS_PROCESS, WRITES_FILE,
 };
+use super::descriptors;
 use super::node::Inheritance;
 use super::route::{get_errno, route, set_errno};
 use super::threads;
@@ -25,6 +27,7 @@ use super::threads;
 type Text = *const c_char;
 type Any = *mut c_void;
 const CWD: c_int = AT_FDCWD;
+const NOFOLLOW: c_int = AT_SYMLINK_NOFOLLOW;
 
 /// Calls libc's own function.
 macro_rules! real {
@@ -80,20 +83,26 @@ hooks! {
 
     stat | stat64: (path: Text, out: Any) -> c_int = SYS_newfstatat(CWD, path, out);
     lstat | lstat64: (path: Text, out: Any) -> c_int
-        = SYS_newfstatat(CWD, path, out, AT_SYMLINK_NOFOLLOW);
+        = SYS_newfstatat(CWD, path, out, NOFOLLOW);
     fstatat | fstatat64: (dir: c_int, path: Text, out: Any, flags: c_int) -> c_int
         = SYS_newfstatat(dir, path, out, flags);
     statx: (dir: c_int, path: Text, flags: c_int, mask: c_uint, out: Any) -> c_int
         = SYS_statx(dir, path, flags, mask, out);
     statfs | statfs64: (path: Text, out: Any) -> c_int = SYS_statfs(path, out);
     statvfs | statvfs64: (path: Text, out: Any) -> c_int = SYS_openat(CWD, path, O_PATH)
-        => |fd| if fd < 0 { -1 } else { fstatvfs(fd as c_int, out.cast()) | close(fd as c_int) };
+        => |fd| closing(fd, |fd| fstatvfs(fd, out.cast()).into());
+    pathconf: (path: Text, name: c_int) -> c_long = SYS_openat(CWD, path, O_PATH)
+        => |fd| closing(fd, |fd| fpathconf(fd, name));
     access | eaccess | euidaccess: (path: Text, mode: c_int) -> c_int = SYS_faccessat(CWD, path, mode);
     faccessat: (dir: c_int, path: Text, mode: c_int, flags: c_int) -> c_int
-        = SYS_faccessat(dir, path, mode);
+        = SYS_faccessat2(dir, path, mode, flags);
     readlink: (path: Text, out: Any, len: usize) -> isize = SYS_readlinkat(CWD, path, out, len);
     readlinkat: (dir: c_int, path: Text, out: Any, len: usize) -> isize
         = SYS_readlinkat(dir, path, out, len);
+    __readlink_chk: (path: Text, out: Any, len: usize, room: usize) -> isize
+        = SYS_readlinkat(CWD, path, out, len.min(room));
+    __readlinkat_chk: (dir: c_int, path: Text, out: Any, len: usize, room: usize) -> isize
+        = SYS_readlinkat(dir, path, out, len.min(room));
 
     mkdir: (path: Text, mode: mode_t) -> c_int = SYS_mkdirat(CWD, path);
     mkdirat: (dir: c_int, path: Text, mode: mode_t) -> c_int = SYS_mkdirat(dir, path);
@@ -113,10 +122,19 @@ hooks! {
     symlinkat: (target: Text, dir: c_int, path: Text) -> c_int = SYS_symlinkat(target, dir, path);
     truncate | truncate64: (path: Text, len: i64) -> c_int = SYS_truncate(path, len);
     chmod: (path: Text, mode: mode_t) -> c_int = SYS_fchmodat(CWD, path);
-    fchmodat: (dir: c_int, path: Text, mode: mode_t, flags: c_int) -> c_int = SYS_fchmodat(dir, path);
-    chown | lchown: (path: Text, user: uid_t, group: gid_t) -> c_int = SYS_fchownat(CWD, path);
+    lchmod: (path: Text, mode: mode_t) -> c_int = FCHMODAT2(CWD, path, mode, NOFOLLOW);
+    fchmodat: (dir: c_int, path: Text, mode: mode_t, flags: c_int) -> c_int
+        = FCHMODAT2(dir, path, mode, flags);
+    chown: (path: Text, user: uid_t, group: gid_t) -> c_int = SYS_fchownat(CWD, path);
+    lchown: (path: Text, user: uid_t, group: gid_t) -> c_int
+        = SYS_fchownat(CWD, path, user, group, NOFOLLOW);
+    fchownat: (dir: c_int, path: Text, user: uid_t, group: gid_t, flags: c_int) -> c_int
+        = SYS_fchownat(dir, path, user, group, flags);
     utime | utimes: (path: Text, times: Any) -> c_int = SYS_utimensat(CWD, path);
-    utimensat: (dir: c_int, path: Text, times: Any, flags: c_int) -> c_int = SYS_utimensat(dir, path);
+    lutimes: (path: Text, times: Any) -> c_int = SYS_utimensat(CWD, path, 0, NOFOLLOW);
+    futimesat: (dir: c_int, path: Text, times: Any) -> c_int = SYS_utimensat(dir, path);
+    utimensat: (dir: c_int, path: Text, times: Any, flags: c_int) -> c_int
+        = SYS_utimensat(dir, path, times, flags);
 
     close: (fd: c_int) -> c_int = SYS_close(fd);
     read: (fd: c_int, to: Any, len: usize) -> isize = SYS_read(fd, to, len);
@@ -127,6 +145,18 @@ hooks! {
         = SYS_pwrite64(fd, from, len, at);
     pwritev | pwritev64: (fd: c_int, from: Any, count: c_int, at: i64) -> isize
         = SYS_pwritev(fd, from, count, at);
+    pwritev2 | pwritev64v2: (fd: c_int, from: Any, count: c_int, at: i64, flags: c_int) -> isize
+        = SYS_pwritev2(fd, from, count, at, 0, flags);
+    fallocate | fallocate64: (fd: c_int, mode: c_int, at: i64, len: i64) -> c_int
+        = SYS_fallocate(fd, mode, at, len);
+    posix_fallocate | posix_fallocate64: (fd: c_int, at: i64, len: i64) -> c_int
+        = SYS_fallocate(fd, 0, at, len) => |result| if result < 0 { get_errno() } else { 0 };
+    copy_file_range: (from: c_int, a: Any, to: c_int, b: Any, len: usize, flags: c_uint) -> isize
+        = SYS_copy_file_range(from, a, to);
+    splice: (from: c_int, a: Any, to: c_int, b: Any, len: usize, flags: c_uint) -> isize
+        = SYS_splice(from, a, to);
+    sendfile | sendfile64: (to: c_int, from: c_int, at: Any, len: usize) -> isize = SENDFILE(to, from);
+    ioctl: (fd: c_int, request: c_ulong, arg: usize) -> c_int = SYS_ioctl(fd, request);
     lseek | lseek64: (fd: c_int, by: i64, whence: c_int) -> i64 = SYS_lseek(fd, by, whence);
     fsync: (fd: c_int) -> c_int = SYS_fsync(fd);
     fdatasync: (fd: c_int) -> c_int = SYS_fdatasync(fd);
@@ -141,6 +171,12 @@ hooks! {
     sync: () -> () = SYS_sync() => |_| ();
     chdir: (path: Text) -> c_int = SYS_chdir(path);
     mkfifo: (path: Text, mode: mode_t) -> c_int = CREATES_PATH(path);
+    mkfifoat: (dir: c_int, path: Text, mode: mode_t) -> c_int = SYS_mknodat(dir, path);
+    mknod: (path: Text, mode: mode_t, device: dev_t) -> c_int = CREATES_PATH(path);
+    mknodat: (dir: c_int, path: Text, mode: mode_t, device: dev_t) -> c_int = SYS_mknodat(dir, path);
+    freopen | freopen64: (path: Text, mode: Text, stream: Any) -> Any
+        = REOPENS_STREAM(CWD, path, flags_of(mode)) => |_| null_mut::<c_void>();
+    mkostemps | mkostemps64: (path: Text, len: c_int, flags: c_int) -> c_int = CREATES_PATH(path);
     mkstemp | mkstemp64: (path: Text) -> c_int = CREATES_PATH(path);
     mkostemp | mkostemp64 | mkstemps | mkstemps64: (path: Text, arg: c_int) -> c_int
         = CREATES_PATH(path);
@@ -149,6 +185,19 @@ hooks! {
     getxattr | lgetxattr: (path: Text, name: Text, out: Any, len: usize) -> isize = READS_PATH(path);
     setxattr | lsetxattr: (path: Text, name: Text, from: Any, len: usize, flags: c_int) -> c_int
         = CREATES_PATH(path);
+    listxattr | llistxattr: (path: Text, out: Any, len: usize) -> isize = READS_PATH(path);
+    removexattr | lremovexattr: (path: Text, name: Text) -> c_int = CREATES_PATH(path);
+    scandirat | scandirat64: (dir: c_int, path: Text, out: Any, filter: Any, order: Any) -> c_int
+        = READS_PATH(path);
+    name_to_handle_at: (dir: c_int, path: Text, out: Any, id: Any, flags: c_int) -> c_int
+        = SYS_name_to_handle_at(dir, path);
+    // glibc's threads for these block `SIGSYS`, so a trap there would end the process.
+    aio_read | aio_read64: (request: *mut aiocb) -> c_int = READS_FILE((*request).aio_fildes);
+    aio_write | aio_write64: (request: *mut aiocb) -> c_int = WRITES_FILE((*request).aio_fildes);
+    aio_fsync | aio_fsync64: (mode: c_int, request: *mut aiocb) -> c_int
+        = WRITES_FILE((*request).aio_fildes);
+    lio_listio | lio_listio64: (mode: c_int, list: Any, len: c_int, event: Any) -> c_int
+        = SYS_io_setup();
     inotify_add_watch: (fd: c_int, path: Text, mask: u32) -> c_int = READS_PATH(path);
     glob | glob64: (path: Text, flags: c_int, on_error: Any, out: Any) -> c_int = READS_PATH(path)
         => |_| GLOB_ABORTED;
@@ -161,11 +210,43 @@ hooks! {
         -> c_int = STARTS_PROCESS() => |_| get_errno();
 }
 
+/// A library that was built against glibc 2.32 or older calls these, with a version in front. They
+/// go to the hooks above, because `dlsym` does not find a symbol that is kept only for old programs.
+macro_rules! versioned {
+    ($($name:ident($($arg:ident: $type:ty),*) = $call:expr;)*) => {$(
+        #[unsafe(no_mangle)]
+        unsafe extern "C" fn $name(_version: c_int, $($arg: $type),*) -> c_int {
+            unsafe { $call }
+        }
+    )*};
+}
+
+versioned! {
+    __xstat(path: Text, out: Any) = stat(path, out);
+    __xstat64(path: Text, out: Any) = stat(path, out);
+    __lxstat(path: Text, out: Any) = lstat(path, out);
+    __lxstat64(path: Text, out: Any) = lstat(path, out);
+    __fxstatat(dir: c_int, path: Text, out: Any, flags: c_int) = fstatat(dir, path, out, flags);
+    __fxstatat64(dir: c_int, path: Text, out: Any, flags: c_int) = fstatat(dir, path, out, flags);
+    __xmknod(path: Text, mode: mode_t, dev: &dev_t) = mknod(path, mode, *dev);
+    __xmknodat(dir: c_int, path: Text, mode: mode_t, dev: &dev_t) = mknodat(dir, path, mode, *dev);
+}
+
 fn with_errno(result: isize) -> isize {
     if result < 0 {
         set_errno(-result as c_int);
     }
     result.max(-1)
+}
+
+/// Asks a question about a new descriptor, and closes it.
+unsafe fn closing(fd: isize, ask: impl FnOnce(c_int) -> c_long) -> c_long {
+    if fd < 0 {
+        return -1;
+    }
+    let answer = ask(fd as c_int);
+    unsafe { close(fd as c_int) };
+    answer
 }
 
 /// Hands a new descriptor to one of glibc's streams.
@@ -253,6 +334,48 @@ unsafe extern "C" fn pthread_mutex_init(mutex: Any, options: Any) -> c_int {
         }
         error
     }
+}
+
+/// A file is always ready, and so is `/dev/null`, which the kernel gets in place of a simulated one.
+#[allow(clippy::disallowed_methods, reason = "it is a real device")]
+unsafe fn polling(fds: *mut pollfd, len: usize, poll: impl Fn(*mut pollfd) -> c_int) -> c_int {
+    let is_file = |it: &pollfd| descriptors::get(it.fd).is_some();
+    if fds.is_null() || !(0..len).any(|index| is_file(unsafe { &*fds.add(index) })) {
+        return poll(fds);
+    }
+    let Ok(null) = std::fs::File::open("/dev/null") else {
+        return -1;
+    };
+    let given = unsafe { std::slice::from_raw_parts_mut(fds, len) };
+    let mut real = given.to_vec();
+    for file in real.iter_mut().filter(|it| is_file(it)) {
+        file.fd = null.as_raw_fd();
+    }
+    let ready = poll(real.as_mut_ptr());
+    for (given, real) in given.iter_mut().zip(real) {
+        given.revents = real.revents;
+    }
+    ready
+}
+
+macro_rules! polls {
+    ($($name:ident($($arg:ident: $type:ty),*);)*) => {$(
+        #[unsafe(no_mangle)]
+        unsafe extern "C" fn $name(fds: *mut pollfd, len: usize, $($arg: $type),*) -> c_int {
+            unsafe {
+                polling(fds, len, |fds| {
+                    real!($name(fds: *mut pollfd, len: usize, $($arg: $type),*) -> c_int)
+                })
+            }
+        }
+    )*};
+}
+
+polls! {
+    poll(ms: c_int);
+    __poll_chk(ms: c_int, room: usize);
+    ppoll(time: Any, mask: Any);
+    __ppoll_chk(time: Any, mask: Any, room: usize);
 }
 
 /// redb takes its locks this way. std's futexes pass through here too.

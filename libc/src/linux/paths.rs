@@ -8,7 +8,7 @@ use afterimage_disk::__private::raw;
 use afterimage_disk::std_fs::{self as fs, File};
 use libc::*;
 
-use super::call::{Call, RESOLVES_PATH};
+use super::call::{Call, FCHMODAT2, RESOLVES_PATH};
 use super::descriptors::{self, Description};
 use super::escape::{Answer, errno, unsupported};
 use super::mount::MountState;
@@ -17,7 +17,13 @@ use super::{links, maps, status};
 pub(super) fn carry_out(call: &Call, mount: &'static MountState, paths: &[PathBuf]) -> Answer {
     let path = &paths[0];
     match call.number() {
-        SYS_openat => return Ok(descriptors::add(Arc::new(open(mount, path, call.int(2))?))),
+        SYS_openat => {
+            return Ok(descriptors::add(Arc::new(open(
+                mount,
+                path,
+                call.open_flags(),
+            )?)));
+        }
         SYS_newfstatat | SYS_statx => {
             return status::of_file(call, &fs::current(), &fs::metadata(path)?);
         }
@@ -35,10 +41,7 @@ pub(super) fn carry_out(call: &Call, mount: &'static MountState, paths: &[PathBu
         SYS_unlinkat if path == Path::new(".") => return errno(EBUSY),
         SYS_unlinkat => fs::remove_dir(path)?,
         SYS_renameat2 => match call.int(4) as c_uint {
-            RENAME_NOREPLACE if fs::exists(path)? && fs::exists(&paths[1])? => {
-                return errno(EEXIST);
-            }
-            0 | RENAME_NOREPLACE => fs::rename(path, &paths[1])?,
+            flags @ (0 | RENAME_NOREPLACE) => rename(path, &paths[1], flags == 0)?,
             _ => return unsupported("`RENAME_EXCHANGE` and `RENAME_WHITEOUT`"),
         },
         SYS_linkat => fs::hard_link(path, &paths[1])?,
@@ -50,16 +53,43 @@ pub(super) fn carry_out(call: &Call, mount: &'static MountState, paths: &[PathBu
             let open = open(mount, path, O_WRONLY)?;
             maps::resizing(&open, open.file.set_len(len))?;
         }
+        FCHMODAT2 if links::target(&fs::current(), path).is_some() => return errno(EOPNOTSUPP),
         // They change nothing about what a crash leaves.
-        SYS_fchmodat | SYS_fchownat | SYS_utimensat => _ = fs::metadata(path)?,
+        SYS_fchmodat | FCHMODAT2 | SYS_fchownat | SYS_utimensat => _ = fs::metadata(path)?,
         _ => return unsupported("this call"),
     }
     Ok(0)
 }
 
-fn open(mount: &'static MountState, path: &Path, mut flags: c_int) -> Answer<Description> {
+fn ends_in_slash(path: &Path) -> bool {
+    path.as_os_str().as_encoded_bytes().ends_with(b"/")
+}
+
+fn rename(from: &Path, to: &Path, replaces: bool) -> Answer<()> {
+    // Linux looks up both parents and both entries before it minds a slash at the end.
+    let [old, new] = [from, to].map(|path| path.components().as_path());
+    if !replaces {
+        links::require_parent(old)?;
+        links::require_parent(new)?;
+        if fs::exists(old)? && fs::exists(new)? {
+            return errno(EEXIST);
+        }
+    } else if (ends_in_slash(from) || ends_in_slash(to))
+        && let (Ok(old), Ok(new)) = (fs::canonicalize(old), fs::canonicalize(new))
+        && old.parent().is_some_and(|dir| dir.starts_with(new))
+        && ![from, to]
+            .iter()
+            .any(|it| it.to_string_lossy().trim_end_matches('/').ends_with('.'))
+    {
+        return errno(ENOTEMPTY);
+    }
+    Ok(fs::rename(from, to)?)
+}
+
+fn open(mount: &'static MountState, path: &Path, flags: c_int) -> Answer<Description> {
     if flags & O_NOFOLLOW != 0
         && flags & (O_CREAT | O_EXCL) != O_CREAT | O_EXCL
+        && !ends_in_slash(path)
         && links::target(&fs::current(), path).is_some()
     {
         return match flags & (O_PATH | O_DIRECTORY) {
@@ -68,16 +98,10 @@ fn open(mount: &'static MountState, path: &Path, mut flags: c_int) -> Answer<Des
             _ => errno(ENOTDIR),
         };
     }
-    if flags & O_PATH != 0 {
-        flags &= O_PATH | O_DIRECTORY;
-    }
     let has = |flag| flags & flag == flag;
     if has(O_TMPFILE) {
         // As on many real filesystems, so callers are prepared for it.
         return errno(EOPNOTSUPP);
-    }
-    if has(O_DIRECTORY | O_CREAT) {
-        return errno(EINVAL);
     }
     if has(O_DIRECTORY) && !fs::metadata(path)?.is_dir() {
         return errno(ENOTDIR);

@@ -107,15 +107,25 @@ struct Target {
     /// Where the path begins. `None`: at the root of the calling node's disk.
     dir: Option<Arc<Description>>,
     path: PathBuf,
+    /// Whether the path is `/proc/self/fd/N`, and so names the open file in `dir`.
+    is_descriptor_link: bool,
 }
 
 impl Target {
     fn of(dir: c_int, path: &[u8]) -> Option<Target> {
+        if let Some((fd, rest)) = links::through_descriptor(path) {
+            let target = Target::of(fd, &[b".", rest].concat())?;
+            return Some(Target {
+                is_descriptor_link: rest.is_empty(),
+                ..target
+            });
+        }
         if !is_simulated(dir) || path.starts_with(b"/") {
             let (mount, path) = mount::find(dir, path)?;
             return Some(Target {
                 mount,
                 dir: None,
+                is_descriptor_link: false,
                 path,
             });
         }
@@ -123,6 +133,7 @@ impl Target {
         Some(Target {
             mount: dir.mount,
             dir: Some(dir),
+            is_descriptor_link: false,
             path: OsStr::from_bytes(path).into(),
         })
     }
@@ -131,6 +142,9 @@ impl Target {
         match &self.dir {
             _ if self.path.to_str().is_none() => unsupported("names that are not UTF-8"),
             None => Ok(self.path.clone()),
+            Some(open) if self.is_descriptor_link => {
+                raw::path_of(&open.file).map_or(unsupported("a path to a removed file"), Ok)
+            }
             Some(_) if self.path.as_os_str().is_empty() => errno(ENOENT),
             Some(dir) if !dir.is_dir => errno(ENOTDIR),
             Some(dir) => {
@@ -152,7 +166,8 @@ fn on_paths(call: &Call) -> Option<isize> {
     let mut named = call.paths();
     let mut targets = Vec::new();
     for (dir, path) in named.clone() {
-        let takes_descriptor = matches!(call.number(), SYS_newfstatat | SYS_statx | SYS_utimensat);
+        let takes_descriptor = matches!(call.number(), SYS_newfstatat | SYS_statx | SYS_utimensat)
+            || call.lookup_flags() & AT_EMPTY_PATH != 0;
         // The kernel must not see a closed one either: the filter would trap it again.
         if is_simulated(dir)
             && (path.is_empty() && takes_descriptor || descriptors::get(dir).is_none())
@@ -179,19 +194,23 @@ fn on_paths(call: &Call) -> Option<isize> {
         || first.shown(),
         || {
             node::admit(first.mount)?;
-            if targets.len() < named.len() {
+            if targets.len() < named.len() || targets[1..].iter().any(|it| it.is_descriptor_link) {
                 return errno(EXDEV);
             }
             let of_dir = first.dir.as_ref().map(|dir| dir.disk.clone());
             let of_node = node::disk();
             let disk = of_dir.or(of_node).ok_or(Escape::NoNode)?;
             enter(&disk)?;
-            let resolved = targets.iter().enumerate().map(|(nth, target)| {
-                let follows = nth == 0 && links::is_followed(call, &target.path);
-                links::resolve(first.mount, &disk, target.on_disk()?, follows)
-            });
-            let paths: Vec<PathBuf> = resolved.collect::<Answer<_>>()?;
-            std_fs::on(disk, || paths::carry_out(call, first.mount, &paths))
+            std_fs::on(disk, || {
+                let paths =
+                    links::resolve_all(call, first.mount, targets.iter().map(Target::on_disk))?;
+                if first.is_descriptor_link
+                    && let Some(answer) = links::on_descriptor_link(call, first.mount, &paths[0])
+                {
+                    return answer;
+                }
+                paths::carry_out(call, first.mount, &paths)
+            })
         },
     ))
 }
