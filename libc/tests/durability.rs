@@ -20,7 +20,9 @@ fn dirty_on_linux(processes: &[impl Fn(&Path)]) -> DirtyPages {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = dir.path().join("f");
     let file = create(&path);
-    processes.iter().for_each(|process| process(&path));
+    for process in processes {
+        process(&path);
+    }
     std::array::from_fn(|page| {
         let (range, mut counts) = ([page * PAGE, PAGE], [0_u64; 5]);
         // SAFETY: these are a `cachestat_range` and a `cachestat`.
@@ -94,7 +96,7 @@ fn random_steps(path: &Path, seed: u64, process: u8) {
                     page,
                     len,
                     *rng.pick(&[MS_SYNC, MS_SYNC, MS_ASYNC, MS_INVALIDATE]),
-                )
+                );
             }
         }
     }

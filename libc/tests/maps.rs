@@ -62,7 +62,7 @@ fn change_maps_between_calls(dir: &Path) -> Vec<String> {
         seen.push(format!(
             "{:?}",
             Vec::from_iter(fs::read(&path).unwrap().into_iter().step_by(PAGE))
-        ))
+        ));
     };
     let file = create(&path);
     let mut map = Map::new(&file, PROT_READ, MAP_SHARED);

@@ -4,6 +4,7 @@
 mod pages;
 
 use std::path::Path;
+use std::process::Command;
 use std::sync::atomic::AtomicBool;
 use std::{env, fs, thread};
 
@@ -56,7 +57,15 @@ fn recorded_by(backend: Backend) {
         &Program::new(["true"]).recorder(backend),
         &AtomicBool::new(false)
     ));
-    let (binary, test) = (env::current_exe().unwrap(), thread::current());
+    // Looking up source lines would take most of the time.
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let (binary, test) = (dir.path().join("program"), thread::current());
+    let mut strip = Command::new(require!(afterimage_prerequisites::program("strip")));
+    strip
+        .arg("-o")
+        .arg(&binary)
+        .arg(env::current_exe().unwrap());
+    assert!(strip.status().unwrap().success());
     let command = [
         binary.to_str().unwrap(),
         "--exact",
