@@ -32,6 +32,24 @@ fn an_armed_failure_hits_one_operation_of_one_node() {
 }
 
 #[test]
+fn a_range_sync_covers_only_its_pages_and_can_fail() {
+    use afterimage_fs::{FileExt, SyncMode};
+    Test::new().seeds(1).run(|| async {
+        let node = Node::new();
+        node.disk.fail_nth(FaultKind::Eio, "sync:file", 2);
+        node.run(async {
+            let file = disk().await.create_new(Path::new("file")).unwrap();
+            disk().await.sync_dir(Path::new(".")).unwrap();
+            file.write_all_at(&[1; 8192], 0).unwrap();
+            file.sync_pages(SyncMode::Data, 0..1).unwrap();
+            file.sync_pages(SyncMode::Data, 0..1).unwrap_err();
+        })
+        .await;
+        assert_eq!(node.disk.durable_files()["file"], [1; 4096]);
+    });
+}
+
+#[test]
 fn a_disk_is_full_until_the_limit_is_lifted() {
     Test::new().seeds(3).run(|| async {
         let node = Node::new();
