@@ -1,26 +1,60 @@
 //! `Mount::schedule_threads`.
 
+mod as_on_linux;
+mod races;
+mod reports;
+
 use std::hash::{BuildHasher, RandomState};
 use std::hint::{black_box, spin_loop};
 use std::io::{Read, Write};
-use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::net::UnixStream;
 use std::process::Command;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant, SystemTime};
 use std::{env, fs, thread};
 
 use afterimage_disk::explore::{Acks, Explore, ExploredSchedules, Outcome};
-use afterimage_libc::mount;
+use afterimage_libc::{ExploreThreads, mount};
 
 use crate::stores::{flusher, group_commit, open_log, put, require};
 
 #[track_caller]
 fn explore(schedules: u64, workload: impl Fn(&Acks<u8>) -> Outcome + Sync) -> ExploredSchedules {
-    let mount = mount("/sim");
-    let explore = mount.schedule_threads(Explore::new().depth(1));
-    (explore.schedules(schedules)).run(|_, acks| workload(acks), |_, acked| require(acked))
+    explore_with(
+        Explore::new().depth(1),
+        |it| it.schedules(schedules),
+        workload,
+    )
+}
+
+#[track_caller]
+fn explore_with(
+    explore: Explore,
+    configure: impl Fn(ExploreThreads<'_>) -> ExploreThreads<'_>,
+    workload: impl Fn(&Acks<u8>) -> Outcome + Sync,
+) -> ExploredSchedules {
+    configure(mount("/sim").schedule_threads(explore))
+        .run(|_, acks| workload(acks), |_, acked| require(acked))
+}
+
+/// As `explore_after`, with the default options.
+#[track_caller]
+fn by_default(work: impl Fn() + Sync) -> ExploredSchedules {
+    explore_with(
+        Explore::new(),
+        |it| it,
+        |acks| put(1, acks).map(|()| work()),
+    )
+}
+
+fn both(own: impl FnOnce(), other: impl FnOnce() + Send) {
+    thread::scope(|scope| {
+        let other = scope.spawn(other);
+        own();
+        other.join().unwrap();
+    });
 }
 
 /// Runs `work` in a workload that is otherwise correct.
@@ -39,8 +73,17 @@ fn assert_finds(explored: &ExploredSchedules, words: &[&str]) {
     assert!(explored.explored.failure.is_some() && has_all, "{text}");
 }
 
-fn line(offset: i32) -> String {
-    format!("threads.rs:{offset}")
+#[track_caller]
+fn assert_says(explored: &ExploredSchedules, words: &[&str]) {
+    explored.assert();
+    assert!(
+        words.iter().all(|word| explored.to_string().contains(word)),
+        "{words:?}"
+    );
+}
+
+fn line(file: &str, number: u32) -> String {
+    format!("{file}.rs:{number}")
 }
 
 #[test]
@@ -77,6 +120,7 @@ fn the_race_needs_a_switch_and_its_fix_passes_with_any_number_of_jobs() {
         let mount = mount("/sim");
         mount
             .schedule_threads(Explore::new().jobs(jobs))
+            .schedules(16)
             .run_with_recovery(
                 |_, acks| group_commit(false, acks),
                 |_, acked, acks| require(acked).and_then(|()| flusher(false, acks)),
@@ -201,7 +245,7 @@ fn a_timer_may_fire_before_a_slow_thread_is_done() {
 
 #[test]
 fn a_deadlock_says_who_waits_for_what() {
-    let at = line!() as i32;
+    let at = line!();
     let explored = explore_after(16, || {
         let locks = [Mutex::new(()), Mutex::new(())];
         let take = |first: usize| {
@@ -215,7 +259,7 @@ fn a_deadlock_says_who_waits_for_what() {
                 .map(|it| it.join().is_ok())
         });
     });
-    let lock = format!("thread 3 at tests/{}", line(at + 6));
+    let lock = format!("thread 3 at tests/{}", line("threads", at + 6));
     let words = [
         "deadlock",
         &lock,
@@ -257,6 +301,19 @@ fn a_loop_without_calls_gives_way() {
 }
 
 #[test]
+fn a_loop_without_calls_and_atomics_gives_way() {
+    let explored = explore_after(2, || {
+        let turn = AtomicU64::new(0);
+        // SAFETY: only one thread runs at a time. An optimized atomic load is the same instruction.
+        both(
+            || while unsafe { black_box(turn.as_ptr()).read() } == 0 {},
+            || turn.store(1, SeqCst),
+        );
+    });
+    explored.assert();
+}
+
+#[test]
 fn a_loop_that_holds_a_lock_most_of_the_time_lets_it_go() {
     let explored = explore_after(4, || {
         let is_done = Mutex::new(false);
@@ -271,24 +328,25 @@ fn a_loop_that_holds_a_lock_most_of_the_time_lets_it_go() {
 
 #[test]
 fn a_loop_that_nobody_ends_is_a_deadlock() {
-    let flag = AtomicBool::new(false);
-    let explored = explore_after(1, || while !black_box(&flag).load(SeqCst) {});
-    assert_finds(&explored, &["deadlock", &line(line!() as i32 - 1), "spins"]);
+    let explored = explore_after(1, || while !black_box(false) {});
+    let place = line("threads", line!() - 1);
+    assert_finds(&explored, &["deadlock", &place, "spins"]);
 }
 
 #[test]
 fn a_loop_that_counts_is_named_with_the_remedy() {
     let count = AtomicU64::new(1);
-    let explored = explore_after(1, || while count.fetch_add(1, SeqCst) > 0 {});
-    assert_finds(&explored, &[&line(line!() as i32 - 1), "yield_now"]);
+    let tick = || (0..u64::MAX).for_each(|_| thread::sleep(Duration::from_secs(60)));
+    let spin = || while count.fetch_add(1, SeqCst) > 0 {};
+    let explored = explore_after(1, || both(spin, tick));
+    assert_finds(&explored, &[&line("threads", line!() - 2), "yield_now"]);
 }
 
 #[test]
 fn a_call_that_blocks_in_the_kernel_is_named() {
-    let dir = tempfile::tempdir().unwrap();
-    let listener = UnixListener::bind(dir.path().join("socket")).unwrap();
-    let explored = explore_after(1, || drop(listener.accept()));
-    assert_finds(&explored, &[&line(line!() as i32 - 1), "not scheduled"]);
+    // SAFETY: it takes no arguments.
+    let explored = explore_after(1, || _ = unsafe { libc::pause() });
+    assert_finds(&explored, &[&line("threads", line!() - 1), "not scheduled"]);
 }
 
 #[test]

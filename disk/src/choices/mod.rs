@@ -6,4 +6,4 @@ mod replaced;
 mod subset;
 
 pub use level::Level;
-pub(crate) use subset::{EXHAUSTIVE_MAX, GROUPS_MAX, Limits, choices, group_count};
+pub(crate) use subset::{EXHAUSTIVE_MAX, GROUPS_MAX, Limits, Subset, choices, group_count};

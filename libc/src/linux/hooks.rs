@@ -20,7 +20,7 @@ use super::call::{
     RESOLVES_PATH, SENDFILE, SHARES_MUTEX, STARTS_PROCESS, WRITES_FILE,
 };
 use super::descriptors;
-use super::node::Inheritance;
+use super::node::{self, Inheritance};
 use super::route::{get_errno, route, set_errno};
 use super::threads;
 
@@ -403,6 +403,18 @@ pub(super) unsafe fn real_syscall(number: c_long, [a, b, c, d, e, f]: [usize; 6]
     }
 }
 
+/// A copy of a node's options for a new thread, if its stack is too small for our hooks and handlers.
+unsafe fn with_room_for_hooks(options: *const pthread_attr_t) -> Option<pthread_attr_t> {
+    const ROOM: usize = 256 << 10;
+    unsafe {
+        let (mut copy, mut start, mut len) = (*options.as_ref()?, null_mut(), 0);
+        pthread_attr_getstack(options, &raw mut start, &raw mut len);
+        let has_own_stack = start.addr().wrapping_add(len) != 0;
+        let is_small = (1..2 * ROOM).contains(&len) && !has_own_stack && node::is_running();
+        (is_small && pthread_attr_setstacksize(&raw mut copy, len + ROOM) == 0).then_some(copy)
+    }
+}
+
 /// `pthread_exit` unwinds through it.
 pub(super) type Start = unsafe extern "C-unwind" fn(Any) -> Any;
 
@@ -415,6 +427,10 @@ unsafe extern "C" fn pthread_create(thread: Any, options: Any, start: Start, arg
         inheritance.accept();
         unsafe { start(arg) }
     }
+    let mut roomier = unsafe { with_room_for_hooks(options.cast()) };
+    let options = roomier
+        .as_mut()
+        .map_or(options, |it| std::ptr::from_mut(it).cast());
     let create = |start: Start, arg: Any| unsafe {
         real!(pthread_create(thread: Any, options: Any, start: Start, arg: Any) -> c_int)
     };

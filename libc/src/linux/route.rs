@@ -166,6 +166,7 @@ fn on_paths(call: &Call) -> Option<isize> {
     let mut named = call.paths();
     let mut targets = Vec::new();
     for (dir, path) in named.clone() {
+        threads::check_path(path);
         let takes_descriptor = matches!(call.number(), SYS_newfstatat | SYS_statx | SYS_utimensat)
             || call.lookup_flags() & AT_EMPTY_PATH != 0;
         // The kernel must not see a closed one either: the filter would trap it again.

@@ -35,8 +35,11 @@ const CHECKS_PER_POINT: u64 = 4;
 
 /// The explanation, and the series that it is about.
 pub(super) fn explain(under_test: &StoreUnderTest<'_>, series: Series) -> (Series, String) {
+    if series == Series::default() {
+        return (series, String::new());
+    }
     let replay = Replay::of(under_test, &series);
-    let explained = if !replay.fails_only_at_the_end() || series == Series::default() {
+    let explained = if !replay.fails_only_at_the_end() {
         (None, String::new())
     } else if series.has_faults() {
         (None, fault_report::text(under_test, &series, &replay))

@@ -90,6 +90,7 @@ pub enum Deed {
         to: u32,
         ns: u64,
     },
+    GoesOn,
     WakesSpuriously,
     Lingers,
 }
@@ -104,6 +105,7 @@ impl Deed {
                 "a stall of {:.1?} lets the timer of thread {to} fire",
                 Duration::from_nanos(ns)
             ),
+            Deed::GoesOn => "goes on, although its turn is over".to_owned(),
             Deed::WakesSpuriously => "a spurious wake-up ends its wait".to_owned(),
             Deed::Lingers => "the workload returns, and its threads and timers linger".to_owned(),
         })
@@ -144,8 +146,10 @@ pub struct Launched {
     pub points: Vec<SwitchPoint>,
     /// It had too many switch points or threads to list them all, or was killed.
     pub lacks_points: bool,
+    /// A thread that lingered was still busy at the end.
+    pub has_cut_linger: bool,
     /// A hash of the steps and atomics of all threads up to the last switch.
-    pub course: Option<u64>,
+    pub course: u64,
     /// The first switch of its schedule that could not be made.
     pub missed_switch: Option<Switch>,
     /// Where it departed from the plain schedule. `None`: too often to be listed.

@@ -78,9 +78,16 @@ impl Replay {
         replay
     }
 
-    fn course(&self) -> Option<u16> {
-        let all = Vec::from_iter(self.stages.iter().filter_map(|it| it.run.launched.course));
-        (!all.is_empty()).then(|| hash(&all) as u16)
+    /// See `schedule.rs`.
+    fn course(&self) -> u16 {
+        let crashed = &self.stages[..self.stages.len() - 1];
+        let ops = crashed
+            .iter()
+            .flat_map(|it| &it.run.ops[..it.ops])
+            .flat_map(|op| [op.kind as u64, op.len]);
+        hash(&Vec::from_iter(
+            ops.chain(self.stages.iter().map(|it| it.run.launched.course)),
+        )) as u16
     }
 
     /// What a key asks for, and this replay of it has not done.
@@ -100,8 +107,9 @@ impl Replay {
                 ));
             }
         }
-        (course.is_some() && course != self.course())
-            .then(|| "the threads take other steps before their switches".to_owned())
+        course
+            .is_some_and(|it| it != self.course())
+            .then(|| "the threads take other steps before their switches and crashes".to_owned())
     }
 
     /// Whether the last process fails, and is the first to do so.

@@ -10,7 +10,7 @@
 //! `2.7+5>3`, thread 2 gives way before its fifth atomic instruction after that step.
 //!
 //! Those numbers mean something else in another build. So the *course* is a hash of what the threads of all
-//! processes have done up to their last switch.
+//! processes have done up to their last switch, and of the file operations before each crash.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,6 +1,6 @@
 //! Prints a failure at once, makes it simpler within a limit, and builds its report.
 
-use super::replay::Replay;
+use super::replay::{Replay, Stage};
 use super::series::Series;
 use super::under_test::StoreUnderTest;
 use super::{Failure, explanation};
@@ -15,17 +15,20 @@ impl StoreUnderTest<'_> {
         }
     }
 
-    /// Builds the report. Its message, trace and key all come from one replay, of the returned series.
-    pub fn failure(&self, found: Series) -> (Failure, Series) {
+    /// Builds the report. Its message, trace and key all come from one replay, which is returned too.
+    pub fn failure(&self, found: Series) -> (Failure, Series, Vec<Stage>) {
         self.announce(&found);
         let shrunk = self.shrink(self.simpler(&found).unwrap_or(found));
         let (series, explanation) = explanation::explain(self, shrunk);
+        let mut replay = Replay::of(self, &series);
+        let stages = std::mem::take(&mut replay.stages);
         (
             Failure {
                 explanation,
-                ..report_of(Replay::of(self, &series))
+                ..report_of(replay)
             },
             series,
+            stages,
         )
     }
 

@@ -27,7 +27,7 @@ pub(super) trait Store: Sync {
     fn run(&self, disk: &SimFs, fs: Arc<dyn Fs>, role: Role, observer: Option<Observer>) -> Ended;
 
     /// The replay key of a series.
-    fn key(&self, series: &Series, _course: Option<u16>) -> String {
+    fn key(&self, series: &Series, _course: u16) -> String {
         series.to_string()
     }
 

@@ -26,8 +26,7 @@ fn not_simulated(under_test: &StoreUnderTest<'_>) -> &'static str {
 
 /// What to add to the error of a workload that failed without any crash.
 pub(super) fn hint(workload: &ProcessRun) -> String {
-    // A scheduled store has a mount.
-    if workload.ops.is_empty() && workload.launched.threads.is_empty() {
+    if workload.ops.is_empty() {
         let text = format!("It has not touched the simulated disk. {NOT_SIMULATED}");
         format!("\n{}", wrapped("", "", &text).join("\n"))
     } else {

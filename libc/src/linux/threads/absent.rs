@@ -31,3 +31,5 @@ pub(super) fn end_with(_: &str) {}
 pub(super) fn uncounted<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
+
+pub(super) fn check_path(_: &[u8]) {}

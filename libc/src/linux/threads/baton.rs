@@ -12,6 +12,7 @@ use libc::*;
 
 use super::kernel::{cpu_time_ms, real, real_plain};
 use super::scheduler::{Id, Next, Place, Scheduler, Step, Stuck, Wait};
+use super::strategy::THREADS_EXPECTED;
 use super::stuck::{Halt, Waiter};
 use super::{atomics, process};
 use crate::linux::hooks::Start;
@@ -65,19 +66,6 @@ struct Seat {
 }
 
 impl Table {
-    fn add(&mut self) -> &'static Seat {
-        let seat = Box::leak(Box::new(Seat {
-            id: self.scheduler.add(),
-            word: AtomicU32::new(SLEEP),
-            task: AtomicI32::new(0),
-            inherited_name: kernel_name(),
-            name: OnceLock::new(),
-            exit_word: AtomicUsize::new(0),
-        }));
-        self.seats.push(seat);
-        seat
-    }
-
     pub fn threads(&self) -> Vec<ThreadReport> {
         Vec::from_iter(self.seats.iter().map(|seat| ThreadReport {
             name: seat.title(*seat.name.get().unwrap_or(&seat.inherited_name)),
@@ -104,6 +92,22 @@ impl Table {
 }
 
 impl Seat {
+    /// It may have to wait for the allocator, so it does not hold the table meanwhile.
+    fn add() -> &'static Seat {
+        let seat = Box::leak(Box::new(Seat {
+            id: 0,
+            word: AtomicU32::new(SLEEP),
+            task: AtomicI32::new(0),
+            inherited_name: kernel_name(),
+            name: OnceLock::new(),
+            exit_word: AtomicUsize::new(0),
+        }));
+        let mut table = table();
+        seat.id = table.scheduler.add();
+        table.seats.push(seat);
+        seat
+    }
+
     fn set(&self, value: u32) {
         self.word.store(value, SeqCst);
         self.futex(FUTEX_WAKE, u32::MAX >> 1);
@@ -228,7 +232,7 @@ pub(super) fn table() -> MutexGuard<'static, Table> {
 }
 
 pub(super) fn prepare(launch: &Launch, patience_ms: u64) {
-    let (scheduler, seats) = (Scheduler::new(launch), Vec::new());
+    let (scheduler, seats) = (Scheduler::new(launch), Vec::with_capacity(THREADS_EXPECTED));
     TABLE.get_or_init(|| {
         Mutex::new(Table {
             scheduler,
@@ -242,7 +246,7 @@ pub(super) fn prepare(launch: &Launch, patience_ms: u64) {
 
 /// Makes this thread the first one.
 pub(super) fn begin() {
-    let seat = table().add();
+    let seat = Seat::add();
     seat.word.store(RUN, SeqCst);
     seat.take();
 }
@@ -280,7 +284,7 @@ fn step_at(step: Step, access: Access) -> bool {
         let place = Place {
             context: atomics::context(0, (&raw const step).addr()),
             access,
-            address: 0,
+            ..Place::default()
         };
         let chosen = table().scheduler.step(own.id, step, place, atomics::left());
         own.pass(chosen);
@@ -409,7 +413,7 @@ pub(in crate::linux) unsafe fn create(
         }));
         let error = create(enter, std::ptr::from_ref(new).cast_mut().cast());
         if error == 0 {
-            let seat = table().add();
+            let seat = Seat::add();
             new.seat.get_or_init(|| seat);
         }
         error

@@ -115,6 +115,20 @@ pub(super) fn wait(wait: Wait, deadline_ns: Option<u64>) -> bool {
     ))
 }
 
+/// Refuses a path in `/proc` with a simulated ID, which the kernel would not find.
+pub(in crate::linux) fn check_path(path: &[u8]) {
+    if baton::me().is_some()
+        && let Some(rest) = path.strip_prefix(b"/proc/")
+    {
+        let mut numbers = rest
+            .split(|it| *it == b'/')
+            .filter_map(|it| str::from_utf8(it).ok()?.parse().ok());
+        if numbers.any(|id| real_task(id) != id) {
+            refuse("its simulated IDs in `/proc`. Use `/proc/self` or `/proc/thread-self`");
+        }
+    }
+}
+
 /// The kernel's ID of the thread with this simulated one. Any other number stays as it is.
 fn real_task(id: usize) -> usize {
     let own = (id as u32 as usize).checked_sub(MACHINE.wait().pid);

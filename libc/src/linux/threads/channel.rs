@@ -95,7 +95,7 @@ pub(super) struct Channel(pub c_int);
 impl Channel {
     pub fn send(self, message: &impl Serialize, stack: &Stack, bytes: &[u8]) -> io::Result<()> {
         let mut frame = Vec::with_capacity(PREFIX_BYTES + 200 + bytes.len());
-        frame.resize(PREFIX_BYTES, 0);
+        frame.extend_from_slice(&[0; PREFIX_BYTES]);
         serde_json::to_writer(&mut frame, message)?;
         write_prefix(&mut frame, stack, bytes.len())?;
         frame.extend_from_slice(bytes);

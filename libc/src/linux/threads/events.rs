@@ -24,26 +24,26 @@ pub(super) fn announce(fd: usize, result: isize) -> isize {
     result
 }
 
-/// The end of a wait that begins now, if the descriptor is a socket with a timeout.
-fn deadline_ns(fd: usize, option: c_int) -> Option<u64> {
-    let (mut time, mut len) = ([0_u64; 2], size_of::<timeval>() as socklen_t);
-    // SAFETY: it gets room for a `timeval`. Any other descriptor leaves the zeros.
+/// A number or a `timeval`. Zeros if the descriptor is no socket.
+fn option_of(fd: usize, option: c_int) -> [u64; 2] {
+    let (mut value, mut len) = ([0_u64; 2], size_of::<timeval>() as socklen_t);
+    // SAFETY: it gets room for that many bytes.
     unsafe {
         getsockopt(
             fd as c_int,
             SOL_SOCKET,
             option,
-            time.as_mut_ptr().cast(),
+            value.as_mut_ptr().cast(),
             &raw mut len,
         )
     };
-    (time != [0; 2]).then(|| {
-        after(
-            time[0]
-                .saturating_mul(1_000_000_000)
-                .saturating_add(time[1] * 1000),
-        )
-    })
+    value
+}
+
+/// The end of a wait that begins now, if the descriptor is a socket with a timeout.
+fn deadline_ns(fd: usize, option: c_int) -> Option<u64> {
+    let [s, us] = option_of(fd, option);
+    (s | us != 0).then(|| after(s.saturating_mul(1_000_000_000).saturating_add(us * 1000)))
 }
 
 impl Args {
@@ -90,7 +90,10 @@ impl Args {
             }
         };
         let mut done = blocking(number, &self.0);
-        if done <= 0 || !writes && flags & MSG_WAITALL == 0 {
+        if done <= 0
+            || !writes
+                && (flags & MSG_WAITALL == 0 || option_of(fd, SO_TYPE)[0] != SOCK_STREAM as u64)
+        {
             return done;
         }
         // The kernel would have gone on until all buffers were done.

@@ -32,6 +32,6 @@ mod watchdog;
 
 pub(super) use atomics::uncounted;
 pub(super) use baton::{create, file_call};
-pub(super) use calls::system_call;
+pub(super) use calls::{check_path, system_call};
 pub use explore::ExploreThreads;
 pub(super) use process::{disk, end_with};

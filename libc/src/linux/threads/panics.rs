@@ -4,18 +4,25 @@
 use std::collections::BTreeMap;
 use std::panic;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
 use super::channel::Message;
-use super::scheduler::Id;
+use super::scheduler::{Id, Step};
 use super::symbols::SYMBOLS;
 use super::{baton, process};
 use crate::linux::lock;
 
-/// Has the processes of this template report each panic of a worker. `atomics` reports each catch.
+/// The number of workers' panics that have not been caught yet.
+static UNWINDING: AtomicU32 = AtomicU32::new(0);
+/// The end of a process waits for so many turns of those.
+const UNWINDING_TURNS_MAX: u32 = 100;
+
+/// Has the processes of this template report each panic of a worker.
 pub(super) fn watch() {
     let former = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         if let Some(id @ 1..) = baton::me() {
+            baton::inside(|| UNWINDING.fetch_add(1, SeqCst));
             let text = info.to_string().replace(":\n", ": ").replace('\n', ": ");
             process::report(&Message::Panics(
                 id,
@@ -24,6 +31,20 @@ pub(super) fn watch() {
         }
         former(info);
     }));
+}
+
+pub(super) fn on_catch() {
+    if let Some(id @ 1..) = baton::me() {
+        UNWINDING.store(UNWINDING.load(SeqCst).saturating_sub(1), SeqCst);
+        process::report(&Message::Catches(id));
+    }
+}
+
+/// Gives way while a worker unwinds, because the store may be about to catch that panic.
+pub(super) fn await_catches() {
+    for _ in (0..UNWINDING_TURNS_MAX).take_while(|_| baton::inside(|| UNWINDING.load(SeqCst) > 0)) {
+        baton::step(Step::Yield);
+    }
 }
 
 /// The panics of one process's workers, in their order.

@@ -58,6 +58,7 @@ pub(super) fn run(channel: Channel, program: &Program) -> ! {
         if launch.acked.is_none() && matches!(result, Ok(Ok(()))) {
             baton::linger();
         }
+        super::panics::await_catches();
         baton::inside(|| {
             write_back_maps();
             match result {
@@ -103,7 +104,10 @@ pub(super) fn ask<T: DeserializeOwned>(request: Request, bytes: &[u8]) -> io::Re
     let process = PROCESS.wait();
     let is_sync = matches!(
         request,
-        Request::SyncAll(_) | Request::SyncData(_) | Request::SyncDir(_)
+        Request::SyncAll(_)
+            | Request::SyncData(_)
+            | Request::SyncDir(_)
+            | Request::SyncPages { .. }
     );
     // It is a step of its own if the store uses the `Fs` or `std_fs`.
     baton::file_call(is_sync, || {

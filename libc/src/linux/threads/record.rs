@@ -19,7 +19,7 @@ pub(super) struct Record {
     switches: Vec<Switch>,
     /// A hash of all steps, and its value at the last switch.
     course: u64,
-    course_at_switch: Option<u64>,
+    course_at_switch: u64,
     steps: u64,
     atomics: u64,
 }
@@ -32,7 +32,7 @@ impl Record {
             lacks_points: false,
             switches: Vec::with_capacity(SWITCHES_MAX + 1),
             course: 0,
-            course_at_switch: None,
+            course_at_switch: 0,
             steps: 0,
             atomics: 0,
         }
@@ -55,7 +55,7 @@ impl Record {
     }
 
     pub fn switch(&mut self, switch: Switch) {
-        self.course_at_switch = Some(self.course);
+        self.course_at_switch = self.course;
         if self.switches.len() <= SWITCHES_MAX {
             self.switches.push(switch);
         }

@@ -297,6 +297,7 @@ pub(super) struct Server {
     files: BTreeMap<u64, Box<dyn File>>,
     locks: BTreeMap<u64, Box<dyn Lock>>,
     handles: u64,
+    pub bytes_read: usize,
 }
 
 impl Server {
@@ -307,6 +308,7 @@ impl Server {
             files: BTreeMap::new(),
             locks: BTreeMap::new(),
             handles: 0,
+            bytes_read: 0,
         }
     }
 
@@ -341,6 +343,7 @@ impl Server {
                 let mut bytes = vec![0; *len];
                 let read = files[file].read_at(&mut bytes, *offset);
                 bytes.truncate(*read.as_ref().unwrap_or(&0));
+                self.bytes_read += bytes.len();
                 let read = read.map(drop).map_err(Error::from);
                 self.channel.send(&read, &Stack::EMPTY, &bytes)
             }

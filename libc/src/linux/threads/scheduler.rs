@@ -6,7 +6,7 @@ use afterimage_disk::__private::{
 };
 
 use super::record::Record;
-use super::strategy::{Choice, Strategy};
+use super::strategy::{Choice, Strategy, THREADS_EXPECTED};
 
 /// From 0. Reports and replay keys count from 1.
 pub(super) type Id = usize;
@@ -17,10 +17,12 @@ pub(super) const STEPS_MAX: u64 = 200_000;
 const TURN_STEPS_MAX: u64 = 1000;
 /// So does a thread after about this many atomics without a step, its *time slice*. It may spin.
 const SLICE_ATOMICS: u32 = 2000;
+/// A thread that is chosen again at the end of its slice gets this many.
+const LONG_SLICE_ATOMICS: u32 = 200_000;
 /// After the workload has returned, the other threads may take this many steps.
 const LINGER_STEPS_MAX: u64 = 400;
 /// Each of them then starts this many timers, or only two more once it makes file calls.
-const LINGER_WAKES_MAX: u32 = 64;
+const LINGER_WAKES_MAX: u32 = 128;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Wait {
@@ -60,6 +62,7 @@ pub(super) struct Place {
     pub access: Access,
     pub address: u64,
     pub context: u64,
+    pub is_in_allocator: bool,
 }
 
 /// The thread that runs next, and what a trace says if that departs from the plain schedule.
@@ -85,6 +88,7 @@ struct Thread {
     /// The number of atomics since its last step at which it traps next, and at which its slice ends.
     trap_at: u32,
     slice: u32,
+    has_long_slice: bool,
     has_used_disk: bool,
     /// How much of `LINGER_WAKES_MAX` it has used, and whether it has worked since the last of them.
     wakes: u32,
@@ -116,8 +120,9 @@ pub(super) struct Scheduler {
     timers: Timers,
     /// The step at which the workload has returned.
     lingers_since: Option<u64>,
-    /// The number of slices in a row that have ended without a call.
+    /// The number of slices since the last file call, or since any call of the thread whose slice ended last.
     pub slices: u64,
+    last_sliced: Id,
     now_ns: u64,
     steps: u64,
     steps_at_ack: u64,
@@ -129,12 +134,13 @@ pub(super) struct Scheduler {
 impl Scheduler {
     pub fn new(launch: &Launch) -> Self {
         Scheduler {
-            threads: Vec::new(),
+            threads: Vec::with_capacity(THREADS_EXPECTED),
             strategy: Strategy::new(launch.schedule.clone()),
             record: Record::new(launch.tracing),
             timers: launch.timers,
             lingers_since: None,
             slices: 0,
+            last_sliced: 0,
             now_ns: 0,
             steps: 0,
             steps_at_ack: 0,
@@ -156,7 +162,7 @@ impl Scheduler {
     pub fn work(&mut self, me: Id, ns: u64) {
         (self.threads[me].has_used_disk, self.threads[me].has_worked) = (true, true);
         self.now_ns = self.now_ns.saturating_add(ns);
-        self.idle_calls = 0;
+        (self.idle_calls, self.slices) = (0, 0);
     }
 
     /// Time passes ever faster while threads only poll, so that they reach their deadlines. Returns
@@ -207,7 +213,17 @@ impl Scheduler {
     }
 
     pub fn report(&self) -> Launched {
-        self.record.report(self.strategy.listed())
+        let has_cut_linger =
+            self.has_lingered_enough() || self.threads.iter().any(|it| it.wakes > LINGER_WAKES_MAX);
+        Launched {
+            has_cut_linger,
+            ..self.record.report(self.strategy.listed())
+        }
+    }
+
+    fn has_lingered_enough(&self) -> bool {
+        self.lingers_since
+            .is_some_and(|since| self.steps - since > LINGER_STEPS_MAX)
     }
 
     /// The step with which the first thread lets the others go on, if any can.
@@ -225,7 +241,12 @@ impl Scheduler {
         let thread = &mut self.threads[me];
         let passed = thread.trap_at;
         // With a fixed length, each slice of a loop could end while the loop holds its lock.
-        thread.slice = SLICE_ATOMICS + (thread.steps * thread.steps % 251) as u32;
+        let slice = if thread.has_long_slice {
+            LONG_SLICE_ATOMICS
+        } else {
+            SLICE_ATOMICS
+        };
+        thread.slice = (slice + (thread.steps * thread.steps % 251) as u32).max(passed + 1);
         let wanted = if is_traced {
             Some(passed + 1)
         } else {
@@ -237,10 +258,17 @@ impl Scheduler {
 
     /// The thread has trapped before an atomic.
     pub fn at_atomic(&mut self, me: Id, place: Place) -> Result<Next, Stuck> {
-        if self.threads[me].trap_at == self.threads[me].slice {
-            return self.step(me, Step::SliceEnd, place, 0);
+        if place.is_in_allocator {
+            return Ok((me, None));
+        } else if self.threads[me].trap_at < self.threads[me].slice {
+            return Ok(self.choose(me, Step::Continue, place));
         }
-        Ok(self.choose(me, Step::Continue, place))
+        // Other points may conflict with this one.
+        self.note_point(me, place, [0; 2]);
+        let (next, deed) = self.step(me, Step::SliceEnd, Place::default(), 0)?;
+        self.threads[me].has_spun = next != me;
+        self.threads[me].has_long_slice = deed == Some(Deed::GoesOn);
+        Ok((next, deed))
     }
 
     /// `atomics_left`: what is left of `atomics_until_trap`.
@@ -256,22 +284,15 @@ impl Scheduler {
         self.record.step(me, trap_at.saturating_sub(atomics_left));
         // A loop may have given way while it held a lock. Its next call then wakes a thread that waits
         // for that lock, which would never get it if the loop went on.
-        let spins = matches!(
-            step,
-            Step::Wait(Wait::Spin, _) | Step::SpinAgain | Step::SliceEnd
-        );
+        let spins = matches!(step, Step::Wait(Wait::Spin, _) | Step::SpinAgain);
         let has_spun = std::mem::replace(&mut self.threads[me].has_spun, spins);
-        self.slices = if step == Step::SliceEnd {
-            self.slices + 1
-        } else {
-            0
-        };
+        if step != Step::SliceEnd && me == self.last_sliced {
+            self.slices = 0;
+        }
         if step == Step::SliceEnd {
-            // Time passes ever faster, as in `idle`. A long computation is no lack of progress.
-            self.now_ns = self
-                .now_ns
-                .saturating_add(20_000 + self.slices.pow(2) / 100);
-            (step, self.steps_at_ack) = (Step::Yield, self.steps_at_ack + 1);
+            // Time passes ever faster, as in `idle`.
+            (self.slices, self.last_sliced) = (self.slices + 1, me);
+            self.now_ns = self.now_ns.saturating_add(20_000 + self.slices.pow(2) / 10);
         } else if step == Step::Continue && (has_spun || self.turn_steps > TURN_STEPS_MAX) {
             step = Step::Yield;
         }
@@ -286,8 +307,8 @@ impl Scheduler {
             Step::SpinAgain => thread.wait = Some(Wait::Spin),
             Step::End => thread.has_ended = true,
         }
-        if let Some(since) = self.lingers_since {
-            if self.steps - since > LINGER_STEPS_MAX && self.wake(1, |it| it == Wait::Linger) > 0 {
+        if self.lingers_since.is_some() {
+            if self.has_lingered_enough() && self.wake(1, |it| it == Wait::Linger) > 0 {
                 return Ok((0, None));
             }
             self.threads[me].ration_timers();
@@ -323,30 +344,10 @@ impl Scheduler {
             is_due_soon: &|id| threads.get(id).is_some_and(is_due_soon),
         };
         let (from, step_number, atomic) = (me as u32 + 1, choice.nth, choice.atomic);
-        if self.record.tracing != Tracing::Nothing && count > 1 {
-            let (
-                Place {
-                    access,
-                    address,
-                    context,
-                },
-                [free, preempting],
-            ) = (place, choice.alternatives(count));
-            self.record.point(
-                SwitchPoint {
-                    thread: from,
-                    step: step_number,
-                    atomic,
-                    access,
-                    address,
-                    context,
-                    free,
-                    preempting,
-                },
-                count,
-            );
-        }
+        let alternatives =
+            (self.record.tracing != Tracing::Nothing).then(|| choice.alternatives(count));
         let next = self.strategy.choose(&choice);
+        self.note_point(me, place, alternatives.unwrap_or_default());
         if next != me || step != Step::Continue {
             self.turn_steps = 0;
         }
@@ -368,9 +369,42 @@ impl Scheduler {
                 Deed::Stalls { to, ns }
             }
             None if self.threads[next].wait.take().is_some() => Deed::WakesSpuriously,
+            None if next == me => Deed::GoesOn,
             None => Deed::GivesWay { to },
         };
         (next, Some(deed))
+    }
+
+    fn note_point(&mut self, me: Id, place: Place, [free, preempting]: [u64; 2]) {
+        let (
+            Thread {
+                steps: step,
+                trap_at: atomic,
+                ..
+            },
+            count,
+        ) = (&self.threads[me], self.threads.len());
+        let Place {
+            access,
+            address,
+            context,
+            ..
+        } = place;
+        if self.record.tracing != Tracing::Nothing && count > 1 {
+            self.record.point(
+                SwitchPoint {
+                    thread: me as u32 + 1,
+                    step: *step,
+                    atomic: *atomic,
+                    access,
+                    address,
+                    context,
+                    free,
+                    preempting,
+                },
+                count,
+            );
+        }
     }
 
     fn advance_to(&mut self, ns: u64) {

@@ -14,7 +14,7 @@ const ATOMIC_CHANGE_ONE_IN: [u64; 6] = [10, 50, 300, 3000, 50_000, 1 << 30];
 const ATOMIC_CHANGES_MAX: u64 = 50;
 const STALLS_MAX: u64 = 3;
 /// Allocated at once, so that the heap of the store's threads is the same with either strategy.
-const THREADS_EXPECTED: usize = 1024;
+pub(super) const THREADS_EXPECTED: usize = 1024;
 
 pub(super) struct Choice<'a> {
     pub me: Id,
@@ -65,6 +65,8 @@ pub(super) struct Priorities {
     atomic_change_one_in: u64,
     atomic_changes_left: u64,
     stalls_left: u64,
+    /// At the end of a time slice, the thread may go on once. It is dear if that thread spins.
+    has_long_slice: bool,
 }
 
 impl Strategy {
@@ -81,6 +83,7 @@ impl Strategy {
                     atomic_change_one_in: *rng.pick(&ATOMIC_CHANGE_ONE_IN),
                     atomic_changes_left: ATOMIC_CHANGES_MAX,
                     stalls_left: rng.below(STALLS_MAX + 1),
+                    has_long_slice: rng.below(8) == 0,
                     order: Vec::with_capacity(THREADS_EXPECTED),
                     rng,
                 }))
@@ -142,7 +145,12 @@ impl Priorities {
         let changes = choice.atomic > 0 || self.rng.below(self.change_one_in) == 0;
         if choice.step == Step::End {
             self.order.remove(own);
-        } else if changes || choice.step == Step::Yield {
+        } else if choice.step == Step::SliceEnd
+            && choice.plain != choice.me
+            && std::mem::take(&mut self.has_long_slice)
+        {
+            return Some(choice.me);
+        } else if changes || matches!(choice.step, Step::Yield | Step::SliceEnd) {
             self.order[own..].rotate_left(1);
         }
         if changes

@@ -16,7 +16,7 @@ use super::stuck::{self, Halt, Waiter};
 const PROCESS_US: u64 = 2500;
 const THREAD_US: u64 = 400;
 const MESSAGE_US: u64 = 60;
-const BYTES_PER_US: usize = 50;
+const BYTES_PER_US: usize = 30;
 
 pub(super) struct Transcript<'a> {
     launch: &'a Launch,
@@ -56,12 +56,6 @@ impl<'a> Transcript<'a> {
         self.cost_us += MESSAGE_US;
         match frame.message {
             Message::File(thread, request) => {
-                let read = if let Request::Read { len, .. } = request {
-                    len.min(1 << 16) / 16
-                } else {
-                    0
-                };
-                self.cost_us += ((bytes.len() + read) / BYTES_PER_US) as u64;
                 self.calls
                     .extend(self.launch.wants_calls.then(|| match bytes.len() {
                         0 => format!("{thread}: {request:?}"),
@@ -76,6 +70,8 @@ impl<'a> Transcript<'a> {
                     self.turn(thread, &stack, Deed::Opens);
                 }
                 on_behalf_of(stack, || server.answer(&request, &bytes))?;
+                self.cost_us +=
+                    ((bytes.len() + std::mem::take(&mut server.bytes_read)) / BYTES_PER_US) as u64;
             }
             Message::Ack(thread, ack) => {
                 self.calls.extend(

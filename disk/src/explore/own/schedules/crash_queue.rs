@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use super::BATCH;
 use super::frontier::Trial;
-use crate::choices::{Level, Limits, choices};
+use crate::choices::{Level, Limits, Subset, choices};
+use crate::disk::{Part, Unit};
 use crate::explore::own::coverage;
 use crate::explore::own::faults::Fault;
 use crate::explore::own::process::ProcessRun;
@@ -242,6 +243,7 @@ impl CrashQueue {
             0 => all.subsets.truncate(1),
             _ => self.rng.shuffle(&mut all.subsets),
         }
+        prefer_lost_metadata(&mut all.subsets, predictor.units(), wanted / 2);
         let crashes_left = self.bounds.depth - 1 - of.1.crashes.len() as u32;
         let mut is_new = |state: u64| {
             let is_new = self.known.get(&state).is_none_or(|it| *it < crashes_left);
@@ -287,5 +289,26 @@ impl CrashQueue {
             recoveries.collect(),
             !all.subsets.is_empty() || visits == 0 && !kept.is_empty(),
         )
+    }
+}
+
+/// Moves up to `count` states to the end in which the newest change has overtaken a file's length or a
+/// directory entry. Those show a missing sync, and are rare among the many torn writes.
+fn prefer_lost_metadata(subsets: &mut [Subset], units: &[Unit], count: usize) {
+    let with =
+        |is_meant: fn(Part) -> bool| (0..units.len()).filter(move |at| is_meant(units[*at].part));
+    let metadata = Vec::from_iter(with(|it| matches!(it, Part::Name | Part::Size)));
+    let Some(newest) =
+        with(|it| matches!(it, Part::Name | Part::Size | Part::Sector(_))).next_back()
+    else {
+        return;
+    };
+    let is_preferred =
+        |it: &Subset| it.contains(newest) && metadata.iter().any(|unit| !it.contains(*unit));
+    for end in (0..subsets.len()).rev().take(count) {
+        match subsets[..=end].iter().rposition(is_preferred) {
+            Some(at) => subsets.swap(at, end),
+            None => break,
+        }
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::conflicts::{self, Conflict};
 use crate::explore::own::faults::{self, Fault};
-use crate::explore::own::launcher::{SwitchPoint, Tracing};
+use crate::explore::own::launcher::Tracing;
 use crate::explore::own::process::ProcessRun;
 use crate::explore::own::schedule::{Schedule, Switch};
 use crate::rng::{SimRng, hash};
@@ -28,7 +28,7 @@ pub(super) struct Trial {
     pub schedule: Schedule,
     pub faults: Vec<Fault>,
     pub tracing: Tracing,
-    /// `None` for a random schedule.
+    /// `None` if it is in no tree, as a random schedule.
     pub preemptions: Option<usize>,
 }
 
@@ -56,11 +56,6 @@ pub(super) struct Frontier {
     children: [Queue<Child>; PREEMPTIONS_MAX],
     /// How often each kind of switch or fault has been queued.
     repeats: BTreeMap<u64, u64>,
-    /// The places in the code at which an atomic has had a conflict in some run.
-    conflicting: BTreeSet<u64>,
-    /// The switches at the other places wait here, in case that changes.
-    dormant: BTreeMap<u64, Vec<Child>>,
-    dormant_len: usize,
     faults: Queue<Trial>,
     all_faults: BTreeSet<Vec<Fault>>,
     /// The least number of preemptions among the schedules that were never queued.
@@ -77,9 +72,6 @@ impl Frontier {
             rng: SimRng::new(seed, "frontier"),
             children: Default::default(),
             repeats: BTreeMap::new(),
-            conflicting: BTreeSet::new(),
-            dormant: BTreeMap::new(),
-            dormant_len: 0,
             faults: Queue::new(),
             all_faults: BTreeSet::new(),
             dropped_from: PREEMPTIONS_MAX + 1,
@@ -112,7 +104,12 @@ impl Frontier {
 
     /// Unless it `is_early`, half of the schedules are random ones.
     pub fn next(&mut self, is_early: bool) -> Trial {
-        let is_listed = is_early && !self.children[0].is_empty() || self.rng.below(2) == 0;
+        let is_listed = if is_early && !self.children[0].is_empty() {
+            // In a large store, one preemption hardly lets the workers get to their later jobs.
+            self.preemptions_max() > 1 || self.rng.below(8) > 0
+        } else {
+            self.rng.below(2) == 0
+        };
         let child = self
             .children
             .iter_mut()
@@ -177,7 +174,7 @@ impl Frontier {
         std::mem::replace(count, *count + 1)
     }
 
-    /// Queues the faults that no earlier run could meet. Each is the root of a tree of its own.
+    /// Queues the faults that no earlier run could meet. With the plain schedule, each is the root of a tree.
     pub fn add_faults(&mut self, trial: &Trial, run: &ProcessRun) {
         for (at, faults) in faults::by_operation(&run.ops) {
             if self.all_faults.insert(faults.clone()) {
@@ -190,17 +187,24 @@ impl Frontier {
                     .map(u64::from);
                 let rank = 2 * is_setup
                     + self.count(&Vec::from_iter(letters.chain([op.kind as u64, is_setup])));
-                let tracing = trial
-                    .preemptions
-                    .map_or(Tracing::Nothing, |it| self.tracing(it));
-                (self.faults).insert(
-                    (rank, self.rng.next_u64()),
-                    Trial {
-                        faults,
-                        tracing,
-                        ..trial.clone()
-                    },
-                );
+                let root = Trial {
+                    faults,
+                    tracing: self.tracing(0),
+                    ..Trial::PLAIN
+                };
+                // The plain schedule has no such operation, so this one is the likelier to show a bug.
+                let own = (trial.schedule != Schedule::PLAIN).then(|| Trial {
+                    schedule: trial.schedule.clone(),
+                    tracing: Tracing::Nothing,
+                    preemptions: None,
+                    faults: root.faults.clone(),
+                });
+                for (rank, trial) in [rank, u64::MAX]
+                    .into_iter()
+                    .zip(own.into_iter().chain([root]))
+                {
+                    self.faults.insert((rank, self.rng.next_u64()), trial);
+                }
             }
         }
     }
@@ -212,7 +216,7 @@ impl Frontier {
         };
         let points = &launched.points;
         self.plain_points.get_or_insert(points.len());
-        if launched.lacks_points || launched.missed_switch.is_some() && trial.faults.is_empty() {
+        if launched.lacks_points || launched.missed_switch.is_some() {
             self.drop_from(preemptions);
         } else if trial.tracing != Tracing::Atomics {
             self.drop_from(preemptions + 1);
@@ -222,41 +226,23 @@ impl Frontier {
             at.map_or(points.len(), |at| at + 1)
         });
         let parent = Arc::new(trial.clone());
-        for (at, (point, conflict)) in points.iter().zip(conflicts::of(points)).enumerate() {
-            if conflict != Conflict::None && self.conflicting.insert(point.context) {
-                for child in self.dormant.remove(&point.context).unwrap_or_default() {
-                    self.queue(child, point.context, Conflict::None);
+        for (point, conflict) in points.iter().zip(conflicts::of(points)).skip(first) {
+            for (to, is_preemption) in point.alternatives() {
+                let preemptions = preemptions + usize::from(is_preemption);
+                if preemptions > self.preemptions_max() {
+                    self.drop_from(preemptions);
+                } else {
+                    let (parent, switch) = (parent.clone(), point.switch_to(to));
+                    self.queue(
+                        Child {
+                            parent,
+                            switch,
+                            preemptions,
+                        },
+                        point.context,
+                        conflict,
+                    );
                 }
-            }
-            if at >= first {
-                self.branch(&parent, preemptions, point, conflict);
-            }
-        }
-    }
-
-    fn branch(
-        &mut self,
-        parent: &Arc<Trial>,
-        before: usize,
-        point: &SwitchPoint,
-        conflict: Conflict,
-    ) {
-        for (to, is_preemption) in point.alternatives() {
-            let (parent, preemptions) = (parent.clone(), before + usize::from(is_preemption));
-            let child = Child {
-                parent,
-                switch: point.switch_to(to),
-                preemptions,
-            };
-            if preemptions > self.preemptions_max() {
-                self.drop_from(preemptions);
-            } else if self.conflicting.contains(&point.context) {
-                self.queue(child, point.context, conflict);
-            } else if preemptions <= 1 || self.dormant_len < QUEUED_MAX {
-                self.dormant_len += 1;
-                self.dormant.entry(point.context).or_default().push(child);
-            } else {
-                self.drop_from(preemptions);
             }
         }
     }
@@ -277,7 +263,9 @@ impl Frontier {
                 Conflict::LockOrder | Conflict::Sync => 0,
                 Conflict::Call => 2,
                 Conflict::Ahead => 3,
-                Conflict::Behind | Conflict::None => 6,
+                Conflict::Behind => 6,
+                // A load or store that is no switch point may still use the word.
+                Conflict::None => 12,
             };
         let queue = &mut self.children[level];
         queue.insert((rank, self.rng.next_u64()), child);

@@ -146,8 +146,10 @@ impl ScheduleSearch<'_> {
         let workload = self.attempt(&Trial::PLAIN);
         self.check_repetition(&Trial::PLAIN, &workload)?;
         let mut limits = Vec::new();
-        let shown = self.store.following(Schedule::PLAIN, Detail::Stacks);
-        let plain = self.under_test.on(&shown).begin(&mut limits)?;
+        if workload.violation().is_some() {
+            return Err(self.failure(Schedule::PLAIN, Series::default()));
+        }
+        let plain = self.under_test.begin(&mut limits)?;
         self.take(Trial::PLAIN, workload)?;
         if let Some(schedules) = self.options.schedules {
             while self.summary.schedules < schedules {
@@ -203,7 +205,7 @@ impl ScheduleSearch<'_> {
         }
     }
 
-    /// `is_early`: no random schedule comes before those with one preemption.
+    /// `is_early`: the schedules with one preemption come before most random ones.
     fn do_batch(&mut self, work: Work, is_early: bool) -> Result<(), Failure> {
         let len = if self.searches_each() { 1 } else { BATCH };
         let trials = match work {
@@ -264,6 +266,7 @@ impl ScheduleSearch<'_> {
                 .store
                 .following(trial.schedule.clone(), Detail::Verdict);
             let searched = self.under_test.on(&store).search();
+            self.summary.lacks_error_paths = has_faults;
             self.counts.add(searched.counts);
             self.is_capped |= searched.is_capped;
             if let Some(found) = searched.simplest {

@@ -63,6 +63,11 @@ impl<'a> ScheduledStore<'a> {
         }
     }
 
+    pub fn without_stalls(mut self) -> Self {
+        self.timers.stall_ns_max = 0;
+        self
+    }
+
     /// Fails unless two runs of the closure with this name have made the same calls.
     pub fn compare(&self, runs: [&ProcessRun; 2], name: &str) -> Result<(), Failure> {
         let [one, other] = runs.map(|run| {
@@ -141,8 +146,8 @@ impl Store for ScheduledStore<'_> {
         Ended { launched, ..ended }
     }
 
-    fn key(&self, series: &Series, course: Option<u16>) -> String {
-        let schedule = self.schedule.clone();
+    fn key(&self, series: &Series, course: u16) -> String {
+        let (schedule, course) = (self.schedule.clone(), Some(course));
         format!("{} {series}", Key { schedule, course })
             .trim_end()
             .to_owned()

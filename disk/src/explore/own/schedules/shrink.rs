@@ -15,7 +15,9 @@ const KEY_SWITCHES_MAX: usize = 20;
 const RACE: &str = "The same faults and crashes pass without the thread switches of the replay key, so \
     look for a race first. The trace marks those switches with `>>`.";
 const STALL: &str = "The scheduler has stalled the threads until a timer fired, as a busy machine \
-    can. If the store need not survive that, lower `stall_max`.";
+    can. Without stalls, this run passes. If the store need not survive them, lower `stall_max`.";
+const LINGER: &str = "The workload had returned, and its threads were still running. To end them at once, set \
+    `linger` to zero.";
 
 pub(super) fn report(
     store: &ScheduledStore<'_>,
@@ -37,25 +39,38 @@ pub(super) fn report(
     under_test.effort.announce(&first);
     let limit = under_test.effort.limit_stage();
     let fails = |switches| if_failing(replay(Schedule::Switches(switches)));
-    let fewest = fails(Vec::new())
-        .or_else(|| Some(shrink(if_failing(first)?, &fails, &|| limit.is_reached())));
+    let without = (found != Schedule::PLAIN)
+        .then(|| fails(Vec::new()))
+        .flatten();
+    let fewest =
+        without.or_else(|| Some(shrink(if_failing(first)?, &fails, &|| limit.is_reached())));
     let schedule = fewest
         .filter(|it| it.len() <= KEY_SWITCHES_MAX)
         .map_or(found, Schedule::Switches);
 
     let shown = store.following(schedule.clone(), Detail::Stacks);
-    let (mut failure, series) = under_test.on(&shown).failure(series);
+    let (mut failure, series, stages) = under_test.on(&shown).failure(series);
     if series == Series::default() {
         failure.what = format!("the workload failed before any crash: {}", failure.what);
     }
-    let stages = Replay::of(&under_test.on(&shown), &series).stages;
-    let has_stall = (stages.iter().flat_map(|it| &it.run.turns))
-        .any(|it| matches!(it.deed, Deed::Stalls { .. }));
+
+    let needs_stall = (stages.iter().flat_map(|it| &it.run.turns))
+        .any(|it| matches!(it.deed, Deed::Stalls { .. }))
+        && Replay::of(&under_test.on(&shown.without_stalls()), &series)
+            .violation
+            .is_none();
     let is_race =
         schedule != Schedule::PLAIN && Replay::of(under_test, &series).violation.is_none();
+    let lingers = series.crashes.is_empty()
+        && stages[0]
+            .run
+            .turns
+            .iter()
+            .any(|it| it.deed == Deed::Lingers);
     let notes = [
-        has_stall.then_some(STALL),
-        (is_race && !has_stall).then_some(RACE),
+        lingers.then_some(LINGER),
+        needs_stall.then_some(STALL),
+        (is_race && !needs_stall).then_some(RACE),
     ];
     for note in notes.into_iter().flatten() {
         let text = wrapped("", "", note).join("\n") + "\n\n" + &failure.explanation;

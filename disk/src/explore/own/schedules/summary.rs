@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::SEED;
 use super::frontier::{Frontier, Trial};
 use crate::explore::own::launcher::{Launched, Launcher, ThreadReport, Timers};
+use crate::explore::own::schedule::Schedule;
 use crate::lines::safe_for_logs;
 use crate::numbers::plural;
 
@@ -12,6 +13,9 @@ use crate::numbers::plural;
 pub(super) struct Summary {
     pub schedules: u64,
     random: u64,
+    /// The schedules were enumerated without the faults that they then got.
+    pub lacks_error_paths: bool,
+    has_cut_linger: bool,
     threads: Vec<ThreadReport>,
     caught_panic: Option<String>,
 }
@@ -19,7 +23,8 @@ pub(super) struct Summary {
 impl Summary {
     pub fn add(&mut self, trial: &Trial, launched: &Launched) {
         self.schedules += 1;
-        self.random += u64::from(trial.preemptions.is_none());
+        self.random += u64::from(matches!(trial.schedule, Schedule::Seed(_)));
+        self.has_cut_linger |= launched.has_cut_linger;
         for (known, thread) in self.threads.iter_mut().zip(&launched.threads) {
             known.has_used_disk |= thread.has_used_disk;
         }
@@ -49,6 +54,11 @@ impl Summary {
             Some(0) => "all without a preemption; INCOMPLETE, a sample of those with 1".to_owned(),
             Some(bound) => format!("all with at most {}", plural(bound as u64, "preemption")),
         };
+        let except = if self.lacks_error_paths {
+            ", outside error paths"
+        } else {
+            ""
+        };
         let stalls = match timers.stall_ns_max {
             0 => "no stalls".to_owned(),
             ns => format!(
@@ -58,7 +68,7 @@ impl Summary {
         };
         let mut lines = vec![
             format!(
-                "schedules: {exhausted}; {} at random, with {SEED}={seed}",
+                "schedules: {exhausted}{except}; {} at random, with {SEED}={seed}; one for each recovery",
                 self.random
             ),
             format!(
@@ -66,6 +76,7 @@ impl Summary {
                 launcher.switch_points()
             ),
         ];
+        lines.extend(self.has_cut_linger.then(|| "a worker was still active at the end; to test more of its rounds, sleep in the workload".to_owned()));
         let idle = self.threads.iter().skip(1).filter(|it| !it.has_used_disk);
         let idle = Vec::from_iter(idle.map(|it| &*it.name));
         lines.extend(

@@ -19,9 +19,9 @@ pub(super) use self::patch::Patch;
 use self::patch::{SAVED_BYTES, Trap};
 use self::scan::Kind;
 pub(super) use self::scan::PATCHES;
-use super::channel::Message;
+
 use super::scheduler::Place;
-use super::{baton, process};
+use super::{baton, panics};
 use crate::linux::route::unobserved;
 
 thread_local! {
@@ -35,6 +35,10 @@ thread_local! {
 
 /// Each with the address of its module. Not a `OnceLock`, whose atomics would trap within the handler.
 static mut INSTALLED: &[(usize, Patch)] = &[];
+
+/// The words that the global allocator uses atomically. Our own code allocates and can't give way, so no
+/// thread is preempted at those: it may hold the allocator's lock.
+static mut ALLOCATOR_WORDS: ([u64; 64], usize) = ([0; 64], 0);
 
 /// Returns the former value. The compiler can't see the trampolines, so all accesses are volatile.
 pub(super) fn set_counted(is_counted: bool) -> bool {
@@ -100,8 +104,34 @@ pub(super) fn install(patches: Vec<(Patch, Vec<u8>)>) -> io::Result<Vec<Module>>
     unsafe { INSTALLED = placed };
     placed
         .iter()
-        .map(|(base, patch)| patch.apply(*base).map(|()| patch.module))
-        .collect()
+        .try_for_each(|(base, patch)| patch.apply(*base))?;
+    // Each atomic of these calls traps, and is added to `ALLOCATOR_WORDS`.
+    trap_after(1);
+    set_counted(true);
+    for bytes in [8, 512, 32 << 10] {
+        std::hint::black_box(vec![0_u8; bytes]).reserve(bytes);
+        std::hint::black_box(Vec::<u8>::with_capacity(bytes));
+    }
+    set_counted(false);
+    Ok(placed.iter().map(|(_, patch)| patch.module).collect())
+}
+
+fn at_atomic(access: Access, address: u64, context: u64) {
+    let words = &raw mut ALLOCATOR_WORDS;
+    // SAFETY: only one thread at a time counts its atomics, and the reference ends before it gives way.
+    let (words, len) = unsafe { &mut *words };
+    let is_in_allocator = words[..*len].contains(&address);
+    if baton::me().is_some() {
+        return baton::at_atomic(Place {
+            access,
+            address,
+            context,
+            is_in_allocator,
+        });
+    } else if !is_in_allocator && *len < words.len() {
+        (words[*len], *len) = (address, *len + 1);
+    }
+    trap_after(1);
 }
 
 /// Handles a breakpoint. Returns false if it is not one of ours.
@@ -121,18 +151,11 @@ pub(super) fn on_breakpoint(registers: &mut [greg_t; 23]) -> bool {
         registers[REG_RCX as usize] = unsafe { *(registers[sp] as *const greg_t) };
         (registers[sp], registers[ip]) = (registers[sp] + SAVED_BYTES, base + site.at);
         TRAPPED_AT.set(registers[ip] as usize);
-        let place = |access: Access| Place {
-            access,
-            address: site.operand.address(registers),
-            context: context(registers[ip] as usize, registers[sp] as usize),
-        };
+        let context = context(registers[ip] as usize, registers[sp] as usize);
         uncounted(|| {
             unobserved(|| match site.kind {
-                Kind::Atomic(access) => baton::at_atomic(place(access)),
-                Kind::Catch if let Some(id @ 1..) = baton::me() => {
-                    process::report(&Message::Catches(id))
-                }
-                Kind::Catch => {}
+                Kind::Atomic(access) => at_atomic(access, site.operand.address(registers), context),
+                Kind::Catch => panics::on_catch(),
             })
         });
         TRAPPED_AT.set(0);

@@ -22,7 +22,10 @@ pub static PATCHES: LazyLock<Vec<(Patch, Vec<u8>)>> = LazyLock::new(|| {
 });
 
 /// The rest of glibc is left alone, because our own code needs its allocator at any time.
-const PTHREAD_LOCKS: [&CStr; 5] = [
+const PTHREAD_LOCKS: [&CStr; 8] = [
+    c"pthread_cond_wait",
+    c"pthread_cond_timedwait",
+    c"pthread_cond_clockwait",
     c"pthread_mutex_lock",
     c"pthread_mutex_trylock",
     c"pthread_rwlock_rdlock",
@@ -31,7 +34,7 @@ const PTHREAD_LOCKS: [&CStr; 5] = [
 ];
 
 /// An atomic load or store is mostly a plain move. But without optimization, it is a function of its own.
-const FUNCTIONS: [(&CStr, Kind); 3] = [
+const FUNCTIONS: [(&CStr, Kind); 5] = [
     (
         c"4core4sync6atomic11atomic_load",
         Kind::Atomic(Access::Reads),
@@ -40,6 +43,10 @@ const FUNCTIONS: [(&CStr, Kind); 3] = [
         c"4core4sync6atomic12atomic_store",
         Kind::Atomic(Access::Writes),
     ),
+    // They begin with such a load, and a wake-up can be lost just before it. They count as writes, since
+    // they change who waits.
+    (c"7Condvar4wait", Kind::Atomic(Access::Writes)),
+    (c"7Condvar12wait_timeout", Kind::Atomic(Access::Writes)),
     (c"__rust_panic_cleanup", Kind::Catch),
 ];
 
@@ -120,10 +127,10 @@ fn patch_of(module: Module) -> Option<(Patch, Vec<u8>)> {
     let (mut patch, mut code) = (Patch::new(module, end), Vec::new());
     for function in functions {
         let start = function.as_ptr().addr();
-        let sites = match named.get(&start) {
-            Some(kind) => vec![(0, *kind, Operand::FIRST_ARGUMENT)],
-            None => atomics_in(function),
-        };
+        let entry = named
+            .get(&start)
+            .map(|kind| (0, *kind, Operand::FIRST_ARGUMENT));
+        let sites = entry.into_iter().chain(atomics_in(function));
         for (at, kind, operand) in sites {
             patch.add(
                 &mut code,

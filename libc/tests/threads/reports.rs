@@ -1,0 +1,137 @@
+//! Replay keys, and what counts as a failure.
+
+use std::process::Command;
+use std::sync::mpsc;
+use std::time::{Duration, SystemTime};
+use std::{env, panic, thread};
+
+use afterimage_disk::explore::{Acks, Explore};
+
+use super::{assert_finds, assert_says, both, explore, explore_after, explore_with};
+use crate::stores::{group_commit, open_log, put, require};
+
+/// What the present test prints in a child process with this variable.
+fn printed_with(name: &str, value: &str) -> String {
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args(["--exact", thread::current().name().unwrap(), "--nocapture"]);
+    String::from_utf8(
+        command
+            .envs([(name, value), ("IS_CHILD", "1")])
+            .output()
+            .unwrap()
+            .stdout,
+    )
+    .unwrap()
+}
+
+#[test]
+fn a_key_that_does_not_fit_fails_and_a_seed_changes_the_schedules() {
+    let explored = explore(8, |acks| group_commit(false, acks));
+    if env::var_os("IS_CHILD").is_some() {
+        return print!("{} {explored}", explored.explored.failure.is_some());
+    }
+    for (key, words) in [
+        (
+            "threads=2.1>3 end:none",
+            "false the crashes in AFTERIMAGE_REPLAY pass",
+        ),
+        (
+            "threads=2.1>9 end:none",
+            "true the replay key does not fit this build: the thread switch 2.1>9",
+        ),
+        ("threads=2.1>3~0000 end:none", "take other steps"),
+    ] {
+        let printed = printed_with("AFTERIMAGE_REPLAY", key);
+        assert!(printed.contains(words), "{printed}");
+    }
+    let printed = printed_with("AFTERIMAGE_SEED", "7");
+    assert!(
+        printed.contains("AFTERIMAGE_SEED=7")
+            && !printed.contains(&format!("{:016x}", explored.digest)),
+        "{printed}"
+    );
+}
+
+#[test]
+fn a_stall_is_shown_and_can_be_turned_off() {
+    let workload = |acks: &Acks<u8>| {
+        let (sender, receiver) = mpsc::channel();
+        thread::spawn(move || sender.send(open_log().is_ok()));
+        receiver.recv_timeout(Duration::from_millis(500))?;
+        put(1, acks)
+    };
+    assert_finds(
+        &explore_with(Explore::new(), |it| it, workload),
+        &["lets the timer of thread 1 fire", "`stall_max`"],
+    );
+    let patient = explore_with(
+        Explore::new(),
+        |it| it.stall_max(Duration::ZERO).effort(0.1),
+        workload,
+    );
+    assert_says(&patient, &["all with at most", "no stalls"]);
+}
+
+#[test]
+fn a_workers_panic_passes_only_if_the_store_catches_it_for_good() {
+    let on_worker = |work: fn()| explore_after(2, || drop(thread::spawn(work).join()));
+    let caught = on_worker(|| drop(panic::catch_unwind(|| panic!("in a callback"))));
+    assert_says(
+        &caught,
+        &["the store caught a panic: thread 2", "in a callback"],
+    );
+    let resumed = on_worker(|| both(|| panic!("in a scope"), || ()));
+    assert_finds(&resumed, &["thread 2 panicked", "in a scope"]);
+}
+
+#[test]
+fn the_clock_does_not_go_back_at_a_restart() {
+    let now = || SystemTime::UNIX_EPOCH.elapsed().unwrap();
+    let work = |acks: &Acks<Duration>| {
+        thread::sleep(Duration::from_hours(24));
+        Ok(open_log().map(|_| acks.ack(now()))?)
+    };
+    let mount = afterimage_libc::mount("/sim");
+    let explored = mount.schedule_threads(Explore::new()).run_with_recovery(
+        |_, acks| work(acks),
+        |_, acked, acks| {
+            assert!(
+                acked
+                    .iter()
+                    .all(|then| *then < now() && std::fs::exists("/sim/log").unwrap())
+            );
+            require(&[]).and_then(|()| work(acks))
+        },
+    );
+    explored.assert();
+}
+
+#[test]
+fn a_panic_may_be_caught_after_the_closure_has_returned() {
+    let explored = explore_with(
+        Explore::new(),
+        |it| it.linger(Duration::ZERO).schedules(30),
+        |acks| {
+            put(1, acks)?;
+            let (sender, receiver) = mpsc::channel::<()>();
+            thread::spawn(|| panic::catch_unwind(move || panic!("{sender:?}")));
+            receiver.recv().unwrap_err();
+            Ok(())
+        },
+    );
+    assert_says(&explored, &["caught a panic"]);
+}
+
+#[test]
+fn a_lingering_worker_is_named_if_it_is_cut_off_or_fails() {
+    let ticking = |rounds: u32| {
+        explore_after(1, || {
+            drop(thread::spawn(move || {
+                (0..rounds).for_each(|_| thread::sleep(Duration::from_millis(100)));
+                panic!("at last")
+            }))
+        })
+    };
+    assert_finds(&ticking(100), &["at last", "`linger`"]);
+    assert_says(&ticking(1000), &["still active at the end"]);
+}
