@@ -207,3 +207,38 @@ fn keys_of_the_first_release_replay() {
     let passing = replayed(no_checksum, "10:kill end:none");
     assert!(passing.contains("nothing else was tried"), "{passing}");
 }
+
+#[test]
+fn a_key_whose_fault_or_crash_does_not_occur_fails() {
+    if is_child() {
+        return;
+    }
+    for (key, why) in [
+        ("999:kill", "no operation 999"),
+        ("eio@sync99 end:kill", "the fault eio@sync99"),
+    ] {
+        let printed = replayed((2, 0, false, false), key);
+        assert!(
+            printed.starts_with("the replay key does not fit") && printed.contains(why),
+            "{printed}"
+        );
+    }
+}
+
+#[test]
+fn a_bug_of_one_crash_costs_no_more_at_depth_two() {
+    let [one, two] = [1, 2].map(|depth| explore(Explore::new().depth(depth), Variant::NoChecksum));
+    assert!(one.failure.is_some());
+    assert_eq!(one.counts, two.counts);
+}
+
+#[test]
+fn sampled_crashes_give_the_same_with_any_number_of_jobs() {
+    let [one, three] =
+        [1, 3].map(|jobs| explore(Explore::new().seeds(300).jobs(jobs), Variant::NoRepair));
+    assert!(one.failure.is_some());
+    assert_eq!(
+        (one.counts, one.to_string()),
+        (three.counts, three.to_string())
+    );
+}

@@ -1,10 +1,9 @@
 //! Two threads that use two tables of one transaction of redb take two locks in opposite orders.
 
 use afterimage_disk::explore::{Explore, Outcome};
-use redb::{Database, MultimapTableDefinition, ReadableDatabase};
+use redb::{Database, MultimapTableDefinition as Table, ReadableDatabase};
 
-const TABLES: [MultimapTableDefinition<u8, &[u8]>; 2] =
-    [MultimapTableDefinition::new("a"), MultimapTableDefinition::new("b")];
+const TABLES: [Table<u8, &[u8]>; 2] = [Table::new("a"), Table::new("b")];
 
 #[test]
 fn two_threads_share_a_transaction() {
@@ -33,10 +32,8 @@ fn two_threads_share_a_transaction() {
             Ok(())
         },
         |_, acked| {
-            if !acked.is_empty() {
-                Database::open("/sim/db")?.begin_read()?.open_multimap_table(TABLES[0])?;
-            }
-            Ok(())
+            let Some(_) = acked.last() else { return Ok(()) };
+            Ok(Database::open("/sim/db")?.begin_read()?.open_multimap_table(TABLES[0]).map(drop)?)
         },
     );
     explored.assert();

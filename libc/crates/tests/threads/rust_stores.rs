@@ -1,6 +1,6 @@
 use std::fs::File;
 use std::io::ErrorKind;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use afterimage_disk::explore::Explore;
 use tokio::io::AsyncWriteExt;
@@ -79,6 +79,19 @@ fn a_log_on_tokio_keeps_only_synced_writes() {
     assert_finds(&explore(|| tokio_log(Mode::Buffered)), &["is lost"]);
 }
 
+#[test]
+fn a_panic_ends_a_task_of_tokio_unless_that_task_catches_it() {
+    let with_task = |work: fn()| {
+        explore(|| {
+            let runtime = tokio::runtime::Runtime::new()?;
+            drop(runtime.block_on(runtime.spawn(async move { work() })));
+            tokio_log(Mode::Durable)
+        })
+    };
+    assert_finds(&with_task(|| panic!("unheard")), &["unheard"]);
+    assert_passes(&with_task(|| drop(std::panic::catch_unwind(|| panic!()))));
+}
+
 /// It maps its file, and locks it by a raw system call.
 fn jammdb() -> Opened {
     let db = jammdb::DB::open("/sim/db")?;
@@ -99,17 +112,19 @@ fn jammdb_does_not_sync_its_pages_before_their_root() {
     assert_finds(&explore(jammdb), &["in write_data", "before the write"]);
 }
 
-/// As a worker of fjall does that passes a message round its queue. Each run takes four seconds.
+/// The loop has no atomic instruction, as in an optimized build. Each run takes four seconds.
 #[test]
 fn a_loop_that_counts_while_it_waits_gives_way_in_the_end() {
     let mount = afterimage_libc::mount(DIR);
     let explored = mount.schedule_threads(Explore::new()).schedules(1).run(
         |_, acks| {
-            let (is_done, rounds) = (AtomicBool::new(false), AtomicU64::new(0));
+            let (is_done, mut rounds) = (AtomicBool::new(false), 0_u64);
             std::thread::scope(|scope| {
                 scope.spawn(|| is_done.store(true, SeqCst));
-                while !is_done.load(SeqCst) {
-                    rounds.fetch_add(1, SeqCst);
+                // SAFETY: only one thread runs at a time.
+                #[allow(unsafe_code)]
+                while !unsafe { *std::hint::black_box(is_done.as_ptr()) } {
+                    rounds += 1;
                 }
             });
             File::create("/sim/done")?;
