@@ -35,6 +35,11 @@ fn a_reader_meets_a_compaction_within_a_few_schedules() {
             "look for a race",
         ],
     );
+    assert!(
+        !by_default(|| fs::write("/sim/new", "").map(|()| panic!()).unwrap())
+            .to_string()
+            .contains("not found")
+    );
     assert!(explored.schedules < 20, "{}", explored.schedules);
 }
 
@@ -179,7 +184,10 @@ fn a_worker_on_a_timer_runs_after_the_workload_or_is_named() {
     );
     assert_says(
         &hasty,
-        &["no file call in any schedule: thread 2 \"cleaner\""],
+        &[
+            "no file call in any schedule: thread 2 \"cleaner\"",
+            "timer of 5s",
+        ],
     );
 }
 
@@ -251,4 +259,34 @@ fn a_long_computation_can_finish_before_a_worker_begins() {
         both(compute, || has_begun.store(true, SeqCst));
     });
     assert_finds(&explored, &["not begun", "goes on"]);
+}
+
+#[test]
+fn a_slow_call_outlasts_several_timers() {
+    let explored = by_default(|| {
+        let (sender, receiver) = mpsc::channel();
+        let wait = || {
+            assert!(
+                (0..20).any(|_| receiver.recv_timeout(Duration::from_millis(10)).is_ok()),
+                "given up"
+            )
+        };
+        both(wait, || _ = sender.send(open_log().is_ok()));
+    });
+    assert_finds(&explored, &["given up", "holds it back"]);
+}
+
+#[test]
+fn optimized_code_is_also_preempted_after_an_atomic() {
+    let explored = by_default(|| {
+        let words = [AtomicU64::new(0), AtomicU64::new(0)];
+        // SAFETY: it is `words[0].fetch_add(1, Release); words[1].store(1, Release)`, as optimized.
+        let write = || unsafe {
+            std::arch::asm!("lock inc qword ptr [{0}]", "mov qword ptr [{0} + 8], 1", in(reg) words.as_ptr())
+        };
+        both(write, || {
+            assert!(words[0].load(SeqCst) <= words[1].load(SeqCst), "between")
+        });
+    });
+    assert_finds(&explored, &["between"]);
 }

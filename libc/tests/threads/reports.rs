@@ -1,6 +1,7 @@
 //! Replay keys, and what counts as a failure.
 
 use std::process::Command;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc;
 use std::time::{Duration, SystemTime};
 use std::{env, panic, thread};
@@ -62,7 +63,7 @@ fn a_stall_is_shown_and_can_be_turned_off() {
     };
     assert_finds(
         &explore_with(Explore::new(), |it| it, workload),
-        &["lets the timer of thread 1 fire", "`stall_max`"],
+        &[": a stall of", "`stall_max`"],
     );
     let patient = explore_with(
         Explore::new(),
@@ -134,4 +135,28 @@ fn a_lingering_worker_is_named_if_it_is_cut_off_or_fails() {
     };
     assert_finds(&ticking(100), &["at last", "`linger`"]);
     assert_says(&ticking(1000), &["still active at the end"]);
+}
+
+#[test]
+fn a_race_in_a_recovery_is_found_and_replayed() {
+    let mount = afterimage_libc::mount("/sim");
+    let explored = mount.schedule_threads(Explore::new()).run(
+        |_, acks| put(1, acks),
+        |_, acked| {
+            let count = AtomicU64::new(0);
+            let add = || count.store(count.load(SeqCst) + 1, SeqCst);
+            both(add, add);
+            assert!(acked.is_empty() || count.into_inner() == 2, "one is lost");
+            require(acked)
+        },
+    );
+    if env::var_os("IS_CHILD").is_some() {
+        return print!("{explored}");
+    }
+    assert_finds(&explored, &["look for a race there", "threads=plain/"]);
+    let printed = printed_with(
+        "AFTERIMAGE_REPLAY",
+        &explored.explored.failure.unwrap().crashes,
+    );
+    assert!(printed.contains("one is lost"), "{printed}");
 }

@@ -36,6 +36,7 @@ const FAULTS: [&str; 5] = [
 ];
 
 pub(super) const RECOVERY_USES_DISK: &str = "a file operation after a crash";
+pub(super) const RECOVERY_HAS_THREADS: &str = "a second thread after a crash";
 
 // Each option has a limit, which is listed whenever it is on. `Explored` can't get more fields, so
 // that is also how its text tells which options were on.

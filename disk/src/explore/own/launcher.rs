@@ -86,8 +86,9 @@ pub enum Deed {
     GivesWay {
         to: u32,
     },
+    /// Without `to`, the other threads go on.
     Stalls {
-        to: u32,
+        to: Option<u32>,
         ns: u64,
     },
     GoesOn,
@@ -101,7 +102,11 @@ impl Deed {
         Some(match self {
             Deed::Changes | Deed::Opens => return None,
             Deed::GivesWay { to } => format!("gives way to thread {to}"),
-            Deed::Stalls { to, ns } => format!(
+            Deed::Stalls { to: None, ns } => format!(
+                "a stall of up to {:.1?} holds it back, while timers fire",
+                Duration::from_nanos(ns)
+            ),
+            Deed::Stalls { to: Some(to), ns } => format!(
                 "a stall of {:.1?} lets the timer of thread {to} fire",
                 Duration::from_nanos(ns)
             ),
@@ -148,6 +153,8 @@ pub struct Launched {
     pub lacks_points: bool,
     /// A thread that lingered was still busy at the end.
     pub has_cut_linger: bool,
+    /// The longest timer of a worker, if no stall reaches it.
+    pub long_timer_ns: Option<u64>,
     /// A hash of the steps and atomics of all threads up to the last switch.
     pub course: u64,
     /// The first switch of its schedule that could not be made.

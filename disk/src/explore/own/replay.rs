@@ -7,7 +7,7 @@ use super::process::ProcessRun;
 use super::series::{Crash, Series};
 use super::store::{Role, Turn};
 use super::under_test::StoreUnderTest;
-use crate::disk::{CrashPoint, CrashReport, Fates, OpOutcome, OpRecord, SimFs};
+use crate::disk::{CrashPoint, CrashReport, Fates, OpKind, OpOutcome, OpRecord, SimFs};
 use crate::explore::point::CrashKind;
 use crate::rng::hash;
 
@@ -139,11 +139,15 @@ impl Replay {
     /// Adds the acknowledgements and the file operations, except successful reads.
     fn add_process(&mut self, stage: &Stage, is_last: bool) {
         // An error such as "No such file" names neither its path nor its thread.
-        let is_missing = |op: &OpRecord| op.outcome == OpOutcome::Refused(ErrorKind::NotFound);
+        let is_missing = |ops: &[OpRecord]| match ops {
+            [open, next, ..] if next.kind == OpKind::Create && next.path == open.path => false,
+            [open, ..] => open.outcome == OpOutcome::Refused(ErrorKind::NotFound),
+            [] => false,
+        };
         let lookups = stage.run.turns.iter().filter(|it| it.deed == Deed::Opens);
         let missing = lookups
             .filter(|_| is_last && stage.run.violation().is_some())
-            .rfind(|it| stage.run.ops.get(it.ops_before).is_some_and(is_missing));
+            .rfind(|it| is_missing(&stage.run.ops[it.ops_before..]));
         let mut acks = stage.run.acks[..stage.acks].iter().enumerate().peekable();
         let mut turns = &stage.run.turns[..];
         for index in 0..=stage.ops {

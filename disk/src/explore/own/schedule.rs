@@ -1,13 +1,15 @@
 //! Which thread runs when, and its part of a replay key.
 //!
 //! ```text
-//! schedule = "threads=" (seed | "plain" | switch *("," switch)) ["~" course]
+//! schedule = "threads=" (seed | "plain" | switch *("," switch)) ["/" salt] ["~" course]
 //! switch   = thread "." step ["+" atomic] ">" thread
 //! ```
 //! In the *plain* schedule, a thread runs until it blocks or yields, and is followed by the next one
 //! that can run. `2.7>3` departs from that: at its seventh step, thread 2 gives way to thread 3. Steps
 //! count for each thread, so that a switch keeps its meaning when an earlier one is dropped. With
 //! `2.7+5>3`, thread 2 gives way before its fifth atomic instruction after that step.
+//!
+//! The schedule of a recovery is drawn from its disk and the *salt*, which is 0 unless it is given.
 //!
 //! Those numbers mean something else in another build. So the *course* is a hash of what the threads of all
 //! processes have done up to their last switch, and of the file operations before each crash.
@@ -65,12 +67,16 @@ impl fmt::Display for Switch {
 /// The first word of a replay key.
 pub(super) struct Key {
     pub schedule: Schedule,
+    pub salt: u32,
     pub course: Option<u16>,
 }
 
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.schedule.fmt(f)?;
+        if self.salt != 0 {
+            write!(f, "/{}", self.salt)?;
+        }
         self.course.iter().try_for_each(|it| write!(f, "~{it:04x}"))
     }
 }
@@ -83,8 +89,14 @@ impl FromStr for Key {
             .split_once('~')
             .and_then(|(it, course)| Some((it, u16::from_str_radix(course, 16).ok()?)));
         let (schedule, course) = parts.unzip();
+        let word = schedule.unwrap_or(word);
+        let parts = word
+            .split_once('/')
+            .and_then(|(it, salt)| Some((it, salt.parse().ok()?)));
+        let (schedule, salt) = parts.unwrap_or((word, 0));
         Ok(Key {
-            schedule: schedule.unwrap_or(word).parse()?,
+            schedule: schedule.parse()?,
+            salt,
             course,
         })
     }
@@ -144,7 +156,7 @@ mod tests {
             "threads=plain",
             "threads=17",
             "threads=2.7>3,1.10>2",
-            "threads=2.0+5>3~0a1f",
+            "threads=2.0+5>3/9~0a1f",
         ] {
             assert_eq!(word.parse::<Key>().unwrap().to_string(), word);
         }

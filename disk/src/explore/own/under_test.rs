@@ -100,7 +100,14 @@ impl<'a> StoreUnderTest<'a> {
         let ended = self.store.run(disk, fs, role, observer);
         self.effort
             .count_run(20 * (1 + disk.op_count() - ops_before) + ended.launched.cost_us);
+        if ended.launched.threads.len() > 1 && matches!(role, Role::Recovery(_)) {
+            lock(&self.seen).insert(coverage::RECOVERY_HAS_THREADS);
+        }
         ended
+    }
+
+    pub fn recovery_has_threads(&self) -> bool {
+        lock(&self.seen).contains(coverage::RECOVERY_HAS_THREADS)
     }
 
     pub fn new_disk(&self) -> SimFs {

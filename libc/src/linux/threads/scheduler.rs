@@ -19,6 +19,8 @@ const TURN_STEPS_MAX: u64 = 1000;
 const SLICE_ATOMICS: u32 = 2000;
 /// A thread that is chosen again at the end of its slice gets this many.
 const LONG_SLICE_ATOMICS: u32 = 200_000;
+/// The stall of one thread ends after this many steps of the others, which may be polling for it.
+const STALL_STEPS_MAX: u64 = 300;
 /// After the workload has returned, the other threads may take this many steps.
 const LINGER_STEPS_MAX: u64 = 400;
 /// Each of them then starts this many timers, or only two more once it makes file calls.
@@ -40,6 +42,8 @@ pub(super) enum Wait {
     Spin,
     /// For the other threads, after the workload has returned.
     Linger,
+    /// For the end of a stall that holds back this thread alone.
+    Stall,
 }
 
 /// What the running thread does at a step.
@@ -123,6 +127,7 @@ pub(super) struct Scheduler {
     /// The number of slices since the last file call, or since any call of the thread whose slice ended last.
     pub slices: u64,
     last_sliced: Id,
+    long_timer_ns: Option<u64>,
     now_ns: u64,
     steps: u64,
     steps_at_ack: u64,
@@ -141,6 +146,7 @@ impl Scheduler {
             lingers_since: None,
             slices: 0,
             last_sliced: 0,
+            long_timer_ns: None,
             now_ns: 0,
             steps: 0,
             steps_at_ack: 0,
@@ -217,6 +223,7 @@ impl Scheduler {
             self.has_lingered_enough() || self.threads.iter().any(|it| it.wakes > LINGER_WAKES_MAX);
         Launched {
             has_cut_linger,
+            long_timer_ns: self.long_timer_ns,
             ..self.record.report(self.strategy.listed())
         }
     }
@@ -307,6 +314,12 @@ impl Scheduler {
             Step::SpinAgain => thread.wait = Some(Wait::Spin),
             Step::End => thread.has_ended = true,
         }
+        if let Some(deadline_ns) = self.threads[me].deadline_ns.filter(|_| me > 0)
+            && let ns = deadline_ns.saturating_sub(self.now_ns)
+            && ns > self.timers.stall_ns_max
+        {
+            self.long_timer_ns = self.long_timer_ns.max(Some(ns));
+        }
         if self.lingers_since.is_some() {
             if self.has_lingered_enough() && self.wake(1, |it| it == Wait::Linger) > 0 {
                 return Ok((0, None));
@@ -316,20 +329,30 @@ impl Scheduler {
         if self.steps - self.steps_at_ack > STEPS_MAX {
             return Err(Stuck::Livelock);
         }
+        self.await_thread()?;
+        Ok(self.choose(me, step, place))
+    }
+
+    /// Lets time pass until a thread can run.
+    fn await_thread(&mut self) -> Result<(), Stuck> {
         self.advance_to(self.now_ns);
         if !self.threads.iter().any(Thread::can_run) {
             let deadlines = self.threads.iter().filter_map(|it| it.deadline_ns);
             self.advance_to(deadlines.min().ok_or(Stuck::Deadlock)?);
         }
-        Ok(self.choose(me, step, place))
+        Ok(())
+    }
+
+    fn next_from(&self, first: Id) -> Id {
+        let mut in_turn = (first..first + self.threads.len()).map(|id| id % self.threads.len());
+        in_turn
+            .find(|id| self.threads[*id].can_run())
+            .expect("a thread can run")
     }
 
     fn choose(&mut self, me: Id, step: Step, place: Place) -> Next {
         let (threads, count) = (&self.threads, self.threads.len());
-        let first = me + usize::from(step != Step::Continue);
-        let mut in_turn = (first..first + count).map(|id| id % count);
-        let plain = in_turn.find(|id| threads[*id].can_run());
-        let plain = plain.expect("a thread can run");
+        let plain = self.next_from(me + usize::from(step != Step::Continue));
         let soon_ns = self.now_ns.saturating_add(self.timers.stall_ns_max);
         let is_due_soon = |it: &Thread| {
             it.wait != Some(Wait::Linger) && it.deadline_ns.is_some_and(|ns| ns <= soon_ns)
@@ -342,16 +365,20 @@ impl Scheduler {
             plain,
             can_run: &|id| threads.get(id).is_some_and(Thread::can_run),
             is_due_soon: &|id| threads.get(id).is_some_and(is_due_soon),
+            may_stall: step == Step::Continue
+                && threads[me].trap_at == 0
+                && threads.iter().any(is_due_soon),
         };
         let (from, step_number, atomic) = (me as u32 + 1, choice.nth, choice.atomic);
         let alternatives =
             (self.record.tracing != Tracing::Nothing).then(|| choice.alternatives(count));
-        let next = self.strategy.choose(&choice);
+        let departure = self.strategy.choose(&choice);
+        let next = departure.unwrap_or(plain);
         self.note_point(me, place, alternatives.unwrap_or_default());
         if next != me || step != Step::Continue {
             self.turn_steps = 0;
         }
-        if next == plain {
+        if departure.is_none() {
             return (next, None);
         }
         let to = next as u32 + 1;
@@ -361,12 +388,24 @@ impl Scheduler {
             atomic,
             to,
         });
+        if next == plain {
+            (self.threads[me].wait, self.threads[me].deadline_ns) =
+                (Some(Wait::Stall), Some(soon_ns));
+            self.await_thread().expect("a timer is pending");
+            return (
+                self.next_from(me + 1),
+                Some(Deed::Stalls {
+                    to: None,
+                    ns: self.timers.stall_ns_max,
+                }),
+            );
+        }
         let deadline_ns = self.threads[next].deadline_ns;
         let deed = match deadline_ns {
             Some(deadline_ns) => {
                 let ns = deadline_ns.saturating_sub(self.now_ns);
                 self.advance_to(deadline_ns);
-                Deed::Stalls { to, ns }
+                Deed::Stalls { to: Some(to), ns }
             }
             None if self.threads[next].wait.take().is_some() => Deed::WakesSpuriously,
             None if next == me => Deed::GoesOn,
@@ -410,7 +449,9 @@ impl Scheduler {
     fn advance_to(&mut self, ns: u64) {
         self.now_ns = self.now_ns.max(ns);
         for thread in &mut self.threads {
-            if thread.deadline_ns.is_some_and(|ns| ns <= self.now_ns) {
+            let has_stalled_enough = matches!(thread.wait, Some(Wait::Stall))
+                && self.steps - thread.since > STALL_STEPS_MAX;
+            if has_stalled_enough || thread.deadline_ns.is_some_and(|ns| ns <= self.now_ns) {
                 (thread.wait, thread.deadline_ns, thread.has_timed_out) = (None, None, true);
             }
         }

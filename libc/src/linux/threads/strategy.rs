@@ -28,11 +28,16 @@ pub(super) struct Choice<'a> {
     pub can_run: &'a dyn Fn(Id) -> bool,
     /// Whether a thread's timer ends soon. To choose it is to *stall* all others until then.
     pub is_due_soon: &'a dyn Fn(Id) -> bool,
+    /// Whether `me` can be stalled alone, while timers fire. That is written as a switch to itself.
+    pub may_stall: bool,
 }
 
 impl Choice<'_> {
     /// A thread that begins to wait on a futex may also go on itself, which is a spurious wake-up.
     fn allows(&self, id: Id) -> bool {
+        if id == self.plain {
+            return self.may_stall;
+        }
         (self.can_run)(id)
             || (self.is_due_soon)(id)
             || id == self.me && matches!(self.step, Step::Wait(Wait::Futex { .. }, None))
@@ -43,7 +48,7 @@ impl Choice<'_> {
     pub fn alternatives(&self, threads: usize) -> [u64; 2] {
         let (mut masks, has_stopped) = ([0; 2], !(self.can_run)(self.me));
         for id in 0..threads.min(SwitchPoint::THREADS_MAX) {
-            if id != self.plain && self.allows(id) {
+            if self.allows(id) {
                 masks[usize::from(!(has_stopped && (self.can_run)(id)))] |= 1 << id;
             }
         }
@@ -121,9 +126,12 @@ impl Strategy {
         }
     }
 
-    pub fn choose(&mut self, choice: &Choice) -> Id {
-        let chosen = match self {
-            Strategy::Drawn(priorities) => priorities.choose(choice),
+    /// `None` keeps to the plain schedule.
+    pub fn choose(&mut self, choice: &Choice) -> Option<Id> {
+        match self {
+            Strategy::Drawn(priorities) => {
+                priorities.choose(choice).filter(|id| *id != choice.plain)
+            }
             Strategy::Listed(switches) => {
                 let now = (choice.me as u32 + 1, choice.nth, choice.atomic);
                 let found = switches.binary_search_by_key(&now, |it| (it.from, it.step, it.atomic));
@@ -131,8 +139,7 @@ impl Strategy {
                 // Shrinking may have removed the switch that made this one possible.
                 to.filter(|id| choice.allows(*id))
             }
-        };
-        chosen.unwrap_or(choice.plain)
+        }
     }
 }
 

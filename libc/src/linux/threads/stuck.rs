@@ -59,7 +59,7 @@ impl Waiter {
                 Waiter::Futex(owner.and_then(|task| table.id_of(task)))
             }
             Some(Wait::Event) => Waiter::Event,
-            Some(Wait::Time | Wait::Linger) => Waiter::Time,
+            Some(Wait::Time | Wait::Linger | Wait::Stall) => Waiter::Time,
             Some(Wait::Spin) => Waiter::Spin,
         }
     }

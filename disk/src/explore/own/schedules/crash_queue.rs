@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::BATCH;
 use super::frontier::Trial;
+use super::scheduled::ScheduledStore;
 use crate::choices::{Level, Limits, Subset, choices};
 use crate::disk::{Part, Unit};
 use crate::explore::own::coverage;
@@ -31,10 +32,17 @@ pub(super) enum Lane {
     Other,
     /// The faults and crashes of recoveries.
     Deep,
+    /// Recoveries from a single crash that have passed, with other schedules. It is never exhausted.
+    Repeats,
 }
 
 /// All that leads to one process, and the faults that it meets.
-type Lineage = (Schedule, Series);
+#[derive(Clone)]
+pub(super) struct Lineage {
+    pub schedule: Schedule,
+    pub salt: u32,
+    pub series: Series,
+}
 
 enum Item {
     Point {
@@ -44,6 +52,7 @@ enum Item {
     },
     /// A recovery, and the faults that it has yet to meet.
     Faults(Recovery, Vec<Vec<Fault>>),
+    Repeat(Recovery),
 }
 
 #[derive(Clone)]
@@ -59,12 +68,13 @@ pub(super) struct CrashQueue {
     bounds: Bounds,
     rng: SimRng,
     /// By the round in which an item is due, and a random number.
-    lanes: [BTreeMap<(u32, u64), Item>; 3],
+    lanes: [BTreeMap<(u32, u64), Item>; 4],
     /// For each point that was queued, a hash of all that its process had done to the disk.
     histories: BTreeSet<u64>,
     known: Known,
     images: BTreeSet<u64>,
     pub is_capped: bool,
+    pub repeats: u64,
 }
 
 impl CrashQueue {
@@ -77,6 +87,7 @@ impl CrashQueue {
             known: Known::new(),
             images: BTreeSet::new(),
             is_capped: false,
+            repeats: 0,
         }
     }
 
@@ -109,11 +120,20 @@ impl CrashQueue {
             crashes: Vec::new(),
             last_faults: trial.faults,
         };
-        self.add_points(lane, (trial.schedule, series), 0, run.points);
+        self.add_points(
+            lane,
+            Lineage {
+                schedule: trial.schedule,
+                salt: 0,
+                series,
+            },
+            0,
+            run.points,
+        );
     }
 
     fn add_points(&mut self, lane: Lane, of: Lineage, start: u64, points: Vec<Point<Acked>>) {
-        let (mut history, of) = (hash(&[start, of.1.crashes.len() as u64]), Arc::new(of));
+        let (mut history, of) = (hash(&[start, of.series.crashes.len() as u64]), Arc::new(of));
         let mut promises = points.first().map(|it| it.key);
         for point in points {
             let state = point.key_after_kill(&point.disk.pending());
@@ -144,6 +164,7 @@ impl CrashQueue {
     pub fn check(
         &mut self,
         lane: Lane,
+        store: &ScheduledStore<'_>,
         under_test: &StoreUnderTest<'_>,
         counts: &mut Counts,
     ) -> Result<(), Lineage> {
@@ -151,7 +172,9 @@ impl CrashQueue {
         counts.recoveries += batch.len() as u64;
         counts.distinct_images = self.images.len() as u64;
         let results = parallel::map(self.bounds.jobs, batch, |recovery| {
-            let (series, acked) = (&recovery.lineage.1, recovery.point.promised);
+            let store = store.salted(Some(recovery.lineage.salt));
+            let under_test = under_test.on(&store);
+            let (series, acked) = (&recovery.lineage.series, recovery.point.promised);
             let disk = recovery
                 .point
                 .crashed(&series.crashes[series.crashes.len() - 1].kind);
@@ -165,8 +188,12 @@ impl CrashQueue {
             if fails {
                 return Err(recovery.lineage);
             }
+            if matches!(lane, Lane::Plain | Lane::Other) {
+                self.push(Lane::Repeats, 0, Item::Repeat(recovery.clone()));
+            }
             let Some(run) = run else { continue };
-            if recovery.lineage.1.last_faults.is_empty()
+            if lane != Lane::Repeats
+                && recovery.lineage.series.last_faults.is_empty()
                 && let faults = under_test.faults_for(&run)
                 && !faults.is_empty()
             {
@@ -192,9 +219,15 @@ impl CrashQueue {
                 break;
             };
             let has_more = match &mut item {
+                Item::Repeat(recovery) => {
+                    recovery.lineage.salt = self.rng.below(1 << 20) as u32;
+                    batch.push(recovery.clone());
+                    self.repeats += 1;
+                    true
+                }
                 Item::Faults(recovery, left) => {
                     let mut recovery = recovery.clone();
-                    recovery.lineage.1.last_faults =
+                    recovery.lineage.series.last_faults =
                         left.swap_remove(self.rng.below(left.len() as u64) as usize);
                     batch.push(recovery);
                     !left.is_empty()
@@ -244,7 +277,7 @@ impl CrashQueue {
             _ => self.rng.shuffle(&mut all.subsets),
         }
         prefer_lost_metadata(&mut all.subsets, predictor.units(), wanted / 2);
-        let crashes_left = self.bounds.depth - 1 - of.1.crashes.len() as u32;
+        let crashes_left = self.bounds.depth - 1 - of.series.crashes.len() as u32;
         let mut is_new = |state: u64| {
             let is_new = self.known.get(&state).is_none_or(|it| *it < crashes_left);
             self.known.extend(is_new.then_some((state, crashes_left)));
@@ -272,8 +305,8 @@ impl CrashQueue {
         under_test.effort.charge(cost_us as u64);
         let recoveries = states.into_iter().map(|(state, kind)| {
             let mut lineage = of.clone();
-            let faults = std::mem::take(&mut lineage.1.last_faults);
-            lineage.1.crashes.push(Crash {
+            let faults = std::mem::take(&mut lineage.series.last_faults);
+            lineage.series.crashes.push(Crash {
                 faults,
                 nth: point.place.nth,
                 acks_max: None,

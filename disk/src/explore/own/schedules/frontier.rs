@@ -253,6 +253,7 @@ impl Frontier {
         let repeats = self.count(&[
             context,
             child.switch.from.into(),
+            (child.switch.from == child.switch.to).into(),
             has_fault,
             level as u64,
             conflict as u64,

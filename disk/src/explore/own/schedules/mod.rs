@@ -1,6 +1,6 @@
 //! Explores a store with threads. The `frontier` says which schedule and faults the workload gets next,
-//! and the `crash_queue` which crash of those runs is checked next. A state that has passed is never
-//! checked again, which is sound because a recovery's schedule is drawn from its disk alone.
+//! and the `crash_queue` which crash of those runs is checked next. A state that has passed is skipped
+//! in later schedules, which is sound because a recovery's schedule does not depend on the workload's.
 
 mod conflicts;
 mod crash_queue;
@@ -34,6 +34,8 @@ const SEED: &str = "AFTERIMAGE_SEED";
 const BUDGET_US: f64 = 45e6;
 /// The number of schedules after those with at most one preemption, at an effort of 1.
 const FURTHER_SCHEDULES: f64 = 300.0;
+/// The same for the further schedules of all recoveries together.
+const RECOVERY_SCHEDULES: f64 = 2000.0;
 /// So many runs are made in parallel. It is fixed, so that the result does not depend on the jobs.
 const BATCH: usize = 8;
 
@@ -82,6 +84,10 @@ pub fn explore_schedules(
         let verdict = search.run();
         search.under_test.explored(search.counts, verdict)
     };
+    search.summary.recovery_repeats = search
+        .under_test
+        .recovery_has_threads()
+        .then_some(search.crashes.repeats);
     let digests = search.digests.iter().flat_map(|it| it.to_le_bytes());
     ExploredSchedules {
         explored,
@@ -126,13 +132,21 @@ enum Work {
 
 impl ScheduleSearch<'_> {
     fn replay(&self, key: &str) -> Explored {
-        let (mut schedule, mut course, mut series) = (Schedule::PLAIN, None, key.trim());
+        let (mut schedule, mut salt, mut course, mut series) =
+            (Schedule::PLAIN, 0, None, key.trim());
         if series.starts_with(schedule::PREFIX) {
             let word;
             (word, series) = series.split_once(' ').unwrap_or((series, ""));
-            schedule::Key { schedule, course } = parsed(key, word);
+            schedule::Key {
+                schedule,
+                salt,
+                course,
+            } = parsed(key, word);
         }
-        let store = self.store.following(schedule, Detail::Output);
+        let store = self
+            .store
+            .following(schedule, Detail::Output)
+            .salted(Some(salt));
         (self.under_test.on(&store)).replayed(&parsed(key, series), course)
     }
 
@@ -180,7 +194,7 @@ impl ScheduleSearch<'_> {
         ];
         while let before @ ..1.0 = spent() {
             let open = shares.iter_mut().filter(|(work, _)| self.has(*work));
-            let deep = Work::Crashes(Lane::Deep);
+            let [deep, repeats] = [Lane::Deep, Lane::Repeats].map(Work::Crashes);
             match open.min_by(|a, b| a.1.total_cmp(&b.1)) {
                 // If the single crashes are too many, the end of the budget still samples the others.
                 Some((work, share)) if before < 0.88 || !self.has(deep) => {
@@ -188,6 +202,7 @@ impl ScheduleSearch<'_> {
                     *share += spent() - before;
                 }
                 _ if self.has(deep) => self.do_batch(deep, false)?,
+                _ if self.has(repeats) => self.do_batch(repeats, false)?,
                 _ => break,
             }
         }
@@ -196,6 +211,12 @@ impl ScheduleSearch<'_> {
 
     fn has(&self, work: Work) -> bool {
         match work {
+            Work::Crashes(Lane::Repeats)
+                if !self.under_test.recovery_has_threads()
+                    || self.crashes.repeats as f64 >= RECOVERY_SCHEDULES * self.options.effort =>
+            {
+                false
+            }
             Work::Crashes(lane) => self.crashes.has(lane),
             Work::Faults => self.frontier.has_faults(),
             Work::Schedules => {
@@ -210,8 +231,16 @@ impl ScheduleSearch<'_> {
         let len = if self.searches_each() { 1 } else { BATCH };
         let trials = match work {
             Work::Crashes(lane) => {
-                let checked = (self.crashes).check(lane, &self.under_test, &mut self.counts);
-                return checked.map_err(|(schedule, series)| self.failure(schedule, series));
+                let checked =
+                    (self.crashes).check(lane, self.store, &self.under_test, &mut self.counts);
+                return checked.map_err(|it| {
+                    shrink::report(
+                        &self.store.salted(Some(it.salt)),
+                        &self.under_test,
+                        it.schedule,
+                        it.series,
+                    )
+                });
             }
             Work::Faults => Vec::from_iter((0..len).map_while(|_| self.frontier.next_fault())),
             Work::Schedules => Vec::from_iter((0..len).map(|_| self.frontier.next(is_early))),

@@ -37,6 +37,8 @@ pub(super) struct ScheduledStore<'a> {
     lists: &'a AckLists<EncodedAck>,
     timers: Timers,
     schedule: Schedule,
+    /// That of the recoveries' schedules. With `None`, they get the plain one.
+    salt: Option<u32>,
     detail: Detail,
 }
 
@@ -51,6 +53,7 @@ impl<'a> ScheduledStore<'a> {
             lists,
             timers,
             schedule: Schedule::PLAIN,
+            salt: Some(0),
             detail: Detail::Verdict,
         }
     }
@@ -59,6 +62,14 @@ impl<'a> ScheduledStore<'a> {
         ScheduledStore {
             schedule,
             detail,
+            ..*self
+        }
+    }
+
+    pub fn salted(&self, salt: Option<u32>) -> Self {
+        ScheduledStore {
+            salt,
+            schedule: self.schedule.clone(),
             ..*self
         }
     }
@@ -103,7 +114,9 @@ impl Store for ScheduledStore<'_> {
                 Role::Workload => (None, self.schedule.clone(), 0),
                 Role::Recovery(it) => (
                     Some(acked.to_vec()),
-                    Schedule::Seed(seed),
+                    self.salt.map_or(Schedule::PLAIN, |salt| {
+                        Schedule::Seed(seed ^ u64::from(salt))
+                    }),
                     it.age_s + DOWNTIME_S,
                 ),
             };
@@ -148,9 +161,12 @@ impl Store for ScheduledStore<'_> {
 
     fn key(&self, series: &Series, course: u16) -> String {
         let (schedule, course) = (self.schedule.clone(), Some(course));
-        format!("{} {series}", Key { schedule, course })
-            .trim_end()
-            .to_owned()
+        let key = Key {
+            schedule,
+            salt: self.salt.unwrap_or(0),
+            course,
+        };
+        format!("{key} {series}").trim_end().to_owned()
     }
 
     fn is_scheduled(&self) -> bool {

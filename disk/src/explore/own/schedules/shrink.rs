@@ -3,7 +3,7 @@
 use super::scheduled::{Detail, ScheduledStore};
 use crate::explore::own::Failure;
 use crate::explore::own::launcher::Deed;
-use crate::explore::own::replay::Replay;
+use crate::explore::own::replay::{Replay, Stage};
 use crate::explore::own::schedule::{Schedule, Switch};
 use crate::explore::own::series::Series;
 use crate::explore::own::under_test::StoreUnderTest;
@@ -14,7 +14,9 @@ const KEY_SWITCHES_MAX: usize = 20;
 
 const RACE: &str = "The same faults and crashes pass without the thread switches of the replay key, so \
     look for a race first. The trace marks those switches with `>>`.";
-const STALL: &str = "The scheduler has stalled the threads until a timer fired, as a busy machine \
+const RECOVERY_RACE: &str = "The same faults and crashes pass if no thread is preempted after the restart, \
+    so look for a race there first.";
+const STALL: &str = "The scheduler has stalled a thread until a timer fired, as a busy machine \
     can. Without stalls, this run passes. If the store need not survive them, lower `stall_max`.";
 const LINGER: &str = "The workload had returned, and its threads were still running. To end them at once, set \
     `linger` to zero.";
@@ -54,13 +56,20 @@ pub(super) fn report(
         failure.what = format!("the workload failed before any crash: {}", failure.what);
     }
 
+    let passes = |store: ScheduledStore<'_>| {
+        Replay::of(&under_test.on(&store), &series)
+            .violation
+            .is_none()
+    };
+    let has_switch = |it: &Stage| it.run.launched.switches != Some(Vec::new());
+    // Other switches in an earlier recovery would move its crash.
+    let is_recovery_race =
+        matches!(&stages[..], [_, last] if has_switch(last)) && passes(shown.salted(None));
     let needs_stall = (stages.iter().flat_map(|it| &it.run.turns))
         .any(|it| matches!(it.deed, Deed::Stalls { .. }))
-        && Replay::of(&under_test.on(&shown.without_stalls()), &series)
-            .violation
-            .is_none();
+        && passes(shown.without_stalls());
     let is_race =
-        schedule != Schedule::PLAIN && Replay::of(under_test, &series).violation.is_none();
+        schedule != Schedule::PLAIN && passes(store.following(Schedule::PLAIN, Detail::Verdict));
     let lingers = series.crashes.is_empty()
         && stages[0]
             .run
@@ -71,6 +80,7 @@ pub(super) fn report(
         lingers.then_some(LINGER),
         needs_stall.then_some(STALL),
         (is_race && !needs_stall).then_some(RACE),
+        (is_recovery_race && !needs_stall).then_some(RECOVERY_RACE),
     ];
     for note in notes.into_iter().flatten() {
         let text = wrapped("", "", note).join("\n") + "\n\n" + &failure.explanation;

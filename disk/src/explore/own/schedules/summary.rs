@@ -15,7 +15,10 @@ pub(super) struct Summary {
     random: u64,
     /// The schedules were enumerated without the faults that they then got.
     pub lacks_error_paths: bool,
+    /// `None` if no recovery has started a thread.
+    pub recovery_repeats: Option<u64>,
     has_cut_linger: bool,
+    long_timer_ns: Option<u64>,
     threads: Vec<ThreadReport>,
     caught_panic: Option<String>,
 }
@@ -25,6 +28,7 @@ impl Summary {
         self.schedules += 1;
         self.random += u64::from(matches!(trial.schedule, Schedule::Seed(_)));
         self.has_cut_linger |= launched.has_cut_linger;
+        self.long_timer_ns = self.long_timer_ns.max(launched.long_timer_ns);
         for (known, thread) in self.threads.iter_mut().zip(&launched.threads) {
             known.has_used_disk |= thread.has_used_disk;
         }
@@ -46,10 +50,8 @@ impl Summary {
         timers: Timers,
         seed: u64,
     ) -> Vec<String> {
-        if self.threads.len() < 2 {
-            return vec![format!("the workload starts no thread; {SEED}={seed}")];
-        }
         let exhausted = match frontier.exhausted() {
+            _ if self.threads.len() < 2 => "the workload starts no thread".to_owned(),
             None => "INCOMPLETE, a sample of those with at most 1 preemption".to_owned(),
             Some(0) => "all without a preemption; INCOMPLETE, a sample of those with 1".to_owned(),
             Some(bound) => format!("all with at most {}", plural(bound as u64, "preemption")),
@@ -68,7 +70,7 @@ impl Summary {
         };
         let mut lines = vec![
             format!(
-                "schedules: {exhausted}{except}; {} at random, with {SEED}={seed}; one for each recovery",
+                "schedules: {exhausted}{except}; {} at random, with {SEED}={seed}",
                 self.random
             ),
             format!(
@@ -76,7 +78,20 @@ impl Summary {
                 launcher.switch_points()
             ),
         ];
-        lines.extend(self.has_cut_linger.then(|| "a worker was still active at the end; to test more of its rounds, sleep in the workload".to_owned()));
+        if let Some(repeats) = self.recovery_repeats {
+            lines.push(format!(
+                "schedules after a restart: only random ones, 1 for each crash and {repeats} more"
+            ));
+        }
+        if let Some(timer) = self.long_timer_ns.map(Duration::from_nanos) {
+            lines.push(format!(
+                "not tried: a worker's timer of {timer:.0?} while others run (see `stall_max`)"
+            ));
+        }
+        if self.has_cut_linger {
+            let text = "a worker was still active at the end; for more of its rounds, sleep in the workload";
+            lines.push(text.to_owned());
+        }
         let idle = self.threads.iter().skip(1).filter(|it| !it.has_used_disk);
         let idle = Vec::from_iter(idle.map(|it| &*it.name));
         lines.extend(

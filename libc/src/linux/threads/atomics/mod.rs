@@ -145,7 +145,7 @@ pub(super) fn on_breakpoint(registers: &mut [greg_t; 23]) -> bool {
     else {
         return false;
     };
-    if let Trap::Due(site) = trap {
+    if let Trap::Due(site, kind) = trap {
         // The thread is shown as it was at the instruction, so that its stack can be unwound.
         // SAFETY: the trampoline has pushed that register.
         registers[REG_RCX as usize] = unsafe { *(registers[sp] as *const greg_t) };
@@ -153,7 +153,7 @@ pub(super) fn on_breakpoint(registers: &mut [greg_t; 23]) -> bool {
         TRAPPED_AT.set(registers[ip] as usize);
         let context = context(registers[ip] as usize, registers[sp] as usize);
         uncounted(|| {
-            unobserved(|| match site.kind {
+            unobserved(|| match kind {
                 Kind::Atomic(access) => at_atomic(access, site.operand.address(registers), context),
                 Kind::Catch => panics::on_catch(),
             })

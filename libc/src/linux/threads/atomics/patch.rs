@@ -7,6 +7,7 @@
 use std::io;
 use std::os::unix::fs::FileExt;
 
+use afterimage_disk::__private::Access;
 use iced_x86::{Code, Decoder, DecoderOptions, Mnemonic, OpKind, Register};
 use libc::*;
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,8 @@ pub(super) struct Site {
     trampoline: i64,
     /// For each byte of the jump, where the trampoline has the instruction that began there, or 0.
     copies: [u8; JUMP.len()],
+    /// Where it goes on after its second switch point, or 0.
+    after: u8,
     /// Otherwise the next instruction can't be moved, and a slower breakpoint leads to the trampoline.
     has_jump: bool,
 }
@@ -45,7 +48,7 @@ pub(super) struct Site {
 pub(super) enum Trap<'a> {
     /// It only leads to a trampoline.
     Detour,
-    Due(&'a Site),
+    Due(&'a Site, Kind),
 }
 
 /// The four bytes with which an instruction that ends at `end` refers to `target`.
@@ -131,22 +134,27 @@ impl Patch {
         }
     }
 
-    /// Adds a trampoline to `out`. `code` is the function from the address `at` on.
+    /// Adds a trampoline to `out`. `code` is the function from the address `at` on. With `counts_after`,
+    /// a second switch point follows the instruction.
     pub(super) fn add(
         &mut self,
         out: &mut Vec<u8>,
         code: &[u8],
         at: i64,
-        kind: Kind,
-        operand: Operand,
+        (kind, operand): (Kind, Operand),
+        counts_after: bool,
     ) {
         let trampoline = self.start + out.len() as i64;
         let covering = |len: usize| {
             let mut decoder = Decoder::with_ip(64, code, at as u64, DecoderOptions::NONE);
-            let (mut bytes, mut copies) = (countdown(kind), [0; JUMP.len()]);
+            let (mut bytes, mut copies, mut after) = (countdown(kind), [0; JUMP.len()], 0);
             while decoder.position() < len {
                 copies[decoder.position()] = bytes.len() as u8;
                 bytes.extend(moved(&mut decoder, code, trampoline + bytes.len() as i64)?);
+                if counts_after && after == 0 {
+                    bytes.extend(countdown(kind));
+                    after = bytes.len() as u8;
+                }
             }
             bytes.push(JUMP[0]);
             bytes.extend(distance(
@@ -161,6 +169,7 @@ impl Patch {
                     operand,
                     trampoline,
                     copies,
+                    after,
                     has_jump: len > 1,
                 },
             ))
@@ -179,7 +188,7 @@ impl Patch {
     /// Whether some loads are switch points: see `scan.rs`.
     pub fn has_loads(&self) -> bool {
         self.sites.iter().any(|it| {
-            it.kind == Kind::Atomic(super::Access::Reads) && it.operand == Operand::FIRST_ARGUMENT
+            it.kind == Kind::Atomic(Access::Reads) && it.operand == Operand::FIRST_ARGUMENT
         })
     }
 
@@ -238,9 +247,11 @@ impl Patch {
         };
         let site = self.sites[..self.sites.partition_point(|it| start(it) <= address)].last()?;
         let (trap, next) = match (address - start(site)) as usize {
-            within if address < 0 => {
-                (within < site.copies[0].into()).then_some((Trap::Due(site), site.copies[0]))?
+            within if address < 0 && within < site.copies[0].into() => {
+                (Trap::Due(site, site.kind), site.copies[0])
             }
+            within if address < 0 => (within < site.after.into())
+                .then_some((Trap::Due(site, Kind::Atomic(Access::Reads)), site.after))?,
             0 => (Trap::Detour, 0),
             within => (Trap::Detour, *site.copies.get(within)?),
         };

@@ -1,6 +1,6 @@
 //! Finds the atomic instructions in the test's own code.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CStr;
 use std::sync::LazyLock;
 
@@ -123,6 +123,12 @@ fn patch_of(module: Module) -> Option<(Patch, Vec<u8>)> {
             .map(|it| (it.start, *kind))
     });
     let named = BTreeMap::from_iter(named);
+    let unoptimized = BTreeSet::from_iter(
+        SYMBOLS
+            .containing(c"4core4sync6atomic")
+            .iter()
+            .map(|it| it.start),
+    );
     let end = functions.last()?.as_ptr_range().end.addr() - loaded.base;
     let (mut patch, mut code) = (Patch::new(module, end), Vec::new());
     for function in functions {
@@ -132,12 +138,17 @@ fn patch_of(module: Module) -> Option<(Patch, Vec<u8>)> {
             .map(|kind| (0, *kind, Operand::FIRST_ARGUMENT));
         let sites = entry.into_iter().chain(atomics_in(function));
         for (at, kind, operand) in sites {
+            // In optimized code, a load or store that follows has no switch point of its own.
+            let is_instruction = at > 0 || entry.is_none();
+            let counts_after = is_instruction
+                && kind != Kind::Atomic(Access::Reads)
+                && !unoptimized.contains(&start);
             patch.add(
                 &mut code,
                 &function[at..],
                 (start + at - loaded.base) as i64,
-                kind,
-                operand,
+                (kind, operand),
+                counts_after,
             );
         }
     }
