@@ -288,7 +288,7 @@ impl CrashQueue {
             && let Some(subset) = all.subsets.pop()
         {
             subset.write(&mut kept);
-            cost_us += 5 + kept.len() / 4;
+            cost_us += 10 + 2 * kept.len();
             let image = predictor.hash(&kept);
             if is_new(point.key_after_cut(image)) {
                 self.images.insert(image);
