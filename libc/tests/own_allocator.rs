@@ -34,15 +34,12 @@ unsafe impl GlobalAlloc for Locking {
 fn an_allocator_with_a_spin_lock_works() {
     let write = |name: u8| fs::write(format!("/sim/{name}"), "").unwrap();
     let mount = afterimage_libc::mount("/sim");
-    let explored = mount
-        .schedule_threads(Explore::new())
-        .schedules(100)
-        .run::<(), _, _>(
-            |_, _| {
-                thread::scope(|scope| (scope.spawn(|| write(1)), write(2)).1);
-                Ok(())
-            },
-            |_, _| Ok(fs::read_dir("/sim").map(drop)?),
-        );
+    let explored = mount.schedule_threads(Explore::new()).run::<(), _, _>(
+        |_, _| {
+            thread::scope(|scope| (scope.spawn(|| write(1)), write(2)).1);
+            Ok(())
+        },
+        |_, _| Ok(fs::read_dir("/sim").map(drop)?),
+    );
     explored.assert();
 }

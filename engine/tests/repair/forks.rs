@@ -98,13 +98,22 @@ fn a_member_that_was_only_away_catches_up_across_forgotten_terms() {
     cluster.transfer(2);
     cluster.close(1);
     cluster.trailing_entries = 1000;
-    change_leaders(&mut cluster, 25);
+    save_and_restart(&mut cluster);
+    change_leaders(&mut cluster, 12);
+    // The first append ends before this entry, in a term that the next snapshot does not name.
+    cluster.propose(&vec![
+        0;
+        afterimage_engine::raft::Config::default()
+            .append_bytes_max
+            - 20
+    ]);
+    change_leaders(&mut cluster, 20);
     save_and_restart(&mut cluster);
     cluster.open(1).unwrap();
     cluster.ticks(60);
     assert!(cluster.is_sound());
     cluster.close(1);
-    assert!(log_of(&cluster, 1).len() < 25, "it has got no snapshot");
+    assert!(log_of(&cluster, 1).len() < 20, "it has got no snapshot");
 }
 
 #[test]
