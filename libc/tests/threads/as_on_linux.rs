@@ -69,7 +69,7 @@ fn a_read_wakes_a_writer_that_polls() {
             }
         };
         both(send, || {
-            assert_eq!(from.read_to_end(&mut Vec::new()).unwrap(), 80 * 8192)
+            assert_eq!(from.read_to_end(&mut Vec::new()).unwrap(), 80 * 8192);
         });
     });
 }
@@ -143,7 +143,7 @@ fn a_robust_mutex_outlives_its_holder() {
                 tell.send(pthread_mutex_lock(mutex as _)),
                 thread::yield_now(),
             )
-                .1
+                .1;
         });
         assert_eq!(
             (told.recv(), pthread_mutex_lock(mutex as _)),
@@ -190,7 +190,7 @@ fn cpus_priorities_and_invalid_times_give_the_usual_results() {
                 );
                 assert_eq!(clock_gettime(999, &mut mem::zeroed()), -1);
             },
-        )
+        );
     });
 }
 
@@ -243,7 +243,7 @@ fn a_small_stack_is_enough_for_file_calls() {
             .spawn(|| fs::write("/sim/f", "x").unwrap())
             .unwrap()
             .join()
-            .unwrap()
+            .unwrap();
     })
     .assert();
 }
@@ -259,4 +259,22 @@ fn what_is_not_simulated_is_refused() {
     );
     let looks = || drop(fs::read(format!("/proc/{}/stat", std::process::id())));
     assert_finds(&explore_after(1, looks), &["not simulated", "/proc/self"]);
+}
+
+#[test]
+fn a_symbolic_link_is_followed_before_and_after_a_crash() {
+    let mount = afterimage_libc::mount("/sim");
+    let explored = mount.schedule_threads(Default::default()).run(
+        |_, acks| {
+            std::os::unix::fs::symlink("log", "/sim/link")?;
+            crate::stores::put(1, acks)?;
+            assert_eq!(fs::read("/sim/link")?, [1]);
+            Ok(())
+        },
+        |_, acked| {
+            assert!(acked.is_empty() || fs::read("/sim/link")? == [1]);
+            Ok(())
+        },
+    );
+    explored.assert();
 }

@@ -111,7 +111,7 @@ fn a_flag_that_is_set_without_its_mutex_loses_a_wake_up() {
         let (mutex, changed, stops) = (Mutex::new(()), Condvar::new(), AtomicBool::new(false));
         let close = || (stops.store(true, SeqCst), changed.notify_all()).1;
         both(close, || {
-            drop(changed.wait_while(mutex.lock().unwrap(), |()| !stops.load(SeqCst)))
+            drop(changed.wait_while(mutex.lock().unwrap(), |()| !stops.load(SeqCst)));
         });
     });
     assert_finds(&explored, &["deadlock", "a condition variable"]);
@@ -269,7 +269,7 @@ fn a_slow_call_outlasts_several_timers() {
             assert!(
                 (0..20).any(|_| receiver.recv_timeout(Duration::from_millis(10)).is_ok()),
                 "given up"
-            )
+            );
         };
         both(wait, || _ = sender.send(open_log().is_ok()));
     });
@@ -282,10 +282,10 @@ fn optimized_code_is_also_preempted_after_an_atomic() {
         let words = [AtomicU64::new(0), AtomicU64::new(0)];
         // SAFETY: it is `words[0].fetch_add(1, Release); words[1].store(1, Release)`, as optimized.
         let write = || unsafe {
-            std::arch::asm!("lock inc qword ptr [{0}]", "mov qword ptr [{0} + 8], 1", in(reg) words.as_ptr())
+            std::arch::asm!("lock inc qword ptr [{0}]", "mov qword ptr [{0} + 8], 1", in(reg) words.as_ptr());
         };
         both(write, || {
-            assert!(words[0].load(SeqCst) <= words[1].load(SeqCst), "between")
+            assert!(words[0].load(SeqCst) <= words[1].load(SeqCst), "between");
         });
     });
     assert_finds(&explored, &["between"]);

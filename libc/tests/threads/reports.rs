@@ -130,7 +130,7 @@ fn a_lingering_worker_is_named_if_it_is_cut_off_or_fails() {
             drop(thread::spawn(move || {
                 (0..rounds).for_each(|_| thread::sleep(Duration::from_millis(100)));
                 panic!("at last")
-            }))
+            }));
         })
     };
     assert_finds(&ticking(100), &["at last", "`linger`"]);

@@ -34,6 +34,7 @@ pub struct Launch {
     /// For how long its machine has existed.
     pub age_s: u64,
     pub timers: Timers,
+    pub has_symlinks: bool,
     /// These ask for more reports, and do not change what it does.
     pub tracing: Tracing,
     pub wants_stacks: bool,

@@ -41,7 +41,8 @@ pub(super) fn run(channel: Channel, program: &Program) -> ! {
     let Ok(Frame::<Order> { message, .. }) = channel.receive_frame() else {
         exit();
     };
-    let (launch, fs) = (message.launch, Arc::new(RemoteFs) as Arc<dyn Fs>);
+    let (may_have_symlinks, launch) = (message.launch.has_symlinks.into(), message.launch);
+    let fs: Arc<dyn Fs> = Arc::new(RemoteFs { may_have_symlinks });
     let process = PROCESS.get_or_init(|| Process {
         channel,
         exchange: Mutex::new(()),

@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use afterimage_disk::fs::{Advice, File, Fs, Inode, Lock, SyncMode};
 use serde::de::DeserializeOwned;
@@ -156,7 +157,10 @@ fn ask_inode(request: Request) -> Option<Inode> {
 }
 
 #[derive(Debug)]
-pub(super) struct RemoteFs;
+pub(super) struct RemoteFs {
+    /// Each part of each path may be a link, and those questions would be a third of all messages.
+    pub may_have_symlinks: AtomicBool,
+}
 
 /// That of a file or a lock.
 #[derive(Debug)]
@@ -196,11 +200,13 @@ impl Fs for RemoteFs {
     }
 
     fn create_symlink(&self, target: &str, path: &Path) -> io::Result<()> {
+        self.may_have_symlinks.store(true, Relaxed);
         ask(Request::CreateSymlink(target.into(), path.into()))
     }
 
     fn symlink_target(&self, path: &Path) -> Option<String> {
-        ask_about(Request::SymlinkTarget(path.into()))
+        (self.may_have_symlinks.load(Relaxed))
+            .then(|| ask_about(Request::SymlinkTarget(path.into())))?
     }
 
     fn free_space(&self, dir: &Path) -> Option<u64> {

@@ -15,7 +15,7 @@ use super::stuck::{self, Halt, Waiter};
 /// Rough costs in a test's build, for `Launched::cost_us`.
 const PROCESS_US: u64 = 2500;
 const THREAD_US: u64 = 400;
-const MESSAGE_US: u64 = 60;
+const MESSAGE_US: u64 = 90;
 const BYTES_PER_US: usize = 30;
 
 pub(super) struct Transcript<'a> {
@@ -96,7 +96,7 @@ impl<'a> Transcript<'a> {
                         ..*launched
                     },
                     halt,
-                ))
+                ));
             }
             Message::Ready { .. } => return Err(io::ErrorKind::InvalidData.into()),
         }

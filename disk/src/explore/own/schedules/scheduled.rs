@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use afterimage_fs::Fs;
 
-use crate::disk::SimFs;
+use crate::disk::{Kind, SimFs};
 use crate::explore::own::Failure;
 use crate::explore::own::launcher::{
     EncodedAck, Launch, Launched, Launcher, Report, Timers, Tracing,
@@ -126,6 +126,10 @@ impl Store for ScheduledStore<'_> {
                 seed,
                 age_s,
                 timers: self.timers,
+                has_symlinks: disk
+                    .entries()
+                    .into_iter()
+                    .any(|it| matches!(it.kind, Kind::Symlink { .. })),
                 tracing: if let Detail::Trace(it) = self.detail {
                     it
                 } else {
@@ -139,7 +143,7 @@ impl Store for ScheduledStore<'_> {
             let mut ack_count = 0;
             let mut take = |report| match report {
                 Report::Turn(caller, deed) if let Some(it) = &observer => {
-                    it.begin_turn(ack_count, caller, deed)
+                    it.begin_turn(ack_count, caller, deed);
                 }
                 Report::Turn(..) => {}
                 Report::Ack(ack) => {

@@ -156,7 +156,7 @@ pub(super) fn on_breakpoint(registers: &mut [greg_t; 23]) -> bool {
             unobserved(|| match kind {
                 Kind::Atomic(access) => at_atomic(access, site.operand.address(registers), context),
                 Kind::Catch => panics::on_catch(),
-            })
+            });
         });
         TRAPPED_AT.set(0);
     }
