@@ -25,6 +25,8 @@ pub(super) struct Bounds {
     pub damages: fn(Damage) -> bool,
     /// The search goes on outside the fault model, with the properties that hold there too.
     pub has_late_witnesses: bool,
+    /// A stated limit: `member` may have the last copy of the nonce of entries that were set aside.
+    pub spares_last_nonce: bool,
 }
 
 /// Three voters, of which the first has been elected.
@@ -41,6 +43,7 @@ pub(super) const THREE: Bounds = Bounds {
     victims: &[],
     damages: |_| true,
     has_late_witnesses: false,
+    spares_last_nonce: false,
 };
 
 impl Bounds {

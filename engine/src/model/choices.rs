@@ -68,8 +68,7 @@ impl Choices<'_> {
             // Without a peer, an open refuses damaged files.
             let has_peers = !member.saved().peers.is_empty();
             damages.retain(|it| (self.bounds.damages)(*it) && (has_peers || it.is_silent()));
-            // A stated limit: `member` may have the last copy of the nonce of entries set aside.
-            if self.bounds.has_late_witnesses && !member.files().aside.is_empty() {
+            if self.bounds.spares_last_nonce && !member.files().aside.is_empty() {
                 damages.retain(|it| *it != Damage::MemberFile);
             }
             inputs.extend(damages.into_iter().map(Input::Damage));

@@ -200,6 +200,7 @@ pub(super) const DAMAGED_FORK: Bounds = Bounds {
     steps: 2,
     victims: &[1, 2, 3],
     damages: |it| !it.is_silent(),
+    spares_last_nonce: true,
     limits: &[(Damages, 2), (Consents, 1)],
     more: &[(Consents, 1), (Elections, 1)],
     ..REUSED_TERM
@@ -212,6 +213,7 @@ pub(super) const NONCE_ASIDE: Bounds = Bounds {
     more_steps: 0,
     victims: &[2],
     damages: |it| matches!(it, Damage::Entry(1) | Damage::MemberFile),
+    spares_last_nonce: false,
     limits: &[(Damages, 2), (Elections, 1)],
     ..DAMAGED_FORK
 };
