@@ -150,9 +150,15 @@ impl Seat {
         while real_plain(SYS_tgkill, &[real_pid(), task, 0]) == 0 {
             real_plain(SYS_sched_yield, &[]);
         }
-        guard.scheduler.wake(usize::MAX, |wait| {
+        guard.scheduler.wake(usize::MAX, |wait| match wait {
             // SAFETY: a thread waits on this word, and no other thread runs.
-            matches!(wait, Wait::Futex { address, expected, is_shared: true, .. } if unsafe { (address as *const u32).read_volatile() } != expected)
+            Wait::Futex {
+                address,
+                expected,
+                is_shared: true,
+                ..
+            } => unsafe { (address as *const u32).read_volatile() != expected },
+            _ => false,
         });
         let next = guard
             .scheduler
