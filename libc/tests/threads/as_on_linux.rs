@@ -139,11 +139,8 @@ fn a_robust_mutex_outlives_its_holder() {
         pthread_mutex_init(mutex as _, &raw const options);
         let (tell, told) = mpsc::sync_channel(0);
         let holder = thread::spawn(move || {
-            (
-                tell.send(pthread_mutex_lock(mutex as _)),
-                thread::yield_now(),
-            )
-                .1;
+            tell.send(pthread_mutex_lock(mutex as _)).unwrap();
+            thread::yield_now();
         });
         assert_eq!(
             (told.recv(), pthread_mutex_lock(mutex as _)),
