@@ -45,12 +45,15 @@ fn a_key_that_does_not_fit_fails_and_a_seed_changes_the_schedules() {
         let printed = printed_with("AFTERIMAGE_REPLAY", key);
         assert!(printed.contains(words), "{printed}");
     }
-    let printed = printed_with("AFTERIMAGE_SEED", "7");
-    assert!(
-        printed.contains("AFTERIMAGE_SEED=7")
-            && !printed.contains(&format!("{:016x}", explored.digest)),
-        "{printed}"
-    );
+    // A few schedules of so small a store can have the same file calls by chance.
+    assert!((1..10).any(|seed| {
+        let printed = printed_with("AFTERIMAGE_SEED", &seed.to_string());
+        assert!(
+            printed.contains(&format!("AFTERIMAGE_SEED={seed}")),
+            "{printed}"
+        );
+        !printed.contains(&format!("{:016x}", explored.digest))
+    }));
 }
 
 #[test]

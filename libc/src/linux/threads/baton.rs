@@ -23,6 +23,10 @@ use crate::linux::mount::{self, MountState};
 const CALL_NS: u64 = 20_000;
 const SYNC_NS: u64 = 1_000_000;
 
+/// So many time slices without a call are a hang too. A fast machine would otherwise come to the limit
+/// on steps first, and report another finding than a slow one.
+const SLICES_MAX: u64 = 90_000;
+
 /// The values of `Seat::word`.
 const SLEEP: u32 = 0;
 const RUN: u32 = 1;
@@ -311,7 +315,7 @@ pub(super) fn at_atomic(place: Place) {
             if slices == 0 {
                 guard.hangs_at_ms = cpu_time_ms() + guard.patience_ms;
             }
-            cpu_time_ms() > guard.hangs_at_ms
+            slices >= SLICES_MAX || cpu_time_ms() > guard.hangs_at_ms
         };
         drop(guard);
         if hangs {
