@@ -4,6 +4,7 @@ use afterimage_prerequisites::{program, require};
 
 use super::Shell;
 use crate::machine::recorder;
+use crate::shell::root;
 
 const PAGE: &str = include_str!("../../../docs/checks.md");
 /// The first file is safe. The second may be empty or missing.
@@ -12,16 +13,15 @@ printf é > é; sync é .; echo é
 printf 'b c' > 'b c'; echo b c
 ";
 
-/// The block in this language has its file name in the first line, and the next one the commands.
-fn run_example(language: &str) {
-    let mut blocks = PAGE.split("```").skip(1).step_by(2);
-    let start = format!("{language}\n");
-    let source = blocks.find_map(|block| block.strip_prefix(&start));
-    let source = source.expect("an example");
-    let commands = blocks.next().and_then(|block| block.strip_prefix("sh\n"));
+/// The page has a table row for each file of `docs/checks`, with the command that runs it.
+#[allow(clippy::disallowed_methods)] // The examples are real files.
+fn run_example(name: &str) {
+    let link = format!("(checks/{name})");
+    let row = PAGE.lines().find(|line| line.contains(&link));
+    let commands = row.and_then(|row| row.split('`').nth(1));
+    let source = std::fs::read_to_string(root().join("docs/checks").join(name));
     let shell = Shell::new();
-    let name = source.split_whitespace().nth(1).expect("a name");
-    shell.script(name, source);
+    shell.script(name, &source.expect("an example"));
     shell.script("my-program", PROGRAM);
     let commands = commands.expect("its commands");
     let commands = commands.replace(" -- ", " --jobs 1 --json - -- ");
@@ -39,26 +39,26 @@ fn run_example(language: &str) {
 fn the_loop_in_python_works() {
     require!(recorder());
     require!(program("python3"));
-    run_example("python");
+    run_example("server.py");
 }
 
 #[test]
 fn the_loop_in_node_works() {
     require!(recorder());
     require!(program("node"));
-    run_example("js");
+    run_example("server.mjs");
 }
 
 #[test]
 fn the_loop_in_go_works() {
     require!(recorder());
     require!(program("go"));
-    run_example("go");
+    run_example("server.go");
 }
 
 #[test]
 fn the_loop_in_java_works() {
     require!(recorder());
     require!(program("javac"));
-    run_example("java");
+    run_example("Server.java");
 }
