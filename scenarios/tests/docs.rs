@@ -8,14 +8,18 @@ use std::path::{Path, PathBuf};
 use crate::shell::{Shell, root};
 
 fn pages(dir: &Path) -> Vec<PathBuf> {
+    files(dir, &[".md"])
+}
+
+fn files(dir: &Path, endings: &[&str]) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).expect("a directory") {
         let path = entry.expect("an entry").path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let is_ours = !["target", ".git", "node_modules"].contains(&&*name);
         if path.is_dir() && !path.is_symlink() && is_ours {
-            found.extend(pages(&path));
-        } else if name.ends_with(".md") {
+            found.extend(files(&path, endings));
+        } else if endings.iter().any(|ending| name.ends_with(ending)) {
             found.push(path);
         }
     }
@@ -44,6 +48,18 @@ fn anchor(heading: &str) -> String {
     kept.map(|c| if c == ' ' { '-' } else { c }).collect()
 }
 
+/// Whether the file exists and, unless `section` is empty, has a heading with that anchor.
+fn exists(file: &Path, section: &str) -> bool {
+    if section.is_empty() {
+        return file.exists();
+    }
+    fs::read_to_string(file).is_ok_and(|text| {
+        let prose = prose(&text);
+        let mut headings = prose.lines().filter(|line| line.starts_with('#'));
+        headings.any(|heading| anchor(heading) == section)
+    })
+}
+
 #[test]
 fn every_link_leads_somewhere() {
     let all = pages(&root());
@@ -64,16 +80,7 @@ fn every_link_leads_somewhere() {
                 "" => page.clone(),
                 file => page.parent().expect("a directory").join(file),
             };
-            let has_section = |text: &str| {
-                let prose = prose(text);
-                let mut headings = prose.lines().filter(|line| line.starts_with('#'));
-                headings.any(|heading| anchor(heading) == section)
-            };
-            let is_there = match section {
-                "" => file.exists(),
-                _ => fs::read_to_string(&file).is_ok_and(|text| has_section(&text)),
-            };
-            if !is_there {
+            if !exists(&file, section) {
                 broken.push(format!("{}: {target}", page.display()));
             }
         }
@@ -84,6 +91,34 @@ fn every_link_leads_somewhere() {
         "{links} links, {} pages",
         all.len()
     );
+}
+
+/// Messages, help and comments send their readers to the manual. So do the reports of released
+/// versions, which the golden JSON files hold.
+#[test]
+fn pages_and_sections_that_the_sources_name_exist() {
+    fn split_name(text: &str) -> (&str, &str) {
+        let end = text.find(|c: char| !c.is_alphanumeric() && !"-_".contains(c));
+        text.split_at(end.unwrap_or(text.len()))
+    }
+
+    let (mut sections, mut broken) = (0, Vec::new());
+    for source in files(&root(), &[".rs", ".snap", ".json"]) {
+        let bytes = fs::read(&source).expect("a file");
+        for mention in String::from_utf8_lossy(&bytes).split("docs/").skip(1) {
+            let (page, rest) = split_name(mention);
+            let Some(rest) = rest.strip_prefix(".md") else {
+                continue;
+            };
+            let (section, _) = split_name(rest.strip_prefix('#').unwrap_or_default());
+            sections += usize::from(!section.is_empty());
+            if !exists(&root().join(format!("docs/{page}.md")), section) {
+                broken.push(format!("{}: {page}.md#{section}", source.display()));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+    assert!(sections > 10, "{sections} sections");
 }
 
 #[test]
