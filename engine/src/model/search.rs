@@ -1,5 +1,8 @@
 //! The breadth-first search. It finds a shortest counterexample, or visits all states within the
 //! bounds.
+//!
+//! We do not use stateright: version 0.31 turns on `os_rng` in the `rand_core` below `imbl`, so
+//! `cargo test` and `cargo sim` would no longer share the builds of four crates.
 
 use std::hash::BuildHasher;
 

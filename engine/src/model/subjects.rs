@@ -1,4 +1,4 @@
-//! The searches. `docs/model-checking.md` has their numbers of states.
+//! The searches. `docs/model-checking.md` explains their steps and faults.
 
 use super::bounds::{Bounds, THREE};
 use super::damage::Damage;

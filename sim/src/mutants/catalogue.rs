@@ -1,5 +1,5 @@
 //! The table of the seeded bugs, in the order in which the command line lists them. `just renew`
-//! measures the seeds, and writes them here and into `docs/mutants.md`.
+//! measures the seeds, and writes them here.
 //!
 //! A bug that generated plans hardly ever reach has a scripted scenario.
 

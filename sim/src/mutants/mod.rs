@@ -1,5 +1,5 @@
 //! Mutants: known bugs of real systems, which are planted in the engine on request to prove that
-//! the tests find them. `docs/mutants.md` has the list of all of them, and what caught each.
+//! the tests find them. `docs/mutants.md` lists the bugs of real systems that they stand for.
 //!
 //! Where possible, a bug is planted by a wrapper around the filesystem ([`wrap`]). For most others,
 //! one of the engine's `rule!` checks is switched off ([`MutantInfo::broken`]).
@@ -230,17 +230,18 @@ mod tests {
     }
 
     #[test]
-    fn the_page_names_every_mutant() {
+    fn the_page_agrees_with_the_catalogue() {
         let page = include_str!("../../../docs/mutants.md");
-        for name in names() {
+        for bug in impossible() {
+            let name = bug.name;
             assert!(page.contains(&format!("`{name}`")), "{name} is missing");
         }
         for SeededBug { info: bug, .. } in SEEDED_BUGS {
-            let row = format!(
-                "| `{}` | {} | `{}` | {} |",
-                bug.name, bug.what, bug.scenario, bug.seeds
-            );
-            assert!(page.contains(&row), "run `just renew` for {row}");
+            for row in bug.rows {
+                let (start, name) = (format!("| {row} | "), format!("`{}`", bug.name));
+                let names_bug = |line: &str| line.starts_with(&start) && line.contains(&name);
+                assert!(page.lines().any(names_bug), "row {row} lacks {name}");
+            }
         }
         assert!(page.contains(&format!("catches all {}", SEEDED_BUGS.len())));
         for row in 1..=ROWS {

@@ -1,4 +1,4 @@
-//! What the simulated operator does when members can't repair themselves, as `docs/repair.md` says.
+//! What the simulated operator does when members can't repair themselves (`docs/operating.md`).
 //! It replaces the disk of a member that has stopped, and accepts a loss for a cluster that waits.
 
 use std::collections::BTreeSet;

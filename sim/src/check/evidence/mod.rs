@@ -2,7 +2,7 @@
 //! that does not is mostly right by luck, so the other checkers would wait long for its harm.
 //!
 //! The evidence is the messages that the member's process has taken, and its log as the checkers
-//! know it. Nothing is read from the member's own bookkeeping. `docs/search.md` lists the rules.
+//! know it. Nothing is read from the member's own bookkeeping. `docs/rules.md` lists the rules.
 
 mod commands;
 mod elections;
