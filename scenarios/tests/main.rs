@@ -2,6 +2,7 @@
 //! link its own copy of what they share. A new file runs only once it is listed here.
 
 mod cli;
+mod corpus;
 mod docs;
 mod fault_model;
 mod golden;
@@ -9,6 +10,8 @@ mod idle_steps;
 mod input;
 mod log;
 mod machine;
+mod outputs;
+mod own_crashes;
 mod page;
 mod programs;
 mod replay_into;
@@ -19,4 +22,5 @@ mod shell;
 mod shrink;
 mod signals;
 mod story;
+mod templates;
 mod tools;

@@ -43,7 +43,10 @@ fn the_corpora_of_shards_merge_and_carry_their_states_on() {
     let plan = "plan 3\nscenario dense\ncluster duration_ms=900\ns1 @500 kill n1\n";
     let stored = files(&shell, "0").len();
     let first = shell.read(&format!("0/dense/{}", files(&shell, "0")[0]));
-    shell.put("0/dense/copy.plan", &first.replace('\n', "\r\n"));
+    shell.put(
+        "0/dense/00000000000000ff.plan",
+        &first.replace('\n', "\r\n"),
+    );
     shell.put("0/dense/mine.plan", plan);
 
     let search = &shell.json("run --corpus 0 --seeds 1", 0)["searches"]["search"];
@@ -51,7 +54,10 @@ fn the_corpora_of_shards_merge_and_carry_their_states_on() {
     let carried = search["states"].as_u64().unwrap() - search["new_states"].as_u64().unwrap();
     assert!(carried > states[0].max(states[1]), "{search} {states:?}");
     let left = files(&shell, "0");
-    assert!(left.contains(&"mine.plan".to_owned()) && !left.contains(&"copy.plan".to_owned()));
+    assert!(
+        left.contains(&"mine.plan".to_owned())
+            && !left.contains(&"00000000000000ff.plan".to_owned())
+    );
 }
 
 #[test]

@@ -5,7 +5,7 @@
 
 use serde_json::{Value, json};
 
-use crate::shell::{Shell, root, same_fields};
+use crate::shell::{Shell, same_fields};
 
 #[test]
 fn the_shards_of_a_campaign_add_up_to_it() {
@@ -134,24 +134,31 @@ fn an_interrupted_shard_is_status_3_until_it_is_run_again() {
     }
 }
 
-/// Slurm counts only the tasks of the array that was submitted. `.ci/schedulers` has a real Slurm.
 #[test]
-fn the_slurm_template_runs_one_shard_again() {
+fn a_shard_with_lower_limits_is_not_taken_for_a_whole_one() {
     let shell = Shell::new();
-    let output = std::process::Command::new("bash")
-        .arg(root().join("docs/campaigns/slurm.sh"))
-        .env("AFTERIMAGE", env!("CARGO_BIN_EXE_afterimage"))
-        .envs([
-            ("SLURM_ARRAY_TASK_ID", "1"),
-            ("SLURM_ARRAY_TASK_COUNT", "1"),
-        ])
-        .envs([("SHARDS", "8"), ("SEEDS", "2")])
-        .current_dir(shell.path(""))
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let report: Value = serde_json::from_str(&shell.read("part-1.json")).unwrap();
-    assert_eq!(report["shard"]["of"], 8);
+    for (first, second, status) in [
+        ("--seeds 6", "--seeds 2", 3),
+        ("--seeds 2", "--seeds 6", 3),
+        ("--time 300ms", "--time 1ms", 3),
+        ("--time 300ms", "--seeds 2", 3),
+        ("--seeds 6", "--seeds 6 --time 1ns", 3),
+        // Neither time limit was reached.
+        ("--seeds 6 --time 2h", "--seeds 6 --time 1h", 0),
+    ] {
+        shell.run(&format!(
+            "run --scenario store {first} --shard 0/2 --json 0.json"
+        ));
+        shell.run(&format!(
+            "run --scenario store {second} --shard 1/2 --json 1.json"
+        ));
+        let gaps = shell.json("merge 0.json 1.json", status)["inconclusive"].to_string();
+        assert_eq!(gaps.contains("than another shard"), status == 3, "{gaps}");
+    }
+    assert_eq!(
+        shell.json("merge 0.json", 3)["inconclusive"],
+        json!(["absent shards: 1/2"])
+    );
 }
 
 #[test]

@@ -1,11 +1,11 @@
-//! Tests that SIGTERM leaves a report, and the Kubernetes template, which relies on that.
+//! Tests that SIGTERM leaves a report that shows the interruption.
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 #![cfg(target_os = "linux")]
 
 use std::fs;
 use std::process::{Child, Command, Output, Stdio};
 
-use crate::shell::{Shell, root};
+use crate::shell::Shell;
 
 /// Sends SIGTERM twice, as `timeout` does, once the process has the thread that handles signals.
 fn terminate(mut child: Child) -> Output {
@@ -49,40 +49,46 @@ fn sigterm_ends_a_command_that_has_no_partial_result() {
     assert_eq!(output.status.code(), Some(143), "{output:?}");
 }
 
-/// Runs the template's commands with a mock of `kubectl`, whose logs have both streams of each pod.
 #[test]
-fn the_kubernetes_template_merges_the_reports_in_the_logs() {
-    let template = fs::read_to_string(root().join("docs/campaigns/kubernetes.yaml")).unwrap();
-    let (_, pod) = template.split_once("- |\n").expect("a script");
-    let (pod, _) = pod.split_once("resources:").expect("its end");
-    let collect: Vec<&str> = template
-        .lines()
-        .filter_map(|l| l.strip_prefix("#   "))
-        .collect();
+fn every_format_shows_an_interruption() {
     let shell = Shell::new();
-    shell.put(
-        "pod.sh",
-        &pod.replace("--seeds 100000", "--seeds 8 --scenario store"),
-    );
-    let script = format!(
-        "for n in 0 1 2 3 4 5 6 7; do
-             mkdir pod$n
-             (cd pod$n; echo warning >&2; JOB_COMPLETION_INDEX=$n sh ../pod.sh) > $n.log 2>&1 || exit
-         done
-         kubectl() {{ cat ?.log; }}
-         {}",
-        collect.join("\n")
-    );
-    let tool = std::path::Path::new(env!("CARGO_BIN_EXE_afterimage")).with_file_name("");
-    let path = format!("{}:{}", tool.display(), std::env::var("PATH").unwrap());
-    let mut sh = Command::new("sh");
-    sh.args(["-c", &script])
-        .env("PATH", path)
-        .current_dir(shell.path(""));
-    let output = sh.output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    fs::create_dir(shell.path("seeds")).unwrap();
+    for number in 0..900 {
+        shell.put(
+            &format!("seeds/{number}.plan"),
+            "plan 3\nscenario raft-3\ns1 @600 kill n1\n",
+        );
+    }
+    for line in [
+        "run --scenario store --seeds 1000000 --junit junit.xml",
+        "regress",
+        "mutants",
+        "explore --depth 3",
+    ] {
+        let mut command = shell.command(&format!("{line} --jobs 1 --json -"));
+        command
+            .env("GITHUB_ACTIONS", "true")
+            .env("GITHUB_STEP_SUMMARY", "summary.md");
+        let output = terminate(command.spawn().unwrap());
+        assert_eq!(output.status.code(), Some(143), "{output:?}");
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains("interrupted"),
+            "{output:?}"
+        );
+        assert!(
+            String::from_utf8_lossy(&output.stdout).contains(r#""interrupted": true"#),
+            "{output:?}"
+        );
+    }
     assert!(
-        output.stdout.starts_with(b"8 shards: 8 seeds, 8 passed"),
+        shell
+            .read("junit.xml")
+            .contains("<error message=\"interrupted")
+    );
+    assert!(shell.read("summary.md").contains("interrupted"));
+    let output = terminate(shell.command("renew seeds").spawn().unwrap());
+    assert!(
+        String::from_utf8_lossy(&output.stdout).contains("files not run"),
         "{output:?}"
     );
 }

@@ -51,6 +51,30 @@ impl Shell {
         command
     }
 
+    /// A shell script that finds the program as `afterimage`.
+    pub fn script(&self, script: &str) -> Output {
+        let dir = Path::new(env!("CARGO_BIN_EXE_afterimage")).with_file_name("");
+        let path = format!("{}:{}", dir.display(), std::env::var("PATH").unwrap());
+        let mut command = Command::new("sh");
+        command
+            .args(["-ec", script])
+            .env("PATH", path)
+            .env("CARGO", "cargo");
+        command
+            .env("XDG_STATE_HOME", self.path("state"))
+            .current_dir(self.0.path());
+        command.output().expect("it starts")
+    }
+
+    /// Checks the script's exit status, and returns both of its streams.
+    #[track_caller]
+    pub fn sh(&self, script: &str, status: i32) -> String {
+        let output = self.script(script);
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert_eq!(output.status.code(), Some(status), "{script}: {text}");
+        text
+    }
+
     pub fn run(&self, line: &str) -> Output {
         self.command(line).output().expect("it starts")
     }
