@@ -28,6 +28,7 @@ pub mod panics;
 pub mod parallel;
 mod real_io;
 pub mod recording;
+mod refusal;
 pub mod rng;
 pub mod shard;
 #[cfg(unix)]
@@ -64,6 +65,7 @@ pub mod __private {
     pub use crate::recording::names::LOCKED;
     pub use crate::recording::origin::Origin;
     pub use crate::recording::stacks::{Stacks, on_behalf_of};
+    pub use crate::refusal::{ThreadRefused, spawn_workers};
 
     #[cfg(unix)]
     pub mod raw {

@@ -3,6 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
+use crate::refusal::spawn_workers;
+
 /// Does `work` on each item, on up to `jobs` threads. The results are in the order of
 /// the items.
 pub fn map<I: Send, T: Send>(jobs: usize, items: Vec<I>, work: impl Fn(I) -> T + Sync) -> Vec<T> {
@@ -20,7 +22,7 @@ pub fn map<I: Send, T: Send>(jobs: usize, items: Vec<I>, work: impl Fn(I) -> T +
             }
             done
         };
-        let workers: Vec<_> = (0..threads).map(|_| scope.spawn(worker)).collect();
+        let workers = spawn_workers(scope, threads, worker);
         let joined = workers.into_iter().map(|worker| worker.join());
         joined
             .flat_map(|done| done.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))

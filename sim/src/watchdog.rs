@@ -112,7 +112,7 @@ fn run_within(
     };
     let name = format!("seed-{:#x}", plan.seed);
     if let Err(e) = thread::Builder::new().name(name).spawn(body) {
-        return failed(plan, format!("no thread for the run: {e}"));
+        afterimage_disk::__private::ThreadRefused(e).raise();
     }
     let (mut call, mut since_second) = (None, 0);
     // Count timeouts instead of reading a clock, so that a suspended process does not look hung.
@@ -138,7 +138,7 @@ fn run_within(
     failed(plan, format!("no end after {seconds} s of real time"))
 }
 
-/// The report for a run that panicked, hung or could not start.
+/// The report for a run that panicked or hung.
 fn failed(plan: &Plan, detail: String) -> Outcome {
     let violation = Finding::new(Invariant::NoPanic, detail);
     Outcome {

@@ -80,8 +80,8 @@ impl<'a> Workers<'a> {
         };
         let result = thread::scope(|scope| {
             let _closing = Closing(&workers);
-            for _ in (0..jobs).filter(|_| jobs > 1) {
-                scope.spawn(|| workers.work());
+            if jobs > 1 {
+                crate::refusal::spawn_workers(scope, jobs, || workers.work());
             }
             search(&workers)
         });

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError, mpsc};
 use std::thread;
 
+use afterimage_disk::__private::{ThreadRefused, spawn_workers};
+
 /// Calls `work(n)` for each `n` in `0..total` on `jobs` threads. Calls `take(n, result)` on the
 /// calling thread, in the order of `n` and without gaps.
 ///
@@ -33,24 +35,24 @@ pub fn in_order<T: Send, B>(
     thread::scope(|scope| {
         // The channel is bounded: if a pager holds up the output, the work waits too.
         let (sender, receiver) = mpsc::sync_channel(2 * jobs);
-        for _ in 0..jobs {
-            let (sender, claim, work, stop) = (sender.clone(), &claim, &work, &stop);
-            scope.spawn(move || {
-                let _guard = StopOnPanic(stop);
-                while let Some(number) = claim() {
-                    // The receiver is gone if `take` broke. The result is not needed then.
-                    if sender.send((number, work(number))).is_err() {
-                        return;
-                    }
+        let (claim, work, stop) = (&claim, &work, &stop);
+        spawn_workers(scope, jobs, move || {
+            let _guard = StopOnPanic(stop);
+            while let Some(number) = claim() {
+                // The results before a refusal are still taken.
+                let result = ThreadRefused::caught(|| work(number));
+                // The receiver is gone if `take` broke. The result is not needed then.
+                if sender.send((number, result)).is_err() {
+                    return;
                 }
-            });
-        }
-        drop(sender);
+            }
+        });
         let mut pending = BTreeMap::new();
         let mut next_to_take = 0;
         for (number, result) in receiver {
             pending.insert(number, result);
             while let Some(result) = pending.remove(&next_to_take) {
+                let result = result.unwrap_or_else(|refused| refused.raise());
                 if let ControlFlow::Break(value) = take(next_to_take, result) {
                     stop.store(true, Ordering::Relaxed);
                     return Some(value);
