@@ -39,8 +39,14 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
     };
 
     let operations = history.operations.len() as u64;
+    let has_result = |it: &Operation| match it.ended {
+        Some((_, Done::Ok)) => true,
+        Some((_, Done::Fail)) => args.strict_cas && matches!(it.call, Call::Cas { .. }),
+        _ => false,
+    };
+    let conclusive = history.operations.iter().any(has_result);
     let verdict = match failure {
-        None if operations == 0 => styled(YELLOW, "nothing checked"),
+        None if !conclusive => styled(YELLOW, "nothing checked"),
         None => styled(GREEN, "linearizable"),
         Some(_) => styled(RED, "not linearizable"),
     };
@@ -54,6 +60,7 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
     out.flush()?;
     let json_report = JsonReport {
         linearizable: failure.is_none(),
+        conclusive,
         operations,
         wall_s: json::seconds(wall),
         model: args.model.name(),
@@ -63,18 +70,22 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
         nemesis_entries: input.nemesis_entries,
         other_lines: input.other_lines,
     };
-    json::write(json, &json_report)?;
+    json::write(json, &json_report);
     if operations == 0 {
         crate::error::print("the history has no operations, so nothing was checked");
-        return Ok(Status::Unproven);
     }
-    Ok(Status::broken_if(failure.is_some()))
+    Ok(match failure {
+        None if !conclusive => Status::Unproven,
+        _ => Status::broken_if(failure.is_some()),
+    })
 }
 
 /// What `--json` writes.
 #[derive(Serialize)]
 struct JsonReport<'a> {
     linearizable: bool,
+    /// False if no operation has a result, so that any system would pass.
+    conclusive: bool,
     /// The number of invocations.
     operations: u64,
     wall_s: f64,
@@ -151,9 +162,17 @@ fn print_notes(out: &mut Out, input: &HistoryFile) -> Result<(), Error> {
         writeln!(out, "  skipped   {lines} without an operation")?;
     }
     let operations = &input.history.operations;
-    let mut ends = operations.iter().filter_map(|operation| operation.ended);
-    if !operations.is_empty() && ends.all(|(_, done)| done != Done::Ok) {
-        writeln!(out, "  note      no operation succeeded")?;
+    let has_succeeded = |it: &&Operation| matches!(it.ended, Some((_, Done::Ok)));
+    let mut succeeded = operations.iter().filter(has_succeeded).peekable();
+    if succeeded.peek().is_none() {
+        if !operations.is_empty() {
+            writeln!(out, "  note      no operation succeeded")?;
+        }
+    } else if !succeeded.any(|it| matches!(it.call, Call::Read { .. } | Call::Cas { .. })) {
+        writeln!(
+            out,
+            "  note      no read succeeded, so a lost write would not show"
+        )?;
     }
     Ok(())
 }

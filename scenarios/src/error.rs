@@ -27,6 +27,8 @@ pub enum Error {
         other: &'static str,
         path: PathBuf,
     },
+    #[error("{option} would overwrite {}, which is an input of this command", .path.display())]
+    OverwritesInput { option: &'static str, path: PathBuf },
     #[error("{}: {what}", .path.display())]
     File { path: PathBuf, what: String },
     #[error("no *.toml or *.plan file in {}", .0.display())]
@@ -48,7 +50,9 @@ pub enum Error {
     #[error(transparent)]
     Record(#[from] afterimage_recorder::RecordError),
     #[error(transparent)]
-    Corpus(#[from] afterimage_sim::__private::CorpusError),
+    UserFile(#[from] afterimage_sim::__private::FileError),
+    #[error(transparent)]
+    Thread(#[from] afterimage_disk::__private::ThreadRefused),
     #[error("{0}")]
     Other(String),
     #[error("openraft-3: {0}")]

@@ -1,10 +1,13 @@
 //! Handles Ctrl-C, and SIGTERM, with which Slurm and Kubernetes end a job. The first signal sets a
 //! flag, which commands poll so that they start no new runs. A second one exits at once.
 
+use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use afterimage_disk::numbers::plural;
+use serde::Serialize;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -41,6 +44,27 @@ pub fn status() -> Status {
         Status::Terminated
     } else {
         Status::Interrupted
+    }
+}
+
+/// How a command that works through a list has ended, as its JSON report has it.
+#[derive(Default, Serialize)]
+pub struct Interruption {
+    interrupted: bool,
+    not_run: u64,
+}
+
+impl Interruption {
+    /// Prints a line if a signal has come. `item` is what `not_run` counts.
+    pub fn print(out: &mut impl Write, not_run: u64, item: &str) -> io::Result<Self> {
+        let interrupted = requested();
+        if interrupted {
+            writeln!(out, "interrupted: {} not run", plural(not_run, item))?;
+        }
+        Ok(Interruption {
+            interrupted,
+            not_run,
+        })
     }
 }
 

@@ -6,15 +6,14 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::error::Error;
 use crate::out::Sink;
 
 /// Writes the report, if one was asked for.
-pub fn write(sink: Option<Sink>, report: &impl Serialize) -> Result<(), Error> {
-    let Some(sink) = sink else { return Ok(()) };
+pub fn write(sink: Option<Sink>, report: &impl Serialize) {
+    let Some(sink) = sink else { return };
     let mut text = serde_json::to_string_pretty(report).expect("names are strings");
     text.push('\n');
-    sink.write(text.as_bytes())
+    sink.write(text.as_bytes());
 }
 
 /// A `u64` that is written as a string if it is above 2^53, where many JSON parsers would round it.

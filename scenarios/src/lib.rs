@@ -6,6 +6,7 @@ mod campaign;
 mod check;
 mod cli;
 mod clock;
+mod destinations;
 mod diagnostics;
 mod error;
 mod explore;
@@ -30,6 +31,7 @@ mod status;
 
 use std::process::ExitCode;
 
+use afterimage_disk::__private::ThreadRefused;
 use afterimage_recorder::cause as causes;
 use afterimage_sim::member::Member;
 use afterimage_sim::run::set_protocol;
@@ -66,13 +68,16 @@ pub fn main() -> ExitCode {
     let done = match openraft::is_requested(&args) {
         Ok(true) => openraft::hand_over(&args[1..]),
         Ok(false) => match cli::parse(args) {
-            Ok(command) => diagnostics::install().and_then(|()| dispatch(command)),
+            Ok(command) => {
+                diagnostics::install().and_then(|()| ThreadRefused::caught(|| dispatch(command))?)
+            }
             Err(stop) => return stop.exit(),
         },
         Err(error) => Err(error),
     };
     match done {
         Ok(_) if interrupt::requested() => interrupt::status().into(),
+        Ok(Status::Ok | Status::Unproven) if out::is_any_lost() => Status::Usage.into(),
         Ok(status) => status.into(),
         Err(error) => {
             error::print(&error.to_string());
@@ -82,6 +87,7 @@ pub fn main() -> ExitCode {
 }
 
 fn dispatch(command: Command) -> Result<Status, Error> {
+    destinations::check(&command)?;
     match command {
         // Ctrl-C does not reach `again`, the child process of `--twice`.
         Command::Again(_) | Command::Log(_) | Command::Kill(_) => {}

@@ -29,7 +29,7 @@ pub fn list(args: &ListArgs) -> Result<Status, Error> {
         }
     }
     out.flush()?;
-    crate::json::write(json, &json_report())?;
+    crate::json::write(json, &json_report());
     Ok(Status::Ok)
 }
 

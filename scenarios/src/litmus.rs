@@ -47,7 +47,7 @@ pub fn litmus(args: &LitmusArgs) -> Result<Status, Error> {
     let report = JsonReport {
         tests: tests.collect(),
     };
-    json::write(json, &report)?;
+    json::write(json, &report);
     if is_empty {
         crate::error::print("the file has no observed outcomes, so nothing was compared");
         return Ok(Status::Unproven);

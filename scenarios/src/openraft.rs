@@ -60,8 +60,8 @@ pub fn is_requested(args: &[OsString]) -> Result<bool, Error> {
 fn scenarios_of_files(args: &[OsString]) -> impl Iterator<Item = String> {
     // The command itself reports what is wrong with its arguments and files.
     let sources: Vec<SeedOrFile> = match cli::seed_argument(args) {
-        Some(("regress", dir)) => {
-            let paths = file::list(Path::new(&dir)).unwrap_or_default().seed_files;
+        Some(("regress" | "renew", dir)) => {
+            let paths = file::list(Path::new(&dir)).unwrap_or_default().plans;
             paths.into_iter().map(SeedOrFile::File).collect()
         }
         Some((_, word)) => word.to_string_lossy().parse().into_iter().collect(),

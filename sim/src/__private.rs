@@ -4,10 +4,11 @@ pub use crate::idle_steps::{IdleStep, idle_steps, is_hand_written, require_effec
 pub use crate::model::*;
 use crate::mutants::MutantInfo;
 pub use crate::mutants::masked::why_masked;
-use crate::plan::{UnknownScenario, generate, stored};
+use crate::plan::{UnknownScenario, generate};
 pub use crate::runner::seeds::Source;
 pub use crate::scenario::SHARES;
-pub use crate::search::{CorpusError, Progress as SearchProgress, SEARCH, Search, near};
+pub use crate::search::{Progress as SearchProgress, SEARCH, Search, near};
+pub use crate::user_files::{FileError, atomic, encoding, plans};
 
 /// The plan with the nodes that it has with `bug`, to be run without the bug. They differ from its
 /// own only before version 3 of the text.
@@ -15,11 +16,6 @@ pub fn on_nodes_of(plan: &Plan, bug: &MutantInfo) -> Plan {
     let mut plan = plan.clone();
     plan.node = plan.node.for_run(&plan.scenario, Some(bug));
     plan
-}
-
-/// The text of a seed file with another plan.
-pub fn with_plan(text: &str, plan: &Plan) -> Result<String, String> {
-    stored::with_plan(text, plan).map_err(|error| error.to_string())
 }
 
 /// The plan of `seed`. With `unbounded`, any number of disks may go bad.

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
+use afterimage_disk::__private::safe_line;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub use self::outcome::{Campaigned, Failure};
@@ -170,7 +171,7 @@ impl Campaign {
         self
     }
 
-    /// Like [`search`](Campaign::search), but it begins with the plans in `dir`, in addition to
+    /// Like [`search`](Campaign::search), but it runs the plans in `dir`, in addition to
     /// its seeds. Unless it fails, it then leaves its own best plans there.
     pub fn corpus(mut self, dir: impl Into<PathBuf>) -> Self {
         self.corpus = Some(dir.into());
@@ -205,8 +206,8 @@ impl Campaign {
     ///
     /// # Panics
     ///
-    /// If the protocol does not have the chosen mutant, `AFTERIMAGE_REPLAY` is not a number, or the
-    /// corpus can't be read or written.
+    /// If the protocol does not have the chosen mutant, `AFTERIMAGE_REPLAY` is not a number, the
+    /// corpus can't be read or written, or the machine refuses a thread.
     #[track_caller]
     pub fn run<M: Member>(&self) -> Campaigned {
         self.run_protocol(Protocol::of::<M>())
@@ -216,10 +217,15 @@ impl Campaign {
     fn run_protocol(&self, protocol: &'static Protocol) -> Campaigned {
         let runner = self.runner(protocol);
         let search = self.searches.then(|| self.new_search(protocol));
-        let stored = match (&search, &self.corpus) {
-            (Some(search), Some(dir)) => search.load(dir).unwrap_or_else(|error| panic!("{error}")),
-            _ => 0,
+        let default = if self.searches {
+            SEEDS_OF_A_SEARCH
+        } else {
+            SEEDS_DEFAULT
         };
+        let seeds = self.seeds.or(self.time.is_none().then_some(default));
+        let stored = search
+            .as_ref()
+            .map_or(0, |search| self.load_corpus(search, seeds));
         if let Ok(seed) = std::env::var(REPLAY) {
             let Ok(seed) = seed.parse() else {
                 panic!("{REPLAY}={seed}: the seed must be a decimal number");
@@ -234,12 +240,6 @@ impl Campaign {
         let (mut failed, mut vacuous) = (None, Vec::new());
         let mut checked_ms = 0;
         let mut progress = Progress::new(protocol.name);
-        let default = if self.searches {
-            SEEDS_OF_A_SEARCH
-        } else {
-            SEEDS_DEFAULT
-        };
-        let seeds = self.seeds.or(self.time.is_none().then_some(default));
         let seeds = seeds.map(|seeds| seeds.saturating_add(stored));
         let of_all = seeds.map_or(String::new(), |seeds| format!(" of {seeds}"));
         let Ok(()) = runner.campaign_with_searches(
@@ -265,8 +265,12 @@ impl Campaign {
             },
         );
         if let (Some(search), None) = (&search, &failed) {
-            search.save().unwrap_or_else(|error| panic!("{error}"));
-            println!("search: {}", search.progress());
+            let progress = search.progress();
+            println!("search: {progress}");
+            progress.of_corpus().inspect(|it| println!("corpus: {it}"));
+            search
+                .save()
+                .unwrap_or_else(|error| panic!("no seed failed, but {error}"));
             // Its plans are so short that the faults of some miss by chance.
             if vacuous.len() as u64 * 2 <= campaigned.seeds {
                 vacuous.clear();
@@ -349,6 +353,17 @@ impl Campaign {
             Vocabulary::of_protocol(protocol, self.members, &self.faults, deadline_ms);
         vocabulary.profile = self.profile;
         Search::new(vocabulary, self.first_seed)
+    }
+
+    /// Returns the number of stored plans.
+    fn load_corpus(&self, search: &Search, seeds: Option<u64>) -> u64 {
+        let Some(dir) = &self.corpus else { return 0 };
+        let loaded = search.load(dir, self.mutant.as_deref(), seeds);
+        let (stored, skipped) = loaded.unwrap_or_else(|error| panic!("{error}"));
+        for file in skipped {
+            println!("skip {}", safe_line(&file.to_string()));
+        }
+        stored
     }
 
     fn source<'a>(

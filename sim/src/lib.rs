@@ -47,6 +47,7 @@ pub mod shrink;
 pub mod single;
 mod step_note;
 pub mod trace;
+mod user_files;
 pub mod verdict;
 #[doc(hidden)]
 pub mod walkthrough;

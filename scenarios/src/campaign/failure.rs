@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Campaign, SeedRun};
 use crate::cli::{self, RunArgs};
-use crate::error::Error;
 use crate::files;
 use crate::json::Number;
 use crate::out::progress::Progress;
@@ -31,8 +30,11 @@ pub struct Failure {
     /// Missing in the reports of older versions.
     #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<String>,
-    /// The seed file that replays the failure.
+    /// The seed file that replays the failure. Empty if it could not be written.
     pub file: String,
+    /// The command that replays it without any file. Missing in the reports of older versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub portable: Option<String>,
     /// The page that explains it; `null` if an earlier failure of the same kind is explained.
     page: Option<String>,
     /// The checker's message for the run that `file` replays.
@@ -55,15 +57,30 @@ struct ShrunkFrom {
 }
 
 impl Failure {
+    pub fn new(run: &SeedRun, rule: RuleId, portable: String) -> Self {
+        Failure {
+            seed: Number(run.seed),
+            scenario: run.scenario.to_owned(),
+            invariant: rule.invariant().to_string(),
+            rule: Some(rule.to_string()),
+            file: String::new(),
+            portable: Some(portable),
+            page: None,
+            detail: run.report.detail().to_owned(),
+            shrunk: None,
+            story: Vec::new(),
+        }
+    }
+
     /// Saves and shrinks the plan of a failed run. The `first` of its kind is explained, too.
     pub fn keep(
+        &mut self,
         campaign: &Campaign,
         args: &RunArgs,
         run: &SeedRun,
-        rule: RuleId,
         first: bool,
         progress: &mut Progress,
-    ) -> Result<Failure, Error> {
+    ) {
         let (mut report, mutant) = (run.report.clone(), campaign.mutant);
         // Many runs of a search have the seed of one plan that they go on from.
         let named = Plan {
@@ -73,10 +90,10 @@ impl Failure {
         };
         let mut path = args.out.join(seed::file::name(&named, mutant));
         let (runner, can_be_repeated) = (run.runner, run.can_be_repeated());
-        files::write(&path, &seed::file::of_failure(&report, mutant))?;
+        self.file =
+            files::attach(&path, &seed::file::of_failure(&report, mutant)).unwrap_or_default();
 
-        let mut shrunk = None;
-        if can_be_repeated && !args.no_shrink {
+        if can_be_repeated && !args.no_shrink && !self.file.is_empty() {
             let budget = if first {
                 CANDIDATES_FIRST
             } else {
@@ -87,38 +104,40 @@ impl Failure {
                 let left = plural(steps as u64, "step");
                 progress.set_note(|| format!(", shrinking a failure: {left} left"));
             });
-            report = smallest.report;
-            shrunk = Some(ShrunkFrom {
-                steps_before: run.report.resolved.steps.len(),
-                steps: report.resolved.steps.len(),
-                minimal: smallest.end == StopReason::Minimum,
-                original: path.display().to_string(),
-            });
-            path = seed::file::path_of_shrunk(&path);
-            files::write(&path, &seed::file::of_failure(&report, mutant))?;
+            let shrunk_path = seed::file::path_of_shrunk(&path);
+            report = run.report.clone();
+            // The report describes a plan that can be replayed.
+            if let Some(file) = files::attach(
+                &shrunk_path,
+                &seed::file::of_failure(&smallest.report, mutant),
+            ) {
+                (report, path) = (smallest.report, shrunk_path);
+                report.detail().clone_into(&mut self.detail);
+                self.shrunk = Some(ShrunkFrom {
+                    steps_before: run.report.resolved.steps.len(),
+                    steps: report.resolved.steps.len(),
+                    minimal: smallest.end == StopReason::Minimum,
+                    original: std::mem::replace(&mut self.file, file),
+                });
+            }
         }
-
-        let mut failure = Failure {
-            seed: Number(run.seed),
-            scenario: run.scenario.to_owned(),
-            invariant: rule.invariant().to_string(),
-            rule: Some(rule.to_string()),
-            file: path.display().to_string(),
-            page: None,
-            detail: report.detail().to_owned(),
-            shrunk,
-            story: Vec::new(),
-        };
         if can_be_repeated && first {
             progress.set_note(|| ", explaining a failure".to_owned());
             let replay = cli::replay_command(&path, mutant.map(|mutant| mutant.name));
             let explained = runner.explain(&report.resolved, replay);
             let page = path.with_extension("html");
-            files::write(&page, &explained.html(&explained.document()))?;
-            failure.page = Some(page.display().to_string());
-            failure.story = explained.text();
+            self.story = explained.text();
+            self.page = files::attach(&page, &explained.html(&explained.document()));
         }
-        Ok(failure)
+    }
+
+    pub fn headline(&self) -> String {
+        let (scenario, seed, rule) = (&self.scenario, self.seed.0, self.rule());
+        format!(
+            "{} {scenario} {seed:#x} {rule}: {}",
+            styled(RED, "FAIL"),
+            self.detail
+        )
     }
 
     pub fn rule(&self) -> &str {
@@ -127,12 +146,7 @@ impl Failure {
 
     /// The text for a terminal: what broke and why, and what to do next.
     pub fn text(&self, mutant: Option<&str>) -> String {
-        let (scenario, seed, rule) = (&self.scenario, self.seed.0, self.rule());
-        let fail = styled(RED, "FAIL");
-        let mut lines = vec![format!(
-            "{fail} {scenario} {seed:#x} {rule}: {}",
-            self.detail
-        )];
+        let mut lines = vec![self.headline()];
         lines.extend(self.story.iter().cloned());
         if let Some(shrunk) = &self.shrunk {
             let caveat = if shrunk.minimal {
@@ -150,7 +164,12 @@ impl Failure {
             lines.push(format!("  report    {page}"));
         }
         let replay = cli::replay_command(self.file.as_ref(), mutant);
-        lines.push(format!("  replay    {replay}"));
+        lines.extend((!self.file.is_empty()).then(|| format!("  replay    {replay}")));
+        lines.extend(
+            self.portable
+                .iter()
+                .map(|command| format!("  portable  {command}")),
+        );
         lines.join("\n")
     }
 }

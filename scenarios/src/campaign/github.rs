@@ -19,11 +19,14 @@ struct Notice {
 }
 
 /// `shown` is the terminal output of each failure. Does nothing outside of GitHub Actions.
-pub fn notify<'a>(out: &mut Out, shown: impl Iterator<Item = &'a str>) -> Result<(), Error> {
+pub fn notify(out: &mut Out, shown: impl Iterator<Item = String>) -> Result<(), Error> {
     if std::env::var_os("GITHUB_ACTIONS").is_none() {
         return Ok(());
     }
-    let notices: Vec<Notice> = shown.take(ANNOTATIONS_MAX).map(Notice::of).collect();
+    let notices: Vec<Notice> = shown
+        .take(ANNOTATIONS_MAX)
+        .map(|it| Notice::of(&it))
+        .collect();
     for notice in &notices {
         writeln!(out, "{}", annotation(notice))?;
     }

@@ -7,8 +7,11 @@ use afterimage_sim::verdict::Verdict;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
 use super::SeedRun;
-use crate::error::Error;
+use super::report::CampaignReport;
 use crate::out::Sink;
+
+/// The suite for what concerns no single seed.
+const CAMPAIGN: &str = "campaign";
 
 /// Collects the runs: call `add` after each one, and `write` at the end.
 pub struct Junit {
@@ -62,12 +65,30 @@ impl Junit {
             .add_test_case(case);
     }
 
-    pub fn write(self, wall: Duration) -> Result<(), Error> {
+    /// CI systems look only at the cases, so whatever the campaign lacks becomes a case too.
+    pub fn write(mut self, campaign: &CampaignReport) {
+        let error = || TestCaseStatus::non_success(NonSuccessKind::Error);
+        let gaps = campaign
+            .inconclusive
+            .iter()
+            .map(|gap| (gap.clone(), error()));
+        let rest = campaign
+            .not_run_in_words()
+            .map(|it| (it, TestCaseStatus::skipped()));
+        for (what, mut status) in gaps.chain(rest) {
+            status.set_message(what.as_str());
+            let mut case = TestCase::new(what, status);
+            case.set_classname(CAMPAIGN);
+            let suite = self.suites.entry(CAMPAIGN);
+            suite
+                .or_insert_with(|| TestSuite::new(CAMPAIGN))
+                .add_test_case(case);
+        }
         let mut report = Report::new("afterimage");
         report
-            .set_time(wall)
+            .set_time(Duration::from_secs_f64(campaign.totals.wall_s))
             .add_test_suites(self.suites.into_values());
         let xml = report.to_string().expect("UTF-8 is all it needs");
-        self.sink.write(xml.as_bytes())
+        self.sink.write(xml.as_bytes());
     }
 }

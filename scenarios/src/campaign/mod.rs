@@ -10,6 +10,7 @@ pub mod labels;
 pub mod outside;
 pub mod report;
 pub mod run;
+mod setup;
 mod summary;
 pub mod turns;
 pub mod twice;

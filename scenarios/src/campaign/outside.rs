@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use super::SeedRun;
 use super::labels::Name;
 use super::report::CampaignReport;
-use crate::error::Error;
 use crate::files;
 use crate::json::Number;
 
@@ -75,7 +74,7 @@ pub fn write_page(
     first: &SeedRun,
     replay: String,
     report: &CampaignReport,
-) -> Result<String, Error> {
+) -> Option<String> {
     let explained = first.runner.explain(&first.report.resolved, replay);
     let mut document = explained.document();
     let totals = &report.totals;
@@ -89,7 +88,5 @@ pub fn write_page(
         "{}-{:#x}-outside-fault-model.html",
         first.scenario, first.seed
     );
-    let path = dir.join(name);
-    files::write(&path, &explained.html(&document))?;
-    Ok(path.display().to_string())
+    files::attach(&dir.join(name), &explained.html(&document))
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_disk::numbers::plural;
+use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::shard::Shard;
 use afterimage_sim::__private::SearchProgress;
 use afterimage_sim::report::Activity;
@@ -38,6 +38,17 @@ pub struct CampaignReport {
     pub unbounded: bool,
     pub jobs: usize,
     pub interrupted: bool,
+    /// The error of the machine that ended the campaign.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// The planned runs that did not take place. `None` if only a time was given.
+    pub not_run: Option<Number>,
+    /// Why the campaign as a whole proves less than it was meant to.
+    #[serde(default)]
+    pub inconclusive: Vec<String>,
+    /// The files of the corpus that were not read as its plans.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard: Option<ShardRuns>,
 }
@@ -51,6 +62,15 @@ pub struct ShardRuns {
     pub runs: Vec<(u64, String)>,
     /// The rare situations (*labels*) that each scenario reached; `None` if it need not reach any.
     pub reached: Option<Reached>,
+    /// Missing in the reports of older versions.
+    pub budget: Option<Budget>,
+}
+
+/// The size that was asked for, apart from a corpus. `None` is no limit.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Budget {
+    pub rounds: Option<Number>,
+    pub time_ms: Option<Number>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -185,15 +205,40 @@ impl CampaignReport {
         }
     }
 
+    pub fn early_end(&self) -> Option<String> {
+        let error = self
+            .error
+            .as_ref()
+            .map(|it| format!("ended by an error: {it}"));
+        error.or_else(|| {
+            self.interrupted
+                .then(|| "interrupted by a signal".to_owned())
+        })
+    }
+
+    pub fn not_run_in_words(&self) -> Option<String> {
+        let Number(count) = self.not_run.filter(|count| count.0 > 0)?;
+        let all = plural(count.saturating_add(self.totals.seeds), "seed");
+        Some(format!("{} of {all} not run", grouped(count)))
+    }
+
+    /// The value of `inconclusive`, as far as this report shows it.
+    pub fn gaps(&self) -> Vec<String> {
+        let totals = &self.totals;
+        let mut gaps = Vec::from_iter(self.early_end());
+        if totals.passed == 0 && totals.failures.is_empty() {
+            gaps.push("no run has passed".to_owned());
+        }
+        gaps.extend(totals.missed.iter().map(Unreached::to_string));
+        gaps.extend(outside::excess(self));
+        gaps
+    }
+
     pub fn status(&self) -> Status {
         let totals = &self.totals;
         if !totals.failures.is_empty() {
             Status::Broken
-        } else if totals.passed == 0
-            || totals.vacuous + totals.nondeterministic > 0
-            || !totals.missed.is_empty()
-            || outside::excess(self).is_some()
-        {
+        } else if totals.vacuous + totals.nondeterministic > 0 || !self.inconclusive.is_empty() {
             Status::Unproven
         } else {
             Status::Ok

@@ -3,163 +3,90 @@
 
 use std::io::Write;
 use std::ops::ControlFlow;
-use std::path::Path;
 
+use afterimage_disk::__private::ThreadRefused;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::numbers::plural;
-use afterimage_disk::shard::Shard;
-use afterimage_sim::__private::{RuleId, SEARCH, SHARES, Search};
-use afterimage_sim::run::SCENARIOS;
+use afterimage_sim::__private::RuleId;
 use afterimage_sim::verdict::Verdict;
 
 use super::digest::CampaignDigest;
 use super::failure::Failure;
 use super::junit::Junit;
 use super::labels::{self, Reached};
-use super::report::{CampaignReport, ShardRuns, Totals};
-use super::turns::Shares;
-use super::{Campaign, Searches, SeedRun, github, outside, summary};
+use super::report::{Budget, CampaignReport, ShardRuns, Totals};
+use super::{Campaign, SeedRun, github, outside, setup, summary};
 use crate::cli::{self, RunArgs};
 use crate::clock::Stopwatch;
-use crate::error::Error;
+use crate::error::{self, Error};
 use crate::files;
 use crate::interrupt;
 use crate::json::{self, Number, hex};
 use crate::out::progress::Progress;
 use crate::out::style::{YELLOW, styled};
-use crate::out::{Out, sinks};
+use crate::out::{Out, delivered, sinks};
 use crate::seed;
 use crate::status::Status;
-
-/// Seeds of each scenario that is named, and the rounds of the default campaign.
-const SEEDS_DEFAULT: u64 = 300;
-const ROUNDS_DEFAULT: u64 = 50;
-/// A search's runs are short.
-const SEEDS_OF_A_SEARCH: u64 = 5000;
 
 /// At most this many failures are reported in full: the first of each kind.
 const SHOWN_MAX: usize = 5;
 
 type FailureKind = (Verdict, Option<RuleId>);
 
-/// The scenarios, their shares, and the number of rounds if neither seeds nor a time are given.
-fn schedule(args: &RunArgs) -> (Vec<&'static str>, Shares, u64) {
-    let is_search = |name: &&str| name.ends_with(SEARCH);
-    let all = || SCENARIOS.iter().map(|scenario| scenario.name);
-    let scenarios = match (&args.scenario[..], &args.corpus, args.seeds) {
-        ([], Some(_), _) => Vec::from_iter(all().find(is_search)),
-        // A program that tests a user's protocol has other scenarios.
-        ([], None, None) if all().any(|name| name == SEARCH) => {
-            let (scenarios, shares) = SHARES.into_iter().unzip();
-            return (scenarios, Shares(shares), ROUNDS_DEFAULT);
-        }
-        (named, ..) => cli::scenarios(named),
-    };
-    let only_searches = scenarios.iter().all(is_search);
-    let rounds = if only_searches {
-        SEEDS_OF_A_SEARCH
-    } else {
-        SEEDS_DEFAULT
-    };
-    let shares = Shares::equal(scenarios.len());
-    (scenarios, shares, rounds)
-}
-
-/// The stored plans are run in addition to the campaign's seeds.
-fn load_corpus(dir: &Path, campaign: &mut Campaign, searches: &Searches) -> Result<(), Error> {
-    if searches.is_empty() {
-        let what = "--corpus needs a search among the scenarios; see `list scenarios`";
-        return Err(Error::Other(what.to_owned()));
-    }
-    let mut most = 0;
-    for search in searches.values() {
-        most = search.load(dir)?.max(most);
-    }
-    let more = most * campaign.shard.of;
-    campaign.rounds = campaign.rounds.map(|rounds| rounds.saturating_add(more));
-    Ok(())
-}
-
-fn campaign_of(args: &RunArgs) -> Campaign {
-    let (scenarios, shares, default_rounds) = schedule(args);
-    Campaign {
-        scenarios,
-        shares,
-        first_seed: args.first_seed.value(),
-        rounds: args.seeds.or(args.time.is_none().then_some(default_rounds)),
-        time: args.time,
-        jobs: cli::jobs(args.jobs),
-        profile: args.profile.unwrap_or_default(),
-        mutant: args.planted.mutant,
-        twice: args.twice,
-        unbounded: args.unbounded,
-        shard: args.shard.unwrap_or(Shard::ALL),
-    }
+/// What the runs so far have given.
+#[derive(Default)]
+struct Tally {
+    totals: Totals,
+    /// The scenario, verdict and text of each run that did not pass.
+    not_passed: Vec<(&'static str, FailureKind, String)>,
+    first_outside: Option<SeedRun>,
+    run_digests: Vec<(u64, String)>,
+    digest: CampaignDigest,
+    reached: Reached,
+    junit: Option<Junit>,
 }
 
 pub fn run(args: &RunArgs) -> Result<Status, Error> {
-    let mut campaign = campaign_of(args);
-    let ([json, junit], mut out) = sinks([
-        ("--json", args.json.path.as_deref()),
-        ("--junit", args.junit.as_deref()),
-    ])?;
+    let mut campaign = setup::campaign_of(args);
+    let budget = Budget {
+        rounds: campaign.rounds.map(Number),
+        time_ms: args
+            .time
+            .map(|time| Number(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))),
+    };
     files::prepare_dir(&args.out)?;
     let searches = campaign.searches();
-    if let Some(dir) = &args.corpus {
-        files::prepare_dir(dir)?;
-        load_corpus(dir, &mut campaign, &searches)?;
-    }
+    let skipped = match &args.corpus {
+        Some(dir) => setup::load_corpus(dir, &mut campaign, &searches)?,
+        None => Vec::new(),
+    };
+    let ([json, junit], mut out) = sinks([&args.json.path, &args.junit])?;
+    let skipped = seed::file::print_skipped(&mut out, &skipped)?;
 
-    let mut junit = junit.map(Junit::new);
-    let mut totals = Totals::default();
-    // The scenario, verdict and text of each run that did not pass.
-    let mut not_passed = Vec::new();
-    let mut first_outside = None;
-    let mut run_digests = Vec::new();
-    let mut digest = CampaignDigest::default();
-    // The labels of the rare situations that each scenario has reached.
-    let mut reached = Reached::new();
+    let mut tally = Tally {
+        junit: junit.map(Junit::new),
+        ..Tally::default()
+    };
     let clock = Stopwatch::start();
     let mut progress = Progress::new("seeds", campaign.total());
-    campaign.run(&searches, |run| {
-        let text = record_run(&campaign, args, &run, &mut totals, &mut progress)?;
-        let labels = run.report.sometimes.iter().filter(|(_, count)| **count > 0);
-        let of_scenario = reached.entry(run.scenario.into()).or_default();
-        of_scenario.extend(labels.map(|(&label, _)| label.into()));
-        digest.add(run.scenario, run.seed, run.report.digest);
-        if args.shard.is_some() {
-            run_digests.push((run.number, hex(run.report.digest)));
-        }
-        if let Some(junit) = &mut junit {
-            junit.add(&run, &text);
-        }
-        if let Some(first) = text.lines().next() {
-            if args.keep_going {
-                // The full text comes at the end, where users look for it.
-                progress.suspend(|| writeln!(out, "{first}"))?;
-            }
-            not_passed.push((run.scenario, (run.verdict(), run.report.rule()), text));
-        }
-        progress.advance(|| failures_so_far(&totals));
-        let failed = matches!(run.verdict(), Verdict::Fail(_));
-        if run.outside_fault_model().is_some() {
-            first_outside.get_or_insert(run);
-        }
-        Ok(if failed && !args.keep_going {
-            ControlFlow::Break(())
-        } else {
-            ControlFlow::Continue(())
+    // An error ends the campaign, but the runs before it keep their verdicts.
+    let ended = ThreadRefused::caught(|| {
+        campaign.run(&searches, |run| {
+            tally.take(&campaign, args, run, &mut progress, &mut out)
         })
-    })?;
+    });
     drop(progress);
-    let wall = clock.elapsed();
+    let ended = ended.unwrap_or_else(|refused| Err(refused.into()));
+    let error = ended.err().map(|error| error::one_line(&error.to_string()));
+    let (wall, mut totals) = (clock.elapsed(), tally.totals);
 
     assert!(totals.is_consistent(), "each seed has one verdict");
     totals.wall_s = json::seconds(wall);
-    totals.missed = labels::missed(&campaign, &reached, totals.seeds);
-    let report = CampaignReport {
+    totals.missed = labels::missed(&campaign, &tally.reached, totals.seeds);
+    let mut report = CampaignReport {
+        not_run: campaign.total().map(|all| Number(all - totals.seeds)),
         totals,
-        digest: hex(digest.value()),
+        digest: hex(tally.digest.value()),
         scenarios: campaign.scenarios.iter().map(|&name| name.into()).collect(),
         shares: campaign.shares.clone(),
         searches: searches
@@ -172,38 +99,92 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
         unbounded: campaign.unbounded,
         jobs: campaign.jobs,
         interrupted: interrupt::requested(),
+        error,
+        inconclusive: Vec::new(),
+        skipped,
         shard: args.shard.map(|shard| ShardRuns {
             shard,
-            runs: run_digests,
-            reached: campaign.must_reach_labels().then_some(reached),
+            runs: tally.run_digests,
+            reached: campaign.must_reach_labels().then_some(tally.reached),
+            budget: Some(budget),
         }),
     };
+    report.inconclusive = report.gaps();
     summary::print(&mut out, &campaign, &report, args.stats)?;
-    if let Some(first) = first_outside {
+    if let Some(first) = tally.first_outside {
         let replay = command_for_seed(&campaign, &first)?;
-        let page = outside::write_page(&args.out, &first, replay.clone(), &report)?;
-        writeln!(
-            out,
-            "\nThe first run outside the fault model:\n  report    {page}\n  replay    {replay}"
-        )?;
+        writeln!(out, "\nThe first run outside the fault model:")?;
+        let page = ThreadRefused::caught(|| {
+            outside::write_page(&args.out, &first, replay.clone(), &report)
+        });
+        if let Some(page) = delivered(page.map_err(Error::from)).flatten() {
+            writeln!(out, "  report    {page}")?;
+        }
+        writeln!(out, "  replay    {replay}")?;
     }
-    print_failures(&mut out, &not_passed, args.keep_going)?;
-    github::notify(&mut out, not_passed.iter().map(|(.., text)| text.as_str()))?;
-    json::write(json, &report)?;
-    if let Some(junit) = junit {
-        junit.write(wall)?;
+    print_failures(&mut out, &tally.not_passed)?;
+    let texts = tally.not_passed.iter().map(|(.., text)| text.clone());
+    let gaps = report
+        .inconclusive
+        .iter()
+        .map(|gap| format!("INCONCLUSIVE: {gap}"));
+    delivered(github::notify(&mut out, texts.chain(gaps)));
+    json::write(json, &report);
+    if let Some(junit) = tally.junit {
+        junit.write(&report);
     }
-    searches.values().try_for_each(Search::save)?;
-    Ok(report.status())
+    for search in searches.values() {
+        delivered(search.save().map_err(Error::from));
+    }
+    match (report.status(), report.error) {
+        (Status::Ok | Status::Unproven, Some(error)) => Err(Error::Other(error)),
+        (status, _) => Ok(status),
+    }
 }
 
-/// Prints the first failure of each kind (scenario and verdict) in full. `listed`: each failure was
-/// already printed in one line.
-fn print_failures(
-    out: &mut Out,
-    not_passed: &[(&str, FailureKind, String)],
-    listed: bool,
-) -> Result<(), Error> {
+impl Tally {
+    fn take(
+        &mut self,
+        campaign: &Campaign,
+        args: &RunArgs,
+        run: SeedRun,
+        progress: &mut Progress,
+        out: &mut Out,
+    ) -> Result<ControlFlow<()>, Error> {
+        let text = record_run(campaign, args, &run, &mut self.totals, progress, out)?;
+        self.totals.add(Totals::of_run(&run));
+        let labels = run.report.sometimes.iter().filter(|(_, count)| **count > 0);
+        let of_scenario = self.reached.entry(run.scenario.into()).or_default();
+        of_scenario.extend(labels.map(|(&label, _)| label.into()));
+        self.digest.add(run.scenario, run.seed, run.report.digest);
+        if args.shard.is_some() {
+            self.run_digests.push((run.number, hex(run.report.digest)));
+        }
+        if let Some(junit) = &mut self.junit {
+            junit.add(&run, &text);
+        }
+        let has_failed = matches!(run.verdict(), Verdict::Fail(_));
+        if let Some(first) = text.lines().next() {
+            if !has_failed {
+                progress.suspend(|| writeln!(out, "{first}"))?;
+            }
+            self.not_passed
+                .push((run.scenario, (run.verdict(), run.report.rule()), text));
+        }
+        progress.advance(|| failures_so_far(&self.totals));
+        if run.outside_fault_model().is_some() {
+            self.first_outside.get_or_insert(run);
+        }
+        Ok(if has_failed && !args.keep_going {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        })
+    }
+}
+
+/// Prints the first failure of each kind (scenario and verdict) in full.
+fn print_failures(out: &mut Out, not_passed: &[(&str, FailureKind, String)]) -> Result<(), Error> {
     let mut kinds = Vec::new();
     for (scenario, verdict, text) in not_passed {
         if kinds.len() < SHOWN_MAX && !kinds.contains(&(scenario, verdict)) {
@@ -213,32 +194,28 @@ fn print_failures(
     }
     match not_passed.len() - kinds.len() {
         0 => (),
-        more if listed => writeln!(out, "\nand {more} more, each listed above in one line")?,
-        more => writeln!(out, "\nand {more} more like these")?,
+        more => writeln!(out, "\nand {more} more, each listed above in one line")?,
     }
     out.flush()?;
     Ok(())
 }
 
-/// The command that repeats a run on any machine, from its seed alone. For a run of a search, it has
-/// the whole plan instead.
+/// The command that repeats a run on any machine, from its seed alone. It has the whole plan
+/// instead if `replay` can't draw that from the seed.
 fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> Result<String, Error> {
     let mutant = cli::option("mutant", campaign.mutant.map(|mutant| mutant.name));
-    if run.is_of_a_search {
+    let twice = run.verdict() == Verdict::Nondeterministic;
+    if run.is_of_a_search || campaign.unbounded && !twice {
         let plan = seed::file::pack(&run.report.resolved)?;
         return Ok(format!("{} replay {plan}{mutant}", cli::base_name()));
     }
-    let twice = run.verdict() == Verdict::Nondeterministic;
     let (program, scenario, seed) = (cli::base_name(), run.scenario, run.seed);
-    // `replay` has neither `--unbounded` nor `--twice`.
-    let mut command = if campaign.unbounded || twice {
-        format!("{program} run --scenario {scenario} --first-seed {seed:#x} --seeds 1")
+    // `replay` has no `--twice`.
+    let mut command = if twice {
+        format!("{program} run --scenario {scenario} --first-seed {seed:#x} --seeds 1 --twice")
     } else {
         format!("{program} replay {seed:#x} --scenario {scenario}")
     };
-    if twice {
-        command += " --twice";
-    }
     if campaign.profile != Profile::POSIX_WORST {
         command += &format!(" --profile {}", campaign.profile);
     }
@@ -248,7 +225,7 @@ fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> Result<String, Error>
     Ok(command + &mutant)
 }
 
-/// Counts a run, and keeps the plan of a failing one. Returns the text to print, which is empty for
+/// Keeps the plan of a failing run. Returns the text to print, which is empty for
 /// a pass, and for a run outside the fault model.
 fn record_run(
     campaign: &Campaign,
@@ -256,8 +233,8 @@ fn record_run(
     run: &SeedRun,
     totals: &mut Totals,
     progress: &mut Progress,
+    out: &mut Out,
 ) -> Result<String, Error> {
-    totals.add(Totals::of_run(run));
     let (scenario, seed, verdict) = (run.scenario, run.seed, run.verdict());
     let mutant = campaign.mutant.map(|mutant| mutant.name);
     let command = || command_for_seed(campaign, run);
@@ -269,8 +246,12 @@ fn record_run(
             let same_kind =
                 |other: &Failure| other.scenario == scenario && other.rule() == rule.name();
             let first = !totals.failures.iter().any(same_kind);
-            let failure = Failure::keep(campaign, args, run, rule, first, progress)?;
-            let text = format!("{}\n  portable  {}", failure.text(mutant), command()?);
+            let mut failure = Failure::new(run, rule, command()?);
+            // Shrinking takes a while, and the job may be killed meanwhile.
+            progress.suspend(|| writeln!(out, "{}", failure.headline()))?;
+            let kept = ThreadRefused::caught(|| failure.keep(campaign, args, run, first, progress));
+            delivered(kept.map_err(Error::from));
+            let text = failure.text(mutant);
             totals.failures.push(failure);
             text
         }

@@ -56,6 +56,13 @@ pub fn print(
     // Colour codes count towards the width of 10, so callers pad a coloured name themselves.
     let mut row = |name: &str, text: &str| writeln!(out, "  {name:<10}{text}");
     row("verdicts", &verdicts(totals))?;
+    for what in report
+        .early_end()
+        .into_iter()
+        .chain(report.not_run_in_words())
+    {
+        row(&format!("{YELLOW}partial{YELLOW:#}   "), &what)?;
+    }
     if let Some(waited) = totals.waited_in_words() {
         row("waited", &waited)?;
     }
@@ -76,7 +83,12 @@ pub fn print(
         row("clients", &plural(totals.activity.client_ops, "operation"))?;
     }
     for progress in report.searches.values() {
-        row("search", &progress.to_string())?;
+        if progress.runs > 0 {
+            row("search", &progress.to_string())?;
+        }
+        if let Some(corpus) = progress.of_corpus() {
+            row("corpus", &corpus)?;
+        }
     }
     if stats {
         print_stats(&mut row, totals)?;

@@ -42,7 +42,7 @@ const OPTION_GROUPS: [(&str, &str); 6] = [
 const EXAMPLES: [&str; 35] = [
     "run --seeds 1000 --keep-going --json report.json",
     "run --time 10m --first-seed nightly-42 --profile ext4",
-    "run --time 1h --corpus corpus",
+    "run --full --time 1h --corpus corpus",
     "replay 0x2a --trace --html run.html",
     "replay run.rec --crash 57-12 --into crashed",
     "shrink 0x2a",

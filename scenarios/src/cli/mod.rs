@@ -15,6 +15,7 @@ mod tools;
 
 pub use compare::{CompareArgs, CopyArgs, OldOrNewArgs};
 pub use faults::FaultArgs;
+pub use options::JsonOption;
 pub use programs::*;
 pub use recorder::RecorderArgs;
 pub use shell::{

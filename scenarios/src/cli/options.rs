@@ -26,7 +26,7 @@ pub struct JsonOption {
 impl JsonOption {
     /// The report's sink and the stream for human readers, for a command without other outputs.
     pub fn open(&self) -> Result<(Option<Sink>, Out), Error> {
-        let ([json], out) = sinks([("--json", self.path.as_deref())])?;
+        let ([json], out) = sinks([&self.path])?;
         Ok((json, out))
     }
 }

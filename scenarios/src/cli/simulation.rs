@@ -27,6 +27,10 @@ pub struct RunArgs {
     /// unlimited with --time]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub seeds: Option<u64>,
+    /// Run the whole default campaign, also with --seeds or --corpus. --seeds then counts its rounds,
+    /// in which the search and the short scenarios have many seeds
+    #[arg(long, conflicts_with = "scenario")]
+    pub full: bool,
     /// First seed: a number, or any other string, which is hashed
     #[arg(long, value_name = "S", default_value = "1")]
     pub first_seed: Seed,
@@ -59,7 +63,8 @@ pub struct RunArgs {
     /// Run shard K of N, counted from 0; combine the reports with `merge`
     #[arg(long, value_name = "K/N")]
     pub shard: Option<Shard>,
-    /// Run the search, begin with the plans in this directory, and leave its best plans there
+    /// Give the search the plans in this directory, and leave its best plans there. Without --full
+    /// or --scenario, only the search runs
     #[arg(long, value_name = "DIR")]
     pub corpus: Option<PathBuf>,
     /// Directory for the seed files and HTML reports of failures
@@ -167,7 +172,7 @@ pub struct KeepArgs {
 
 #[derive(Debug, Args)]
 pub struct RegressArgs {
-    /// Directory of seed files (*.toml) and plans (*.plan)
+    /// Directory of seed files (*.toml) and plans (*.plan), or one such file
     #[arg(default_value = "seeds")]
     pub dir: PathBuf,
     /// Number of files to run in parallel [default: one per core]
@@ -179,7 +184,7 @@ pub struct RegressArgs {
 
 #[derive(Debug, Args)]
 pub struct RenewArgs {
-    /// Seed files in which a seeded bug no longer gives the expected failure
+    /// Seed files in which a seeded bug no longer gives the expected failure, or directories of them
     #[arg(value_name = "FILE", required = true)]
     pub files: Vec<PathBuf>,
     /// Maximum number of plans to try for each file

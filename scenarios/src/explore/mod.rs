@@ -118,9 +118,6 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
     let mut progress = Progress::new("recoveries", None);
     let clock = Stopwatch::start();
     for (scenario, mut plan) in chosen {
-        if interrupt::requested() {
-            break;
-        }
         let bounds = Bounds {
             level: level.min(scenario.level_max()),
             depth: search.depth.unwrap_or(2),
@@ -142,7 +139,7 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
         let wall = started.elapsed();
         let mut violations = Vec::new();
         for (number, found) in explored.violations.iter().enumerate() {
-            violations.push(save_violation(args, scenario, number, found)?);
+            violations.push(save_violation(args, scenario, number, found));
         }
         let mut workload = WorkloadReport {
             scenario: scenario.name.to_owned(),
@@ -183,7 +180,7 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
 
     print_total(&mut out, &reports, clock.elapsed())?;
     out.flush()?;
-    json::write(json, &reports)?;
+    json::write(json, &reports);
     if search.require_complete && reports.iter().any(|workload| !workload.complete) {
         return Ok(status(&reports).or(Status::Unproven));
     }
@@ -197,7 +194,7 @@ fn save_violation(
     scenario: &NamedPlan,
     number: usize,
     found: &Counterexample,
-) -> Result<Violation, Error> {
+) -> Violation {
     let mutant = args.planted.mutant;
     let verdict = Verdict::Fail(found.violation.invariant);
     let file = SeedFile {
@@ -220,16 +217,14 @@ fn save_violation(
         scenario.name,
         number + 1
     );
-    let path = args.out.join(name);
-    files::write(&path, &file)?;
-    Ok(Violation {
+    Violation {
         invariant: found.violation.invariant.name().to_owned(),
         rule: Some(rule_of(found, mutant).to_string()),
         crash_point: found.crash_point(),
-        file: path.to_string_lossy().into_owned(),
+        file: files::attach(&args.out.join(name), &file).unwrap_or_default(),
         detail: found.violation.detail.clone(),
         replayed: found.replayed.to_string(),
-    })
+    }
 }
 
 /// A counterexample names only its invariant. A replay of its plan names the rule.

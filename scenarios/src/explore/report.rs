@@ -54,6 +54,7 @@ pub struct Violation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule: Option<String>,
     pub crash_point: String,
+    /// Empty if the file could not be written.
     pub file: String,
     pub detail: String,
     /// The verdict of replaying the seed file `file`. It should be a failure of `invariant`.
@@ -129,7 +130,9 @@ impl Violation {
             writeln!(out, "      a replay gives {}", self.replayed)?;
         }
         let command = cli::replay_command(self.file.as_ref(), mutant);
-        writeln!(out, "      {command} --trace")?;
+        if !self.file.is_empty() {
+            writeln!(out, "      {command} --trace")?;
+        }
         Ok(())
     }
 
@@ -149,7 +152,7 @@ pub fn print_total(out: &mut Out, all: &[WorkloadReport], wall: Duration) -> Res
     let sum = |count: fn(&WorkloadReport) -> u64| all.iter().map(count).sum::<u64>();
     writeln!(
         out,
-        "{}: {} at {}, {} images, {} recoveries, {} in {}",
+        "{}: {} at {}, {} images, {} recoveries, {} in {}{}",
         plural(all.len() as u64, "workload"),
         plural(sum(|one| one.states), "state"),
         plural(sum(|one| one.crash_points), "crash point"),
@@ -157,6 +160,11 @@ pub fn print_total(out: &mut Out, all: &[WorkloadReport], wall: Duration) -> Res
         grouped(sum(|one| one.recoveries)),
         plural(sum(|one| one.violations.len() as u64), "violation"),
         seconds(wall),
+        if all.iter().any(|one| one.interrupted) {
+            "; interrupted"
+        } else {
+            ""
+        },
     )?;
     Ok(())
 }

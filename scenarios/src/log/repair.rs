@@ -81,7 +81,7 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
             .as_ref()
             .map(|after| VerifyReport::new(inspector.dir(), after)),
     };
-    json::write(json, &report)?;
+    json::write(json, &report);
     // A repair that leaves the rest to the member's peers has done its part.
     let is_clean = after
         .as_ref()

@@ -22,7 +22,7 @@ pub fn verify(args: &LogArgs) -> Result<Status, Error> {
     let findings = Findings::of(&inspector)?;
     print(&mut out, inspector.dir(), &findings)?;
     out.flush()?;
-    json::write(json, &VerifyReport::new(inspector.dir(), &findings))?;
+    json::write(json, &VerifyReport::new(inspector.dir(), &findings));
     Ok(Status::broken_if(!findings.is_clean()))
 }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 
+use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::shard::Shard;
 
@@ -16,9 +17,11 @@ use crate::campaign::report::CampaignReport;
 use crate::campaign::turns::Shares;
 use crate::cli::MergeArgs;
 use crate::error::Error;
-use crate::json::hex;
+use crate::json::{Number, hex};
 use crate::out::Out;
 use crate::status::Status;
+
+const SMALLER: &str = "run with fewer --seeds or less --time than another shard";
 
 impl Report for CampaignReport {
     fn shard(&self) -> Option<Shard> {
@@ -31,7 +34,19 @@ impl Report for CampaignReport {
     }
 
     fn is_interrupted(&self) -> bool {
-        self.interrupted
+        self.early_end().is_some()
+    }
+
+    fn is_smaller_than(&self, other: &Self) -> bool {
+        let budget = |report: &Self| report.shard.as_ref()?.budget;
+        let limit = |limit: Option<Number>| limit.map_or(u64::MAX, |it| it.0);
+        budget(self).zip(budget(other)).is_some_and(|(own, other)| {
+            if self.not_run == Some(Number(0)) {
+                limit(own.rounds) < limit(other.rounds)
+            } else {
+                limit(own.time_ms) < limit(other.time_ms)
+            }
+        })
     }
 
     fn difference(&self, other: &Self) -> Option<&'static str> {
@@ -53,6 +68,12 @@ impl Report for CampaignReport {
         self.totals.add(other.totals);
         self.jobs += other.jobs;
         self.interrupted |= other.interrupted;
+        self.error = self.error.take().or(other.error);
+        let counts = self.not_run.zip(other.not_run);
+        self.not_run = counts.map(|(own, other)| Number(own.0.saturating_add(other.0)));
+        self.skipped.extend(other.skipped);
+        self.skipped.sort();
+        self.skipped.dedup();
         let (all, more) = self.shard.as_mut().zip(other.shard).expect("two shards");
         all.runs.extend(more.runs);
         for (scenario, labels) in more.reached.into_iter().flatten() {
@@ -90,6 +111,13 @@ impl Report for CampaignReport {
                 nth,
             )
         });
+        self.inconclusive = self.gaps();
+        if let Some(absent) = shards.absent() {
+            self.inconclusive.push(format!("absent shards: {absent}"));
+            self.not_run = None;
+        }
+        self.inconclusive
+            .extend(shards.smaller().map(|it| format!("{it}: {SMALLER}")));
         print(self, shards, out)?;
         Ok(self.status())
     }
@@ -129,19 +157,24 @@ fn print(report: &CampaignReport, shards: &Shards, out: &mut Out) -> Result<(), 
             "  partial   {interrupted}: interrupted before the last seed"
         )?;
     }
+    let smaller = shards.smaller().map(|it| format!("{it}: {SMALLER}"));
+    for what in [report.error.clone(), smaller, report.not_run_in_words()]
+        .iter()
+        .flatten()
+    {
+        writeln!(out, "  partial   {}", safe_line(what))?;
+    }
     for missed in &totals.missed {
         writeln!(out, "  missed    {missed}")?;
     }
     for failure in &totals.failures {
-        writeln!(
-            out,
-            "FAIL {} {:#x} {}: {}\n  file      {}",
-            failure.scenario,
-            failure.seed.0,
-            failure.rule(),
-            failure.detail,
-            failure.file
-        )?;
+        writeln!(out, "{}", failure.headline())?;
+        if !failure.file.is_empty() {
+            writeln!(out, "  file      {}", safe_line(&failure.file))?;
+        }
+        if let Some(command) = &failure.portable {
+            writeln!(out, "  portable  {}", safe_line(command))?;
+        }
     }
     Ok(())
 }

@@ -43,8 +43,12 @@ pub fn merge(args: &MergeArgs) -> Result<Status, Error> {
 trait Report: Serialize + DeserializeOwned {
     /// `None` if it is not the report of a shard.
     fn shard(&self) -> Option<Shard>;
-    /// Whether a signal stopped the shard.
+    /// Whether a signal or an error stopped the shard.
     fn is_interrupted(&self) -> bool;
+    /// Whether the shard has done less than it would have with the limits of `_other`.
+    fn is_smaller_than(&self, _other: &Self) -> bool {
+        false
+    }
     /// An error message if `other` is not a shard of the same campaign or search.
     fn difference(&self, other: &Self) -> Option<&'static str>;
     /// Whether `_repeated`, a second report of a shard that was already added, has other results.
@@ -88,6 +92,15 @@ fn merge_as<R: Report>(args: &MergeArgs, reports: Vec<Value>) -> Result<Status, 
     }
     // If a shard was interrupted and run again, the finished run counts.
     parts.sort_by_key(|(.., report)| report.is_interrupted());
+    for (_, shard, report) in &parts {
+        if !report.is_interrupted()
+            && parts
+                .iter()
+                .any(|(.., other)| report.is_smaller_than(other))
+        {
+            shards.smaller.insert(shard.number);
+        }
+    }
     let mut merged: Option<R> = None;
     for (path, shard, report) in parts {
         let is_new = shards.add(path, shard)?;
@@ -114,7 +127,7 @@ fn merge_as<R: Report>(args: &MergeArgs, reports: Vec<Value>) -> Result<Status, 
     let mut merged = merged.expect("clap requires at least one file");
     let status = merged.conclude(&shards, args, &mut out)?;
     out.flush()?;
-    json::write(json, &merged)?;
+    json::write(json, &merged);
     let is_incomplete = args.require_complete && merged.is_conclusive() == Some(false);
     if is_incomplete || shards.absent().is_some() || shards.interrupted().is_some() {
         return Ok(status.or(Status::Unproven));
@@ -167,6 +180,7 @@ struct Shards {
     total: u64,
     given: BTreeSet<u64>,
     interrupted: BTreeSet<u64>,
+    smaller: BTreeSet<u64>,
 }
 
 impl Shards {
@@ -191,6 +205,11 @@ impl Shards {
     /// Those that a signal stopped, in the same form.
     fn interrupted(&self) -> Option<String> {
         self.list(self.interrupted.iter().copied())
+    }
+
+    /// Those that had lower limits than another one.
+    fn smaller(&self) -> Option<String> {
+        self.list(self.smaller.iter().copied())
     }
 
     fn list(&self, mut numbers: impl Iterator<Item = u64>) -> Option<String> {

@@ -17,7 +17,7 @@ use crate::causes::Cause;
 use crate::cli::MutantsArgs;
 use crate::clock::Stopwatch;
 use crate::error::Error;
-use crate::interrupt;
+use crate::interrupt::{self, Interruption};
 use crate::json;
 use crate::out::Out;
 use crate::out::progress::Progress;
@@ -35,7 +35,7 @@ pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
 
     let mut report = JsonReport::default();
     let mut progress = Progress::new("seeded bugs", Some(chosen.len() as u64));
-    for mutant in chosen {
+    for &mutant in &chosen {
         let clock = Stopwatch::start();
         let explored = hunt::by_exploring(args, mutant)?;
         let run = hunt::by_running(args, mutant)?;
@@ -77,8 +77,9 @@ pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
         grouped(survived),
         grouped(impossible_bugs.len() as u64),
     )?;
-    out.flush()?;
-    json::write(json, &report)?;
+    report.interruption =
+        Interruption::print(&mut out, chosen.len() as u64 - planted, "seeded bug")?;
+    json::write(json, &report);
     Ok(Status::broken_if(survived > 0))
 }
 
@@ -87,6 +88,8 @@ pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
 struct JsonReport {
     mutants: Vec<MutantReport>,
     survived: Vec<&'static str>,
+    #[serde(flatten)]
+    interruption: Interruption,
 }
 
 /// A known bug, and the results of the searches for it.

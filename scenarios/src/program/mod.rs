@@ -12,6 +12,7 @@ mod settings;
 mod trust;
 
 pub use kill::kill;
+pub use named_files::named_paths;
 pub use replay::replay;
 pub use reporter::{replay_command, status, text_options};
 
@@ -25,8 +26,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cli::{ExploreArgs, RecordArgs, TestArgs};
 use crate::error::Error;
-use crate::files::{self, DEFAULT_DIR};
+use crate::files::DEFAULT_DIR;
 use crate::interrupt;
+use crate::out::Sink;
 use crate::status::Status;
 use reporter::{Outputs, Reporter};
 use resume::{Definition, ResumeFile};
@@ -75,6 +77,7 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
 }
 
 pub fn record(args: &RecordArgs) -> Result<Status, Error> {
+    let sink = Sink::file(&args.out)?;
     let test = settings::program(&args.program, &args.copy, &args.storage)
         .with(&args.setup, Test::setup)
         .with(args.recorder.backend, Test::recorder);
@@ -83,7 +86,7 @@ pub fn record(args: &RecordArgs) -> Result<Status, Error> {
         Err(status) => return Ok(status),
     };
     let file = &args.out;
-    recording.save(file).map_err(Error::io("write", file))?;
+    sink.save(&recording)?;
     trust::remember(file);
     crate::out::note(&format!("{}: {}", file.display(), size(&recording)));
     Ok(Status::Ok)
@@ -191,20 +194,12 @@ fn if_saved(saved: Result<PathBuf, Error>) -> Option<PathBuf> {
 
 /// Saves a recording as `STEM-HASH.rec`. Many programs are called `sh` or `java`, and the `replay`
 /// command of an earlier report must keep meaning the same files.
-#[allow(clippy::disallowed_methods)] // The command line's own files are real.
 fn save_under_own_name(recording: &Recording, stem: &Path) -> Result<PathBuf, Error> {
-    files::prepare_dir(stem.parent().unwrap_or(stem))?;
     let rest = format!("{:?} {:?}", recording.command, recording.owners);
     let hash = xxh3_64_with_seed(rest.as_bytes(), recording.fingerprint());
     let mut file = stem.as_os_str().to_owned();
     file.push(format!("-{hash:016x}.rec"));
     let file = PathBuf::from(file);
-    // Shards that run side by side save the same recording under the same name.
-    let partial = file.with_extension(format!("{}.tmp", std::process::id()));
-    let saved = recording.save(&partial);
-    if let Err(error) = saved.and_then(|()| std::fs::rename(&partial, &file)) {
-        let _ = std::fs::remove_file(&partial); // It may not exist.
-        return Err(Error::io("write", file)(error));
-    }
+    Sink::file(&file)?.save(recording)?;
     Ok(file)
 }

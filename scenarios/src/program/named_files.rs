@@ -19,6 +19,17 @@ pub fn named_files(
     texts: &[OsString],
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<BTreeMap<String, String>, Error> {
+    let hashed = |path: &PathBuf| {
+        let hash = hash(path).map_err(Error::io("read", path))?;
+        Ok((path.display().to_string(), hash))
+    };
+    named_paths(texts, variable).iter().map(hashed).collect()
+}
+
+pub fn named_paths(
+    texts: &[OsString],
+    variable: impl Fn(&str) -> Option<String>,
+) -> BTreeSet<PathBuf> {
     let search_path = variable("PATH").unwrap_or_default();
     let mut paths = BTreeSet::from_iter(texts.iter().map(PathBuf::from));
     for word in words(texts) {
@@ -30,12 +41,8 @@ pub fn named_files(
         }
         paths.insert(path);
     }
-    let hashed = |path: &PathBuf| {
-        let hash = hash(path).map_err(Error::io("read", path))?;
-        Ok((path.display().to_string(), hash))
-    };
-    let files = paths.iter().filter(|path| path.is_file());
-    files.map(hashed).collect()
+    paths.retain(|path| path.is_file());
+    paths
 }
 
 fn words(texts: &[OsString]) -> BTreeSet<String> {

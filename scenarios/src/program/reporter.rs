@@ -17,7 +17,7 @@ use crate::cli::{self, CrashCheckArgs, SearchArgs};
 use crate::error::Error;
 use crate::interrupt;
 use crate::out::progress::Progress;
-use crate::out::{Out, Sink, sinks, style};
+use crate::out::{Out, Sink, delivered, sinks, style};
 use crate::page;
 use crate::status::Status;
 
@@ -30,10 +30,7 @@ pub(super) struct Outputs {
 
 impl Outputs {
     pub fn open(args: &SearchArgs) -> Result<Self, Error> {
-        let ([json, page], out) = sinks([
-            ("--json", args.json.path.as_deref()),
-            ("--html", args.html.as_deref()),
-        ])?;
+        let ([json, page], out) = sinks([&args.json.path, &args.html])?;
         Ok(Outputs { json, page, out })
     }
 }
@@ -73,6 +70,11 @@ impl Reporter<'_> {
         result.report.shard = args.shard; // `merge` takes even `--shard 0/1`
         result.report.notes.extend(self.options.note());
         result.report.interrupted = interrupt::requested();
+        if result.report.interrupted {
+            result
+                .report
+                .leave_out("the rest of the search, which a signal interrupted".to_owned());
+        }
         self.save(&mut result, ensure_saved);
         faults::save(&mut result.report, &fault_runs);
         let report = &result.report;
@@ -91,12 +93,13 @@ impl Reporter<'_> {
         if let Some(file) = report.recording_file.as_ref().filter(|_| args.verbose) {
             print(format!("Recording: {file}"))?;
         }
-        if let (Some(page), Some(path)) = (outputs.page, &args.html) {
-            page.write(page::of_program(&result)?.as_bytes())?;
+        if let (Some(page), Some(path)) = (outputs.page, &args.html)
+            && delivered(page::of_program(&result)).is_some_and(|html| page.write(html.as_bytes()))
+        {
             print(format!("HTML report: {}", path.display()))?;
         }
         outputs.out.flush()?;
-        crate::json::write(outputs.json, &result.report)?;
+        crate::json::write(outputs.json, &result.report);
         Ok(status(&result.report, args.require_complete))
     }
 

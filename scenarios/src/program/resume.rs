@@ -2,11 +2,9 @@
 //!
 //! A verdict holds only for the check that gave it. So the file has a hash of the options that
 //! define the check and the program, and of each file that they name.
-#![allow(clippy::disallowed_methods)] // The command line's own files are real.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use afterimage_recorder::Resume;
@@ -166,18 +164,10 @@ impl ResumeFile {
             search,
         };
         let text =
-            serde_json::to_vec(&file).map_err(|error| Error::in_file(recording_file, error))?;
+            serde_json::to_string(&file).map_err(|error| Error::in_file(recording_file, error))?;
         // Named by its contents: shards and other checks of one recording each have their own.
-        let dir = Path::new(DEFAULT_DIR);
-        let path = dir.join(format!("{:016x}.resume", xxh3_64(&text)));
-        files::prepare_dir(dir)?;
-        let write = || -> io::Result<()> {
-            let mut partial = tempfile::NamedTempFile::new_in(dir)?;
-            partial.write_all(&text)?;
-            partial.persist(&path)?;
-            Ok(())
-        };
-        write().map_err(Error::io("write", &path))?;
+        let path = Path::new(DEFAULT_DIR).join(format!("{:016x}.resume", xxh3_64(text.as_bytes())));
+        files::write(&path, &text)?;
         Ok(path)
     }
 }

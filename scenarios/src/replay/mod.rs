@@ -44,11 +44,11 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     let mutant_name = mutant.map(|mutant| mutant.name);
     let loaded = load_plan(&args.seed_or_file, args.scenario.as_deref(), args.profile)?;
     let ([json, history, page, events, perfetto], mut out) = sinks([
-        ("--json", args.json.path.as_deref()),
-        ("--history", args.history.as_deref()),
-        ("--html", args.html.as_deref()),
-        ("--events", args.events.as_deref()),
-        ("--perfetto", args.perfetto.as_deref()),
+        &args.json.path,
+        &args.history,
+        &args.html,
+        &args.events,
+        &args.perfetto,
     ])?;
     if loaded.file.is_none() {
         files::prepare_dir(Path::new(DEFAULT_DIR))?;
@@ -65,19 +65,14 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         require_effects(&mut report);
     }
 
-    if let (Some(sink), Some(history)) = (history, &report.history) {
-        sink.write(history.to_string().as_bytes())?;
-    }
-
     let invariant = report
         .violation
         .as_ref()
         .map(|found| found.rule.invariant());
     let has_failed = matches!(report.verdict, Verdict::Fail(_));
-    // Save a failing plan that has no file yet. `report.resolved` is the plan as it actually ran.
-    let (command, file) = if loaded.file.is_none() && has_failed {
+    // A failing plan that has no file yet gets one, after its verdict is printed.
+    let (command, mut file) = if loaded.file.is_none() && has_failed {
         let path = Path::new(DEFAULT_DIR).join(seed::file::name(&report.resolved, mutant));
-        files::write(&path, &seed::file::of_failure(&report, mutant))?;
         // The file includes the disk profile, so the command needs no `--profile`.
         (cli::replay_command(&path, mutant_name), Some(path))
     } else {
@@ -96,15 +91,26 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     let expected = loaded.expect.iter().find(applies).map(|e| e.verdict);
     print(&mut out, report, expected, &seconds(wall))?;
     print_notes(&mut out, &loaded, mutant, report)?;
+    if loaded.file.is_none() {
+        file.take_if(|path| files::attach(path, &seed::file::of_failure(report, mutant)).is_none());
+    }
     if invariant.is_some() {
-        writeln!(out, "  replay    {}", run.replay)?;
-        if loaded.file.is_some() && has_failed {
+        let is_unsaved = has_failed && file.is_none();
+        if !is_unsaved {
+            writeln!(out, "  replay    {}", run.replay)?;
+        }
+        if is_unsaved || loaded.file.is_some() && has_failed {
             // The file is local, so also print a command that works on any machine.
             writeln!(out, "  portable  {}", packed_command(report, mutant)?)?;
         }
     }
-    write_events(&run, page, events, perfetto)?;
-    print_paths(&mut out, args)?;
+    if let (Some(sink), Some(history)) = (history, &report.history) {
+        sink.write(history.to_string().as_bytes());
+    }
+    write_events(&run, page, events, perfetto);
+    if !crate::out::is_any_lost() {
+        print_paths(&mut out, args)?;
+    }
     out.flush()?;
     let json_report = JsonReport {
         scenario: &report.resolved.scenario,
@@ -124,7 +130,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         wall_s: json::seconds(wall),
         idle_steps: idle_steps(report),
     };
-    json::write(json, &json_report)?;
+    json::write(json, &json_report);
     Ok(Status::of(report.verdict))
 }
 
@@ -197,26 +203,20 @@ fn same_command(args: &ReplayArgs, plan: &Plan) -> String {
 }
 
 /// Writes all events of the run, in the forms that were asked for.
-fn write_events(
-    run: &Explained,
-    page: Option<Sink>,
-    events: Option<Sink>,
-    perfetto: Option<Sink>,
-) -> Result<(), Error> {
+fn write_events(run: &Explained, page: Option<Sink>, events: Option<Sink>, perfetto: Option<Sink>) {
     if page.is_none() && events.is_none() && perfetto.is_none() {
-        return Ok(());
+        return;
     }
     let document = run.document();
     if let Some(sink) = events {
-        sink.write(json_lines(&document).as_bytes())?;
+        sink.write(json_lines(&document).as_bytes());
     }
     if let Some(sink) = perfetto {
-        sink.write(perfetto::trace(&document).to_string().as_bytes())?;
+        sink.write(perfetto::trace(&document).to_string().as_bytes());
     }
     if let Some(sink) = page {
-        sink.write(run.html(&document).as_bytes())?;
+        sink.write(run.html(&document).as_bytes());
     }
-    Ok(())
 }
 
 /// Names the files that `write_events` has written.

@@ -1,20 +1,21 @@
 //! Reads seed files, and makes and names those of failed runs. A *seed file* is a TOML file with
 //! the plan of a simulated run (its settings and faults), and the verdict expected of a replay.
 
-use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use afterimage_disk::__private::safe_line;
 use afterimage_disk::disk::Profile;
-use afterimage_disk::recording;
-use afterimage_sim::__private::{Outcome, Plan, StoredPlan, is_hand_written};
+use afterimage_sim::__private::plans::{self, Listing, text_of};
+use afterimage_sim::__private::{FileError, Outcome, Plan, StoredPlan, is_hand_written};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::is_known;
 
 use super::{PACKED_PREFIX, SeedOrFile};
 use crate::error::{Error, one_line};
-use crate::files;
-use crate::out::packed;
+use crate::out::style::{YELLOW, styled};
+use crate::out::{Out, packed};
 
 /// A seed file or a bare plan, as read from a file.
 pub struct PlanFile {
@@ -25,22 +26,6 @@ pub struct PlanFile {
 
 pub fn read(path: &Path) -> Result<PlanFile, Error> {
     parse(&text_of(path)?, path)
-}
-
-pub fn text_of(path: &Path) -> Result<String, Error> {
-    let bytes = files::read(path)?;
-    let unmarked = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
-    if unmarked.starts_with(recording::FORMAT.as_bytes()) {
-        return Err(Error::in_file(
-            path,
-            "this is not a plan; for a recording, use `explore FILE`, or \
-                   `replay FILE --crash ID --into DIR`",
-        ));
-    }
-    let text = files::decode_leniently(bytes);
-    let text = text.map_err(|what| Error::in_file(path, format!("this is not a plan: {what}")))?;
-    // A carriage return alone ends a line too.
-    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// The scenario of a seed file, even one that this program lacks. `None` if it cannot be read;
@@ -55,40 +40,29 @@ pub fn scenario_of(source: &SeedOrFile) -> Option<String> {
     Some(text.parse::<StoredPlan>().ok()?.plan.scenario)
 }
 
-/// What a directory of seed files holds, in the order of the names.
-#[derive(Default)]
-pub struct Listing {
-    /// Named `*.toml` or `*.plan`, in any case.
-    pub seed_files: Vec<PathBuf>,
-    /// Subdirectories and other files, except for hidden ones and `*.md`.
-    pub others: Vec<PathBuf>,
-}
-
+/// Refuses a directory without any plan.
 pub fn list(dir: &Path) -> Result<Listing, Error> {
-    let mut paths = Vec::new();
-    for entry in fs::read_dir(dir).map_err(Error::io("read", dir))? {
-        paths.push(entry.map_err(Error::io("read", dir))?.path());
-    }
-    paths.sort();
-    let mut listing = Listing::default();
-    for path in paths {
-        let has_extension = |end| {
-            path.extension()
-                .is_some_and(|own| own.eq_ignore_ascii_case(end))
-        };
-        let is_hidden = path
-            .file_name()
-            .is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
-        if (has_extension("toml") || has_extension("plan")) && !path.is_dir() {
-            listing.seed_files.push(path);
-        } else if !is_hidden && !has_extension("md") {
-            listing.others.push(path);
-        }
-    }
-    if listing.seed_files.is_empty() {
+    let listing = plans::list(dir)?;
+    if listing.plans.is_empty() {
         return Err(Error::NoSeedFiles(dir.to_owned()));
     }
     Ok(listing)
+}
+
+/// Names what is not run, and returns the paths for a JSON report.
+pub fn print_skipped(out: &mut Out, skipped: &[FileError]) -> Result<Vec<String>, Error> {
+    for file in skipped {
+        writeln!(
+            out,
+            "{} {}",
+            styled(YELLOW, "skip"),
+            safe_line(&file.to_string())
+        )?;
+    }
+    Ok(skipped
+        .iter()
+        .map(|it| it.path.display().to_string())
+        .collect())
 }
 
 /// The plan as one argument of `replay`.

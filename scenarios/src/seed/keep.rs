@@ -1,14 +1,17 @@
 //! `afterimage keep` turns a failure into a regression test. It reruns the plan, shrinks it, and
 //! saves it as a seed file in the directory that `afterimage regress` runs.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{Plan, Runner, StoredPlan};
+use afterimage_sim::__private::atomic::Replacement;
+use afterimage_sim::__private::{Plan, Runner, StoredPlan, plans};
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::RunOptions;
+use afterimage_sim::shrink::StopReason;
 use afterimage_sim::verdict::Verdict;
+use anstream::adapter::strip_str;
 use clap::Parser;
 
 use super::file;
@@ -58,6 +61,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
         };
         return Err(Error::Other(format!("{how}: nothing to keep")));
     };
+    files::prepare_dir(&args.dir)?;
     // If the plan passes without the planted bug (`mutant`), the shrunk plan must do so too.
     // `goal.others` lists such further runs, each as (planted bug, verdict).
     let passes =
@@ -105,13 +109,17 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
         out.flush()?;
         return Ok(Status::Ok);
     }
-    std::fs::create_dir_all(&args.dir).map_err(Error::io("create", &args.dir))?;
     let rule = smallest.report.rule().unwrap_or(invariant.into());
     let name = mutant.map_or(rule.name(), |mutant| mutant.name);
-    let path = unused_path(&args.dir, name, &plan.scenario);
-    files::write(&path, &file)?;
+    let path = save(&args.dir, name, &file)?;
     let steps = plural(plan.steps.len() as u64, "step");
     writeln!(out, "{}: {steps}, {rule}: {detail}", path.display())?;
+    if smallest.end == StopReason::Stopped {
+        writeln!(
+            out,
+            "Shrinking was interrupted, so the plan may not be minimal."
+        )?;
+    }
     if mutant.is_none() {
         let what = "The file expects a pass, so `regress` fails until the bug is fixed.";
         writeln!(out, "{what}")?;
@@ -126,15 +134,15 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
 
 /// Finds a file that already has this plan and these expectations, whatever its seed.
 fn find_duplicate(dir: &Path, file: &StoredPlan) -> Result<Option<PathBuf>, Error> {
-    if !dir.exists() {
-        return Ok(None);
-    }
-    let existing = match file::list(dir) {
-        Err(Error::NoSeedFiles(_)) => return Ok(None),
-        result => result?,
-    };
-    for path in existing.seed_files {
-        let mut other = file::read(&path)?.file;
+    for path in plans::list(dir)?.plans {
+        let mut other = match file::read(&path) {
+            Ok(other) => other.file,
+            // The new failure is worth keeping, whatever is wrong with an older file.
+            Err(error) => {
+                crate::error::print(&error.to_string());
+                continue;
+            }
+        };
         other.plan.seed = file.plan.seed;
         if other.plan == file.plan && file.expect.iter().all(|e| other.expect.contains(e)) {
             return Ok(Some(path));
@@ -143,16 +151,26 @@ fn find_duplicate(dir: &Path, file: &StoredPlan) -> Result<Option<PathBuf>, Erro
     Ok(None)
 }
 
-fn unused_path(dir: &Path, name: &str, scenario: &str) -> PathBuf {
-    let mut names = (1..).map(|number| match number {
+/// Never replaces a file, even if another `keep` chooses the same name at the same time.
+fn save(dir: &Path, name: &str, file: &StoredPlan) -> Result<PathBuf, Error> {
+    let scenario = &file.plan.scenario;
+    let names = (1..).map(|number| match number {
         1 => dir.join(format!("{name}-{scenario}.toml")),
         more => dir.join(format!("{name}-{scenario}-{more}.toml")),
     });
-    let free = names.find(|path| !path.exists());
-    free.expect("there are more numbers than files")
+    for path in names.filter(|path| path.symlink_metadata().is_err()) {
+        match Replacement::of(&path, file.to_string().as_bytes()).and_then(Replacement::commit_new)
+        {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists && path.exists() => {}
+            Err(error) => return Err(Error::io("write", path)(error)),
+            Ok(()) => return Ok(path),
+        }
+    }
+    unreachable!("there are more numbers than files")
 }
 
 /// Parses the first `replay` command in a campaign's output that names a seed or an existing file.
+/// A `portable` command comes before the others, because only failures have one.
 /// Its arguments are read as those of `keep`, which has no `--trace`.
 fn from_log(log: &str, args: &KeepArgs) -> Option<KeepArgs> {
     #[derive(Parser)]
@@ -160,11 +178,19 @@ fn from_log(log: &str, args: &KeepArgs) -> Option<KeepArgs> {
         #[command(flatten)]
         args: KeepArgs,
     }
-    let commands = log.lines().filter_map(|line| line.split_once(" replay "));
+    let log = strip_str(log).to_string();
+    let mut commands = Vec::from_iter(
+        log.split(['\n', '\r'])
+            .filter_map(|line| line.rsplit_once(" replay ")),
+    );
+    commands.sort_by_key(|(before, _)| !before.contains("portable "));
     commands
+        .into_iter()
         .filter_map(|(_, rest)| {
-            let words = rest.split_whitespace().filter(|word| *word != "--trace");
-            Line::try_parse_from(["keep"].into_iter().chain(words)).ok()
+            let words = shlex::split(rest)?
+                .into_iter()
+                .filter(|word| word != "--trace");
+            Line::try_parse_from(["keep".to_owned()].into_iter().chain(words)).ok()
         })
         .map(|line| line.args)
         .find(|found| {

@@ -18,10 +18,11 @@ use serde::Serialize;
 use super::file::{self, PlanFile};
 use crate::cli::{self, RegressArgs};
 use crate::error::Error;
+use crate::interrupt::{self, Interruption};
+use crate::json;
 use crate::out::progress::Progress;
-use crate::out::style::{GREEN, RED, YELLOW, styled};
+use crate::out::style::{GREEN, RED, styled};
 use crate::status::Status;
-use crate::{interrupt, json};
 
 /// One expectation of one file.
 struct Case<'a> {
@@ -37,23 +38,17 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
     let listing = file::list(&args.dir)?;
     let read = |path: PathBuf| file::read(&path).map(|file| (path, file));
     let files = listing
-        .seed_files
+        .plans
         .into_iter()
         .map(read)
         .collect::<Result<Vec<_>, _>>()?;
     let cases = cases(&files)?;
     let (json, mut out) = args.json.open()?;
 
-    let mut report = JsonReport::default();
-    for path in &listing.others {
-        let why = if path.is_dir() {
-            "a directory"
-        } else {
-            "not named *.toml or *.plan"
-        };
-        writeln!(out, "{} {}: {why}", styled(YELLOW, "skip"), path.display())?;
-        report.skipped.push(path.to_string_lossy().into_owned());
-    }
+    let mut report = JsonReport {
+        skipped: file::print_skipped(&mut out, &listing.skipped)?,
+        ..JsonReport::default()
+    };
     let mut progress = Progress::new("expectations", Some(cases.len() as u64));
     let (mut missed, mut idle) = (Vec::new(), Vec::new());
     let write_error = pool::in_order(
@@ -84,6 +79,16 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
     );
     drop(progress);
     write_error.map_or(Ok(()), Err)?;
+    // A signal between two expectations of a file must not hide that the first one failed.
+    if !missed.is_empty() {
+        let mut ends = cases.iter().filter(|case| case.is_last_of_file);
+        let case = ends
+            .nth(report.files as usize)
+            .expect("its file is unfinished");
+        writeln!(out, "{}", result_of_file(case, &missed, &idle))?;
+        report.files += 1;
+        report.failures.append(&mut missed);
+    }
 
     let skipped = match report.skipped.len() {
         0 => String::new(),
@@ -96,8 +101,8 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
         report.passed,
         report.files - report.passed
     )?;
-    out.flush()?;
-    json::write(json, &report)?;
+    report.interruption = Interruption::print(&mut out, files.len() as u64 - report.files, "file")?;
+    json::write(json, &report);
     Ok(Status::broken_if(!report.failures.is_empty()))
 }
 
@@ -111,6 +116,8 @@ struct JsonReport {
     /// What the directory has besides seed files.
     skipped: Vec<String>,
     idle_steps: Vec<IdleStepOfFile>,
+    #[serde(flatten)]
+    interruption: Interruption,
 }
 
 #[derive(Serialize)]

@@ -6,23 +6,25 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{Outcome, Plan, Runner, near, with_plan};
+use afterimage_sim::__private::plans::replace_plan;
+use afterimage_sim::__private::{Outcome, Plan, Runner, near};
 use afterimage_sim::mutants;
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::run::RunOptions;
 use afterimage_sim::runner::pool;
 use afterimage_sim::verdict::Verdict;
 
+use super::file::{self, PlanFile};
 use super::load::draw;
+use super::regress;
 use super::regress::Replayed;
-use super::{file, regress};
 use crate::cli::{self, RenewArgs};
 use crate::error::Error;
+use crate::interrupt::{self, Interruption};
 use crate::out::Out;
 use crate::out::progress::Progress;
 use crate::shrink::search::{Goal, smallest_with_progress};
 use crate::status::Status;
-use crate::{files, interrupt};
 
 /// One plan in this many is a new one of the file's scenario, for a bug that has moved far away.
 const NEW_EVERY: u64 = 8;
@@ -30,26 +32,51 @@ const SHRINK_RUNS_MAX: u64 = 500;
 
 pub fn renew(args: &RenewArgs) -> Result<Status, Error> {
     let (mut out, mut is_any_left) = (Out::stdout(), false);
-    for path in args.files.iter().take_while(|_| !interrupt::requested()) {
-        let result = renew_file(path, args)?;
+    // A malformed file is reported before any other one is changed.
+    let mut files = Vec::new();
+    for path in &args.files {
+        let listing = file::list(path)?;
+        file::print_skipped(&mut out, &listing.skipped)?;
+        for path in listing.plans {
+            files.push((file::read(&path)?, path));
+        }
+    }
+    let mut left = files.len() as u64;
+    for (file, path) in files.iter().take_while(|_| !interrupt::requested()) {
+        let result = renew_file(file, path, args)?;
         is_any_left |= result.is_err();
         let (Ok(text) | Err(text)) = result;
         writeln!(out, "{}: {text}", path.display())?;
-        out.flush()?;
+        left -= 1;
     }
+    Interruption::print(&mut out, left, "file")?;
     Ok(Status::broken_if(is_any_left))
 }
 
+/// Says that no plan was found that does `what`.
+fn not_found(what: &str, args: &RenewArgs) -> String {
+    if interrupt::requested() {
+        return "left as it is: the search was interrupted".to_owned();
+    }
+    format!(
+        "left as it is: no plan {what} (budget: {})",
+        plural(args.budget, "plan")
+    )
+}
+
 /// The inner error says why the file still fails.
-fn renew_file(path: &Path, args: &RenewArgs) -> Result<Result<String, String>, Error> {
-    let file = file::read(path)?;
+fn renew_file(
+    file: &PlanFile,
+    path: &Path,
+    args: &RenewArgs,
+) -> Result<Result<String, String>, Error> {
     let (mut goal, mut others) = (None, Vec::new());
     let mut misses_points = false;
     for expected in &file.file.expect {
         let find =
             |name: &str| mutants::find(name).ok_or_else(|| Error::UnknownMutant(name.to_owned()));
         let mutant = expected.mutant.as_deref().map(find).transpose()?;
-        let Replayed { got, missed, .. } = regress::verdict_of(&file, mutant, expected.verdict);
+        let Replayed { got, missed, .. } = regress::verdict_of(file, mutant, expected.verdict);
         misses_points |= !missed.is_empty();
         match (mutant, expected.verdict) {
             (_, verdict) if got == verdict.to_string() || !missed.is_empty() => {
@@ -76,10 +103,7 @@ fn renew_file(path: &Path, args: &RenewArgs) -> Result<Result<String, String>, E
             goal.map(|(mutant, invariant)| (mutant, Verdict::Fail(invariant))),
         );
         let Some((tried, run)) = find(old, &others, reaches, args) else {
-            return Ok(Err(format!(
-                "left as it is: no plan reaches its coverage points (budget: {})",
-                plural(args.budget, "plan")
-            )));
+            return Ok(Err(not_found("reaches its coverage points", args)));
         };
         replace_plan(path, &run.resolved)?;
         return Ok(Ok(format!("renewed after {}", plural(tried, "plan"))));
@@ -97,10 +121,7 @@ fn renew_file(path: &Path, args: &RenewArgs) -> Result<Result<String, String>, E
         cli::jobs(args.jobs),
     );
     let Some((tried, failed)) = find(old, &all, reaches, args) else {
-        let plans = plural(args.budget, "plan");
-        return Ok(Err(format!(
-            "left as it is: no plan fails with {invariant} (budget: {plans})"
-        )));
+        return Ok(Err(not_found(&format!("fails with {invariant}"), args)));
     };
     let shrunk = smallest_with_progress(Runner::new(mutant), &goal, failed, jobs, SHRINK_RUNS_MAX);
     let plan = shrunk.report.resolved.clone();
@@ -113,12 +134,6 @@ fn renew_file(path: &Path, args: &RenewArgs) -> Result<Result<String, String>, E
         "renewed after {tried}; {steps}, {invariant}: {}",
         shrunk.report.detail()
     )))
-}
-
-fn replace_plan(path: &Path, plan: &Plan) -> Result<(), Error> {
-    let text =
-        with_plan(&file::text_of(path)?, plan).map_err(|error| Error::in_file(path, error))?;
-    files::replace(path, &text)
 }
 
 /// The first plan that gives each verdict with its seeded bug, with the number of plans up to it.

@@ -20,7 +20,7 @@ use self::search::{Goal, Mutant, smallest_with_progress};
 use crate::cli::{self, ShrinkArgs};
 use crate::clock::Stopwatch;
 use crate::error::Error;
-use crate::files::{self, DEFAULT_DIR};
+use crate::files::DEFAULT_DIR;
 use crate::json;
 use crate::out::style::{RED, styled};
 use crate::out::{Out, Sink, note};
@@ -34,10 +34,9 @@ pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
     let (goal, failed) = choose_goal(&loaded, args.mutant)?;
     let path = match &args.out {
         Some(path) => path.clone(),
-        None => default_path(&loaded, goal.mutant)?,
+        None => default_path(&loaded, goal.mutant),
     };
-    // `Sink` takes `-` for standard output. With `./` in front, it is a file like any other.
-    let sink = Sink::open(&Path::new(".").join(&path))?;
+    let sink = Sink::file(&path)?;
 
     let clock = Stopwatch::start();
     let before = failed.resolved.clone();
@@ -46,10 +45,12 @@ pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
     let wall = clock.elapsed();
 
     let file = seed_file(&loaded, &goal, &shrunk.report);
-    sink.write(file.to_string().as_bytes())?;
     print(&mut out, &goal, &before, &file.plan, &shrunk, wall)?;
     let command = cli::replay_command(&path, goal.mutant.map(|mutant| mutant.name));
-    writeln!(out, "  replay    {command}")?;
+    let is_saved = sink.write(file.to_string().as_bytes());
+    if is_saved {
+        writeln!(out, "  replay    {command}")?;
+    }
     out.flush()?;
     let after = &shrunk.report.resolved;
     let json_report = JsonReport {
@@ -59,16 +60,21 @@ pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
         invariant: goal.invariant.name(),
         rule: shrunk.report.rule().map(RuleId::name),
         detail: shrunk.report.detail(),
-        file: path.to_string_lossy().into_owned(),
+        file: if is_saved {
+            path.display().to_string()
+        } else {
+            String::new()
+        },
         steps_before: before.steps.len(),
         steps: after.steps.len(),
         nodes_before: before.cluster.nodes,
         nodes: after.cluster.nodes,
         candidates: shrunk.tried,
         minimal: shrunk.end == StopReason::Minimum,
+        interrupted: shrunk.end == StopReason::Stopped,
         wall_s: json::seconds(wall),
     };
-    json::write(json, &json_report)?;
+    json::write(json, &json_report);
     Ok(Status::Ok)
 }
 
@@ -88,6 +94,7 @@ struct JsonReport<'a> {
     candidates: u64,
     /// No single part of the plan can be left out.
     minimal: bool,
+    interrupted: bool,
     wall_s: f64,
 }
 
@@ -154,14 +161,13 @@ fn is_met(runner: &Runner, plan: &Plan, (mutant, verdict): (Mutant, Verdict)) ->
     got == verdict
 }
 
-fn default_path(loaded: &LoadedPlan, mutant: Mutant) -> Result<PathBuf, Error> {
+fn default_path(loaded: &LoadedPlan, mutant: Mutant) -> PathBuf {
     let dir = Path::new(DEFAULT_DIR);
-    files::prepare_dir(dir)?;
     let name = match loaded.file.as_deref().and_then(Path::file_name) {
         Some(name) => dir.join(name),
         None => dir.join(seed::file::name(&loaded.plan, mutant)),
     };
-    Ok(seed::file::path_of_shrunk(&name))
+    seed::file::path_of_shrunk(&name)
 }
 
 /// The original file with the smaller plan, or a new file if there was only a seed.

@@ -1,14 +1,14 @@
 //! Writes the HTML report of a failure in a `#[test]`.
 
+use std::env;
 use std::path::{Path, PathBuf};
-use std::{env, fs};
 
 use super::Campaign;
 use super::outcome::test_name;
 use crate::model::Explained;
+use crate::user_files::atomic::Replacement;
 
 /// Returns the file's path, or why it could not be written.
-#[allow(clippy::disallowed_methods)] // The report is a real file.
 pub(super) fn write(campaign: &Campaign, run: &Explained) -> Result<PathBuf, String> {
     let plan = &run.report.resolved;
     // Tests run side by side, and several may fail with the same seed.
@@ -21,7 +21,8 @@ pub(super) fn write(campaign: &Campaign, run: &Explained) -> Result<PathBuf, Str
 
     let dir = campaign.report_dir.clone().unwrap_or_else(default_dir);
     let path = dir.join(name + ".html");
-    match fs::create_dir_all(&dir).and_then(|()| fs::write(&path, run.html(&run.document()))) {
+    match Replacement::of(&path, run.html(&run.document()).as_bytes()).and_then(Replacement::commit)
+    {
         Ok(()) => Ok(path),
         Err(error) => Err(format!("cannot write {}: {error}", path.display())),
     }

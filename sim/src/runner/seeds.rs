@@ -122,7 +122,7 @@ impl Runner {
             let (plan, seed, search) = match source {
                 Source::Plan(plan) => (Some(*plan), None, None),
                 Source::Search { search, nth, seed } => {
-                    (search.plan(nth), Some(seed), Some(search))
+                    (search.plan(nth), Some(seed), Some((search, nth)))
                 }
             };
             let Some(plan) = plan else { return Ok(None) };
@@ -157,7 +157,7 @@ impl Runner {
                 let unwinding = CloseOnDrop(searches);
                 let flow = match result {
                     Ok(Some((run, search))) => {
-                        search.inspect(|search| search.learn(&run, &run.report.reached));
+                        search.inspect(|(search, nth)| search.learn(*nth, &run));
                         take(run)
                     }
                     // Its search was closed by a later run, whose error or panic is still to come.

@@ -42,8 +42,8 @@ struct Known {
     way: Way,
     /// The runs that reached it, and those that were to go on from it.
     visits: u64,
-    /// The number of the first run that reached it.
-    found_by: u64,
+    /// The number of the first run that reached it. `None` once a stored plan has reached it.
+    found_by: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -56,7 +56,8 @@ pub(super) struct Corpus {
 }
 
 impl Corpus {
-    pub fn add(&mut self, run: u64, entry: Entry, states: &BTreeMap<State, Moment>) {
+    /// `run` is `None` for a stored plan.
+    pub fn add(&mut self, run: Option<u64>, entry: Entry, states: &BTreeMap<State, Moment>) {
         let entry = Arc::new(entry);
         for (&state, &moment) in states {
             let way = || Way {
@@ -66,6 +67,7 @@ impl Corpus {
             if let Some(&place) = self.places.get(&state) {
                 let known = &mut self.states[place];
                 known.visits += 1;
+                known.found_by = known.found_by.min(run);
                 // A total order, so that searches which share a directory keep the same plan.
                 if (moment.events, entry.name) < (known.way.moment.events, known.way.entry.name) {
                     known.way = way();
@@ -97,9 +99,16 @@ impl Corpus {
         Some(self.states[place].way.clone())
     }
 
-    /// The number of states that the runs from this one on have found.
+    pub fn states(&self) -> u64 {
+        self.states.len() as u64
+    }
+
+    /// The number of states that the runs from this one on have found, and no stored plan reaches.
     pub fn found_from(&self, run: u64) -> u64 {
-        (self.states.len() - self.states.partition_point(|state| state.found_by < run)) as u64
+        self.states
+            .iter()
+            .filter(|state| state.found_by >= Some(run))
+            .count() as u64
     }
 
     /// The plans that are the best way to some state, by their names.

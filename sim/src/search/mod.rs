@@ -17,16 +17,15 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use serde::{Deserialize, Serialize};
 
 use self::corpus::{Corpus, Entry};
-pub use self::directory::CorpusError;
-use self::directory::Stored;
+use self::directory::{Directory, Role, Stored};
 pub use self::mutate::near;
-use self::states::Reached;
 use crate::disk::Profile;
 use crate::model::{Plan, SeedRun};
 use crate::numbers::{grouped, plural};
 use crate::plan::MessageKind;
 use crate::plan::generate::Vocabulary;
 use crate::rng::{SimRng, hash};
+use crate::user_files::FileError;
 use crate::verdict::Verdict;
 use crate::{Fault, protocol};
 
@@ -49,12 +48,17 @@ struct Learner {
     /// The plans that are made and not taken yet, by their numbers.
     planned: BTreeMap<u64, Plan>,
     next_plan: u64,
-    next_result: u64,
+    runs: u64,
     is_closed: bool,
-    dir: Option<PathBuf>,
-    /// The stored plans, which are the first to run, and their files.
-    to_replay: VecDeque<Plan>,
-    files: Vec<Option<PathBuf>>,
+    dir: Option<Directory>,
+    to_replay: VecDeque<Stored>,
+    /// So many new plans take turns with the stored ones, which could otherwise use up a time limit.
+    new_between: u64,
+    /// The stored plans that are under way, by the numbers of their runs.
+    roles: BTreeMap<u64, Role>,
+    replayed: u64,
+    /// The files that may be removed if their plans are no longer needed.
+    passed: Vec<PathBuf>,
 }
 
 /// How far a search has come. The JSON report of a campaign has these names.
@@ -63,6 +67,9 @@ pub struct Progress {
     pub runs: u64,
     /// The runs of stored plans.
     pub replayed: u64,
+    /// The stored plans for which the campaign ended too early.
+    #[serde(default)]
+    pub not_replayed: u64,
     pub states: u64,
     /// The states that the stored plans did not reach, and those of the last tenth of the other runs.
     pub new_states: u64,
@@ -70,8 +77,26 @@ pub struct Progress {
     pub plans: u64,
 }
 
+impl Progress {
+    /// How much of the corpus was run, if there is one.
+    pub fn of_corpus(&self) -> Option<String> {
+        let stored = plural(self.replayed + self.not_replayed, "stored plan");
+        match (self.replayed, self.not_replayed) {
+            (0, 0) => None,
+            (_, 0) => Some(format!("ran {stored}")),
+            (ran, _) => Some(format!(
+                "ran {} of {stored}; another first seed begins with others",
+                grouped(ran)
+            )),
+        }
+    }
+}
+
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.runs == 0 {
+            return write!(f, "the campaign ended before its first run");
+        }
         write!(
             f,
             "{} in {}",
@@ -114,11 +139,14 @@ impl Search {
             corpus: Corpus::default(),
             planned: BTreeMap::new(),
             next_plan: 0,
-            next_result: 0,
+            runs: 0,
             is_closed: false,
             dir: None,
             to_replay: VecDeque::new(),
-            files: Vec::new(),
+            new_between: 0,
+            roles: BTreeMap::new(),
+            replayed: 0,
+            passed: Vec::new(),
         };
         Search {
             learner: Mutex::new(learner),
@@ -126,38 +154,49 @@ impl Search {
         }
     }
 
-    /// The plans in `dir` are run first, and [`Search::save`] writes there. Returns their number.
-    pub fn load(&self, dir: &Path) -> Result<u64, CorpusError> {
+    /// The plans in `dir` are run in addition to `new_plans` others, and [`Search::save`] writes there.
+    /// Returns their number, and the files that are skipped.
+    pub fn load(
+        &self,
+        dir: &Path,
+        mutant: Option<&str>,
+        new_plans: Option<u64>,
+    ) -> Result<(u64, Vec<FileError>), FileError> {
         let mut learner = self.learner();
-        let scenario = learner.vocabulary.scenario();
-        let dir = dir.join(&scenario);
-        for Stored { plan, own_path } in directory::read(&dir, &scenario)? {
-            learner.to_replay.push_back(plan);
-            learner.files.push(own_path);
-        }
+        let mut options = learner.vocabulary.options();
+        options.extend(
+            mutant.map(|name| format!("mutant={}", name.replace(char::is_whitespace, "-"))),
+        );
+        let dir = Directory::new(
+            dir,
+            learner.vocabulary.scenario(),
+            options.into_iter().collect(),
+        );
+        let (stored, skipped) = dir.read(learner.seed)?;
+        learner.to_replay = stored.into();
+        learner.new_between = new_plans.unwrap_or(u64::MAX);
         learner.dir = Some(dir);
-        Ok(learner.files.len() as u64)
+        Ok((learner.to_replay.len() as u64, skipped))
     }
 
     /// Does nothing unless [`Search::load`] was called.
-    pub fn save(&self) -> Result<(), CorpusError> {
+    pub fn save(&self) -> Result<(), FileError> {
         let learner = self.learner();
-        let files = learner.files.iter().take(learner.next_result as usize);
-        let replayed = Vec::from_iter(files.flatten().cloned());
-        let write = |dir: &PathBuf| directory::write(dir, &learner.corpus.plans(), &replayed);
+        let write = |dir: &Directory| dir.write(&learner.corpus.plans(), &learner.passed);
         learner.dir.as_ref().map_or(Ok(()), write)
     }
 
     pub fn progress(&self) -> Progress {
         let learner = self.learner();
-        let (runs, corpus) = (learner.next_result, &learner.corpus);
-        let replayed = runs.min(learner.files.len() as u64);
+        let (runs, corpus) = (learner.runs, &learner.corpus);
+        let new_runs = runs - learner.replayed;
         Progress {
             runs,
-            replayed,
-            states: corpus.found_from(0),
-            new_states: corpus.found_from(replayed),
-            recent_states: corpus.found_from(runs - (runs - replayed).div_ceil(10)),
+            replayed: learner.replayed,
+            not_replayed: (learner.to_replay.len() + learner.roles.len()) as u64,
+            states: corpus.states(),
+            new_states: corpus.found_from(0),
+            recent_states: corpus.found_from(new_runs - new_runs.div_ceil(10)),
             plans: corpus.plans().len() as u64,
         }
     }
@@ -177,16 +216,20 @@ impl Search {
     }
 
     /// Takes the runs in the order of their plans.
-    pub(crate) fn learn(&self, run: &SeedRun, reached: &Reached) {
-        let mut learner = self.learner();
-        let number = learner.next_result;
-        learner.next_result += 1;
-        if run.report.violation.is_none() && run.verdict() != Verdict::Nondeterministic {
+    pub(crate) fn learn(&self, number: u64, run: &SeedRun) {
+        let (mut learner, reached) = (self.learner(), &run.report.reached);
+        let role = learner.roles.remove(&number);
+        let new_run = role.is_none().then(|| learner.runs - learner.replayed);
+        learner.runs += 1;
+        learner.replayed += u64::from(role.is_some());
+        // The file of a plan that fails stays, to fail again until the bug is fixed.
+        if run.report.violation.is_none()
+            && run.verdict() != Verdict::Nondeterministic
+            && role.as_ref().is_none_or(|role| role.is_parent)
+        {
             let entry = Entry::new(run.report.resolved.clone());
-            learner.corpus.add(number, entry, &reached.states);
-        } else if let Some(file) = learner.files.get_mut(number as usize) {
-            // It is to fail again until the bug is fixed.
-            *file = None;
+            learner.corpus.add(new_run, entry, &reached.states);
+            learner.passed.extend(role.and_then(|role| role.removable));
         }
         let known = &mut learner.vocabulary.messages;
         for name in &reached.messages {
@@ -212,10 +255,14 @@ impl Search {
 impl Learner {
     fn plan_next(&mut self) {
         let seed = hash(&[self.seed, self.next_plan]);
-        let plan = self
-            .to_replay
-            .pop_front()
-            .unwrap_or_else(|| self.draw(seed));
+        let is_new = self.next_plan % 2 == 1 && self.next_plan / 2 < self.new_between;
+        let plan = match self.to_replay.pop_front_if(|_| !is_new) {
+            Some(Stored { plan, role }) => {
+                self.roles.insert(self.next_plan, role);
+                plan
+            }
+            None => self.draw(seed),
+        };
         self.planned
             .insert(self.next_plan, self.vocabulary.adapt(plan));
         self.next_plan += 1;

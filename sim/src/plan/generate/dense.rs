@@ -86,6 +86,8 @@ impl Protocol {
 }
 
 impl Vocabulary {
+    pub const UNBOUNDED: &str = "unbounded";
+
     pub fn of_engine(is_unbounded: bool) -> Self {
         Vocabulary {
             protocol: None,
@@ -120,6 +122,27 @@ impl Vocabulary {
     pub fn scenario(&self) -> String {
         let of_protocol = |it: &Protocol| format!("{}-{}", it.name, it.members);
         self.protocol.as_ref().map_or(DENSE.to_owned(), of_protocol)
+    }
+
+    /// A word for each way in which its plans differ from the default ones. Corpora store these words.
+    pub fn options(&self) -> Vec<String> {
+        let mut words = Vec::from_iter(self.is_unbounded.then(|| Self::UNBOUNDED.to_owned()));
+        if self.profile != Profile::default() {
+            words.push(format!("profile={}", self.profile));
+        }
+        if let Some(Protocol {
+            faults,
+            deadline_ms,
+            ..
+        }) = &self.protocol
+        {
+            let removed = Fault::DEFAULT.iter().filter(|it| !faults.contains(it));
+            words.extend(removed.map(|fault| format!("without={fault:?}")));
+            let added = faults.iter().filter(|it| !Fault::DEFAULT.contains(it));
+            words.extend(added.map(|fault| format!("with={fault:?}")));
+            words.extend(deadline_ms.map(|_| "available".to_owned()));
+        }
+        words
     }
 
     pub fn draw(&self, seed: u64) -> Plan {

@@ -1,0 +1,209 @@
+//! Refuses a command line whose outputs would overwrite each other, or one of its inputs.
+#![allow(clippy::disallowed_methods)] // The command line's own files are real.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::Read;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use afterimage_disk::recording;
+use afterimage_sim::__private::atomic::{links_from, parent_of};
+use afterimage_sim::__private::plans;
+
+use crate::cli::{Command, CrashCheckArgs, JsonOption, LogCommand, LogRepairArgs, SearchArgs};
+use crate::error::Error;
+use crate::program::named_paths;
+use crate::seed::SeedOrFile;
+
+/// An HTML report names its maker after its fonts.
+const HEAD_BYTES: u64 = 1 << 20;
+
+#[derive(Default)]
+struct Files<'a> {
+    outputs: Vec<(&'static str, &'a Path)>,
+    inputs: Vec<PathBuf>,
+    /// Files and directory trees that the command may read. An earlier report among them is no input.
+    surroundings: Vec<PathBuf>,
+}
+
+pub fn check(command: &Command) -> Result<(), Error> {
+    let mut files = Files::default();
+    files.add(command);
+    for (number, &(option, given)) in files.outputs.iter().enumerate() {
+        let path = given.to_owned();
+        let mut earlier = files.outputs[..number].iter();
+        if let Some(&(one, _)) = earlier.find(|(_, other)| is_same_place(given, other)) {
+            return Err(Error::SamePlace {
+                one,
+                other: option,
+                path,
+            });
+        }
+        if given != Path::new("-") && files.is_input(given) {
+            return Err(Error::OverwritesInput { option, path });
+        }
+    }
+    Ok(())
+}
+
+impl<'a> Files<'a> {
+    fn add(&mut self, command: &'a Command) {
+        match command {
+            Command::Test(args) => {
+                self.search(&args.search, &args.checks);
+                self.program(&args.program, &args.setup, &args.copy.paths);
+            }
+            Command::Record(args) => {
+                self.outputs.push(("--out", &args.out));
+                self.program(&args.program, &args.setup, &args.copy.paths);
+            }
+            Command::Explore(args) => {
+                self.search(&args.search, &args.checks);
+                let recordings = args.scenarios.iter().filter(|it| it.contains(['/', '.']));
+                self.inputs.extend(recordings.map(PathBuf::from));
+            }
+            Command::Run(args) => {
+                self.report(
+                    &args.json,
+                    args.corpus.iter().flat_map(|dir| plans_in(dir, 1)),
+                );
+                self.output("--junit", &args.junit);
+            }
+            Command::Replay(args) => {
+                self.report(&args.json, file_of(&args.seed_or_file));
+                self.output("--history", &args.history);
+                self.output("--html", &args.html);
+                self.output("--events", &args.events);
+                self.output("--perfetto", &args.perfetto);
+            }
+            Command::Shrink(args) => {
+                self.report(&args.json, file_of(&args.seed_or_file));
+                // Like `sort -o`, it may be asked to work in place.
+                if args.out.as_ref().is_some_and(|out| !self.is_input(out)) {
+                    self.output("--out", &args.out);
+                }
+            }
+            Command::Merge(args) => self.report(&args.json, args.files.clone()),
+            Command::Regress(args) => self.report(&args.json, plans_in(&args.dir, 0)),
+            Command::Check(args) if args.file == Path::new("-") => {
+                self.report(&args.json, ["/dev/stdin".into()]);
+            }
+            Command::Check(args) => self.report(&args.json, [args.file.clone()]),
+            Command::Litmus(args) => self.report(&args.json, [args.file.clone()]),
+            Command::Log(
+                LogCommand::Dump(log)
+                | LogCommand::Verify(log)
+                | LogCommand::Repair(LogRepairArgs { log, .. }),
+            ) => {
+                self.report(&log.json, []);
+                self.surroundings.push(log.dir.clone());
+            }
+            Command::Kill(_)
+            | Command::Keep(_)
+            | Command::Renew(_)
+            | Command::Mutants(_)
+            | Command::List(_)
+            | Command::Completions(_)
+            | Command::Man(_)
+            | Command::Again(_) => {}
+        }
+    }
+
+    fn output(&mut self, option: &'static str, path: &'a Option<PathBuf>) {
+        self.outputs
+            .extend(path.as_deref().map(|path| (option, path)));
+    }
+
+    fn report(&mut self, json: &'a JsonOption, inputs: impl IntoIterator<Item = PathBuf>) {
+        self.output("--json", &json.path);
+        self.inputs.extend(inputs);
+    }
+
+    fn search(&mut self, search: &'a SearchArgs, checks: &CrashCheckArgs) {
+        self.report(&search.json, search.resume.clone());
+        self.output("--html", &search.html);
+        for command in [&checks.check, &checks.server, &checks.compare.observe] {
+            self.program(&[], command, &[]);
+        }
+    }
+
+    fn program(&mut self, words: &[OsString], command: &Option<String>, copies: &[PathBuf]) {
+        let texts = Vec::from_iter(
+            words
+                .iter()
+                .cloned()
+                .chain(command.iter().map(OsString::from)),
+        );
+        self.surroundings
+            .extend(named_paths(&texts, |name| std::env::var(name).ok()));
+        self.surroundings.extend_from_slice(copies);
+    }
+
+    fn is_input(&self, output: &Path) -> bool {
+        let output = resolved(output);
+        let has_it = |around: &PathBuf| output.ancestors().any(|it| is_same_file(it, around));
+        output.is_file()
+            && (self.inputs.iter().any(|input| is_same_file(input, &output))
+                || self.surroundings.iter().any(has_it) && !is_disposable(&output))
+    }
+}
+
+fn file_of(source: &SeedOrFile) -> Option<PathBuf> {
+    match source {
+        SeedOrFile::File(path) => Some(path.clone()),
+        SeedOrFile::Seed(_) | SeedOrFile::Packed(_) => None,
+    }
+}
+
+/// The command itself reports a directory that can't be read.
+fn plans_in(dir: &Path, depth: u32) -> Vec<PathBuf> {
+    let mut listing = plans::list(dir).unwrap_or_default();
+    for inner in listing
+        .skipped
+        .iter()
+        .filter(|it| depth > 0 && it.path.is_dir())
+    {
+        listing.plans.extend(plans_in(&inner.path, depth - 1));
+    }
+    listing.plans
+}
+
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    let identity = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+    identity(one).is_some_and(|one| Some(one) == identity(other))
+}
+
+/// Two names of one terminal or pipe do no harm.
+fn is_same_place(one: &Path, other: &Path) -> bool {
+    one == other || (one.is_file() || !one.exists()) && resolved(one) == resolved(other)
+}
+
+/// The path without links and dots, as it will be once its directories are created.
+fn resolved(path: &Path) -> PathBuf {
+    let mut resolved = Path::new(".").canonicalize().unwrap_or_default();
+    for part in &links_from(path).last().unwrap_or_default() {
+        let next = if part == ".." {
+            parent_of(&resolved).to_owned()
+        } else {
+            resolved.join(part)
+        };
+        resolved = next.canonicalize().unwrap_or(next);
+    }
+    resolved
+}
+
+/// Whether the file is empty, or begins like an output of `test`, `record` or `log`.
+fn is_disposable(path: &Path) -> bool {
+    let mut head = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
+    let is_recording = head.starts_with(recording::FORMAT.as_bytes());
+    head.retain(|byte| !byte.is_ascii_whitespace());
+    let head = String::from_utf8_lossy(&head).to_lowercase();
+    matches!(read, Ok(0))
+        || is_recording
+        || [r#"{"recording":"#, r#"{"dir":"#]
+            .iter()
+            .any(|start| head.starts_with(start))
+        || head.starts_with("<!doctypehtml") && head.contains("</svg>afterimage</span>")
+}

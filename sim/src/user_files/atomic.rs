@@ -1,0 +1,115 @@
+//! Writes a file so that a crash or an error leaves the old contents or all of the new ones.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use tempfile::NamedTempFile;
+
+/// As many symbolic links as Linux follows.
+const LINKS_MAX: usize = 40;
+
+/// The new contents of a file, under a hidden name. Dropping them leaves the file as it was.
+pub struct Replacement {
+    temporary: NamedTempFile,
+    target: PathBuf,
+}
+
+impl Replacement {
+    /// Creates missing directories. A symbolic link at `path` stays, and so do the permissions.
+    pub fn begin(path: &Path) -> io::Result<Self> {
+        let target = links_from(path).last().unwrap_or_default();
+        create_dirs(parent_of(&target))?;
+        // The name is random: processes in two containers can have the same ID.
+        let temporary = tempfile::Builder::new().make_in(parent_of(&target), |path| {
+            OpenOptions::new().write(true).create_new(true).open(path)
+        })?;
+        if let Ok(old) = fs::metadata(&target)
+            && old.permissions() != temporary.as_file().metadata()?.permissions()
+        {
+            temporary.as_file().set_permissions(old.permissions())?;
+        }
+        Ok(Replacement { temporary, target })
+    }
+
+    pub fn of(path: &Path, bytes: &[u8]) -> io::Result<Self> {
+        let new = Replacement::begin(path)?;
+        new.file().write_all(bytes)?;
+        Ok(new)
+    }
+
+    pub fn file(&self) -> &File {
+        self.temporary.as_file()
+    }
+
+    pub fn temporary_path(&self) -> &Path {
+        self.temporary.path()
+    }
+
+    /// The new contents are durable on return.
+    pub fn commit(self) -> io::Result<()> {
+        let dir = parent_of(&self.target).to_owned();
+        self.rename()?;
+        sync_dir(&dir)
+    }
+
+    /// Like [`Replacement::commit`], but fails with `AlreadyExists` instead of replacing a file.
+    pub fn commit_new(self) -> io::Result<()> {
+        self.file().sync_all()?;
+        self.temporary.persist_noclobber(&self.target)?;
+        sync_dir(parent_of(&self.target))
+    }
+
+    /// Leaves the sync of the directory to the caller, who has more files for it.
+    pub(crate) fn rename(self) -> io::Result<()> {
+        self.file().sync_all()?;
+        match self.temporary.persist(&self.target) {
+            Ok(_) => Ok(()),
+            // A single file that is mounted into a container can only be written in place.
+            Err(failed) if failed.error.kind() == ErrorKind::ResourceBusy => {
+                let mut target = File::create(&self.target)?;
+                io::copy(&mut failed.file.reopen()?, &mut target)?;
+                target.sync_all()
+            }
+            Err(failed) => Err(failed.error),
+        }
+    }
+}
+
+/// The path, and then the target of each symbolic link on the way. The last one need not exist.
+pub fn links_from(path: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let follow = |link: &PathBuf| Some(parent_of(link).join(fs::read_link(link).ok()?));
+    std::iter::successors(Some(path.to_owned()), follow).take(LINKS_MAX)
+}
+
+pub fn parent_of(path: &Path) -> &Path {
+    let parent = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+    parent.unwrap_or(Path::new("."))
+}
+
+/// Creates the directory and its missing parents durably.
+pub fn create_dirs(dir: &Path) -> io::Result<()> {
+    let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
+    let missing = Vec::from_iter(dir.ancestors().take_while(is_missing));
+    if !dir.is_dir() {
+        fs::create_dir_all(dir)?;
+    }
+    missing.into_iter().map(parent_of).try_for_each(sync_dir)
+}
+
+/// Creates the directory, and checks that it takes a new file.
+pub fn prepare_dir(dir: &Path) -> io::Result<()> {
+    create_dirs(dir)?;
+    tempfile::tempfile_in(dir).map(drop)
+}
+
+pub fn sync_dir(dir: &Path) -> io::Result<()> {
+    use ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+    match File::open(dir).and_then(|dir| dir.sync_all()) {
+        // Windows, some network filesystems and write-only directories have no such sync.
+        Err(error) if matches!(error.kind(), InvalidInput | PermissionDenied | Unsupported) => {
+            Ok(())
+        }
+        result => result,
+    }
+}
