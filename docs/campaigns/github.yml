@@ -1,9 +1,10 @@
-# One campaign on eight runners, every night. The first seed is drawn from the date, so that no
-# night repeats another one. Copy it to .github/workflows/.
+# The whole campaign on eight runners, every night. Copy it to .github/workflows/.
+# Each shard begins with last night's corpus. The job `merge` joins their corpora for the next night.
 name: nightly campaign
 on:
   schedule: [{ cron: "17 2 * * *" }]
   workflow_dispatch:
+concurrency: nightly-campaign
 
 jobs:
   shard:
@@ -14,15 +15,26 @@ jobs:
         shard: [0, 1, 2, 3, 4, 5, 6, 7]
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/cache/restore@v4
+        with:
+          path: corpus
+          key: corpus-${{ github.run_id }}
+          restore-keys: corpus-
+      # Unlike the date, the ID is the same for a shard that starts late or is run again.
       - run: >-
-          cargo sim run --shard ${{ matrix.shard }}/8 --first-seed "$(date +%F)"
-          --seeds 100000 --time 1h --keep-going --json part-${{ matrix.shard }}.json
+          cargo sim run --full --corpus corpus --time 1h --keep-going
+          --shard ${{ matrix.shard }}/8 --first-seed "night-$GITHUB_RUN_ID"
+          --json part-${{ matrix.shard }}.json
+      - if: always()
+        run: tar -czf corpus-${{ matrix.shard }}.tgz corpus
       - uses: actions/upload-artifact@v4
         if: always()
         with:
           name: part-${{ matrix.shard }}
+          overwrite: true
           path: |
             part-*.json
+            corpus-*.tgz
             target/afterimage
 
   merge:
@@ -33,7 +45,13 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
         with: { pattern: part-*, merge-multiple: true }
-      - run: cargo sim merge part-*.json --json campaign.json
+      - run: for part in corpus-*.tgz; do tar -xzf "$part"; done
+      - uses: actions/cache/save@v4
+        with:
+          path: corpus
+          key: corpus-${{ github.run_id }}-${{ github.run_attempt }}
+      - if: always()
+        run: cargo sim merge part-*.json --json campaign.json
       - uses: actions/upload-artifact@v4
         if: always()
-        with: { name: campaign, path: campaign.json }
+        with: { name: campaign, path: campaign.json, overwrite: true }

@@ -1,33 +1,56 @@
-# One campaign as an Indexed Job: eight pods, each with the index of its shard. A pod's log has both
-# standard output and standard error, so its report is a marked line. When all pods have ended:
-#   kubectl logs -l job-name=afterimage --tail=-1 > logs
-#   sed -n 's/^afterimage-report: //p' logs | split -l 1 - part- && afterimage merge part-*
-apiVersion: batch/v1
-kind: Job
+# The whole campaign in eight pods, every night. It needs Kubernetes 1.29 and a ReadWriteMany volume,
+# which has the corpus of all shards, and a directory with the reports and failures of each night.
+# The last pod merges the reports, and the Job fails unless the campaign passes. To start one now:
+#   kubectl create job --from=cronjob/afterimage afterimage-now
+#   kubectl logs -l job-name=afterimage-now --tail=-1
+apiVersion: v1
+kind: PersistentVolumeClaim
 metadata:
   name: afterimage
 spec:
-  completionMode: Indexed
-  completions: 8
-  parallelism: 8
-  backoffLimit: 0
-  template:
+  accessModes: [ReadWriteMany]
+  resources:
+    requests: { storage: 20Gi }
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: afterimage
+spec:
+  schedule: "17 2 * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
     spec:
-      restartPolicy: Never
-      containers:
-        - name: campaign
-          image: afterimage # an image of yours that has the command
-          command: ["/bin/sh", "-c"]
-          args:
-            - |
-              # One stream, so that no message lands inside the report.
-              exec 2>&1
-              afterimage run --shard "$JOB_COMPLETION_INDEX/8" --seeds 100000 --keep-going --json report.json &
-              # Kubernetes signals only this shell.
-              trap 'kill $!' TERM
-              until wait; do :; done
-              # The pod fails only if there is no report, because that ends the other pods too.
-              test -s report.json || exit 1
-              printf '\nafterimage-report: '; tr -d '\n' < report.json; echo
-          resources:
-            requests: { cpu: "2", memory: 1Gi }
+      completionMode: Indexed
+      completions: 8
+      parallelism: 8
+      backoffLimitPerIndex: 0 # a shard that fails does not end the others
+      template:
+        spec:
+          restartPolicy: Never
+          terminationGracePeriodSeconds: 600 # to save the corpus
+          volumes:
+            - { name: data, persistentVolumeClaim: { claimName: afterimage } }
+          containers:
+            - name: campaign
+              image: afterimage # an image of yours that has the command
+              workingDir: /data
+              volumeMounts: [{ name: data, mountPath: /data }]
+              env:
+                - name: NIGHT
+                  valueFrom: { fieldRef: { fieldPath: "metadata.labels['controller-uid']" } }
+              command: ["/bin/sh", "-c"]
+              args:
+                - |
+                  afterimage run --full --corpus corpus --time 1h --keep-going \
+                      --shard "$JOB_COMPLETION_INDEX/8" --first-seed "night-$NIGHT" \
+                      --out "night-$NIGHT" --json "night-$NIGHT/part-$JOB_COMPLETION_INDEX.json" &
+                  # Kubernetes signals only this shell.
+                  trap 'kill $!; wait; exit 143' TERM
+                  wait $!
+                  status=$?
+                  set -- "night-$NIGHT"/part-*.json
+                  [ $# -lt 8 ] || afterimage merge "$@" --json "night-$NIGHT/campaign.json" || exit
+                  exit $status
+              resources:
+                requests: { cpu: "2", memory: 4Gi }
