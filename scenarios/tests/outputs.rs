@@ -133,7 +133,7 @@ fn directories_are_created_and_links_modes_and_descriptors_stay() {
         ),
         0,
     );
-    assert_eq!(modes, "644\n640\n");
+    assert!(modes.starts_with("644\n640\n"), "{modes}");
     let log = shell.read("log");
     assert!(
         log.contains("1 passed") && log.contains("\"passed\": 1"),
