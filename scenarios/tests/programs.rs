@@ -5,6 +5,7 @@
 
 mod disks;
 mod faults;
+mod fixes;
 mod isolation;
 mod memory;
 mod observe;
