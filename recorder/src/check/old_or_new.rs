@@ -8,6 +8,7 @@
 mod history;
 mod successors;
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
@@ -78,6 +79,8 @@ struct Rule {
     replacements: Vec<Vec<Version>>,
     /// Or if so many of the written files are, unless this is 0.
     earlier: usize,
+    /// Another initial file that the program moves to its path, as in a rotation.
+    moved_in: Option<Content>,
 }
 
 #[derive(Default)]
@@ -211,8 +214,12 @@ impl OldOrNew {
         let complete = complete.count();
         // The loss of data comes first.
         displaced.sort_by_key(|rule| rule.old.content.len == 0);
+        let contents = LazyCell::new(|| BTreeSet::from_iter(files.values()));
         for rule in displaced {
-            if (1..=complete).contains(&rule.earlier) {
+            // The oldest file of a rotation is dropped on purpose, and its successor is complete.
+            let is_awaited = !files.contains_key(&*rule.old.path)
+                && rule.moved_in.is_some_and(|it| contents.contains(&it));
+            if is_awaited || (1..=complete).contains(&rule.earlier) {
                 continue;
             }
             let is_spare = |file: &Version| spare.get(&file.content).is_some_and(|left| *left > 0);

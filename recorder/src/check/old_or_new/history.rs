@@ -222,6 +222,13 @@ impl History {
         last.into_iter().flatten().collect()
     }
 
+    /// The final content of the path, if another file has brought it there without any write.
+    fn moved_in(&self, path: &str, old: FileId) -> Option<Content> {
+        let (content, new) = *self.new.get(path)?;
+        let is_moved = new.is_some_and(|new| new != old && !self.changes.contains_key(&new));
+        (is_moved && content.len > 0).then_some(content)
+    }
+
     fn is_touched(&self, old: &Version, file: FileId) -> bool {
         self.departures.contains_key(&old.path) || self.changes.contains_key(&file)
     }
@@ -314,6 +321,7 @@ impl History {
             saved: self.versions(&old.path),
             replacements: versions.map(version).collect(),
             earlier: 0,
+            moved_in: self.moved_in(&old.path, file),
         };
         if old.content.len > 0 && !has_data(path) {
             let departure = self.departures.get(&old.path).and_then(|all| all.last());

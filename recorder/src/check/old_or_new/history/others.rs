@@ -71,6 +71,7 @@ impl History {
             replacements: saved.iter().map(with_files).collect(),
             saved,
             earlier: 0,
+            moved_in: None,
         }
     }
 }
