@@ -34,6 +34,8 @@ pub(super) struct Cause {
     pub later_kills: Vec<FailedState>,
     /// If the crash tears the step that ends a kill window: the check's message about that kill.
     pub kill_before: Option<String>,
+    /// A kill window masks the failure, so a search without its syncs does not show it.
+    pub is_masked: bool,
     /// How many other failures have the same cause.
     pub repeated: usize,
     /// What else the checker says about these failures.
@@ -84,6 +86,7 @@ impl Cause {
             kill_window_end: 0,
             later_kills: Vec::new(),
             kill_before: None,
+            is_masked: false,
             repeated: 0,
             also: Vec::new(),
         }

@@ -55,6 +55,7 @@ pub(crate) mod fixes;
 mod headline;
 mod inert;
 mod lineup;
+mod masked;
 mod merge;
 mod merge_key;
 mod missing_sync;

@@ -21,18 +21,22 @@ pub(super) enum Stage {
     Posix(Strategy),
     /// Repeats the finished passes with all syncs in place, if these have changed.
     Proof,
+    /// Looks for missing syncs that a kill window masks.
+    Masked,
     Deadlines,
     Alternatives,
 }
 
 /// The most useful first. A search may be stopped anywhere, so each stage that can add or move a
 /// sync has a proof soon after it.
-pub(super) fn stages(level: Level) -> [Stage; 14] {
+pub(super) fn stages(level: Level) -> [Stage; 16] {
     use Strategy::{Likely, Pairs, Promised, Whole};
     let level = Strategy::Level(level);
     [
         Stage::Probes,
         Stage::Growing([Whole, Promised, Likely, level]),
+        Stage::Proof,
+        Stage::Masked,
         Stage::Proof,
         Stage::Deadlines,
         Stage::Posix(Likely),

@@ -27,6 +27,15 @@ pub(super) struct Need {
 }
 
 impl Need {
+    /// The sync stays right after a change that it covers, by which a report knows its path.
+    pub fn set_deadline(&mut self, events: &Events<'_>, before: usize) {
+        self.before = before;
+        if before < self.added_before {
+            let last = (self.after..before).rfind(|event| events.is_covered(*event, &self.scope));
+            self.added_before = last.map_or(before, |last| last + 1);
+        }
+    }
+
     pub fn at_deadline(&self) -> (usize, Scope) {
         (self.before, self.scope.clone())
     }

@@ -68,6 +68,7 @@ impl<'r, 'a> Refiner<'r, 'a> {
             let is_among_pages = self.subject.events.is_within_last_step(crash);
             if crash.profile == self.profile
                 && !is_among_pages
+                && !cause.is_masked
                 && !cause.needs.is_empty()
                 && (is_any_unpreventable || !other_syncs.is_empty())
                 && self.are_enough(&other_syncs, strategies)?
@@ -85,10 +86,16 @@ impl<'r, 'a> Refiner<'r, 'a> {
             if cause.needs.is_empty() || !cause.shows_on(self.profile) {
                 continue;
             }
+            // A report says "each time" only if the cause's own sync is missing several times.
+            let needs_max = if cause.needs.len() == 1 {
+                1
+            } else {
+                usize::MAX
+            };
             for other in cause.alternatives.clone() {
                 let mut syncs = self.syncs_of_others(index);
                 // As late as the report allows.
-                syncs.extend(other.needs.iter().map(Need::at_deadline));
+                syncs.extend(other.needs.iter().take(needs_max).map(Need::at_deadline));
                 if self.are_enough(&syncs, strategies)? {
                     self.causes[index].syncs.push((other.scope, other.event));
                 }
@@ -121,8 +128,8 @@ impl<'r, 'a> Refiner<'r, 'a> {
         let events = self.subject.events;
         for index in 0..self.causes.len() {
             let cause = &self.causes[index];
-            let Some((_, lost)) = cause.syncs.first().filter(|_| cause.shows_on(self.profile))
-            else {
+            let is_visible = cause.shows_on(self.profile) && !cause.is_masked;
+            let Some((_, lost)) = cause.syncs.first().filter(|_| is_visible) else {
                 continue;
             };
             // `fatal` made the loss harmful in the explained failure: it is that need's deadline.
@@ -147,8 +154,7 @@ impl<'r, 'a> Refiner<'r, 'a> {
                 match self.find_preventable(&other_syncs, walk)? {
                     Some(Cause { smallest, .. }) => {
                         if is_acknowledgement && smallest.crash.at > need.after + 1 {
-                            need.before = smallest.crash.at - 1;
-                            need.added_before = need.added_before.min(need.before);
+                            need.set_deadline(events, smallest.crash.at - 1);
                         }
                     }
                     // An unfinished search proves nothing.
@@ -263,8 +269,7 @@ fn bring_forward(needs: &mut [Need], events: &Events<'_>, shape: u32) -> bool {
     for need in needs {
         let mut earlier = need.after + 1..need.before;
         if let Some(event) = earlier.find(|event| events.step(*event).shape == shape) {
-            need.before = event;
-            need.added_before = need.added_before.min(event);
+            need.set_deadline(events, event);
             is_moved = true;
         }
     }

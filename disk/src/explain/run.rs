@@ -11,6 +11,7 @@ use super::crash::FailedState;
 use super::diagnosis::diagnose;
 use super::events::Events;
 use super::finding::Finding;
+use super::masked::KillWindow;
 use super::merge::{findings, rewritten};
 use super::merge_key::MergeKey;
 use super::passes::{PassLog, Stage, stages};
@@ -95,6 +96,7 @@ impl<'a> Run<'a> {
                     run.posix_pass(posix, chosen, strategy)?;
                 }
                 Stage::Proof => run.prove(chosen)?,
+                Stage::Masked => run.unmask(chosen)?,
                 Stage::Deadlines => {
                     // The deadlines of the unordered disk hold on any other, once it is searched.
                     let is_portable = |pass: Pass| pass.profile != profile && pass.events == all;
@@ -274,7 +276,23 @@ impl<'a> Run<'a> {
         self.verdicts.count(|progress| progress.explaining = true);
         let cause = diagnose(on, found, &needs)?;
         self.verdicts.count(|progress| progress.explaining = false);
-        let Some(cause) = cause else { return Ok(None) };
+        Ok(cause.and_then(|cause| self.add(cause)))
+    }
+
+    fn unmask(&mut self, walker: &mut Walker<'a>) -> io::Result<()> {
+        for window in KillWindow::all(walker) {
+            let known = Vec::from_iter(needs_on(&self.causes, self.options.profile).cloned());
+            if !self.is_over()
+                && let Some(cause) = window.masked_cause(walker, &known)?
+            {
+                self.add(cause);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the first event after which a sync is added for the cause.
+    fn add(&mut self, cause: Cause) -> Option<usize> {
         if cause.kill_before.is_none() {
             let mut keys = MergeKey::all_of(self.events, &cause);
             if cause.rewrite(self.events).is_some_and(|it| it.replaces) {
@@ -289,7 +307,7 @@ impl<'a> Run<'a> {
         }
         let first_synced = cause.needs.iter().map(|need| need.after).min();
         self.causes.push(cause);
-        Ok(first_synced)
+        first_synced
     }
 
     /// The missing syncs, unless the search has been repeated with exactly these.
