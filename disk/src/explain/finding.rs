@@ -114,41 +114,42 @@ impl Finding {
         let Some(first) = self.missing.first().filter(|first| !first.pages) else {
             return Vec::new();
         };
-        let first_role = role(&first.path);
-        let is_of_new_dir = parent(&outline.steps[first.after].path) == &*first.path;
-        let places = BTreeSet::from_iter(&self.places);
-        let mut seen: BTreeSet<&str> = self.missing.iter().map(|sync| &*sync.path).collect();
-        // By the time of its sync, a file may have been renamed to a path that is not alike.
-        let mut alike_paths = BTreeMap::new();
-        let mut others = Vec::new();
+        let is_of_old_dir = first.dir && parent(&outline.steps[first.after].path) != &*first.path;
+        let needed = &self.missing[..self.sync_count()];
+        let roles = BTreeSet::from_iter(needed.iter().map(|sync| role(&sync.path)));
+        let mut seen = BTreeSet::from_iter(needed.iter().map(|sync| &*sync.path));
+        let mut counts = BTreeMap::new();
+        for place in &self.places {
+            *counts.entry(*place).or_insert(0) += 1;
+        }
+        // By the time of its sync, a file may have been renamed from a path that is already named.
+        let (mut named_files, mut others) = (BTreeSet::new(), Vec::new());
         for (index, (event, step)) in recording.events.iter().zip(&outline.steps).enumerate() {
-            let path = &*step.path;
-            // Causes with stacks are merged by their call site, whatever their files are called.
-            let is_by_site = self.one_is_enough
-                && places.contains(&(index + 1))
-                && !Origin::of_event(recording, index).calls().is_empty();
-            let is_alike = |path: &&str| is_by_site || role(path) == first_role;
-            let (alike, synced) = match (first.dir, &event.op) {
-                (false, op) if changes_content(op) => {
-                    alike_paths.extend(is_alike(&path).then_some((op.file(), path)));
-                    (alike_paths.get(&op.file()).copied(), Some(path))
+            let (op, path) = (&event.op, &*step.path);
+            if changes_content(op) && seen.contains(path) {
+                named_files.insert(op.file());
+            }
+            // A place is right after the last change that its sync covers.
+            let Some(&count) = counts.get(&(index + 1)) else {
+                continue;
+            };
+            let synced = match op {
+                Op::Rename { from, .. } | Op::Exchange { a: from, .. } => {
+                    let mut dirs = vec![parent(path), parent(from)];
+                    dirs.rotate_left(usize::from(is_of_old_dir));
+                    let is_alike = |dir: &&str| roles.contains(&role(dir));
+                    // With a stack, the places are those of one call, whatever its paths are.
+                    if Origin::of_event(recording, index).calls().is_empty() {
+                        dirs.sort_by_key(|dir| !is_alike(dir));
+                    }
+                    dirs
                 }
-                (true, Op::Rename { from, .. }) => {
-                    let mut dirs = [parent(path), parent(from)];
-                    dirs.rotate_left(usize::from(is_by_site && !is_of_new_dir));
-                    (dirs.into_iter().find(is_alike), None)
-                }
-                (true, op) if changes_name(op) => (Some(parent(path)).filter(is_alike), None),
+                _ if changes_name(op) => vec![parent(path)],
+                _ if changes_content(op) && !named_files.contains(&op.file()) => vec![path],
                 _ => continue,
             };
-            // A place is right after the last change that its sync covers.
-            if let Some(alike) = alike
-                && places.contains(&(index + 1))
-                && seen.insert(alike)
-            {
-                let synced = synced.unwrap_or(alike);
-                others.extend((synced == alike || seen.insert(synced)).then(|| synced.into()));
-            }
+            let synced = synced.into_iter().take(count);
+            others.extend(synced.filter(|path| seen.insert(path)).map(Arc::from));
         }
         others
     }

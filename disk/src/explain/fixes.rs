@@ -6,7 +6,7 @@ use std::io;
 
 use super::checker::{CheckError, CheckRequest, SearchError, StateChecker, Verdict};
 use super::entries::{destination, is_within};
-use super::finding::{Finding, Kind};
+use super::finding::{Finding, Kind, Missing};
 use super::outcome::{SearchOutcome, search_recording};
 use super::replacement::{Replaced, replaced};
 use super::rewrites::{Rewrite, Rewrites};
@@ -161,7 +161,8 @@ impl ReplacementTrial<'_> {
         let is_like = |old: &Finding, new: &Finding| {
             let origin = subject(new).map(|event| self.edited.origins[event]);
             (old.kind, old.profile) == (new.kind, new.profile)
-                && subject(old).map(shape) == origin.map(shape)
+                && (subject(old).map(shape) == origin.map(shape)
+                    || self.earlier_sync(old, new).is_some())
         };
         // No state within a kill window is tried, so a kill that still fails may hide the rewrites.
         let is_reported = |new: &Finding| {
@@ -183,12 +184,67 @@ impl ReplacementTrial<'_> {
                 || rest.iter().any(|new| is_like(old, new))
                 || old.missing.iter().any(|it| !self.is_made_durable(it.after))
         });
+        for new in rest {
+            if let Some(old) = first.findings.iter_mut().find(|old| is_like(old, new)) {
+                self.adopt_syncs(old, new, &outline);
+            }
+        }
         first.proof = second.explained.proof;
         Ok(Verified {
             profile: options.profile,
             states: (first.proof).map_or(second.explained.progress.checks, |it| it.states),
             has_rest: !rest.iter().all(lacks_sync) || second.suppressed_by_checker > 0,
         })
+    }
+
+    /// The sync of `new` in the original recording, if it saves the same change as that of `old`
+    /// and is due earlier.
+    fn earlier_sync(&self, old: &Finding, new: &Finding) -> Option<Missing> {
+        let (late, early, origins) = (
+            old.missing.first()?,
+            new.missing.first()?,
+            &self.edited.origins,
+        );
+        let (after, before) = (origins[early.after], origins[early.before]);
+        let is_same = old.one_is_enough
+            && new.one_is_enough
+            && late.path == early.path
+            && old.lost.first()?.event == origins[new.lost.first()?.event];
+        (is_same && after < before && before < late.before).then(|| Missing {
+            after,
+            before,
+            ..late.clone()
+        })
+    }
+
+    /// The syncs that are verified are those of the second search. They may be due earlier, or at
+    /// more places, because the first search has tried no power cut during a rewrite.
+    fn adopt_syncs(&self, old: &mut Finding, new: &Finding, outline: &Outline) {
+        let shape = |event: usize| outline.steps[event].shape;
+        let new_shape = |event: usize| shape(self.edited.origins[event]);
+        if let Some(earlier) = self.earlier_sync(old, new) {
+            old.places
+                .retain(|place| *place != old.missing[0].after + 1);
+            old.missing = vec![earlier];
+        }
+        for sync in &mut old.missing {
+            let after = sync.after;
+            for proved in new
+                .missing
+                .iter()
+                .filter(|it| new_shape(it.after) == shape(after))
+            {
+                let is_deadline = |event: &usize| shape(*event) == new_shape(proved.before);
+                sync.before = (after + 1..sync.before)
+                    .find(is_deadline)
+                    .unwrap_or(sync.before);
+            }
+        }
+        let known = BTreeSet::from_iter(old.places.iter().copied());
+        let places = new.places.iter().map(|place| self.origin(*place));
+        old.places
+            .extend(places.filter(|place| !known.contains(place)));
+        old.places.sort_unstable();
     }
 
     fn search(&self, options: Options, findings_max: usize) -> Result<SearchOutcome, Trial> {

@@ -1,5 +1,5 @@
 //! Edits a recording into that of a program which makes its rewrites atomic, each with the
-//! [`Edit`] of its pattern.
+//! [`Edit`] of its pattern. [`Pattern::steps`] must tell the user of each thing that is done here.
 
 use std::collections::BTreeMap;
 
@@ -98,7 +98,7 @@ impl Editor<'_> {
             // After the exchange, the old version has the temporary name.
             _ if of.arrival.is_none_or(|it| at < it) => self.redirect_all(&mut later),
             // The old version must stay whole, so what the new one takes over is linked.
-            Op::Rename { from, to } if of.is_on_backup(op) && is_within(to, &of.path) => {
+            Op::Rename { from, to } if of.is_take_over(op) => {
                 (*added, later) = self.copy_and_delete(from, to);
             }
             _ if of.is_on_backup(op) => (),
@@ -304,7 +304,7 @@ pub fn abandoned_rewrite(
     let mut rewrite = own.or(begun.last()).filter(|it| !it.is_continued)?.clone();
     rewrite.has_data = false;
     let path = rewrite.path.to_string();
-    let fix = Pattern::of_rewrite(whole[&rewrite.path]).fix(&path);
+    let fix = Pattern::steps(whole[&rewrite.path]).replace("{}", &path);
     let edited = replaced(run, &Rewrites::new(vec![rewrite]), at);
     Some((edited.recording, path, fix))
 }

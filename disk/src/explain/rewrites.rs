@@ -33,6 +33,14 @@ pub(super) struct Rewrite {
     pub backup: Option<Arc<str>>,
     /// The event that gives the path an entry again.
     pub arrival: Option<usize>,
+    /// The new content is written into the old file.
+    pub keeps_file: bool,
+    /// The new entry is a symbolic link, whatever the old one is.
+    pub is_link: bool,
+    /// The new version is a file that the program has neither created nor rewritten.
+    pub is_moved_in: bool,
+    /// Entries are moved from the old directory into the new one.
+    pub takes_over: bool,
     /// The program takes a lock on the path.
     pub is_locked: bool,
     /// The first event renames the unfinished file to the path.
@@ -71,6 +79,11 @@ impl Rewrite {
         self.backup.as_ref().is_some_and(is_on)
     }
 
+    /// Whether the operation moves an entry from the backup into the new version.
+    pub fn is_take_over(&self, op: &Op) -> bool {
+        matches!(op, Op::Rename { to, .. } if self.is_on_backup(op) && is_within(to, &self.path))
+    }
+
     /// Adds the events that empty the old directory and fill the new one, before the event `end`.
     fn widen(&mut self, recording: &Recording, outline: &Outline, initial: &Entries, end: usize) {
         let (op, path) = (
@@ -107,6 +120,7 @@ impl Rewrite {
         }
         let events = (first..=last).filter(|at| is_own(at) || self.is_on_backup(op(*at)));
         self.events = events.collect();
+        self.takes_over = self.events.iter().any(|at| self.is_take_over(op(*at)));
     }
 }
 
@@ -345,6 +359,7 @@ impl Scan {
         let path = self.entries.files.last(file);
         if self.entries.files.get(&path) == Some(file) {
             let index = self.begin(&path);
+            self.all[index].keeps_file = true;
             self.all[index].old = 0..self.len(file);
             self.open.insert(file, index);
         }
@@ -368,6 +383,9 @@ impl Scan {
             if rewrite.removed != Some(new) {
                 rewrite.events.push(at);
                 rewrite.has_data = true;
+                rewrite.is_link = self.entries.kind(new) == EntryKind::Link;
+                rewrite.is_moved_in =
+                    matches!(new, EntryId::File(file) if !self.latest.contains_key(&file));
                 rewrite.kind = rewrite.kind.max(self.entries.kind(new));
             }
         }

@@ -78,6 +78,12 @@ impl Databases {
         self.by_event.contains_key(&event)
     }
 
+    /// For each place at which the finding lacks a sync: its database, if the change is SQLite's.
+    pub fn of_places(&self, found: &Finding) -> impl Iterator<Item = Option<&str>> {
+        let places = found.places.iter();
+        places.map(|place| Some(&**self.by_event.get(&place.checked_sub(1)?)?))
+    }
+
     /// `all`: the findings of the same search.
     pub fn failure(&self, found: &Finding, all: &[Finding]) -> Option<SqliteFailure> {
         let lacks_sync = found.kind == Kind::MissingSync;

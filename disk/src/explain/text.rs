@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use super::entries::EntryKind;
 use super::finding::{Finding, Kind, Missing};
 use super::fixes::{Fixes, Trial};
 use super::patterns::{Edit, Pattern};
@@ -51,14 +52,15 @@ impl Fixes {
         for (step, number) in teller.outline.steps.iter_mut().zip(numbers) {
             step.number = *number;
         }
+        let databases = LazyCell::new(|| Databases::of(recording));
         let known = sqlite_patterns(recording, findings);
         // Findings with one pattern share a fix.
         let fixed = (0..findings.len()).filter(|index| self.has_fix(&findings[*index]));
         let fixed = fixed.map(|at| known[at].as_ref().map(|it| &it.1).ok_or(at));
         let fixed = BTreeSet::from_iter(fixed).len();
-        let diagnostic = |(found, known): (&Finding, &Option<(&Pattern, Arc<str>)>)| {
+        let diagnostic = |(found, own): (&Finding, &Option<(&Pattern, Arc<str>)>)| {
             let (mut it, mut topic) = (teller.facts(found), teller.topic(found));
-            if let Some((pattern, path)) = known {
+            if let Some((pattern, path)) = own {
                 topic = pattern.topic;
                 // Which of SQLite's files was written last says nothing to its user.
                 if found.kind != Kind::MissingSync {
@@ -66,12 +68,24 @@ impl Fixes {
                     it.title = format!("{crash} can leave the database {path} partly updated");
                 }
                 it.note("cause", pattern.cause(path));
-                let label = if self.has_fix(found) {
-                    "fix"
-                } else {
-                    "missing"
-                };
-                it.note(label, pattern.fix(path));
+                // A report shows only one finding of a group, whose fix must do for all of them.
+                let group = findings.iter().zip(&known).filter(|(_, other)| {
+                    other
+                        .as_ref()
+                        .is_some_and(|it| it.0.name == pattern.name && it.1 == *path)
+                });
+                let group = Vec::from_iter(group.map(|it| it.0));
+                let places = group.iter().flat_map(|member| databases.of_places(member));
+                let others = BTreeSet::from_iter(places.flatten().filter(|it| *it != &**path));
+                let fix = pattern.fix(path) + &teller.likewise(&Vec::from_iter(others));
+                let has_fix = self.has_fix(found);
+                it.note(if has_fix { "fix" } else { "missing" }, fix);
+                for member in group {
+                    // No setting covers what the program does by itself.
+                    if databases.of_places(member).any(|it| it.is_none()) {
+                        teller.add_syncs(&mut it, member, has_fix);
+                    }
+                }
             } else if found.kind == Kind::MissingSync {
                 teller.add_syncs(&mut it, found, self.has_fix(found));
             } else if !self.rewrites_of(found).is_empty() {
@@ -87,7 +101,7 @@ impl Fixes {
                     "no fsync helps: it also fails with all earlier changes synced",
                 );
             }
-            let is_setting = known.as_ref().is_some_and(|it| it.0.edit == Edit::AddSyncs);
+            let is_setting = own.as_ref().is_some_and(|it| it.0.edit == Edit::AddSyncs);
             if let Some(proof) = self
                 .proof(fixed, is_setting)
                 .filter(|_| self.has_fix(found))
@@ -147,26 +161,35 @@ impl Fixes {
                 it.sources.push(source);
             }
         }
-        // One cause and one fix for each pattern, which names its first path.
-        let (mut seen, mut groups) = (BTreeSet::new(), Vec::<(&Rewrite, Vec<&str>)>::new());
-        let (old, new): (Vec<_>, Vec<_>) = rewrites.iter().partition(|it| it.replaces);
-        for rewrite in [shown].into_iter().chain(old).chain(new) {
-            let name = |it| Pattern::of_rewrite(it).name;
-            match groups.iter_mut().find(|it| name(it.0) == name(rewrite)) {
-                _ if !seen.insert(&rewrite.path) => (),
-                Some((_, paths)) => paths.push(&rewrite.path),
-                None => groups.push((rewrite, Vec::new())),
-            }
+        // A path is missing for a moment, as in a rotation, but no state with data lost is known.
+        if found.kill
+            && rewrites
+                .iter()
+                .all(|it| it.backup.is_some() || it.is_moved_in && it.kind == EntryKind::File)
+        {
+            (it.rank, it.label) = (2, "crash bug".to_owned());
         }
-        for (index, (first, paths)) in groups.iter().enumerate() {
-            let (pattern, has_fix) = (Pattern::of_rewrite(first), self.has_fix(found));
-            // A new file is changed with others of its role, but was not shown to be a cause.
-            let is_cause = has_fix && (index == 0 || first.replaces);
-            let cause = pattern.cause(&first.path) + &likewise(paths);
-            it.note(if is_cause { "cause" } else { "note" }, cause);
-            if has_fix {
-                it.note("fix", pattern.fix(&first.path));
+        for (index, (steps, group)) in by_fix(shown, rewrites).iter().enumerate() {
+            let (first, has_fix, mut seen) = (group[0], self.has_fix(found), BTreeSet::new());
+            let paths = group.iter().map(|it| &*it.path);
+            let others = Vec::from_iter(paths.filter(|path| seen.insert(*path)).skip(1));
+            let cause = Pattern::of_rewrite(first).cause(&first.path);
+            if !has_fix {
+                it.note("note", cause + &teller.likewise(&others));
+                continue;
             }
+            // A new file is changed with others of its role, but was not shown to be a cause.
+            let is_cause = index == 0 || first.replaces;
+            it.note(if is_cause { "cause" } else { "note" }, cause);
+            let mut fix = steps.replace("{}", &first.path);
+            if !others.is_empty() {
+                fix += &format!(". Do likewise for {}", teller.list(&others));
+            }
+            let is_repeated = |it: &&Rewrite| seen.contains(&*it.path);
+            if rewrites.iter().filter(is_repeated).count() > seen.len() {
+                fix += ". Do so each time";
+            }
+            it.note("fix", fix);
         }
         let tried = "an atomic replacement";
         match &self.replacement {
@@ -211,17 +234,41 @@ fn subject(found: &Finding) -> Option<usize> {
         .or(found.fatal)
 }
 
-/// Names further files at the end of a sentence.
-fn likewise(paths: &[&str]) -> String {
-    let named = paths[..paths.len().min(NAMED_MAX)].join(", ");
-    match paths.len() {
-        0 => String::new(),
-        1..=NAMED_MAX => format!("; likewise {named}"),
-        all => format!("; likewise {named} and {} more", all - NAMED_MAX),
+/// The rewrites that each fix is for, beginning with `shown`.
+fn by_fix<'r>(shown: &'r Rewrite, all: &'r [Rewrite]) -> Vec<(String, Vec<&'r Rewrite>)> {
+    let (mut seen, mut groups) = (BTreeSet::new(), Vec::<(String, Vec<_>)>::new());
+    let (old, new): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.replaces);
+    for rewrite in [shown].into_iter().chain(old).chain(new) {
+        // The fix for a later version of a file also does for its first one.
+        if seen.insert(&rewrite.path) || rewrite.replaces {
+            let steps = Pattern::steps(rewrite);
+            match groups.iter_mut().find(|it| it.0 == steps) {
+                Some((_, group)) => group.push(rewrite),
+                None => groups.push((steps, vec![rewrite])),
+            }
+        }
     }
+    groups
 }
 
 impl Teller<'_> {
+    /// Names further files at the end of a sentence.
+    fn likewise(&self, paths: &[&str]) -> String {
+        if paths.is_empty() {
+            return String::new();
+        }
+        format!("; likewise {}", self.list(paths))
+    }
+
+    fn list(&self, paths: &[&str]) -> String {
+        let named = paths[..paths.len().min(NAMED_MAX)].join(", ");
+        match paths.len().saturating_sub(NAMED_MAX) {
+            0 => named,
+            more if self.recording.is_of_library() => format!("{named} and {more} more"),
+            more => format!("{named} and {more} more (see --json)"),
+        }
+    }
+
     fn facts(&self, found: &Finding) -> Diagnostic {
         let is_print = |sync: &Missing| self.recording.events[sync.before].op.is_print();
         // Damage to old data is worse than the loss of the latest change, and a kill is likelier
@@ -253,14 +300,18 @@ impl Teller<'_> {
     }
 
     fn add_syncs(&self, it: &mut Diagnostic, found: &Finding, is_verified: bool) {
-        let syncs = Vec::from_iter(found.missing.iter().map(|missing| self.sync(missing)));
+        let others = found.other_paths(self.recording, &self.outline);
+        let mut syncs = Vec::from_iter(found.missing.iter().map(|missing| self.sync(missing)));
+        // An alternative was verified with other paths of its own, which the finding does not have.
+        if !others.is_empty() {
+            syncs.truncate(found.sync_count());
+        }
         let mut text = syncs.join(if found.one_is_enough {
             "; or "
         } else {
             "; and "
         });
-        let others = found.other_paths(self.recording, &self.outline);
-        text += &likewise(&Vec::from_iter(others.iter().map(|path| named(path))));
+        text += &self.likewise(&Vec::from_iter(others.iter().map(|path| named(path))));
         if found.places.len() > found.sync_count() + others.len() {
             text += ", each time";
         }
