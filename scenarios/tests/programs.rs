@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
 mod disks;
+mod fault_fixes;
 mod faults;
 mod fixes;
 mod isolation;
@@ -15,6 +16,7 @@ mod patterns;
 mod read_only;
 mod recorders;
 mod reports;
+mod restarts;
 mod resume;
 mod servers;
 mod shell;
