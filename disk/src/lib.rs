@@ -62,6 +62,7 @@ pub mod __private {
     };
     pub use crate::real_io::watch_real_io;
     pub use crate::recording::backed::verify_bytes;
+    pub use crate::recording::details::remove_prints;
     pub use crate::recording::names::LOCKED;
     pub use crate::recording::origin::Origin;
     pub use crate::recording::stacks::{Stacks, on_behalf_of};

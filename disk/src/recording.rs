@@ -11,7 +11,7 @@
 
 pub(crate) mod backed;
 mod bounds;
-mod details;
+pub(crate) mod details;
 mod disks;
 mod file;
 mod modes;

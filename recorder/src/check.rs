@@ -24,6 +24,7 @@ mod settings;
 mod state_dir;
 mod states;
 mod verdicts;
+mod view;
 mod watch;
 mod written;
 
@@ -42,6 +43,7 @@ pub(crate) use isolation::WITHOUT_NAMESPACES;
 pub(crate) use message::Rejection;
 pub(crate) use runner::CheckRunner;
 pub use settings::Explore;
+pub(crate) use view::{View, Viewer};
 
 /// How to check the files that a crash left in `DIR`. `ACKS` is a file with the lines that the
 /// program printed before the crash. The check should verify that they are still true.

@@ -4,6 +4,7 @@
 //! `target` chooses the calls that fail. `launch` runs the program with the hook of `inject`, and
 //! restarts it. `states` lists what a power cut may leave then, and `scan` has the user's check
 //! look at that (`checks`). `judge` decides against the `baseline` whether the fault is to `blame`.
+//! Without a written check, `restart` finds the runs with which a restart's `saves` are compared.
 //! `handling` cuts the power in the error path. `describe` makes a finding, with the
 //! `fix` if that holds.
 
@@ -16,6 +17,8 @@ mod handling;
 mod inject;
 mod judge;
 mod launch;
+mod restart;
+mod saves;
 mod scan;
 mod states;
 mod target;
@@ -191,7 +194,7 @@ impl<'a> FaultSearch<'a> {
                 if failure.harm == Harm::Hang {
                     hanging.insert(planned.site.clone());
                 }
-                self.add(&baseline, launcher.with_stacks(run), &failure, tally)?;
+                self.add(&mut judge, launcher.with_stacks(run), &failure, tally)?;
             } else if run.error_handling().is_some() && searched.insert(&planned.site) {
                 handlers.push(planned);
             }
@@ -205,7 +208,7 @@ impl<'a> FaultSearch<'a> {
             };
             if let Some(failure) = handling::first_damage(&baseline, &run, tally)? {
                 baseline.require_same_result(None, tally)?;
-                self.add(&baseline, launcher.with_stacks(run), &failure, tally)?;
+                self.add(&mut judge, launcher.with_stacks(run), &failure, tally)?;
             }
         }
         Ok(())
@@ -213,12 +216,12 @@ impl<'a> FaultSearch<'a> {
 
     fn add(
         &self,
-        baseline: &Baseline<'_>,
+        judge: &mut Judge<'_>,
         run: FaultRun,
         failure: &Damage,
         tally: &mut Tally,
     ) -> Result<(), Stop> {
-        let fix = fix::verified(baseline, &run, failure)?;
+        let fix = fix::verified(judge, &run, failure)?;
         if tally.report.add(describe::finding(&run, failure, fix)) {
             tally.recordings.push(run.recording);
             tally.findings += 1;

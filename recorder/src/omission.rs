@@ -123,6 +123,11 @@ pub(crate) enum Omission {
          nothing to compare it with; write a --check"
     )]
     SkippedLine,
+    #[error(
+        "what some restarts after an I/O fault save: no run without a fault starts on the same data \
+         and saves the same, so --observe can't tell what is right; write a --check"
+    )]
+    RestartUnlike,
 
     // Merged shards.
     #[error("unknown: a shard of an earlier version did not record its coverage")]

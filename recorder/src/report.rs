@@ -25,6 +25,7 @@ use crate::resume::Resume;
 use crate::run::Backend;
 use cause::{Cause, with_fixes};
 
+pub(crate) use faults::Change;
 pub use faults::{FaultFinding, FaultReport};
 pub use program::{ProgramReport, sound_headline};
 pub use summary::{set_aside, size};

@@ -104,6 +104,23 @@ impl Detail {
 type Footer = [[u8; 8]; 4];
 const MAGIC: [[u8; 8]; 2] = [*b"\0\xffafterI", *b"details\xfe"];
 
+/// Removes the printed lines among these events. Returns how many there were.
+pub fn remove_prints(recording: &mut Recording, events: Range<usize>) -> usize {
+    let prints = Vec::from_iter(events.filter(|event| recording.events[*event].op.is_print()));
+    let mut details = Vec::from_iter(recording.details());
+    details.retain(|it| !matches!(it, Detail::Line { at, .. } if prints.contains(&(at - 1))));
+    for at in details.iter_mut().map(Detail::at_mut) {
+        *at -= prints.partition_point(|event| event < at);
+    }
+    for event in prints.iter().rev() {
+        recording.events.remove(*event);
+    }
+    if recording.detail_lines().is_some() {
+        recording.set_details(&details);
+    }
+    prints.len()
+}
+
 impl Recording {
     /// Where the details are in `data`. `None` for a recording of version 1, and for one whose
     /// events were put together or edited by other code: details refer to events by position.

@@ -7,7 +7,9 @@ use super::checks::{Checks, after_acks};
 use super::launch::{FaultRun, Launcher};
 use super::states::{self, Loss};
 use super::{FaultSearch, Stop, Tally};
-use crate::check::{Budget, Checker, Checking, Executor, Expected, Explore, Reference, Trouble};
+use crate::check::{
+    Budget, Checker, Checking, Executor, Expected, Explore, Reference, Trouble, Viewer,
+};
 use crate::omission::Omission;
 use crate::recording::Recording;
 use crate::report::TestResult;
@@ -18,6 +20,8 @@ pub(super) struct Baseline<'a> {
     checking: &'a Checking,
     /// The recorded run, if states are compared with it.
     reference: Option<Reference<'a>>,
+    /// Set together with `reference`.
+    pub viewer: Option<Viewer>,
     pub budget: &'a Budget<'a>,
     pub launcher: &'a Launcher<'a>,
     pub clean: &'a FaultRun,
@@ -47,6 +51,7 @@ impl<'a> Baseline<'a> {
             checking: search.checking,
             reference: Reference::of(search.checking, result.recording, &first)
                 .map_err(Trouble::Play)?,
+            viewer: None,
             budget,
             launcher,
             clean,
@@ -54,6 +59,7 @@ impl<'a> Baseline<'a> {
             fails_in_namespaces: false,
             initial: None,
         };
+        let mut viewer = None;
         (baseline.fails_in_namespaces, baseline.initial) =
             baseline.with_checker(&first, None, tally, |checks| {
                 let finished = checks.moment(first.events.len())?;
@@ -63,6 +69,10 @@ impl<'a> Baseline<'a> {
                         return Err(Stop::NotRepeatable(how));
                     }
                     begun => begun?,
+                }
+                if baseline.reference.is_some() {
+                    let (checking, checker) = (search.checking, &checks.checker);
+                    viewer = Some(Viewer::new(checking, checker, result.recording, &first)?);
                 }
                 let initial = checks.moment(0)?;
                 let says = match checks.verdict(&initial, &initial.disk)? {
@@ -78,11 +88,12 @@ impl<'a> Baseline<'a> {
                     says,
                 ))
             })?;
+        baseline.viewer = viewer;
         baseline.require_same_result(Some(&first), tally)?;
         if baseline.has_crash_bugs {
             tally.left_out.insert(Omission::UnsyncedAfterFault);
         }
-        if !launcher.restarts() && search.checking.may_restart() {
+        if !launcher.restarts() && launcher.checks_restarts() {
             tally.left_out.insert(Omission::RestartHangs);
         }
         Ok(baseline)

@@ -74,6 +74,13 @@ impl<'a> Checks<'a> {
         Ok(verdict)
     }
 
+    /// Whether a written check accepts the files when ACKS has only the lines before this event.
+    pub fn passes_with_acks_before(&mut self, moment: &Moment, event: usize) -> Result<bool, Stop> {
+        let acknowledged = after_acks(self.recording, 0..event).len();
+        let request = CheckRequest::new(&moment.disk, acknowledged, moment.at);
+        Ok(self.ask(&request)? == Verdict::Pass)
+    }
+
     /// Fails if the check accepts the state this time.
     pub fn confirm(&mut self, moment: &Moment, state: &SimFs, says: &str) -> Result<(), Stop> {
         let mut request = CheckRequest::new(state, moment.acknowledged, moment.at);

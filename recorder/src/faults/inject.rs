@@ -19,6 +19,8 @@ pub(super) struct Injector {
     profile: Profile,
     /// Kill the program at the target, to see what fails without the fault.
     kills: bool,
+    /// Kill the program at its first call after the fault, as if it stopped at the error.
+    stops: bool,
     seen: u64,
     disk: Disk,
     /// The first call that went wrong, and how.
@@ -44,6 +46,7 @@ impl Injector {
             target,
             profile,
             kills: false,
+            stops: false,
             seen: 0,
             disk: Disk::Healthy,
             struck: None,
@@ -60,9 +63,19 @@ impl Injector {
         }
     }
 
+    pub fn stopping(self) -> Self {
+        Injector {
+            stops: true,
+            ..self
+        }
+    }
+
     pub fn decide(&mut self, call: &Call) -> Decision {
         if !can_fail(call.kind) {
             return Decision::Proceed;
+        }
+        if self.stops && self.struck.is_some() {
+            return Decision::Kill;
         }
         let decision = if self.is_target(call) {
             self.strike(call)

@@ -2,15 +2,20 @@
 //!
 //! A *control* is a run without the fault: the whole program, or the program killed at the same
 //! call, each with its restart. What fails there too is suppressed. It may hide a failure that does
-//! need the fault, so the search is then incomplete.
+//! need the fault, so the search is then incomplete. A kill does not excuse a restart that
+//! acknowledges what it has not saved: no other search would report that.
 
 use std::collections::BTreeSet;
+
+use afterimage_disk::explain::Crash;
 
 use super::baseline::Baseline;
 use super::blame::{Blame, Facts};
 use super::checks::after_acks;
 use super::describe::{self, Damage, Harm};
 use super::launch::FaultRun;
+use super::restart::Restarts;
+use super::saves::{Saved, Saves};
 use super::scan::{Rejected, scan};
 use super::states::{self, Loss};
 use super::{Stop, Tally};
@@ -18,15 +23,19 @@ use crate::omission::Omission;
 use crate::run::Run;
 
 pub(super) struct Judge<'a> {
-    baseline: &'a Baseline<'a>,
+    pub baseline: &'a Baseline<'a>,
+    restarts: Option<Restarts<'a>>,
     /// The losses that fail in the first process of the run without a fault, and in its restart.
     controls: [Option<BTreeSet<Loss>>; 2],
 }
 
 impl<'a> Judge<'a> {
     pub fn new(baseline: &'a Baseline<'a>) -> Self {
-        let controls = [None, None];
-        Judge { baseline, controls }
+        Judge {
+            baseline,
+            restarts: Restarts::new(baseline),
+            controls: [None, None],
+        }
     }
 
     /// The plainest failure of the run that needs its fault.
@@ -41,16 +50,23 @@ impl<'a> Judge<'a> {
         }
         let stored = states::maybe_stored_again(&run.recording, run.recording.events.len());
         tally.has_unseen_stores |= !stored.is_empty();
-        let mut all = baseline.with_checker(&run.recording, Some(run), tally, |checks| {
-            scan(baseline, run, checks)
-        })?;
+        let (mut all, saves) =
+            baseline.with_checker(&run.recording, Some(run), tally, |checks| {
+                let saves = match &self.restarts {
+                    Some(it) => it.saves(&run.recording, run.restart.as_ref(), checks)?,
+                    None => None,
+                };
+                Ok((scan(baseline, run, checks)?, saves))
+            })?;
         all.sort_by_key(|Rejected { facts, .. }| {
             (facts.is_in_restart, facts.loss, !facts.is_at_end)
         });
         let mut killed = None;
         let mut is_suppressed = false;
+        let mut left_out = Vec::new();
         for rejected in all {
             let Some(why) = self.excuse(run, &rejected, &mut killed, tally)? else {
+                tally.left_out.extend(left_out);
                 return Ok(Some(rejected.failure));
             };
             is_suppressed = true;
@@ -58,10 +74,17 @@ impl<'a> Judge<'a> {
             if rejected.acknowledged > 0
                 || baseline.initial.as_ref() != Some(&rejected.failure.says)
             {
-                tally.left_out.insert(why);
+                left_out.push(why);
             }
         }
+        let lost = self.lost_save(run, saves.as_ref(), tally)?;
+        left_out.retain(|why| lost.is_none() || *why != Omission::RestartRejected);
+        tally.left_out.extend(left_out);
+        if lost.is_some() {
+            return Ok(lost);
+        }
         if let Some(restart) = &run.restart
+            && baseline.launcher.checks_restarts()
             && !baseline.succeeds(restart)
         {
             let is_alike = |control: &Run| {
@@ -80,6 +103,68 @@ impl<'a> Judge<'a> {
         Ok(None)
     }
 
+    /// What the restart has failed to save, by comparison with runs without a fault.
+    fn lost_save(
+        &mut self,
+        run: &FaultRun,
+        saves: Option<&Saves>,
+        tally: &mut Tally,
+    ) -> Result<Option<Damage>, Stop> {
+        let Baseline {
+            explore, launcher, ..
+        } = self.baseline;
+        let saved = match (&mut self.restarts, saves) {
+            // That option permits the loss of acknowledged data, as the report says.
+            _ if explore.integrity => return Ok(None),
+            _ if run.restart.is_none() => {
+                tally.report.not_restarted += 1;
+                return Ok(None);
+            }
+            (Some(restarts), Some(saves)) => restarts.compare(run, saves)?,
+            // A written check has seen the restart, or the caller deals with its failure.
+            _ if launcher.checks_restarts() => return Ok(None),
+            _ => Saved::Unknown,
+        };
+        match saved {
+            Saved::Alike => (),
+            Saved::Unknown => {
+                tally.report.restarts_unchecked += 1;
+                // Old-or-new is complete without any claim about acknowledged data.
+                let gap = launcher
+                    .checks_restarts()
+                    .then_some(Omission::RestartUnlike);
+                tally.left_out.extend(gap);
+            }
+            Saved::Lost { says, .. } if self.is_known(&says) => tally.known += 1,
+            Saved::Lost { at, says } => {
+                return Ok(Some(Damage {
+                    harm: Harm::WrongResult,
+                    at,
+                    is_in_restart: true,
+                    says,
+                    crash: Some(Crash::kill(explore.options.profile, at)),
+                    lost: Vec::new(),
+                }));
+            }
+        }
+        Ok(None)
+    }
+
+    fn is_known(&self, says: &str) -> bool {
+        let known = &self.baseline.explore.known;
+        known.iter().any(|text| says.contains(text))
+    }
+
+    /// Whether the run without a fault shows that the check can read ACKS such as this run's: they
+    /// are from one process, or both runs have lines from two.
+    fn has_usual_acks(&self, run: &FaultRun) -> bool {
+        let prints = |run: &FaultRun, process: &Run| {
+            !after_acks(&run.recording, process.events.clone()).is_empty()
+        };
+        let clean = self.baseline.clean;
+        !prints(run, &run.first) || clean.restart.as_ref().is_some_and(|it| prints(clean, it))
+    }
+
     fn restarts_well(&self) -> bool {
         let restart = self.baseline.clean.restart.as_ref();
         restart.is_some_and(|run| self.baseline.succeeds(run))
@@ -87,8 +172,7 @@ impl<'a> Judge<'a> {
 
     fn ended_badly(&self, run: &FaultRun, process: &Run, tally: &mut Tally) -> Option<Damage> {
         let says = describe::ending(process, run.time_limit);
-        let known = &self.baseline.explore.known;
-        if known.iter().any(|text| says.contains(text)) {
+        if self.is_known(&says) {
             tally.known += 1;
             return None;
         }
@@ -138,6 +222,9 @@ impl<'a> Judge<'a> {
         let is_hidden = self.controls[control].as_ref().is_some_and(hides);
         if !is_in_restart {
             return Ok(is_hidden.then_some(Omission::FailsWithoutFault));
+        }
+        if !is_hidden && rejected.lacks_restarts_save && self.has_usual_acks(run) {
+            return Ok(None);
         }
         let is_hidden =
             is_hidden || hides(&self.failing(self.killed(run, killed)?, true, tally)?);

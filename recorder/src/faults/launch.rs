@@ -6,11 +6,12 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use afterimage_disk::__private::remove_prints;
 use afterimage_disk::disk::FailedSync;
 use afterimage_disk::numbers::plural;
 
 use super::inject::Injector;
-use super::target::{Planned, Target, is_sync};
+use super::target::{Planned, Target, can_fail, is_sync};
 use super::{FaultSearch, Stop, describe};
 use crate::capture::{Call, CallKind, Decision, FaultHook};
 use crate::check::{Budget, Explore};
@@ -31,8 +32,9 @@ pub(super) struct Launcher<'a> {
     recorder: &'a Recorder,
     /// How long the program takes without a fault.
     usual: Duration,
-    /// False if a restart hangs even without a fault, or nothing can judge what it leaves.
+    /// False if a restart hangs even without a fault.
     restarts: bool,
+    checks_restarts: bool,
     /// The stacks that have been resolved so far.
     stacks: RefCell<Vec<Vec<Frame>>>,
 }
@@ -74,10 +76,6 @@ impl FaultRun {
         self.fault.as_ref().expect("it is a run with a fault")
     }
 
-    fn has_timed_out(&self) -> bool {
-        self.first.timed_out || self.restart.as_ref().is_some_and(|run| run.timed_out)
-    }
-
     /// The events from `start` up to the next acknowledgement or the end of the first process.
     pub fn until_acknowledged(&self, start: usize) -> Range<usize> {
         let end = self.first.events.end;
@@ -107,13 +105,24 @@ impl<'a> Launcher<'a> {
             stop,
             recorder,
             usual: Duration::ZERO,
-            restarts: search.checking.may_restart(),
+            restarts: true,
+            checks_restarts: search.checking.may_restart(),
             stacks: RefCell::default(),
         }
     }
 
     pub fn restarts(&self) -> bool {
         self.restarts
+    }
+
+    /// Whether the check applies to the states of a restart. Old-or-new only compares its result.
+    pub fn checks_restarts(&self) -> bool {
+        self.checks_restarts
+    }
+
+    fn has_timed_out(&self, run: &FaultRun) -> bool {
+        let restart = run.restart.as_ref().filter(|_| self.checks_restarts);
+        run.first.timed_out || restart.is_some_and(|it| it.timed_out)
     }
 
     /// Runs the program as `recorded`, and lists its calls. This comes before all other runs.
@@ -143,11 +152,10 @@ impl<'a> Launcher<'a> {
         if first.end != recorded.end {
             return Err(Stop::NotRepeatable(describe::ending(&first, usual)));
         }
-        let time_limit = self.explore.check_limit.saturating_add(2 * usual);
-        let restart = self
-            .restarts
-            .then(|| self.restart(&mut session, time_limit));
-        let restart = restart.transpose()?;
+        self.usual = usual;
+        let (short, long) = self.time_limits();
+        let time_limit = if self.checks_restarts { long } else { short };
+        let restart = self.restart(&mut session, time_limit)?;
         let recording = session.finish()?;
         // Too few calls would make a pass mean little. Some programs vary, so this is lenient.
         let (now, then) = (first.events.len(), recorded.events.len());
@@ -158,11 +166,11 @@ impl<'a> Launcher<'a> {
                 plural(now as u64, "operation")
             )));
         }
-        (self.usual, self.restarts) = (usual, restart.as_ref().is_some_and(|run| !run.timed_out));
+        self.restarts = !restart.timed_out;
         let run = FaultRun {
             recording,
             first,
-            restart,
+            restart: Some(restart),
             fault: None,
             has_waited_for_space: false,
             time_limit,
@@ -178,6 +186,44 @@ impl<'a> Launcher<'a> {
         Ok(session.finish()?)
     }
 
+    /// A run without a fault, and its restart. With `kill_after`, the first process is killed at its
+    /// first call after so many events.
+    pub fn twice(&self, kill_after: Option<usize>) -> Result<FaultRun, Stop> {
+        let hook = move |call: &Call| match kill_after {
+            Some(events) if call.event >= events && can_fail(call.kind) => Decision::Kill,
+            _ => Decision::Proceed,
+        };
+        let mut session = self.prepare(Box::new(hook), /* with_reads */ false)?;
+        let time_limit = self.time_limits().1;
+        let first = self.start(&mut session, time_limit)?;
+        let restart = Some(self.restart(&mut session, time_limit)?);
+        Ok(FaultRun {
+            recording: session.finish()?,
+            first,
+            restart,
+            fault: None,
+            has_waited_for_space: false,
+            time_limit,
+        })
+    }
+
+    /// A run in which the program does and prints nothing after the fault, until it is restarted.
+    /// `None` if it does not make the call.
+    pub fn stopping_at(&self, target: Target) -> Result<Option<FaultRun>, Stop> {
+        let injector = Injector::new(target, self.explore.options.profile).stopping();
+        let mut run = self.run(target, injector, self.time_limits().1)?;
+        let Some(fault) = &run.fault else {
+            return Ok(None);
+        };
+        // The hook is not asked before a line is printed.
+        let removed = remove_prints(&mut run.recording, fault.call.event..run.first.events.end);
+        run.first.events.end -= removed;
+        if let Some(Run { events, .. }) = &mut run.restart {
+            *events = events.start - removed..events.end - removed;
+        }
+        Ok(Some(run))
+    }
+
     /// `None` if the program does not make the call. Unless it `is_patient`, a run that takes
     /// suspiciously long counts as a hang at once.
     pub fn with_fault(
@@ -189,7 +235,7 @@ impl<'a> Launcher<'a> {
         let profile = self.explore.options.profile;
         for target in std::iter::once(planned.target).chain(planned.fallback) {
             let mut run = self.run(target, Injector::new(target, profile), short)?;
-            if run.has_timed_out() && run.fault.is_some() && is_patient && short < long {
+            if self.has_timed_out(&run) && run.fault.is_some() && is_patient && short < long {
                 run = self.run(target, Injector::new(target, profile), long)?;
             }
             if run.fault.is_some() {
@@ -232,7 +278,7 @@ impl<'a> Launcher<'a> {
         let may_restart = struck.is_some() && !first.timed_out && self.restarts;
         // After a failed sync, btrfs reverts the pages and ext4 with data=journal is read-only. So
         // no process builds on the page cache.
-        let keeps_cache = first.killed
+        let keeps_cache = matches!(struck, Some((_, Decision::Kill)))
             || !is_sync(target.kind)
             || matches!(
                 self.explore.options.profile.failed_sync(),
@@ -263,7 +309,7 @@ impl<'a> Launcher<'a> {
         })
     }
 
-    fn prepare(&self, hook: FaultHook, with_reads: bool) -> Result<Session<'_>, Stop> {
+    fn prepare(&self, hook: FaultHook, with_reads: bool) -> Result<Session<'a>, Stop> {
         if !self.budget.has_time() {
             return Err(Stop::Stopped);
         }

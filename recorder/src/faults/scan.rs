@@ -18,6 +18,16 @@ pub(super) struct Rejected {
     pub failure: Damage,
     pub facts: Facts,
     pub acknowledged: usize,
+    /// The files as the restart sees them pass, if its acknowledgements are left out.
+    pub lacks_restarts_save: bool,
+}
+
+/// Those of a process's acknowledgements at which it is checked.
+pub(super) fn sampled(mut acks: Vec<usize>) -> Vec<usize> {
+    if acks.len() > ACKS_MAX {
+        acks.drain(ACKS_MAX..acks.len() - 1);
+    }
+    acks
 }
 
 /// The first rejected state of each kind in each process.
@@ -29,14 +39,14 @@ pub(super) fn scan(
     let (recording, fault) = (&run.recording, run.struck().call.event);
     let mut all: Vec<Rejected> = Vec::new();
     let mut is_claimed = false;
-    let ended = run.restart.iter().filter(|restart| !restart.timed_out);
+    let ended = run
+        .restart
+        .iter()
+        .filter(|it| !it.timed_out && baseline.launcher.checks_restarts());
     for (index, process) in std::iter::once(&run.first).chain(ended).enumerate() {
         let (start, end) = (process.events.start.max(fault), process.events.end);
-        let mut wanted = after_acks(recording, start..end);
+        let mut wanted = sampled(after_acks(recording, start..end));
         is_claimed |= baseline.succeeds(process) || !wanted.is_empty();
-        if wanted.len() > ACKS_MAX {
-            wanted.drain(ACKS_MAX..wanted.len() - 1);
-        }
         wanted.push(end);
         wanted.dedup();
         for moment in checks.moments(wanted)? {
@@ -97,10 +107,15 @@ pub(super) fn scan(
                 is_in_restart: index > 0,
                 is_at_end,
             };
+            let lacks_restarts_save = index > 0
+                && loss == Loss::Nothing
+                && baseline.viewer.is_none()
+                && checks.passes_with_acks_before(&moment, start)?;
             all.push(Rejected {
                 failure,
                 facts,
                 acknowledged: moment.acknowledged,
+                lacks_restarts_save,
             });
         }
     }

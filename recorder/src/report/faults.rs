@@ -1,11 +1,14 @@
 //! What the runs with I/O faults have shown, as data. The fields are a stable interface.
 
+mod changes;
 mod text;
 
 use afterimage_disk::recording::role;
 use serde::{Deserialize, Serialize};
 
 use super::add_new;
+
+pub(crate) use changes::Change;
 
 /// The part of a [`TestReport`](crate::TestReport) that is about I/O faults.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -24,6 +27,12 @@ pub struct FaultReport {
     pub suppressed: u64,
     /// In how many runs the program waited on a full disk until it got space again.
     pub waited_for_space: u64,
+    /// After how many faults the program could not be restarted.
+    #[serde(default)]
+    pub not_restarted: u64,
+    /// After how many faults no run without a fault showed what the restart has to save.
+    #[serde(default)]
+    pub restarts_unchecked: u64,
     pub findings: Vec<FaultFinding>,
 }
 
@@ -55,6 +64,9 @@ pub struct FaultFinding {
     /// A change with which the files pass after each of these faults.
     #[serde(default)]
     pub fix: Option<String>,
+    /// The parts of `fix`, which `merge` joins with those of other shards.
+    #[serde(default)]
+    pub(crate) changes: Vec<Change>,
     /// If the fix is to replace files atomically: all of them.
     #[serde(default)]
     pub rewritten: Vec<String>,
@@ -74,6 +86,19 @@ impl FaultFinding {
         };
         let is_same_place = self.source == other.source && role(&self.path) == role(&other.path);
         key(self) == key(other) && (is_same_place || self.is_rewrite() && other.is_rewrite())
+    }
+
+    fn changes(&self) -> Vec<Change> {
+        let Some(text) = self.fix.as_ref().filter(|_| self.changes.is_empty()) else {
+            return self.changes.clone();
+        };
+        // The report is from a version that stored only the text for the first file.
+        let path = (!self.is_rewrite()).then_some(&self.path);
+        let change = |subject: &String| Change {
+            subject: subject.clone(),
+            text: text.clone(),
+        };
+        self.rewritten.iter().chain(path).map(change).collect()
     }
 
     pub(crate) fn is_rewrite(&self) -> bool {
@@ -103,11 +128,12 @@ impl FaultReport {
         };
         if finding.fix.is_none() {
             (known.fix, known.advice, known.rewritten) = (None, finding.advice, Vec::new());
-        } else if known.fix.is_some() && finding.is_rewrite() {
-            // This fix includes the stop at the error.
-            if !known.is_rewrite() {
-                (known.fix, known.advice) = (finding.fix, finding.advice);
-            }
+            known.changes.clear();
+        } else if known.fix.is_some() {
+            known.changes = known.changes();
+            add_new(&mut known.changes, finding.changes());
+            known.advice = changes::instructions(&known.changes).join("; ");
+            known.fix = Some(known.advice.clone());
             add_new(&mut known.rewritten, finding.rewritten);
         }
         known.faults = known.faults.saturating_add(finding.faults);
@@ -127,6 +153,8 @@ impl FaultReport {
             (&mut self.checks, other.checks),
             (&mut self.suppressed, other.suppressed),
             (&mut self.waited_for_space, other.waited_for_space),
+            (&mut self.not_restarted, other.not_restarted),
+            (&mut self.restarts_unchecked, other.restarts_unchecked),
         ] {
             *sum = sum.saturating_add(more);
         }

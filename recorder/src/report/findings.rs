@@ -26,6 +26,13 @@ pub struct ListedFinding {
 pub type ReplayCommand<'a> = &'a dyn Fn(Option<&str>, &str) -> Option<String>;
 
 impl ListedFinding {
+    fn has_fix(&self) -> bool {
+        self.diagnostic
+            .notes
+            .iter()
+            .any(|(label, _)| label == "fix")
+    }
+
     /// What only POSIX permits fails no test.
     pub fn counts(&self) -> bool {
         self.list != FindingList::PosixOnly
@@ -76,7 +83,7 @@ pub fn listed_findings(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<Li
     let rewritten = |it: &ListedFinding| &report.causes[it.index].rewritten;
     let rewrite = all
         .iter()
-        .position(|it| it.list == FindingList::Crash && !rewritten(it).is_empty());
+        .position(|it| it.list == FindingList::Crash && !rewritten(it).is_empty() && it.has_fix());
     for (index, fault) in faults.iter().enumerate() {
         if faults[..index]
             .iter()

@@ -44,6 +44,7 @@ impl TestReport {
         remarks.extend(self.doubts());
         remarks.extend(self.gaps().into_iter().map(|gap| (NOT_TESTED, gap)));
         remarks.extend(self.unchecked().map(|what| (NOT_TESTED, what.to_owned())));
+        remarks.extend(self.later_saves().into_iter().map(|it| (NOT_TESTED, it)));
         remarks.extend(self.details());
         remarks.push(("Not tried", self.not_tried().join(", ")));
         remarks
@@ -64,6 +65,7 @@ impl TestReport {
             if gaps.is_empty() {
                 gaps.extend(self.not_tried().into_iter().next());
             }
+            gaps.extend(self.later_saves());
         }
         remarks.extend(gaps.into_iter().map(|gap| (NOT_TESTED, gap)));
         let is_routine = |note: &str| {
@@ -141,6 +143,35 @@ impl TestReport {
             Some("observe-in-between") => "atomicity: --in-between accepts a half-done change",
             _ => return None,
         })
+    }
+
+    /// The restarts whose saves no check has seen, although the search is complete without them.
+    fn later_saves(&self) -> Vec<String> {
+        // With this check, the report says that no data is tested at all.
+        if self.restarts {
+            return Vec::new();
+        }
+        let mut all = Vec::new();
+        let mut add = |faults, why| {
+            let after = plural(faults, "I/O fault");
+            all.extend((faults > 0).then(|| format!("what a restart saves after {after}: {why}")));
+        };
+        if let Some(faults) = &self.io_faults {
+            add(
+                faults.not_restarted,
+                "the program could not be restarted on the same page cache",
+            );
+            // With an observer, these are a gap.
+            if self.is_old_or_new() {
+                let why = "it fails, or is unlike any run without a fault (--check)";
+                add(faults.restarts_unchecked, why);
+            }
+        }
+        all.push(
+            "saving after a crash, unless the check saves too (docs/io-errors.md#after-a-crash)"
+                .to_owned(),
+        );
+        all
     }
 
     fn details(&self) -> Vec<Remark> {

@@ -3,6 +3,7 @@
 use afterimage_disk::__private::{Diagnostic, EvidenceLine, Topic};
 use afterimage_disk::numbers::{grouped, plural};
 
+use super::changes::instructions;
 use super::{FaultFinding, FaultReport};
 use crate::report::add_new;
 
@@ -109,22 +110,32 @@ impl FaultFinding {
             it.note(
                 "also",
                 format!(
-                    "after {}. The calls: {}",
+                    "after {}. The calls include: {}",
                     plural(more, "other fault"),
                     calls.join(", ")
                 ),
             );
         }
-        if let Some(fix) = &self.fix {
+        if self.fix.is_some() {
             let faults = if faults > 1 {
                 "these faults"
             } else {
                 "this fault"
             };
-            it.note("fix", fix);
+            let mut changes = Vec::new();
+            add_new(&mut changes, same.iter().flat_map(|one| one.changes()));
+            let fixes = instructions(&changes);
+            let fix = if fixes.len() > 1 {
+                "these fixes"
+            } else {
+                "this fix"
+            };
+            for instruction in fixes {
+                it.note("fix", instruction);
+            }
             it.note(
                 "verified",
-                format!("replayed with this fix, the files pass after {faults}"),
+                format!("replayed with {fix}, the files pass after {faults}"),
             );
         } else {
             it.note("see", self.topic());

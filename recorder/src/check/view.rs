@@ -1,0 +1,87 @@
+//! The data in a state as a comparison sees it, so that two runs of a program can be compared.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use afterimage_disk::disk::{Kind, Profile, SimFs};
+
+use super::executor::Cache;
+use super::observe::{Lines, Observation};
+use super::oracle::unless_halted;
+use super::{Checker, Checking, Trouble};
+use crate::omission::Omission;
+use crate::recording::{Recording, finished};
+use crate::tmpdir;
+
+/// Paths, each with its contents unless it is missing.
+type Files = Vec<(String, Option<Kind>)>;
+
+#[derive(Clone)]
+pub(crate) enum View {
+    Observed(Observation),
+    /// Old-or-new tests the `old` files. The `new` ones are those that the program creates and keeps.
+    Files {
+        old: Files,
+        new: Files,
+    },
+}
+
+impl View {
+    pub fn has_data_of(&self, other: &View) -> bool {
+        match (self, other) {
+            (View::Observed(one), View::Observed(other)) => one == other,
+            (View::Files { old, .. }, View::Files { old: other, .. }) => old == other,
+            _ => false,
+        }
+    }
+}
+
+pub(crate) struct Viewer {
+    lines: Lines,
+    /// The paths of [`View::Files`].
+    old: BTreeSet<String>,
+    new: BTreeSet<String>,
+}
+
+impl Viewer {
+    /// `recording` and `again` are two runs without a fault.
+    pub fn new(
+        checking: &Checking,
+        checker: &Checker<'_>,
+        recording: &Recording,
+        again: &Recording,
+    ) -> Result<Self, Trouble> {
+        let (mut old, mut new) = (BTreeSet::new(), BTreeSet::new());
+        if checker.oracle.executor().is_none() {
+            let end = finished(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
+            old.extend(recording.before.iter().map(|it| it.path.clone()));
+            new.extend(end.entries().into_iter().map(|it| it.path));
+            for omission in checker.oracle.caveats(&[])?.left_out {
+                if let Omission::Files(untested, _) = omission {
+                    old = &old - &BTreeSet::from_iter(untested);
+                }
+            }
+            let matters = |path: &str| !checking.is_in_cache(path) && !tmpdir::contains(path);
+            old.retain(|path| matters(path));
+            new.retain(|path| matters(path) && !old.contains(path));
+        }
+        let lines = Lines::of(recording, again);
+        Ok(Viewer { lines, old, new })
+    }
+
+    /// The lines of a run, without what varies from run to run.
+    pub fn printed_by(&self, run: &Recording) -> Vec<String> {
+        self.lines.printed_by(run)
+    }
+
+    /// `None` if the time is up.
+    pub fn view(&self, checker: &Checker<'_>, disk: &SimFs) -> Result<Option<View>, Trouble> {
+        if let Some(executor) = checker.oracle.executor() {
+            let seen = unless_halted(executor.observe_in_time(disk, Cache::Use))?;
+            return Ok(seen.map(View::Observed));
+        }
+        let mut all = BTreeMap::from_iter(disk.entries().into_iter().map(|it| (it.path, it.kind)));
+        let [old, new] = [&self.old, &self.new]
+            .map(|paths| Vec::from_iter(paths.iter().map(|it| (it.clone(), all.remove(it)))));
+        Ok(Some(View::Files { old, new }))
+    }
+}
