@@ -165,11 +165,14 @@ impl<'a> Baseline<'a> {
         {
             executor.give_up_namespaces();
         }
-        let mut checks = Checks::new(checker, recording, self.explore.options.profile);
+        let mut checks = Checks::new(checker, recording, &self.explore);
+        if self.launcher.checks_restarts() {
+            checks.restart = restart.zip(self.viewer.as_ref());
+        }
         let result = body(&mut checks);
         checks.checker.verify()?;
         tally.report.checks += checks.count;
-        tally.known += checks.checker.set_aside();
+        tally.known += checks.known + checks.checker.set_aside();
         tally.slow_checks += checks.checker.slow_checks();
         result
     }

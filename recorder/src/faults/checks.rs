@@ -3,32 +3,38 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use afterimage_disk::disk::{Profile, SimFs};
+use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{CheckRequest, Crash, Verdict};
 
 use super::Stop;
 use super::states::{self, Loss, Moment};
-use crate::check::{Checker, Trouble};
+use crate::check::{Checker, Explore, Trouble, View, Viewer};
 use crate::recording::Recording;
 
 /// The user's check, for the states of one recording.
 pub(super) struct Checks<'a> {
     pub checker: Checker<'a>,
     recording: &'a Recording,
-    profile: Profile,
+    explore: &'a Explore,
+    /// With `--observe`: the first event of the restart, and how to see its data.
+    pub restart: Option<(usize, &'a Viewer)>,
     /// By the hashes of the state, and its interval.
     verdicts: BTreeMap<(u64, u64, usize), Verdict>,
     pub count: u64,
+    /// Failures that match a `--known` text, besides those that the checker has counted.
+    pub known: u64,
 }
 
 impl<'a> Checks<'a> {
-    pub fn new(checker: Checker<'a>, recording: &'a Recording, profile: Profile) -> Self {
+    pub fn new(checker: Checker<'a>, recording: &'a Recording, explore: &'a Explore) -> Self {
         Checks {
             checker,
             recording,
-            profile,
+            explore,
+            restart: None,
             verdicts: BTreeMap::new(),
             count: 0,
+            known: 0,
         }
     }
 
@@ -36,12 +42,13 @@ impl<'a> Checks<'a> {
         &self,
         wanted: Vec<usize>,
     ) -> Result<impl Iterator<Item = Result<Moment, Trouble>> + use<'a>, Trouble> {
-        let all = states::moments(self.recording, self.profile, wanted).map_err(Trouble::Play)?;
+        let all = states::moments(self.recording, self.explore.options.profile, wanted)
+            .map_err(Trouble::Play)?;
         Ok(all.map(|moment| moment.map_err(Trouble::Play)))
     }
 
     pub fn moment(&self, at: usize) -> Result<Moment, Trouble> {
-        states::moment(self.recording, self.profile, at).map_err(Trouble::Play)
+        states::moment(self.recording, self.explore.options.profile, at).map_err(Trouble::Play)
     }
 
     /// The first of these losses that fails at this moment, its crash, and the check's message.
@@ -70,6 +77,7 @@ impl<'a> Checks<'a> {
             return Ok(verdict.clone());
         }
         let verdict = self.ask(&CheckRequest::new(state, moment.acknowledged, moment.at))?;
+        let verdict = self.in_restart(moment, state, verdict)?;
         self.verdicts.insert(key, verdict.clone());
         Ok(verdict)
     }
@@ -85,10 +93,47 @@ impl<'a> Checks<'a> {
     pub fn confirm(&mut self, moment: &Moment, state: &SimFs, says: &str) -> Result<(), Stop> {
         let mut request = CheckRequest::new(state, moment.acknowledged, moment.at);
         request.is_repeat = true;
-        match self.ask(&request)? {
+        let verdict = self.ask(&request)?;
+        match self.in_restart(moment, state, verdict)? {
             Verdict::Pass => Err(Trouble::Flaky(says.to_owned()).into()),
             _ => Ok(()),
         }
+    }
+
+    /// The observer's verdict counts only lines that the first run prints too, but a restart may go
+    /// on with `saved 4`. Any line of a restart acknowledges data that has changed since its last line.
+    fn in_restart(
+        &mut self,
+        moment: &Moment,
+        state: &SimFs,
+        verdict: Verdict,
+    ) -> Result<Verdict, Stop> {
+        let Some((start, viewer)) = self.restart else {
+            return Ok(verdict);
+        };
+        let mut acks = after_acks(self.recording, start..moment.at);
+        if acks.pop() != Some(moment.at) {
+            return Ok(verdict);
+        }
+        let view = |disk: &SimFs| viewer.view(&self.checker, disk)?.ok_or(Stop::Stopped);
+        let cached = view(&moment.disk)?;
+        if view(state)?.has_data_of(&cached) {
+            let is_readable = matches!(cached, View::Observed(seen) if seen.verdict.is_ok());
+            return Ok(if is_readable { Verdict::Pass } else { verdict });
+        }
+        let previous = self.moment(acks.pop().unwrap_or(start))?;
+        if verdict != Verdict::Pass
+            || self.explore.integrity
+            || view(&previous.disk)?.has_data_of(&cached)
+        {
+            return Ok(verdict);
+        }
+        let says = "the output differs from that at the restart's last acknowledgement";
+        if self.explore.known.iter().any(|text| says.contains(text)) {
+            self.known += 1;
+            return Ok(Verdict::Suppressed);
+        }
+        Ok(Verdict::Fail(says.to_owned()))
     }
 
     fn ask(&mut self, request: &CheckRequest<'_>) -> Result<Verdict, Stop> {

@@ -131,6 +131,21 @@ fn programs_that_repeat_or_resume_or_add_to_their_work_pass() {
 }
 
 #[test]
+fn a_line_that_only_the_restart_prints_acknowledges_its_save() {
+    require!(recorder());
+    let options = format!("{OBSERVE} --faults fsync");
+    // This reader stops at the hole that a failed sync leaves.
+    let show = "head -zn 1 log | grep -ac x || :";
+    let appends = "printf '%5000s\\n' x >> log; sync log; wc -l < log";
+    let (text, _) = test(&shell(show, appends), &options, 1);
+    assert_has(&text, &["power cut loses data", "restart's last ack"]);
+    // A line that follows no change acknowledges nothing.
+    let counts = twice("echo x >> log").replace("echo saved", "wc -l < log");
+    let program = format!("! grep -q x log || echo resuming; {counts}");
+    test(&shell(show, &program), &options, 0);
+}
+
+#[test]
 fn sqlite_saves_after_a_full_disk() {
     require!(recorder());
     require!(program("sqlite3"));
