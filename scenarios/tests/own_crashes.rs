@@ -15,7 +15,7 @@ fn survives(shell: &Shell, command: &str, check: &str) {
     let home = home.display();
     shell.put(
         "program",
-        &format!("cd d && afterimage {command} > /dev/null && echo done"),
+        &format!("cd d; {command} > /dev/null && echo done"),
     );
     let variables = format!("old='{home}/d' new='{home}/new/d' done=$(cat \"$2\")");
     shell.put(
@@ -35,7 +35,7 @@ fn survives(shell: &Shell, command: &str, check: &str) {
     );
     let report: Value = serde_json::from_str(&shell.read("report")).unwrap();
     assert_eq!(report["complete"], true, "{text}");
-    println!("{text} {}", report["io_faults"]);
+    assert!(report["io_faults"]["tried"].as_u64() > Some(5), "{text}");
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn keep_leaves_a_whole_file_or_none() {
     );
     survives(
         &shell,
-        "keep f --mutant ack-before-sync --budget 1 --dir tests/seeds",
+        "afterimage keep f --mutant ack-before-sync --budget 1 --dir tests/seeds",
         r#"for file in tests/seeds/*; do
                [ ! -e "$file" -a -z "$done" ] || cmp "$file" "$new/$file"
            done"#,
@@ -63,7 +63,7 @@ fn renew_leaves_the_old_file_or_the_new_one() {
     shell.put("d/a.toml", STALE);
     survives(
         &shell,
-        "renew a.toml",
+        "afterimage renew a.toml",
         r#"cmp a.toml "$new/a.toml" || { [ -z "$done" ] && cmp a.toml "$old/a.toml"; }"#,
     );
 }
@@ -80,7 +80,7 @@ fn a_corpus_loses_no_plan_and_a_report_is_whole() {
     );
     survives(
         &shell,
-        "run --corpus c --seeds 1 --out . --json report",
+        "afterimage run --corpus c --seeds 1 --out . --json report",
         r#"grep -q '@200 kill n1' c/dense/*
            for file in c/dense/*; do cmp "$file" "$new/$file" || cmp "$file" "$old/$file"; done
            [ "$(tail -n 1 report)" = } ]
@@ -104,15 +104,16 @@ fn log_repair_keeps_the_original_and_can_be_run_again() {
     );
     survives(
         &shell,
-        "log repair log --yes",
-        r#"if [ -e log.before-repair ]; then
-               diff -r -x lock log.before-repair "$old/log"
-               rm -r log.before-repair
-           else
-               diff -r -x lock log "$old/log"
+        "[ ! -e log.before-repair ] || { mv log.before-repair moved; sync .; }
+         afterimage log repair log --yes",
+        r#"for original in moved log.before-repair log; do [ ! -e $original ] || break; done
+           diff -r -x LOCK $original "$old/log"
+           if [ -z "$done" ]; then
+               diff -rq -x LOCK log "$old/log" && exit
+               rm -rf log.before-repair
+               afterimage log repair log --yes
            fi
-           [ -n "$done" ] || afterimage log repair log --yes
            afterimage log verify log --json report
-           grep -qxF "$(afterimage log verify "$new/log" --json - | grep last_index)" report"#,
+           grep -q '"last_index": 24,' report"#,
     );
 }

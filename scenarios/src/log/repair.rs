@@ -11,6 +11,7 @@ use afterimage_disk::numbers::plural;
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::inspect::{Action, Inspector, Loss, Repair};
 use afterimage_engine::threads::SystemEnv;
+use afterimage_sim::__private::atomic::{parent_of, sync_dir};
 use serde::Serialize;
 
 use super::verify::{self, Findings, OutlookItem, ProblemItem, VerifyReport};
@@ -44,7 +45,7 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
     let backup = is_carried_out.then(|| backup_of(inspector.dir()));
     let mut after = None;
     if let Some(backup) = &backup {
-        let bytes = inspector.back_up(backup)?;
+        let bytes = back_up(&inspector, backup)?;
         writeln!(out, "  copied    {bytes} bytes to {}", backup.display())?;
         let env = SystemEnv::unobserved().map_err(Error::io("draw entropy for", "the log"))?;
         inspector.carry_out(&repair, &env)?;
@@ -87,6 +88,24 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
         .as_ref()
         .map_or(verified.is_clean(), Findings::has_clean_files);
     Ok(Status::broken_if(!is_clean || verified.is_diverged()))
+}
+
+/// The copy gets its name only when it is complete: after a crash, an operator may restore it.
+#[allow(clippy::disallowed_methods)] // The user's own files are real.
+fn back_up(inspector: &Inspector, backup: &Path) -> Result<u64, Error> {
+    // The engine refuses an earlier backup. An empty directory may be a link to a disk with more room.
+    if backup.exists() {
+        return Ok(inspector.back_up(backup)?);
+    }
+    let partial = backup.with_added_extension("partial");
+    if partial.exists() {
+        std::fs::remove_dir_all(&partial).map_err(Error::io("remove", &partial))?;
+    }
+    let bytes = inspector.back_up(&partial)?;
+    std::fs::rename(&partial, backup)
+        .and_then(|()| sync_dir(parent_of(backup)))
+        .map_err(Error::io("create", backup))?;
+    Ok(bytes)
 }
 
 /// The backup is next to the directory, so that it is on the same disk.

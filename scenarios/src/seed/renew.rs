@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use afterimage_disk::numbers::plural;
+use afterimage_sim::__private::atomic::{parent_of, sync_dir};
 use afterimage_sim::__private::plans::replace_plan;
 use afterimage_sim::__private::{Outcome, Plan, Runner, near};
 use afterimage_sim::mutants;
@@ -109,6 +110,8 @@ fn renew_file(
         return Ok(Ok(format!("renewed after {}", plural(tried, "plan"))));
     }
     let Some((mutant, invariant)) = goal else {
+        // An earlier `renew` may have been killed just after its rename.
+        sync_dir(parent_of(path)).map_err(Error::io("sync the directory of", path))?;
         return Ok(Ok("it meets its expectations".to_owned()));
     };
     let all = [&[(mutant, Verdict::Fail(invariant))], &others[..]].concat();

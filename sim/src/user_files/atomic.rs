@@ -88,7 +88,7 @@ pub fn parent_of(path: &Path) -> &Path {
 }
 
 /// Creates the directory and its missing parents durably.
-pub fn create_dirs(dir: &Path) -> io::Result<()> {
+fn create_dirs(dir: &Path) -> io::Result<()> {
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
     let missing = Vec::from_iter(dir.ancestors().take_while(is_missing));
     if !dir.is_dir() {
@@ -97,17 +97,28 @@ pub fn create_dirs(dir: &Path) -> io::Result<()> {
     missing.into_iter().map(parent_of).try_for_each(sync_dir)
 }
 
-/// Creates the directory, and checks that it takes a new file.
+/// Creates the directory durably, and checks that it takes a new file.
 pub fn prepare_dir(dir: &Path) -> io::Result<()> {
-    create_dirs(dir)?;
+    fs::create_dir_all(dir)?;
+    // A command that was killed may have left any of these unsynced, with files that are now relied on.
+    Path::new(".")
+        .join(dir)
+        .ancestors()
+        .filter(|it| it.is_dir())
+        .try_for_each(sync_dir)?;
     tempfile::tempfile_in(dir).map(drop)
 }
 
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
-    use ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+    use ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
     match File::open(dir).and_then(|dir| dir.sync_all()) {
-        // Windows, some network filesystems and write-only directories have no such sync.
-        Err(error) if matches!(error.kind(), InvalidInput | PermissionDenied | Unsupported) => {
+        // Windows, some network or read-only filesystems and write-only directories have no such sync.
+        Err(error)
+            if matches!(
+                error.kind(),
+                InvalidInput | PermissionDenied | ReadOnlyFilesystem | Unsupported
+            ) =>
+        {
             Ok(())
         }
         result => result,
