@@ -22,6 +22,8 @@ mod resources;
 mod tamper;
 mod tasks;
 mod trial;
+#[cfg(test)]
+mod verify_tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
