@@ -54,6 +54,34 @@ impl Shell {
         shell
     }
 
+    fn with_member() -> Self {
+        let shell = Shell::new();
+        let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../engine/tests/golden/v3/member");
+        fs::create_dir(shell.path("log")).unwrap();
+        for file in afterimage_testing::files_in(&golden) {
+            fs::copy(&file, shell.path("log").join(file.file_name().unwrap())).unwrap();
+        }
+        shell
+    }
+
+    /// What `verify` prints for a damaged log. `dump` and `repair` must say the same.
+    fn problems(&self) -> String {
+        let text = self.text("log verify log", 1);
+        assert!(self.text("log dump log", 0).ends_with(&text));
+        let repair = self.text("log repair log", 1);
+        assert!(
+            repair.starts_with(&text) && !repair.contains("nothing to repair"),
+            "{repair}"
+        );
+        let report = self.json("log verify log", 1);
+        assert!(report["problems"][0].is_object());
+        assert_eq!(
+            self.json("log dump log", 0)["verify"]["problems"],
+            report["problems"]
+        );
+        text
+    }
+
     /// The contents of the files in `dir` by name, except the lock file.
     fn files(&self, dir: &str) -> BTreeMap<String, Vec<u8>> {
         fs::read_dir(self.path(dir))
@@ -262,12 +290,7 @@ fn a_member_is_left_in_doubt_unless_its_loss_is_accepted() {
 #[test]
 fn a_member_that_has_stopped_for_a_fork_is_not_clean() {
     const IS_DIVERGED_AT: usize = 248;
-    let shell = Shell::new();
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../engine/tests/golden/v3/member");
-    fs::create_dir(shell.path("log")).unwrap();
-    for file in afterimage_testing::files_in(&golden) {
-        fs::copy(&file, shell.path("log").join(file.file_name().unwrap())).unwrap();
-    }
+    let shell = Shell::with_member();
     fs::create_dir(shell.path("log/outvoted-1")).unwrap();
     assert!(
         shell
@@ -285,4 +308,47 @@ fn a_member_that_has_stopped_for_a_fork_is_not_clean() {
             .text("log verify log", 1)
             .contains("its history has forked")
     );
+}
+
+#[test]
+fn a_missing_segment_is_blamed_on_no_other() {
+    let shell = Shell::with_log();
+    fs::remove_file(shell.path("log").join(shell.segment(1))).unwrap();
+    let text = shell.problems();
+    assert!(
+        text.contains("1 problem") && text.contains("are missing") && !text.contains(".seg"),
+        "{text}"
+    );
+    shell.text("log repair log --yes", 0);
+}
+
+#[test]
+fn a_foreign_hard_state_does_not_cost_the_log() {
+    let (shell, other) = (Shell::with_log(), Shell::with_log());
+    fs::copy(other.path("log/hardstate"), shell.path("log/hardstate")).unwrap();
+    let (text, before) = (shell.problems(), shell.files("log"));
+    assert!(!text.contains(".seg"), "{text}");
+    shell.text("log repair log --yes", 1);
+    assert_eq!(shell.files("log"), before);
+}
+
+#[test]
+fn a_member_that_lacks_files_is_not_clean() {
+    for (lost, expected) in [
+        (&["log-"][..], "the end of the log is missing"),
+        (&["member"], "member: the file is missing"),
+        (&["log-", "hardstate", "snapshot"], "are all missing"),
+    ] {
+        let shell = Shell::with_member();
+        for name in shell.files("log").keys() {
+            if lost.iter().any(|it| name.starts_with(it)) {
+                fs::remove_file(shell.path("log").join(name)).unwrap();
+            }
+        }
+        let text = shell.problems();
+        assert!(
+            text.contains(expected) && text.contains(", and may have"),
+            "{text}"
+        );
+    }
 }

@@ -100,22 +100,33 @@ impl Inspector {
                 let next = examined
                     .good_header(live[before])
                     .expect("only a good header can show a gap");
-                let what = ProblemKind::Corrupt(Corruption::BrokenChain);
-                let name = &examined.segments[live[before - 1]].name;
-                self.refuses(name, next.prev.end, no_snapshot(next).unwrap_or(what))
+                let broken = ProblemKind::Corrupt(Corruption::BrokenChain);
+                let previous = &examined.segments[live[before - 1]];
+                if next.prev.generation == previous.generation {
+                    return self.refuses(&previous.name, next.prev.end, broken);
+                }
+                // The segment that `next` continues is gone.
+                let what = no_snapshot(next).or_else(|| self.gap_between(previous, next));
+                self.lacks(what.unwrap_or(broken), Effect::Refuses)
             }
             Missing::Entries { from, to } => {
                 let mut headers = live.iter().filter_map(|&at| examined.good_header(at));
                 let next = headers.find(|header| header.base == to.next());
                 let what = ProblemKind::Corrupt(Corruption::Gap { from, to });
-                Problem {
-                    path: self.dir.path().to_owned(),
-                    offset: 0,
-                    what: next.and_then(no_snapshot).unwrap_or(what),
-                    effect: Effect::Refuses,
-                }
+                self.lacks(next.and_then(no_snapshot).unwrap_or(what), Effect::Refuses)
             }
         }
+    }
+
+    /// The entries between two segments, if they can be told. `check_part` reports a read error.
+    fn gap_between(&self, previous: &SegmentFile, next: &SegmentHeader) -> Option<ProblemKind> {
+        let file = self
+            .open_segment(&previous.name, *previous.header.good()?)
+            .ok()?;
+        let from = run_now(scan::read_records(&file, None)).ok()?.end.index;
+        let to = next.base.prev();
+        (previous.base < from && from <= to)
+            .then_some(ProblemKind::Corrupt(Corruption::Gap { from, to }))
     }
 
     /// Reads the records of all `parts`, including those that an open would skip.
@@ -131,6 +142,8 @@ impl Inspector {
             if let Some(bad) = self.check_part(at, is_proven, examined)? {
                 let name = examined.segments[examined.parts[at].segment].name.clone();
                 let index = examined.parts[at].end;
+                // A segment whose successor is gone ends early, although nothing is wrong with it.
+                let is_intact = bad.floor < index && examined.lacks_successor(at);
                 let (what, effect) = if is_proven {
                     // The last part is never proven, so there is a next base.
                     let covered = bases[at + 1] <= snapshot_end.next();
@@ -141,10 +154,20 @@ impl Inspector {
                     examined.torn.splice(..0, torn);
                     let torn_floor = self.floor_of_torn(examined)?;
                     let known_durable = bad.floor.max(examined.floor).max(torn_floor);
-                    classify_break(index, known_durable, Corruption::DurableRecord)
+                    let corruption = if is_intact {
+                        Corruption::BrokenChain
+                    } else {
+                        Corruption::DurableRecord
+                    };
+                    classify_break(index, known_durable, corruption)
                 };
-                let problem = self.problem(&name, bad.offset, what, effect);
-                examined.problems.push(problem);
+                if !is_intact {
+                    examined
+                        .problems
+                        .push(self.problem(&name, bad.offset, what, effect));
+                } else if !bad.has_next_part {
+                    examined.problems.push(self.lacks(what, effect));
+                }
             }
             at += 1;
         }
@@ -219,6 +242,7 @@ impl Inspector {
         Ok((!ends_well).then_some(EarlyEnd {
             offset: end.offset,
             floor: after_end.floor,
+            has_next_part: next.is_some(),
         }))
     }
 
@@ -245,14 +269,11 @@ impl Inspector {
 
     /// Lists the torn segments as garbage. If no others are left, also reports the break.
     fn check_torn(&self, examined: &mut Examined) -> Result<()> {
-        if examined.parts.is_empty()
-            && let Some(&first) = examined.torn.first()
-        {
+        if examined.parts.is_empty() && !examined.torn.is_empty() {
             let from = examined.snapshot_end.next();
             let to = self.floor_of_torn(examined)?.max(examined.floor);
             let (what, effect) = classify_break(from, to, Corruption::Gap { from, to });
-            let problem = self.problem(&examined.segments[first].name, 0, what, effect);
-            examined.problems.push(problem);
+            examined.problems.push(self.lacks(what, effect));
         }
         for &i in &examined.torn {
             let name = examined.segments[i].name.clone();
@@ -267,6 +288,24 @@ struct EarlyEnd {
     offset: u64,
     /// The highest floor in the records after `offset`.
     floor: Index,
+    /// Another part follows. If that does not continue this one, the gap or its bad header is reported.
+    has_next_part: bool,
+}
+
+impl Examined {
+    /// Whether a segment follows this part, and does not name it as its predecessor.
+    fn lacks_successor(&self, at: usize) -> bool {
+        let generation = self.segments[self.parts[at].segment].generation;
+        let next = self
+            .parts
+            .get(at + 1)
+            .map(|next| &next.segment)
+            .or(self.torn.first());
+        next.is_some_and(|next| {
+            self.good_header(*next)
+                .is_none_or(|it| it.prev.generation != generation)
+        })
+    }
 }
 
 /// Classifies a log that breaks off at `index`, which is corruption if durable entries are lost,

@@ -1,12 +1,14 @@
 //! The directory of a cluster's member that repairs itself (`docs/repair.md`).
 
-use super::Inspector;
+use super::{Inspector, MemberStart};
+use crate::bytes::is_sealed;
 use crate::error::{Error, Result};
 use crate::hard_state::HardStateFile;
 use crate::host::Env;
 use crate::ids::{Index, NodeId};
 use crate::job::run_now;
 use crate::log::segment;
+use crate::recovery::forecast::forecast;
 use crate::repair::file::{self, MemberFile};
 use crate::repair::memory::{Memory, Promised};
 use crate::repair::{Doubt, Outlook, Position, aside};
@@ -51,6 +53,22 @@ impl Inspector {
         }))
     }
 
+    /// What the member's next start would find, or why it would refuse. A member also notices files
+    /// that are missing or outdated, where [`Inspector::verify`] sees a shorter, clean log.
+    ///
+    /// `None` if no file is a member's. A damaged member's segments are read into memory one by one.
+    pub fn verify_member(&self) -> Option<Result<MemberStart>> {
+        // `verify` reports a header that can't be read.
+        let is_of_member = |name: &String| {
+            segment::parse_name(name).is_some()
+                && self
+                    .sector(name, 0)
+                    .is_ok_and(|sector| is_sealed(&sector) && segment::is_of_member(&sector))
+        };
+        (self.has(file::NAME) || self.names.iter().any(is_of_member))
+            .then(|| run_now(forecast(&self.dir, &self.names)))
+    }
+
     fn read_member(&self) -> Result<Option<(MemberFile, Option<Memory>)>> {
         let read = || run_now(MemberFile::read(&self.dir));
         self.has(file::NAME).then(read).transpose()
@@ -62,10 +80,12 @@ impl Inspector {
         let Some((mut file, Some(mut memory))) = self.read_member()? else {
             return Ok(());
         };
-        let doubt = if loses_vote {
+        let end = self.end_of_term()?;
+        // The promise is reset below, and only it shows that the hard state is outdated.
+        let doubt = if loses_vote || end.term < memory.promised.term {
             Doubt::Votes
         } else {
-            Doubt::Entries(self.end_of_term()?)
+            Doubt::Entries(end)
         };
         if !memory.peers.is_empty() {
             memory.doubt = memory.doubt.max(Some(doubt));

@@ -7,6 +7,7 @@
 //! - [`Inspector::dump`] passes the contents to a callback item by item, damaged or not.
 //! - [`Inspector::verify`] reads everything, reports whether the store would open (using the code
 //!   that opens it), and names each problem with file, offset and remedy.
+//! - [`Inspector::verify_member`] adds what the start of a cluster's member would find.
 //! - [`Inspector::propose`] reports what would repair the directory and what would be lost;
 //!   [`Inspector::back_up`] and [`Inspector::carry_out`] do it.
 //!
@@ -39,6 +40,8 @@ pub use repair::{Action, Loss, Repair};
 pub use verify::Verified;
 pub use walk::Piece;
 
+pub use crate::recovery::forecast::{MemberProblem, MemberStart};
+
 use crate::dir::Dir;
 use crate::error::{Error, Op, Result};
 use crate::fs::{Fs, Lock};
@@ -46,6 +49,7 @@ use crate::hard_state;
 use crate::job::run_now;
 use crate::log::segment;
 use crate::recovery::LOCK;
+use crate::repair::file;
 use crate::snapshot;
 
 /// A directory that is being examined. Its lock is held meanwhile.
@@ -127,7 +131,9 @@ impl fmt::Debug for Inspector {
 /// Fails unless the directory has a file of a store. A lock file or a temporary file is enough,
 /// since an interrupted first open leaves nothing else.
 fn check_is_store(dir: &Dir, names: &[String]) -> Result<()> {
-    let is_store_file = |name: &String| name == LOCK || holds_state(name) || is_unfinished(name);
+    let is_store_file = |name: &String| {
+        name == LOCK || name == file::NAME || holds_state(name) || is_unfinished(name)
+    };
     if names.iter().any(is_store_file) {
         Ok(())
     } else {

@@ -10,6 +10,7 @@ use crate::ids::{Index, Term};
 /// Something that is wrong, and where.
 #[derive(Debug, Clone)]
 pub struct Problem {
+    /// The directory itself if entries are missing, and no file that is left is known to be at fault.
     pub path: PathBuf,
     pub offset: u64,
     pub what: ProblemKind,
@@ -80,6 +81,17 @@ impl ProblemKind {
             ProblemKind::Corrupt(Corruption::Foreign) => {
                 "it is from another log: move it away; if it is a segment, `repair` removes it"
             }
+            ProblemKind::Corrupt(
+                Corruption::Gap { from: Index(1), .. }
+                | Corruption::Committed { from: Index(1), .. },
+            ) => {
+                "restore the missing snapshot or segments from a backup of this node, or add the \
+                 node as a new one"
+            }
+            ProblemKind::Corrupt(Corruption::Gap { .. } | Corruption::Committed { .. }) => {
+                "restore the file that had these entries from a backup, or let `repair` end the log \
+                 before them; the leader then sends the rest again"
+            }
             ProblemKind::Corrupt(_) | ProblemKind::Record { covered: false, .. } => {
                 "restore the file from a backup, or let `repair` end the log before the damage; \
                  the leader then sends the rest again"
@@ -130,7 +142,7 @@ impl fmt::Display for ProblemKind {
             }
             ProblemKind::TornTail { index } => write!(
                 f,
-                "bad record where {index} would be, and nothing newer: a torn tail"
+                "no valid record where {index} would be, and nothing newer: a torn tail"
             ),
             ProblemKind::Record { index, covered } => {
                 let note = if *covered {

@@ -105,6 +105,10 @@ impl Inspector {
                     let name = name.to_string_lossy().into_owned();
                     removals.push(Action::Remove { name, why });
                 }
+                Remedy::RemoveHint => removals.push(Action::Remove {
+                    name: commit_hint::NAME.to_owned(),
+                    why: STALE_HINT,
+                }),
                 Remedy::Log => {}
                 Remedy::Impossible => repair.unmended.push(problem.clone()),
             }
@@ -303,6 +307,8 @@ const STALE_HINT: &str = "it may refer to entries that are lost";
 enum Remedy {
     Slot(u64),
     Remove(&'static str),
+    /// The commit hint is past the end of the log.
+    RemoveHint,
     /// The changes to the log that `propose_log_end` proposes repair it.
     Log,
     Impossible,
@@ -322,8 +328,7 @@ fn remedy_for(problem: &Problem) -> Remedy {
             Corruption::DurableRecord | Corruption::BrokenChain | Corruption::Gap { .. } => {
                 Remedy::Log
             }
-            // The commit hint is past the end of the log. The problem's file is the hint.
-            Corruption::Committed { .. } => Remedy::Remove(STALE_HINT),
+            Corruption::Committed { .. } => Remedy::RemoveHint,
             Corruption::Foreign if is_segment => Remedy::Remove("it belongs to another log"),
             // Offset 0 means a bad header. Any other offset means that two segments have the same
             // generation, and there is no way to know which is right.

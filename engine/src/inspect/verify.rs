@@ -85,7 +85,8 @@ impl Examined {
 }
 
 impl Inspector {
-    /// Reads and checks everything.
+    /// Reads and checks everything, as a plain store would. For a cluster's member, also call
+    /// [`Inspector::verify_member`].
     ///
     /// # Errors
     ///
@@ -107,7 +108,7 @@ impl Inspector {
     pub(super) fn examine(&self) -> Result<Examined> {
         let opens = run_now(survey(&self.dir, &self.names));
         let mut problems = Vec::from_iter(self.check_slots());
-        let log_id = self.log_id()?;
+        let log_id = self.check_log_id(&mut problems)?;
         let snapshot = self.check_snapshot(log_id, &mut problems)?;
         let min_generation = snapshot.map_or(0, |header| header.min_generation);
         let mut segments = self.segments(min_generation)?;
@@ -153,6 +154,16 @@ impl Inspector {
         }
     }
 
+    /// Entries are missing. An open names the file at which it notices that, which may be intact.
+    pub(super) fn lacks(&self, what: ProblemKind, effect: Effect) -> Problem {
+        Problem {
+            path: self.dir.path().to_owned(),
+            offset: 0,
+            what,
+            effect,
+        }
+    }
+
     pub(super) fn refuses(&self, name: &str, offset: u64, what: ProblemKind) -> Problem {
         self.problem(name, offset, what, Effect::Refuses)
     }
@@ -170,6 +181,27 @@ impl Inspector {
                 Some(self.refuses(hard_state::NAME, rotten_at?, ProblemKind::Slot { term }))
             }
             Err(error) => Some(self.refusal(&error)),
+        }
+    }
+
+    /// Returns the log's ID. If the snapshot and all segments agree on another ID than the hard state,
+    /// the hard state is the foreign file, and a repair must not remove the whole log for it.
+    fn check_log_id(&self, problems: &mut Vec<Problem>) -> Result<Option<u64>> {
+        let (own, snapshot, segments) = (self.log_id()?, self.snapshot()?, self.segments(0)?);
+        let of_snapshot = snapshot.and_then(|it| Some(it.good()?.header.log_id));
+        let of_segments = segments
+            .iter()
+            .filter_map(|it| Some(it.header.good()?.log_id));
+        let others: Vec<u64> = of_segments.chain(of_snapshot).collect();
+        match others[..] {
+            [id, _, ..]
+                if own.is_some_and(|own| own != id) && others.iter().all(|it| *it == id) =>
+            {
+                let what = ProblemKind::Corrupt(Corruption::Foreign);
+                problems.push(self.refuses(hard_state::NAME, LOG_ID_AT, what));
+                Ok(Some(id))
+            }
+            _ => Ok(own),
         }
     }
 
@@ -315,10 +347,12 @@ impl Inspector {
         let end = log_end.max(examined.snapshot_end);
         let what = match run_now(commit_hint::read(&self.dir, log_id)) {
             Ok(found) => match found.hint {
-                Some(hint) if hint > end => ProblemKind::Corrupt(Corruption::Committed {
-                    from: end.next(),
-                    to: hint,
-                }),
+                Some(hint) if hint > end => {
+                    let (from, to) = (end.next(), hint);
+                    let what = ProblemKind::Corrupt(Corruption::Committed { from, to });
+                    examined.problems.push(self.lacks(what, Effect::Refuses));
+                    return Ok(());
+                }
                 _ => return Ok(()),
             },
             Err(Error::Version { found, .. }) => too_new(found),

@@ -29,30 +29,53 @@ pub(super) struct Member {
 
 impl Member {
     async fn read(host: &Host, dir: &Dir, names: &[String], id: NodeId) -> Result<Self> {
-        let has = |wanted| names.iter().any(|name| name == wanted);
-        let new = |doubt| Memory::new(id, host.env.random(), doubt);
-        if !has(file::NAME) {
-            let (file, memory) = (MemberFile::missing(), new(None));
-            return Ok(Member { file, memory });
-        }
-        let (file, memory) = MemberFile::read(dir).await?;
-        if memory.is_none() {
+        let mut stored = None;
+        if names.iter().any(|name| name == file::NAME)
+            && let (_, None) = stored.insert(MemberFile::read(dir).await?)
+        {
             aside::link(dir, &*host.env, file::NAME, 0).await;
         }
+        Ok(Member::of(stored, names, id, || host.env.random()))
+    }
+
+    /// `stored` is `None` if there is no file.
+    pub fn of(
+        stored: Option<(MemberFile, Option<Memory>)>,
+        names: &[String],
+        id: NodeId,
+        new_lineage: impl Fn() -> u64,
+    ) -> Self {
+        let new = |doubt| Memory::new(id, new_lineage(), doubt);
+        let Some((file, memory)) = stored else {
+            let (file, memory) = (MemberFile::missing(), new(None));
+            return Member { file, memory };
+        };
         // With a copy of another member's directory, this one has none of its own votes.
         let memory = memory.filter(|memory| memory.id == id);
         let mut memory = memory.unwrap_or_else(|| new(Some(Doubt::Votes)));
-        if !has(hard_state::NAME) {
+        if !names.iter().any(|name| name == hard_state::NAME) {
             memory.doubt = Some(Doubt::Votes);
         }
-        Ok(Member { file, memory })
+        Member { file, memory }
     }
 
-    fn is_consistent_with(&self, found: &Survey) -> bool {
+    /// What the other files lack of what the member remembers.
+    pub fn shortfall(&self, found: &Survey) -> Option<Doubt> {
         let term = found.hard_state.current.hard_state.term;
-        let shortfall = self.memory.shortfall(term, end_of(found), found.generation);
-        shortfall.is_none()
+        self.memory.shortfall(term, end_of(found), found.generation)
     }
+
+    /// Whether nothing shows that another member could make up for a loss.
+    pub fn knows_no_peer(&self) -> bool {
+        self.memory.peers.is_empty() && self.memory.doubt.is_none()
+    }
+}
+
+/// Whether a file asks the open to read everything.
+pub(super) fn is_suspect(names: &[String]) -> bool {
+    names
+        .iter()
+        .any(|name| name == file::SUSPECT || name == file::OUTVOTED)
 }
 
 fn end_of(found: &Survey) -> Position {
@@ -85,15 +108,12 @@ pub(super) async fn find_or_salvage(
         return Err(crate::Error::divergence(dir.path()));
     }
     let had_file = names.iter().any(|name| name == file::NAME);
-    let is_suspect = names
-        .iter()
-        .any(|name| name == file::SUSPECT || name == file::OUTVOTED);
-    let is_alone = began_alone && member.memory.peers.is_empty() && member.memory.doubt.is_none();
+    let is_alone = began_alone && member.knows_no_peer();
     let mut intact = None;
-    if !is_suspect {
+    if !is_suspect(&names) {
         let mut notes = Notes::of_member(host.env.clone());
         match find(host, files, names, false, &mut notes).await {
-            Ok(found) if member.is_consistent_with(&found) => intact = Some((found, notes)),
+            Ok(found) if member.shortfall(&found).is_none() => intact = Some((found, notes)),
             Err(error) if is_alone || !error.is_damage() => return Err(error),
             _ => {}
         }

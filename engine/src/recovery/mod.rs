@@ -31,6 +31,7 @@
 mod apply;
 mod copy;
 pub(crate) mod decide;
+pub(crate) mod forecast;
 mod member;
 mod notes;
 mod salvage;

@@ -18,7 +18,7 @@ use crate::entry::HardState;
 use crate::error::{Corruption, Error, Result};
 use crate::hard_state::{self, HardStateFile, Slot};
 use crate::host::Host;
-use crate::ids::Index;
+use crate::ids::{Index, Term};
 use crate::job::yield_now;
 use crate::log::segment::{self, Link, SegmentHeader};
 use crate::repair::file::{OUTVOTED, SUSPECT};
@@ -53,8 +53,23 @@ pub(crate) async fn mark_suspect(dir: &Dir) -> Result<()> {
     dir.sync().await
 }
 
-pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Result<()> {
-    let names = dir.list().await?;
+/// What a salvage would keep, and what the member would doubt.
+pub(super) struct Assessment {
+    segments: Vec<Segment>,
+    /// Positions in `segments`.
+    kept: Vec<usize>,
+    last_live: Option<usize>,
+    generation: u64,
+    term: Term,
+    has_votes: bool,
+    has_bad_snapshot: bool,
+    pub log_id: u64,
+    pub kept_end: Position,
+    pub doubt: Option<Doubt>,
+}
+
+/// Reads everything, and changes no file.
+pub(super) async fn assess(dir: &Dir, names: &[String], member: &mut Member) -> Result<Assessment> {
     let has = |wanted| names.iter().any(|name| name == wanted);
     let opened = unless_damaged(persistently(|| HardStateFile::open(dir)).await)?;
     let slot = opened.as_ref().map(|(file, _)| file.current);
@@ -67,7 +82,7 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
     };
     let snapshot_header = snapshot.as_ref().and_then(|snapshot| snapshot.header);
     let min_generation = snapshot_header.map_or(0, |header| header.min_generation);
-    let (segments, live) = read_segments(dir, &names, min_generation).await?;
+    let (segments, live) = read_segments(dir, names, min_generation).await?;
     let log_id = common_log_id(dir, slot, snapshot_header, &segments)?;
     let log_id = log_id.unwrap_or(member.file.log_id);
 
@@ -104,6 +119,34 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
             .memory
             .shortfall(term, claim.max(kept_end), generation),
     ];
+    Ok(Assessment {
+        segments,
+        kept,
+        last_live: live.last().copied(),
+        generation,
+        term,
+        has_votes,
+        has_bad_snapshot: snapshot.is_some() && !has_snapshot,
+        log_id,
+        kept_end,
+        doubt: doubts.into_iter().flatten().max(),
+    })
+}
+
+pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Result<()> {
+    let names = dir.list().await?;
+    let Assessment {
+        segments,
+        kept,
+        last_live,
+        generation,
+        term,
+        has_votes,
+        has_bad_snapshot,
+        log_id,
+        kept_end,
+        doubt,
+    } = assess(dir, &names, member).await?;
 
     // The reserve is among these, and its space may be needed now.
     for name in names.iter().filter(|name| name.ends_with(".tmp")) {
@@ -111,7 +154,7 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
     }
     mark_suspect(dir).await?;
     let memory = &mut member.memory;
-    memory.doubt = doubts.into_iter().flatten().max();
+    memory.doubt = doubt;
     (memory.promised, memory.generation) = (Promised::default(), 0);
     // The file keeps its log ID. If it was missing or foreign, that shows even after a crash here.
     if rule!(DoubtsAreRecordedFirst) {
@@ -125,7 +168,7 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
         incarnation: memory.number,
     };
     if !has_votes || term < kept_end.term {
-        if has(hard_state::NAME) {
+        if names.iter().any(|name| name == hard_state::NAME) {
             // It keeps its name until it is replaced, or a crash would lose the term that it has left.
             mover.link_aside(hard_state::NAME).await?;
         }
@@ -133,7 +176,7 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
         let (term, vote) = (term.max(kept_end.term), None);
         HardStateFile::replace(dir, log_id, HardState { term, vote }, &tmp).await?;
     }
-    if kept.last() != live.last() {
+    if kept.last().copied() != last_live {
         let last = kept.last().map(|at| &segments[*at]);
         end_log(host, dir, last, kept_end, log_id, generation + 1).await?;
     }
@@ -143,7 +186,7 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
         }
     }
     dir.sync().await?;
-    if snapshot.is_some() && !has_snapshot {
+    if has_bad_snapshot {
         mover.set_aside(snapshot::NAME, true).await?;
         dir.sync().await?;
     }

@@ -7,6 +7,7 @@ use afterimage_engine::inspect::{Item, Piece, SegmentFile, SegmentState};
 use afterimage_engine::{Membership, NodeId};
 
 use super::dump_json::Document;
+use super::verify::{self, Findings, VerifyReport};
 use super::words::{kind, segment_state, state};
 use crate::cli::LogArgs;
 use crate::error::Error;
@@ -16,6 +17,8 @@ use crate::status::Status;
 pub fn dump(args: &LogArgs) -> Result<Status, Error> {
     let inspector = super::open_to_read(&args.dir)?;
     let (json, mut out) = args.json.open()?;
+    // The items do not show what is missing. A dump is also wanted where a verify fails.
+    let findings = Findings::of(&inspector);
     if let Some(sink) = json {
         let dir = inspector.dir().to_string_lossy().into_owned();
         let mut document = Document::begin(sink.into_stream()?, &dir)?;
@@ -24,7 +27,11 @@ pub fn dump(args: &LogArgs) -> Result<Status, Error> {
             items += 1;
             document.write_item(&item)
         })?;
-        document.end()?;
+        let report = findings
+            .as_ref()
+            .ok()
+            .map(|it| VerifyReport::new(inspector.dir(), it));
+        document.end(report.as_ref())?;
         writeln!(out, "{dir}: {items} items")?;
     } else {
         let mut text = Text {
@@ -33,6 +40,11 @@ pub fn dump(args: &LogArgs) -> Result<Status, Error> {
             segment_is_live: true,
         };
         inspector.dump(|item| text.write_item(&item))?;
+    }
+    match findings {
+        Ok(findings) if findings.is_clean() => {}
+        Ok(findings) => verify::print(&mut out, inspector.dir(), &findings)?,
+        Err(error) => writeln!(out, "not verified: {error}")?,
     }
     out.flush()?;
     Ok(Status::Ok)

@@ -9,13 +9,15 @@ use afterimage_engine::{Membership, NodeId};
 use serde::Serialize;
 use serde_json::json;
 
+use super::verify::VerifyReport;
 use super::words::{kind, segment_state, state};
 use crate::error::Error;
 use crate::json::Number;
 use crate::out::Stream;
 
 /// `dump.rs` calls `begin`, `write_item` for each item in the order of the document, and `end`. The
-/// result is `{dir, hard_state: [..], snapshot: {.., chunks}, segments: [{.., records}], others}`.
+/// result is `{dir, hard_state: [..], snapshot: {.., chunks}, segments: [{.., records}], others,
+/// verify}`.
 pub struct Document {
     stream: Stream,
     section: Section,
@@ -146,9 +148,10 @@ impl Document {
         Ok(())
     }
 
-    pub fn end(mut self) -> Result<(), Error> {
+    pub fn end(mut self, verify: Option<&VerifyReport>) -> Result<(), Error> {
         self.advance(Section::Others)?;
-        self.stream.put("]}\n")?;
+        self.stream
+            .put(format!("],\n\"verify\":{}}}\n", json!(verify)))?;
         self.stream.finish()
     }
 }

@@ -36,7 +36,12 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
     let needed = !repair.actions.is_empty() || ends_doubt;
     let is_carried_out = args.yes && needed && repair.is_possible();
     verify::print(&mut out, inspector.dir(), &verified)?;
-    if !repair.actions.is_empty() || verified.doubt().is_none() {
+    if repair.actions.is_empty() && !verified.member_problems().is_empty() {
+        writeln!(
+            out,
+            "  this command cannot repair that; see the remedies above"
+        )?;
+    } else if !repair.actions.is_empty() || verified.doubt().is_none() {
         print(&mut out, &repair, is_carried_out)?;
     }
     print_for_member(&mut out, &verified, ends_doubt)?;
@@ -75,6 +80,12 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
             .unmended
             .iter()
             .map(|it| ProblemItem::new(it, &verified))
+            .chain(
+                after
+                    .as_ref()
+                    .unwrap_or(&verified)
+                    .member_items(inspector.dir()),
+            )
             .collect(),
         backup: backup.map(|path| path.to_string_lossy().into_owned()),
         outlook: verified.outlook().map(Into::into),

@@ -4,9 +4,11 @@ use std::io::Write;
 use std::path::Path;
 
 use afterimage_disk::numbers::plural;
-use afterimage_engine::Corruption;
-use afterimage_engine::inspect::{Effect, Inspector, Member, Problem, ProblemKind, Verified};
+use afterimage_engine::inspect::{
+    Effect, Inspector, Member, MemberProblem, MemberStart, Problem, ProblemKind, Verified,
+};
 use afterimage_engine::repair::{Doubt, Outlook};
+use afterimage_engine::{Corruption, Error as EngineError};
 use serde::Serialize;
 
 use crate::cli::LogArgs;
@@ -33,9 +35,13 @@ const DIVERGED_REMEDY: &str = "it may have committed entries that its peers neve
                                recover a cluster from it. Otherwise move the directory and the state \
                                machine's files away, and start the member as one that joins";
 
+const LONE_MEMBER_REMEDY: &str = "the member knows no peer. If its cluster has others, start it. \
+                                  Otherwise restore the directory from a backup";
+
 pub struct Findings {
     verified: Verified,
     member: Option<Member>,
+    start: Option<Result<MemberStart, EngineError>>,
 }
 
 impl Findings {
@@ -43,7 +49,46 @@ impl Findings {
         Ok(Findings {
             verified: inspector.verify()?,
             member: inspector.member()?,
+            start: inspector.verify_member(),
         })
+    }
+
+    fn start(&self) -> Option<&MemberStart> {
+        self.start.as_ref()?.as_ref().ok()
+    }
+
+    pub fn member_problems(&self) -> &[MemberProblem] {
+        self.start().map_or(&[], |start| &start.problems)
+    }
+
+    pub fn member_items(&self, dir: &Path) -> impl Iterator<Item = ProblemItem> {
+        let is_lone = !self.has_peers() && self.start().is_some_and(|it| it.doubt.is_some());
+        self.member_problems().iter().map(move |problem| {
+            let path = problem.file().map_or(dir.to_owned(), |name| dir.join(name));
+            ProblemItem {
+                file: path.to_string_lossy().into_owned(),
+                offset: 0,
+                what: problem.to_string(),
+                effect: "heals",
+                remedy: if is_lone {
+                    LONE_MEMBER_REMEDY
+                } else {
+                    MEMBER_REMEDY
+                },
+            }
+        })
+    }
+
+    /// An open's error names the file at which it stops. If that file is intact, this gives the cause.
+    fn refusal(&self, error: &EngineError) -> String {
+        let problems = &self.verified.problems;
+        if let EngineError::Corrupt { path, .. } = error
+            && problems.iter().all(|problem| problem.path != *path)
+            && let Some(cause) = problems.iter().find(|it| it.effect == Effect::Refuses)
+        {
+            return format!("{}: {}", cause.path.display(), cause.what);
+        }
+        error.to_string()
     }
 
     pub fn doubt(&self) -> Option<Doubt> {
@@ -65,11 +110,17 @@ impl Findings {
     }
 
     pub fn has_clean_files(&self) -> bool {
-        self.verified.is_clean()
+        // The request for a repair stays until the member starts.
+        let is_request = |problem: &MemberProblem| *problem == MemberProblem::RepairRequested;
+        self.verified.is_clean() && self.member_problems().iter().all(is_request)
     }
 
     pub fn is_clean(&self) -> bool {
-        self.verified.is_clean() && self.doubt().is_none() && !self.is_diverged()
+        let starts_well =
+            |start: &Result<MemberStart, _>| start.as_ref().is_ok_and(|it| it.problems.is_empty());
+        self.verified.is_clean()
+            && self.doubt().is_none()
+            && self.start.as_ref().is_none_or(starts_well)
     }
 
     pub fn remedy(&self, problem: &Problem) -> &'static str {
@@ -83,22 +134,43 @@ impl Findings {
     }
 }
 
-/// Prints whether the store opens, how much was read, its problems and its leftover files.
-pub fn print(out: &mut Out, dir: &Path, findings: &Findings) -> Result<(), Error> {
-    let verified = &findings.verified;
-    let count = plural(verified.problems.len() as u64, "problem");
+fn print_verdict(out: &mut Out, dir: &Path, findings: &Findings) -> Result<(), Error> {
+    let count = findings.verified.problems.len() + findings.member_problems().len();
     let verdict = if findings.is_clean() {
         styled(GREEN, "clean")
     } else if findings.is_diverged() {
         styled(RED, "its history has forked, and it starts no more")
-    } else if verified.is_clean() {
+    } else if count == 0 && findings.start().is_none() {
+        styled(RED, "the member does not start")
+    } else if count == 0 {
         styled(RED, "its repair is not finished")
     } else {
-        styled(RED, &count)
+        styled(RED, &plural(count as u64, "problem"))
     };
     writeln!(out, "{}: {verdict}", dir.display())?;
-    match &verified.opens {
-        Ok(report) => {
+    match (&findings.start, &findings.verified.opens) {
+        (Some(Ok(start)), opens)
+            if start.salvages || !start.problems.is_empty() || opens.is_err() =>
+        {
+            if start.refuses_if_alone {
+                writeln!(
+                    out,
+                    "  refused   if the member has founded its cluster alone; otherwise it"
+                )?;
+            }
+            let doubt = start
+                .doubt
+                .map_or(String::new(), |it| format!(", and {it}"));
+            writeln!(
+                out,
+                "  starts    with its log up to {}{doubt}",
+                start.last_index
+            )?;
+        }
+        (Some(Err(error)), _) | (_, Err(error)) => {
+            writeln!(out, "  refused   {}", findings.refusal(error))?
+        }
+        (_, Ok(report)) => {
             let hard_state = report.hard_state;
             let vote = hard_state.vote.map_or("-".to_owned(), |id| id.to_string());
             let snapshot = report.snapshot.as_ref();
@@ -114,8 +186,14 @@ pub fn print(out: &mut Out, dir: &Path, findings: &Findings) -> Result<(), Error
                 hard_state.term,
             )?;
         }
-        Err(error) => writeln!(out, "  refused   {error}")?,
     }
+    Ok(())
+}
+
+/// Prints whether the store opens, how much was read, its problems and its leftover files.
+pub fn print(out: &mut Out, dir: &Path, findings: &Findings) -> Result<(), Error> {
+    let verified = &findings.verified;
+    print_verdict(out, dir, findings)?;
     writeln!(
         out,
         "  read      {} in {}, {} bytes",
@@ -145,6 +223,16 @@ pub fn print(out: &mut Out, dir: &Path, findings: &Findings) -> Result<(), Error
     for problem in &verified.problems {
         print_problem(out, problem, findings)?;
     }
+    for item in findings.member_items(dir) {
+        writeln!(
+            out,
+            "  {}   {}: {}",
+            styled(RED, "problem"),
+            item.file,
+            item.what
+        )?;
+        writeln!(out, "            {}", item.remedy)?;
+    }
     for (name, why) in &verified.garbage {
         writeln!(out, "  garbage   {name}: {why}")?;
     }
@@ -162,7 +250,7 @@ fn print_problem(out: &mut Out, problem: &Problem, findings: &Findings) -> Resul
     writeln!(out, "  {word}   {} @{offset}: {what}", path.display())?;
     // A member's open goes on where a plain store's fails, and doubts a tail that this one cuts.
     let remedy = findings.remedy(problem);
-    if remedy != MEMBER_REMEDY {
+    if findings.start().is_none() {
         writeln!(out, "            the store {}", effect.as_str())?;
     }
     writeln!(out, "            {remedy}")?;
@@ -192,6 +280,18 @@ pub struct VerifyReport {
     /// Only for a cluster's member that repairs itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     member: Option<MemberItem>,
+    /// What such a member's next start does. `opens` and the fields after it are a plain store's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    start: Option<StartItem>,
+}
+
+#[derive(Default, Serialize)]
+struct StartItem {
+    refusal: Option<String>,
+    refuses_if_alone: bool,
+    salvages: bool,
+    last_index: Option<Number>,
+    doubt: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -250,9 +350,22 @@ impl VerifyReport {
                 accepts_loss: member.accepts_loss,
                 diverged: member.is_diverged,
             }),
+            start: findings.start.as_ref().map(|start| match start {
+                Ok(start) => StartItem {
+                    refusal: None,
+                    refuses_if_alone: start.refuses_if_alone,
+                    salvages: start.salvages,
+                    last_index: Some(Number(start.last_index.0)),
+                    doubt: start.doubt.map(|doubt| doubt.to_string()),
+                },
+                Err(error) => StartItem {
+                    refusal: Some(findings.refusal(error)),
+                    ..StartItem::default()
+                },
+            }),
             clean: findings.is_clean(),
             opens: report.is_some(),
-            refusal: verified.opens.as_ref().err().map(ToString::to_string),
+            refusal: verified.opens.as_ref().err().map(|it| findings.refusal(it)),
             first_index: report.map(|report| Number(report.first_index.0)),
             last_index: report.map(|report| Number(report.last_index.0)),
             proven_index: report.map(|report| Number(report.proven_index.0)),
@@ -270,6 +383,7 @@ impl VerifyReport {
                 .problems
                 .iter()
                 .map(|it| ProblemItem::new(it, findings))
+                .chain(findings.member_items(dir))
                 .collect(),
             garbage: verified
                 .garbage

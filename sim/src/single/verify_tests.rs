@@ -71,6 +71,20 @@ fn blamed(disk: &SimFs) -> BTreeSet<String> {
     names.collect()
 }
 
+fn check_blame(disk: &SimFs, before: &SimFs, what: &str) {
+    let (now, then) = (disk.cached_files(), before.cached_files());
+    for name in blamed(disk)
+        .iter()
+        .filter(|it| now.get(*it) == then.get(*it))
+    {
+        assert!(
+            blamed(before).contains(name),
+            "{what}: {name} is intact: {:?}",
+            inspector(disk).verify()
+        );
+    }
+}
+
 /// Calls `check` with each damaged disk, the disk before the tampering, and a description.
 fn for_each_disk(scenario: &str, mut check: impl FnMut(&SimFs, &SimFs, &str)) {
     const WAYS: [Tampering; 7] = [Flip, Flip, Garble, Shorten, Rename, OtherLog, NewerVersion];
@@ -118,30 +132,52 @@ fn verify_agrees_with_a_plain_open_and_blames_no_intact_file() {
             "{what}"
         );
         seen.insert(refuses);
-        let (now, then) = (disk.cached_files(), before.cached_files());
-        for name in blamed(disk)
-            .iter()
-            .filter(|it| now.get(*it) == then.get(*it))
-        {
-            assert!(
-                blamed(before).contains(name),
-                "{what}: {name} is intact: {verified:?}"
-            );
-        }
+        check_blame(disk, before, what);
     });
     assert_eq!(seen.len(), 2);
 }
 
 #[test]
 fn verify_agrees_with_the_open_of_a_member() {
-    for_each_disk(MEMBER_STORE, |disk, _, what| {
+    let mut seen = BTreeSet::new();
+    for_each_disk(MEMBER_STORE, |disk, before, what| {
+        check_blame(disk, before, what);
         let inspector = inspector(disk);
-        let is_known = inspector
-            .member()
-            .map_or(true, |it| it.is_some_and(|it| it.doubt.is_some()));
-        if inspector.verify().unwrap().is_clean() && !is_known {
-            let (store, _) = open(disk, Some(false)).unwrap();
-            assert_eq!(MemberStore(&store).doubt(), None, "{what}");
+        let opened = open(disk, Some(false))
+            .map(|(store, report)| (report.last_index, MemberStore(&store).doubt()));
+        let start = match inspector.verify_member() {
+            Some(Ok(start)) => start,
+            Some(Err(error)) => {
+                seen.insert("refuses");
+                return assert_eq!(error.to_string(), opened.expect_err(what).to_string());
+            }
+            None => {
+                let is_clean = inspector.verify().unwrap().is_clean();
+                return assert!(!is_clean || matches!(opened, Ok((_, None))), "{what}");
+            }
+        };
+        assert_eq!(
+            (start.last_index, start.doubt),
+            opened.expect(what),
+            "{what}: {start:?}"
+        );
+        if start.salvages {
+            assert_eq!(
+                start.refuses_if_alone,
+                open(disk, Some(true)).is_err(),
+                "{what}"
+            );
+        }
+        let known = inspector.member().unwrap().and_then(|it| it.doubt);
+        if start.salvages || start.doubt != known {
+            let is_clean = inspector.verify().unwrap().is_clean();
+            assert!(!is_clean || !start.problems.is_empty(), "{what}: {start:?}");
+            seen.insert(if is_clean {
+                "only a member notices"
+            } else {
+                "salvages"
+            });
         }
     });
+    assert_eq!(seen.len(), 3, "{seen:?}");
 }

@@ -98,7 +98,8 @@ fn check_verify(disk: &SimFs, what: &str) -> Verified {
     // No place is reported twice.
     let mut places = BTreeSet::new();
     for problem in &verified.problems {
-        let is_new = places.insert((&problem.path, problem.offset));
+        let missing = (problem.path == Path::new(DIR)).then(|| problem.what.to_string());
+        let is_new = places.insert((&problem.path, problem.offset, missing));
         assert!(is_new, "{what}: {verified:#?}");
     }
     match (&verified.opens, &opened) {
@@ -117,9 +118,22 @@ fn check_verify(disk: &SimFs, what: &str) -> Verified {
         }
         (predicted, opened) => panic!("{what}: {predicted:?} but {opened:?}"),
     }
-    if let Err(Error::Corrupt { path, offset, .. }) = &opened {
-        let named =
-            |p: &Problem| p.effect == Effect::Refuses && p.path == *path && p.offset == *offset;
+    if let Err(Error::Corrupt {
+        path,
+        offset,
+        what: found,
+    }) = &opened
+    {
+        use afterimage_engine::Corruption::{BrokenChain, Committed, DurableRecord, Gap};
+        let misses_entries = matches!(
+            found,
+            BrokenChain | DurableRecord | Gap { .. } | Committed { .. }
+        );
+        // An open names the file at which it misses entries. `verify` then names the directory.
+        let named = |p: &Problem| {
+            let is_there = p.path == *path && p.offset == *offset;
+            p.effect == Effect::Refuses && (is_there || misses_entries && p.path == Path::new(DIR))
+        };
         assert!(verified.problems.iter().any(named), "{what}: {verified:#?}");
     }
     if let Some(contents) = contents {
