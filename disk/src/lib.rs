@@ -37,6 +37,11 @@ pub mod std_fs;
 /// What the other crates of this workspace need. It is outside of the promise of compatibility.
 #[doc(hidden)]
 pub mod __private {
+    /// The space that the disk's files take.
+    pub fn allocated_bytes(disk: &crate::disk::SimFs) -> u64 {
+        disk.allocated_bytes()
+    }
+
     pub use crate::diagnostic::{
         Diagnostic, Emphasis, EvidenceLine, PLAIN, Paint, Topic, labelled, render_all, safe_line,
     };

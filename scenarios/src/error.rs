@@ -35,6 +35,10 @@ pub enum Error {
     NoSeedFiles(PathBuf),
     #[error("the file is a plan for {of}, not for {asked}: remove --scenario")]
     OtherScenario { of: String, asked: String },
+    #[error(transparent)]
+    TooLarge(afterimage_sim::__private::TooLarge),
+    #[error("{0}")]
+    RunMemory(String),
     #[error("{0}: nothing to shrink")]
     NothingToShrink(String),
     #[error("the file refers to an unknown seeded bug `{0}`; see `list mutants`")]

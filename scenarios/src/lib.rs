@@ -33,6 +33,7 @@ use std::process::ExitCode;
 
 use afterimage_disk::__private::ThreadRefused;
 use afterimage_recorder::cause as causes;
+use afterimage_sim::__private::{RunMemory, set_program_name};
 use afterimage_sim::member::Member;
 use afterimage_sim::run::set_protocol;
 use cli::Command;
@@ -88,6 +89,8 @@ pub fn main() -> ExitCode {
 
 fn dispatch(command: Command) -> Result<Status, Error> {
     destinations::check(&command)?;
+    RunMemory::from_env().map_err(Error::RunMemory)?;
+    set_program_name(cli::program_name());
     match command {
         // Ctrl-C does not reach `again`, the child process of `--twice`.
         Command::Again(_) | Command::Log(_) | Command::Kill(_) => {}

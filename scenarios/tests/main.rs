@@ -9,6 +9,7 @@ mod golden;
 mod idle_steps;
 mod input;
 mod log;
+mod long_plans;
 mod machine;
 mod outputs;
 mod own_crashes;

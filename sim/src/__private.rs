@@ -1,6 +1,8 @@
 //! What the command line needs from this crate. It is not part of the API.
 
+pub use crate::abort::set_program_name;
 pub use crate::idle_steps::{IdleStep, idle_steps, is_hand_written, require_effects};
+pub use crate::memory::{RunMemory, TooLarge};
 pub use crate::model::*;
 use crate::mutants::MutantInfo;
 pub use crate::mutants::masked::why_masked;

@@ -1,18 +1,78 @@
-//! Names the seed of a run that aborts the process, as a failed allocation or a stack overflow does.
-//! Unlike a panic, an abort cannot be caught and turned into a verdict.
+//! Says how to repeat a run that aborts the process, as a failed allocation or a stack overflow does.
+//! Unlike a panic, an abort cannot be caught and turned into a verdict. A signal handler cannot
+//! allocate, so each run prepares its message.
 
 use std::cell::Cell;
+use std::io::Write;
+use std::sync::OnceLock;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 
 use crate::model::Plan;
+use crate::mutants::MutantInfo;
+
+/// It is not set in a test.
+static PROGRAM_NAME: OnceLock<String> = OnceLock::new();
 
 thread_local! {
     /// What to print if this thread aborts. It has no destructor, so a signal handler may read it.
-    static LAST_WORDS: Cell<Option<*const str>> = const { Cell::new(None) };
+    static LAST_WORDS: Cell<Option<*const LastWords>> = const { Cell::new(None) };
 }
 
-/// Does `work`, which carries out `plan`. If it aborts, a line on standard error names the seed.
-pub(crate) fn naming_seed<T>(plan: &Plan, work: impl FnOnce() -> T) -> T {
-    struct Restore(Option<*const str>);
+struct LastWords {
+    /// Which run it is.
+    subject: String,
+    /// How to repeat it.
+    advice: String,
+}
+
+/// Says that this process is the command line, and how it is called.
+pub fn set_program_name(name: String) {
+    PROGRAM_NAME.get_or_init(|| name);
+}
+
+/// The seed would not do: the plan may be from a file, a search or a shrinker.
+fn advice(plan: &Plan, mutant: Option<&MutantInfo>) -> String {
+    let Some(program) = PROGRAM_NAME.get() else {
+        return format!(
+            "To repeat it, give this plan to `Campaign::replay`, with the same settings:\n{plan}"
+        );
+    };
+    let word = URL_SAFE_NO_PAD.encode(gzip(plan.to_string().as_bytes()));
+    let mutant = mutant.map_or(String::new(), |it| format!(" --mutant {}", it.name));
+    format!("To repeat it:\n{program} replay plan:{word}{mutant}\n")
+}
+
+/// A text that fits is stored as one block, because a compressor would slow down every short run.
+fn gzip(text: &[u8]) -> Vec<u8> {
+    /// The file's header (RFC 1952), and that of a last, stored block (RFC 1951).
+    const HEADERS: &[u8] = &[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff, 1];
+    let Ok(len) = u16::try_from(text.len()) else {
+        let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
+        let bytes = gzip.write_all(text).and_then(|()| gzip.finish());
+        return bytes.expect("writing to memory succeeds");
+    };
+    let lengths = [len, !len].map(u16::to_le_bytes);
+    let trailer = [crc32fast::hash(text), len.into()].map(u32::to_le_bytes);
+    [
+        HEADERS,
+        lengths.as_flattened(),
+        text,
+        trailer.as_flattened(),
+    ]
+    .concat()
+}
+
+/// Does `work`, which carries out `plan`. If it aborts, standard error says how to repeat it.
+pub(crate) fn naming_plan<T>(
+    plan: &Plan,
+    mutant: Option<&MutantInfo>,
+    work: impl FnOnce() -> T,
+) -> T {
+    struct Restore(Option<*const LastWords>);
     impl Drop for Restore {
         fn drop(&mut self) {
             LAST_WORDS.set(self.0);
@@ -20,14 +80,12 @@ pub(crate) fn naming_seed<T>(plan: &Plan, work: impl FnOnce() -> T) -> T {
     }
     #[cfg(unix)]
     handler::install();
-    let Plan { scenario, seed, .. } = plan;
-    let words = format!(
-        "\n{scenario}, seed {seed}: the run aborted the process. To repeat it, set \
-         AFTERIMAGE_REPLAY={seed} for a test, or use the command `replay {seed} --scenario \
-         {scenario}` with the same options.\n"
-    );
+    let words = LastWords {
+        subject: format!("\n{}, seed {}: ", plan.scenario, plan.seed),
+        advice: advice(plan, mutant),
+    };
     // Declared after `words`, so the pointer is withdrawn before the text is freed.
-    let _restore = Restore(LAST_WORDS.replace(Some(words.as_str())));
+    let _restore = Restore(LAST_WORDS.replace(Some(&raw const words)));
     work()
 }
 
@@ -37,7 +95,12 @@ mod handler {
     use std::sync::OnceLock;
     use std::{mem, ptr};
 
-    use super::LAST_WORDS;
+    use super::{LAST_WORDS, PROGRAM_NAME};
+
+    /// The exit status of the command line when the machine fails.
+    const MACHINE_FAILED: libc::c_int = 2;
+    /// More than the simulator allocates at once.
+    const PROBE_BYTES: usize = 1 << 30;
 
     static PREVIOUS: OnceLock<libc::sigaction> = OnceLock::new();
 
@@ -48,21 +111,48 @@ mod handler {
             unsafe {
                 let (mut ours, mut previous): (libc::sigaction, _) = (mem::zeroed(), mem::zeroed());
                 ours.sa_sigaction = on_abort as extern "C" fn(_) as libc::sighandler_t;
-                ours.sa_flags = libc::SA_RESETHAND;
                 libc::sigaction(libc::SIGABRT, &ours, &mut previous);
                 previous
             }
         });
     }
 
-    /// Runs on the thread that aborts. Afterwards the signal does what it would have done anyway.
+    /// Whether an allocation has just failed, and one of a reasonable size fails too. An absurd size
+    /// is a bug in the code under test.
+    fn is_out_of_memory() -> bool {
+        let (access, kind) = (
+            libc::PROT_READ | libc::PROT_WRITE,
+            libc::MAP_PRIVATE | libc::MAP_ANONYMOUS,
+        );
+        std::io::Error::last_os_error().raw_os_error() == Some(libc::ENOMEM)
+            // SAFETY: a new mapping changes no other memory, and the process is about to end.
+            && unsafe { libc::mmap(ptr::null_mut(), PROBE_BYTES, access, kind, -1, 0) } == libc::MAP_FAILED
+    }
+
+    fn print(text: &str) {
+        // SAFETY: the pointer and the length are those of `text`.
+        unsafe { libc::write(libc::STDERR_FILENO, text.as_ptr().cast(), text.len()) };
+    }
+
+    /// Runs on the thread that aborts. Afterwards the signal does what it would have done anyway,
+    /// unless the command line is out of memory.
     extern "C" fn on_abort(signal: libc::c_int) {
-        // SAFETY: `naming_seed` keeps the text alive while the pointer is set, and `previous` came
-        // from `sigaction`. `write`, `sigaction` and `raise` are async-signal-safe.
+        let is_out_of_memory = is_out_of_memory();
+        // SAFETY: `naming_plan` keeps the words alive while the pointer is set.
+        let words = LAST_WORDS.get().map(|words| unsafe { &*words });
+        print(words.map_or("", |words| &words.subject));
+        if is_out_of_memory {
+            print(
+                "this machine is out of memory, which is no verdict on a plan. Allow more memory, or use fewer jobs.\n",
+            );
+        } else if words.is_some() {
+            print("the run aborted the process.\n");
+        }
+        print(words.map_or("", |words| &words.advice));
+        // SAFETY: `previous` came from `sigaction`, and all three calls are async-signal-safe.
         unsafe {
-            if let Some(words) = LAST_WORDS.get() {
-                let words = &*words;
-                libc::write(libc::STDERR_FILENO, words.as_ptr().cast(), words.len());
+            if is_out_of_memory && PROGRAM_NAME.get().is_some() {
+                libc::_exit(MACHINE_FAILED);
             }
             if let Some(previous) = PREVIOUS.get() {
                 libc::sigaction(signal, previous, ptr::null_mut());

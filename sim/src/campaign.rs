@@ -468,6 +468,10 @@ impl Campaign {
                 let report_file = report_file::write(self, &explained);
                 Some(Failure::explained(explained, report_file))
             }
+            _ if let Some(refusal) = report.refusal => Some(Failure::vacuous(
+                report.resolved.clone(),
+                refusal.to_string(),
+            )),
             // The plan of a bug that has been fixed need not have any faults.
             Verdict::Vacuous if !report.kinds.is_empty() || !report.faults.is_empty() => {
                 let what = if report.faults.is_empty() {

@@ -23,6 +23,7 @@ pub mod kv;
 #[doc(hidden)]
 pub mod linear;
 pub mod member;
+mod memory;
 mod model;
 pub mod mutants;
 mod outcome;

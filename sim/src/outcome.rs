@@ -6,6 +6,7 @@ use afterimage_engine::NodeId;
 
 use crate::fault_model::{UnnoticedLoss, WaitCause};
 use crate::linear::History;
+use crate::memory::TooLarge;
 use crate::model::Plan;
 use crate::report::Activity;
 use crate::rule::RuleId;
@@ -73,6 +74,8 @@ pub struct Outcome {
     pub waited: Option<WaitCause>,
     /// What the plan has left no way to check, in a cluster of the engine.
     pub unchecked: Vec<&'static str>,
+    /// Why the run was not carried out to its end. The `verdict` is then `Vacuous`.
+    pub refusal: Option<TooLarge>,
     /// Empty unless a search has asked for it.
     pub(crate) reached: Reached,
 }
@@ -96,9 +99,15 @@ impl Outcome {
             history: None,
             outside_fault_model: None,
             waited: None,
+            refusal: None,
             unchecked: Vec::new(),
             reached: Reached::default(),
         }
+    }
+
+    /// The number of early events that the trace of a long run has not kept.
+    pub fn omitted_events(&self) -> u64 {
+        self.walkthrough.as_ref().map_or(0, |it| it.omitted)
     }
 
     pub fn rule(&self) -> Option<RuleId> {

@@ -11,6 +11,7 @@ use crate::disk::{OpOutcome, SimFs};
 use crate::engine::stored::durable_snapshot;
 use crate::fault_model::{UNNOTICED_LOSS, UnnoticedLoss, WAITS_FOR_REPAIR, WaitCause};
 use crate::idle_steps::StepEffects;
+use crate::memory::TraceSink;
 use crate::model::{Checkers, Finding, Outcome, Plan, RuleId, Step};
 use crate::report::Activity;
 use crate::run_options::{Detail, RunOptions};
@@ -40,6 +41,15 @@ pub(crate) struct Recorder {
     last_message_number: u64,
     style: Style,
     history: Option<History>,
+    /// `None`: the whole trace is kept.
+    trace_limit: Option<TraceLimit>,
+}
+
+struct TraceLimit {
+    bytes_max: u64,
+    sink: TraceSink,
+    /// The length of the text that the sink has taken.
+    offset: usize,
 }
 
 impl Recorder {
@@ -60,6 +70,33 @@ impl Recorder {
                 _ => usual_style,
             },
             history: options.history.then(History::default),
+            trace_limit: None,
+        }
+    }
+
+    pub fn limit_trace(&mut self, bytes_max: u64, sink: TraceSink) {
+        self.trace_limit = Some(TraceLimit {
+            bytes_max,
+            sink,
+            offset: 0,
+        });
+    }
+
+    /// Gives up the older half of a trace that has outgrown its limit.
+    pub fn trim_trace(&mut self) {
+        let (Some(limit), Some(walkthrough), Some(text)) =
+            (&mut self.trace_limit, &mut self.walkthrough, &mut self.text)
+        else {
+            return;
+        };
+        if walkthrough.bytes > limit.bytes_max && walkthrough.drop_older_half() {
+            let older = &text.as_bytes()[..text.len() / 2];
+            let len = older
+                .iter()
+                .rposition(|byte| *byte == b'\n')
+                .map_or(0, |at| at + 1);
+            (limit.sink)(limit.offset, text.drain(..len).as_str().to_owned());
+            limit.offset += len;
         }
     }
 

@@ -11,12 +11,13 @@ use afterimage_engine::NodeId;
 
 use crate::abort;
 use crate::ambient::Ambient;
+use crate::memory::TraceSink;
 use crate::model::{Finding, Outcome, Plan};
 use crate::panics;
 use crate::run_options::RunOptions;
 use crate::verdict::{Invariant, Verdict};
 
-/// A run that takes longer than this in real time must be in an endless loop.
+/// A run that makes no progress for this long in real time must be in an endless loop.
 pub const RUN_MAX: Duration = Duration::from_mins(2);
 /// The same limit for a single call of a member.
 pub(crate) const CALL_MAX: Duration = Duration::from_secs(20);
@@ -33,6 +34,52 @@ struct Calls {
     count: AtomicU64,
     /// The latest call, packed as `node_id * NAMES.len() + function`.
     latest: AtomicU64,
+    /// See [`report_progress`].
+    progress: AtomicU64,
+}
+
+/// The run on this thread is not hung as long as `position` keeps changing.
+pub(crate) fn report_progress(position: u64) {
+    CALLS.with_borrow(|calls| calls.progress.store(position, Ordering::Relaxed));
+}
+
+enum FromRun {
+    /// See [`TraceSink`].
+    Text(usize, String),
+    Ended(Box<Result<Outcome, String>>),
+}
+
+/// What the watching thread has seen. It counts its timeouts instead of reading a clock, so that a
+/// suspended process does not look hung.
+#[derive(Default)]
+struct Watcher {
+    second: u64,
+    call: Option<(u64, String)>,
+    call_since: u64,
+    progress: u64,
+    progress_since: u64,
+}
+
+impl Watcher {
+    /// Another second has passed. Returns why the run must be given up.
+    fn tick(&mut self, calls: &Calls, call_max: Duration) -> Option<String> {
+        self.second += 1;
+        let (call, progress) = (calls.current(), calls.progress.load(Ordering::Relaxed));
+        if call != self.call {
+            (self.call, self.call_since) = (call, self.second);
+        } else if let Some((_, name)) = call
+            && self.second - self.call_since >= call_max.as_secs()
+        {
+            return Some(format!("{name} does not return"));
+        }
+        if progress != self.progress {
+            (self.progress, self.progress_since) = (progress, self.second);
+        }
+        // The checks at the end of a run take time in proportion to its length.
+        let seconds = RUN_MAX.as_secs();
+        (self.second - self.progress_since >= seconds.max(self.progress_since))
+            .then(|| format!("no end after {seconds} s of real time without progress"))
+    }
 }
 
 /// A function of a member that may fail to return.
@@ -85,57 +132,65 @@ impl Calls {
 /// Carries out `plan` on a thread of its own. std draws the keys of its hash maps once per thread,
 /// so on a used thread a run would depend on the runs before it.
 pub(crate) fn run_fresh(
-    run: impl FnOnce(&Plan, &RunOptions) -> Outcome + Send + 'static,
+    run: impl FnOnce(&Plan, &RunOptions, &TraceSink) -> Outcome + Send + 'static,
     plan: &Plan,
     options: RunOptions,
+    on_text: &mut dyn FnMut(&str),
 ) -> Outcome {
-    run_within(CALL_MAX, run, plan, options)
+    run_within(CALL_MAX, run, plan, options, on_text)
 }
 
 fn run_within(
     call_max: Duration,
-    run: impl FnOnce(&Plan, &RunOptions) -> Outcome + Send + 'static,
+    run: impl FnOnce(&Plan, &RunOptions, &TraceSink) -> Outcome + Send + 'static,
     plan: &Plan,
     options: RunOptions,
+    on_text: &mut dyn FnMut(&str),
 ) -> Outcome {
     // Here, so that the wait for another run does not look like a hang.
     let _run = afterimage_disk::__private::begin_run(|| plan.seed);
-    let (sender, receiver) = mpsc::channel();
+    let (sender, receiver) = mpsc::sync_channel(1);
     let calls = Arc::new(Calls::default());
     let (own_plan, own_calls) = (plan.clone(), calls.clone());
     let body = move || {
         CALLS.set(own_calls);
         let _ambient = Ambient::of_run(own_plan.seed);
-        let result = abort::naming_seed(&own_plan, || panics::caught(|| run(&own_plan, &options)));
         // Sending fails if the run was given up meanwhile.
-        let _ = sender.send(result);
+        let text_sender = sender.clone();
+        let sink: TraceSink =
+            Arc::new(move |offset, text| _ = text_sender.send(FromRun::Text(offset, text)));
+        let work = || panics::caught(|| run(&own_plan, &options, &sink));
+        let result = abort::naming_plan(&own_plan, options.mutant, work);
+        let _ = sender.send(FromRun::Ended(Box::new(result)));
     };
     let name = format!("seed-{:#x}", plan.seed);
     if let Err(e) = thread::Builder::new().name(name).spawn(body) {
         afterimage_disk::__private::ThreadRefused(e).raise();
     }
-    let (mut call, mut since_second) = (None, 0);
-    // Count timeouts instead of reading a clock, so that a suspended process does not look hung.
-    for second in 0..RUN_MAX.as_secs() {
+    let (mut watcher, mut text_len) = (Watcher::default(), 0);
+    let detail = loop {
         match receiver.recv_timeout(Duration::from_secs(1)) {
-            Ok(Ok(report)) => return report,
-            Ok(Err(panic)) => return failed(plan, format!("the run panicked: {panic}")),
-            Err(mpsc::RecvTimeoutError::Timeout) => {}
+            Ok(FromRun::Ended(result)) => match *result {
+                Ok(report) => return report,
+                Err(panic) => break format!("the run panicked: {panic}"),
+            },
+            // A run that is repeated with fewer checkers sends the same beginning again.
+            Ok(FromRun::Text(offset, _)) if offset < text_len => {}
+            Ok(FromRun::Text(_, text)) => {
+                text_len += text.len();
+                on_text(&text);
+            }
+            Err(mpsc::RecvTimeoutError::Timeout) => {
+                if let Some(detail) = watcher.tick(&calls, call_max) {
+                    break detail;
+                }
+            }
             Err(mpsc::RecvTimeoutError::Disconnected) => {
-                return failed(plan, "the run's thread vanished".to_owned());
+                break "the run's thread vanished".to_owned();
             }
         }
-        let current = calls.current();
-        if current != call {
-            (call, since_second) = (current, second);
-        } else if let Some((_, name)) = &call
-            && second - since_second >= call_max.as_secs()
-        {
-            return failed(plan, format!("{name} does not return"));
-        }
-    }
-    let seconds = RUN_MAX.as_secs();
-    failed(plan, format!("no end after {seconds} s of real time"))
+    };
+    failed(plan, detail)
 }
 
 /// The report for a run that panicked or hung.
@@ -152,14 +207,36 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_a_run_without_progress_is_given_up() {
+        for (busy_s, given_up_at) in [(0, 120), (10, 130), (5000, 10_000)] {
+            let mut watcher = Watcher::default();
+            let is_given_up = |second: &u64| {
+                report_progress(busy_s.min(*second));
+                CALLS.with_borrow(|calls| watcher.tick(calls, CALL_MAX).is_some())
+            };
+            assert_eq!((1..20_000).find(is_given_up), Some(given_up_at));
+        }
+    }
+
+    #[test]
+    fn clusters_and_stores_report_their_progress() {
+        for text in ["raft-3\ncluster duration_ms=600", "store\ns1 sync"] {
+            report_progress(0);
+            let plan = format!("plan 4\nscenario {text}").parse().unwrap();
+            crate::model::Runner::new(None).run_here(&plan, &RunOptions::default());
+            assert!(CALLS.with_borrow(|calls| calls.progress.load(Ordering::Relaxed)) > 0);
+        }
+    }
+
+    #[test]
     fn a_call_that_never_returns_is_named() {
-        fn hangs(_: &Plan, _: &RunOptions) -> Outcome {
+        fn hangs(_: &Plan, _: &RunOptions, _: &TraceSink) -> Outcome {
             let (_sender, receiver) = mpsc::channel::<Outcome>();
             watched(NodeId(2), Function::Handle, || receiver.recv().unwrap())
         }
         let plan = "plan 1\nscenario raft-3".parse().expect("a plan");
         let options = RunOptions::default();
-        let report = run_within(Duration::from_secs(1), hangs, &plan, options);
+        let report = run_within(Duration::from_secs(1), hangs, &plan, options, &mut |_| {});
         let detail = report.violation.map(|violation| violation.detail);
         assert_eq!(detail.as_deref(), Some("n2: `handle` does not return"));
     }

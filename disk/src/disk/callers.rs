@@ -21,6 +21,15 @@ impl Callers {
         disk.disk.state().callers.get_or_insert_default().clone()
     }
 
+    /// Forgets the changes so far.
+    pub fn clear(&self) {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .changes
+            .clear();
+    }
+
     pub(super) fn capture(&self, op: &OpRecord) {
         let mut captured = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let stack = captured.stacks.capture();

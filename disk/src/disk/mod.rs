@@ -113,6 +113,10 @@ pub struct SimFs {
 }
 
 impl SimFs {
+    pub(crate) fn allocated_bytes(&self) -> u64 {
+        self.disk.state().allocated() * image::SECTOR as u64
+    }
+
     /// An empty disk. `seed` determines the order of `list`, where short reads and writes end, and
     /// the content of garbage.
     pub fn new(seed: u64) -> Self {

@@ -123,7 +123,7 @@ impl State {
 
     /// Sectors allocated by files that have a name or are open. The others count as freed at once,
     /// although their unlink may not be durable.
-    fn allocated(&self) -> u64 {
+    pub fn allocated(&self) -> u64 {
         let files = self.inodes.iter();
         let in_use = files.filter(|(id, file)| file.links > 0 || self.open.contains_key(id));
         in_use.map(|(_, file)| file.allocated()).sum()

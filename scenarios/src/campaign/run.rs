@@ -256,8 +256,12 @@ fn record_run(
             text
         }
         Verdict::Vacuous => format!(
-            "{} {scenario} {seed:#x}: no planned fault had an effect\n  replay    {}",
+            "{} {scenario} {seed:#x}: {}\n  replay    {}",
             styled(YELLOW, "VACUOUS"),
+            run.report
+                .refusal
+                .map_or("no planned fault had an effect".to_owned(), |it| it
+                    .to_string()),
             command()?,
         ),
         Verdict::Nondeterministic => format!(

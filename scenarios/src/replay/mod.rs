@@ -59,7 +59,12 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     options.history = history.is_some();
     let clock = Stopwatch::start();
     let runner = Runner::new(mutant);
-    let mut report = runner.run_with(&loaded.plan, options);
+    let mut report = run_plan(
+        runner,
+        &loaded.plan,
+        options,
+        args.trace.then_some(&mut out),
+    )?;
     let wall = clock.elapsed();
     if loaded.is_hand_written {
         require_effects(&mut report);
@@ -109,7 +114,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     }
     write_events(&run, page, events, perfetto);
     if !crate::out::is_any_lost() {
-        print_paths(&mut out, args)?;
+        print_paths(&mut out, args, &run)?;
     }
     out.flush()?;
     let json_report = JsonReport {
@@ -132,6 +137,26 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     };
     json::write(json, &json_report);
     Ok(Status::of(report.verdict))
+}
+
+/// The beginning of a long trace goes to `trace` during the run. The outcome has the rest.
+fn run_plan(
+    runner: Runner,
+    plan: &Plan,
+    options: RunOptions,
+    mut trace: Option<&mut Out>,
+) -> Result<Outcome, Error> {
+    let mut written = Ok(());
+    let report = runner.run_bounded(plan, options, |text| {
+        if let (Some(out), Ok(())) = (&mut trace, &written) {
+            written = write!(out, "{text}");
+        }
+    });
+    written?;
+    match report.refusal {
+        Some(refusal) => Err(Error::TooLarge(refusal)),
+        None => Ok(report),
+    }
 }
 
 #[derive(Serialize)]
@@ -212,7 +237,7 @@ fn write_events(run: &Explained, page: Option<Sink>, events: Option<Sink>, perfe
         sink.write(json_lines(&document).as_bytes());
     }
     if let Some(sink) = perfetto {
-        sink.write(perfetto::trace(&document).to_string().as_bytes());
+        sink.write(perfetto::trace(&document).as_bytes());
     }
     if let Some(sink) = page {
         sink.write(run.html(&document).as_bytes());
@@ -220,7 +245,12 @@ fn write_events(run: &Explained, page: Option<Sink>, events: Option<Sink>, perfe
 }
 
 /// Names the files that `write_events` has written.
-fn print_paths(out: &mut Out, args: &ReplayArgs) -> Result<(), Error> {
+fn print_paths(out: &mut Out, args: &ReplayArgs, run: &Explained) -> Result<(), Error> {
+    if (args.events.is_some() || args.perfetto.is_some() || args.html.is_some())
+        && let Some(omission) = run.omission()
+    {
+        writeln!(out, "  note      {omission}")?;
+    }
     for (name, path) in [
         ("events", &args.events),
         ("perfetto", &args.perfetto),
@@ -235,13 +265,11 @@ fn print_paths(out: &mut Out, args: &ReplayArgs) -> Result<(), Error> {
 
 /// The document as JSON lines: the run first, then one event per line.
 fn json_lines(document: &Value) -> String {
-    let mut run = document.clone();
-    let events = run
-        .as_object_mut()
-        .and_then(|run| run.remove("events"))
-        .unwrap_or_default();
+    let fields = document.as_object().into_iter().flatten();
+    let fields = fields.filter(|(name, _)| *name != "events");
+    let run = Value::from_iter(fields.map(|(name, value)| (name.clone(), value.clone())));
     let mut lines = format!("{run}\n");
-    for event in events.as_array().into_iter().flatten() {
+    for event in document["events"].as_array().into_iter().flatten() {
         lines += &format!("{event}\n");
     }
     lines

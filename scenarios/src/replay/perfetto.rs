@@ -18,11 +18,15 @@ const MESSAGES: u64 = 4;
 
 /// `document` has the form that `docs/events.md` describes. In an event, `k` is its kind, `t` its
 /// time, `n` its node, `c` its client and `x` its text.
-pub fn trace(document: &Value) -> Value {
+pub fn trace(document: &Value) -> String {
     let (run, events) = (&document["run"], document["events"].as_array());
     let events = events.map_or(&[][..], Vec::as_slice);
     let run_end = events.last().map_or(0, time);
-    let mut trace = vec![label("process_name", RUN, 0, "the run")];
+    let name = match run["omitted_events"].as_u64() {
+        Some(count) => format!("the run, without {count} early events"),
+        None => "the run".to_owned(),
+    };
+    let mut trace = vec![label("process_name", RUN, 0, &name)];
     for node in run["nodes"].as_array().into_iter().flatten() {
         let node = number(node);
         trace.push(label("process_name", node, 0, &format!("n{node}")));
@@ -48,10 +52,17 @@ pub fn trace(document: &Value) -> Value {
         trace.push(slice(&words, (RUN, track), from, to));
     }
     trace.extend(roles(events, run_end));
-    for (at, event) in events.iter().enumerate() {
-        trace.extend(convert(events, at, event, run_end));
+    // Each event becomes text at once, which takes a tenth of the memory.
+    let converted = events
+        .iter()
+        .enumerate()
+        .flat_map(|(at, event)| convert(events, at, event, run_end));
+    let mut text = r#"{"displayTimeUnit":"ms","traceEvents":"#.to_owned();
+    for (at, event) in trace.into_iter().chain(converted).enumerate() {
+        text.push(if at == 0 { '[' } else { ',' });
+        text += &event.to_string();
     }
-    json!({"displayTimeUnit": "ms", "traceEvents": trace})
+    text + "]}"
 }
 
 /// Shows the role of each node as a row of slices.

@@ -143,6 +143,7 @@ pub(super) struct Replayed {
     pub got: String,
     /// The required coverage points that a run without a violation has not reached.
     pub missed: Vec<String>,
+    pub is_refused: bool,
     idle: Vec<IdleStep>,
 }
 
@@ -158,7 +159,7 @@ pub(super) fn verdict_of(
             options = options.traced(Detail::Story);
         }
         let runner = Runner::new(mutant);
-        let mut report = runner.run_with(plan, options);
+        let mut report = runner.run_bounded(plan, options, |_| {});
         if file.is_hand_written {
             require_effects(&mut report);
         }
@@ -176,6 +177,7 @@ pub(super) fn verdict_of(
     };
     let missed = missed_points(&file.file.reaches, &report);
     let got = match report.verdict {
+        _ if let Some(refusal) = report.refusal => format!("no verdict, since {refusal}"),
         Verdict::Pass if mutant.is_none() && !missed.is_empty() => Verdict::Vacuous.to_string(),
         _ => report.verdict_name(),
     };
@@ -187,6 +189,7 @@ pub(super) fn verdict_of(
     Replayed {
         got,
         missed,
+        is_refused: report.refusal.is_some(),
         idle: idle_steps(&report),
     }
 }

@@ -77,7 +77,15 @@ fn renew_file(
         let find =
             |name: &str| mutants::find(name).ok_or_else(|| Error::UnknownMutant(name.to_owned()));
         let mutant = expected.mutant.as_deref().map(find).transpose()?;
-        let Replayed { got, missed, .. } = regress::verdict_of(file, mutant, expected.verdict);
+        let Replayed {
+            got,
+            missed,
+            is_refused,
+            ..
+        } = regress::verdict_of(file, mutant, expected.verdict);
+        if is_refused {
+            return Ok(Err(format!("left as it is: {got}")));
+        }
         misses_points |= !missed.is_empty();
         match (mutant, expected.verdict) {
             (_, verdict) if got == verdict.to_string() || !missed.is_empty() => {

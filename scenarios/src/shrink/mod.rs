@@ -114,6 +114,9 @@ fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, Outcome), Er
     let mut how = String::new();
     for mutant in suspects {
         let report = runner.run_with(&loaded.plan, RunOptions::with_mutant(mutant));
+        if let Some(refusal) = report.refusal {
+            return Err(Error::TooLarge(refusal));
+        }
         if let Verdict::Fail(invariant) = report.verdict {
             // Shrinking must also preserve the file's other expectations, if they hold now.
             let name = mutant.map(|mutant| mutant.name);

@@ -156,6 +156,7 @@ impl From<RunReport> for Outcome {
             about: violation.about,
         };
         Self {
+            refusal: None,
             outside_fault_model: it.outside_fault_model(),
             waited: it.waited(),
             unchecked: Vec::new(),

@@ -91,6 +91,8 @@ impl Visited {
             return false;
         }
         if here.first.len() < COMPARED_MAX {
+            // Most points have one configuration, and a long history has millions of points.
+            here.first.reserve_exact(usize::from(here.first.is_empty()));
             here.first.push(config.clone());
         } else {
             here.others.insert(config.clone());

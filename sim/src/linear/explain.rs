@@ -45,10 +45,12 @@ pub(super) fn smallest_prefix(
         end,
         unknown: &unknown,
     };
+    // A long history needs a few configurations for each operation, even if it leaves no choice.
+    let limit = CONFIGURATIONS_MAX.max(8 * operations.len() as u64);
     // A read of a value that was never written fails without a search, and gives an upper bound.
     let end = match unwritten::first_line(&part(end)) {
         Some(line) => line,
-        None if part(end).linearizable(CONFIGURATIONS_MAX)? => return Ok(None),
+        None if part(end).linearizable(limit)? => return Ok(None),
         None => end,
     };
     // Only the end of an operation can rule out orders that were possible before.

@@ -51,7 +51,7 @@ pub enum Judgement {
 }
 
 /// The search for one key gives up after this many configurations, which take a few seconds and a
-/// few hundred megabytes.
+/// few hundred megabytes. A very long history gets eight for each operation.
 pub const CONFIGURATIONS_MAX: u64 = 2_000_000;
 
 /// Decides `history` with [`Semantics::strict`], as the simulator does.

@@ -1,6 +1,7 @@
 //! Carries out one plan, with the right kind of members.
 
 use crate::engine::ENGINE;
+use crate::memory::{RunMemory, TraceSink};
 use crate::model::{Outcome, Plan};
 use crate::mutants::MutantInfo;
 use crate::protocol::{self, Protocol};
@@ -17,6 +18,7 @@ pub struct Runner {
     /// Whether an outcome has the abstract states that its run has reached.
     pub(super) collects_states: bool,
     pub(super) mutant: Option<&'static MutantInfo>,
+    pub(super) memory: RunMemory,
     pub(super) jobs: usize,
     pub(super) is_interrupted: fn() -> bool,
 }
@@ -29,6 +31,7 @@ impl Runner {
             deadline_us: None,
             collects_states: false,
             mutant,
+            memory: RunMemory::from_env().unwrap_or_else(|error| panic!("{error}")),
             jobs: 1,
             is_interrupted: || false,
         }
@@ -65,12 +68,32 @@ impl Runner {
     /// Carries out a plan on a thread of its own. `options` says which bug is seeded.
     pub fn run_with(&self, plan: &Plan, options: RunOptions) -> Outcome {
         let runner = *self;
-        let run = move |plan: &Plan, options: &RunOptions| runner.run_here(plan, options);
-        run_fresh(run, plan, options)
+        let run =
+            move |plan: &Plan, options: &RunOptions, _: &TraceSink| runner.run_here(plan, options);
+        run_fresh(run, plan, options, &mut |_| {})
+    }
+
+    /// Like [`Runner::run_with`], but the outcome of a long run has only the end of its trace.
+    /// `on_text` gets the text before that, piece by piece.
+    pub fn run_bounded(
+        &self,
+        plan: &Plan,
+        options: RunOptions,
+        mut on_text: impl FnMut(&str),
+    ) -> Outcome {
+        let runner = *self;
+        let run = move |plan: &Plan, options: &RunOptions, sink: &TraceSink| {
+            runner.execute(plan, options, Some(sink))
+        };
+        run_fresh(run, plan, options, &mut on_text)
     }
 
     /// The run is reproducible only on a new thread, because std seeds its hash maps per thread.
     pub fn run_here(&self, plan: &Plan, options: &RunOptions) -> Outcome {
+        self.execute(plan, options, None)
+    }
+
+    fn execute(&self, plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>) -> Outcome {
         if plan.is_for_a_store() && !self.protocol.is_foreign {
             single::run_store(plan, options)
         } else {
@@ -80,6 +103,8 @@ impl Runner {
                 options,
                 self.deadline_us,
                 self.collects_states,
+                self.memory,
+                sink,
             )
         }
     }

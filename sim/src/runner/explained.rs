@@ -30,7 +30,13 @@ pub struct Explained {
 impl Runner {
     /// Runs the plan with its trace, and explains the run.
     pub fn explain(&self, plan: &Plan, replay: String) -> Explained {
-        self.explain_report(self.traced(plan, Detail::Story), replay)
+        let mut report = self.run_bounded(plan, self.options().traced(Detail::Story), |_| {});
+        if report.omitted_events() > 0
+            && let Some(trace) = &mut report.trace
+        {
+            trace.insert_str(0, "(the beginning of this long trace is left out)\n");
+        }
+        self.explain_report(report, replay)
     }
 
     /// `report` must include the trace.
@@ -77,12 +83,18 @@ impl Runner {
         };
         (0..TIMINGS).all(|timing| {
             plan.seed = failed.resolved.seed.wrapping_add(timing);
-            !matches!(self.run_with(&plan, options).verdict, Verdict::Fail(_))
+            let run = self.run_with(&plan, options);
+            run.refusal.is_none() && !matches!(run.verdict, Verdict::Fail(_))
         })
     }
 }
 
 impl Explained {
+    /// What the document of a long run lacks.
+    pub fn omission(&self) -> Option<String> {
+        self.report.walkthrough.as_ref()?.omission()
+    }
+
     /// What broke, and why.
     fn finding(&self) -> Option<String> {
         let story = self.story.as_ref()?;

@@ -224,6 +224,7 @@ impl Search {
         learner.replayed += u64::from(role.is_some());
         // The file of a plan that fails stays, to fail again until the bug is fixed.
         if run.report.violation.is_none()
+            && run.report.refusal.is_none()
             && run.verdict() != Verdict::Nondeterministic
             && role.as_ref().is_none_or(|role| role.is_parent)
         {

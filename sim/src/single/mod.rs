@@ -261,6 +261,7 @@ impl Single {
     fn run_plan_step(&mut self, step_index: usize) {
         let step = self.plan.steps[step_index].clone();
         self.step_number = step_index + 1;
+        crate::watchdog::report_progress(self.step_number as u64);
         self.step_id = step.id;
         self.rng = SimRng::new(self.plan.draw_for(step_index), "host");
         self.recorder.step(&step, self.ops, NODE);

@@ -49,14 +49,18 @@ impl Walkthrough {
         let clients: BTreeSet<u64> = links.asked.keys().map(|(client, _)| *client).collect();
         let notes = story.map_or(&[][..], |story| &story.notes[..]);
         let idle = idle_steps(report);
-        let sentences: Vec<String> = idle.iter().map(|step| format!("Step {step}.")).collect();
+        let sentences: Vec<String> = idle
+            .iter()
+            .map(|step| format!("Step {step}."))
+            .chain(self.omission())
+            .collect();
         let title = match story {
             Some(story) => json!([story.finding, story.reason]),
             None => json!(["No rule was broken.", sentences.join(" ")]),
         };
         let entry = story.and_then(|story| story.entry);
         let disk = story.is_some_and(|story| story.on_disk);
-        json!({
+        let mut document = json!({
             "format": "afterimage-events",
             "version": VERSION,
             "run": {
@@ -88,8 +92,13 @@ impl Walkthrough {
                 "story": notes.iter().map(note_json).collect::<Vec<_>>(),
                 "spans": spans(self, &report.resolved),
             },
-            "events": events,
-        })
+        });
+        // `json!` would copy them.
+        document["events"] = Value::Array(events);
+        if self.omitted > 0 {
+            document["run"]["omitted_events"] = json!(self.omitted);
+        }
+        document
     }
 }
 

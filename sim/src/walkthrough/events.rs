@@ -72,6 +72,12 @@ pub struct Walkthrough {
     pub(crate) effects: StepEffects,
     /// By the index of their event.
     pub(crate) step_notes: BTreeMap<usize, StepNote>,
+    /// An estimate of the memory that `events` take.
+    pub(crate) bytes: u64,
+    /// The number of events that `window.rs` has dropped.
+    pub(crate) omitted: u64,
+    /// No event is missing from this index on.
+    pub(crate) whole_from: usize,
 }
 
 impl Walkthrough {
@@ -95,6 +101,7 @@ impl Walkthrough {
             }
         }
         if let Some(line) = line(record, &Style::CLUSTER) {
+            self.bytes += super::window::bytes_of(record);
             self.calls.record(self.events.len(), record);
             self.events.push(TraceLine {
                 record: record.clone(),

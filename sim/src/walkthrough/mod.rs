@@ -8,6 +8,7 @@ mod fate;
 mod passing_run;
 mod spans;
 mod story;
+mod window;
 
 pub use events::{About, TraceLine, Walkthrough};
 pub use passing_run::PassingRun;
@@ -28,7 +29,7 @@ impl Walkthrough {
     /// The mistakes of a user's protocol that the records show, if `story` names no cause yet.
     pub(crate) fn suspects(&self, report: &Outcome, story: &Story) -> Vec<Suspect> {
         let has_cause = story.notes.iter().any(|note| note.tone == Tone::Mistake);
-        if !self.is_foreign || has_cause {
+        if !self.is_foreign || has_cause || self.omitted > 0 {
             return Vec::new();
         }
         story::suspects(self, story, &report.resolved)

@@ -33,7 +33,7 @@ impl PassingRun {
         failed: &Outcome,
         mutant: Option<&'static MutantInfo>,
     ) -> Option<PassingRun> {
-        let failing = failed.walkthrough.as_ref()?;
+        let failing = failed.walkthrough.as_ref().filter(|it| it.omitted == 0)?;
         // Only the bug may differ between the two runs.
         let node = (failed.resolved.node).for_run(&failed.resolved.scenario, mutant);
         let plan = &Plan {
@@ -68,8 +68,8 @@ impl PassingRun {
             trace: Some(Detail::Story),
             ..RunOptions::default()
         };
-        let passed = runner.run_with(plan, options);
-        if passed.violation.is_some() {
+        let passed = runner.run_bounded(plan, options, |_| {});
+        if passed.violation.is_some() || passed.omitted_events() > 0 {
             return None;
         }
         // The steps themselves do not count as a difference: one of them was left out.

@@ -18,6 +18,7 @@ mod forks;
 mod health;
 mod holds;
 mod lag;
+mod length;
 mod lifecycle;
 mod losses;
 mod machine;
@@ -61,6 +62,7 @@ use crate::check::repair::RepairCheck;
 pub use crate::compat::run::run_members as run;
 use crate::disk::OpRecord;
 use crate::member::erased::{AnyInvariant, AnyOut, MemberFactory};
+use crate::memory::{RunMemory, TooLarge, TraceSink};
 use crate::model::{Checkers, Outcome, Plan};
 use crate::plan::{Heal, NodeKind, NodeSetup};
 use crate::protocol::Protocol;
@@ -68,9 +70,8 @@ use crate::recorder::Recorder;
 use crate::run_options::RunOptions;
 use crate::search::states::Watch;
 use crate::trace::{Record, Style, TraceEvent};
+use crate::verdict::Verdict;
 
-/// After this many events, a run must be in an endless loop, and is stopped.
-const EVENTS_MAX: u64 = 20_000_000;
 const CLIENTS_START_US: u64 = 100_000;
 
 /// An event in the queue.
@@ -125,6 +126,8 @@ pub(crate) fn run_cluster(
     options: &RunOptions,
     deadline_us: Option<u64>,
     collects_states: bool,
+    memory: RunMemory,
+    sink: Option<&TraceSink>,
 ) -> Outcome {
     let (setup, deadline_us) = if protocol.is_foreign {
         (NodeSetup::default(), deadline_us)
@@ -140,8 +143,13 @@ pub(crate) fn run_cluster(
     // If a bug is planted in the engine, it is active as long as this guard lives.
     let _mutant_guard = options.mutant.and_then(|mutant| mutant.broken());
     let _limits = setup.limits.apply();
-    let run = |checks_causes| {
-        let mut world = World::new(protocol, plan, options, setup, checks_causes);
+    let run = |checks_causes, sink: Option<&TraceSink>| {
+        let mut world = World::new(protocol, plan, options, setup, checks_causes, memory);
+        if let Some(sink) = sink {
+            world
+                .recorder
+                .limit_trace(memory.trace_bytes_max(), sink.clone());
+        }
         if let Some(deadline_us) = deadline_us {
             world.check_availability(deadline_us);
         }
@@ -150,9 +158,17 @@ pub(crate) fn run_cluster(
         world.report()
     };
     if protocol.is_foreign {
-        return run(false);
+        return run(false, sink);
     }
-    run(true).or_harm(setup.kind != NodeKind::Server, || run(false))
+    run(true, sink).or_harm(setup.kind != NodeKind::Server, || {
+        // The second run counts only if it fails, so its text must not reach the sink before that.
+        let discard: TraceSink = std::sync::Arc::new(|_, _| {});
+        let harm = run(false, sink.and(Some(&discard)));
+        if matches!(harm.verdict, Verdict::Fail(_)) && harm.omitted_events() > 0 {
+            return run(false, sink);
+        }
+        harm
+    })
 }
 
 pub(super) struct World {
@@ -185,6 +201,9 @@ pub(super) struct World {
     /// With `Heal::Core`, the minimal quorum that is healed and must converge alone. `None`: all.
     core: Option<Vec<NodeId>>,
     is_finished: bool,
+    length: length::Length,
+    memory: RunMemory,
+    refusal: Option<TooLarge>,
     /// Buffers for what a call of a member produces. They are empty between calls, and reused.
     events: Vec<Event>,
     ops: Vec<OpRecord>,
@@ -198,6 +217,7 @@ impl World {
         options: &RunOptions,
         setup: NodeSetup,
         checks_causes: bool,
+        memory: RunMemory,
     ) -> Self {
         let ids = (1..=u64::from(plan.cluster.nodes + plan.cluster.spares)).map(NodeId);
         let writers = u64::from(plan.workload.clients);
@@ -245,6 +265,9 @@ impl World {
             queue_len_max: 0,
             core: None,
             is_finished: false,
+            length: length::Length::default(),
+            memory,
+            refusal: None,
             events: Vec::new(),
             ops: Vec::new(),
             out: AnyOut::default(),
@@ -291,18 +314,11 @@ impl World {
     }
 
     fn run_while(&mut self, goes_on: impl Fn(&Self) -> bool) {
-        let mut count = 0;
-        while goes_on(self) {
+        while self.refusal.is_none() && goes_on(self) && self.count_event() {
             let Some((time_us, event)) = self.queue.pop() else {
                 unreachable!("the queue has at least the end of the faults, or the next check");
             };
-            count += 1;
             self.queue_len_max = self.queue_len_max.max(self.queue.len() as u64 + 1);
-            if count > EVENTS_MAX {
-                let text = format!("no end after {EVENTS_MAX} events");
-                self.recorder.fail(None, text);
-                break;
-            }
             self.now_us = time_us;
             self.dispatch(event);
         }
@@ -426,6 +442,12 @@ impl World {
     }
 
     fn report(mut self) -> Outcome {
+        if self.refusal.is_some() {
+            return Outcome {
+                refusal: self.refusal,
+                ..Outcome::empty(self.plan, Verdict::Vacuous)
+            };
+        }
         if let Some(check) = self.repair() {
             for _ in 0..check.doubts_without_damage {
                 self.recorder.fault("doubt-without-damage");

@@ -312,6 +312,7 @@ mod tests {
             &RunOptions::default(),
             crate::plan::NodeSetup::default(),
             true,
+            crate::memory::RunMemory::from_env().unwrap(),
         );
         while let Some((time_us, event)) = world.queue.pop()
             && time_us <= ms * US_PER_MS

@@ -121,6 +121,10 @@ fn an_abort_names_its_seed() {
     assert_eq!(child.status.signal(), Some(libc::SIGABRT), "{stderr}");
     let named = "greedy-3, seed 17: the run aborted the process";
     assert!(stderr.contains(named), "{stderr}");
+    assert!(
+        stderr.contains("scenario greedy-3\nseed 0x11\n"),
+        "{stderr}"
+    );
 }
 
 const DEADLINE: Duration = Duration::from_secs(5);

@@ -3,8 +3,10 @@
 
 use afterimage_engine::{Event, NodeId};
 
+use super::Story;
 use super::election::election_notes;
 use super::explanation::Explanation;
+use super::faults::executed_steps;
 use super::history::History;
 use super::misuse::last_misuse;
 use super::note::{Note, Tone};
@@ -56,6 +58,42 @@ pub(super) fn explain_cause(run: &History, violation: &Finding) -> Explanation {
         finding,
         notes,
         ..Explanation::default()
+    }
+}
+
+/// For a trace without its beginning. The other explanations also conclude from what did not happen,
+/// so they could name a wrong cause.
+pub(super) fn tell_the_end(run: &History, violation: &Finding, omission: &str) -> Story {
+    const STEPS_MAX: usize = 6;
+    let finding = format!("{}.", short_all(&violation.detail).trim_end_matches('.'));
+    let mut notes = vec![Note::new(run.failed_at, Tone::Symptom, &finding)];
+    for (at, step) in executed_steps(run).rev().take(STEPS_MAX) {
+        let text = format!(
+            "Step s{}, `{}`: {}.",
+            step.id,
+            step.action.name(),
+            step.text
+        );
+        notes.push(Note::new(at, Tone::Plain, text));
+    }
+    if let Some(node) = violation
+        .about
+        .node
+        .or(run.node(run.failed_at))
+        .or(run.answered_by(run.failed_at))
+    {
+        notes.extend(last_actions(run, node));
+    }
+    notes.sort_by_key(|note| note.at);
+    notes.dedup_by_key(|note| note.at);
+    Story {
+        finding,
+        reason: format!("{omission} A cause is named only from all events: try `shrink` first."),
+        fix: "",
+        notes,
+        entry: None,
+        on_disk: false,
+        end: run.failed_at,
     }
 }
 

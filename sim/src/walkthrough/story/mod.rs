@@ -112,6 +112,9 @@ pub(super) fn tell(
     plan: &Plan,
 ) -> Story {
     let run = &History::new(walkthrough, failed_at, plan);
+    if let Some(omission) = walkthrough.omission() {
+        return fallback::tell_the_end(run, violation, &omission);
+    }
     let mut explanation =
         explain(run, violation).unwrap_or_else(|| fallback::explain(run, violation));
     if run.is_foreign {
