@@ -158,7 +158,10 @@ impl FromStr for Profile {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let unknown = || format!("no profile {text:?}; there are {}", Profile::names());
-        Profile::by_name(text).ok_or_else(unknown)
+        match text.to_ascii_lowercase().as_str() {
+            "ext4" => Ok(Profile::EXT4_ORDERED),
+            name => Profile::by_name(name).ok_or_else(unknown),
+        }
     }
 }
 

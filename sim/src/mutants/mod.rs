@@ -126,6 +126,12 @@ pub fn find(name: &str) -> Option<&'static MutantInfo> {
     catalogue().find(|m| m.name == name)
 }
 
+/// The catalogue's spelling of a name in any case, as `--mutant` takes it. An unknown name stays.
+pub(crate) fn as_listed(name: &str) -> &str {
+    let found = find(name).or_else(|| catalogue().find(|it| it.name.eq_ignore_ascii_case(name)));
+    found.map_or(name, |it| it.name)
+}
+
 impl MutantInfo {
     /// A bug that a member of your own protocol plants in itself. `what` says in one line what is
     /// wrong.

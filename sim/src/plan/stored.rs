@@ -121,6 +121,7 @@ fn read_expectations(
     for item in raw.get_ref() {
         let line = line_of(text, item.span().start);
         let RawExpectation { mutant, verdict } = item.get_ref();
+        let mutant = mutant.as_deref().map(crate::mutants::as_listed);
         if !seen.insert(mutant) {
             let who = match mutant {
                 Some(name) => format!("mutant `{}`", name.escape_debug()),
@@ -129,7 +130,7 @@ fn read_expectations(
             return Err(SeedFileError::Repeated { line, who });
         }
         expect.push(Expectation {
-            mutant: mutant.clone(),
+            mutant: mutant.map(str::to_owned),
             verdict: verdict.parse().map_err(|message: String| {
                 let message = message.escape_debug().to_string();
                 SeedFileError::Verdict { line, message }

@@ -57,7 +57,7 @@ use crate::model::{Action, Plan, Step};
 use crate::protocol;
 
 const SCENARIO_BYTES_MAX: usize = 64;
-const SECTIONS: [&str; 9] = [
+pub(super) const SECTIONS: [&str; 9] = [
     "scenario", "seed", "cluster", "node", "limits", "host", "net", "disk", "workload",
 ];
 
@@ -378,12 +378,20 @@ fn only_word<'a>(what: &'static str, rest: &[&'a str]) -> Result<&'a str, Proble
 }
 
 fn read_scenario(text: &str) -> Result<String, Problem> {
-    let is_valid = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
+    let is_valid = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
     if text.len() > SCENARIO_BYTES_MAX || !text.chars().all(is_valid) {
         let allowed = format!("up to {SCENARIO_BYTES_MAX} of a-z, 0-9, - and _");
         return Err(Problem::invalid("scenario", text, allowed));
     }
-    Ok(text.to_string())
+    // As in `--scenario`, the case does not matter. Only a user's protocol can have capitals.
+    let (text, protocol) = (
+        text.to_ascii_lowercase(),
+        protocol::custom().map_or("", |it| it.name),
+    );
+    Ok(match text.strip_prefix(&protocol.to_ascii_lowercase()) {
+        Some(rest) => format!("{protocol}{rest}"),
+        None => text,
+    })
 }
 
 fn read_seed(text: &str) -> Result<u64, Problem> {

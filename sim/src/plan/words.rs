@@ -82,7 +82,8 @@ impl Word for Profile {
         self.to_string()
     }
     fn read(text: &str) -> Result<Self, String> {
-        Profile::by_name(text).ok_or_else(|| format!("one of {}", Profile::names()))
+        text.parse()
+            .map_err(|_| format!("one of {}", Profile::names()))
     }
 }
 

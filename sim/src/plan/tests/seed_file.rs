@@ -148,3 +148,20 @@ fn a_rewritten_file_keeps_its_coverage_points() {
     let file: crate::plan::seed_file::FullSeedFile = text.parse().unwrap();
     assert!(file.to_string().contains("torn-tail"), "{file}");
 }
+
+#[test]
+fn names_are_taken_as_the_options_take_them() {
+    let read = |mutant: &str, scenario: &str, profile: &str| {
+        let text = format!(
+            "about = 'x'\nexpect = [{{ mutant = '{mutant}', verdict = 'pass' }}]\n\
+             plan = '''\nplan 4\nscenario {scenario}\ndisk profile={profile}\n'''"
+        );
+        text.parse::<crate::model::StoredPlan>()
+            .unwrap()
+            .to_string()
+    };
+    assert_eq!(
+        read("Ack-Before-Sync", "Raft-5", "Ext4"),
+        read("ack-before-sync", "raft-5", "ext4-ordered")
+    );
+}
