@@ -306,13 +306,19 @@ impl Drop for SimLock {
 /// for what a simulated disk does not support: `..`, and names that are not UTF-8.
 fn relative(path: &Path) -> io::Result<Cow<'_, str>> {
     let text = path.to_str().ok_or(ErrorKind::InvalidInput)?;
+    normalized(text, std::path::MAIN_SEPARATOR)
+}
+
+/// Both `/` and the platform's `separator` divide names. The result has only `/`.
+fn normalized(text: &str, separator: char) -> io::Result<Cow<'_, str>> {
     let rest = text.strip_prefix('/').unwrap_or(text);
     // A fast path without allocation: nearly all paths are already normalized.
-    if rest.split('/').all(|name| !matches!(name, "" | "." | "..")) {
+    let has_only_slashes = separator == '/' || !rest.contains(separator);
+    if has_only_slashes && rest.split('/').all(|name| !matches!(name, "" | "." | "..")) {
         return Ok(Cow::Borrowed(rest));
     }
     let mut names = Vec::new();
-    for name in text.split('/') {
+    for name in text.split(['/', separator]) {
         match name {
             "" | "." => {}
             ".." => return Err(ErrorKind::InvalidInput.into()),
@@ -325,6 +331,16 @@ fn relative(path: &Path) -> io::Result<Cow<'_, str>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_backslash_separates_only_on_windows() {
+        for path in [r"a\b", r"\a\b", r"/a\b\", r".\a\\b"] {
+            assert_eq!(normalized(path, '\\').unwrap(), "a/b", "{path}");
+        }
+        assert!(normalized(r"a\..\b", '\\').is_err());
+        let expected = if cfg!(windows) { "a/b" } else { r"a\b" };
+        assert_eq!(relative(Path::new(r"a\b")).unwrap(), expected);
+    }
 
     #[test]
     fn a_path_begins_at_the_root_however_it_is_written() {
