@@ -2,6 +2,7 @@
 //! random damage to their text, which `apply` carries out.
 
 mod generate;
+mod reference;
 mod seed_file;
 mod text;
 
