@@ -2,8 +2,6 @@
 
 use std::process::Command;
 
-use serde_json::Value;
-
 use crate::shell::Shell;
 
 fn with_plan(rest: &str) -> Shell {
@@ -15,9 +13,14 @@ fn with_plan(rest: &str) -> Shell {
 /// Both streams of a command whose runs may take 8 MiB.
 #[track_caller]
 fn limited(shell: &Shell, line: &str, status: i32) -> String {
+    limited_to("8", shell, line, status)
+}
+
+#[track_caller]
+fn limited_to(mib: &str, shell: &Shell, line: &str, status: i32) -> String {
     let output = shell
         .command(line)
-        .env("AFTERIMAGE_RUN_MEMORY_MIB", "8")
+        .env("AFTERIMAGE_RUN_MEMORY_MIB", mib)
         .output()
         .unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -32,7 +35,7 @@ fn without_time(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn a_long_run_prints_its_whole_trace_and_keeps_its_last_events() {
+fn a_long_run_prints_its_whole_trace_and_exports_all_events_or_none() {
     let shell = with_plan("cluster duration_ms=1500\ns1 @300 kill n1\ns2 @300 fail n2 op=sync:lgo");
     let line = "replay a.plan --trace";
     assert_eq!(
@@ -41,12 +44,11 @@ fn a_long_run_prints_its_whole_trace_and_keeps_its_last_events() {
     );
 
     shell.text("replay a.plan --events all", 3);
-    assert!(limited(&shell, "replay a.plan --events last", 3).contains("are left out"));
-    let (all, last) = (shell.read("all"), shell.read("last"));
-    let head: Value = serde_json::from_str(last.lines().next().unwrap()).unwrap();
-    let omitted = head["run"]["omitted_events"].as_u64().unwrap() as usize;
-    assert_eq!(omitted + last.lines().count(), all.lines().count());
-    assert!(omitted > last.lines().count() && last.contains("step s1"));
+    assert!(limited(&shell, "replay a.plan --html last", 3).contains("are left out"));
+    let line = "replay a.plan --events again";
+    assert!(limited(&shell, line, 2).contains("need all events") && !shell.path("again").exists());
+    assert!(limited_to("64", &shell, line, 3).contains("collecting the events"));
+    assert_eq!(shell.read("again"), shell.read("all"));
 }
 
 #[test]
@@ -57,6 +59,10 @@ fn a_late_failure_is_shown_without_a_guess_at_its_cause() {
         text.contains("Step s1, kill") && text.contains("x marks the violation"),
         "{text}"
     );
+    let repeated = limited_to("64", &shell, "replay a.plan", 1);
+    let mut lines = without_time(&repeated);
+    assert!(lines.pop().unwrap().contains("collecting the events"));
+    assert_eq!(lines, without_time(&shell.text("replay a.plan", 1)));
 }
 
 #[test]

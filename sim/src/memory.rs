@@ -11,12 +11,15 @@ const DEFAULT_MIB: u32 = 4096;
 const OPERATION_BYTES: u64 = 1024;
 /// A trace gets this fraction of the limit. Its reports take a few times as much.
 const TRACE_SHARE: u64 = 32;
+/// The fraction for a trace that is needed whole.
+const WHOLE_TRACE_SHARE: u64 = 6;
 /// The rate of operations counts as known once they take this fraction of the limit.
 const SAMPLE_SHARE: u64 = 128;
 
 #[derive(Debug, Clone, Copy)]
 pub struct RunMemory {
     bytes_max: u64,
+    trace_share: u64,
 }
 
 /// Why a run was ended without a verdict.
@@ -44,11 +47,19 @@ impl RunMemory {
             .ok_or_else(|| format!("{VARIABLE} must be a number of MiB, such as {DEFAULT_MIB}"))?;
         Ok(RunMemory {
             bytes_max: u64::from(mib) << 20,
+            trace_share: TRACE_SHARE,
         })
     }
 
     pub(crate) fn trace_bytes_max(self) -> u64 {
-        self.bytes_max / TRACE_SHARE
+        self.bytes_max / self.trace_share
+    }
+
+    pub(crate) fn for_whole_trace(self) -> Self {
+        RunMemory {
+            trace_share: WHOLE_TRACE_SHARE,
+            ..self
+        }
     }
 
     /// The clients have begun `operations` by `now_us`, and go on until `end_us`.
@@ -84,6 +95,7 @@ mod tests {
     fn a_run_is_refused_as_soon_as_its_rate_is_known() {
         let memory = RunMemory {
             bytes_max: u64::from(DEFAULT_MIB) << 20,
+            trace_share: TRACE_SHARE,
         };
         let fits = |operations, disk_bytes, now_s: u64| {
             memory

@@ -24,7 +24,7 @@ use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
 use crate::json::{self, hex};
 use crate::out::style::{GREEN, RED, YELLOW, styled};
-use crate::out::{Out, Sink, packed, sinks};
+use crate::out::{Out, Sink, delivered, note, packed, sinks};
 use crate::program;
 use crate::seed::load::{LoadedPlan, load_plan};
 use crate::seed::{self, PACKED_PREFIX, Seed, SeedOrFile};
@@ -59,12 +59,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     options.history = history.is_some();
     let clock = Stopwatch::start();
     let runner = Runner::new(mutant);
-    let mut report = run_plan(
-        runner,
-        &loaded.plan,
-        options,
-        args.trace.then_some(&mut out),
-    )?;
+    let mut report = run_plan(runner, &loaded.plan, options, args, &mut out)?;
     let wall = clock.elapsed();
     if loaded.is_hand_written {
         require_effects(&mut report);
@@ -86,9 +81,6 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     let run = runner.explain_report(report, command);
     let report = &run.report;
 
-    if let Some(trace) = report.trace.as_ref().filter(|_| args.trace) {
-        writeln!(out, "{}", trace.trim_end_matches('\n'))?;
-    }
     for line in run.text() {
         writeln!(out, "{line}")?;
     }
@@ -139,24 +131,39 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     Ok(Status::of(report.verdict))
 }
 
-/// The beginning of a long trace goes to `trace` during the run. The outcome has the rest.
+/// Prints the trace if it is asked for. The beginning of a long one is printed during the run.
 fn run_plan(
     runner: Runner,
     plan: &Plan,
     options: RunOptions,
-    mut trace: Option<&mut Out>,
+    args: &ReplayArgs,
+    out: &mut Out,
 ) -> Result<Outcome, Error> {
     let mut written = Ok(());
     let report = runner.run_bounded(plan, options, |text| {
-        if let (Some(out), Ok(())) = (&mut trace, &written) {
+        if args.trace && written.is_ok() {
             written = write!(out, "{text}");
         }
     });
     written?;
-    match report.refusal {
-        Some(refusal) => Err(Error::TooLarge(refusal)),
-        None => Ok(report),
+    if let Some(refusal) = report.refusal {
+        return Err(Error::TooLarge(refusal));
     }
+    if let Some(trace) = report.trace.as_ref().filter(|_| args.trace) {
+        writeln!(out, "{}", trace.trim_end_matches('\n'))?;
+    }
+    let is_exported = args.events.is_some() || args.perfetto.is_some();
+    if report.omitted_events() == 0 || report.violation.is_none() && !is_exported {
+        return Ok(report);
+    }
+    // The second run takes more memory, which the machine may not have.
+    note(&format!(
+        "{}; collecting the events of this long run",
+        report.headline()
+    ));
+    Ok(runner
+        .with_all_events(plan, options, &report)
+        .unwrap_or(report))
 }
 
 #[derive(Serialize)]
@@ -228,7 +235,20 @@ fn same_command(args: &ReplayArgs, plan: &Plan) -> String {
 }
 
 /// Writes all events of the run, in the forms that were asked for.
-fn write_events(run: &Explained, page: Option<Sink>, events: Option<Sink>, perfetto: Option<Sink>) {
+fn write_events(
+    run: &Explained,
+    page: Option<Sink>,
+    mut events: Option<Sink>,
+    mut perfetto: Option<Sink>,
+) {
+    // A script would take the end of a run for all of it.
+    if let Some(omission) = run.omission()
+        && events.take().or(perfetto.take()).is_some()
+    {
+        let what =
+            format!("--events and --perfetto need all events, and are not written. {omission}");
+        delivered::<()>(Err(Error::Other(what)));
+    }
     if page.is_none() && events.is_none() && perfetto.is_none() {
         return;
     }
@@ -246,7 +266,7 @@ fn write_events(run: &Explained, page: Option<Sink>, events: Option<Sink>, perfe
 
 /// Names the files that `write_events` has written.
 fn print_paths(out: &mut Out, args: &ReplayArgs, run: &Explained) -> Result<(), Error> {
-    if (args.events.is_some() || args.perfetto.is_some() || args.html.is_some())
+    if args.html.is_some()
         && let Some(omission) = run.omission()
     {
         writeln!(out, "  note      {omission}")?;

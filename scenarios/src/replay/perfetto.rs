@@ -22,11 +22,7 @@ pub fn trace(document: &Value) -> String {
     let (run, events) = (&document["run"], document["events"].as_array());
     let events = events.map_or(&[][..], Vec::as_slice);
     let run_end = events.last().map_or(0, time);
-    let name = match run["omitted_events"].as_u64() {
-        Some(count) => format!("the run, without {count} early events"),
-        None => "the run".to_owned(),
-    };
-    let mut trace = vec![label("process_name", RUN, 0, &name)];
+    let mut trace = vec![label("process_name", RUN, 0, "the run")];
     for node in run["nodes"].as_array().into_iter().flatten() {
         let node = number(node);
         trace.push(label("process_name", node, 0, &format!("n{node}")));

@@ -88,6 +88,20 @@ impl Runner {
         run_fresh(run, plan, options, &mut on_text)
     }
 
+    /// Repeats a `bounded` run that has dropped events, if all of them fit into the limit on memory. An
+    /// explanation and an export need them, but most long runs need neither.
+    pub fn with_all_events(
+        &self,
+        plan: &Plan,
+        options: RunOptions,
+        bounded: &Outcome,
+    ) -> Option<Outcome> {
+        let memory = self.memory.for_whole_trace();
+        let trace = bounded.walkthrough.as_ref()?;
+        (bounded.omitted_events() > 0 && trace.whole_bytes_min() <= memory.trace_bytes_max())
+            .then(|| Runner { memory, ..*self }.run_bounded(plan, options, |_| {}))
+    }
+
     /// The run is reproducible only on a new thread, because std seeds its hash maps per thread.
     pub fn run_here(&self, plan: &Plan, options: &RunOptions) -> Outcome {
         self.execute(plan, options, None)

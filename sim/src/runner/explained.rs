@@ -30,7 +30,13 @@ pub struct Explained {
 impl Runner {
     /// Runs the plan with its trace, and explains the run.
     pub fn explain(&self, plan: &Plan, replay: String) -> Explained {
-        let mut report = self.run_bounded(plan, self.options().traced(Detail::Story), |_| {});
+        let options = self.options().traced(Detail::Story);
+        let mut report = self.run_bounded(plan, options, |_| {});
+        if report.violation.is_some() {
+            report = self
+                .with_all_events(plan, options, &report)
+                .unwrap_or(report);
+        }
         if report.omitted_events() > 0
             && let Some(trace) = &mut report.trace
         {

@@ -95,9 +95,6 @@ impl Walkthrough {
         });
         // `json!` would copy them.
         document["events"] = Value::Array(events);
-        if self.omitted > 0 {
-            document["run"]["omitted_events"] = json!(self.omitted);
-        }
         document
     }
 }

@@ -90,6 +90,11 @@ impl Walkthrough {
         true
     }
 
+    /// The least that the trace would take without its omissions.
+    pub(crate) fn whole_bytes_min(&self) -> u64 {
+        self.bytes + self.omitted * EVENT_BYTES
+    }
+
     /// Tells the reader of a report what it lacks.
     pub(crate) fn omission(&self) -> Option<String> {
         let first = self
