@@ -1,5 +1,6 @@
 # The whole campaign on eight runners, every night. Copy it to .github/workflows/.
 # Each shard begins with last night's corpus. The job `merge` joins their corpora for the next night.
+# For your own protocol, run your `main_of` program instead, in both jobs.
 name: nightly campaign
 on:
   schedule: [{ cron: "17 2 * * *" }]

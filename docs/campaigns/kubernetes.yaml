@@ -33,7 +33,7 @@ spec:
             - { name: data, persistentVolumeClaim: { claimName: afterimage } }
           containers:
             - name: campaign
-              image: afterimage # an image of yours that has the command
+              image: afterimage # an image of yours that has the command, or your `main_of` program under its name
               workingDir: /data
               volumeMounts: [{ name: data, mountPath: /data }]
               env:

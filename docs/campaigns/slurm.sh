@@ -4,6 +4,7 @@
 # When all shards have ended: afterimage merge part-*.json
 # To run shard 3 of job 1234 again: SHARDS=8 NIGHT=1234 sbatch --array=3 slurm.sh
 # The shards merge their plans into the directory `corpus`, where the next night finds them.
+# For your own protocol, set AFTERIMAGE to the path of your `main_of` program, and merge with that program.
 #SBATCH --job-name=afterimage
 #SBATCH --cpus-per-task=2
 #SBATCH --mem=4G
