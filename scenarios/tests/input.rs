@@ -11,7 +11,8 @@ use afterimage_sim::plan::seed_file::SeedFile;
 use crate::shell::{Shell, check_error, root};
 
 const PLAN: &str = "plan 1\nscenario store\ns1 append 1/1:8\ns2 crash op=sync:log-* point=before keep=none\ns3 append 1/2:8\ns4 restart\ns5 check\n";
-const HISTORY: &str = r#"{"process":0,"type":"invoke","f":"read"}"#;
+const HISTORY: &str = r#"{"process":0,"type":"invoke","f":"read"}
+{"process":0,"type":"ok","f":"read","value":null}"#;
 const NO_TESTS: &str = r#"{"tests":[]}"#;
 
 #[test]
@@ -214,7 +215,7 @@ fn an_existing_file_is_not_taken_for_a_seed() {
     }
     fs::create_dir(shell.path("plans")).unwrap();
     for command in ["replay", "shrink", "keep"] {
-        shell.refuses(&format!("{command} plans"), "cannot read plans");
+        shell.refuses(&format!("{command} plans"), "plans: this is a directory");
     }
 }
 

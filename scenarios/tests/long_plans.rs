@@ -59,7 +59,7 @@ fn a_late_failure_is_shown_without_a_guess_at_its_cause() {
         text.contains("Step s1, kill") && text.contains("x marks the violation"),
         "{text}"
     );
-    let repeated = limited_to("64", &shell, "replay a.plan", 1);
+    let repeated = limited_to("32", &shell, "replay a.plan", 1);
     let mut lines = without_time(&repeated);
     assert!(lines.pop().unwrap().contains("collecting the events"));
     assert_eq!(lines, without_time(&shell.text("replay a.plan", 1)));
