@@ -18,6 +18,13 @@ use std::sync::Arc;
 mod ext;
 #[cfg(target_os = "linux")]
 mod os;
+mod range_sync;
+
+/// What the simulators need from this crate. It is not part of the API.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::range_sync::take_requested_range;
+}
 
 pub use ext::{FileExt, FsExt};
 #[cfg(target_os = "linux")]
@@ -116,12 +123,10 @@ pub trait File: Send + Sync + fmt::Debug {
     /// Tells the system how a range will be used soon. The advice may be ignored. It has no
     /// effect on what is durable or read, and does not wait for the disk.
     fn advise(&self, _advice: Advice, _offset: u64, _len: u64) {}
-    /// Syncs the pages that hold these bytes, as `msync` does. The default is an error, because a
-    /// sync of the whole file would hide the loss of its other pages from a test.
+    /// Syncs the pages that hold these bytes, as `msync` does.
     #[doc(hidden)]
-    fn sync_pages(&self, _mode: SyncMode, _bytes: Range<u64>) -> io::Result<()> {
-        let what = "a sync of a range through a `File` that does not forward `sync_pages`";
-        Err(io::Error::new(io::ErrorKind::Unsupported, what))
+    fn sync_pages(&self, mode: SyncMode, bytes: Range<u64>) -> io::Result<()> {
+        range_sync::through_sync(self, mode, bytes)
     }
     /// The ranges outside of which the file has only holes. `None`, the default: not known.
     #[doc(hidden)]

@@ -12,6 +12,7 @@ mod stores;
 #[cfg(target_arch = "x86_64")]
 mod threads;
 mod workers;
+mod wrappers;
 
 use afterimage_disk::disk::SimFs;
 

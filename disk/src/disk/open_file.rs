@@ -5,6 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use afterimage_fs::__private::take_requested_range;
 use afterimage_fs::{File, FileExt, Inode, SyncMode};
 use rangemap::RangeSet;
 
@@ -154,6 +155,9 @@ impl File for OpenFile {
     /// Both modes persist data and length. Depending on the mode, a filesystem may also commit
     /// other pending changes.
     fn sync(&self, mode: SyncMode) -> io::Result<()> {
+        if let Some(bytes) = take_requested_range() {
+            return self.sync_pages(mode, bytes);
+        }
         self.sync_covering(mode, None)
     }
 

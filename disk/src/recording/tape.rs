@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fmt, io};
 
+use afterimage_fs::__private::take_requested_range;
 use afterimage_fs::{Advice, File, Fs, Inode, Lock, SyncMode};
 
 use super::stacks::Stacks;
@@ -311,6 +312,9 @@ impl File for TapedFile {
     }
 
     fn sync(&self, mode: SyncMode) -> io::Result<()> {
+        if let Some(bytes) = take_requested_range() {
+            return self.sync_pages(mode, bytes);
+        }
         let result = self.file.sync(mode);
         let file = self.id;
         self.tape.state().push(match result {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use afterimage_disk::fs::__private::take_requested_range;
 use afterimage_disk::fs::{Advice, File, Fs, Inode, Lock, SyncMode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -265,6 +266,9 @@ impl File for Handle {
     }
 
     fn sync(&self, mode: SyncMode) -> io::Result<()> {
+        if let Some(bytes) = take_requested_range() {
+            return self.sync_pages(mode, bytes);
+        }
         ask(match mode {
             SyncMode::Data => Request::SyncData(self.0),
             SyncMode::All => Request::SyncAll(self.0),
