@@ -185,3 +185,30 @@ fn absurd_counts_are_refused() {
         shell.refuses("merge 0.json", expected);
     }
 }
+
+/// Of two scenarios, each of two shards has one.
+#[test]
+fn runs_outside_the_fault_model_are_a_share_of_their_own_scenario() {
+    let shell = Shell::new();
+    let run = |shard| {
+        shell.json(
+            &format!("run --scenario store,append --seeds 1 --shard {shard}/2"),
+            0,
+        )
+    };
+    let reports = [run(0), run(1)];
+    for (own, other, status) in [(100, 2, 0), (20, 190, 3)] {
+        for (number, seeds, outside) in [(0, own, 5), (1, other, 0)] {
+            let mut report = reports[number].clone();
+            let run =
+                json!({"seed": 1, "scenario": report["scenarios"][0], "detail": "", "cause": ""});
+            report["outside_fault_model"] = json!(vec![run; outside]);
+            (report["seeds"], report["passed"]) = (json!(seeds), json!(seeds - outside));
+            report["shard"]["runs"] = (0..seeds)
+                .map(|nth| json!([2 * nth + number, "0x0"]))
+                .collect();
+            shell.put(&format!("{number}.json"), &report.to_string());
+        }
+        shell.text("merge 0.json 1.json", status);
+    }
+}

@@ -11,7 +11,6 @@ use afterimage_sim::run::{ENOUGH_SEEDS, SCENARIOS};
 use serde::{Deserialize, Serialize};
 
 use super::Campaign;
-use super::turns::Shares;
 
 /// The name of a label, a scenario or the like. It is owned only if it was read from a report.
 pub type Name = std::borrow::Cow<'static, str>;
@@ -39,25 +38,24 @@ impl fmt::Display for Unreached {
 /// Like `unreached`, but empty if no label is required, or for a shard: `merge` judges those.
 pub fn missed(campaign: &Campaign, reached: &Reached, runs: u64) -> Vec<Unreached> {
     if campaign.must_reach_labels() && campaign.shard == Shard::ALL {
-        unreached(reached, &campaign.scenarios, &campaign.shares, runs)
+        unreached(reached, &campaign.scenarios, &campaign.shares.split(runs))
     } else {
         Vec::new()
     }
 }
 
-/// The required labels that scenarios with enough seeds missed. `runs` counts all scenarios.
+/// The required labels that scenarios with enough seeds missed. `seeds` has the count of each.
 pub fn unreached(
     reached: &Reached,
     scenarios: &[impl AsRef<str>],
-    shares: &Shares,
-    runs: u64,
+    seeds: &[u64],
 ) -> Vec<Unreached> {
     let mut missed = Vec::new();
     for scenario in SCENARIOS.iter().filter(|s| reached.contains_key(s.name)) {
         let turn = scenarios
             .iter()
             .position(|name| name.as_ref() == scenario.name);
-        let seeds = turn.map_or(0, |turn| shares.runs_of(turn, runs));
+        let seeds = turn.map_or(0, |turn| seeds[turn]);
         // A run of the search is much shorter than the others.
         let enough = ENOUGH_SEEDS * if scenario.name == SEARCH { 25 } else { 1 };
         for &label in &scenario.required {
@@ -77,6 +75,7 @@ mod tests {
     use afterimage_disk::disk::Profile;
 
     use super::*;
+    use crate::campaign::turns::Shares;
 
     fn campaign() -> Campaign {
         Campaign {

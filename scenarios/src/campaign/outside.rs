@@ -54,9 +54,8 @@ pub fn count(runs: &[OutsideRun]) -> String {
 /// Says which scenario has too many such runs, if one has.
 pub fn excess(report: &CampaignReport) -> Option<String> {
     let totals = &report.totals;
-    let shares = report.shares();
-    (0..).zip(&report.scenarios).find_map(|(turn, scenario)| {
-        let seeds = totals.seeds.div_ceil(shares.round()) * u64::from(shares.0[turn]);
+    let mut counts = report.scenarios.iter().zip(report.seeds_by_scenario());
+    counts.find_map(|(scenario, seeds)| {
         let allowed = (seeds * PERCENT_MAX).div_ceil(100);
         let runs = totals.outside_fault_model.iter();
         let count = runs.filter(|run| run.scenario == *scenario).count() as u64;

@@ -205,6 +205,20 @@ impl CampaignReport {
         }
     }
 
+    /// The runs of each scenario. The shares do not tell that for shards: each may have only some
+    /// turns of a round, and gets as far as its time allows.
+    pub fn seeds_by_scenario(&self) -> Vec<u64> {
+        let shares = self.shares();
+        let Some(shard) = &self.shard else {
+            return shares.split(self.totals.seeds);
+        };
+        let mut seeds = vec![0; self.scenarios.len()];
+        for (number, _) in &shard.runs {
+            seeds[shares.turn(*number).0] += 1;
+        }
+        seeds
+    }
+
     pub fn early_end(&self) -> Option<String> {
         let error = self
             .error

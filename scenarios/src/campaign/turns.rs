@@ -32,6 +32,13 @@ impl Shares {
         (scenario, self.runs_of(scenario, number))
     }
 
+    /// How many of the first `runs` belong to each scenario.
+    pub fn split(&self, runs: u64) -> Vec<u64> {
+        (0..self.0.len())
+            .map(|scenario| self.runs_of(scenario, runs))
+            .collect()
+    }
+
     /// How many of the first `runs` belong to the scenario.
     pub fn runs_of(&self, scenario: usize, runs: u64) -> u64 {
         let before: u64 = self.0[..scenario].iter().copied().map(u64::from).sum();

@@ -93,12 +93,11 @@ impl Report for CampaignReport {
             digest.add(scenario, seed, run_hash.unwrap_or(0));
         }
         self.digest = hex(digest.value());
-        let reached = self.shard.take().and_then(|all| all.reached);
+        let reached = self.shard.as_mut().and_then(|all| all.reached.take());
         self.totals.missed = unreached(
             &reached.unwrap_or_default(),
             &self.scenarios,
-            &shares,
-            self.totals.seeds,
+            &self.seeds_by_scenario(),
         );
         // In the order of a campaign that was not split.
         let (scenarios, first_seed) = (&self.scenarios, self.first_seed.0);
@@ -119,6 +118,7 @@ impl Report for CampaignReport {
         self.inconclusive
             .extend(shards.smaller().map(|it| format!("{it}: {SMALLER}")));
         print(self, shards, out)?;
+        self.shard = None;
         Ok(self.status())
     }
 }
