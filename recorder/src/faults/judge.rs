@@ -3,7 +3,8 @@
 //! A *control* is a run without the fault: the whole program, or the program killed at the same
 //! call, each with its restart. What fails there too is suppressed. It may hide a failure that does
 //! need the fault, so the search is then incomplete. A kill does not excuse a restart that
-//! acknowledges what it has not saved: no other search would report that.
+//! acknowledges what it has not saved, or that gives up and leaves damage: no other search would
+//! report that.
 
 use std::collections::BTreeSet;
 
@@ -223,7 +224,10 @@ impl<'a> Judge<'a> {
         if !is_in_restart {
             return Ok(is_hidden.then_some(Omission::FailsWithoutFault));
         }
-        if !is_hidden && rejected.lacks_restarts_save && self.has_usual_acks(run) {
+        let is_destructive = rejected.failure.harm == Harm::Damaged;
+        if !is_hidden
+            && (is_destructive || rejected.lacks_restarts_save && self.has_usual_acks(run))
+        {
             return Ok(None);
         }
         let is_hidden =
