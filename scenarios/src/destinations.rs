@@ -13,6 +13,7 @@ use afterimage_sim::__private::plans;
 
 use crate::cli::{Command, CrashCheckArgs, JsonOption, LogCommand, LogRepairArgs, SearchArgs};
 use crate::error::Error;
+use crate::out::is_descriptor;
 use crate::program::named_paths;
 use crate::seed::SeedOrFile;
 
@@ -25,6 +26,8 @@ struct Files<'a> {
     inputs: Vec<PathBuf>,
     /// Files and directory trees that the command may read. An earlier report among them is no input.
     surroundings: Vec<PathBuf>,
+    /// How the command's JSON report begins, without white space.
+    report_start: Option<&'static str>,
 }
 
 pub fn check(command: &Command) -> Result<(), Error> {
@@ -40,7 +43,7 @@ pub fn check(command: &Command) -> Result<(), Error> {
                 path,
             });
         }
-        if given != Path::new("-") && files.is_input(given) {
+        if given != Path::new("-") && !is_descriptor(given) && files.is_input(given) {
             return Err(Error::OverwritesInput { option, path });
         }
     }
@@ -97,6 +100,7 @@ impl<'a> Files<'a> {
                 | LogCommand::Repair(LogRepairArgs { log, .. }),
             ) => {
                 self.report(&log.json, []);
+                self.report_start = Some(r#"{"dir":"#);
                 self.surroundings.push(log.dir.clone());
             }
             Command::Kill(_)
@@ -123,6 +127,7 @@ impl<'a> Files<'a> {
     fn search(&mut self, search: &'a SearchArgs, checks: &CrashCheckArgs) {
         self.report(&search.json, search.resume.clone());
         self.output("--html", &search.html);
+        self.report_start = Some(r#"{"recording":"0x"#);
         for command in [&checks.check, &checks.server, &checks.compare.observe] {
             self.program(&[], command, &[]);
         }
@@ -137,6 +142,7 @@ impl<'a> Files<'a> {
         );
         self.surroundings
             .extend(named_paths(&texts, |name| std::env::var(name).ok()));
+        self.inputs.push("/dev/stdin".into());
         self.surroundings.extend_from_slice(copies);
     }
 
@@ -145,7 +151,8 @@ impl<'a> Files<'a> {
         let has_it = |around: &PathBuf| output.ancestors().any(|it| is_same_file(it, around));
         output.is_file()
             && (self.inputs.iter().any(|input| is_same_file(input, &output))
-                || self.surroundings.iter().any(has_it) && !is_disposable(&output))
+                || self.surroundings.iter().any(has_it)
+                    && !is_disposable(&output, self.report_start))
     }
 }
 
@@ -194,7 +201,7 @@ fn resolved(path: &Path) -> PathBuf {
 }
 
 /// Whether the file is empty, or begins like an output of `test`, `record` or `log`.
-fn is_disposable(path: &Path) -> bool {
+fn is_disposable(path: &Path, report_start: Option<&str>) -> bool {
     let mut head = Vec::new();
     let read = File::open(path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
     let is_recording = head.starts_with(recording::FORMAT.as_bytes());
@@ -202,8 +209,6 @@ fn is_disposable(path: &Path) -> bool {
     let head = String::from_utf8_lossy(&head).to_lowercase();
     matches!(read, Ok(0))
         || is_recording
-        || [r#"{"recording":"#, r#"{"dir":"#]
-            .iter()
-            .any(|start| head.starts_with(start))
+        || report_start.is_some_and(|start| head.starts_with(start))
         || head.starts_with("<!doctypehtml") && head.contains("</svg>afterimage</span>")
 }

@@ -119,7 +119,8 @@ fn each_file_is_run_as_regress_runs_it_or_is_named() {
         8
     );
 
-    let text = shell.text("run --corpus c --seeds 1", 0);
+    let text = shell.text("run --corpus c --seeds 1 --shard 0/1 --json r --junit j", 0);
+    assert!(shell.read("j").contains("a.txt") && shell.text("merge r", 0).contains("a.txt"));
     assert!(text.contains("ran 9 stored plans"), "{text}");
     let skipped = text
         .lines()
@@ -184,4 +185,18 @@ fn renew_keeps_the_encoding_and_the_line_ends() {
         shell.text("renew a.toml", 0);
         assert_eq!(fs::read(shell.path("a.toml")).unwrap(), new);
     }
+}
+
+#[test]
+fn failures_that_are_written_into_the_corpus_stay_as_they_are() {
+    let shell = with_corpus();
+    let line = "run --corpus c --out c/dense --mutant ack-before-sync --no-shrink";
+    let file = shell.json(line, 1)["failures"][0]["file"].clone();
+    let text = format!("# Mine.\n{}", shell.read(file.as_str().unwrap()));
+    shell.put(file.as_str().unwrap(), &text);
+    assert_eq!(
+        shell.json(&format!("{line} --first-seed 77"), 1)["failures"][0]["file"],
+        file
+    );
+    assert_eq!(shell.read(file.as_str().unwrap()), text);
 }

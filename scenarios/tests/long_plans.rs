@@ -102,6 +102,20 @@ fn running_out_of_memory_is_the_machines_failure() {
         output.status.code() == Some(2) && text.contains("this machine is out of memory"),
         "{output:?}"
     );
+    std::fs::create_dir(shell.path("seeds")).unwrap();
+    shell.put(
+        "seeds/1.plan",
+        "plan 4\nscenario raft-3\ncluster duration_ms=10 converge_ms=1",
+    );
+    shell.put("seeds/2.plan", &shell.read("a.plan"));
+    let both = shell.sh(
+        "ulimit -c 0; ulimit -d 60000; RUST_BACKTRACE=1 afterimage regress --jobs 1",
+        1,
+    );
+    assert!(
+        both.contains("FAIL") && both.contains("this machine is out of memory"),
+        "{both}"
+    );
     let word = text.split_once("replay plan:").unwrap().1.trim();
     let packed =
         base64::Engine::decode(&base64::engine::general_purpose::URL_SAFE_NO_PAD, word).unwrap();

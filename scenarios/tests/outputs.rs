@@ -91,6 +91,7 @@ fn no_output_overwrites_an_input_under_any_name() {
         "record -o in -- sh in",
         "test --check 'sh in' --json in -- true",
         "test --copy c --html c/dense/a.plan -- true",
+        "test --json in -- true < in",
         "test --resume in --json in -- true",
     ] {
         let text = shell.sh(&format!("afterimage {line}"), 2);
@@ -114,6 +115,10 @@ fn an_earlier_report_among_the_inputs_is_replaced() {
         shell.text("log verify log --json log/report", 0);
         shell.sh(
             "afterimage test --copy d --json d/j --html d/h -- sh -c 'echo new > d/f'",
+            1,
+        );
+        shell.sh(
+            "{ echo x; afterimage test --copy d --json /dev/stdout -- cp d/j d/f; } > d/log",
             1,
         );
         shell.text("record --copy d -o d/new/r -- touch x", 0);

@@ -97,7 +97,7 @@ fn log_repair_keeps_the_original_and_can_be_run_again() {
     let damaged = root().join("scenarios/tests/golden/v1/logs/damaged");
     shell.sh(
         &format!(
-            "mkdir d; cp -r '{}' d/log; rm d/log/notes.txt",
+            "mkdir d; cp -r '{}' d/log; rm d/log/notes.txt d/log/*.tmp",
             damaged.display()
         ),
         0,

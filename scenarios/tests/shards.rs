@@ -48,6 +48,11 @@ fn the_shards_of_a_campaign_add_up_to_it() {
         "{} --shard 0/3 --json longer.json",
         line.replace("10", "12")
     ));
+    assert_eq!(shell.json("merge 0.json longer.json", 1)["seeds"], 8);
+    shell.put(
+        "longer.json",
+        &shell.read("longer.json").replace("\"0x", "\"0x0"),
+    );
     shell.refuses("merge 0.json longer.json", "shard 0 was given twice");
     shell.put("no.json", "{}");
     shell.refuses("merge no.json", "not the report of a shard");
@@ -91,6 +96,15 @@ fn the_shards_of_an_exploration_add_up_to_it() {
     assert_eq!(half[0]["complete"], false);
     shell.run("explore roll --shard 1/2 --profile xfs --json xfs.json");
     shell.refuses("merge 0.json xfs.json", "the same run");
+    shell.run(&format!(
+        "{without_bug} --plain --shard 1/2 --json plain.json"
+    ));
+    shell.refuses("merge 0.json plain.json", "the same run");
+    assert!(
+        shell
+            .text("explore roll --time 1ns", 3)
+            .contains("incomplete")
+    );
     shell.refuses("merge 0.json no.json", "no.json");
 }
 

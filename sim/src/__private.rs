@@ -1,6 +1,6 @@
 //! What the command line needs from this crate. It is not part of the API.
 
-pub use crate::abort::set_program_name;
+pub use crate::abort::{note_failure, set_program_name};
 pub use crate::idle_steps::{IdleStep, idle_steps, is_hand_written, require_effects};
 pub use crate::memory::{RunMemory, TooLarge};
 pub use crate::model::*;

@@ -5,6 +5,7 @@
 use std::cell::Cell;
 use std::io::Write;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicI32, Ordering};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -16,6 +17,8 @@ use crate::mutants::MutantInfo;
 
 /// It is not set in a test.
 static PROGRAM_NAME: OnceLock<String> = OnceLock::new();
+/// The exit status of the command line if the machine runs out of memory.
+static STATUS_WITHOUT_MEMORY: AtomicI32 = AtomicI32::new(2);
 
 thread_local! {
     /// What to print if this thread aborts. It has no destructor, so a signal handler may read it.
@@ -32,6 +35,11 @@ struct LastWords {
 /// Says that this process is the command line, and how it is called.
 pub fn set_program_name(name: String) {
     PROGRAM_NAME.get_or_init(|| name);
+}
+
+/// The command has printed a failure. Its exit status must say so, even if memory runs out later.
+pub fn note_failure() {
+    STATUS_WITHOUT_MEMORY.store(1, Ordering::Relaxed);
 }
 
 /// The seed would not do: the plan may be from a file, a search or a shrinker.
@@ -95,10 +103,8 @@ mod handler {
     use std::sync::OnceLock;
     use std::{mem, ptr};
 
-    use super::{LAST_WORDS, PROGRAM_NAME};
+    use super::{LAST_WORDS, Ordering, PROGRAM_NAME, STATUS_WITHOUT_MEMORY};
 
-    /// The exit status of the command line when the machine fails.
-    const MACHINE_FAILED: libc::c_int = 2;
     /// More than the simulator allocates at once.
     const PROBE_BYTES: usize = 1 << 30;
 
@@ -124,9 +130,13 @@ mod handler {
             libc::PROT_READ | libc::PROT_WRITE,
             libc::MAP_PRIVATE | libc::MAP_ANONYMOUS,
         );
-        std::io::Error::last_os_error().raw_os_error() == Some(libc::ENOMEM)
-            // SAFETY: a new mapping changes no other memory, and the process is about to end.
-            && unsafe { libc::mmap(ptr::null_mut(), PROBE_BYTES, access, kind, -1, 0) } == libc::MAP_FAILED
+        // Printing a backtrace overwrites `errno`. Only a small probe is then evidence enough.
+        let bytes = match std::io::Error::last_os_error().raw_os_error() {
+            Some(libc::ENOMEM) => PROBE_BYTES,
+            _ => PROBE_BYTES / 16,
+        };
+        // SAFETY: a new mapping changes no other memory, and the process is about to end.
+        unsafe { libc::mmap(ptr::null_mut(), bytes, access, kind, -1, 0) == libc::MAP_FAILED }
     }
 
     fn print(text: &str) {
@@ -152,7 +162,7 @@ mod handler {
         // SAFETY: `previous` came from `sigaction`, and all three calls are async-signal-safe.
         unsafe {
             if is_out_of_memory && PROGRAM_NAME.get().is_some() {
-                libc::_exit(MACHINE_FAILED);
+                libc::_exit(STATUS_WITHOUT_MEMORY.load(Ordering::Relaxed));
             }
             if let Some(previous) = PREVIOUS.get() {
                 libc::sigaction(signal, previous, ptr::null_mut());

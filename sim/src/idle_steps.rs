@@ -98,7 +98,9 @@ pub fn is_hand_written(text: &str) -> bool {
             .lines()
             .map(|line| line.trim_start_matches('\u{feff}').trim());
         let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-        lines.ne(plan.to_string().lines())
+        lines
+            .flat_map(str::split_whitespace)
+            .ne(plan.to_string().split_whitespace())
     })
 }
 

@@ -1,10 +1,13 @@
 //! Handles a failed run of `afterimage run`: saves its plan as a seed file, and shrinks it. The
 //! first failure of each *kind* (scenario and rule) is also explained, in text and in HTML.
 
+use std::path::Path;
+
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{Plan, RuleId};
+use afterimage_sim::__private::{Outcome, Plan, RuleId};
 use afterimage_sim::shrink::StopReason;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Campaign, SeedRun};
 use crate::cli::{self, RunArgs};
@@ -82,16 +85,25 @@ impl Failure {
         progress: &mut Progress,
     ) {
         let (mut report, mutant) = (run.report.clone(), campaign.mutant);
-        // Many runs of a search have the seed of one plan that they go on from.
+        // The seed of a search stands for another plan each night. Its file may be in the corpus by now.
         let named = Plan {
             scenario: run.scenario.to_owned(),
-            seed: run.seed,
+            seed: if run.is_of_a_search {
+                xxh3_64(report.resolved.to_string().as_bytes())
+            } else {
+                run.seed
+            },
             ..report.resolved.clone()
         };
         let mut path = args.out.join(seed::file::name(&named, mutant));
         let (runner, can_be_repeated) = (run.runner, run.can_be_repeated());
-        self.file =
-            files::attach(&path, &seed::file::of_failure(&report, mutant)).unwrap_or_default();
+        let save = |path: &Path, failed: &Outcome| {
+            let is_there = run.is_of_a_search
+                && seed::file::read(path).is_ok_and(|it| it.file.plan == failed.resolved);
+            let known = is_there.then(|| path.display().to_string());
+            known.or_else(|| files::attach(path, &seed::file::of_failure(failed, mutant)))
+        };
+        self.file = save(&path, &report).unwrap_or_default();
 
         if can_be_repeated && !args.no_shrink && !self.file.is_empty() {
             let budget = if first {
@@ -107,10 +119,7 @@ impl Failure {
             let shrunk_path = seed::file::path_of_shrunk(&path);
             report = run.report.clone();
             // The report describes a plan that can be replayed.
-            if let Some(file) = files::attach(
-                &shrunk_path,
-                &seed::file::of_failure(&smallest.report, mutant),
-            ) {
+            if let Some(file) = save(&shrunk_path, &smallest.report) {
                 (report, path) = (smallest.report, shrunk_path);
                 report.detail().clone_into(&mut self.detail);
                 self.shrunk = Some(ShrunkFrom {

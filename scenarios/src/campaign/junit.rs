@@ -73,7 +73,8 @@ impl Junit {
             .iter()
             .map(|gap| (gap.clone(), error()));
         let rest = campaign
-            .not_run_in_words()
+            .skipped_in_words()
+            .chain(campaign.not_run_in_words())
             .map(|it| (it, TestCaseStatus::skipped()));
         for (what, mut status) in gaps.chain(rest) {
             status.set_message(what.as_str());

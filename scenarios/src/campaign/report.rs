@@ -236,6 +236,12 @@ impl CampaignReport {
         Some(format!("{} of {all} not run", grouped(count)))
     }
 
+    pub fn skipped_in_words(&self) -> impl Iterator<Item = String> {
+        self.skipped
+            .iter()
+            .map(|path| format!("{path} was not run: it is no plan of this corpus"))
+    }
+
     /// The value of `inconclusive`, as far as this report shows it.
     pub fn gaps(&self) -> Vec<String> {
         let totals = &self.totals;

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use afterimage_disk::__private::ThreadRefused;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::RuleId;
+use afterimage_sim::__private::{RuleId, note_failure};
 use afterimage_sim::verdict::Verdict;
 
 use super::digest::CampaignDigest;
@@ -249,6 +249,7 @@ fn record_run(
             let mut failure = Failure::new(run, rule, command()?);
             // Shrinking takes a while, and the job may be killed meanwhile.
             progress.suspend(|| writeln!(out, "{}", failure.headline()))?;
+            note_failure();
             let kept = ThreadRefused::caught(|| failure.keep(campaign, args, run, first, progress));
             delivered(kept.map_err(Error::from));
             let text = failure.text(mutant);

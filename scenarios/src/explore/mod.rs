@@ -147,6 +147,7 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
             mutant: mutant.map(|mutant| mutant.name.to_owned()),
             level: bounds.level.number(),
             depth: bounds.depth,
+            plain: Some(args.plain),
             crash_points: explored.counts.crash_points,
             states: explored.counts.states,
             distinct_images: explored.counts.distinct_images,

@@ -27,6 +27,8 @@ pub struct WorkloadReport {
     pub level: u32,
     /// The number of crashes in a row.
     pub depth: u32,
+    /// Missing in the reports of older versions.
+    pub plain: Option<bool>,
     /// Includes crash points during the recovery from an earlier crash, as does `states`.
     pub crash_points: u64,
     /// The number of states, before identical disk images are deduplicated.
@@ -100,6 +102,10 @@ impl WorkloadReport {
         (&self.scenario, &self.profile, &self.mutant)
             == (&other.scenario, &other.profile, &other.mutant)
             && (self.level, self.depth) == (other.level, other.depth)
+            && self
+                .plain
+                .zip(other.plain)
+                .is_none_or(|(own, other)| own == other)
     }
 
     /// Adds what another shard found.
@@ -142,9 +148,14 @@ impl Violation {
     }
 }
 
-/// The exit status. Only violations count: an incomplete search is not a failure.
+/// The exit status. An incomplete search passes, unless it has checked nothing.
 pub fn status(report: &[WorkloadReport]) -> Status {
-    Status::broken_if(report.iter().any(|entry| !entry.violations.is_empty()))
+    let has_checked = report.iter().any(|it| it.complete || it.recoveries > 0);
+    Status::broken_if(report.iter().any(|entry| !entry.violations.is_empty())).or(if has_checked {
+        Status::Ok
+    } else {
+        Status::Unproven
+    })
 }
 
 /// Prints the last line: the totals over all workloads.
@@ -162,6 +173,8 @@ pub fn print_total(out: &mut Out, all: &[WorkloadReport], wall: Duration) -> Res
         seconds(wall),
         if all.iter().any(|one| one.interrupted) {
             "; interrupted"
+        } else if all.iter().any(|one| !one.complete) {
+            "; incomplete"
         } else {
             ""
         },

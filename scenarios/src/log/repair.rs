@@ -28,6 +28,10 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
         super::open_to_read(&args.log.dir)?
     };
     let (json, mut out) = args.log.json.open()?;
+    if args.yes {
+        // A repair that was killed may have left a log that is clean only in the page cache.
+        sync_dir(inspector.dir()).map_err(Error::io("sync", inspector.dir()))?;
+    }
     let verified = Findings::of(&inspector)?;
     let repair = inspector.propose()?;
     let ends_doubt = args.accept_loss

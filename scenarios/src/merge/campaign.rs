@@ -164,6 +164,9 @@ fn print(report: &CampaignReport, shards: &Shards, out: &mut Out) -> Result<(), 
     {
         writeln!(out, "  partial   {}", safe_line(what))?;
     }
+    for what in report.skipped_in_words() {
+        writeln!(out, "  skipped   {}", safe_line(&what))?;
+    }
     for missed in &totals.missed {
         writeln!(out, "  missed    {missed}")?;
     }

@@ -90,22 +90,22 @@ fn merge_as<R: Report>(args: &MergeArgs, reports: Vec<Value>) -> Result<Status, 
         }
         parts.push((path, shard, report));
     }
-    // If a shard was interrupted and run again, the finished run counts.
-    parts.sort_by_key(|(.., report)| report.is_interrupted());
-    for (_, shard, report) in &parts {
-        if !report.is_interrupted()
-            && parts
-                .iter()
-                .any(|(.., other)| report.is_smaller_than(other))
-        {
-            shards.smaller.insert(shard.number);
-        }
-    }
+    let is_smaller = |report: &R| {
+        parts
+            .iter()
+            .any(|(.., other)| report.is_smaller_than(other))
+    };
+    let smaller = Vec::from_iter(parts.iter().map(|(.., report)| is_smaller(report)));
+    let mut parts = Vec::from_iter(parts.into_iter().zip(smaller));
+    // If a shard was run again, the whole run counts.
+    parts.sort_by_key(|((.., report), is_smaller)| (report.is_interrupted(), *is_smaller));
     let mut merged: Option<R> = None;
-    for (path, shard, report) in parts {
+    for ((path, shard, report), is_smaller) in parts {
         let is_new = shards.add(path, shard)?;
         if is_new && report.is_interrupted() {
             shards.interrupted.insert(shard.number);
+        } else if is_new && is_smaller {
+            shards.smaller.insert(shard.number);
         }
         let Some(merged) = &mut merged else {
             merged = Some(report);

@@ -9,7 +9,7 @@ use std::fmt;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub use sink::{Sink, Stream, sinks};
+pub use sink::{Sink, Stream, is_descriptor, sinks};
 
 use crate::error::{self, Error};
 

@@ -90,7 +90,7 @@ impl Sink {
 }
 
 /// Whether the path leads through `/proc`, as `/dev/stdout` and `/dev/fd/3` do.
-fn is_descriptor(path: &Path) -> bool {
+pub fn is_descriptor(path: &Path) -> bool {
     let mut dirs = links_from(path).filter_map(|link| parent_of(&link).canonicalize().ok());
     dirs.any(|dir| dir.starts_with("/proc"))
 }

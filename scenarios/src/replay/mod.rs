@@ -9,7 +9,7 @@ use std::path::Path;
 
 use afterimage_disk::numbers::{grouped, plural, seconds};
 use afterimage_sim::__private::{
-    Explained, IdleStep, Outcome, Plan, RuleId, Runner, idle_steps, require_effects,
+    Explained, IdleStep, Outcome, Plan, RuleId, Runner, idle_steps, note_failure, require_effects,
 };
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::seed_file::Expectation;
@@ -161,6 +161,9 @@ fn run_plan(
         "{}; collecting the events of this long run",
         report.headline()
     ));
+    if matches!(report.verdict, Verdict::Fail(_)) {
+        note_failure();
+    }
     Ok(runner
         .with_all_events(plan, options, &report)
         .unwrap_or(report))

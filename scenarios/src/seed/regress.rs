@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use afterimage_disk::numbers::plural;
 use afterimage_sim::__private::{
-    IdleStep, Outcome, Plan, Runner, StoredPlan, idle_steps, on_nodes_of, require_effects,
+    IdleStep, Outcome, Plan, Runner, StoredPlan, idle_steps, note_failure, on_nodes_of,
+    require_effects,
 };
 use afterimage_sim::mutants::{self, MutantInfo};
 use afterimage_sim::run::{Detail, RunOptions};
@@ -67,6 +68,9 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
                 return ControlFlow::Continue(());
             }
             report.files += 1;
+            if !missed.is_empty() {
+                note_failure();
+            }
             report.passed += u64::from(missed.is_empty());
             let text = result_of_file(case, &missed, &idle);
             report.idle_steps.append(&mut idle);
