@@ -168,7 +168,7 @@ fn print_verdict(out: &mut Out, dir: &Path, findings: &Findings) -> Result<(), E
             )?;
         }
         (Some(Err(error)), _) | (_, Err(error)) => {
-            writeln!(out, "  refused   {}", findings.refusal(error))?
+            writeln!(out, "  refused   {}", findings.refusal(error))?;
         }
         (_, Ok(report)) => {
             let hard_state = report.hard_state;

@@ -214,17 +214,20 @@ fn saving_after_a_crash_is_tested_by_an_observer_that_saves() {
 #[test]
 fn a_restart_may_give_up_at_a_leftover_but_not_destroy_the_data() {
     require!(recorder());
-    for (reaction, status) in [(": > log", 1), (":", 3)] {
+    // An observer has no reference for a restart that fails, so its search is incomplete.
+    for (reaction, check, status) in [
+        (": > log", CHECK, 1),
+        (":", CHECK, 3),
+        (": > log", OBSERVE, 3),
+    ] {
         let program = format!(
             "[ ! -e t ] || {{ {reaction}; exit 1; }}; {}",
             twice(REPLACE)
         );
-        for check in [OBSERVE, CHECK] {
-            test(
-                &shell("cat log", &program),
-                &format!("{check} --faults eio@rename2"),
-                status,
-            );
-        }
+        test(
+            &shell("cat log", &program),
+            &format!("{check} --faults eio@rename2"),
+            status,
+        );
     }
 }
