@@ -308,7 +308,11 @@ impl Single {
         };
         // Lack of space must not poison the store (make it fail until reopened), in any task.
         let is_poisoned = self.up.as_ref().is_some_and(|up| up.store().is_poisoned());
-        let fits_reserve = self.up.as_ref().is_some_and(|up| up.save_fits_reserve);
+        // An error that the plan has armed strikes even in the space that the store has lent.
+        let fits_reserve = self.up.as_ref().is_some_and(|up| {
+            let has_lent = Some(up.store().status().reserved_bytes) < self.reserved;
+            up.save_fits_reserve && !(has_lent && self.has_armed_enospc)
+        });
         let must_wait = matches!(task, Task::Writer | Task::Preallocator)
             || (task == Task::Save && fits_reserve && self.reserved.is_some());
         if !error.is_no_space() || in_doubt || !(is_poisoned || must_wait) {

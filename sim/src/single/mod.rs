@@ -114,6 +114,7 @@ struct Single {
     found_disk_full: bool,
     /// Like `found_disk_full`, but for any injected fault. Only then may any task stall.
     had_io_error: bool,
+    has_armed_enospc: bool,
     /// In any process of the run.
     had_short_write: bool,
     checks_causes: bool,
@@ -167,6 +168,7 @@ impl Single {
             settled: true,
             found_disk_full: false,
             had_io_error: false,
+            has_armed_enospc: false,
             had_short_write: false,
             checks_causes: false,
             rng: SimRng::new(plan.seed, "host"),

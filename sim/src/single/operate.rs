@@ -94,6 +94,7 @@ impl Single {
                 self.open();
             }
             StoreOp::Fail(trigger) => {
+                self.has_armed_enospc |= trigger.fault == crate::disk::FaultKind::Enospc;
                 self.disk.arm_fail(trigger);
                 // Turns off the checks that the reserve lets the store go on with a full disk.
                 self.reserved = None;
