@@ -21,6 +21,7 @@ jobs:
           path: corpus
           key: corpus-${{ github.run_id }}
           restore-keys: corpus-
+      - run: mkdir -p corpus && find corpus -type f | sort > before.txt
       # Unlike the date, the ID is the same for a shard that starts late or is run again.
       - run: >-
           cargo sim run --full --corpus corpus --time 1h --keep-going
@@ -28,6 +29,8 @@ jobs:
           --json part-${{ matrix.shard }}.json
       - if: always()
         run: tar -czf corpus-${{ matrix.shard }}.tgz corpus
+      - if: always()
+        run: find corpus -type f | sort | comm -23 before.txt - > removed-${{ matrix.shard }}.txt
       - uses: actions/upload-artifact@v4
         if: always()
         with:
@@ -36,6 +39,7 @@ jobs:
           path: |
             part-*.json
             corpus-*.tgz
+            removed-*.txt
             target/afterimage
 
   merge:
@@ -47,6 +51,8 @@ jobs:
       - uses: actions/download-artifact@v4
         with: { pattern: part-*, merge-multiple: true }
       - run: for part in corpus-*.tgz; do tar -xzf "$part"; done
+      # The shards that had no time for a superseded plan still have it.
+      - run: cat removed-*.txt | xargs -r rm -f --
       - uses: actions/cache/save@v4
         with:
           path: corpus

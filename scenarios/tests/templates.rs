@@ -99,7 +99,7 @@ fn github_merges_the_corpora_of_its_shards() {
         let script = format!(
             "mkdir {night}{number}; cd {night}{number}; [ ! -e ../corpus ] || cp -r ../corpus .
              GITHUB_RUN_ID={night}; {steps}
-             cp part-*.json corpus-*.tgz .."
+             cp part-*.json corpus-*.tgz removed-*.txt .."
         );
         shell.sh(&script, 0);
         report(&shell, &format!("part-{number}.json"))
@@ -107,4 +107,7 @@ fn github_merges_the_corpora_of_its_shards() {
     let first = [run(1, "0"), run(1, "1")];
     shell.sh(&steps(merge), 0);
     check(&report(&shell, "campaign.json"), &first, &run(2, "0"));
+    shell.sh(&steps(merge).replace("afterimage merge", ":"), 0);
+    let removed = shell.read("removed-0.txt");
+    assert!(!removed.is_empty() && removed.lines().all(|file| !shell.path(file).exists()));
 }
