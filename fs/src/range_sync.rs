@@ -32,7 +32,7 @@ pub(crate) fn through_sync(
     file.sync(mode)?;
     if REQUESTED.get().is_some() {
         // A sync of the whole file would hide the loss of its other pages from a test.
-        let what = "a sync of a range through a `File` that does not call the simulated `sync` on this thread";
+        let what = "a sync of a range through a `File` that does not forward `sync` to the simulated disk on this thread";
         return Err(io::Error::new(io::ErrorKind::Unsupported, what));
     }
     Ok(())
