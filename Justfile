@@ -46,7 +46,7 @@ verdicts cases="2000":
 
 # Arbitrary bytes into a decoder, for as long as you like: `just fuzz segment`.
 fuzz target *args:
-    cargo +nightly fuzz run {{target}} {{args}}
+    cargo +nightly fuzz run --fuzz-dir dev/fuzz {{target}} {{args}}
 
 # The stores for OpenRaft, with its own test suite.
 openraft *args:
@@ -130,11 +130,11 @@ schedulers *args:
 
 # The engine against bare loops and other logs: see docs/performance.md.
 bench *args:
-    cd bench && cargo run --release -- {{args}}
+    cd dev/bench && cargo run --release -- {{args}}
 
 # Three nodes of the server beside etcd and OpenRaft: see docs/performance.md. Needs etcd.
 bench-cluster *args:
-    cd bench/cluster && cargo build --release && cargo run --release -- {{args}}
+    cd dev/bench/cluster && cargo build --release && cargo run --release -- {{args}}
 
 # Simulated time per second on one core.
 bench-sim:

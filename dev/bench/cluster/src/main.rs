@@ -9,7 +9,7 @@
 )]
 
 mod cluster;
-#[path = "../../../server/examples/kv/command.rs"]
+#[path = "../../../../server/examples/kv/command.rs"]
 mod command;
 mod etcd;
 mod large;
@@ -33,7 +33,7 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + 
 #[derive(Parser)]
 struct Settings {
     /// Where the data goes: on the disk to measure, since a tmpfs syncs nothing
-    #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target"))]
+    #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../target"))]
     dir: PathBuf,
     /// The etcd program: a name in PATH, or an absolute path
     #[arg(long, value_name = "PROGRAM", default_value = "etcd")]
