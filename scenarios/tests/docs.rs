@@ -172,12 +172,12 @@ fn commands_print_what_the_pages_show() {
     assert!(commands > 5, "{commands} commands");
 }
 
-/// The example plans in `docs/faults.md` pass, and the page mentions every kind of step.
+/// The example plans of the manual pass, and it mentions every kind of step.
 #[test]
 fn the_catalogue_of_faults_is_whole() {
     let shell = Shell::with_repository();
-    let page = root().join("docs/faults.md");
-    let plans = blocks(&page);
+    let pages = ["docs/faults.md", "docs/engine-plans.md"].map(|page| root().join(page));
+    let plans = Vec::from_iter(pages.iter().flat_map(|page| blocks(page)));
     assert!(plans.len() > 1, "{plans:?}");
     for plan in plans {
         shell.put("some.plan", &plan);
@@ -185,7 +185,8 @@ fn the_catalogue_of_faults_is_whole() {
         assert_eq!(output.status.code(), Some(0), "{plan}{output:?}");
     }
 
-    let text = fs::read_to_string(page).expect("the catalogue");
+    let texts = pages.map(|page| fs::read_to_string(page).expect("the catalogue"));
+    let text = texts.concat();
     for scenario in ["raft-3", "store"] {
         // The error message for an unknown step lists all known ones.
         let plan = format!("plan 1\nscenario {scenario}\ns1 wrong");

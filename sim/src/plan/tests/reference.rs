@@ -1,5 +1,5 @@
-//! Compares the tables of `docs/faults.md` with the parser: neither may have a key, a default, a range,
-//! a step or a value that the other lacks.
+//! Compares the tables of `docs/faults.md` and `docs/engine-plans.md` with the parser: neither side
+//! may have a key, a default, a range, a step or a value that the other lacks.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,11 @@ use crate::plan::text::SECTIONS;
 use crate::plan::words::{HOUR_MS, Word};
 use crate::plan::{Cluster, Disk, HostSetup, Limits, Net, NodeSetup, Workload};
 
-const PAGE: &str = include_str!("../../../../docs/faults.md");
+const PAGES: &str = concat!(
+    include_str!("../../../../docs/faults.md"),
+    "\n",
+    include_str!("../../../../docs/engine-plans.md"),
+);
 
 /// Returns what is allowed, if the text is not.
 type Refusal = fn(&str) -> Option<String>;
@@ -98,7 +102,7 @@ fn sections() -> [(&'static str, Fields); 7] {
 
 /// The first two cells of each row, in the tables whose first column has this title.
 fn rows(title: &str) -> BTreeSet<(String, String)> {
-    let tables = PAGE
+    let tables = PAGES
         .split("\n\n")
         .filter(|it| it.starts_with(&format!("| {title} |")));
     let rows = tables.flat_map(|table| table.lines().skip(2));
