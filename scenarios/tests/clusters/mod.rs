@@ -17,7 +17,7 @@ use afterimage_prerequisites::program;
 use crate::shell::Shell;
 
 /// A directory with the program `toy`.
-fn toy() -> Result<Shell, String> {
+pub fn toy() -> Result<Shell, String> {
     static BUILT: OnceLock<Result<Vec<u8>, String>> = OnceLock::new();
     let shell = Shell::new();
     let built = BUILT.get_or_init(|| {

@@ -1,4 +1,4 @@
-//! Tests against the files in `v1` to `v4`, which released programs wrote (see `write`). They must
+//! Tests against the files in `v1` to `v5`, which released programs wrote (see `write`). They must
 //! keep opening, and each report must keep its fields. Never change them to make a test pass.
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
@@ -16,14 +16,17 @@ use crate::machine::recorder;
 use crate::shell::Shell;
 
 /// The sets of golden files, oldest first.
-const SETS: [&str; 4] = ["v1", "v2", "v3", "v4"];
+const SETS: [&str; 5] = ["v1", "v2", "v3", "v4", "v5"];
 /// Objects whose keys depend on what a run happened to do.
-const MAPS: [&str; 6] = [
+const MAPS: [&str; 9] = [
     "faults",
     "kinds",
     "reached",
+    "refused_calls",
     "sometimes",
+    "untested",
     "waited",
+    "warnings",
     "watermarks",
 ];
 /// Fields whose values scripts compare with a fixed word. Other texts may be reworded.
@@ -113,17 +116,23 @@ fn facts(file: &Path, compare: Compare) -> BTreeSet<String> {
 
 /// Runs the lines of `cases.txt` whose arguments are selected, on the files of each set.
 fn check_cases(is_selected: impl Fn(&str) -> bool) {
+    check_cases_since(SETS[0], Shell::new, is_selected);
+}
+
+/// The same for cases that the sets before `first_set` lack.
+fn check_cases_since(
+    first_set: &str,
+    new_shell: impl Fn() -> Shell,
+    is_selected: impl Fn(&str) -> bool,
+) {
     let all = read(&golden("cases.txt"));
     let mut events = EventFacts::default();
-    for (position, set) in SETS.into_iter().enumerate() {
+    let sets = SETS.into_iter().enumerate();
+    for (position, set) in sets.skip_while(|(_, set)| *set != first_set) {
         let next = SETS.get(position + 1);
         let end = next.map(|next| all.find(&format!("\n[{next}]\n")).expect("its heading"));
-        check_set(
-            set,
-            &all[..end.unwrap_or(all.len())],
-            &is_selected,
-            &mut events,
-        );
+        let cases = &all[..end.unwrap_or(all.len())];
+        check_set(&new_shell(), set, cases, &is_selected, &mut events);
     }
     let lost: Vec<_> = events.released.difference(&events.now).collect();
     assert!(lost.is_empty(), "no longer in the events: {lost:#?}");
@@ -137,8 +146,13 @@ struct EventFacts {
     now: BTreeSet<String>,
 }
 
-fn check_set(set: &str, cases: &str, is_selected: impl Fn(&str) -> bool, events: &mut EventFacts) {
-    let shell = Shell::new();
+fn check_set(
+    shell: &Shell,
+    set: &str,
+    cases: &str,
+    is_selected: impl Fn(&str) -> bool,
+    events: &mut EventFacts,
+) {
     let sources = [golden("inputs"), golden(set).join(".")];
     output_of(
         Command::new("cp")
@@ -202,9 +216,25 @@ fn records(line: &str) -> bool {
     line.starts_with("test ") || line.starts_with("record ") || has_second_crash
 }
 
+fn runs_a_cluster(line: &str) -> bool {
+    line.contains("cluster") && !line.starts_with("merge ")
+}
+
+#[test]
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+fn commands_on_clusters_keep_their_statuses_and_report_fields() {
+    require!(crate::clusters::toy());
+    let with_toy = || {
+        let shell = crate::clusters::toy().expect("it was built");
+        shell.sh("mkdir inputs; mv toy inputs", 0);
+        shell
+    };
+    check_cases_since("v5", with_toy, runs_a_cluster);
+}
+
 #[test]
 fn commands_keep_their_statuses_and_report_fields() {
-    check_cases(|line| !records(line) && !line.starts_with("merge "));
+    check_cases(|line| !records(line) && !runs_a_cluster(line) && !line.starts_with("merge "));
 }
 
 #[test]
@@ -220,7 +250,7 @@ fn released_shard_reports_merge_to_the_same_values() {
 
 #[test]
 fn released_seed_files_and_plans_are_read_whole() {
-    let later = ["v3/plans-2", "v4/plans-3"].into_iter();
+    let later = ["v3/plans-2", "v4/plans-3", "v5/plans-4"].into_iter();
     let later = later.flat_map(|name| fs::read_dir(golden(name)).expect(name));
     let later = later.map(|entry| entry.unwrap().path()).collect();
     for path in [files("seeds", "toml"), files("plans", "toml"), later].concat() {
