@@ -66,7 +66,8 @@ async fn the_status_keeps_its_released_fields() {
     assert_eq!(status, 0, "{printed}");
     let released = concat!(
         include_str!("golden/v3/status-fields.txt"),
-        include_str!("golden/v5/status-fields.txt")
+        include_str!("golden/v5/status-fields.txt"),
+        include_str!("golden/v5-nonces/status-fields.txt")
     );
     for field in released.split_whitespace() {
         assert!(printed.contains(&format!("\"{field}\": ")), "{field}");

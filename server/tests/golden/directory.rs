@@ -163,7 +163,7 @@ async fn check(source: &Path) {
 
 #[tokio::test]
 async fn released_directories_keep_their_state_sessions_and_members() {
-    for set in ["v1", "v3", "v5"] {
+    for set in ["v1", "v3", "v5", "v5-nonces"] {
         check(&golden(set)).await;
     }
 }

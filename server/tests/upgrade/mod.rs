@@ -24,6 +24,7 @@ const SPARE: NodeId = NodeId(4);
 const FIRST: &str = "0.1.0";
 const SECOND: &str = "0.1.1";
 const THIRD: &str = "0.1.2";
+const FOURTH: &str = "0.1.3";
 
 fn released_program(version: &str) -> Result<PathBuf, &'static str> {
     let name = format!("../target/released/program-{version}");
@@ -341,6 +342,12 @@ async fn a_cluster_of_0_1_1_is_upgraded_and_repairs_wiped_members_meanwhile() {
 async fn a_cluster_of_0_1_2_is_upgraded_and_repairs_wiped_members_meanwhile() {
     require!(released_program(THIRD));
     upgrade_with_wipes(THIRD).await;
+}
+
+#[tokio::test]
+async fn a_cluster_of_0_1_3_is_upgraded_and_repairs_wiped_members_meanwhile() {
+    require!(released_program(FOURTH));
+    upgrade_with_wipes(FOURTH).await;
 }
 
 #[tokio::test]
