@@ -1,11 +1,11 @@
-//! `afterimage list`: prints the names of all scenarios, disk profiles, invariants and mutants
+//! `afterimage list`: prints the names of all scenarios, disk profiles, faults, rules and mutants
 //! (planted bugs), each with its description.
 
 use std::io::Write;
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::lines::wrapped;
-use afterimage_sim::__private::RuleId;
+use afterimage_sim::__private::{FAULT_NAMES, RuleId};
 use afterimage_sim::mutants::catalogue;
 use afterimage_sim::plan::NamedPlan;
 use afterimage_sim::run::SCENARIOS;
@@ -24,7 +24,11 @@ use crate::status::Status;
 pub fn list(args: &ListArgs) -> Result<Status, Error> {
     let (json, mut out) = args.json.open()?;
     for kind in Kind::value_variants() {
-        if args.kind.is_none_or(|asked| asked == *kind) {
+        // The rules and the invariants share a section.
+        if args
+            .kind
+            .map_or(*kind != Kind::Rules, |asked| asked == *kind)
+        {
             print(&mut out, *kind)?;
         }
     }
@@ -53,7 +57,14 @@ fn print(out: &mut Out, kind: Kind) -> Result<(), Error> {
             let profiles = Profile::ALL.iter().map(|p| [p.name, p.about, ""]);
             section(out, "disk profiles: --profile NAME", profiles)
         }
-        Kind::Invariants => {
+        Kind::Faults => {
+            let faults = FAULT_NAMES
+                .iter()
+                .map(|fault| [fault.name, fault.about, ""]);
+            let title = "faults: a plan's steps, and `faults` of a cluster file";
+            section(out, title, faults)
+        }
+        Kind::Rules | Kind::Invariants => {
             let invariants = RuleId::all().map(|i| [i.name(), i.promise(), ""]);
             section(
                 out,
@@ -123,7 +134,11 @@ fn json_report() -> Value {
     let rules = RuleId::all().map(
         |r| json!({"name": r.name(), "about": r.promise(), "invariant": r.invariant().name()}),
     );
+    let faults = FAULT_NAMES
+        .iter()
+        .map(|fault| json!({"name": fault.name, "about": fault.about, "step": fault.step}));
     json!({
+        "faults": Value::from_iter(faults),
         "scenarios": Value::from_iter(own.chain(openraft)),
         "profiles": Value::from_iter(profiles),
         "invariants": Value::from_iter(invariants),

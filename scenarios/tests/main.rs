@@ -7,6 +7,7 @@ mod collections;
 mod corpus;
 mod docs;
 mod fault_model;
+mod fault_names;
 mod golden;
 mod idle_steps;
 mod input;

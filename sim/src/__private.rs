@@ -9,6 +9,7 @@ pub use crate::model::*;
 use crate::mutants::MutantInfo;
 pub use crate::mutants::masked::why_masked;
 pub use crate::outcome::Refusal;
+pub use crate::plan::fault_names::FAULT_NAMES;
 pub use crate::plan::stored::{StoredCluster, line_of};
 use crate::plan::{UnknownScenario, generate};
 pub use crate::programs::*;

@@ -64,6 +64,7 @@ pub enum FaultClass {
     Reset,
     Kill,
     Pause,
+    #[serde(rename = "clock-jump", alias = "clock")]
     Clock,
     PowerCut,
     SlowDisk,

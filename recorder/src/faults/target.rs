@@ -214,6 +214,16 @@ impl fmt::Display for Target {
     }
 }
 
+/// The name that reports have for a fault. The longer names are shared with the simulators.
+fn short_name(name: &str) -> &str {
+    match name {
+        "full-disk" => "full",
+        "io-error" => "eio",
+        "sync-error" => "fsync",
+        other => other,
+    }
+}
+
 impl Target {
     fn parse(text: &str) -> Option<Target> {
         let (effect, call) = text.split_once('@')?;
@@ -223,7 +233,7 @@ impl Target {
         };
         let (kind, nth) = call.split_at(call.find(|c: char| c.is_ascii_digit())?);
         Some(Target {
-            effect: match effect {
+            effect: match short_name(effect) {
                 "eio" => Effect::Eio,
                 "full" => Effect::Full,
                 _ => return None,
@@ -239,15 +249,15 @@ impl FromStr for Faults {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let words: Vec<&str> = text.split(',').collect();
+        let words: Vec<&str> = text.split(',').map(short_name).collect();
         let has = |name| words.contains(&name) || words.contains(&"all");
         let mut single = Vec::new();
         for word in &words {
             if !["full", "eio", "fsync", "all"].contains(word) {
                 single.push(Target::parse(word).ok_or_else(|| {
                     format!(
-                        "no fault {word:?}: write full, eio, fsync or all, or copy one from a \
-                         report, as in eio@write3:5c01a2f7"
+                        "no fault {word:?}: write full-disk, io-error, sync-error or all, or copy \
+                         one from a report, as in eio@write3:5c01a2f7"
                     )
                 })?);
             }

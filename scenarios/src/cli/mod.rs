@@ -82,7 +82,7 @@ pub enum Command {
     Check(CheckArgs),
     /// Validate disk profiles against crash states recorded on real filesystems
     Litmus(LitmusArgs),
-    /// List scenarios, disk profiles, invariants and seeded bugs
+    /// List scenarios, disk profiles, faults, rules and seeded bugs
     List(ListArgs),
     /// Dump, verify or repair a log directory of the engine
     #[command(subcommand)]

@@ -110,6 +110,8 @@ pub struct ManArgs {
 pub enum Kind {
     Scenarios,
     Profiles,
+    Faults,
+    Rules,
     Invariants,
     Mutants,
 }

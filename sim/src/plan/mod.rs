@@ -17,6 +17,7 @@ mod action_text;
 pub(crate) mod definition;
 mod disk_fault_text;
 mod edit;
+pub(crate) mod fault_names;
 mod fields;
 mod host;
 mod kinds;

@@ -49,6 +49,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::action_text::{cluster_actions, loss_actions};
+use super::fault_names::step_name;
 use super::problem::{PlanError, Problem, quote};
 use super::store_op_text::store_actions;
 use super::words::HOUR_MS;
@@ -297,7 +298,7 @@ impl Parser {
         };
         let mut action = match loss_actions().into_iter().find(|it| it.name() == name) {
             Some(loss) => self.check_version_2("an action", name).map(|()| loss)?,
-            None => default_action(name, on_store)?,
+            None => default_action(name, fields, on_store)?,
         };
         fields::read(&mut action, fields)?;
         action.check(&self.plan.cluster)?;
@@ -337,7 +338,7 @@ impl Parser {
 }
 
 /// The action of this name, with the defaults of its fields.
-fn default_action(name: &str, on_store: bool) -> Result<Action, Problem> {
+fn default_action(name: &str, fields: &[&str], on_store: bool) -> Result<Action, Problem> {
     let known = if on_store {
         store_actions()
     } else {
@@ -347,7 +348,8 @@ fn default_action(name: &str, on_store: bool) -> Result<Action, Problem> {
     if !on_store && protocol::custom().is_none() {
         names.extend(loss_actions().map(|action| action.name()));
     }
-    let action = known.into_iter().find(|action| action.name() == name);
+    let step = step_name(name, fields, on_store);
+    let action = known.into_iter().find(|action| action.name() == step);
     action.ok_or_else(|| Problem::Unknown {
         what: "action",
         found: quote(name),
