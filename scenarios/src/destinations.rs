@@ -72,11 +72,11 @@ impl<'a> Files<'a> {
                     &args.json,
                     args.corpus.iter().flat_map(|dir| plans_in(dir, 1)),
                 );
-                self.output("--junit", &args.junit);
+                self.output("--junit", &args.junit.path);
             }
             Command::Cluster(args) => {
                 self.report(&args.json, cluster::inputs(&args.file));
-                self.output("--junit", &args.junit);
+                self.output("--junit", &args.junit.path);
             }
             Command::Replay(args) => {
                 let files = file_of(&args.seed_or_file)
@@ -99,8 +99,18 @@ impl<'a> Files<'a> {
                     self.output("--out", &args.out);
                 }
             }
-            Command::Merge(args) => self.report(&args.json, args.files.clone()),
-            Command::Regress(args) => self.report(&args.json, plans_in(&args.dir, 0)),
+            Command::Merge(args) => {
+                self.report(&args.json, args.files.clone());
+                self.output("--junit", &args.junit.path);
+            }
+            Command::Regress(args) => {
+                self.report(&args.json, plans_in(&args.dir, 0));
+                self.output("--junit", &args.junit.path);
+            }
+            Command::Mutants(args) => {
+                self.report(&args.json, []);
+                self.output("--junit", &args.junit.path);
+            }
             Command::Check(args) if args.file == Path::new("-") => {
                 self.report(&args.json, ["/dev/stdin".into()]);
             }
@@ -118,7 +128,6 @@ impl<'a> Files<'a> {
             Command::Kill(_)
             | Command::Keep(_)
             | Command::Renew(_)
-            | Command::Mutants(_)
             | Command::List(_)
             | Command::Completions(_)
             | Command::Man(_)
@@ -139,6 +148,7 @@ impl<'a> Files<'a> {
     fn search(&mut self, search: &'a SearchArgs, checks: &CrashCheckArgs) {
         self.report(&search.json, search.resume.clone());
         self.output("--html", &search.html);
+        self.output("--junit", &search.junit.path);
         self.report_start = Some(r#"{"recording":"0x"#);
         for command in [&checks.check, &checks.server, &checks.compare.observe] {
             self.program(&[], command, &[]);
@@ -221,6 +231,7 @@ fn is_disposable(path: &Path, report_start: Option<&str>) -> bool {
     let head = String::from_utf8_lossy(&head).to_lowercase();
     matches!(read, Ok(0))
         || is_recording
+        || head.starts_with("<?xml") && head.contains(crate::junit::ROOT)
         || report_start.is_some_and(|start| head.starts_with(start))
         || head.starts_with("<!doctypehtml") && head.contains("</svg>afterimage</span>")
 }

@@ -13,6 +13,7 @@ use signal_hook::iterator::Signals;
 
 use crate::clock::Stopwatch;
 use crate::error::Error;
+use crate::junit::Junit;
 use crate::out;
 use crate::status::Status;
 
@@ -55,6 +56,12 @@ pub struct Interruption {
 }
 
 impl Interruption {
+    pub fn add_to(&self, junit: &mut Junit, suite: &str) {
+        if self.interrupted {
+            junit.add_gap(suite, &format!("interrupted: {} not run", self.not_run));
+        }
+    }
+
     /// Prints a line if a signal has come. `item` is what `not_run` counts.
     pub fn print(out: &mut impl Write, not_run: u64, item: &str) -> io::Result<Self> {
         let interrupted = requested();

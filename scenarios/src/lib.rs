@@ -14,6 +14,7 @@ mod explore;
 mod files;
 mod interrupt;
 mod json;
+mod junit;
 mod list;
 mod litmus;
 mod log;

@@ -24,6 +24,7 @@ mod search;
 mod shards;
 mod shell;
 mod shrink;
+mod siblings;
 mod signals;
 mod story;
 mod templates;

@@ -1,102 +1,85 @@
 //! Writes a campaign's results as JUnit XML, for CI: a test suite per scenario, a case per seed.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
+use afterimage_disk::numbers::plural;
 use afterimage_sim::verdict::Verdict;
-use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
+use quick_junit::{NonSuccessKind, TestCaseStatus};
 
 use super::SeedRun;
-use super::report::CampaignReport;
-use crate::out::Sink;
+use super::report::{CampaignReport, Totals};
+use crate::junit::{Junit, failure, passed, skipped};
 
 /// The suite for what concerns no single seed.
 const CAMPAIGN: &str = "campaign";
 
-/// Collects the runs: call `add` after each one, and `write` at the end.
-pub struct Junit {
-    sink: Sink,
-    suites: BTreeMap<&'static str, TestSuite>,
+/// `shown` is what the terminal shows of a run that did not pass.
+pub fn add_run(junit: &mut Junit, run: &SeedRun, shown: &str) {
+    let status = match run.verdict() {
+        Verdict::Pass => passed(),
+        _ if let Some(cause) = run.outside_fault_model() => {
+            let mut status = TestCaseStatus::skipped();
+            status
+                .set_type(run.report.verdict_name())
+                .set_message(format!("outside the fault model: {cause}"))
+                .set_description(run.report.detail());
+            status
+        }
+        _ if super::has_missed(run) => skipped("no planned fault had an effect"),
+        verdict => {
+            let kind = match verdict {
+                Verdict::Fail(_) => NonSuccessKind::Failure,
+                _ => NonSuccessKind::Error,
+            };
+            // Without a broken invariant, the first line shown says what is wrong.
+            let message = match run.report.detail() {
+                "" => shown.lines().next().unwrap_or_default(),
+                detail => detail,
+            };
+            let mut status = TestCaseStatus::non_success(kind);
+            status
+                .set_type(verdict.to_string())
+                .set_message(message)
+                .set_description(shown);
+            status
+        }
+    };
+    let name = format!("{} {:#x}", run.scenario, run.seed);
+    junit.add(run.scenario, &name, status).set_time(run.wall);
 }
 
-impl Junit {
-    pub fn new(sink: Sink) -> Self {
-        Junit {
-            sink,
-            suites: BTreeMap::new(),
-        }
+/// For `merge`. The reports of shards name only the seeds with a violation, so one case stands for all passes.
+pub fn add_totals(junit: &mut Junit, totals: &Totals) {
+    if totals.passed > 0 {
+        let count = plural(totals.passed, "seed");
+        junit
+            .add(CAMPAIGN, "passing seeds", passed())
+            .set_system_out(count);
     }
+    for run in &totals.failures {
+        let verdict = format!("fail({})", run.invariant);
+        let replay = run.portable.as_ref().unwrap_or(&run.file);
+        let name = format!("{} {:#x}", run.scenario, run.seed.0);
+        junit.add(&run.scenario, &name, failure(&verdict, &run.detail, replay));
+    }
+    for run in &totals.outside_fault_model {
+        let name = format!("{} {:#x}", run.scenario, run.seed.0);
+        let why = format!("outside the fault model: {}", run.cause);
+        junit.add(&run.scenario, &name, skipped(&why));
+    }
+    if let count @ 1.. = totals.inconclusive_runs() {
+        junit.add_gap(CAMPAIGN, &plural(count, "vacuous or nondeterministic run"));
+    }
+}
 
-    /// `shown` is what the terminal shows of a run that did not pass.
-    pub fn add(&mut self, run: &SeedRun, shown: &str) {
-        let status = match run.verdict() {
-            Verdict::Pass => TestCaseStatus::success(),
-            _ if let Some(cause) = run.outside_fault_model() => {
-                let mut status = TestCaseStatus::skipped();
-                status
-                    .set_type(run.report.verdict_name())
-                    .set_message(format!("outside the fault model: {cause}"))
-                    .set_description(run.report.detail());
-                status
-            }
-            _ if super::has_missed(run) => {
-                let mut status = TestCaseStatus::skipped();
-                status.set_message("no planned fault had an effect");
-                status
-            }
-            verdict => {
-                let kind = match verdict {
-                    Verdict::Fail(_) => NonSuccessKind::Failure,
-                    _ => NonSuccessKind::Error,
-                };
-                // Without a broken invariant, the first line shown says what is wrong.
-                let message = match run.report.detail() {
-                    "" => shown.lines().next().unwrap_or_default(),
-                    detail => detail,
-                };
-                let mut status = TestCaseStatus::non_success(kind);
-                status
-                    .set_type(verdict.to_string())
-                    .set_message(message)
-                    .set_description(shown);
-                status
-            }
-        };
-        let mut case = TestCase::new(format!("{} {:#x}", run.scenario, run.seed), status);
-        case.set_classname(run.scenario).set_time(run.wall);
-        self.suites
-            .entry(run.scenario)
-            .or_insert_with(|| TestSuite::new(run.scenario))
-            .add_test_case(case);
+/// Adds what the campaign as a whole lacks, and writes the file.
+pub fn finish(mut junit: Junit, campaign: &CampaignReport) {
+    for gap in &campaign.inconclusive {
+        junit.add_gap(CAMPAIGN, gap);
     }
-
-    /// CI systems look only at the cases, so whatever the campaign lacks becomes a case too.
-    pub fn write(mut self, campaign: &CampaignReport) {
-        let error = || TestCaseStatus::non_success(NonSuccessKind::Error);
-        let gaps = campaign
-            .inconclusive
-            .iter()
-            .map(|gap| (gap.clone(), error()));
-        let rest = campaign
-            .skipped_in_words()
-            .chain(campaign.not_run_in_words())
-            .map(|it| (it, TestCaseStatus::skipped()));
-        for (what, mut status) in gaps.chain(rest) {
-            status.set_message(what.as_str());
-            let mut case = TestCase::new(what, status);
-            case.set_classname(CAMPAIGN);
-            let suite = self.suites.entry(CAMPAIGN);
-            suite
-                .or_insert_with(|| TestSuite::new(CAMPAIGN))
-                .add_test_case(case);
-        }
-        let mut report = Report::new("afterimage");
-        report
-            .set_time(Duration::from_secs_f64(campaign.totals.wall_s))
-            .add_test_suites(self.suites.into_values());
-        let xml = report.to_string().expect("UTF-8 is all it needs");
-        // XML forbids these two, but the library removes only control characters.
-        let xml = xml.replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}");
-        self.sink.write(xml.as_bytes());
+    for what in campaign
+        .skipped_in_words()
+        .chain(campaign.not_run_in_words())
+    {
+        junit.add(CAMPAIGN, &what, skipped(&what));
     }
+    junit.write(campaign.totals.wall_s);
 }

@@ -5,7 +5,7 @@
 pub mod digest;
 mod failure;
 mod github;
-mod junit;
+pub mod junit;
 pub mod labels;
 pub mod outside;
 pub mod report;

@@ -286,6 +286,12 @@ impl Totals {
         self.passed + unproven + self.failures.len() as u64 == self.seeds
     }
 
+    /// The number of runs of which each makes the campaign inconclusive.
+    pub fn inconclusive_runs(&self) -> u64 {
+        let by_chance = self.programs.as_ref().map_or(0, |it| it.without_effect);
+        self.vacuous.saturating_sub(by_chance) + self.nondeterministic
+    }
+
     /// The number of runs that ended waiting, as a sentence.
     pub fn waited_in_words(&self) -> Option<String> {
         let count = self.waited.values().sum();
@@ -358,13 +364,9 @@ impl CampaignReport {
 
     pub fn status(&self) -> Status {
         let totals = &self.totals;
-        let by_chance = totals.programs.as_ref().map_or(0, |it| it.without_effect);
         if !totals.failures.is_empty() {
             Status::Broken
-        } else if totals.vacuous > by_chance
-            || totals.nondeterministic > 0
-            || !self.inconclusive.is_empty()
-        {
+        } else if totals.inconclusive_runs() > 0 || !self.inconclusive.is_empty() {
             Status::Unproven
         } else {
             Status::Ok

@@ -12,16 +12,16 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::digest::CampaignDigest;
 use super::failure::Failure;
-use super::junit::Junit;
 use super::labels::{self, Reached};
 use super::report::{Budget, CampaignReport, ShardRuns, Totals};
-use super::{Campaign, SeedRun, github, outside, setup, summary};
+use super::{Campaign, SeedRun, github, junit, outside, setup, summary};
 use crate::cli::{self, RunArgs};
 use crate::clock::Stopwatch;
 use crate::error::{self, Error};
 use crate::files;
 use crate::interrupt;
 use crate::json::{self, Number, hex};
+use crate::junit::Junit;
 use crate::out::progress::Progress;
 use crate::out::style::{YELLOW, styled};
 use crate::out::{Out, delivered, sinks};
@@ -60,7 +60,7 @@ pub fn run(args: &RunArgs, cluster: Option<&'static ProgramCluster>) -> Result<S
         Some(dir) => setup::load_corpus(dir, &mut campaign, &searches)?,
         None => Vec::new(),
     };
-    let ([json, junit], mut out) = sinks([&args.json.path, &args.junit])?;
+    let ([json, junit], mut out) = sinks([&args.json.path, &args.junit.path])?;
     let skipped = seed::file::print_skipped(&mut out, &skipped)?;
 
     let mut tally = Tally {
@@ -132,7 +132,7 @@ pub fn run(args: &RunArgs, cluster: Option<&'static ProgramCluster>) -> Result<S
     delivered(github::notify(&mut out, texts.chain(gaps)));
     json::write(json, &report);
     if let Some(junit) = tally.junit {
-        junit.write(&report);
+        junit::finish(junit, &report);
     }
     for search in searches.values() {
         delivered(search.save().map_err(Error::from));
@@ -162,7 +162,7 @@ impl Tally {
             self.run_digests.push((run.number, hex(run.report.digest)));
         }
         if let Some(junit) = &mut self.junit {
-            junit.add(&run, &text);
+            junit::add_run(junit, &run, &text);
         }
         let has_failed = matches!(run.verdict(), Verdict::Fail(_));
         let must_stop = has_failed && !args.keep_going || super::is_setup_wrong(&run);

@@ -7,7 +7,7 @@ use afterimage_disk::disk::Profile;
 use afterimage_disk::shard::Shard;
 use clap::Args;
 
-use super::options::{JsonOption, duration, job_numbers, profile_names};
+use super::options::{JsonOption, JunitOption, duration, job_numbers, profile_names};
 use crate::cluster::Consent;
 use crate::seed::Seed;
 
@@ -50,9 +50,8 @@ pub struct ClusterArgs {
     pub out: PathBuf,
     #[command(flatten)]
     pub json: JsonOption,
-    /// Write a JUnit XML report (`-` for standard output)
-    #[arg(long, value_name = "FILE")]
-    pub junit: Option<PathBuf>,
+    #[command(flatten)]
+    pub junit: JunitOption,
 }
 
 #[derive(Debug, Default, Args)]

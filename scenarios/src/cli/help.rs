@@ -35,7 +35,7 @@ const OPTION_GROUPS: [(&str, &str); 6] = [
         "Time and resources",
         "time jobs resume shard max-findings max-memory max-data max-unsynced",
     ),
-    ("The report", "verbose html json require-complete"),
+    ("The report", "verbose html json junit require-complete"),
 ];
 
 /// A command shows the examples that begin with its name. They name no scenario and no seeded bug,
@@ -54,7 +54,7 @@ const EXAMPLES: [&str; 38] = [
     "keep 0x2a",
     "keep - < ci.log",
     "regress",
-    "regress seeds --json report.json",
+    "regress seeds --junit report.xml",
     "renew seeds/stale.toml",
     "mutants",
     "mutants --profile xfs --seeds 500",

@@ -32,6 +32,13 @@ impl JsonOption {
 }
 
 #[derive(Debug, Args)]
+pub struct JunitOption {
+    /// Write a JUnit XML report (`-` for standard output)
+    #[arg(id = "junit", long = "junit", value_name = "FILE")]
+    pub path: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
 pub struct MutantOption {
     /// Enable this seeded bug (see `list mutants`)
     #[arg(long, value_name = "M", value_parser = mutant_names(), hide_possible_values = true)]

@@ -12,7 +12,7 @@ use afterimage_sim::explore::Level;
 use clap::Args;
 
 use super::options::{
-    JsonOption, MutantOption, duration, job_numbers, profile_names, workload_or_file,
+    JsonOption, JunitOption, MutantOption, duration, job_numbers, profile_names, workload_or_file,
 };
 use super::{CompareArgs, CopyArgs, StorageArgs};
 
@@ -180,4 +180,6 @@ pub struct SearchArgs {
     pub html: Option<PathBuf>,
     #[command(flatten)]
     pub json: JsonOption,
+    #[command(flatten)]
+    pub junit: JunitOption,
 }

@@ -11,8 +11,8 @@ use afterimage_sim::mutants::MutantInfo;
 use clap::Args;
 
 use super::options::{
-    JsonOption, MutantOption, duration, job_numbers, known_bugs, mutant_names, profile_names,
-    runnable_names, scenario_names,
+    JsonOption, JunitOption, MutantOption, duration, job_numbers, known_bugs, mutant_names,
+    profile_names, runnable_names, scenario_names,
 };
 use super::{ClusterOption, TrustOption};
 use crate::seed::{Seed, SeedOrFile};
@@ -73,9 +73,8 @@ pub struct RunArgs {
     pub out: PathBuf,
     #[command(flatten)]
     pub json: JsonOption,
-    /// Write a JUnit XML report (`-` for standard output)
-    #[arg(long, value_name = "FILE")]
-    pub junit: Option<PathBuf>,
+    #[command(flatten)]
+    pub junit: JunitOption,
 }
 
 #[derive(Debug, Args)]
@@ -189,6 +188,8 @@ pub struct RegressArgs {
     pub jobs: Option<usize>,
     #[command(flatten)]
     pub json: JsonOption,
+    #[command(flatten)]
+    pub junit: JunitOption,
 }
 
 #[derive(Debug, Args)]
@@ -223,6 +224,8 @@ pub struct MutantsArgs {
     pub jobs: Option<usize>,
     #[command(flatten)]
     pub json: JsonOption,
+    #[command(flatten)]
+    pub junit: JunitOption,
 }
 
 // Internal: `run --twice` starts `afterimage again` to repeat one seed in a fresh process.

@@ -7,7 +7,7 @@ use afterimage_disk::disk::Profile;
 use afterimage_sim::__private::DataModel;
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::options::{JsonOption, profile_names};
+use super::options::{JsonOption, JunitOption, profile_names};
 
 #[derive(Debug, Args)]
 pub struct MergeArgs {
@@ -22,6 +22,8 @@ pub struct MergeArgs {
     pub verbose: bool,
     #[command(flatten)]
     pub json: JsonOption,
+    #[command(flatten)]
+    pub junit: JunitOption,
 }
 
 #[derive(Debug, Args)]

@@ -27,7 +27,9 @@ use crate::error::Error;
 use crate::files;
 use crate::interrupt;
 use crate::json;
+use crate::junit::Junit;
 use crate::out::progress::Progress;
+use crate::out::sinks;
 use crate::program;
 use crate::status::Status;
 
@@ -106,7 +108,7 @@ fn chosen_workloads(args: &ExploreArgs) -> Result<Vec<(&'static NamedPlan, Plan)
 
 fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
     let search = &args.search;
-    let (json, mut out) = search.json.open()?;
+    let ([json, junit], mut out) = sinks([&search.json.path, &search.junit.path])?;
     files::prepare_dir(&args.out)?;
     let mutant = args.planted.mutant;
     let profile = search.profile.unwrap_or_default();
@@ -182,6 +184,9 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
     print_total(&mut out, &reports, clock.elapsed())?;
     out.flush()?;
     json::write(json, &reports);
+    if let Some(sink) = junit {
+        report::write_junit(Junit::new(sink), &reports, search.require_complete);
+    }
     if search.require_complete && reports.iter().any(|workload| !workload.complete) {
         return Ok(status(&reports).or(Status::Unproven));
     }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::causes::{self, Cause};
 use crate::cli;
 use crate::error::Error;
+use crate::junit::{self, Junit};
 use crate::out::Out;
 use crate::out::style::{GREEN, RED, styled};
 use crate::status::Status;
@@ -156,6 +157,36 @@ pub fn status(report: &[WorkloadReport]) -> Status {
     } else {
         Status::Unproven
     })
+}
+
+/// A case for each workload.
+pub fn write_junit(mut junit: Junit, all: &[WorkloadReport], require_complete: bool) {
+    const SUITE: &str = "explore";
+    const INCOMPLETE: &str = "the search is incomplete";
+    for workload in all {
+        let result = match workload.violations.first() {
+            Some(first) => {
+                let mut text = first.crash_point.clone();
+                if !first.file.is_empty() {
+                    text += "\n";
+                    text += &cli::replay_command(first.file.as_ref(), workload.mutant.as_deref());
+                }
+                junit::failure(&format!("fail({})", first.invariant), &first.detail, &text)
+            }
+            None if workload.complete => junit::passed(),
+            None if require_complete => junit::error(INCOMPLETE),
+            None => junit::skipped(INCOMPLETE),
+        };
+        junit
+            .add(SUITE, &workload.scenario, result)
+            .set_time(Duration::from_secs_f64(workload.wall_s));
+    }
+    if all.iter().any(|workload| workload.interrupted) {
+        junit.add_gap(SUITE, "interrupted by a signal");
+    } else if status(all) == Status::Unproven {
+        junit.add_gap(SUITE, "no crash state was checked");
+    }
+    junit.write(all.iter().map(|workload| workload.wall_s).sum());
 }
 
 /// Prints the last line: the totals over all workloads.

@@ -12,12 +12,13 @@ use afterimage_disk::shard::Shard;
 use super::{ANOTHER_SEARCH, Report, Shards};
 use crate::campaign::digest::CampaignDigest;
 use crate::campaign::labels::unreached;
-use crate::campaign::outside;
 use crate::campaign::report::CampaignReport;
 use crate::campaign::turns::Shares;
+use crate::campaign::{junit, outside};
 use crate::cli::MergeArgs;
 use crate::error::Error;
 use crate::json::{Number, hex};
+use crate::junit::Junit;
 use crate::out::Out;
 use crate::status::Status;
 
@@ -121,6 +122,11 @@ impl Report for CampaignReport {
         print(self, shards, out)?;
         self.shard = None;
         Ok(self.status())
+    }
+
+    fn write_junit(&self, mut junit: Junit, _: &Shards, _: &MergeArgs) {
+        junit::add_totals(&mut junit, &self.totals);
+        junit::finish(junit, self);
     }
 }
 

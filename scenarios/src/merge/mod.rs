@@ -22,7 +22,8 @@ use crate::error::Error;
 use crate::explore::report::WorkloadReport;
 use crate::files;
 use crate::json;
-use crate::out::Out;
+use crate::junit::Junit;
+use crate::out::{Out, sinks};
 use crate::status::Status;
 
 pub fn merge(args: &MergeArgs) -> Result<Status, Error> {
@@ -67,6 +68,7 @@ trait Report: Serialize + DeserializeOwned {
         args: &MergeArgs,
         out: &mut Out,
     ) -> Result<Status, Error>;
+    fn write_junit(&self, junit: Junit, shards: &Shards, args: &MergeArgs);
 }
 
 /// `reports` are the contents of `args.files`.
@@ -75,7 +77,7 @@ fn merge_as<R: Report>(
     reports: Vec<Value>,
     budget: fn(&R) -> Option<Budget>,
 ) -> Result<Status, Error> {
-    let (json, mut out) = args.json.open()?;
+    let ([json, junit], mut out) = sinks([&args.json.path, &args.junit.path])?;
     let mut shards = Shards::default();
     let mut parts = Vec::new();
     for (path, report) in args.files.iter().zip(reports) {
@@ -129,6 +131,9 @@ fn merge_as<R: Report>(
     let status = merged.conclude(&shards, args, &mut out)?;
     out.flush()?;
     json::write(json, &merged);
+    if let Some(sink) = junit {
+        merged.write_junit(Junit::new(sink), &shards, args);
+    }
     let is_incomplete = args.require_complete && merged.is_conclusive() == Some(false);
     if is_incomplete || shards.absent().is_some() || shards.interrupted().is_some() {
         return Ok(status.or(Status::Unproven));

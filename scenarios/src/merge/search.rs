@@ -11,7 +11,8 @@ use afterimage_recorder::{Outcome, TestReport};
 use super::{ANOTHER_SEARCH, Report, Shards};
 use crate::cli::MergeArgs;
 use crate::error::Error;
-use crate::explore::report::{WorkloadReport, print_total, status};
+use crate::explore::report::{WorkloadReport, print_total, status, write_junit};
+use crate::junit::Junit;
 use crate::out::Out;
 use crate::program;
 use crate::status::Status;
@@ -73,6 +74,11 @@ impl Report for Vec<WorkloadReport> {
         Ok(status(self))
     }
 
+    fn write_junit(&self, mut junit: Junit, shards: &Shards, args: &MergeArgs) {
+        add_absent(&mut junit, shards);
+        write_junit(junit, self, args.require_complete);
+    }
+
     fn is_conclusive(&self) -> Option<bool> {
         Some(self.iter().all(|entry| entry.complete))
     }
@@ -120,10 +126,6 @@ impl Report for TestReport {
         if let Some(absent) = shards.absent() {
             self.leave_out(format!("the shards whose reports are absent: {absent}"));
         }
-        // Each shard has saved the recordings on its own machine.
-        let replay = |file: Option<&str>, crash: &str| {
-            program::replay_command(file.or(Some("RECORDING")), crash)
-        };
         write!(
             out,
             "{}",
@@ -131,5 +133,21 @@ impl Report for TestReport {
         )?;
         writeln!(out, "{shards}")?;
         Ok(program::status(self, /* require_complete */ false))
+    }
+
+    fn write_junit(&self, mut junit: Junit, shards: &Shards, args: &MergeArgs) {
+        add_absent(&mut junit, shards);
+        program::write_junit(junit, self, &replay, args.require_complete);
+    }
+}
+
+/// Each shard has saved the recordings on its own machine.
+fn replay(file: Option<&str>, crash: &str) -> Option<String> {
+    program::replay_command(file.or(Some("RECORDING")), crash)
+}
+
+fn add_absent(junit: &mut Junit, shards: &Shards) {
+    if let Some(absent) = shards.absent() {
+        junit.add_gap("merge", &format!("absent shards: {absent}"));
     }
 }

@@ -19,13 +19,14 @@ use crate::clock::Stopwatch;
 use crate::error::Error;
 use crate::interrupt::{self, Interruption};
 use crate::json;
-use crate::out::Out;
+use crate::junit::{self, Junit};
 use crate::out::progress::Progress;
 use crate::out::style::{GREEN, RED, styled};
+use crate::out::{Out, sinks};
 use crate::status::Status;
 
 pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
-    let (json, mut out) = args.json.open()?;
+    let ([json, junit], mut out) = sinks([&args.json.path, &args.junit.path])?;
     let asked = |name: &str| args.only.is_empty() || args.only.iter().any(|only| only == name);
     let chosen: Vec<_> = catalogue().filter(|mutant| asked(mutant.name)).collect();
     let impossible_bugs: Vec<_> = impossible().iter().filter(|bug| asked(bug.name)).collect();
@@ -80,7 +81,26 @@ pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
     report.interruption =
         Interruption::print(&mut out, chosen.len() as u64 - planted, "seeded bug")?;
     json::write(json, &report);
+    if let Some(sink) = junit {
+        write_junit(Junit::new(sink), &report);
+    }
     Ok(Status::broken_if(survived > 0))
+}
+
+fn write_junit(mut junit: Junit, report: &JsonReport) {
+    const SUITE: &str = "mutants";
+    for bug in &report.mutants {
+        let status = match bug.impossible {
+            Some(why) => junit::skipped(why),
+            None if bug.caught => junit::passed(),
+            None => junit::failure("survived", "the seeded bug was not caught", bug.source),
+        };
+        junit
+            .add(SUITE, bug.name, status)
+            .set_time(Duration::from_secs_f64(bug.wall_s));
+    }
+    report.interruption.add_to(&mut junit, SUITE);
+    junit.write(report.mutants.iter().map(|bug| bug.wall_s).sum());
 }
 
 /// What `--json` writes.

@@ -3,6 +3,7 @@
 //! one crash, and `kill` kills the real program. `afterimage_recorder` does the work.
 
 mod faults;
+mod junit;
 mod kill;
 mod named_files;
 mod replay;
@@ -11,6 +12,7 @@ mod resume;
 mod settings;
 pub mod trust;
 
+pub use junit::write_junit;
 pub use kill::kill;
 pub use named_files::named_paths;
 pub use replay::replay;
@@ -52,7 +54,13 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
         Some(file) => load(file, args.storage.limits())?,
         None => match record_program(&runner)? {
             Ok(recording) => recording,
-            Err(status) => return Ok(status),
+            Err(status) => {
+                outputs.give_up(match status {
+                    Status::Interrupted => "interrupted by a signal",
+                    _ => "the program changed no file, so nothing was tested",
+                });
+                return Ok(status);
+            }
         },
     };
     if let Some(file) = saved.filter(|_| !args.checks.has_check() && !recording.has_copies()) {

@@ -11,11 +11,13 @@ use afterimage_recorder::__private::{ReplayCommand, Runner, Stage, TextOptions};
 use afterimage_recorder::recording::Recording;
 use afterimage_recorder::{Outcome, TestError, TestReport, TestResult, Trouble};
 
+use super::junit::{SUITE, write_junit};
 use super::resume::{Definition, ResumeFile};
 use super::{faults, if_saved, save_under_own_name};
 use crate::cli::{self, CrashCheckArgs, SearchArgs};
 use crate::error::Error;
 use crate::interrupt;
+use crate::junit::Junit;
 use crate::out::progress::Progress;
 use crate::out::{Out, Sink, delivered, sinks, style};
 use crate::page;
@@ -24,14 +26,28 @@ use crate::status::Status;
 /// Where the results go.
 pub(super) struct Outputs {
     json: Option<Sink>,
+    junit: Option<Junit>,
     page: Option<Sink>,
     out: Out,
 }
 
 impl Outputs {
     pub fn open(args: &SearchArgs) -> Result<Self, Error> {
-        let ([json, page], out) = sinks([&args.json.path, &args.html])?;
-        Ok(Outputs { json, page, out })
+        let ([json, junit, page], out) = sinks([&args.json.path, &args.junit.path, &args.html])?;
+        Ok(Outputs {
+            json,
+            junit: junit.map(Junit::new),
+            page,
+            out,
+        })
+    }
+
+    /// For a test that ends without a report. CI must not show the results of an earlier run.
+    pub fn give_up(self, why: &str) {
+        if let Some(mut junit) = self.junit {
+            junit.add_gap(SUITE, why);
+            junit.write(0.0);
+        }
     }
 }
 
@@ -63,6 +79,7 @@ impl Reporter<'_> {
             Ok(searched) => searched,
             Err(TestError::Trouble(trouble @ Trouble::Flaky(_))) => {
                 crate::error::print(&format!("{trouble}{}", self.remedy_for_clashes()));
+                outputs.give_up(&trouble.to_string());
                 return Ok(Status::Unproven);
             }
             Err(trouble) => return Err(Error::Other(trouble.to_string())),
@@ -100,6 +117,9 @@ impl Reporter<'_> {
         }
         outputs.out.flush()?;
         crate::json::write(outputs.json, &result.report);
+        if let Some(junit) = outputs.junit {
+            write_junit(junit, report, &replay_command, args.require_complete);
+        }
         Ok(status(&result.report, args.require_complete))
     }
 

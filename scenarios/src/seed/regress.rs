@@ -18,12 +18,17 @@ use serde::Serialize;
 
 use super::file::{self, PlanFile};
 use crate::cli::{self, RegressArgs};
+use crate::clock::Stopwatch;
 use crate::error::Error;
 use crate::interrupt::{self, Interruption};
 use crate::json;
+use crate::junit::{self, Junit};
 use crate::out::progress::Progress;
+use crate::out::sinks;
 use crate::out::style::{GREEN, RED, styled};
 use crate::status::Status;
+
+const SUITE: &str = "regress";
 
 /// One expectation of one file.
 struct Case<'a> {
@@ -45,7 +50,9 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
         .map(read)
         .collect::<Result<Vec<_>, _>>()?;
     let cases = cases(&files)?;
-    let (json, mut out) = args.json.open()?;
+    let ([json, junit], mut out) = sinks([&args.json.path, &args.junit.path])?;
+    let mut junit = junit.map(Junit::new);
+    let clock = Stopwatch::start();
 
     let mut report = JsonReport {
         skipped: file::print_skipped(&mut out, &listing.skipped)?,
@@ -75,6 +82,7 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
             report.passed += u64::from(missed.is_empty());
             let mut text = result_of_file(case, &missed, &idle);
             text.extend(replayed.warnings.iter().map(|it| format!("\n     {it}")));
+            add_file(&mut junit, case.path, &missed, &text);
             report.idle_steps.append(&mut idle);
             report.failures.append(&mut missed);
             match progress.suspend(|| writeln!(out, "{text}")) {
@@ -91,7 +99,9 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
         let case = ends
             .nth(report.files as usize)
             .expect("its file is unfinished");
-        writeln!(out, "{}", result_of_file(case, &missed, &idle))?;
+        let text = result_of_file(case, &missed, &idle);
+        add_file(&mut junit, case.path, &missed, &text);
+        writeln!(out, "{text}")?;
         report.files += 1;
         report.failures.append(&mut missed);
     }
@@ -109,7 +119,23 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
     )?;
     report.interruption = Interruption::print(&mut out, files.len() as u64 - report.files, "file")?;
     json::write(json, &report);
+    if let Some(mut junit) = junit {
+        for path in &report.skipped {
+            junit.add(SUITE, path, junit::skipped("not a seed file or a plan"));
+        }
+        report.interruption.add_to(&mut junit, SUITE);
+        junit.write(json::seconds(clock.elapsed()));
+    }
     Ok(Status::broken_if(!report.failures.is_empty()))
+}
+
+fn add_file(junit: &mut Option<Junit>, path: &Path, missed: &[Missed], shown: &str) {
+    let Some(junit) = junit else { return };
+    let status = missed.first().map_or_else(junit::passed, |first| {
+        let message = format!("expected {}, got {}", first.expected, first.got);
+        junit::failure("unexpected verdict", &message, shown)
+    });
+    junit.add(SUITE, &path.to_string_lossy(), status);
 }
 
 /// What `--json` writes.
