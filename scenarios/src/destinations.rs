@@ -11,7 +11,9 @@ use afterimage_disk::recording;
 use afterimage_sim::__private::atomic::{links_from, parent_of};
 use afterimage_sim::__private::plans;
 
-use crate::cli::{Command, CrashCheckArgs, JsonOption, LogCommand, LogRepairArgs, SearchArgs};
+use crate::cli::{
+    Command, CrashCheckArgs, JsonOption, KeepArgs, LogCommand, LogRepairArgs, SearchArgs,
+};
 use crate::cluster;
 use crate::error::Error;
 use crate::out::is_descriptor;
@@ -99,6 +101,11 @@ impl<'a> Files<'a> {
                     self.output("--out", &args.out);
                 }
             }
+            Command::Keep(args) => self.keep(args),
+            Command::Renew(args) => {
+                let plans = args.files.iter().flat_map(|path| plans_in(path, 0));
+                self.report(&args.json, plans);
+            }
             Command::Merge(args) => {
                 self.report(&args.json, args.files.clone());
                 self.output("--junit", &args.junit.path);
@@ -126,8 +133,6 @@ impl<'a> Files<'a> {
                 self.surroundings.push(log.dir.clone());
             }
             Command::Kill(_)
-            | Command::Keep(_)
-            | Command::Renew(_)
             | Command::List(_)
             | Command::Completions(_)
             | Command::Man(_)
@@ -143,6 +148,17 @@ impl<'a> Files<'a> {
     fn report(&mut self, json: &'a JsonOption, inputs: impl IntoIterator<Item = PathBuf>) {
         self.output("--json", &json.path);
         self.inputs.extend(inputs);
+    }
+
+    fn keep(&mut self, args: &'a KeepArgs) {
+        self.report(&args.json, plans_in(&args.dir, 0));
+        if args.seed_or_file == "-" {
+            self.inputs.push("/dev/stdin".into());
+        } else if let Ok(source) = args.seed_or_file.parse() {
+            for file in file_of(&source).iter().chain(&args.cluster.file) {
+                self.inputs.extend(cluster::inputs(file));
+            }
+        }
     }
 
     fn search(&mut self, search: &'a SearchArgs, checks: &CrashCheckArgs) {

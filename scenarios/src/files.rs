@@ -17,6 +17,11 @@ pub fn prepare_dir(dir: &Path) -> Result<(), Error> {
     atomic::prepare_dir(dir).map_err(Error::io("write to", dir))
 }
 
+/// Whether an `--out` that may be a file names a directory instead.
+pub fn names_a_dir(path: &Path) -> bool {
+    path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/")
+}
+
 /// A crash or an error leaves the old text or the new one.
 pub fn write(path: &Path, text: &impl ToString) -> Result<(), Error> {
     Replacement::of(path, text.to_string().as_bytes())

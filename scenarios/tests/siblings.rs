@@ -114,3 +114,91 @@ fn a_junit_report_overwrites_no_input_or_other_report() {
         shell.refuses(line, "--junit");
     }
 }
+
+const FAILING_SEED: &str = "1 --scenario store --mutant ack-before-sync";
+
+#[test]
+fn shrink_takes_a_profile() {
+    let shell = Shell::new();
+    shell.text(
+        &format!("shrink {FAILING_SEED} --profile xfs --budget 1 -o a.toml"),
+        0,
+    );
+    assert!(shell.read("a.toml").contains("profile=xfs"));
+    let report = shell.json(
+        "shrink a.toml --profile posix-worst --budget 1 -o b.toml",
+        0,
+    );
+    assert_eq!(report["mutant"], "ack-before-sync");
+    assert!(!shell.read("b.toml").contains("profile=xfs"));
+    shell.text("regress .", 0);
+}
+
+#[test]
+fn out_names_a_directory_for_plans() {
+    let shell = with_inputs();
+    for (command, dir, status) in [
+        ("replay", "replayed", 1),
+        ("shrink --budget 1", "new/", 0),
+        ("shrink --budget 1", "plans", 0),
+        ("keep --budget 1", "kept", 0),
+    ] {
+        let report = shell.json(&format!("{command} {FAILING_SEED} -o {dir}"), status);
+        let file = shell.path(report["file"].as_str().unwrap());
+        assert!(
+            file.is_file() && file.parent() == Some(&*shell.path(dir)),
+            "{report}"
+        );
+    }
+    assert!(!shell.path("target").exists());
+}
+
+#[test]
+fn out_names_a_directory_for_a_programs_files() {
+    require!(recorder());
+    let shell = with_inputs();
+    let test = "afterimage test --check inputs/check --level 1 --out found";
+    shell.sh(&format!("{test} --max-findings 1 inputs/save : :"), 1);
+    shell.sh(
+        &format!("{test} --faults io-error@write1 inputs/save sync sync"),
+        1,
+    );
+    shell.text("record -o saved/ inputs/save : :", 0);
+    shell.sh(
+        "afterimage replay saved/*.rec --crash 1 --out left; ls -d left found/*.rec",
+        0,
+    );
+    assert!(!shell.path("target").exists());
+    shell.refuses("test --out inputs/check true", "cannot write");
+    shell.refuses("replay a.rec --crash 1", "--into");
+    shell.refuses("replay a.rec --crash 1 --into a --out b", "cannot be used");
+}
+
+#[test]
+fn keep_and_renew_have_json_reports() {
+    let shell = with_inputs();
+    let keep = "keep seeds/store.toml --mutant ack-before-sync --budget 1 --dir kept";
+    let first = shell.json(keep, 0);
+    let again = shell.json(keep, 0);
+    assert!(first["new"] == true && again["new"] == false);
+    assert_eq!(first["file"], again["file"]);
+    let report = shell.json("renew kept inputs/idle.plan", 1);
+    assert_eq!(report["files"][0]["file"], first["file"]);
+    assert!(report["files"][0]["passes"] == true && report["files"][1]["passes"] == false);
+    for command in [keep, "keep 1", "renew seeds"] {
+        shell.refuses(&format!("{command} --json seeds/store.toml"), "--json");
+    }
+    shell.put("log", &format!("sim replay {FAILING_SEED} --json of-log"));
+    shell.sh(
+        "afterimage keep - --budget 1 --json own < log; test -e own -a ! -e of-log",
+        0,
+    );
+}
+
+#[test]
+fn mutants_takes_the_options_of_a_campaign() {
+    let bug = afterimage_sim::mutants::find("misses-newer-term").unwrap();
+    assert!(bug.seeds > 1, "the default first seed would catch it too");
+    let line = format!("mutants --mutant {} --first-seed {}", bug.name, bug.seeds);
+    assert_eq!(Shell::new().json(&line, 0)["mutants"][0]["seeds"], 1);
+}

@@ -46,7 +46,7 @@ pub struct ClusterArgs {
     #[arg(long, value_name = "K/N")]
     pub shard: Option<Shard>,
     /// Directory for the seed files and HTML reports of failures
-    #[arg(long, value_name = "DIR", default_value = "target/afterimage")]
+    #[arg(short, long, value_name = "DIR", default_value = "target/afterimage")]
     pub out: PathBuf,
     #[command(flatten)]
     pub json: JsonOption,

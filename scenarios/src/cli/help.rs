@@ -35,7 +35,7 @@ const OPTION_GROUPS: [(&str, &str); 6] = [
         "Time and resources",
         "time jobs resume shard max-findings max-memory max-data max-unsynced",
     ),
-    ("The report", "verbose html json junit require-complete"),
+    ("The report", "verbose html json junit out require-complete"),
 ];
 
 /// A command shows the examples that begin with its name. They name no scenario and no seeded bug,

@@ -40,8 +40,8 @@ pub struct TestArgs {
 
 #[derive(Debug, Args)]
 pub struct RecordArgs {
-    /// Save the recording to this file
-    #[arg(short, long, value_name = "FILE")]
+    /// Save the recording to this file, or in this directory
+    #[arg(short, long, value_name = "FILE|DIR/")]
     pub out: PathBuf,
     /// Shell command that prepares the directory; its files count as durable
     #[arg(long, value_name = "CMD")]
@@ -87,9 +87,6 @@ pub struct ExploreArgs {
     pub plain: bool,
     #[command(flatten)]
     pub planted: MutantOption,
-    /// Directory for the plans that reproduce a workload's violations
-    #[arg(long, value_name = "DIR", default_value = "target/afterimage")]
-    pub out: PathBuf,
 }
 
 /// How the files of a program are checked after a crash.
@@ -182,4 +179,7 @@ pub struct SearchArgs {
     pub json: JsonOption,
     #[command(flatten)]
     pub junit: JunitOption,
+    /// Directory for the files that reproduce a finding or resume the search
+    #[arg(short, long, value_name = "DIR", default_value = "target/afterimage")]
+    pub out: PathBuf,
 }

@@ -8,7 +8,7 @@ use afterimage_disk::disk::Profile;
 use afterimage_disk::explain::Crash;
 use afterimage_disk::shard::Shard;
 use afterimage_sim::mutants::MutantInfo;
-use clap::Args;
+use clap::{ArgGroup, Args};
 
 use super::options::{
     JsonOption, JunitOption, MutantOption, duration, job_numbers, known_bugs, mutant_names,
@@ -69,7 +69,7 @@ pub struct RunArgs {
     #[arg(long, value_name = "DIR")]
     pub corpus: Option<PathBuf>,
     /// Directory for the seed files and HTML reports of failures
-    #[arg(long, value_name = "DIR", default_value = "target/afterimage")]
+    #[arg(short, long, value_name = "DIR", default_value = "target/afterimage")]
     pub out: PathBuf,
     #[command(flatten)]
     pub json: JsonOption,
@@ -78,16 +78,21 @@ pub struct RunArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("destination").args(["into", "out"])))]
 pub struct ReplayArgs {
     /// A file (if it exists, or contains `/` or `.`), or a seed: a number, or a string to hash
     pub seed_or_file: SeedOrFile,
     /// For a recording: the ID of the crash to write out, as printed in the report
-    #[arg(long, value_name = "ID", requires = "into", conflicts_with_all = [
+    #[arg(long, value_name = "ID", requires = "destination", conflicts_with_all = [
         "scenario", "profile", "mutant", "trace", "html", "events", "perfetto", "history", "json", "cluster"])]
     pub crash: Option<Crash>,
     /// New directory for the files that the crash leaves
     #[arg(long, value_name = "DIR", requires = "crash")]
     pub into: Option<PathBuf>,
+    /// Directory for the seed file of a failing seed [default: target/afterimage]. With --crash,
+    /// the same as --into
+    #[arg(short, long, value_name = "DIR")]
+    pub out: Option<PathBuf>,
     /// For a recording: the directories that are disks of their own [default: the recording's]
     #[arg(long = "disk", value_name = "DIR", requires = "crash")]
     pub disks: Vec<PathBuf>,
@@ -131,11 +136,14 @@ pub struct ShrinkArgs {
     pub scenario: Option<String>,
     #[command(flatten)]
     pub cluster: ClusterOption,
+    /// Filesystem to simulate; ext4 means ext4-ordered [default: the file's, or posix-worst]
+    #[arg(long, value_name = "P", value_parser = profile_names())]
+    pub profile: Option<Profile>,
     /// Enable this seeded bug [default: none, or the one with which the file expects a failure]
     #[arg(long, value_name = "M", value_parser = mutant_names(), hide_possible_values = true)]
     pub mutant: Option<&'static MutantInfo>,
-    /// Output file for the shrunk plan [default: target/afterimage/NAME-shrunk.toml]
-    #[arg(short, long, value_name = "FILE")]
+    /// File or directory for the shrunk plan [default: target/afterimage/NAME-shrunk.toml]
+    #[arg(short, long, value_name = "FILE|DIR/")]
     pub out: Option<PathBuf>,
     /// Maximum number of candidate plans to try
     #[arg(long, value_name = "N", default_value = "2000",
@@ -165,7 +173,13 @@ pub struct KeepArgs {
     #[arg(long, value_name = "M", value_parser = mutant_names(), hide_possible_values = true)]
     pub mutant: Option<&'static MutantInfo>,
     /// Directory of the regression tests
-    #[arg(long, value_name = "DIR", default_value = "seeds")]
+    #[arg(
+        short = 'o',
+        long = "out",
+        visible_alias = "dir",
+        value_name = "DIR",
+        default_value = "seeds"
+    )]
     pub dir: PathBuf,
     /// Maximum number of candidate plans to try while shrinking
     #[arg(long, value_name = "N", default_value = "2000",
@@ -174,6 +188,8 @@ pub struct KeepArgs {
     /// Number of candidate plans to run in parallel [default: one per core]
     #[arg(long, value_name = "J", value_parser = job_numbers())]
     pub jobs: Option<usize>,
+    #[command(flatten)]
+    pub json: JsonOption,
 }
 
 #[derive(Debug, Args)]
@@ -206,16 +222,22 @@ pub struct RenewArgs {
     /// Number of plans to run in parallel [default: one per core]
     #[arg(long, value_name = "J", value_parser = job_numbers())]
     pub jobs: Option<usize>,
+    #[command(flatten)]
+    pub json: JsonOption,
 }
 
 #[derive(Debug, Args)]
 pub struct MutantsArgs {
     /// Test only this seeded bug; can be repeated (see `list mutants`)
-    #[arg(long, value_name = "NAME", value_parser = known_bugs(), hide_possible_values = true)]
+    #[arg(long, value_name = "NAME", value_parser = known_bugs(), hide_possible_values = true,
+          visible_alias = "mutant")]
     pub only: Vec<String>,
     /// Number of seeds after which a bug has survived [default: 2000, more for rare bugs]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub seeds: Option<u64>,
+    /// First seed: a number, or any other string, which is hashed
+    #[arg(long, value_name = "S", default_value = "1")]
+    pub first_seed: Seed,
     /// Filesystem to simulate; ext4 means ext4-ordered [default: posix-worst]
     #[arg(long, value_name = "P", value_parser = profile_names())]
     pub profile: Option<Profile>,

@@ -109,7 +109,7 @@ fn chosen_workloads(args: &ExploreArgs) -> Result<Vec<(&'static NamedPlan, Plan)
 fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
     let search = &args.search;
     let ([json, junit], mut out) = sinks([&search.json.path, &search.junit.path])?;
-    files::prepare_dir(&args.out)?;
+    files::prepare_dir(&search.out)?;
     let mutant = args.planted.mutant;
     let profile = search.profile.unwrap_or_default();
     let level = search.level.unwrap_or(Level::Torn);
@@ -227,7 +227,7 @@ fn save_violation(
         invariant: found.violation.invariant.name().to_owned(),
         rule: Some(rule_of(found, mutant).to_string()),
         crash_point: found.crash_point(),
-        file: files::attach(&args.out.join(name), &file).unwrap_or_default(),
+        file: files::attach(&args.search.out.join(name), &file).unwrap_or_default(),
         detail: found.violation.detail.clone(),
         replayed: found.replayed.to_string(),
     }

@@ -18,8 +18,6 @@ use crate::cli::{self, MutantsArgs};
 use crate::error::Error;
 use crate::interrupt;
 
-/// The first seed, the same for every bug.
-const FIRST_SEED: u64 = 1;
 /// By default, a bug has survived if at least this many seeds did not catch it.
 const SEEDS: u64 = 2000;
 /// The maximum number of crashes in a row.
@@ -107,7 +105,7 @@ pub fn by_running(args: &MutantsArgs, mutant: &'static MutantInfo) -> Result<Hun
             scenario => vec![scenario],
         },
         shares: Shares::equal(1),
-        first_seed: FIRST_SEED,
+        first_seed: args.first_seed.value(),
         // `mutant.seeds` is how many it took when the bug was catalogued. It may take more now.
         rounds: Some(args.seeds.unwrap_or(SEEDS.max(2 * mutant.seeds))),
         time: None,

@@ -11,7 +11,6 @@ use afterimage_recorder::{Backend, Limits, Program, TestReport, lay_out_without_
 use super::{if_saved, plain_name, save_under_own_name};
 use crate::cli::shell_word;
 use crate::error::Error;
-use crate::files::DEFAULT_DIR;
 
 /// The program of a recording. A recording has no setup command, so its initial files are copied
 /// from the returned directory.
@@ -36,14 +35,14 @@ pub fn program_of(recording: &Recording, limits: Limits) -> Result<(Program, Scr
 }
 
 /// Saves the recordings of the findings that have a state.
-pub fn save(report: &mut TestReport, runs: &[Recording]) {
+pub fn save(report: &mut TestReport, runs: &[Recording], dir: &Path) {
     let Some(faults) = &mut report.io_faults else {
         return;
     };
     let findings = faults.findings.iter_mut().zip(runs);
     for (finding, run) in findings.filter(|(finding, _)| finding.crash.is_some()) {
         let command: Vec<_> = run.command.iter().map(Into::into).collect();
-        let stem = Path::new(DEFAULT_DIR).join(plain_name(&command) + ".fault");
+        let stem = dir.join(plain_name(&command) + ".fault");
         let Some(file) = if_saved(save_under_own_name(run, &stem)) else {
             break;
         };

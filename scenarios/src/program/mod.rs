@@ -28,7 +28,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cli::{ExploreArgs, RecordArgs, TestArgs};
 use crate::error::Error;
-use crate::files::DEFAULT_DIR;
+use crate::files;
 use crate::interrupt;
 use crate::out::Sink;
 use crate::status::Status;
@@ -77,7 +77,7 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
         if let Some(file) = saved {
             return Ok(file.clone());
         }
-        let stem = Path::new(DEFAULT_DIR).join(plain_name(&args.program));
+        let stem = args.search.out.join(plain_name(&args.program));
         let file = save_under_own_name(&recording, &stem)?;
         trust::remember(&file);
         Ok(file)
@@ -85,7 +85,12 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
 }
 
 pub fn record(args: &RecordArgs) -> Result<Status, Error> {
-    let sink = Sink::file(&args.out)?;
+    let sink = if files::names_a_dir(&args.out) {
+        files::prepare_dir(&args.out)?;
+        None
+    } else {
+        Some(Sink::file(&args.out)?)
+    };
     let test = settings::program(&args.program, &args.copy, &args.storage)
         .with(&args.setup, Test::setup)
         .with(args.recorder.backend, Test::recorder);
@@ -93,9 +98,11 @@ pub fn record(args: &RecordArgs) -> Result<Status, Error> {
         Ok(recording) => recording,
         Err(status) => return Ok(status),
     };
-    let file = &args.out;
-    sink.save(&recording)?;
-    trust::remember(file);
+    let file = match sink {
+        Some(sink) => sink.save(&recording).map(|()| args.out.clone())?,
+        None => save_under_own_name(&recording, &args.out.join(plain_name(&args.program)))?,
+    };
+    trust::remember(&file);
     crate::out::note(&format!("{}: {}", file.display(), size(&recording)));
     Ok(Status::Ok)
 }
@@ -134,7 +141,7 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
         }
         // A crash ID means a state of these disks, so it needs a recording that has them.
         let name = plain_name(&[file.with_extension("").into()]);
-        save_under_own_name(&recording, &Path::new(DEFAULT_DIR).join(name))
+        save_under_own_name(&recording, &args.search.out.join(name))
     })
 }
 

@@ -2,7 +2,7 @@
 //! those refer.
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use afterimage_disk::lines::safe_for_logs;
@@ -16,6 +16,7 @@ use super::resume::{Definition, ResumeFile};
 use super::{faults, if_saved, save_under_own_name};
 use crate::cli::{self, CrashCheckArgs, SearchArgs};
 use crate::error::Error;
+use crate::files::{self, DEFAULT_DIR};
 use crate::interrupt;
 use crate::junit::Junit;
 use crate::out::progress::Progress;
@@ -33,6 +34,10 @@ pub(super) struct Outputs {
 
 impl Outputs {
     pub fn open(args: &SearchArgs) -> Result<Self, Error> {
+        // The default is made only when needed, so that a test can run in a read-only directory.
+        if args.out != Path::new(DEFAULT_DIR) {
+            files::prepare_dir(&args.out)?;
+        }
         let ([json, junit, page], out) = sinks([&args.json.path, &args.junit.path, &args.html])?;
         Ok(Outputs {
             json,
@@ -93,7 +98,7 @@ impl Reporter<'_> {
                 .leave_out("the rest of the search, which a signal interrupted".to_owned());
         }
         self.save(&mut result, ensure_saved);
-        faults::save(&mut result.report, &fault_runs);
+        faults::save(&mut result.report, &fault_runs, &args.out);
         let report = &result.report;
         write!(
             outputs.out,
@@ -139,7 +144,7 @@ impl Reporter<'_> {
         let recovery = recovery.map(|it| save_under_own_name(&it.recording, &stem));
         report.recovery_file = recovery.and_then(if_saved).map(text);
         if let Some(search) = result.resume.take().filter(|_| !report.complete) {
-            match ResumeFile::save(search, self.recording, &file, self.options) {
+            match ResumeFile::save(search, self.recording, &file, self.options, &self.args.out) {
                 Ok(path) => report.resume_file = Some(text(path)),
                 // The verdict stands without it.
                 Err(error) => {

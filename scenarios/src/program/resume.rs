@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::named_files::named_files;
 use crate::cli::{CrashCheckArgs, OldOrNewArgs, SearchArgs, TestArgs};
 use crate::error::Error;
-use crate::files::{self, DEFAULT_DIR};
+use crate::files;
 use crate::json::hex;
 
 const FORMAT: u32 = 1;
@@ -154,6 +154,7 @@ impl ResumeFile {
         recording: &Recording,
         recording_file: &Path,
         options: &Definition,
+        dir: &Path,
     ) -> Result<PathBuf, Error> {
         let file = ResumeFile {
             resume: FORMAT,
@@ -166,7 +167,7 @@ impl ResumeFile {
         let text =
             serde_json::to_string(&file).map_err(|error| Error::in_file(recording_file, error))?;
         // Named by its contents: shards and other checks of one recording each have their own.
-        let path = Path::new(DEFAULT_DIR).join(format!("{:016x}.resume", xxh3_64(text.as_bytes())));
+        let path = dir.join(format!("{:016x}.resume", xxh3_64(text.as_bytes())));
         files::write(&path, &text)?;
         Ok(path)
     }

@@ -33,7 +33,7 @@ use crate::seed::{self, PACKED_PREFIX, Seed, SeedOrFile};
 use crate::status::Status;
 
 pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
-    if let (Some(crash), Some(into)) = (&args.crash, &args.into) {
+    if let (Some(crash), Some(into)) = (&args.crash, args.into.as_ref().or(args.out.as_ref())) {
         return program::replay(
             &args.seed_or_file,
             &args.disks,
@@ -57,8 +57,9 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         &args.events,
         &args.perfetto,
     ])?;
+    let dir = args.out.as_deref().unwrap_or(Path::new(DEFAULT_DIR));
     if loaded.file.is_none() {
-        files::prepare_dir(Path::new(DEFAULT_DIR))?;
+        files::prepare_dir(dir)?;
     }
 
     // Trace even without `--trace`: the explanation of a failure needs the events.
@@ -79,7 +80,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     let has_failed = matches!(report.verdict, Verdict::Fail(_));
     // A failing plan that has no file yet gets one, after its verdict is printed.
     let (command, mut file) = if loaded.file.is_none() && has_failed {
-        let path = Path::new(DEFAULT_DIR).join(seed::file::name(&report.resolved, mutant));
+        let path = dir.join(seed::file::name(&report.resolved, mutant));
         // The file includes the disk profile, so the command needs no `--profile`.
         (cli::replay_command(&path, mutant_name), Some(path))
     } else {

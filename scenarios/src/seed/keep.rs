@@ -13,14 +13,14 @@ use afterimage_sim::shrink::StopReason;
 use afterimage_sim::verdict::Verdict;
 use anstream::adapter::strip_str;
 use clap::Parser;
+use serde_json::json;
 
 use super::file;
 use super::load::load_plan;
-use crate::cli::{self, ClusterOption, KeepArgs};
+use crate::cli::{self, ClusterOption, JsonOption, KeepArgs};
 use crate::cluster::stored::placed;
 use crate::error::Error;
 use crate::files;
-use crate::out::Out;
 use crate::shrink::search::{Goal, smallest_with_progress};
 use crate::status::Status;
 
@@ -67,6 +67,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
         return Err(Error::Other(format!("{how}: nothing to keep")));
     };
     files::prepare_dir(&args.dir)?;
+    let (sink, mut out) = args.json.open()?;
     // If the plan passes without the planted bug (`mutant`), the shrunk plan must do so too.
     // `goal.others` lists such further runs, each as (planted bug, verdict).
     let passes =
@@ -108,13 +109,28 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
             .map(|it| (*it).to_owned())
             .collect();
     }
-    let mut out = Out::stdout();
+    let rule = smallest.report.rule().unwrap_or(invariant.into());
+    let write_report = |path: &Path, is_new: bool| {
+        let report = json!({
+            "file": path.to_string_lossy(),
+            "new": is_new,
+            "scenario": plan.scenario,
+            "mutant": mutant.map(|mutant| mutant.name),
+            "invariant": invariant.name(),
+            "rule": rule.name(),
+            "detail": detail,
+            "steps": plan.steps.len(),
+            "minimal": smallest.end == StopReason::Minimum,
+            "interrupted": smallest.end == StopReason::Stopped,
+        });
+        crate::json::write(sink, &report);
+    };
     if let Some(known) = find_duplicate(&args.dir, &file)? {
         writeln!(out, "{} already has this plan", known.display())?;
         out.flush()?;
+        write_report(&known, false);
         return Ok(Status::Ok);
     }
-    let rule = smallest.report.rule().unwrap_or(invariant.into());
     let name = mutant.map_or(rule.name(), |mutant| mutant.name);
     let path = save(&args.dir, name, &file)?;
     let steps = plural(plan.steps.len() as u64, "step");
@@ -134,6 +150,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
         "Now describe what went wrong in the file's `about` field, for later readers."
     )?;
     out.flush()?;
+    write_report(&path, true);
     Ok(Status::Ok)
 }
 
@@ -212,6 +229,9 @@ fn from_log(log: &str, args: &KeepArgs) -> Option<KeepArgs> {
             dir: args.dir.clone(),
             budget: args.budget,
             jobs: args.jobs,
+            json: JsonOption {
+                path: args.json.path.clone(),
+            },
             // A log can't consent to its own commands.
             cluster: ClusterOption {
                 file: found.cluster.file,

@@ -22,6 +22,8 @@ pub struct LoadedPlan {
     /// The seed file's description, and the verdicts that it expects. Both are empty for a seed.
     pub about: String,
     pub expect: Vec<Expectation>,
+    /// The file's expectations instead, if `--profile` has replaced the profile that they hold for.
+    pub expect_on_own_profile: Vec<Expectation>,
     /// See [`PlanFile`].
     pub is_hand_written: bool,
 }
@@ -66,6 +68,7 @@ pub fn load_plan(
                 file: None,
                 about: String::new(),
                 expect: Vec::new(),
+                expect_on_own_profile: Vec::new(),
                 is_hand_written: false,
             });
         }
@@ -76,10 +79,11 @@ pub fn load_plan(
             asked: asked.to_owned(),
         });
     }
+    let mut expect_on_own_profile = Vec::new();
     if let Some(other) = profile.filter(|asked| *asked != file.plan.disk.profile) {
         file.plan.disk.profile = other;
         // The expected verdicts hold only for the file's own profile.
-        file.expect.clear();
+        expect_on_own_profile.append(&mut file.expect);
     }
     Ok(LoadedPlan {
         seed: Seed::Number(file.plan.seed),
@@ -87,6 +91,7 @@ pub fn load_plan(
         file: path,
         about: file.about,
         expect: file.expect,
+        expect_on_own_profile,
         is_hand_written,
     })
 }

@@ -14,6 +14,7 @@ use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::run::RunOptions;
 use afterimage_sim::runner::pool;
 use afterimage_sim::verdict::Verdict;
+use serde::Serialize;
 
 use super::file::{self, PlanFile};
 use super::load::draw;
@@ -22,7 +23,6 @@ use super::regress::Replayed;
 use crate::cli::{self, RenewArgs};
 use crate::error::Error;
 use crate::interrupt::{self, Interruption};
-use crate::out::Out;
 use crate::out::progress::Progress;
 use crate::shrink::search::{Goal, smallest_with_progress};
 use crate::status::Status;
@@ -32,26 +32,51 @@ const NEW_EVERY: u64 = 8;
 const SHRINK_RUNS_MAX: u64 = 500;
 
 pub fn renew(args: &RenewArgs) -> Result<Status, Error> {
-    let (mut out, mut is_any_left) = (Out::stdout(), false);
+    let (json, mut out) = args.json.open()?;
+    let mut report = JsonReport::default();
     // A malformed file is reported before any other one is changed.
     let mut files = Vec::new();
     for path in &args.files {
         let listing = file::list(path)?;
-        file::print_skipped(&mut out, &listing.skipped)?;
+        let skipped = file::print_skipped(&mut out, &listing.skipped)?;
+        report.skipped.extend(skipped);
         for path in listing.plans {
             files.push((file::read(&path, None, args.trust.consent())?, path));
         }
     }
-    let mut left = files.len() as u64;
     for (file, path) in files.iter().take_while(|_| !interrupt::requested()) {
         let result = renew_file(file, path, args)?;
-        is_any_left |= result.is_err();
+        let passes = result.is_ok();
         let (Ok(text) | Err(text)) = result;
         writeln!(out, "{}: {text}", path.display())?;
-        left -= 1;
+        report.files.push(FileResult {
+            file: path.to_string_lossy().into_owned(),
+            passes,
+            detail: text,
+        });
     }
-    Interruption::print(&mut out, left, "file")?;
-    Ok(Status::broken_if(is_any_left))
+    let not_run = (files.len() - report.files.len()) as u64;
+    report.interruption = Interruption::print(&mut out, not_run, "file")?;
+    crate::json::write(json, &report);
+    Ok(Status::broken_if(
+        report.files.iter().any(|file| !file.passes),
+    ))
+}
+
+#[derive(Default, Serialize)]
+struct JsonReport {
+    files: Vec<FileResult>,
+    skipped: Vec<String>,
+    #[serde(flatten)]
+    interruption: Interruption,
+}
+
+#[derive(Serialize)]
+struct FileResult {
+    file: String,
+    /// Whether the file now meets its expectations.
+    passes: bool,
+    detail: String,
 }
 
 /// Says that no plan was found that does `what`.

@@ -21,7 +21,7 @@ use crate::cli::{self, ShrinkArgs};
 use crate::clock::Stopwatch;
 use crate::cluster::stored::placed;
 use crate::error::Error;
-use crate::files::DEFAULT_DIR;
+use crate::files::{DEFAULT_DIR, names_a_dir};
 use crate::json;
 use crate::out::style::{RED, styled};
 use crate::out::{Out, Sink, note};
@@ -33,14 +33,15 @@ pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
     let loaded = load_plan(
         &args.seed_or_file,
         args.scenario.as_deref(),
-        None,
+        args.profile,
         &args.cluster,
     )?;
     let (json, mut out) = args.json.open()?;
     let (goal, failed) = choose_goal(&loaded, args.mutant)?;
     let path = match &args.out {
+        Some(dir) if names_a_dir(dir) => path_in(dir, &loaded, goal.mutant),
         Some(path) => path.clone(),
-        None => default_path(&loaded, goal.mutant),
+        None => path_in(Path::new(DEFAULT_DIR), &loaded, goal.mutant),
     };
     let sink = Sink::file(&path)?;
 
@@ -113,8 +114,11 @@ fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, Outcome), Er
     }
     let mut suspects = vec![asked];
     if asked.is_none() {
-        let fails = |(_, verdict): &&(Mutant, Verdict)| matches!(verdict, Verdict::Fail(_));
-        suspects.extend(expected.iter().filter(fails).map(|(mutant, _)| *mutant));
+        for expectation in loaded.expect.iter().chain(&loaded.expect_on_own_profile) {
+            if matches!(expectation.verdict, Verdict::Fail(_)) {
+                suspects.push(expected_mutant(expectation)?);
+            }
+        }
     }
     let runner = Runner::new(None);
     let mut how = String::new();
@@ -170,8 +174,7 @@ fn is_met(runner: &Runner, plan: &Plan, (mutant, verdict): (Mutant, Verdict)) ->
     got == verdict
 }
 
-fn default_path(loaded: &LoadedPlan, mutant: Mutant) -> PathBuf {
-    let dir = Path::new(DEFAULT_DIR);
+fn path_in(dir: &Path, loaded: &LoadedPlan, mutant: Mutant) -> PathBuf {
     let name = match loaded.file.as_deref().and_then(Path::file_name) {
         Some(name) => dir.join(name),
         None => dir.join(seed::file::name(&loaded.plan, mutant)),
