@@ -6,24 +6,36 @@ use clap::{Command, CommandFactory};
 use super::Cli;
 
 /// The headings of the top-level help, each with its commands.
-const GROUPS: [(&str, &[&str]); 4] = [
+const GROUPS: [(&str, &[&str]); 5] = [
     (
-        "Simulate a cluster or a store",
-        &[
-            "run", "cluster", "replay", "shrink", "keep", "regress", "renew", "mutants", "check",
-            "merge",
-        ],
+        "Test a program, a cluster of servers or a protocol",
+        &["test", "cluster", "run"],
     ),
     (
-        "Crash-test a program",
-        &["test", "record", "explore", "kill"],
+        "Work on a failure",
+        &["replay", "shrink", "keep", "regress"],
     ),
-    ("Inspect a log", &["log"]),
-    ("Other", &["list", "litmus", "completions", "man"]),
+    (
+        "Run one step of a test",
+        &["record", "explore", "kill", "check", "merge"],
+    ),
+    ("Reference", &["list", "completions", "man"]),
+    (
+        "Afterimage's own engine and tests",
+        &["log", "mutants", "renew", "litmus"],
+    ),
 ];
 
-/// The headings in the help of `test` and `explore`, each with its options in order.
-const OPTION_GROUPS: [(&str, &str); 6] = [
+/// The headings in a command's help, each with its options in order.
+type OptionGroups = &'static [(&'static str, &'static str)];
+
+const OPTION_GROUPS: [(&str, OptionGroups); 3] = [
+    ("test", GROUPS_OF_TEST),
+    ("explore", GROUPS_OF_EXPLORE),
+    ("replay", GROUPS_OF_REPLAY),
+];
+
+const GROUPS_OF_TEST: OptionGroups = &[
     ("The program's files", "copy setup disk recorder"),
     ("The check (choose one)", "observe old-or-new check server"),
     (
@@ -36,6 +48,40 @@ const OPTION_GROUPS: [(&str, &str); 6] = [
         "time jobs resume shard max-findings max-memory max-data max-unsynced",
     ),
     ("The report", "verbose html json junit out require-complete"),
+];
+
+const GROUPS_OF_EXPLORE: OptionGroups = &[
+    (
+        "For any input",
+        "profile level depth time jobs shard json junit out require-complete",
+    ),
+    (
+        "For a recording, the check (choose one)",
+        "observe old-or-new check server",
+    ),
+    (
+        "For a recording, adjusting the check",
+        "in-between allow-backups caches integrity known check-limit private-network",
+    ),
+    (
+        "For a recording, the search",
+        "faults disk trust-recording resume max-findings max-memory max-data max-unsynced",
+    ),
+    ("For a recording, the report", "verbose html"),
+    ("For the engine's workloads", "mutant plain"),
+];
+
+const GROUPS_OF_REPLAY: OptionGroups = &[
+    (
+        "For a seed or a plan, the run",
+        "scenario cluster trust-cluster profile mutant",
+    ),
+    (
+        "For a seed or a plan, the reports",
+        "trace html json events perfetto history",
+    ),
+    ("For a recording", "crash into disk max-memory max-data"),
+    ("For any input", "out"),
 ];
 
 /// A command shows the examples that begin with its name. They name no scenario and no seeded bug,
@@ -73,7 +119,7 @@ const EXAMPLES: [&str; 38] = [
     "log repair data/raft",
     "log repair data/raft --yes",
     "list",
-    "list invariants",
+    "list rules",
     "litmus disk/tests/data/litmus.json",
     "litmus disk/tests/data/litmus.json --profile xfs",
     "completions bash > afterimage.bash",
@@ -81,9 +127,10 @@ const EXAMPLES: [&str; 38] = [
     "man target/man",
 ];
 
-const TOP_LEVEL_EXAMPLES: [&str; 2] = [
-    "run --seeds 1000",
+const TOP_LEVEL_EXAMPLES: [&str; 3] = [
     "test --check ./check.sh -- ./my-program",
+    "cluster etcd.toml --time 10m",
+    "run --seeds 1000",
 ];
 
 /// The whole command line, with its help. `program` is how the user starts it.
@@ -93,21 +140,22 @@ pub fn command(program: &str) -> Command {
     command
         .help_template(template)
         .after_help(examples(program, TOP_LEVEL_EXAMPLES))
-        .mut_subcommand("test", with_option_groups)
-        .mut_subcommand("explore", with_option_groups)
+        .mut_subcommands(with_option_groups)
         .mut_subcommands(|command| with_examples(command, program, ""))
 }
 
 /// clap orders the headings by their first option, and `mut_arg` moves an option to the end.
 fn with_option_groups(mut command: Command) -> Command {
-    for (heading, names) in OPTION_GROUPS {
+    let own = OPTION_GROUPS
+        .into_iter()
+        .find(|(name, _)| *name == command.get_name());
+    for &(heading, names) in own.into_iter().flat_map(|(_, groups)| groups) {
         for (order, name) in names.split(' ').enumerate() {
             let option = command
                 .get_arguments()
                 .find(|it| it.get_long() == Some(name));
-            if let Some(id) = option.map(|option| option.get_id().clone()) {
-                command = command.mut_arg(id, |it| it.help_heading(heading).display_order(order));
-            }
+            let id = option.expect("an option of the command").get_id().clone();
+            command = command.mut_arg(id, |it| it.help_heading(heading).display_order(order));
         }
     }
     command
@@ -186,11 +234,28 @@ mod tests {
     }
 
     #[test]
-    fn each_option_of_test_is_in_a_group() {
+    fn a_command_with_groups_has_each_option_in_one() {
         let command = command("afterimage");
-        for option in command.find_subcommand("test").unwrap().get_arguments() {
-            let is_grouped = option.get_help_heading().is_some();
-            assert_eq!(is_grouped, !option.is_positional(), "{}", option.get_id());
+        for (name, _) in OPTION_GROUPS {
+            for option in command.find_subcommand(name).unwrap().get_arguments() {
+                let is_grouped = option.get_help_heading().is_some();
+                assert_eq!(
+                    is_grouped,
+                    !option.is_positional(),
+                    "{name} {}",
+                    option.get_id()
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn each_out_has_the_same_short_form() {
+        for command in Cli::command().get_subcommands() {
+            for option in command.get_arguments() {
+                let is_out = option.get_long() == Some("out");
+                assert_eq!(option.get_short() == Some('o'), is_out, "{command}");
+            }
         }
     }
 

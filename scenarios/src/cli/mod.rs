@@ -62,13 +62,13 @@ pub enum Command {
     Run(RunArgs),
     /// Run unmodified servers and clients under simulated faults
     Cluster(ClusterArgs),
-    /// Combine the JSON reports of the shards of `run`, `test` or `explore`
+    /// Combine the JSON reports of the shards of `run`, `cluster`, `test` or `explore`
     Merge(MergeArgs),
     /// Replay a seed or a plan, or write out a recording's files after a crash
     Replay(ReplayArgs),
     /// Check the crash states of a recording or of the engine's workloads
     Explore(ExploreArgs),
-    /// Reduce a failure to a minimal plan that violates the same invariant
+    /// Reduce a failure to a minimal plan that breaks the same rule
     Shrink(ShrinkArgs),
     /// Shrink a failure and save it as a regression test
     Keep(KeepArgs),

@@ -82,7 +82,7 @@ pub struct RunArgs {
 pub struct ReplayArgs {
     /// A file (if it exists, or contains `/` or `.`), or a seed: a number, or a string to hash
     pub seed_or_file: SeedOrFile,
-    /// For a recording: the ID of the crash to write out, as printed in the report
+    /// The ID of the crash to write out, as printed in the report
     #[arg(long, value_name = "ID", requires = "destination", conflicts_with_all = [
         "scenario", "profile", "mutant", "trace", "html", "events", "perfetto", "history", "json", "cluster"])]
     pub crash: Option<Crash>,
@@ -93,7 +93,7 @@ pub struct ReplayArgs {
     /// the same as --into
     #[arg(short, long, value_name = "DIR")]
     pub out: Option<PathBuf>,
-    /// For a recording: the directories that are disks of their own [default: the recording's]
+    /// The directories that are disks of their own [default: the recording's]
     #[arg(long = "disk", value_name = "DIR", requires = "crash")]
     pub disks: Vec<PathBuf>,
     #[command(flatten)]
