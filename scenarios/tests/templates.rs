@@ -111,3 +111,15 @@ fn github_merges_the_corpora_of_its_shards() {
     let removed = shell.read("removed-0.txt");
     assert!(!removed.is_empty() && removed.lines().all(|file| !shell.path(file).exists()));
 }
+
+#[test]
+fn this_repository_runs_the_github_template() {
+    let below_header = |path: &str| {
+        let text = fs::read_to_string(root().join(path)).expect(path);
+        Vec::from_iter(text.lines().skip_while(|line| line.starts_with('#'))).join("\n")
+    };
+    assert_eq!(
+        below_header(".github/workflows/nightly.yml"),
+        below_header("docs/campaigns/github.yml")
+    );
+}
