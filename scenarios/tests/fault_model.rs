@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::shell::{Shell, same_fields};
 
@@ -80,15 +80,9 @@ fn a_campaign_counts_such_runs_and_tolerates_a_few() {
     let (all, merged) = (parse("all.json"), parse("merged.json"));
     same_fields(&all, &merged, "passed vacuous outside_fault_model waited");
 
-    // One more such run in place of a pass.
-    let mut shard = parse("0.json");
-    let runs = shard["outside_fault_model"].as_array_mut().expect("a list");
-    runs.push(all["outside_fault_model"][0].clone());
-    shard["passed"] = json!(shard["passed"].as_u64().expect("a count") - 1);
-    shell.put("0.json", &shard.to_string());
-    let text = shell.text("merge 0.json 1.json", 3);
-    assert!(
-        text.contains("2 seeds of repair are outside the fault model, more than 5%"),
-        "{text}"
-    );
+    // Such a run alone is a campaign that tests nothing, but a shard leaves that to `merge`.
+    let seed = &all["outside_fault_model"][0]["seed"];
+    let alone = format!("run --scenario repair --first-seed {seed}");
+    shell.text(&format!("{alone} --seeds 2 --shard 0/2"), 0);
+    shell.text(&format!("{alone} --seeds 1"), 3);
 }

@@ -1,6 +1,7 @@
 //! What the command line needs from this crate. It is not part of the API.
 
 pub use crate::abort::{note_failure, set_program_name};
+pub use crate::campaign::chance::{FALSE_ALARM_MAX, ShareLimit};
 pub use crate::idle_steps::{IdleStep, idle_steps, is_hand_written, require_effects};
 pub use crate::linear::collection::{Collection, CollectionHistory, CollectionVerdict};
 pub use crate::linear::live::DataModel;

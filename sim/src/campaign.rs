@@ -1,6 +1,7 @@
 //! Tests a cluster of your own protocol in an ordinary `#[test]`: runs many seeds, and shrinks the
 //! first failure.
 
+pub(crate) mod chance;
 mod outcome;
 mod progress;
 mod report_file;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use afterimage_disk::__private::safe_line;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::chance::ShareLimit;
 pub use self::outcome::{Campaigned, Failure};
 use self::outcome::{REPLAY, replay_command};
 use self::progress::Progress;
@@ -197,12 +199,12 @@ impl Campaign {
         self
     }
 
-    /// Runs the seeds, up to the first that fails. If none does, but no fault had an effect in one
-    /// of them, the campaign fails as vacuous. If the environment variable `AFTERIMAGE_REPLAY` is
-    /// set, runs only that seed and prints its trace.
+    /// Runs the seeds, up to the first that fails. If none does, the campaign fails as vacuous if no
+    /// fault had an effect in any seed, or if the share of such seeds is too far above 5% to be
+    /// chance. For a search, that limit is 50%.
     ///
-    /// A search fails as vacuous only if that is so in most seeds. To replay one, it runs those
-    /// before it again.
+    /// If the environment variable `AFTERIMAGE_REPLAY` is set, runs only that seed and prints its
+    /// trace. A search first runs the seeds before it again.
     ///
     /// # Panics
     ///
@@ -239,6 +241,7 @@ impl Campaign {
         let mut campaigned = Campaigned::default();
         let (mut failed, mut vacuous) = (None, Vec::new());
         let mut checked_ms = 0;
+        let mut is_any_refused = false;
         let mut progress = Progress::new(protocol.name);
         let seeds = seeds.map(|seeds| seeds.saturating_add(stored));
         let of_all = seeds.map_or(String::new(), |seeds| format!(" of {seeds}"));
@@ -250,6 +253,7 @@ impl Campaign {
             |plan, run| Ok(runner.spot_check(plan, run)),
             |run| {
                 campaigned.count(&run.report);
+                is_any_refused |= run.report.refusal.is_some();
                 checked_ms =
                     checked_ms.max(run.report.watermarks.get(CHECKED).copied().unwrap_or(0));
                 match run.verdict() {
@@ -271,10 +275,9 @@ impl Campaign {
             search
                 .save()
                 .unwrap_or_else(|error| panic!("no seed failed, but {error}"));
-            // Its plans are so short that the faults of some miss by chance.
-            if vacuous.len() as u64 * 2 <= campaigned.seeds {
-                vacuous.clear();
-            }
+        }
+        if self.tolerates(vacuous.len() as u64, campaigned.seeds, is_any_refused) {
+            vacuous.clear();
         }
         campaigned.failure = match (failed, vacuous.first()) {
             (Some(run), _) => Some(Failure {
@@ -304,6 +307,18 @@ impl Campaign {
             (None, None) => None,
         };
         campaigned
+    }
+
+    /// Whether chance explains so many vacuous seeds.
+    fn tolerates(&self, vacuous: u64, seeds: u64, is_any_refused: bool) -> bool {
+        let limit = if self.searches {
+            ShareLimit::OFTEN_VACUOUS
+        } else if is_any_refused {
+            return false;
+        } else {
+            ShareLimit::VACUOUS
+        };
+        vacuous < seeds && !limit.is_exceeded(vacuous, seeds)
     }
 
     /// Runs a single plan instead, for example the smallest one of an earlier failure. It fails
@@ -487,5 +502,21 @@ impl Campaign {
             _ => None,
         };
         campaigned
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_vacuous_seeds_that_chance_explains_are_tolerated() {
+        let usual = Campaign::new();
+        assert!(usual.tolerates(1, 2, false) && usual.tolerates(10, 100, false));
+        assert!(!usual.tolerates(1, 1, false) && !usual.tolerates(25, 100, false));
+        assert!(!usual.tolerates(1, 100, /* is_any_refused */ true));
+        let search = usual.search();
+        assert!(search.tolerates(7, 10, false));
+        assert!(!search.tolerates(10, 10, false) && !search.tolerates(1200, 2000, false));
     }
 }

@@ -3,6 +3,7 @@
 //! that reports on them.
 
 pub mod digest;
+pub mod excess;
 mod failure;
 mod github;
 pub mod junit;
@@ -24,6 +25,7 @@ use afterimage_disk::rng::hash;
 use afterimage_disk::shard::Shard;
 use afterimage_sim::__private::{Plan, ProgramCluster, Refusal, Runner, Search, SeedRun, Source};
 use afterimage_sim::mutants::MutantInfo;
+use afterimage_sim::plan::NamedPlan;
 use afterimage_sim::verdict::Verdict;
 
 use self::turns::Shares;
@@ -161,9 +163,11 @@ fn is_setup_wrong(run: &SeedRun) -> bool {
     )
 }
 
-/// Whether real programs did nothing that the run's faults could hit. No plan can rule that out.
+/// Whether the faults of a generated plan found nothing to hit, which no generator can rule out.
 fn has_missed(run: &SeedRun) -> bool {
-    run.report.resolved.programs.is_some()
-        && run.verdict() == Verdict::Vacuous
+    run.verdict() == Verdict::Vacuous
         && run.report.refusal.is_none()
+        && run.outside_fault_model().is_none()
+        && NamedPlan::story(run.scenario).is_none()
+        && NamedPlan::workload(run.scenario).is_none()
 }

@@ -13,10 +13,6 @@ use super::report::CampaignReport;
 use crate::files;
 use crate::json::Number;
 
-/// A campaign is inconclusive if more than this share of a scenario's seeds is outside the fault
-/// model. The number is rounded up, so that a single seed does not decide a small campaign.
-const PERCENT_MAX: u64 = 5;
-
 /// One such run, as the JSON report has it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct OutsideRun {
@@ -49,22 +45,6 @@ pub fn count(runs: &[OutsideRun]) -> String {
         0 => String::new(),
         count => format!(", {} outside the fault model", grouped(count)),
     }
-}
-
-/// Says which scenario has too many such runs, if one has.
-pub fn excess(report: &CampaignReport) -> Option<String> {
-    let totals = &report.totals;
-    let mut counts = report.scenarios.iter().zip(report.seeds_by_scenario());
-    counts.find_map(|(scenario, seeds)| {
-        let allowed = (seeds * PERCENT_MAX).div_ceil(100);
-        let runs = totals.outside_fault_model.iter();
-        let count = runs.filter(|run| run.scenario == *scenario).count() as u64;
-        (count > allowed).then(|| {
-            format!(
-                "{count} seeds of {scenario} are outside the fault model, more than {PERCENT_MAX}%"
-            )
-        })
-    })
 }
 
 /// Writes the HTML report of the `first` such run, with the campaign's count. Returns its path.

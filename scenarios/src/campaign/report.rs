@@ -10,11 +10,11 @@ use afterimage_sim::report::Activity;
 use afterimage_sim::verdict::Verdict;
 use serde::{Deserialize, Serialize};
 
-use super::SeedRun;
 use super::failure::Failure;
 use super::labels::{Name, Reached, Unreached};
-use super::outside::{self, OutsideRun};
+use super::outside::OutsideRun;
 use super::turns::Shares;
+use super::{SeedRun, excess};
 use crate::json::{self, Number};
 use crate::status::Status;
 
@@ -85,6 +85,9 @@ pub struct Totals {
     pub failures: Vec<Failure>,
     /// Runs in which no planned fault had an effect.
     pub vacuous: u64,
+    /// By scenario, the runs among `vacuous` whose generated faults missed by chance.
+    #[serde(default)]
+    pub without_effect: Counts,
     pub nondeterministic: u64,
     #[serde(default)]
     pub outside_fault_model: Vec<OutsideRun>,
@@ -159,14 +162,9 @@ impl Totals {
             .programs
             .as_ref()
             .filter(|_| self.passed > 0 && self.failures.is_empty())?;
-        if programs.with_writes == 0 && self.kinds.contains_key("crash") {
-            Some(
-                "the power cuts had no data to lose: store it in {data}, or leave `power-cut` out of `faults`",
-            )
-        } else {
-            (programs.without_effect > self.passed)
-                .then_some("in most runs, no fault had an effect")
-        }
+        (programs.with_writes == 0 && self.kinds.contains_key("crash")).then_some(
+            "the power cuts had no data to lose: store it in {data}, or leave `power-cut` out of `faults`",
+        )
     }
 
     /// The name and the text of each row that only the summary of real programs has.
@@ -233,6 +231,9 @@ impl Totals {
             seeds: 1,
             passed: has_passed.into(),
             vacuous: (run.verdict() == Verdict::Vacuous && outside.is_none()).into(),
+            without_effect: Counts::from_iter(
+                super::has_missed(run).then(|| (run.scenario.into(), 1)),
+            ),
             outside_fault_model: Vec::from_iter(outside.map(|cause| OutsideRun::of(run, cause))),
             waited: Counts::from_iter(waited.map(|cause| (cause.name().into(), 1))),
             nondeterministic: (run.verdict() == Verdict::Nondeterministic).into(),
@@ -256,6 +257,7 @@ impl Totals {
         self.passed += other.passed;
         self.failures.extend(other.failures);
         self.vacuous += other.vacuous;
+        add_counts(&mut self.without_effect, other.without_effect);
         self.nondeterministic += other.nondeterministic;
         self.outside_fault_model.extend(other.outside_fault_model);
         self.activity += other.activity;
@@ -288,7 +290,10 @@ impl Totals {
 
     /// The number of runs of which each makes the campaign inconclusive.
     pub fn inconclusive_runs(&self) -> u64 {
-        let by_chance = self.programs.as_ref().map_or(0, |it| it.without_effect);
+        let by_chance = match &self.programs {
+            Some(programs) => programs.without_effect,
+            None => self.without_effect.values().sum(),
+        };
         self.vacuous.saturating_sub(by_chance) + self.nondeterministic
     }
 
@@ -326,6 +331,11 @@ impl CampaignReport {
         seeds
     }
 
+    /// Whether other shards have the rest of the campaign.
+    pub fn is_a_part(&self) -> bool {
+        self.shard.as_ref().is_some_and(|runs| runs.shard.of > 1)
+    }
+
     pub fn early_end(&self) -> Option<String> {
         let error = self
             .error
@@ -353,11 +363,11 @@ impl CampaignReport {
     pub fn gaps(&self) -> Vec<String> {
         let totals = &self.totals;
         let mut gaps = Vec::from_iter(self.early_end());
-        if totals.passed == 0 && totals.failures.is_empty() {
+        if excess::lacks_a_verdict(self) {
             gaps.push("no run has passed".to_owned());
         }
         gaps.extend(totals.missed.iter().map(Unreached::to_string));
-        gaps.extend(outside::excess(self));
+        gaps.extend(excess::of_scenarios(self));
         gaps.extend(totals.gap_of_programs().map(str::to_owned));
         gaps
     }

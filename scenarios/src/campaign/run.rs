@@ -40,6 +40,8 @@ struct Tally {
     /// The scenario, verdict and text of each run that did not pass.
     not_passed: Vec<(&'static str, FailureKind, String)>,
     first_outside: Option<SeedRun>,
+    /// The command that replays the first run whose faults all missed.
+    first_vacuous: Option<String>,
     run_digests: Vec<(u64, String)>,
     digest: CampaignDigest,
     reached: Reached,
@@ -123,6 +125,9 @@ pub fn run(args: &RunArgs, cluster: Option<&'static ProgramCluster>) -> Result<S
         }
         writeln!(out, "  replay    {replay}")?;
     }
+    if let Some(replay) = tally.first_vacuous {
+        writeln!(out, "\nThe first vacuous run:\n  replay    {replay}")?;
+    }
     print_failures(&mut out, &tally.not_passed)?;
     let texts = tally.not_passed.iter().map(|(.., text)| text.clone());
     let gaps = report
@@ -174,6 +179,9 @@ impl Tally {
                 .push((run.scenario, (run.verdict(), run.report.rule()), text));
         }
         progress.advance(|| failures_so_far(&self.totals));
+        if self.first_vacuous.is_none() && super::has_missed(&run) {
+            self.first_vacuous = Some(command_for_seed(campaign, &run)?);
+        }
         if run.outside_fault_model().is_some() {
             self.first_outside.get_or_insert(run);
         }
@@ -235,7 +243,7 @@ fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> Result<String, Error>
 }
 
 /// Keeps the plan of a failing run. Returns the text to print, which is empty for
-/// a pass, and for a run outside the fault model.
+/// a pass, and for a run that proves nothing by chance.
 fn record_run(
     campaign: &Campaign,
     args: &RunArgs,
@@ -292,7 +300,7 @@ fn record_run(
 }
 
 fn failures_so_far(totals: &Totals) -> String {
-    let unproven = totals.vacuous + totals.nondeterministic;
+    let unproven = totals.inconclusive_runs();
     let mut note = format!(", {}", plural(totals.failures.len() as u64, "failure"));
     if unproven > 0 {
         note += &format!(", {unproven} inconclusive");

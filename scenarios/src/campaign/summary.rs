@@ -11,7 +11,7 @@ use anstyle::Style;
 
 use super::labels::Name;
 use super::report::{CampaignReport, Counts, Planned, Totals};
-use super::{Campaign, outside};
+use super::{Campaign, excess, outside};
 use crate::out::style::{RED, YELLOW, styled};
 
 /// The width of the column with the names of the rows.
@@ -103,7 +103,7 @@ pub fn print(
     for missed in &totals.missed {
         row(&format!("{RED}missed{RED:#}    "), &missed.to_string())?;
     }
-    if let Some(excess) = outside::excess(report) {
+    for excess in excess::of_scenarios(report) {
         row(&format!("{RED}too many{RED:#}  "), &excess)?;
     }
     row("digest", &report.digest)?;

@@ -14,7 +14,7 @@ use crate::campaign::digest::CampaignDigest;
 use crate::campaign::labels::unreached;
 use crate::campaign::report::CampaignReport;
 use crate::campaign::turns::Shares;
-use crate::campaign::{junit, outside};
+use crate::campaign::{excess, junit, outside};
 use crate::cli::MergeArgs;
 use crate::error::Error;
 use crate::json::{Number, hex};
@@ -95,7 +95,9 @@ impl Report for CampaignReport {
             digest.add(scenario, seed, run_hash.unwrap_or(0));
         }
         self.digest = hex(digest.value());
-        let reached = self.shard.as_mut().and_then(|all| all.reached.take());
+        let all = self.shard.as_mut().expect("only shards are merged");
+        all.shard = Shard::ALL;
+        let reached = all.reached.take();
         self.totals.missed = unreached(
             &reached.unwrap_or_default(),
             &self.scenarios,
@@ -151,7 +153,7 @@ fn print(report: &CampaignReport, shards: &Shards, out: &mut Out) -> Result<(), 
     if let Some(waited) = totals.waited_in_words() {
         writeln!(out, "  waited    {waited}")?;
     }
-    if let Some(excess) = outside::excess(report) {
+    for excess in excess::of_scenarios(report) {
         writeln!(out, "  too many  {excess}")?;
     }
     for (name, text) in totals.rows_of_programs() {

@@ -136,8 +136,8 @@ fn faults_that_miss_are_tolerated_only_beside_a_pass() {
     assert!(shell.read("j.xml").contains("<skipped") && !shell.read("j.xml").contains("<error"));
     shell.prints(
         "cluster toy.toml --first-seed 6 --seeds 3",
-        3,
-        &["in most runs, no fault"],
+        0,
+        &["1 passed, 0 failed, 2 vacuous", "The first vacuous run"],
     );
 }
 

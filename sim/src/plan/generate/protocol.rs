@@ -160,7 +160,7 @@ fn draw_series(plan: &mut Plan, chosen: &[Fault]) {
     };
     plan.steps = draw(&kinds, ratio(1, 1));
 
-    // One vacuous seed fails a campaign. So a seed without a fault that is sure to have an effect
+    // A vacuous seed tests nothing. So a seed without a fault that is sure to have an effect
     // gets many of the kind that is the most likely to, which is the first in `Fault`.
     let is_sure = |step: &Step| match step.action {
         Action::Kill { .. } => true,
