@@ -23,12 +23,12 @@ pub struct Scenario {
     pub about: String,
     /// Whether a campaign includes it when no scenario is named.
     pub default: bool,
-    /// The labels and spots that a campaign of at least [`ENOUGH_SEEDS`] must reach. Otherwise it
-    /// has tested too little.
+    /// The labels and spots that a campaign must reach, most of them within [`ENOUGH_SEEDS`].
+    /// Otherwise it has tested too little.
     pub required: Vec<&'static str>,
 }
 
-/// In this many seeds, every required label is reached many times.
+/// In this many seeds, all but the rarest required labels are reached many times.
 pub const ENOUGH_SEEDS: u64 = 200;
 
 /// How many seeds each scenario gets in one round of the default campaign. The search catches the
@@ -56,7 +56,7 @@ const LABELS_OF_CHANGES: [&str; 6] = [
     "leadership-transferred",
 ];
 
-/// Spots that every generated cluster scenario reaches in [`ENOUGH_SEEDS`].
+/// Spots that every generated cluster scenario reaches.
 const SPOTS_OF_CLUSTERS: [Spot; 17] = [
     Spot::TornTailCut,
     Spot::TailCopied,

@@ -1,5 +1,5 @@
 //! Checks the coverage of a finished campaign. Runs count the rare situations that they reach, such
-//! as a torn record, each under a label. If a scenario ran at least `ENOUGH_SEEDS` seeds and none
+//! as a torn record, each under a label. If a scenario ran enough seeds and none
 //! reached a label that it requires, the campaign has proven too little.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +11,27 @@ use afterimage_sim::run::{ENOUGH_SEEDS, SCENARIOS};
 use serde::{Deserialize, Serialize};
 
 use super::Campaign;
+
+/// The required labels that fewer than one seed in ten reaches, in some scenario.
+const RARE: [&str; 6] = [
+    "change-undone",
+    "crash-during-truncation",
+    "segment-given-up",
+    "torn-record",
+    "torn-snapshot",
+    "torn-tail-cut",
+];
+const ENOUGH_SEEDS_IF_RARE: u64 = 5000;
+
+/// Fewer than one campaign in a million misses a label in so many seeds, provided that 7% of the
+/// seeds reach it, or 0.3% if it is rare. In the short runs of the search, every label is rare.
+fn enough_seeds(scenario: &str, label: &str) -> u64 {
+    if scenario == SEARCH || RARE.contains(&label) {
+        ENOUGH_SEEDS_IF_RARE
+    } else {
+        ENOUGH_SEEDS
+    }
+}
 
 /// The name of a label, a scenario or the like. It is owned only if it was read from a report.
 pub type Name = std::borrow::Cow<'static, str>;
@@ -56,10 +77,10 @@ pub fn unreached(
             .iter()
             .position(|name| name.as_ref() == scenario.name);
         let seeds = turn.map_or(0, |turn| seeds[turn]);
-        // A run of the search is much shorter than the others.
-        let enough = ENOUGH_SEEDS * if scenario.name == SEARCH { 25 } else { 1 };
         for &label in &scenario.required {
-            if seeds >= enough && !reached[scenario.name].contains(label) {
+            if seeds >= enough_seeds(scenario.name, label)
+                && !reached[scenario.name].contains(label)
+            {
                 missed.push(Unreached {
                     scenario: scenario.name.into(),
                     label: label.into(),
@@ -108,9 +129,25 @@ mod tests {
     }
 
     #[test]
+    fn a_rare_label_is_missed_only_in_a_long_campaign() {
+        let label = "torn-snapshot";
+        check(ENOUGH_SEEDS_IF_RARE - 1, Some(label), &campaign(), &[]);
+        check(ENOUGH_SEEDS_IF_RARE, Some(label), &campaign(), &[label]);
+    }
+
+    #[test]
+    fn the_search_of_the_default_campaign_requires_each_rare_label() {
+        let search = SCENARIOS
+            .iter()
+            .find(|scenario| scenario.name == SEARCH)
+            .unwrap();
+        assert!(RARE.iter().all(|label| search.required.contains(label)));
+    }
+
+    #[test]
     fn a_required_label_is_missed() {
         check(ENOUGH_SEEDS, None, &campaign(), &[]);
-        let label = "torn-record";
+        let label = "commit-hint-used";
         check(ENOUGH_SEEDS, Some(label), &campaign(), &[label]);
         check(ENOUGH_SEEDS - 1, Some(label), &campaign(), &[]);
         let unbounded = Campaign {
