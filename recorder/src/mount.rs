@@ -7,8 +7,9 @@
 //!
 //! `keeper` is a thread that accesses the mounted files for the recorder; the threads that answer
 //! requests would deadlock if they did. `turns` lets one thread answer at a time, and `pieces`
-//! joins the requests of one large write.
+//! joins the requests of one write. `aio` and `uring` read what a program submits asynchronously.
 
+mod aio;
 pub(crate) mod codes;
 mod error;
 mod inode;
@@ -23,10 +24,11 @@ mod requests;
 mod session;
 mod shared;
 mod sync_ranges;
-mod syscall;
+mod threads;
 mod transfers;
 mod trees;
 mod turns;
+mod uring;
 
 use std::fs::File;
 use std::io;

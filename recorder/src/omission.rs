@@ -64,6 +64,8 @@ pub(crate) enum Omission {
     RecoveryFailed,
     #[error("the sync_file_range, syncfs and sync calls of recoveries: not seen")]
     RecoverySyncs,
+    #[error("second power cuts while asynchronous writes or syncs of a recovery are in flight")]
+    RecoveryAsynchronous,
 
     // I/O faults.
     #[error(

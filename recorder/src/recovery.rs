@@ -22,6 +22,7 @@ use afterimage_disk::recording::{FileNames, Outline};
 use afterimage_disk::shard::Shard;
 
 use crate::capture::Changes;
+use crate::capture::notes::Note;
 use crate::check::{CheckRunner, Checker, Executor, Explore, Trouble, trouble_in};
 use crate::layout::lay_out;
 use crate::omission::Omission;
@@ -260,6 +261,10 @@ impl RecoveryRecorder<'_, '_> {
             return Ok(None);
         }
         let (changes, mut details) = dir.take_with_details();
+        let mut notes = changes.notes.keys().filter_map(|note| Note::decode(note));
+        if notes.any(|note| matches!(note, Note::Uncollected | Note::UnseenCompletion)) {
+            self.left_out.insert(Omission::RecoveryAsynchronous);
+        }
         if changes.events.iter().all(|event| event.op.is_print()) {
             return Ok(None);
         }

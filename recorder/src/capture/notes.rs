@@ -20,6 +20,11 @@ notes! {
     LateMap = "a memory map is seen only when the kernel writes it back",
     UnknownRange = "an msync may have been taken for a sync of the whole file",
     OrderedBatch = "writes with O_DSYNC that were submitted together count as durable in the order of their batch",
+    Uncollected = "the program went on before it had collected the completion of an asynchronous write \
+        (io_submit). The write counts as complete, but on a real disk an acknowledgement, a sync or \
+        another operation may overtake it",
+    UnseenCompletion = "asynchronous writes or syncs (io_uring, AIO) count as complete at once: whether \
+        the program waits for them before it acknowledges or syncs is not seen",
     LargeMap = "ptrace sees the stores to a memory map of over 16 MiB too late: after the writes that follow them",
     Ptrace = "recorded with ptrace",
     OnlyLibcSyncs = "without seccomp, sync_file_range, syncfs and sync are not seen unless libc makes them",
@@ -61,7 +66,7 @@ impl Note {
         use Note::*;
         match self {
             LateOutput | LateMap | LargeMap | UnknownRange | OrderedBatch | Original
-            | CrossDevice => true,
+            | CrossDevice | Uncollected | UnseenCompletion => true,
             Ptrace | OnlyLibcSyncs | UnseenSyncs | NameNotUtf8 | TargetNotUtf8 | Device
             | LinkToSpecial | Whiteout | ExtendedAttribute | Outside | IoUring | Libaio
             | Elsewhere | Tmpdir | NeedsTerminal | NoTerminal => false,

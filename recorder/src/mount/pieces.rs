@@ -1,167 +1,280 @@
-//! Finds out which FUSE write requests are pieces of one system call, so that they become one
-//! event. `shared.rs` calls `continued` for a request, and `set_stack` if it begins a new write.
+//! Finds out which FUSE requests are pieces of one write of the program, so that they become one
+//! operation.
 //!
 //! The kernel splits a write at its limit for a request, at the end of a page that is only partly
 //! in its cache, and where the program's memory must be fetched first. The next request does not
-//! say that it continues the write. But a thread's count of finished writes increases between two
-//! calls, and not between two pieces of one call.
+//! say that it continues the write. So at a first piece, the write is looked up where the program
+//! has described it: in the arguments of its call, or in a queue. A later piece continues the write
+//! if bytes are missing and the thread is still in that write.
+//!
+//! In doubt, pieces stay apart: joining two writes would hide the crash states between them.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::sync::Mutex;
 
-use super::syscall::blocked_in;
+use fuser::INodeNo;
+
+use super::aio::{AioContext, Batch, Iocb};
+use super::threads::{Activity, Syscall, Threads};
+use super::uring::{self, Queues};
 use crate::capture::log::Stack;
 use crate::lock;
 use crate::tracee::Caller;
 
-const PAGE: u64 = 4096;
+/// The length of a write that is not known beforehand.
+const UNBOUNDED: u64 = u64::MAX;
 
-/// A request of this length or more may have hit the kernel's size limit.
-const LONG: u64 = 64 << 10;
+/// A FUSE write request.
+#[derive(Clone, Copy)]
+pub struct Piece {
+    pub thread: u32,
+    pub ino: INodeNo,
+    pub offset: u64,
+    pub len: u64,
+    /// Those of `open`.
+    pub flags: i32,
+}
 
-/// A shorter request is rarely split except at the end of a page.
-const SHORT: u64 = 256;
+#[derive(Debug, PartialEq)]
+pub enum Role {
+    Begins(Completion),
+    Continues { stack: Option<Stack> },
+}
 
-/// The most `/proc/.../io` files that are kept open, one for each thread.
-const OPEN_MAX: usize = 64;
+/// How the program learns that a write is complete.
+#[derive(Debug, PartialEq)]
+pub enum Completion {
+    CallReturns,
+    Aio { context: AioContext, iocb: u64 },
+    Unseen,
+}
 
 #[derive(Default)]
 pub struct Pieces {
-    threads: Mutex<Threads>,
+    /// By thread ID.
+    writers: Mutex<BTreeMap<u32, Writer>>,
 }
 
 #[derive(Default)]
-struct Threads {
-    /// The last write request of each thread, by thread id.
-    last: BTreeMap<u32, Piece>,
-    io_files: BTreeMap<u32, File>,
+struct Writer {
+    unfinished: Option<Unfinished>,
+    batch: Batch,
+    queues: Queues,
 }
 
-struct Piece {
-    ino: u64,
-    offset: u64,
+/// A write that may have more pieces.
+struct Unfinished {
+    ino: INodeNo,
+    start: u64,
     end: u64,
-    /// How many writes the thread had finished by then. `None`: the kernel does not count them.
-    finished: Option<u64>,
-    /// It was not the first piece of its call.
-    is_continued: bool,
-    /// The id of the write's call stack, if it was recorded.
+    call: Option<Syscall>,
+    source: Source,
     stack: Option<Stack>,
 }
 
-/// The write call that a request continues.
-#[derive(Clone, Copy)]
-pub struct WriteCall {
-    pub stack: Option<Stack>,
+/// Tells a write from the next one, which may have equal arguments.
+enum Source {
+    /// A system call. The kernel advances its `position` only when the call ends.
+    Call {
+        len: u64,
+        position: Option<u64>,
+    },
+    Aio(Iocb),
+    /// The lengths of the entries of io_uring that the write may stem from.
+    Uring {
+        lengths: Vec<u64>,
+    },
+    /// A call that can't be decoded, as in a 32-bit program or where `/proc` hides it.
+    Opaque {
+        finished_writes: u64,
+    },
 }
 
 impl Pieces {
-    /// Remembers a request. Returns the call that it continues, or `None` if it begins one.
-    pub fn continued(
-        &self,
-        thread: u32,
-        ino: u64,
-        offset: u64,
-        len: u64,
-        is_direct: bool,
-    ) -> Option<WriteCall> {
-        let mut threads = lock(&self.threads);
-        let is_adjacent = |before: &Piece| before.ino == ino && before.end == offset;
-        let before = threads.last.remove(&thread).filter(is_adjacent);
-        let finished = threads.finished_writes(thread);
-        // An equal count alone proves nothing: asynchronous writes, for one, are not counted.
-        let is_confirmed = |before: &Piece| match finished {
-            _ if before.is_continued
-                || is_usual_split(before.offset, before.end - before.offset) =>
-            {
-                true
+    /// This reads the thread's memory, and so may block.
+    pub fn add(&self, threads: &Threads, piece: Piece) -> Role {
+        let activity = threads.activity(piece.thread);
+        let call = match activity {
+            Activity::Call(call) => Some(call),
+            _ => None,
+        };
+        let mut writer = lock(&self.writers)
+            .remove(&piece.thread)
+            .unwrap_or_default();
+        let role = match &mut writer.unfinished {
+            Some(write) if write.call == call && write.is_continued_by(threads, piece) => {
+                write.end += piece.len;
+                Role::Continues { stack: write.stack }
             }
-            // A direct write fetches its memory beforehand, and its thread may have gone on.
-            Some(_) => !is_direct && !is_in_uncounted_call(thread),
-            None => len >= LONG && write_offset(thread) == Some(before.offset),
+            _ => {
+                let (source, completion) = writer.identify(threads, &activity, piece);
+                writer.unfinished = source.map(|source| Unfinished {
+                    ino: piece.ino,
+                    start: piece.offset,
+                    end: piece.offset + piece.len,
+                    call,
+                    source,
+                    stack: None,
+                });
+                Role::Begins(completion)
+            }
         };
-        let same_call = before.filter(|before| before.finished == finished && is_confirmed(before));
-        let continued = same_call.map(|Piece { stack, .. }| WriteCall { stack });
-        let piece = Piece {
-            ino,
-            offset,
-            end: offset + len,
-            finished,
-            is_continued: continued.is_some(),
-            stack: continued.and_then(|call| call.stack),
-        };
-        threads.last.insert(thread, piece);
-        continued
+        lock(&self.writers).insert(piece.thread, writer);
+        role
     }
 
     /// Sets the call stack of the write that this thread has just begun.
     pub fn set_stack(&self, thread: u32, stack: Option<Stack>) {
-        if let Some(piece) = lock(&self.threads).last.get_mut(&thread) {
-            piece.stack = stack;
+        if let Some(writer) = lock(&self.writers).get_mut(&thread)
+            && let Some(write) = &mut writer.unfinished
+        {
+            write.stack = stack;
         }
     }
 }
 
-/// `false` also for a thread that was preempted before it could block.
-fn is_in_uncounted_call(thread: u32) -> bool {
-    use libc::{SYS_pwrite64, SYS_pwritev, SYS_pwritev2, SYS_write, SYS_writev};
-    let counted = [
-        SYS_write,
-        SYS_writev,
-        SYS_pwrite64,
-        SYS_pwritev,
-        SYS_pwritev2,
-    ];
-    blocked_in(thread).is_ok_and(|call| !counted.contains(&call.number))
-}
+impl Piece {
+    fn is_direct(self) -> bool {
+        self.flags & libc::O_DIRECT != 0
+    }
 
-/// The offset at which the thread's current write began. The position of the file descriptor
-/// changes only when a write is finished.
-fn write_offset(thread: u32) -> Option<u64> {
-    let call = blocked_in(thread).ok()?;
-    let args = call.arguments;
-    match call.number {
-        libc::SYS_pwrite64 => args.get(3).copied(),
-        libc::SYS_write => Some(Caller::new(thread).opened(*args.first()?)?.position),
-        _ => None,
+    /// The offset that the program gave, if this is a first piece. An append ignores the offset.
+    fn given_offset(self) -> Option<u64> {
+        (self.flags & libc::O_APPEND == 0).then_some(self.offset)
     }
 }
 
-/// Whether the kernel often splits a write after such a request. At a page's end, the cause is a
-/// partly cached page or the size limit. Elsewhere it is memory that must be fetched first.
-fn is_usual_split(offset: u64, len: u64) -> bool {
-    let end = offset + len;
-    if end.is_multiple_of(PAGE) {
-        let is_part_of_one_page = !offset.is_multiple_of(PAGE) && len < PAGE;
-        return is_part_of_one_page || len >= LONG;
-    }
-    len >= SHORT
-}
+/// A write's source, unless no piece can follow, and its completion.
+type Identified = (Option<Source>, Completion);
 
-impl Threads {
-    fn finished_writes(&mut self, thread: u32) -> Option<u64> {
-        // Retry with a newly opened file: the id may belong to a new thread now.
-        self.read_count(thread).or_else(|| {
-            self.io_files.remove(&thread);
-            self.read_count(thread)
+impl Writer {
+    fn identify(&mut self, threads: &Threads, activity: &Activity, first: Piece) -> Identified {
+        let known = match *activity {
+            Activity::Worker => Some(self.in_uring(threads, first)),
+            Activity::Call(call) => match call.number {
+                libc::SYS_io_uring_enter => Some(self.in_uring(threads, first)),
+                libc::SYS_io_submit => self.in_batch(threads, call, first),
+                _ => in_arguments(call, first),
+            },
+            Activity::Unknown(_) => None,
+        };
+        known.unwrap_or_else(|| {
+            // Only a direct write is asynchronous without a worker.
+            if first.is_direct() && may_have_queues(threads, first.thread) {
+                return self.in_uring(threads, first);
+            }
+            let count = threads.finished_writes(first.thread);
+            let source = count.map(|finished_writes| Source::Opaque { finished_writes });
+            (source, Completion::CallReturns)
         })
     }
 
-    #[allow(clippy::disallowed_methods)] // About a process, not a file of its own.
-    fn read_count(&mut self, thread: u32) -> Option<u64> {
-        if !self.io_files.contains_key(&thread) {
-            if self.io_files.len() == OPEN_MAX {
-                self.io_files.clear();
+    fn in_batch(&mut self, threads: &Threads, call: Syscall, first: Piece) -> Option<Identified> {
+        let caller = Caller::new(first.thread);
+        let iocb = self.batch.next(&caller, call, |iocb| {
+            first
+                .given_offset()
+                .is_none_or(|given| given == iocb.offset)
+                && first.len <= iocb.len
+                && iocb.is_for(&caller, first.ino)
+        })?;
+        let completion = if first.is_direct() {
+            Completion::Aio {
+                context: AioContext {
+                    process: threads.process(first.thread)?,
+                    address: call.arguments[0],
+                },
+                iocb: iocb.address,
             }
-            let file = File::open(format!("/proc/{thread}/task/{thread}/io")).ok()?;
-            self.io_files.insert(thread, file);
+        } else {
+            Completion::CallReturns
+        };
+        Some((Some(Source::Aio(iocb)), completion))
+    }
+
+    fn in_uring(&mut self, threads: &Threads, first: Piece) -> Identified {
+        let caller = Caller::new(first.thread);
+        let mut lengths = self.queues.lengths(&caller, first.given_offset());
+        if lengths.iter().all(|len| *len < first.len)
+            && let Ok(maps) = threads.maps(first.thread)
+        {
+            self.queues = Queues::in_maps(&maps);
+            lengths = self.queues.lengths(&caller, first.given_offset());
         }
-        let mut text = [0; 256];
-        let len = self.io_files.get(&thread)?.read_at(&mut text, 0).ok()?;
-        let text = std::str::from_utf8(&text[..len]).ok()?;
-        let count = text.lines().find_map(|line| line.strip_prefix("syscw: "))?;
-        count.parse().ok()
+        (Some(Source::Uring { lengths }), Completion::Unseen)
     }
 }
+
+impl Unfinished {
+    fn is_continued_by(&self, threads: &Threads, piece: Piece) -> bool {
+        if (self.ino, self.end) != (piece.ino, piece.offset) {
+            return false;
+        }
+        let caller = Caller::new(piece.thread);
+        let written = self.end - self.start;
+        let has_room = |len: &u64| written + piece.len <= *len;
+        match &self.source {
+            Source::Call { len, position } => {
+                has_room(len) && self.call.and_then(|call| position_of(&caller, call)) == *position
+            }
+            Source::Aio(iocb) => {
+                has_room(&iocb.len) && Iocb::read(&caller, iocb.address) == Some(*iocb)
+            }
+            Source::Uring { lengths } => {
+                !lengths.contains(&written) && lengths.iter().any(has_room)
+            }
+            // The count omits asynchronous writes.
+            Source::Opaque { finished_writes } => {
+                threads.finished_writes(piece.thread) == Some(*finished_writes)
+                    && !may_have_queues(threads, piece.thread)
+            }
+        }
+    }
+}
+
+/// `None` if this call did not make the write.
+fn in_arguments(call: Syscall, first: Piece) -> Option<Identified> {
+    let caller = Caller::new(first.thread);
+    let [_, buffer, count, ..] = call.arguments;
+    let len = match call.number {
+        libc::SYS_write | libc::SYS_pwrite64 => count,
+        libc::SYS_writev | libc::SYS_pwritev | libc::SYS_pwritev2 => {
+            caller.vectors_len(buffer, count)?
+        }
+        libc::SYS_sendfile | libc::SYS_splice | libc::SYS_copy_file_range => UNBOUNDED,
+        _ => return None,
+    };
+    let source = (len.checked_sub(first.len)? > 0).then(|| Source::Call {
+        len,
+        position: position_of(&caller, call),
+    });
+    Some((source, Completion::CallReturns))
+}
+
+/// Where the call was told to write.
+fn position_of(caller: &Caller, call: Syscall) -> Option<u64> {
+    let of_descriptor = |file| Some(caller.opened(file)?.position);
+    match (call.number, call.arguments) {
+        (libc::SYS_pwrite64 | libc::SYS_pwritev | libc::SYS_pwritev2, [_, _, _, offset, ..])
+            if offset.cast_signed() >= 0 =>
+        {
+            Some(offset)
+        }
+        (libc::SYS_splice | libc::SYS_copy_file_range, [_, _, file, pointer, ..]) => {
+            match pointer {
+                0 => of_descriptor(file),
+                _ => caller.word(pointer),
+            }
+        }
+        (_, [file, ..]) => of_descriptor(file),
+    }
+}
+
+/// Whether the thread's process may have set up AIO or io_uring.
+fn may_have_queues(threads: &Threads, thread: u32) -> bool {
+    let has_none = |maps: String| !maps.contains("/[aio]") && !maps.contains(uring::MAP_NAME);
+    !threads.maps(thread).is_ok_and(has_none)
+}
+
+#[cfg(test)]
+mod tests;

@@ -9,6 +9,7 @@ use fuser::INodeNo;
 use libc::seccomp_notif;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 
+use super::aio::NextStep;
 use super::codes::REPORTED;
 use super::shared::Shared;
 use super::turns::Turns;
@@ -63,6 +64,7 @@ pub fn record(shared: &Shared, device: Device, held: &seccomp_notif) {
             _ => return,
         },
     };
+    shared.note_overtaken(thread, NextStep::Other);
     let stack = shared.stack_reader.get().and_then(|read| read(thread));
     // This thread answers no requests, so none has to stand in for it.
     let process = shared.processes.name(thread, &Turns::default());

@@ -3,7 +3,7 @@
 //! A request that records an event goes through [`Shared::change`]. That may defer its closure
 //! until earlier writes to memory maps are recorded, so the closure owns its data and the reply.
 //! Each handler must end with [`Shared::done`], which runs the deferred closures that are ready,
-//! and waits for this thread's turn to serve. `change`, `change_with` and `Shared::allocate` call
+//! and waits for this thread's turn to serve. `change`, `change_with`, `sync` and `allocate` call
 //! it themselves. `trees.at(ino)` gives an inode's recorded directory and its number there.
 
 use std::ffi::OsStr;
@@ -425,16 +425,12 @@ impl Filesystem for Requests {
         data_only: bool,
         reply: ReplyEmpty,
     ) {
-        let coverage = self.shared.coverage(request, ino, data_only);
-        self.shared.change(request, move |trees| {
-            if let Some(note) = coverage.note {
-                trees.note(ino, note);
-            }
-            reply_empty(reply, trees.sync(ino, data_only, coverage.ranges));
-        });
+        self.shared
+            .sync(request, ino, data_only, |synced| reply_empty(reply, synced));
     }
 
     fn fsyncdir(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.shared.inspect_sync(request, ino);
         self.shared.change(request, move |trees| {
             // The entries of the recorded directories are durable from the start.
             if Inode::of(ino) == Inode::Root {

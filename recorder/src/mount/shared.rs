@@ -11,16 +11,19 @@ use fuser::{
     ReplyOpen, Request,
 };
 
+use super::aio::{Completions, NextStep};
 use super::inode::Inode;
 use super::keeper::{Answer, Job, Keeper};
 use super::order::Order;
-use super::pieces::Pieces;
+use super::pieces::{Completion, Piece, Pieces, Role};
 use super::processes::Processes;
-use super::sync_ranges::{Coverage, SyncRanges};
+use super::sync_ranges::SyncRanges;
+use super::threads::{Activity, Threads};
 use super::trees::Trees;
 use super::turns::Turns;
 use crate::capture::affinity::Affinity;
 use crate::capture::log::{Caller, Stack, StackReader};
+use crate::capture::notes::Note;
 use crate::capture::tree::Result;
 
 pub struct Shared {
@@ -33,6 +36,8 @@ pub struct Shared {
     pub affinity: Affinity,
     /// Recognizes the requests into which the kernel has split one `write` call.
     pub pieces: Pieces,
+    completions: Completions,
+    threads: Threads,
     pub sync_ranges: SyncRanges,
     pub processes: Processes,
     /// A helper thread that accesses the mount's files. An answering thread would deadlock on that.
@@ -50,6 +55,8 @@ impl Shared {
             turns: Turns::default(),
             affinity: Affinity::default(),
             pieces: Pieces::default(),
+            completions: Completions::default(),
+            threads: Threads::new("/proc"),
             sync_ranges: SyncRanges::default(),
             processes: Processes::new(preloaded_library),
             keeper: Keeper::default(),
@@ -68,7 +75,7 @@ impl Shared {
         request: &Request,
         action: impl FnOnce(&mut Trees) + Send + 'static,
     ) {
-        let caller = self.caller(request, self.stack_of(request));
+        let caller = self.begin_event(request);
         self.change_with(request, caller, &[], |trees, _| action(trees));
     }
 
@@ -102,10 +109,24 @@ impl Shared {
         Caller::new(request.pid(), stack, process)
     }
 
-    /// Like `caller`, but skips the costly lookup if the request records no event.
+    /// Returns the caller of an event other than a write, and notes the writes that it overtakes.
+    fn begin_event(&self, request: &Request) -> Caller {
+        self.turns
+            .may_block(|| self.note_overtaken(request.pid(), NextStep::Other));
+        self.caller(request, self.stack_of(request))
+    }
+
+    /// This reads the program's memory, and so may block.
+    pub fn note_overtaken(&self, thread: u32, step: NextStep) {
+        for ino in self.completions.overtaken_by(thread, step) {
+            self.trees().note(ino, Note::Uncollected.to_string());
+        }
+    }
+
+    /// Like `begin_event`, but skips the costly lookup if the request records no event.
     pub fn caller_if(&self, leaves_event: bool, request: &Request) -> Caller {
         if leaves_event {
-            self.caller(request, self.stack_of(request))
+            self.begin_event(request)
         } else {
             Caller::default()
         }
@@ -224,19 +245,30 @@ impl Shared {
         });
     }
 
-    /// Returns a write's stack number, and whether it continues the previous request's system call.
-    pub fn write_call(
-        &self,
-        request: &Request,
-        ino: INodeNo,
-        offset: u64,
-        len: u64,
-        is_direct: bool,
-    ) -> (Option<Stack>, bool) {
-        let thread = request.pid();
-        let continued = || self.pieces.continued(thread, ino.0, offset, len, is_direct);
-        if let Some(call) = self.turns.may_block(continued) {
-            return (call.stack, true);
+    /// Returns a write's stack number, and whether the piece continues the thread's previous one.
+    pub fn write_call(&self, request: &Request, piece: Piece) -> (Option<Stack>, bool) {
+        let Piece { thread, ino, .. } = piece;
+        let completion = match self
+            .turns
+            .may_block(|| self.pieces.add(&self.threads, piece))
+        {
+            Role::Continues { stack } => return (stack, true),
+            Role::Begins(completion) => completion,
+        };
+        let is_completion_seen = self.turns.may_block(|| {
+            self.note_overtaken(thread, NextStep::Write);
+            match completion {
+                Completion::CallReturns => true,
+                Completion::Aio { context, iocb } => {
+                    let is_dsync = piece.flags & libc::O_DSYNC != 0;
+                    self.completions
+                        .follow(context, iocb, thread, ino, is_dsync)
+                }
+                Completion::Unseen => false,
+            }
+        });
+        if !is_completion_seen {
+            self.trees().note(ino, Note::UnseenCompletion.to_string());
         }
         let stack = self.stack_of(request);
         self.pieces.set_stack(thread, stack);
@@ -263,14 +295,42 @@ impl Shared {
         let _ = settled.recv();
     }
 
-    /// Which part of a file a sync request is for.
-    pub fn coverage(&self, request: &Request, ino: INodeNo, data_only: bool) -> Coverage {
-        let (thread, is_mapped) = (request.pid(), self.order.is_mapped(ino.0));
-        let find = || {
+    /// Returns what the thread behind a sync request is doing, and notes an asynchronous sync.
+    pub fn inspect_sync(&self, request: &Request, ino: INodeNo) -> Activity {
+        let activity = self
+            .turns
+            .may_block(|| self.threads.activity(request.pid()));
+        if matches!(activity, Activity::Worker) {
+            self.trees().note(ino, Note::UnseenCompletion.to_string());
+        }
+        activity
+    }
+
+    /// Carries out the request to sync a file, or a part of it.
+    pub fn sync(
+        self: &Arc<Self>,
+        request: &Request,
+        ino: INodeNo,
+        data_only: bool,
+        answer: impl FnOnce(Result<()>) + Send + 'static,
+    ) {
+        let activity = self.inspect_sync(request, ino);
+        let is_mapped = self.order.is_mapped(ino.0);
+        let coverage = self.turns.may_block(|| {
             self.sync_ranges
-                .of_sync(thread, ino.0, data_only, is_mapped)
+                .of_sync(request.pid(), activity, ino.0, data_only, is_mapped)
+        });
+        let caller = if coverage.ends_write {
+            self.caller(request, self.stack_of(request))
+        } else {
+            self.begin_event(request)
         };
-        self.turns.may_block(find)
+        self.change_with(request, caller, &[], move |trees, _| {
+            if let Some(note) = coverage.note {
+                trees.note(ino, note);
+            }
+            answer(trees.sync(ino, data_only, coverage.ranges));
+        });
     }
 
     /// Ends the tracking of a file's maps at its last close. The keeper's handle is not counted.

@@ -6,7 +6,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Mutex;
 
-use super::syscall::blocked_in;
+use super::threads::Activity;
 use crate::capture::notes::Note;
 use crate::lock;
 use crate::tracee::Caller;
@@ -23,6 +23,8 @@ pub struct Coverage {
     /// `None`: the whole file.
     pub ranges: Option<Vec<Range<u64>>>,
     pub note: Option<String>,
+    /// The sync is the last step of a synchronous write, and no call of its own.
+    pub ends_write: bool,
 }
 
 impl SyncRanges {
@@ -38,26 +40,37 @@ impl SyncRanges {
     }
 
     /// This reads the thread's memory maps, and so may block.
-    pub fn of_sync(&self, thread: u32, ino: u64, data_only: bool, is_mapped: bool) -> Coverage {
+    pub fn of_sync(
+        &self,
+        thread: u32,
+        activity: Activity,
+        ino: u64,
+        data_only: bool,
+        is_mapped: bool,
+    ) -> Coverage {
         let written = lock(&self.writing).remove(&thread);
         if let Some((_, range)) = written.filter(|(of, _)| *of == ino) {
             // The mount completes each write of a batch before it gets the next.
-            let is_batch = blocked_in(thread).is_ok_and(|call| {
-                call.number == libc::SYS_io_submit && call.arguments.get(1) > Some(&1)
-            });
+            let is_batch = matches!(activity, Activity::Call(call)
+                if call.number == libc::SYS_io_submit && call.arguments[1] > 1);
             return Coverage {
                 ranges: Some(Vec::from([range])),
                 note: is_batch.then(|| Note::OrderedBatch.to_string()),
+                ends_write: true,
             };
         }
         if !data_only {
             return Coverage::default();
         }
-        match msync_ranges(thread, ino) {
-            Ok(ranges) => Coverage { ranges, note: None },
+        match msync_ranges(thread, activity, ino) {
+            Ok(ranges) => Coverage {
+                ranges,
+                ..Coverage::default()
+            },
             Err(error) => Coverage {
                 ranges: None,
                 note: is_mapped.then(|| format!("{}: {error}", Note::UnknownRange)),
+                ends_write: false,
             },
         }
     }
@@ -66,10 +79,11 @@ impl SyncRanges {
 /// The parts of the file that the thread's `msync` covers. `None` if it is in another call.
 ///
 /// The kernel sends one request for each map in the range. Each gets the parts of all these maps.
-fn msync_ranges(thread: u32, ino: u64) -> io::Result<Option<Vec<Range<u64>>>> {
-    let call = blocked_in(thread)?;
-    let (libc::SYS_msync, &[address, len, ..]) = (call.number, &*call.arguments) else {
-        return Ok(None);
+fn msync_ranges(thread: u32, activity: Activity, ino: u64) -> io::Result<Option<Vec<Range<u64>>>> {
+    let [address, len, ..] = match activity {
+        Activity::Call(call) if call.number == libc::SYS_msync => call.arguments,
+        Activity::Call(_) | Activity::Worker => return Ok(None),
+        Activity::Unknown(error) => return Err(error),
     };
     let maps = Caller::new(thread).shared_maps(address, len);
     let maps = maps.ok_or_else(|| io::Error::other("its maps can't be read"))?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use fuser::{FileHandle, INodeNo, ReplyData, ReplyWrite, Request};
 
 use super::inode::Inode;
+use super::pieces::Piece;
 use super::shared::{Shared, UNCACHED};
 use super::trees::Trees;
 use crate::capture::log::{Caller, WriteInfo};
@@ -100,7 +101,16 @@ impl Shared {
         let is_direct = write.flags & libc::O_DIRECT != 0;
         // The kernel may split one system call into several requests. `continues` is true for all
         // but the first, so that the log can join them. They share the call stack of the first.
-        let (stack, continues) = self.write_call(request, ino, offset, len, is_direct);
+        let (stack, continues) = self.write_call(
+            request,
+            Piece {
+                thread: request.pid(),
+                ino,
+                offset,
+                len,
+                flags: write.flags,
+            },
+        );
         let info = WriteInfo {
             by: if is_direct { By::Direct } else { By::Call },
             continues,

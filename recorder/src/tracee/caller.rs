@@ -145,6 +145,14 @@ impl Caller {
         self.words(at, 1)?.pop()
     }
 
+    /// The total length of an array of `struct iovec`.
+    pub fn vectors_len(&self, at: u64, count: u64) -> Option<u64> {
+        let count = count.min(libc::UIO_MAXIOV as u64) as usize;
+        let words = self.words(at, 2 * count)?;
+        let mut lengths = words.into_iter().skip(1).step_by(2);
+        lengths.try_fold(0, u64::checked_add)
+    }
+
     pub fn string(&self, mut at: u64) -> Option<PathBuf> {
         let mut bytes = Vec::new();
         while bytes.len() < libc::PATH_MAX as usize {
@@ -205,7 +213,7 @@ impl Caller {
 }
 
 /// A line is `START-END MODE OFFSET DEVICE INODE PATH`.
-fn parse_map(line: &str) -> Option<Map> {
+pub fn parse_map(line: &str) -> Option<Map> {
     let hex = |word| u64::from_str_radix(word, 16).ok();
     let mut words = line.split(' ');
     let (start, end) = words.next()?.split_once('-')?;
