@@ -12,14 +12,14 @@ use afterimage_sim::plan::{FullPlan, Plan, STORE, generate};
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::runner::Runner;
+use afterimage_sim::trace::{Blamed, Complaint, TraceEvent};
 use afterimage_sim::walkthrough::{Note, Story, Tone};
 
 const SERVING: [&str; 2] = ["serving", "failed-save"];
 const REPAIRS: [&str; 2] = ["repair", "missed-repair"];
 
-/// Plans that fail with a planted bug: name, plan and bug. They come from `seeds/`. For a bug
-/// without a file there, the plan comes from the first seed that finds it: `seeds`, 0 if unknown.
-fn planted_failures() -> Vec<(String, FullPlan, &'static MutantInfo)> {
+/// The plans in `seeds/` that fail with a seeded bug: name, plan and bug.
+fn kept_failures() -> Vec<(String, FullPlan, &'static MutantInfo)> {
     let mut all = Vec::new();
     let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../seeds");
     let files = fs::read_dir(seeds).expect("the directory of the seeds");
@@ -38,6 +38,12 @@ fn planted_failures() -> Vec<(String, FullPlan, &'static MutantInfo)> {
         let mutant = mutants::find(mutant).expect("a known bug");
         all.push((name.into_owned(), file.plan, mutant));
     }
+    all
+}
+
+/// Adds, for a bug without a file, the plan of the first seed that finds it: `seeds`, 0 if unknown.
+fn planted_failures() -> Vec<(String, FullPlan, &'static MutantInfo)> {
+    let mut all = kept_failures();
     let kept: BTreeSet<&str> = all.iter().map(|(.., mutant)| mutant.name).collect();
     for bug in mutants::catalogue().filter(|bug| bug.seeds > 0 && !kept.contains(bug.name)) {
         let plan = generate_full(bug.scenario, bug.seeds, false).expect("a known scenario");
@@ -46,38 +52,162 @@ fn planted_failures() -> Vec<(String, FullPlan, &'static MutantInfo)> {
     all
 }
 
-/// A story must fit a screen. At least 95 % must contain the cause, and at least 63 % must also mark it
-/// as the wrong step.
+/// Whether the note is about the bug's event. A note may stand for several events.
+fn is_about_cause(note: &Note, report: &RunReport, bug: &MutantInfo) -> bool {
+    let events = &report
+        .walkthrough
+        .as_ref()
+        .expect("comes with the trace")
+        .events;
+    let mut places = note.related.iter().chain([&note.at]);
+    places.any(|at| events[*at].text.contains(bug.cause))
+}
+
+#[test]
+fn a_story_marks_the_true_cause_or_its_bug_is_listed() {
+    let mut unmarked = BTreeSet::new();
+    let mut wrong = Vec::new();
+    for (name, plan, bug) in kept_failures() {
+        if SERVING.contains(&bug.scenario) || REPAIRS.contains(&bug.scenario) {
+            continue;
+        }
+        let report = run_traced(&plan, bug.name);
+        let story = story_in(&report);
+        let last = story.notes.last().expect("the violation");
+        assert_eq!((last.at, last.tone), (story.end, Tone::Symptom), "{name}");
+        let marks = Vec::from_iter(story.notes.iter().filter(|note| note.tone == Tone::Mistake));
+        // This bug shows only with a second one, which it seeds too, and which is what loses the data.
+        let culprit = match bug.name {
+            "gap-accepted" => mutants::find("snapshot-name-not-synced").expect("a known bug"),
+            _ => bug,
+        };
+        if marks.is_empty() {
+            assert_eq!((&*story.reason, story.fix), ("", ""), "{name}");
+            unmarked.insert(bug.name);
+        } else if !marks
+            .iter()
+            .all(|note| is_about_cause(note, &report, culprit))
+        {
+            wrong.push(name);
+        }
+    }
+    let list = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/unmarked_causes.txt");
+    let list = fs::read_to_string(list).expect("the list");
+    let lines = list.lines();
+    let listed: BTreeSet<&str> = lines.filter(|line| !line.starts_with('#')).collect();
+    assert!(
+        unmarked == listed,
+        "unmarked_causes.txt lacks {:?}, and should not have {:?}",
+        &unmarked - &listed,
+        &listed - &unmarked
+    );
+    assert!(wrong.is_empty(), "another event is marked in {wrong:?}");
+}
+
+/// A story must fit a screen. At least 95 % must show the bug's event, in a note or in the excerpts
+/// of the trace.
 #[test]
 fn nearly_every_story_contains_the_cause() {
-    let (mut missed, mut unmarked) = (Vec::new(), Vec::new());
+    let mut missed = Vec::new();
     let mut failures = planted_failures();
     failures
         .retain(|(.., bug)| !SERVING.contains(&bug.scenario) && !REPAIRS.contains(&bug.scenario));
     let all = failures.len();
     assert!(all > 90, "only {all} failures");
-    for (name, plan, mutant) in failures {
-        let report = run_traced(&plan, mutant.name);
-        let events = report.walkthrough.as_ref().expect("comes with the trace");
-        let story = events.story(&report);
-        let story = story.unwrap_or_else(|| panic!("{name} does not fail"));
+    for (name, plan, bug) in failures {
+        let report = run_traced(&plan, bug.name);
+        assert!(report.violation.is_some(), "{name} does not fail");
+        let story = story_in(&report);
         assert!(story.notes.len() <= 16, "{name}: {}", story.notes.len());
-        // A line of the story is about one event, and may stand for others too.
-        let is_cause = |note: &&Note| {
-            let mut places = note.related.iter().chain([&note.at]);
-            places.any(|at| events.events[*at].text.contains(mutant.cause))
-        };
-        let causes: Vec<&Note> = story.notes.iter().filter(is_cause).collect();
-        if causes.is_empty() {
+        if story
+            .notes
+            .iter()
+            .any(|note| is_about_cause(note, &report, bug))
+        {
+            continue;
+        }
+        let text = text_of(report);
+        let mut excerpts = text.split("\n\n").filter(|part| {
+            ["Earlier decisions", "Events of", "Last events"]
+                .iter()
+                .any(|title| part.starts_with(title))
+        });
+        if !excerpts.any(|excerpt| excerpt.contains(bug.cause)) {
             missed.push(name);
-        } else if !causes.iter().any(|note| note.tone == Tone::Mistake) {
-            unmarked.push(name);
         }
     }
-    println!("of {all}, without the cause: {missed:#?}; not marked as wrong: {unmarked:#?}");
+    println!("of {all}, without the cause: {missed:#?}");
     assert!(missed.len() * 20 <= all, "of {all}: {missed:#?}");
-    let marked = all - missed.len() - unmarked.len();
-    assert!(marked * 100 >= all * 63, "of {all}: {unmarked:#?}");
+}
+
+#[test]
+fn without_a_cause_the_plan_and_both_states_are_shown() {
+    let plan = "plan 1\nscenario store\ns1 install last=5 term=3\ns2 restart";
+    let text = text_of(run_traced(&plan.parse::<Plan>().unwrap(), "starts-at-one"));
+    for part in [
+        "No cause was identified",
+        "Expected by snapshot-covers-log:",
+        "s1 install last=5 term=3",
+        "n1 when it last stopped: snapshot 3/5, log empty",
+        "n1 as it opened: snapshot 3/5",
+        "installed snapshot=3/5",
+    ] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+}
+
+/// No seeded bug dies of a full disk, so the last event of another failure is replaced.
+#[test]
+fn a_full_disk_is_not_called_corrupt() {
+    let mut report = kept_run("hard-state-not-atomic-store");
+    let mut error = Complaint::from("reserve.tmp: no space left".to_owned());
+    error.blamed = Some(Blamed {
+        path: "raft/reserve.tmp".to_owned(),
+        problem: "no space left".to_owned(),
+    });
+    report.violation.as_mut().unwrap().detail = error.to_string();
+    let end = story_in(&report).end;
+    report.walkthrough.as_mut().unwrap().events[end]
+        .record
+        .event = TraceEvent::Died {
+        error,
+        excused: false,
+        corrupt: false,
+    };
+    let story = story_in(&report);
+    assert_eq!(story.finding, "reserve.tmp: no space left.");
+    assert_eq!((&*story.reason, story.fix), ("", ""));
+}
+
+/// The answers alone do not tell a deposed leader from a wrong state machine in a cluster of one.
+#[test]
+fn a_wrong_answer_is_not_blamed_on_a_missing_majority() {
+    for name in ["late-command-applied-dense", "read-without-quorum-raft-3"] {
+        let story = story_in(&kept_run(name));
+        assert_eq!((&*story.reason, story.fix), ("", ""), "{name}");
+        let answer = story.notes.last().expect("the violation");
+        assert!(!answer.text.contains("majority"), "{}", answer.text);
+    }
+}
+
+/// The trace still shows the missing sync, but no longer that it did any harm.
+#[test]
+fn a_missing_sync_is_no_cause_unless_the_power_cut_lost_its_operation() {
+    for name in [
+        "ack-before-sync-store",
+        "hard-state-not-synced-store",
+        "segment-name-not-synced-store",
+        "snapshot-renamed-before-sync-raft-3",
+    ] {
+        let mut report = kept_run(name);
+        assert_ne!(story_in(&report).fix, "", "{name}");
+        for line in &mut report.walkthrough.as_mut().unwrap().events {
+            if let TraceEvent::PowerCut(cut) = &mut line.record.event {
+                cut.fates.clear();
+            }
+        }
+        assert_eq!(story_in(&report).fix, "", "{name}");
+    }
 }
 
 /// These bugs are omissions, so no event is the cause. The story says what should have happened.
@@ -91,6 +221,7 @@ fn a_story_of_unavailability_says_why_more_was_expected() {
         assert!(story.notes.len() <= 16, "{name}: {}", story.notes.len());
         let reasons = [", although ", "leaves no running majority"];
         let has_reason = reasons.iter().any(|part| story.finding.contains(part));
+        assert_eq!((&*story.reason, story.fix), ("", ""), "{name}");
         assert!(has_reason, "{name}: {}", story.finding);
     }
 }
@@ -197,6 +328,19 @@ fn a_story_shows_the_faults_installs_and_last_open_of_the_failing_member() {
             "{part}: {notes:#?}"
         );
     }
+}
+
+fn kept_run(name: &str) -> RunReport {
+    let mut failures = kept_failures().into_iter();
+    let (_, plan, bug) = failures.find(|(file, ..)| file == name).expect(name);
+    run_traced(&plan, bug.name)
+}
+
+fn text_of(report: RunReport) -> String {
+    Runner::new(None)
+        .explain_report(report, String::new())
+        .text()
+        .join("\n")
 }
 
 fn story_of(bug: &str, scenario: &str, seed: u64) -> Story {

@@ -344,7 +344,7 @@ fn an_error_excuses_neither_a_late_exit_nor_a_segmentation_fault() {
             &[],
         );
         assert_eq!(text.contains("fail(node-stays-up)"), status == 1, "{text}");
-        assert!(!text.contains("as it must"), "{text}");
+        assert!(!text.contains("then stops"), "{text}");
     }
 }
 

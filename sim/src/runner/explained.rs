@@ -152,7 +152,7 @@ impl Explained {
         )))
     }
 
-    /// The story and the suggested fix, as lines for a terminal. Events are numbered as on the HTML
+    /// The story, and the fix or the facts, as lines for a terminal. Events are numbered as on the HTML
     /// page. `!` marks the cause, `x` the event at which the violation was detected.
     fn story(&self) -> Vec<String> {
         let (Some(story), Some(walkthrough)) = (&self.story, &self.report.walkthrough) else {
@@ -173,14 +173,12 @@ impl Explained {
             let indent = " ".repeat(first.len());
             lines.extend(wrapped(&first, &indent, &without_backticks(&note.text)));
         }
-        let has = |tone| story.notes.iter().any(|note| note.tone == tone);
-        let marks = match (has(Tone::Mistake), has(Tone::Symptom)) {
-            (true, true) => "! marks the cause, x the violation.",
-            (true, false) => "! marks the cause.",
-            (false, _) if walkthrough.is_foreign && story.reason.is_empty() => {
-                "x marks the violation. No cause was identified."
-            }
-            (false, _) => "x marks the violation.",
+        let marks = if story.marks_a_cause() {
+            "! marks the cause, x the violation."
+        } else if story.reason.is_empty() {
+            "x marks the violation. No cause was identified."
+        } else {
+            "x marks the violation."
         };
         lines.push(String::new());
         let legend = format!("{marks} {}", story.notation_in(&self.report.resolved));
@@ -193,6 +191,15 @@ impl Explained {
                     .quoted
                     .iter()
                     .map(|line| format!("    {line}")),
+            );
+        }
+        for group in walkthrough.facts(&self.report, story) {
+            lines.extend([String::new(), format!("{}:", group.title)]);
+            lines.extend(
+                group
+                    .lines
+                    .iter()
+                    .flat_map(|line| wrapped("    ", "        ", line)),
             );
         }
         if !story.fix.is_empty() {

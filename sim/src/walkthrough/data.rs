@@ -96,6 +96,8 @@ impl Walkthrough {
                 "spans": spans(self, &report.resolved),
             },
         });
+        let facts = story.map(|story| self.facts(report, story));
+        document["run"]["facts"] = json!(facts.unwrap_or_default());
         if let Some(cluster) = report.resolved.programs {
             self.merge_programs(cluster, &mut document["run"], &mut events);
         }

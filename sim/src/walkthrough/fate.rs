@@ -1,6 +1,7 @@
-//! Parses the lines of a [`CrashReport`](crate::disk::CrashReport), for explaining a failure. Each
+//! Parses the lines of a [`CrashReport`], for explaining a failure. Each
 //! has the *fate* of one unsynced change in a power cut: `lost .5 sectors 2..3 log-1 @1024+744`.
 
+use crate::disk::{CrashReport, OpKind, OpRecord};
 use crate::trace::names::short;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -8,6 +9,8 @@ pub(super) struct Fate {
     pub kept: bool,
     /// The number of the file operation; `None` if an earlier, killed process made it.
     pub op: Option<u64>,
+    /// The number of the file operation in whichever process made it.
+    number: u64,
     /// `sector`, `sectors`, `size`, or the kind of operation on a name.
     pub what: String,
     pub file: String,
@@ -20,6 +23,22 @@ pub(super) struct Fate {
 }
 
 impl Fate {
+    pub fn all(report: &CrashReport) -> impl Iterator<Item = Fate> {
+        report.fates.iter().filter_map(|line| Fate::parse(line))
+    }
+
+    /// Whether the operation has this number and this effect. The file may have been renamed since.
+    pub fn is_of(&self, op: &OpRecord) -> bool {
+        self.number == op.n
+            && match self.span {
+                Some((at, len)) => {
+                    op.kind == OpKind::Write && op.offset < at + len && at < op.offset + op.len
+                }
+                None if self.what == "size" => op.kind == OpKind::Write,
+                None => op.kind.as_str() == self.what,
+            }
+    }
+
     /// `None` if the line does not have this form.
     pub fn parse(line: &str) -> Option<Fate> {
         let mut words = line.split_whitespace();
@@ -28,7 +47,9 @@ impl Fate {
             "lost" => false,
             _ => return None,
         };
-        let op = words.next()?.strip_prefix('.').and_then(|n| n.parse().ok());
+        let (process, number) = words.next()?.split_once('.')?;
+        let number = number.parse().ok()?;
+        let op = process.is_empty().then_some(number);
         let what = words.next()?.to_owned();
         if what.starts_with("sector") {
             words.next()?; // the numbers of the sectors: the offset says the same
@@ -46,6 +67,7 @@ impl Fate {
         Some(Fate {
             kept,
             op,
+            number,
             what,
             file,
             to,

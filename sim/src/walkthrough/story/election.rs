@@ -9,6 +9,7 @@ use super::history::{EventIndex, Events, History};
 use super::note::{Note, Tone};
 use super::words::names;
 use crate::trace::TraceEvent;
+use crate::trace::names::EntryName;
 
 /// If a former leader learns of its successor within this time, the story omits the overlap.
 const SOON_MS: u64 = 50;
@@ -54,10 +55,7 @@ impl Election {
         if run.nodes().count() == 1 {
             return Vec::new();
         }
-        let mut notes = self.forbidden_votes(run);
-        if !notes.is_empty() {
-            notes.push(self.candidacy(run));
-        }
+        let mut notes = Vec::new();
         let mut text = format!("n{} becomes leader of term {}", self.winner, self.term);
         if !self.votes.is_empty() {
             text += &format!(" with the vote of {}", names(self.votes.keys()));
@@ -71,7 +69,7 @@ impl Election {
                 Some(at) if run.ms_between(self.won_at, at) <= SOON_MS => {}
                 _ => {
                     text += &format!(
-                        " n{} does not know, and still takes itself for the leader of term {}.",
+                        " n{} has not stepped down as the leader of term {}.",
                         previous.winner, previous.term
                     );
                 }
@@ -89,8 +87,9 @@ impl Election {
         Note::new(self.began_at, Tone::Plain, text)
     }
 
-    /// The votes that Raft forbids, because the voter's log is more up to date than the winner's.
-    pub fn forbidden_votes(&self, run: &History) -> Vec<Note> {
+    /// The votes that Raft forbids, from voters that have `entry` in a log that is more up to date
+    /// than the winner's.
+    pub fn forbidden_votes(&self, run: &History, entry: EntryName) -> Vec<Note> {
         let winner = self.winner;
         let winners_last = run.log(winner, self.began_at).last();
         let is_vote = |event: &TraceEvent| match event {
@@ -103,9 +102,10 @@ impl Election {
             let voted_at = run
                 .events_of(voter, self.began_at..arrived_at)
                 .last_that(is_vote)?;
-            let voters_last = run.log(voter, voted_at).last();
+            let log = run.log(voter, voted_at);
+            let voters_last = log.last();
             // Entries compare by term first, as in Raft's rule.
-            if voters_last <= winners_last {
+            if voters_last <= winners_last || !log.has(entry) {
                 return None;
             }
             // The vote request: a message is handled at the simulated instant of its arrival.
@@ -113,9 +113,11 @@ impl Election {
                 .received(voter, 0..voted_at)
                 .last_that(|message| message.from == winner)
                 .filter(|at| run.time_us(*at) == run.time_us(voted_at));
+            // The request is quoted because the winner may have misstated its log.
+            let asked = run.message_text(run.sent_at(request?)?)?;
             let text = format!(
-                "n{voter} votes for n{winner} all the same. Its own log reaches {voters_last}, \
-                 n{winner}'s only {winners_last}: by Raft's rule it had to refuse."
+                "n{voter} grants `{asked}`. Its own log reaches {voters_last}, n{winner}'s only \
+                 {winners_last}: Raft forbids this vote."
             );
             let messages = request.into_iter().chain([arrived_at]);
             Some(Note::new(voted_at, Tone::Mistake, text).related_to(messages))

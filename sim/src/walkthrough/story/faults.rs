@@ -15,7 +15,7 @@ use crate::trace::TraceEvent;
 use crate::trace::names::short;
 use crate::walkthrough::fate::Fate;
 
-/// A node that dies within this many of its events after a failed operation has died of it.
+/// The note on a failed operation mentions a death within this many events of the node.
 const EVENTS_UNTIL_DEATH: usize = 40;
 const LOSSES_MAX: usize = 4;
 
@@ -187,7 +187,11 @@ pub(super) fn io_error_note(
             .events_of(node, at..run.failed_at + 1)
             .take(EVENTS_UNTIL_DEATH)
             .any(|(_, event)| matches!(event, TraceEvent::Died { excused, .. } if *excused || run.plan.programs.is_none()));
-    text += if dies { ". It stops, as it must." } else { "." };
+    text += if dies {
+        ". The process then stops."
+    } else {
+        "."
+    };
     Some(Note::new(at, Tone::Fault, text).related_to([step_at]))
 }
 
@@ -199,7 +203,7 @@ pub(super) fn losses(report: &CrashReport) -> String {
     if report.lost == 0 {
         return "Nothing was waiting to be written, so that alone lost nothing.".to_owned();
     }
-    let fates = report.fates.iter().filter_map(|line| Fate::parse(line));
+    let fates = Fate::all(report);
     let mut lost: Vec<Fate> = fates.filter(|fate| !fate.kept).collect();
     // The most important loss comes first.
     lost.sort_by_key(Fate::rank);

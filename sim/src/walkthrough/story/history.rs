@@ -7,6 +7,7 @@ use std::ops::Range;
 use afterimage_engine::{Event, Index, NodeId, Term};
 
 use super::log::Log;
+use crate::check::DiskDamage;
 use crate::disk::{CrashReport, OpKind, OpOutcome, OpRecord};
 use crate::kv::{Answer, Operation, answered_value};
 use crate::member::{Claim, Reply};
@@ -30,6 +31,8 @@ pub(super) struct History<'a> {
     pub is_foreign: bool,
     pub step_notes: &'a BTreeMap<EventIndex, StepNote>,
     events: &'a [TraceLine],
+    /// See `Walkthrough::whole_from`.
+    whole_from: EventIndex,
     by_node: BTreeMap<NodeId, Vec<EventIndex>>,
     /// The event in which each message was sent, by the message's number.
     sent: BTreeMap<u64, EventIndex>,
@@ -57,7 +60,6 @@ impl<T, I: DoubleEndedIterator<Item = (EventIndex, T)>> Events<T> for I {}
 /// A message that has reached a node.
 pub(super) struct Received {
     pub from: NodeId,
-    pub kind: &'static str,
     pub claim: Claim,
 }
 
@@ -83,6 +85,7 @@ impl<'a> History<'a> {
             is_foreign: walkthrough.is_foreign,
             step_notes: &walkthrough.step_notes,
             events,
+            whole_from: walkthrough.whole_from,
             by_node: BTreeMap::new(),
             sent: BTreeMap::new(),
         };
@@ -111,9 +114,37 @@ impl<'a> History<'a> {
         let TraceEvent::Sent(sent) = self.event(at) else {
             return None;
         };
+        Some(format!("`{}` to n{}", self.message_text(at)?, sent.to))
+    }
+
+    /// The message that is sent in this event, as the trace shows it.
+    pub fn message_text(&self, at: EventIndex) -> Option<String> {
+        let TraceEvent::Sent(sent) = self.event(at) else {
+            return None;
+        };
         let mut text = String::new();
         sent.message.show(&mut text).ok()?;
-        Some(format!("`{}` to n{}", text.trim(), sent.to))
+        Some(text.trim().to_owned())
+    }
+
+    /// Whether a fault has changed or removed synced data of the node.
+    pub fn was_damaged(&self, node: NodeId) -> bool {
+        let mut events = self.events_of(node, 0..self.failed_at + 1);
+        events.any(|(_, event)| DiskDamage::of(event) != DiskDamage::None)
+    }
+
+    /// Whether the violation showed in a store, and not in the consensus.
+    pub fn fails_on_disk(&self) -> bool {
+        self.plan.is_for_a_store()
+            || matches!(
+                self.event(self.failed_at),
+                TraceEvent::Up(_)
+                    | TraceEvent::Read(_)
+                    | TraceEvent::Reopened { .. }
+                    | TraceEvent::OpenFailed { .. }
+                    | TraceEvent::Died { .. }
+                    | TraceEvent::Disk(_)
+            )
     }
 
     pub fn node(&self, at: EventIndex) -> Option<NodeId> {
@@ -178,7 +209,7 @@ impl<'a> History<'a> {
     /// The messages that reached one node in this part of the run.
     pub fn received(&self, node: NodeId, range: Range<EventIndex>) -> impl Events<Received> {
         self.events_of(node, range).pick(|event| match *event {
-            TraceEvent::Delivered { from, kind, claim } => Some(Received { from, kind, claim }),
+            TraceEvent::Delivered { from, claim, .. } => Some(Received { from, claim }),
             _ => None,
         })
     }
@@ -191,7 +222,7 @@ impl<'a> History<'a> {
     /// The node's log right before the event `before`.
     pub fn log(&self, node: NodeId, before: EventIndex) -> Log {
         let mut log = Log::default();
-        for (_, event) in self.events_of(node, 0..before) {
+        for (_, event) in self.events_of(node, self.whole_from..before) {
             log.follow(event);
         }
         log
@@ -212,9 +243,20 @@ impl<'a> History<'a> {
     }
 
     /// The first event that appends this entry at `node`.
-    pub fn appended_at(&self, entry: EntryName, node: NodeId) -> Option<EventIndex> {
+    fn appended_at(&self, entry: EntryName, node: NodeId) -> Option<EventIndex> {
         let events = self.events_of(node, 0..usize::MAX);
         events.first_that(|event| appended(event).any(|new| new == entry))
+    }
+
+    /// A node appends an entry again if a crash or a truncation has removed it.
+    pub fn last_append(
+        &self,
+        entry: EntryName,
+        node: NodeId,
+        before: EventIndex,
+    ) -> Option<EventIndex> {
+        let events = self.events_of(node, 0..before);
+        events.last_that(|event| appended(event).any(|new| new == entry))
     }
 
     /// When an entry was created, and by which leader.
@@ -230,13 +272,17 @@ impl<'a> History<'a> {
         node: NodeId,
         before: EventIndex,
     ) -> Option<EventIndex> {
-        let appended_at = self.appended_at(entry, node)?;
+        let appended_at = self.last_append(entry, node, before)?;
         let covers = |event: &TraceEvent| match event {
             TraceEvent::Engine(Event::Durable { index }) => *index >= entry.index,
             TraceEvent::Up(contents) => has_entry(contents, entry),
             _ => false,
         };
-        self.events_of(node, appended_at..before).first_that(covers)
+        let at = self
+            .events_of(node, appended_at..before)
+            .first_that(covers)?;
+        // The report may be about another entry at that index.
+        self.log(node, at + 1).has(entry).then_some(at)
     }
 
     /// The nodes at which an entry became durable before the event `before`.
@@ -308,7 +354,7 @@ pub(super) fn appended(event: &TraceEvent) -> impl Iterator<Item = EntryName> {
     entries.iter().map(EntryName::from)
 }
 
-pub(super) fn has_entry(contents: &Contents, entry: EntryName) -> bool {
+fn has_entry(contents: &Contents, entry: EntryName) -> bool {
     contents.entries.iter().any(|id| entry == id.into())
 }
 

@@ -21,7 +21,7 @@ pub enum Tone {
     Fault,
     /// Something that others rely on from here on.
     Promise,
-    /// The step that broke the protocol.
+    /// The proved cause, which is never the violation itself.
     Mistake,
     /// The event at which the violation was detected.
     Symptom,

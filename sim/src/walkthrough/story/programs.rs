@@ -89,7 +89,7 @@ pub(super) fn tell(
 
 /// Names a file of which the power cut has lost some data, and kept other data or the length.
 fn tear(cut: &CrashReport) -> Option<String> {
-    let fates = cut.fates.iter().filter_map(|line| Fate::parse(line));
+    let fates = Fate::all(cut);
     let (kept, lost): (Vec<_>, Vec<_>) = fates.partition(|it| it.kept);
     let torn = kept.iter().find(|kept| {
         (kept.span.is_some() || kept.what == "size")

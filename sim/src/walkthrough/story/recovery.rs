@@ -1,154 +1,117 @@
-//! Explains a failed run in which a node recovered with the wrong contents: data is missing
-//! (`loss.rs`), an entry has changed, or a dropped entry is back.
+//! Explains a failed run in which a node does not open, or opens without acknowledged data.
 
-use afterimage_engine::{Event, NodeId};
+use afterimage_engine::NodeId;
 
-use super::background::{deletion_notes, occasion, recovery_notes};
-use super::explanation::{Cause, Explanation};
-use super::history::{EventIndex, History, appended, power_cut};
-use super::loss::{explain_loss, unsynced_name};
-use super::misuse::last_misuse;
+use super::actions::action_note;
+use super::explanation::Explanation;
+use super::history::{Events, History, stops_process};
 use super::note::{Note, Tone};
-use crate::disk::OpKind;
+use super::unsynced::{Acknowledgement, TracedFile};
+use super::words::sentence;
 use crate::model::Finding;
-use crate::trace::names::{EntryName, short};
-use crate::trace::{Contents, TraceEvent};
-use crate::verdict::Invariant;
-use crate::walkthrough::fate::Fate;
+use crate::trace::{Complaint, Contents, TraceEvent};
 
-/// `found` is what was read back from the node's disk.
-pub(super) fn explain_contents(
-    run: &History,
-    node: NodeId,
-    found: &Contents,
-    violation: &Finding,
-) -> Option<Explanation> {
-    match violation.rule.invariant() {
-        Invariant::NoResurrection => {
-            let how_changed = "Only a part of them had reached the disk";
+const FILE_NOTES_MAX: usize = 5;
+
+/// `None` unless a cause is proved.
+pub(super) fn explain(run: &History, violation: &Finding) -> Option<Explanation> {
+    // On a damaged disk, data can be missing whatever the node has done.
+    let node = run
+        .node(run.failed_at)
+        .filter(|node| !run.was_damaged(*node))?;
+    let occasion = occasion(run, node);
+    let opener = match run.event(run.failed_at) {
+        TraceEvent::Reopened { .. } => format!("The open of a copy of n{node}'s disk"),
+        _ => format!("n{node}"),
+    };
+    if let Some(error) = corruption(run) {
+        let file = TracedFile::at_path(run, node, &error.blamed.as_ref()?.path)?;
+        let name = violation.about.file.as_ref()?;
+        let symptom = sentence(&format!("{opener} fails: {error}"));
+        return Some(Explanation {
+            finding: format!("{occasion}, n{node} would not open again: `{name}` is corrupt."),
+            cause: Some(file.cause_of_corruption()?),
+            notes: vec![Note::new(run.failed_at, Tone::Symptom, symptom)],
+            entry: None,
+        });
+    }
+    let lost = lost_data(run, node, violation)?;
+    let symptom = format!("{opener} does not find {}.", lost.data);
+    Some(Explanation {
+        finding: format!(
+            "{occasion}, n{node} had lost {}, which it had reported as durable.",
+            lost.data
+        ),
+        cause: Some(lost.cause_of_loss(run)?),
+        notes: vec![
+            lost.note(run),
+            Note::new(run.failed_at, Tone::Symptom, symptom),
+        ],
+        entry: violation.about.entry,
+    })
+}
+
+/// The acknowledgement of the missing data, and the last operations on the file concerned.
+pub(super) fn context(run: &History, node: NodeId, violation: &Finding) -> Vec<Note> {
+    let lost = lost_data(run, node, violation);
+    let file = match corruption(run).and_then(|error| error.blamed.as_ref()) {
+        Some(blamed) => TracedFile::at_path(run, node, &blamed.path),
+        None => lost.as_ref().and_then(|lost| lost.file(run)),
+    };
+    let operations = file.iter().flat_map(|file| file.operations().rev());
+    let notes = operations.filter_map(|(at, _)| action_note(run, at));
+    notes
+        .take(FILE_NOTES_MAX)
+        .chain(lost.map(|lost| lost.note(run)))
+        .collect()
+}
+
+/// The error of an open that has failed because of what its files contain.
+fn corruption<'a>(run: &History<'a>) -> Option<&'a Complaint> {
+    match run.event(run.failed_at) {
+        // No I/O fault and no limit on space applies to the copy that is reopened.
+        TraceEvent::OpenFailed {
+            error,
+            corrupt: true,
+            ..
+        }
+        | TraceEvent::Reopened {
+            contents: Err(error),
+        } => Some(error),
+        _ => None,
+    }
+}
+
+pub(super) fn contents_of(event: &TraceEvent) -> Option<&Contents> {
+    match event {
+        TraceEvent::Reopened { contents } => contents.as_ref().ok(),
+        _ => event.contents(),
+    }
+}
+
+/// Looks in the checker's order: the hard state, the snapshot, the entries.
+fn lost_data(run: &History, node: NodeId, violation: &Finding) -> Option<Acknowledgement> {
+    let found = contents_of(run.event(run.failed_at))?;
+    Acknowledgement::of_lost_hard_state(run, node, found)
+        .or_else(|| Acknowledgement::of_lost_snapshot(run, node, found))
+        .or_else(|| {
             let entry = violation.about.entry?;
-            Some(explain_entry(run, node, entry, how_changed))
-        }
-        // A sector was damaged, and the node did not report that.
-        Invariant::CorruptionReported => {
-            let how_changed = "They had changed on the disk";
-            let mut explanation = match explain_loss(run, node, found) {
-                Some(loss) => loss,
-                None => explain_entry(run, node, violation.about.entry?, how_changed),
-            };
-            if explanation.reason.is_empty() && has_cut_a_tail(run, node) {
-                explanation.reason = "A sector of the disk had gone bad, and the open took that \
-                                      for an unfinished write."
-                    .to_owned();
-                explanation.fix =
-                    "What was synced can't be an unfinished write: where it is missing, say so.";
-                let open = recovery_notes(run, node).into_iter();
-                explanation.notes.extend(open.map(|note| Note {
-                    tone: Tone::Mistake,
-                    ..note
-                }));
+            // Another entry in its place was overwritten or has come back, which no sync explains.
+            if found.entries.iter().any(|other| other.index == entry.index) {
+                return None;
             }
-            Some(explanation)
-        }
-        _ => explain_loss(run, node, found),
+            Acknowledgement::of_entry(run, node, entry)
+        })
+}
+
+/// Why the node's disk was read when the run failed, as the beginning of a sentence.
+fn occasion(run: &History, node: NodeId) -> &'static str {
+    let stopped_at = run
+        .events_of(node, 0..run.failed_at)
+        .last_that(stops_process);
+    match (run.event(run.failed_at), stopped_at.map(|at| run.event(at))) {
+        (TraceEvent::Read(_), _) => "Read back",
+        (_, Some(TraceEvent::PowerCut(_))) => "After a power cut",
+        _ => "After a restart",
     }
-}
-
-/// Whether the last recovery reported a torn record.
-fn has_cut_a_tail(run: &History, node: NodeId) -> bool {
-    let recovered = run.latest(node, run.failed_at, |event| match event {
-        TraceEvent::Engine(Event::Recovered(report)) => Some(report),
-        _ => None,
-    });
-    recovered.is_some_and(|(_, report)| report.torn_tail.is_some())
-}
-
-/// The checker objects to `entry`. If the log should have that entry, its bytes have changed.
-/// Otherwise it is back after it was dropped.
-fn explain_entry(run: &History, node: NodeId, entry: EntryName, how_changed: &str) -> Explanation {
-    let occasion = occasion(run, node); // For example, "After a power cut".
-    let (finding, cause, symptom);
-    if run.log(node, run.failed_at).has(entry) {
-        finding =
-            format!("{occasion}, entry {entry} of n{node} had other bytes than were written.");
-        symptom = format!("n{node} has {entry} with other bytes than were written.");
-        cause = Cause {
-            reason: format!("{how_changed}, and no checksum was looked at."),
-            fix: "Check the checksum of every record that is read.",
-            notes: recovery_notes(run, node),
-        };
-    } else {
-        finding = format!("{occasion}, n{node} had entry {entry} again, which it had dropped.");
-        symptom = format!("n{node} has {entry} again.");
-        cause = cause_of_return(run, node, entry);
-    }
-    let symptom = Note::new(run.failed_at, Tone::Symptom, symptom);
-    Explanation {
-        entry: Some(entry),
-        ..Explanation::on_disk(finding, cause, symptom)
-    }
-}
-
-/// The engine drops entries by renaming a new segment into place, which hides them. So an entry
-/// returns if that rename is lost, or if the new segment is deleted before the old one.
-fn cause_of_return(run: &History, node: NodeId, entry: EntryName) -> Cause {
-    let dropped = drop_note(run, node, entry);
-    let dropped_at = dropped.as_ref().map_or(0, |note| note.at);
-    let direct = lost_rename(run, node, dropped_at).or_else(|| lost_deletion(run, node));
-    let cause = direct.unwrap_or_else(|| {
-        last_misuse(run, node, None)
-            .unwrap_or_else(|| Cause::unknown(recovery_notes(run, node)))
-            .with_notes(deletion_notes(run, node, dropped_at))
-    });
-    cause.with_notes(dropped)
-}
-
-/// How the entry left the node's log.
-fn drop_note(run: &History, node: NodeId, entry: EntryName) -> Option<Note> {
-    let replaces = |new: EntryName| new.index == entry.index && new != entry;
-    let (at, how) = run.latest(node, run.failed_at, |event| match event {
-        TraceEvent::Engine(Event::Truncated { from }) if *from <= entry.index => {
-            Some("reports that this is durable")
-        }
-        TraceEvent::Engine(Event::SnapshotInstalled { kept_suffix, .. }) if !kept_suffix => {
-            Some("reports that the leader's snapshot has replaced its log")
-        }
-        TraceEvent::Engine(Event::TruncateRequested { from }) if *from <= entry.index => {
-            Some("has another log from here on")
-        }
-        _ if appended(event).any(replaces) => Some("has another log from here on"),
-        _ => None,
-    })?;
-    let text = format!("n{node} drops {entry}, and {how}.");
-    Some(Note::new(at, Tone::Promise, text))
-}
-
-/// The last rename before the drop was not followed by a directory sync.
-fn lost_rename(run: &History, node: NodeId, dropped_at: EventIndex) -> Option<Cause> {
-    let mut earlier = run.operations(node, 0..dropped_at);
-    let (_, rename) = earlier.rfind(|(_, op)| op.kind == OpKind::Rename)?;
-    let name = short(rename.to.as_deref()?);
-    Some(Cause {
-        reason: format!(
-            "`{name}` takes the place of what was dropped, and the directory was not synced after \
-             it got its name."
-        ),
-        ..unsynced_name(run, node, rename.file?, dropped_at)?
-    })
-}
-
-/// The last power cut undid the deletion of a segment.
-fn lost_deletion(run: &History, node: NodeId) -> Option<Cause> {
-    let (_, cut) = run.latest(node, run.failed_at, power_cut)?;
-    let mut fates = cut.fates.iter().filter_map(|line| Fate::parse(line));
-    let Fate { file, .. } =
-        fates.find(|fate| !fate.kept && fate.what == "unlink" && fate.file.starts_with("log-"))?;
-    Some(Cause {
-        reason: format!(
-            "The power cut had undone the deletion of `{file}`, and what hid it was gone."
-        ),
-        fix: "Delete a segment that hides older ones only when their deletion is synced, and what \
-              follows it, too.",
-        notes: deletion_notes(run, node, 0),
-    })
 }

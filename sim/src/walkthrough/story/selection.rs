@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use afterimage_engine::NodeId;
 
 use super::background::origin_notes;
-use super::explanation::Explanation;
 use super::faults::executed_steps;
 use super::history::{EventIndex, History};
 use super::note::{Note, Tone};
@@ -28,6 +27,8 @@ enum Relevance {
     EarlyFaultOfOtherNode,
     EarlyFault,
     FaultOfUnshrunkPlan,
+    /// A step for one store that is no fault. The facts list the plan.
+    StoreStep,
     Plain,
     Fault,
     Promise,
@@ -42,11 +43,11 @@ enum Relevance {
 pub(super) fn select(
     run: &History,
     faults: Vec<Note>,
-    explanation: &Explanation,
+    explanation: &[Note],
     failing: Option<NodeId>,
 ) -> Vec<Note> {
     let origins = failing.map_or_else(Vec::new, |node| origin_notes(run, node));
-    let mut notes = one_per_event(origins.iter().chain(&faults).chain(&explanation.notes));
+    let mut notes = one_per_event(explanation.iter().chain(&origins).chain(&faults));
     notes.retain(|note| note.at <= run.failed_at);
     let is_shrunk = run.plan.steps.len() <= STEPS_SHRUNK;
     // The record of a cluster's step belongs to no node.
@@ -67,10 +68,6 @@ pub(super) fn select(
     });
     let essential: BTreeSet<EventIndex> = own_faults.chain(&origins).map(|note| note.at).collect();
     let is_essential = |note: &Note| essential.contains(&note.at);
-    // Set if the failure is that one node never caught up.
-    if explanation.only_faults_of.is_some() && !is_shrunk {
-        notes.retain(|note| note.tone != Tone::Fault || is_essential(note));
-    }
     let early_until = notes
         .iter()
         .find(|note| matches!(note.tone, Tone::Mistake | Tone::Promise))
@@ -85,11 +82,12 @@ pub(super) fn select(
         let is_early = note.at < early_until;
         match note.tone {
             Tone::Fault | Tone::Plain if is_essential(note) => Relevance::OfFailingNode,
-            Tone::Fault if is_elsewhere && explanation.on_disk => Relevance::FaultOfOtherDisk,
+            Tone::Fault if is_elsewhere && run.fails_on_disk() => Relevance::FaultOfOtherDisk,
             Tone::Fault if is_elsewhere && is_early => Relevance::EarlyFaultOfOtherNode,
             Tone::Fault if is_early => Relevance::EarlyFault,
             Tone::Fault if !is_shrunk => Relevance::FaultOfUnshrunkPlan,
             Tone::Fault => Relevance::Fault,
+            Tone::Plain if targets.contains_key(&note.at) => Relevance::StoreStep,
             Tone::Plain => Relevance::Plain,
             Tone::Promise => Relevance::Promise,
             Tone::Mistake => Relevance::Mistake,
@@ -109,11 +107,14 @@ pub(super) fn select(
     notes
 }
 
-/// Of several notes about one event, a symptom stays, else a mistake, else the last one.
+/// Of several notes about one event, a symptom stays, else a mistake, else an acknowledgement, else
+/// the last one.
 fn one_per_event<'a>(notes: impl Iterator<Item = &'a Note>) -> Vec<Note> {
     let mut notes: Vec<&Note> = notes.collect();
-    // Mistakes and then symptoms sort last, so they replace the other notes in the map.
-    notes.sort_by_key(|note| (note.tone == Tone::Symptom, note.tone == Tone::Mistake));
+    // Those sort last, so they replace the other notes in the map.
+    notes.sort_by_key(|note| {
+        [Tone::Symptom, Tone::Mistake, Tone::Promise].map(|tone| note.tone == tone)
+    });
     let mut by_event = BTreeMap::new();
     for note in notes {
         by_event.insert(note.at, note.clone());

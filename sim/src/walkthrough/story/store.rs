@@ -1,6 +1,5 @@
 //! Describes the steps of a failed run whose plan drives a single store instead of a cluster. The
-//! sentences call the store `n1`, like those shared with clusters. When the story is complete,
-//! `mod.rs` passes all of them through `without_node`.
+//! sentences call the store `n1`, like those shared with clusters.
 
 use std::collections::BTreeMap;
 
@@ -108,22 +107,4 @@ fn stop_note(run: &History, at: EventIndex) -> Option<Note> {
         _ => return None,
     };
     Some(Note::new(at, Tone::Fault, text))
-}
-
-/// Replaces `n1` with "the store", since there is only one node.
-pub(super) fn without_node(text: &str) -> String {
-    let text = text.strip_prefix("n1: ").unwrap_or(text);
-    let mut text = text.replace("n1's", "the store's");
-    for (named, plain) in [
-        (", n1 ", ", the store "),
-        (". n1 ", ". The store "),
-        (" on n1", " on the store"),
-        (" of n1", " of the store"),
-    ] {
-        text = text.replace(named, plain);
-    }
-    match text.strip_prefix("n1 ") {
-        Some(rest) => format!("The store {rest}"),
-        None => text,
-    }
 }

@@ -76,7 +76,7 @@ impl Suspect {
                 Ok(place) => {
                     let known = &mut story.notes[place];
                     known.text = format!("{} {}", known.text, note.text);
-                    if note.tone == Tone::Mistake {
+                    if note.tone == Tone::Mistake && known.tone != Tone::Symptom {
                         known.tone = note.tone;
                     }
                 }
@@ -196,12 +196,15 @@ fn early_output(run: &History, calls: &Calls, story: &Story) -> Option<Suspect> 
             continue;
         };
         let previous_cut_at = run.latest(node, cut_at, power_cut).map_or(0, |(at, _)| at);
-        let fates = report.fates.iter().filter_map(|line| Fate::parse(line));
+        let fates = Fate::all(report);
         let lost: BTreeSet<EventIndex> = fates
             .filter(|fate| !fate.kept)
             .filter_map(|fate| {
                 let operations = run.operations(node, previous_cut_at..cut_at);
-                operations.last_that(|op| is_fate_of(&fate, op))
+                // Several killed processes may have used one number.
+                operations.last_that(|op| {
+                    fate.is_of(op) && (fate.op.is_some() || short(&op.path) == fate.file)
+                })
             })
             .collect();
         for (&at, output) in calls.outputs.range(previous_cut_at..=run.failed_at) {
@@ -265,16 +268,4 @@ fn early_output(run: &History, calls: &Calls, story: &Story) -> Option<Suspect> 
 fn is_in_conflict(story: &Story, at: EventIndex) -> bool {
     let mut notes = story.notes.iter();
     notes.any(|note| note.at == at && matches!(note.tone, Tone::Promise | Tone::Symptom))
-}
-
-fn is_fate_of(fate: &Fate, op: &OpRecord) -> bool {
-    let has_same_effect = match fate.span {
-        Some((at, len)) => {
-            op.kind == OpKind::Write && op.offset < at + len && at < op.offset + op.len
-        }
-        None if fate.what == "size" => op.kind == OpKind::Write && fate.op.is_some(),
-        None => op.kind.to_string() == fate.what,
-    };
-    // The operations of a process that was killed earlier are known only by their file.
-    has_same_effect && fate.op.map_or(short(&op.path) == fate.file, |n| n == op.n)
 }

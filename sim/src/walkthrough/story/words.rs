@@ -2,7 +2,7 @@
 
 use afterimage_engine::NodeId;
 
-use crate::trace::names::node_names;
+use crate::trace::names::{node_names, short_all};
 
 /// The text with a capital letter at its beginning.
 pub(super) fn capital(text: String) -> String {
@@ -33,4 +33,15 @@ pub(super) fn ordinal(number: u64) -> String {
         _ => "th",
     };
     format!("{number}{end}")
+}
+
+/// A checker's message, with short file names and a full stop. A name such as `n1` keeps its case.
+pub(super) fn sentence(message: &str) -> String {
+    let text = format!("{}.", short_all(message).trim_end_matches('.'));
+    let mut first_word = text.chars().take_while(|letter| *letter != ' ');
+    if first_word.all(char::is_alphabetic) {
+        capital(text)
+    } else {
+        text
+    }
 }
