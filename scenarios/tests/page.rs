@@ -81,6 +81,7 @@ fn the_page_of_a_run_works_in_a_browser() {
         "it has a link": true,
         "the run that passes is beside it": true,
         "j goes on": true,
+        "labels are tooltips too": true,
         "t shows real time": true,
         "d changes the theme": true,
         "search finds": true,
@@ -90,6 +91,19 @@ fn the_page_of_a_run_works_in_a_browser() {
         "errors": [],
     });
     assert_eq!(seen, expected);
+}
+
+#[test]
+fn the_page_has_the_facts_if_no_cause_is_proved() {
+    let shell = Shell::with_repository();
+    shell.text(
+        "replay seeds/gap-refused-store.toml --mutant gap-refused --html page.html",
+        1,
+    );
+    let script = "visit(async (saw) => { saw.facts = !$('#evidence').hidden \
+                  && $('#evidence').textContent.includes('Last events of n1'); });";
+    let seen = visited(&require!(browser()), &shell, script);
+    assert_eq!(seen, json!({"ready": true, "facts": true, "errors": []}));
 }
 
 /// Logs forty lines and syncs them; then saves settings, and forgets both syncs.

@@ -10,6 +10,13 @@ visit(async (saw) => {
   saw['the run that passes is beside it'] = document.querySelectorAll('#beside pre').length === 2;
   key('j');
   saw['j goes on'] = chosen() === 1;
+  const lanes = $('#lanes'), area = lanes.getBoundingClientRect();
+  let tips = '';
+  for (let clientX = area.left; clientX < area.right; clientX += 20) for (let clientY = area.top; clientY < area.bottom; clientY += 12) {
+    lanes.dispatchEvent(new PointerEvent('pointermove', { clientX, clientY }));
+    if (!$('#tip').hidden) tips += $('#tip').textContent;
+  }
+  saw['labels are tooltips too'] = tips.includes('outgoing messages lost') && tips.includes('→ version');
   key('t');
   saw['t shows real time'] = $('[data-time=real]').getAttribute('aria-pressed') === 'true';
   key('d');

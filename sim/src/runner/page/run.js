@@ -225,7 +225,7 @@ function draw() {
     const slow = s.kind === 'slow';
     if (slow) { g.fillStyle = ink.line2; g.fillRect(xa, laneY(s.n) + 15, xb - xa, 3); }
     else hatch(xa, y + 2, xb - xa, view.node - 6, ink.line2);
-    spanLabels.push([slow ? 'slow disk' : s.whole ? 'partitioned' : 'outgoing messages lost', X(s.from) < LEFT ? LEFT - 10 : X(s.from), laneY(s.n) - 30, xb]);
+    spanLabels.push([spanLabel(s), X(s.from) < LEFT ? LEFT - 10 : X(s.from), laneY(s.n) - 30, xb]);
   }
 
   // Messages and syncs: one by one where there is room, else as density.
@@ -409,6 +409,7 @@ function role(s, xa, xb, y) {
   g.lineWidth = 1;
 }
 
+const spanLabel = (s) => (s.kind === 'slow' ? 'slow disk' : s.whole ? 'partitioned' : 'outgoing messages lost');
 const label = (e, a) => ofPrograms() ? (a ?? e).x.slice(0, 40) : `${e.do} k${e.key}` + (!a ? ', no answer' : !a.ok ? ', refused' : a.version != null ? ` → version ${a.version}` : a.value != null ? ` → ${a.value}` : ', done');
 function operation({ x0, x1, y, a, bad }) {
   const c = bad ? ink.wrong : ink.ink;
@@ -494,6 +495,15 @@ function under(x, y) {
   }
   return best;
 }
+/** The labels of all faults and operations at a point. The picture leaves out those without room. */
+function labelsUnder(x, y) {
+  const covers = (t0, t1) => x >= Math.max(X(t0) - 2, LEFT - 8) && x <= X(Math.min(t1, model.end)) + 3;
+  const spans = run.spans.filter((s) => Math.abs(laneY(s.n) - y) < view.node / 2 && covers(s.from, s.to));
+  const ops = view.clients.filter((c) => Math.abs(clientY(c) - y) < 9).flatMap((c) => model.clients.get(c).filter((op) => covers(op.t0, op.t1)));
+  // An operation of the story may lie under many others.
+  const isTold = (op) => run.story.some((s) => [s.i, ...s.also].some((i) => i === op.ask || i === op.ans));
+  return [...spans.map((s) => `n${s.n}: ${spanLabel(s)}`), ...ops.filter((op, k) => k === 0 || isTold(op)).map((op) => label(E[op.ask], E[op.ans]))];
+}
 const who = (e) => (e.n ? 'n' + e.n : e.c ? clientName(e.c) : '');
 function hint(i) {
   const e = E[i], more = [];
@@ -512,11 +522,15 @@ canvas.addEventListener('pointermove', (ev) => {
     jump(drag.a + d, drag.b + d); tip.hidden = true; return;
   }
   const i = under(ev.clientX - r.left, ev.clientY - r.top);
-  tip.hidden = i < 0;
+  const labels = labelsUnder(ev.clientX - r.left, ev.clientY - r.top);
+  tip.hidden = i < 0 && !labels.length;
   canvas.style.cursor = i < 0 ? '' : 'pointer';
-  if (i < 0) return;
-  const [node, what, more] = hint(i);
-  tip.replaceChildren(make('small', {}, `${run.timed ? ms(E[i].t) + ' ms' : ''}  ${node}`), what, ...more.map((m) => make('small', {}, m)));
+  if (tip.hidden) return;
+  tip.replaceChildren(...labels.map((words) => make('small', {}, words)));
+  if (i >= 0) {
+    const [node, what, more] = hint(i);
+    tip.prepend(make('small', {}, `${run.timed ? ms(E[i].t) + ' ms' : ''}  ${node}`), what, ...more.map((m) => make('small', {}, m)));
+  }
   tip.style.left = Math.min(ev.clientX + 14, innerWidth - tip.offsetWidth - 8) + 'px';
   tip.style.top = Math.min(ev.clientY + 16, innerHeight - tip.offsetHeight - 8) + 'px';
 });
@@ -729,6 +743,8 @@ function header() {
   if (run.campaign) fact('Campaign', run.campaign);
   if (run.fix) fact('Fix', run.fix);
   fact('Replay', commandBox(run.replay));
+  for (const { title, lines } of run.facts ?? []) $('#evidence').append(make('div', {}, make('h3', {}, title), make('pre', {}, lines.join('\n'))));
+  $('#evidence').hidden = !run.facts?.length;
   if (run.beside) beside(run.beside);
   const list = $('#story ol');
   run.story.forEach((s, k) => list.append(make('li', { className: s.tone, tabIndex: 0, onclick: () => choose(s.i), onkeydown: (e) => e.key === 'Enter' && choose(s.i) },
@@ -754,6 +770,7 @@ function beside({ without, i, there }) {
 const markdown = () => [`**${run.title[0]}** ${run.title[1] || ''}`, '',
   run.rule ? `\`${run.rule}\`: ${run.promise}` : '', `${run.scenario}, seed ${run.seed}${run.planted ? `, with seeded bug \`${run.planted}\`` : ''}`, '', '```text', run.replay, '```', '',
   ...run.story.map((s, k) => `${k + 1}. ${run.timed ? ms(E[s.i].t) + ' ms: ' : ''}${s.text}`), '', ...(run.fix ? [`Fix: ${run.fix}`, ''] : []),
+  ...(run.facts ?? []).flatMap(({ title, lines }) => [`${title}:`, '', '```text', ...lines, '```', '']),
   '<details><summary>Trace of these events</summary>', '', '```text', ...run.story.map((s) => `${ms(E[s.i].t).padStart(11)} ${who(E[s.i]).padEnd(4)}${E[s.i].x}`), '```', '', '</details>', '',
   '<details><summary>The plan</summary>', '', '```text', run.plan, '```', '', '</details>'].join('\n');
 
