@@ -10,7 +10,7 @@ use super::explanation::Explanation;
 use super::faults::executed_steps;
 use super::history::{Events, History, appended};
 use super::note::{Note, Tone};
-use super::words::sentence;
+use super::words::{names, sentence};
 use super::{Story, messages, recovery, stuck};
 use crate::disk::OpKind;
 use crate::model::{Finding, RuleId};
@@ -53,11 +53,33 @@ pub(super) fn explain(run: &History, violation: &Finding) -> Explanation {
         }
     }
     Explanation {
-        finding: sentence(&violation.detail),
+        finding: sentence(&format!("{}{}", violation.detail, healing(run, violation))),
         cause: None,
         notes,
         entry: violation.about.entry,
     }
+}
+
+/// Why convergence was due, which its checker does not say. Empty for any other violation.
+fn healing(run: &History, violation: &Finding) -> String {
+    let is_overdue = violation.rule == RuleId::Invariant(Invariant::Converges)
+        && matches!(
+            run.event(run.failed_at),
+            TraceEvent::Converged { within_us: None }
+        );
+    if !is_overdue {
+        return String::new();
+    }
+    let mut events = run.events(0..run.failed_at).rev();
+    let clause = events.find_map(|(_, event)| match event {
+        TraceEvent::Healed { core: None } => Some(", although the faults were over".to_owned()),
+        TraceEvent::Healed { core: Some(core) } => Some(format!(
+            ", although the faults were over for {}",
+            names(core)
+        )),
+        _ => None,
+    });
+    clause.unwrap_or_default()
 }
 
 /// For a trace without its beginning. A proof also rests on what did not happen, so there is none.
