@@ -144,6 +144,10 @@ bench-sim:
 book:
     .ci/book
 
+# Copies the files of examples/ into the tutorials.
+include:
+    .ci/include
+
 # The wheel and the release archive, in target/dist: see docs/install.md.
 dist:
     python/dist

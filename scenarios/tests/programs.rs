@@ -298,7 +298,7 @@ fn kill_replaces_braces_with_the_directory() {
     assert!(shell.path().join("a").exists() && !shell.path().join("b").exists());
 }
 
-/// A `python` block of the tutorial is a script, with its name in the first line. Any other block
+/// A `python` block of the tutorial is a script, which is in `examples/python`. Any other block
 /// is a command, followed by the beginning of its output.
 #[test]
 fn commands_print_what_the_tutorial_shows() {
@@ -310,9 +310,9 @@ fn commands_print_what_the_tutorial_shows() {
     let mut commands = 0;
     for block in blocks {
         let (kind, block) = block.split_once('\n').expect("a kind and a text");
-        if kind == "python" {
-            let first_line = block.lines().next().expect("a name");
-            shell.script(first_line.trim_start_matches("# "), block);
+        if let Some(name) = kind.strip_prefix("python ") {
+            let example = crate::shell::root().join("examples/python").join(name);
+            shell.script(name, &fs::read_to_string(example).expect("the example"));
         } else if let Some((command, expected)) = block.split_once('\n') {
             let output = shell.run(command.trim_start_matches("$ "));
             let printed = String::from_utf8_lossy(&output.stdout);

@@ -19,13 +19,13 @@ fn the_tutorial_prints_what_it_shows() {
     let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
     let page = read("docs/real-clusters.md");
     for path in [
-        "tutorial/redis.toml",
-        "tutorial/workload.py",
-        "etcd/three.toml",
+        "examples/redis/redis.toml",
+        "examples/redis/workload.py",
+        "programs/clusters/etcd/three.toml",
     ] {
-        let text = read(&format!("programs/clusters/{path}"));
+        let text = read(path);
         assert!(page.contains(&text), "the page differs from {path}");
-        shell.put(path.split_once('/').unwrap().1, &text);
+        shell.put(path.rsplit_once('/').unwrap().1, &text);
     }
     let blocks = page
         .split("```")
