@@ -2,6 +2,7 @@
 //! in the book's table of contents, and `cargo sim` commands print the output that the pages show.
 #![allow(clippy::disallowed_methods)] // The pages are real files.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -130,6 +131,51 @@ fn every_page_is_in_the_book() {
         .filter(|name| *name != "SUMMARY.md" && !summary.contains(&format!("({name})")))
         .collect();
     assert!(missing.is_empty(), "not in docs/SUMMARY.md: {missing:?}");
+}
+
+/// A line of the code map begins with names, which are inside the nearest less indented name above.
+#[test]
+fn each_module_of_the_code_map_exists() {
+    let blocks = blocks(&root().join("ARCHITECTURE.md"));
+    let map = blocks.iter().find(|block| block.starts_with("fs/"));
+    let mut parents = vec![root()];
+    for line in map.expect("the code map").lines() {
+        let depth = (line.len() - line.trim_start().len()) / 2;
+        for word in line.split_whitespace() {
+            let name = word.trim_end_matches(',');
+            let parent = &parents[depth];
+            let found = [parent.join("src").join(name), parent.join(name)]
+                .into_iter()
+                .find(|path| path.exists() || path.with_extension("rs").exists())
+                .unwrap_or_else(|| panic!("{name} is not in {}", parent.display()));
+            parents.truncate(depth + 1);
+            parents.push(found);
+            if !word.ends_with(',') {
+                break;
+            }
+        }
+    }
+}
+
+/// The text shortens paths, so a path may begin in any directory, and a module may lack its `.rs`.
+#[test]
+fn each_path_in_the_architecture_exists() {
+    let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("a text");
+    let is_path = |word: &&str| {
+        let is_file = [".rs", ".md", ".toml"]
+            .iter()
+            .any(|end| word.ends_with(end));
+        (is_file || word.contains('/')) && !word.starts_with('/') && *word != "I/O"
+    };
+    let words = text.split(|c: char| !c.is_alphanumeric() && !"/._-".contains(c));
+    let mut paths = Vec::from_iter(words.map(|word| word.trim_end_matches('.')).filter(is_path));
+    assert!(paths.len() > 100, "{paths:?}");
+
+    let files = files(&root(), &[""]);
+    for existing in BTreeSet::from_iter(files.iter().flat_map(|file| file.ancestors())) {
+        paths.retain(|path| !existing.ends_with(path) && !existing.ends_with(format!("{path}.rs")));
+    }
+    assert!(paths.is_empty(), "these do not exist: {paths:?}");
 }
 
 /// Whether `printed` begins with the documented output `shown`, in which `...` matches any text.
