@@ -140,9 +140,13 @@ bench-cluster *args:
 bench-sim:
     cargo sim run --seeds 100 --jobs 1
 
-# The documentation as a book, in target/book. `mdbook serve docs` shows it while you write.
-book:
-    .ci/book
+# The manual as a site, in target/book. With `--no-samples` it needs only mdbook and Python.
+book *args:
+    .ci/book {{args}}
+
+# Takes the pictures in docs/ again, from real runs. Needs chromium.
+pictures *args:
+    .ci/book --pictures {{args}}
 
 # Copies the files of examples/ into the tutorials.
 include:

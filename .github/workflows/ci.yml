@@ -22,15 +22,31 @@ jobs:
       - uses: actions/checkout@v4
       - run: cargo test --package afterimage-fs --package afterimage-disk --package afterimage-disk-tests
 
-  # The gate's has no search.
+  # The site, with its search and its sample reports.
   book:
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v4
-      - run: cargo install --locked mdbook
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: sudo apt-get update -qq && sudo apt-get install -y -qq redis-server python3-redis
+      - run: cargo install --locked mdbook@0.5.2
       - run: .ci/book
-      - uses: actions/upload-artifact@v4
-        with: { name: book, path: target/book }
+      - uses: actions/upload-pages-artifact@v3
+        with: { path: target/book }
+
+  # In the repository's settings, the source of Pages must be "GitHub Actions".
+  deploy:
+    if: github.event_name == 'push' && github.ref == 'refs/heads/main'
+    needs: book
+    runs-on: ubuntu-latest
+    concurrency: pages
+    permissions: { pages: write, id-token: write }
+    environment:
+      name: github-pages
+      url: ${{ steps.deployment.outputs.page_url }}
+    steps:
+      - id: deployment
+        uses: actions/deploy-pages@v4
 
   # OpenRaft in the simulated cluster. It needs a release build of its own.
   openraft-sim:
@@ -39,7 +55,7 @@ jobs:
       - uses: actions/checkout@v4
       - run: cargo test --locked --release --package afterimage-openraft-sim
 
-  # What shares no build with .ci/run: the oracle, the fuzzers, other features, and the tutorials
+  # What shares no build with .ci/run: the oracle, other features, and the tutorials
   # as a reader builds them.
   tools:
     runs-on: ubuntu-latest
