@@ -189,6 +189,16 @@ pub fn shows(shown: &str, printed: &str) -> bool {
     rest.is_some()
 }
 
+/// Checks that the README has this command of a tutorial, with an excerpt of what it printed.
+#[track_caller]
+pub fn check_readme_example(command: &str, printed: &str) {
+    let blocks = blocks(&root().join("README.md"));
+    let prompt = format!("$ {command}\n");
+    let shown = blocks.iter().find_map(|block| block.strip_prefix(&prompt));
+    let shown = shown.unwrap_or_else(|| panic!("the README lacks {prompt}"));
+    assert!(shows(shown, printed), "{shown}--- but ---\n{printed}");
+}
+
 #[test]
 fn commands_print_what_the_pages_show() {
     let mut all = pages(&root().join("docs"));

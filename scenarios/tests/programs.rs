@@ -321,6 +321,9 @@ fn commands_print_what_the_tutorial_shows() {
                 "{command}\n{expected}\n--- but ---\n{printed}{}",
                 String::from_utf8_lossy(&output.stderr)
             );
+            if commands == 0 {
+                crate::docs::check_readme_example(command.trim_start_matches("$ "), &printed);
+            }
             commands += 1;
         }
     }

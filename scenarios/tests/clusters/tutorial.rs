@@ -4,7 +4,7 @@ use std::fs;
 
 use afterimage_prerequisites::{program, require};
 
-use crate::docs::shows;
+use crate::docs::{check_readme_example, shows};
 use crate::shell::root;
 
 #[test]
@@ -36,5 +36,8 @@ fn the_tutorial_prints_what_it_shows() {
         let (command, shown) = part.split_once('\n').unwrap();
         let printed = shell.sh(&format!("unset CARGO; {command}"), status);
         assert!(shows(shown, &printed), "$ {command}\n{printed}");
+        if status == 1 {
+            check_readme_example(command, &printed);
+        }
     }
 }
