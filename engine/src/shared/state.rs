@@ -98,6 +98,8 @@ pub(crate) struct State {
     /// The last write bypassed the page cache. The preallocator then drops the zeros of the next
     /// segment from the cache, because each such write would first have to drop its pages.
     pub writes_through: bool,
+    /// The last segment may hide records that differ from its own.
+    pub last_segment_replaces: bool,
     pub hard_state_file: HardStateFile,
     pub snapshot: Option<SnapshotReader>,
     pub hint: Hint,
@@ -175,6 +177,7 @@ impl State {
             live: recovered.live,
             active: None,
             writes_through: false,
+            last_segment_replaces: false,
             hard_state_file: recovered.hard_state_file,
             snapshot: recovered.snapshot,
             hint: recovered.hint,

@@ -182,6 +182,7 @@ pub(crate) fn publish_segment(shared: &Shared, segment: SharedSegment, end: Mark
         .partition_point(|s| s.header.base < segment.header.base);
     let hidden = state.live.split_off(visible);
     let names = hidden.iter().map(|s| s.header.file_name()).collect();
+    state.last_segment_replaces = !hidden.is_empty();
     state.garbage.segments.extend(hidden);
     state.live.push(segment.clone());
     state.written_index = end.index.prev();

@@ -12,7 +12,7 @@
 //! - **Append without a sync**: write, and leave the sync to the next group that needs one. That
 //!   group syncs every such segment and the directory before it is acknowledged. If a new segment
 //!   is begun without a sync, its header is still synced before the rename, so a segment with a
-//!   name always has a valid header. A truncation always syncs.
+//!   name always has a valid header. A truncation always syncs, and so does the roll after it.
 //!
 //! A failed write or sync *poisons* the store, which then refuses all changes: after a failed sync,
 //! neither a retry nor a read proves that the data is durable. A *shortage* (of space or of file
@@ -254,6 +254,9 @@ async fn begin_segment(shared: &Shared, base: Index, group: &mut Group) -> Resul
     let last_base = shared.state().live.last().map(|last| last.header.base);
     let hides_last = last_base.is_some_and(|last_base| last_base >= base);
     group.needs_sync |= hides_last;
+    // If a segment that replaces entries is deleted, the replaced entries look like the log again.
+    // Only a floor at the end of that segment tells its deletion from a roll that a crash has undone.
+    group.needs_sync |= shared.state().last_segment_replaces;
     // An open rewrites unsynced records, and a nearly full disk may have no space for that.
     group.needs_sync |= reserve::update_is_nearly_full(shared);
     let needs_sync = group.needs_sync;
@@ -277,7 +280,9 @@ async fn begin_segment(shared: &Shared, base: Index, group: &mut Group) -> Resul
     let (segment, end) = new.finish(needs_sync).await?;
     let hidden = publish_segment(shared, segment.clone(), end);
     if needs_sync {
-        shared.state().garbage.names.extend(hidden);
+        let mut state = shared.state();
+        state.last_segment_replaces |= group.cut.is_some();
+        state.garbage.names.extend(hidden);
         return Ok(());
     }
     assert!(hidden.is_empty(), "a segment that hides others is synced");

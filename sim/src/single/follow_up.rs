@@ -111,7 +111,8 @@ impl Trial<'_> {
         drop(store);
         (self.options.segment_bytes, self.options.unsynced_bytes) = (SEGMENT_BYTES, 1 << 20);
         let (store, report) = self.open(NODE)?;
-        for _ in 0..3 {
+        // The first roll may be synced.
+        for _ in 0..4 {
             store.submit_unsynced(next_entry(&store, SEGMENT_BYTES))?;
             let mut writer = store.writer();
             run(|| writer.step())?;
