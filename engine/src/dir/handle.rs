@@ -8,7 +8,7 @@ use std::{fmt, io};
 
 use super::pool::{Pool, Pooled};
 use super::{FREE_AT_ONCE, error};
-use crate::bytes::VERSION;
+use crate::bytes::{SECTOR, VERSION};
 use crate::error::{Corruption, Error, Op, Result};
 use crate::fs::{Advice, File, SyncMode};
 use crate::job::yield_now;
@@ -123,21 +123,40 @@ impl Handle {
 
     /// Writes all of `buf`. If the system writes only part of it at a time, each part is a
     /// separate step.
-    pub async fn write_all(&self, mut buf: &[u8], mut offset: u64) -> Result<()> {
-        while !buf.is_empty() {
-            let result = self.file()?.write_at(buf, offset);
-            yield_now().await;
-            match result {
-                Ok(0) => return Err(self.error(Op::Write, io::ErrorKind::WriteZero.into())),
-                Ok(n) => {
-                    buf = &buf[n..];
-                    offset += n as u64;
-                }
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(self.error(Op::Write, e)),
+    pub async fn write_all(&self, buf: &[u8], offset: u64) -> Result<()> {
+        let mut done = 0;
+        while done < buf.len() {
+            done += self.write_some(&buf[done..], offset + done as u64).await?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Handle::write_all`], but no crash leaves data after a partly written sector. If a write
+    /// stops inside a sector, that sector is completed and synced before the rest is written.
+    pub async fn write_whole_sectors(&self, buf: &[u8], offset: u64) -> Result<()> {
+        let mut done = 0;
+        while done < buf.len() {
+            let written = self.write_some(&buf[done..], offset + done as u64).await?;
+            done += written;
+            let end = offset + done as u64;
+            let missing = (end.next_multiple_of(SECTOR as u64) - end) as usize;
+            if written > 0 && missing > 0 && done + missing < buf.len() {
+                self.write_all(&buf[done..done + missing], end).await?;
+                self.sync(SyncMode::Data).await?;
+                done += missing;
             }
         }
         Ok(())
+    }
+
+    /// Returns the number of bytes written, which is 0 if a signal has interrupted the call.
+    async fn write_some(&self, buf: &[u8], offset: u64) -> Result<usize> {
+        let result = match self.file()?.write_at(buf, offset) {
+            Ok(0) => Err(io::ErrorKind::WriteZero.into()),
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => Ok(0),
+            result => result,
+        };
+        self.end_step(Op::Write, result).await
     }
 
     /// Writes all of `buf` and makes it durable: see [`File::write_through`]. `None` if the file

@@ -145,7 +145,7 @@ impl Seed {
     }
 
     /// The CRC over a frame without its CRC field.
-    fn frame_crc(&self, body: &[u8]) -> u32 {
+    pub(super) fn frame_crc(&self, body: &[u8]) -> u32 {
         let mut crc = self.0.clone();
         crc.update(body);
         crc.finalize()

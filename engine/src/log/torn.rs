@@ -9,6 +9,9 @@
 //! | is bad | all after it, to the end of the next whole sector | data, or else its CRC |
 //! | any | a whole sector that the record reaches into | data, which is masked if it is sparse |
 //! | is good | the record's CRC | a CRC |
+//! | is good | the last bytes of a CRC that is otherwise right | two set bits or more, as computed from the record |
+//!
+//! A short write can end anywhere, but no data follows it until its sector is complete and synced.
 //!
 //! Anything else may be damage. Only the first bad record decides: a later one may belong to a later
 //! batch.
@@ -37,12 +40,21 @@ pub(crate) fn is_unwritten(bytes: &[u8], offset: u64, seed: &Seed) -> bool {
     let has_zero_sector = later_sectors.any(|at| are_zeros(at, at + SECTOR));
     let is_unwritten = has_zero_sector
         || match header {
-            Some(_) => are_zeros(len - CRC_BYTES, len),
+            Some(_) => are_zeros(len - CRC_BYTES, len) || ends_inside_crc(&bytes[..len], seed),
             None => {
                 are_zeros(0, first_sector.min(HEADER)) || are_zeros(HEADER, HEADER + 2 * SECTOR)
             }
         };
     is_unwritten && (rule!(TornTailsCauseNoDoubt) || are_zeros(0, HEADER))
+}
+
+/// Whether a short write has stopped inside the CRC. One missing bit may also be a flipped one.
+fn ends_inside_crc(frame: &[u8], seed: &Seed) -> bool {
+    let (body, stored) = frame.split_last_chunk().expect("a frame has a CRC");
+    let stored = u32::from_le_bytes(*stored);
+    let missing = seed.frame_crc(body) ^ stored;
+    let written_bits = (u32::BITS - stored.leading_zeros()).next_multiple_of(8);
+    missing.trailing_zeros() >= written_bits && missing.count_ones() > 1
 }
 
 /// [`is_unwritten`], for the record at `offset` in a file of `len` bytes.
@@ -96,6 +108,18 @@ mod tests {
                     "{offset} {len} {bit}"
                 );
                 bytes[bit / 8] ^= 1 << (bit % 8);
+            }
+        });
+    }
+
+    #[test]
+    fn a_short_write_looks_torn_unless_it_lacks_only_one_bit() {
+        for_each_record(|bytes, offset, len, seed| {
+            let mut missing_bits = 0;
+            for end in (0..len).rev() {
+                missing_bits += std::mem::take(&mut bytes[end]).count_ones();
+                let is_torn = is_unwritten(bytes, offset as u64, seed);
+                assert_eq!(is_torn, missing_bits > 1, "{offset} {len} {end}");
             }
         });
     }

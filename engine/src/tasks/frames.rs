@@ -22,6 +22,8 @@ pub(super) struct Frames<'a> {
     pub seed: Seed,
     /// The segment has version 3.
     pub masks: bool,
+    /// The next open must be able to tell a torn write from damage: see `log/torn.rs`.
+    pub needs_whole_sectors: bool,
     /// The log is durable up to this index. Each record stores it, for recovery.
     pub floor: Index,
     /// The position after the last encoded frame.
@@ -64,7 +66,11 @@ impl Frames<'_> {
     /// Writes the buffered frames, without a sync.
     pub async fn flush(&mut self, file: &Handle) -> Result<()> {
         let offset = self.end.offset - self.buf.len() as u64;
-        file.write_all(self.buf, offset).await?;
+        if self.needs_whole_sectors {
+            file.write_whole_sectors(self.buf, offset).await?;
+        } else {
+            file.write_all(self.buf, offset).await?;
+        }
         self.buf.clear();
         Ok(())
     }

@@ -100,6 +100,8 @@ impl<'a> NewSegment<'a> {
             frames: Frames {
                 seed: Seed::new(header.nonce),
                 masks: masks && rule!(SparseRecordsAreMasked),
+                // No open reads the file before it is synced and renamed.
+                needs_whole_sectors: false,
                 floor,
                 end: start,
                 marks: Vec::new(),

@@ -27,7 +27,7 @@ use super::step_running;
 use super::sync::{sync_data, sync_unsynced};
 use crate::dir::EarlyWriteback;
 use crate::entry::HardState;
-use crate::error::{Error, Result};
+use crate::error::{Error, Op, Result};
 use crate::event::{Event, Phase};
 use crate::ids::Index;
 use crate::job::{Job, Step};
@@ -84,6 +84,10 @@ impl Writer {
             let shared = self.shared.clone();
             self.running = Some(Job::new(async move {
                 let mut result = write(&shared, &mut group).await;
+                if matches!(result, Err(Error::Io { op: Op::Sync, .. })) {
+                    // Even a sync that found no space has marked its pages clean.
+                    result = shared.or_poison(result);
+                }
                 if result.as_ref().is_err_and(Error::is_shortage) {
                     space::measure(&shared);
                     // The result stays the shortage, unless this sync fails.
@@ -315,6 +319,7 @@ async fn append(shared: &Shared, active: Active, group: &mut Group) -> Result<()
     let mut frames = Frames {
         seed: Seed::new(segment.header.nonce),
         masks: segment.masks,
+        needs_whole_sectors: shared.is_member,
         floor: group.floor,
         end: start,
         marks: Vec::with_capacity(entries.len()),

@@ -112,7 +112,7 @@ fn committed() -> Observed {
     let accepted = Body::AppendAccepted {
         match_index: Index(3),
     };
-    appended(&Observed::repairing(false))
+    appended(&Observed::repairing())
         .then(|it| it.durable(1, 3).sent(1, 2, 1, accepted).committed(2, 3, 1))
 }
 
@@ -251,9 +251,12 @@ fn a_witness_must_be_heeded_for_eight_starts_and_in_the_term_of_the_disk() {
 }
 
 #[test]
-fn short_writes_excuse_a_doubt_but_no_loss_beyond_it() {
-    let doubts = |has_short_writes, bound| {
-        let run = appended(&Observed::repairing(has_short_writes)).then(|it| it.durable(1, 3));
+fn an_ambiguous_tail_excuses_a_doubt_but_no_loss_beyond_it() {
+    let doubts = |is_ambiguous, bound| {
+        let mut run = appended(&Observed::repairing()).then(|it| it.durable(1, 3));
+        if is_ambiguous {
+            run = run.is_told(1, RepairFact::HasAmbiguousTail);
+        }
         run.starts(2)
             .opens(Some(Doubt::Entries(at(bound))), in_term_1("1/1"))
     };
@@ -289,7 +292,7 @@ fn an_accepted_loss_ends_a_doubt_but_keeps_the_earlier_entries() {
 
 #[test]
 fn a_repaired_member_counts_for_a_commit_only_with_the_entry() {
-    let damaged = appended(&Observed::repairing(false)).then(|it| it.rotten(1));
+    let damaged = appended(&Observed::repairing()).then(|it| it.rotten(1));
     damaged.then(|it| it.committed(2, 3, 1)).passes();
     let repaired = damaged.exempts(Exemption::Repaired(NodeId(1)));
     repaired

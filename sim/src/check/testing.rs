@@ -526,12 +526,9 @@ impl Stream {
 
 impl Observed {
     /// Three members that repair themselves.
-    pub fn repairing(has_short_writes: bool) -> Self {
+    pub fn repairing() -> Self {
         let mut checkers = Checkers::of_a_cluster();
-        checkers.check_repair(RepairCheck::new(
-            has_short_writes,
-            /* timeout_ticks */ 0,
-        ));
+        checkers.check_repair(RepairCheck::new(/* timeout_ticks */ 0));
         Observed(checkers).then(|_| three_members())
     }
 

@@ -81,6 +81,37 @@ pub(crate) fn has_intact_header(disk: &SimFs, name: &str) -> bool {
         && file.is_ok_and(|file| begins_with_header(&readable(&*file)))
 }
 
+/// Whether a segment ends with a record that lacks exactly one bit, in the zero bytes that end its CRC.
+/// A short write and a flipped bit both leave that, so no member can tell which has happened.
+pub(crate) fn has_ambiguous_tail(disk: &SimFs) -> bool {
+    let fs = disk.fork().boot();
+    let mut segments = names(disk).into_iter().filter(|name| name.contains("log-"));
+    segments.any(|name| {
+        let file = fs.open(&Path::new(DIR).join(&name)).expect("it is listed");
+        lacks_one_last_bit(readable(&*file))
+    })
+}
+
+fn lacks_one_last_bit(mut segment: Vec<u8>) -> bool {
+    let count = |bytes: &[u8]| {
+        let mut found = Vec::new();
+        records("", bytes, &mut found);
+        found.len()
+    };
+    let intact = count(&segment);
+    let written = segment
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .map_or(0, |at| at + 1);
+    let end = written.next_multiple_of(ALIGN).min(segment.len());
+    (8 * written..8 * end).any(|bit| {
+        segment[bit / 8] = 1 << (bit % 8);
+        let is_completed = count(&segment) > intact;
+        segment[bit / 8] = 0;
+        is_completed
+    })
+}
+
 pub(super) fn begins_with_header(bytes: &[u8]) -> bool {
     (bytes.get(..SECTOR)).is_some_and(|header| ends_with_crc(&[], header))
 }
@@ -130,4 +161,22 @@ fn records(file: &str, bytes: &[u8], found: &mut Vec<EntryCopy>) {
             at += ALIGN;
         }
     }
+}
+
+#[test]
+fn a_tail_is_ambiguous_only_if_one_bit_completes_it() {
+    let mut ambiguous = 0;
+    for data in 0..=u8::MAX {
+        let mut segment = vec![0; SECTOR - 4];
+        segment.extend(crc32fast::hash(&segment).to_le_bytes());
+        let mut record = [data; FRAME_MIN - 4];
+        record[..4].copy_from_slice(&(FRAME_MIN as u32).to_le_bytes());
+        segment.extend(record);
+        segment.extend(crc32fast::hash(&[&[0; 8][..], &record].concat()).to_le_bytes());
+        assert!(!lacks_one_last_bit(segment.clone()));
+        let lacks_one = std::mem::take(segment.last_mut().unwrap()).count_ones() == 1;
+        assert_eq!(lacks_one_last_bit(segment), lacks_one);
+        ambiguous += u32::from(lacks_one);
+    }
+    assert!(ambiguous > 0);
 }

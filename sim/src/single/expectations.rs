@@ -15,7 +15,7 @@ use afterimage_engine::{Error, Event, HardState, Index, Op, Step};
 use super::data::meta;
 use super::{NODE, Single};
 use crate::check::{DiskDamage, StoreModel};
-use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord, SimFs};
+use crate::disk::{FaultKind, OpOutcome, OpRecord, SimFs};
 use crate::driver::Task;
 use crate::engine::copies::names;
 use crate::engine::{DIR, stored};
@@ -329,8 +329,6 @@ impl Single {
     pub(super) fn note_failure(&mut self, op: &OpRecord) {
         self.armed_enospc.count(op);
         self.found_disk_full |= op.outcome == OpOutcome::Injected(FaultKind::Enospc);
-        self.had_short_write |=
-            op.kind == OpKind::Write && op.outcome == OpOutcome::Injected(FaultKind::Short);
         self.had_io_error |= matches!(op.outcome, OpOutcome::Injected(_));
     }
 }

@@ -15,7 +15,7 @@ use afterimage_engine::{EntryId, Index};
 
 use crate::check::StoreModel;
 use crate::disk::SimFs;
-use crate::engine::copies::{EntryCopy, copies, names};
+use crate::engine::copies::{EntryCopy, copies, has_ambiguous_tail, names};
 use crate::model::{Finding, RuleId};
 use crate::trace::Contents;
 
@@ -95,6 +95,9 @@ impl Ledger {
         acked: &StoreModel,
         disk: &SimFs,
     ) -> Result<bool, String> {
+        if doubt.is_some() && !self.has_damage() && has_ambiguous_tail(disk) {
+            self.damage("the last segment", acked, disk, disk);
+        }
         if !self.was_damaged {
             let unexplained = |doubt| format!("it says that it {doubt}, and nothing was damaged");
             return doubt.map_or(Ok(false), |doubt| Err(unexplained(doubt)));

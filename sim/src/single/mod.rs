@@ -117,8 +117,6 @@ struct Single {
     /// Like `found_disk_full`, but for any injected fault. Only then may any task stall.
     had_io_error: bool,
     armed_enospc: ArmedEnospc,
-    /// In any process of the run.
-    had_short_write: bool,
     checks_causes: bool,
     /// The host's choices within the current step. They do not depend on the other steps.
     rng: SimRng,
@@ -171,7 +169,6 @@ impl Single {
             found_disk_full: false,
             had_io_error: false,
             armed_enospc: ArmedEnospc::default(),
-            had_short_write: false,
             checks_causes: false,
             rng: SimRng::new(plan.seed, "host"),
             _limits: plan.node.limits.apply(),

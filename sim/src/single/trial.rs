@@ -17,7 +17,7 @@ use super::tamper::{self, Tampering};
 use super::{Single, store_options};
 use crate::check::{DiskDamage, check_copy};
 use crate::disk::{Fates, OpKind, OpRecord, SimFs};
-use crate::engine::copies::{EntryCopy, copies};
+use crate::engine::copies::{EntryCopy, copies, has_ambiguous_tail};
 use crate::engine::{DIR, stored};
 use crate::env::SimEnv;
 use crate::model::{Finding, RuleId};
@@ -166,9 +166,8 @@ impl Trial<'_> {
             });
         let (store, report) = self.open(NODE)?;
         if let Some(doubt) = MemberStore(&store).doubt() {
-            // A part of a sector can look like damage: see `docs/repair.md`.
             return demand(
-                self.run.had_short_write,
+                has_ambiguous_tail(&self.copy),
                 format_args!("the member says that it {doubt}"),
             );
         }

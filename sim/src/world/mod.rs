@@ -277,9 +277,7 @@ impl World {
             checkers.check_evidence();
         }
         if !protocol.is_foreign && setup.repairs() {
-            let has_ambiguous_tails = !plan.disk.short.is_never();
-            let check = RepairCheck::new(has_ambiguous_tails, plan.cluster.election_ticks.into());
-            checkers.check_repair(check);
+            checkers.check_repair(RepairCheck::new(plan.cluster.election_ticks.into()));
         }
         let factory = (protocol.factory)(setup);
         let mut world = World {
@@ -479,11 +477,6 @@ impl World {
             && self.recorder.violation().is_none()
         {
             return Outcome::refused(self.plan, refusal);
-        }
-        if let Some(check) = self.repair() {
-            for _ in 0..check.doubts_without_damage {
-                self.recorder.fault("doubt-without-damage");
-            }
         }
         self.recorder.raise("queue", self.queue_len_max); // one of the maxima in the report
         let checkers = self.recorder.checkers();

@@ -12,6 +12,8 @@ use crate::trace::Contents;
 pub(crate) enum RepairFact<'a> {
     /// Its disk has dropped writes, and the cluster is left with these entries.
     LosesWrites(&'a Held),
+    /// A short write has left the same bytes as a flipped bit would.
+    HasAmbiguousTail,
     Opens(Option<Doubt>, &'a Contents),
     /// Its doubt changes while it runs.
     Doubts(Option<Doubt>),
@@ -72,6 +74,7 @@ impl RepairCheck {
     fn check_fact(&mut self, id: NodeId, fact: &RepairFact, model: &ClusterModel) -> Judged {
         match *fact {
             RepairFact::LosesWrites(held) => self.count_unwritten(id, held, model),
+            RepairFact::HasAmbiguousTail => self.member(id).faults += 1,
             RepairFact::Opens(doubt, contents) => {
                 let is_silent = self.member(id).silently_back_to.is_some() || self.loses_writes(id);
                 self.forks

@@ -58,10 +58,7 @@ pub(crate) struct RepairCheck {
     ends: Ends,
     pub forks: Forks,
     pub survivors: Survivors,
-    /// A crash after a short write may leave a part of a CRC, which looks like damage.
-    has_ambiguous_tails: bool,
     timeout_ticks: u64,
-    pub doubts_without_damage: u64,
     /// Each term with the member that has won it.
     leaders: BTreeSet<(Term, NodeId)>,
     /// By the term and the member that they support.
@@ -145,9 +142,8 @@ fn last_position(store: &StoreModel) -> Position {
 }
 
 impl RepairCheck {
-    pub fn new(has_ambiguous_tails: bool, timeout_ticks: u64) -> Self {
+    pub fn new(timeout_ticks: u64) -> Self {
         RepairCheck {
-            has_ambiguous_tails,
             timeout_ticks,
             ..RepairCheck::default()
         }
@@ -348,10 +344,6 @@ impl RepairCheck {
             _ if doubt == before => return Ok(()),
             None => member.repairs += 1,
             Some(_) if member.repairs < member.faults || before.is_some() => {}
-            Some(_) if self.has_ambiguous_tails => {
-                self.doubts_without_damage += 1;
-                self.survivors.without_identities.insert(id);
-            }
             Some(doubt) => {
                 return breaks(
                     RuleId::DoubtExplained,
