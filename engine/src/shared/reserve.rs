@@ -20,7 +20,6 @@
 //!
 //! [`Options::reserve_bytes`]: crate::store::Options::reserve_bytes
 
-use std::ops::Deref;
 use std::sync::Arc;
 
 use super::{Shared, space};
@@ -50,6 +49,10 @@ pub(crate) struct Reserve {
     held: u64,
     /// A [`Claim`] exists.
     is_claimed: bool,
+    /// The number of [`Loan`]s: a save and an install can run at once.
+    loans: u32,
+    /// One of those has borrowed. The space is for all of them, until the last has ended.
+    is_lent: bool,
     /// The disk is nearly full, see [`update_is_nearly_full`].
     is_nearly_full: bool,
     /// Granted to the writer's next group.
@@ -101,19 +104,19 @@ impl Reserve {
     }
 }
 
-/// The exclusive right to resize the file. While a snapshot has it, the writer can't take back the
-/// space that was lent.
+/// The exclusive right to resize the file. Nobody gets it while space is lent.
 #[derive(Debug)]
-struct Claim<S: Deref<Target = Shared>>(S);
+struct Claim<'a>(&'a Shared);
 
-impl<S: Deref<Target = Shared>> Claim<S> {
-    fn new(shared: S) -> Option<Self> {
-        let is_free = !std::mem::replace(&mut shared.state().reserve.is_claimed, true);
+impl<'a> Claim<'a> {
+    fn new(shared: &'a Shared) -> Option<Self> {
+        let reserve = &mut shared.state().reserve;
+        let is_free = !reserve.is_lent && !std::mem::replace(&mut reserve.is_claimed, true);
         is_free.then(|| Claim(shared))
     }
 }
 
-impl<S: Deref<Target = Shared>> Drop for Claim<S> {
+impl Drop for Claim<'_> {
     fn drop(&mut self) {
         self.0.state().reserve.is_claimed = false;
     }
@@ -245,26 +248,30 @@ async fn extend(shared: &Shared, file: Option<Handle>, from: u64, to: u64) -> Re
 }
 
 /// Lets a snapshot borrow from the reserve when the disk is full (rule 2). Once it has borrowed,
-/// the writer waits until this is dropped.
+/// the writer waits until all loans are dropped.
 #[derive(Debug)]
 pub(crate) struct Loan {
     shared: Arc<Shared>,
-    claim: Option<Claim<Arc<Shared>>>,
+    has_borrowed: bool,
     /// The size of the snapshot's file so far.
     bytes: u64,
 }
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        self.shared.state().space.unfinished_bytes -= self.bytes;
+        let mut state = self.shared.state();
+        state.space.unfinished_bytes -= self.bytes;
+        state.reserve.loans -= 1;
+        state.reserve.is_lent &= state.reserve.loans > 0;
     }
 }
 
 impl Loan {
     pub fn new(shared: &Arc<Shared>) -> Self {
+        shared.state().reserve.loans += 1;
         Loan {
             shared: shared.clone(),
-            claim: None,
+            has_borrowed: false,
             bytes: 0,
         }
     }
@@ -288,19 +295,20 @@ impl Loan {
     /// to try it again.
     pub async fn make_room_after<T>(&mut self, result: &Result<T>) -> Result<bool> {
         let is_full = result.as_ref().is_err_and(Error::is_no_space);
-        if !is_full || self.claim.is_some() || !rule!(ReservesAreLent) {
+        if !is_full || self.has_borrowed || !rule!(ReservesAreLent) {
             return Ok(false);
         }
-        let Some(claim) = Claim::new(self.shared.clone()) else {
-            return Ok(false);
-        };
-        let kept = self.shared.state().reserve.size / OPEN_DIVISOR;
-        if !shrink(&self.shared, kept).await? {
-            return Ok(false);
+        if let Some(_claim) = Claim::new(&self.shared) {
+            let kept = self.shared.state().reserve.size / OPEN_DIVISOR;
+            // Set first, because the other snapshot may run at the `await`.
+            self.shared.state().reserve.is_lent = true;
+            let shrunk = shrink(&self.shared, kept).await;
+            self.shared.state().reserve.is_lent = matches!(shrunk, Ok(true));
+            shrunk?;
         }
-        self.claim = Some(claim);
-        sometimes!(ReserveLent);
-        Ok(true)
+        self.has_borrowed = self.shared.state().reserve.is_lent;
+        sometimes!(ReserveLent, self.has_borrowed);
+        Ok(self.has_borrowed)
     }
 }
 
