@@ -167,6 +167,20 @@ pub enum LaterRule {
     /// That includes a member whose removal is not known to be committed.
     UncommittedRemovalsAreAwaited,
 
+    // --- resources, and acts that need a cause
+    /// The cleaner closes a replaced snapshot, even if it has no file to unlink.
+    ReplacedSnapshotsAreClosed,
+    /// A segment stays open until it is synced, because a close can lose a write-back error.
+    UnsyncedSegmentsStayOpen,
+    /// A member stops for a fork only if the other history outnumbers it.
+    OnlyOutnumberedMembersStop,
+    /// Logs that differ only in uncommitted entries have not forked.
+    DeadTailsAreNoForks,
+    /// A salvage calls a file damaged only if it is.
+    IntactFilesAreNotCalledDamaged,
+    /// Damage to the log or the snapshot costs a member no vote.
+    LostEntriesCostNoVote,
+
     // --- the server's state machine
     /// A leader whose state machine or reads hang gives way.
     StuckServersHandOver,

@@ -54,8 +54,8 @@ impl Cleaner {
         self.running.is_some() || {
             let state = self.shared.state();
             // Space is freed even in a poisoned store: a caller may be waiting for it.
-            // `shared/space.rs` counts a replaced snapshot as free.
-            let has_replaced = state.space.is_followed() && !state.garbage.snapshots.is_empty();
+            let has_replaced =
+                !state.garbage.snapshots.is_empty() && rule!(ReplacedSnapshotsAreClosed);
             has_replaced || !state.garbage.files.is_empty() || self.can_clean(&state)
         }
     }

@@ -14,9 +14,9 @@ use crate::engine::{DIR, stored};
 use crate::model::{Finding, RuleId};
 use crate::plan::NODE;
 
-/// Besides the pool: the hard state, the hint, the reserve, `member`, the last and the next segment,
-/// the snapshot, the one before it and the next one, and two files of the audit's readers.
-const OTHER_FILES: u64 = 11;
+/// Besides the pool and the tasks: the hard state, the hint, the reserve, `member`, the last and the next
+/// segment, the snapshot, and two files of the audit's readers.
+const OTHER_FILES: usize = 9;
 
 impl Single {
     /// When the cleaner is done, no obsolete segment may be left: none that is no longer part of
@@ -124,6 +124,10 @@ impl Single {
             .filter(|(at, _)| **at <= status.last_index)
             .map(|(_, bytes)| bytes)
             .sum();
+        let tasks_with_a_file = [Task::Save, Task::Install, Task::Reader]
+            .into_iter()
+            .filter(|task| up.driver.has_work(*task));
+        let files_max = options.open_files.max(1) + OTHER_FILES + tasks_with_a_file.count();
         let problem = match task {
             Task::Writer
                 if unsynced > options.unsynced_bytes
@@ -144,10 +148,7 @@ impl Single {
                     status.first_index
                 )
             }
-            Task::Cleaner
-                if is_drained
-                    && up.descriptors.count() > options.open_files as u64 + OTHER_FILES =>
-            {
+            Task::Cleaner if is_drained && up.descriptors.count() > files_max as u64 => {
                 format!("{} files are open", up.descriptors.count())
             }
             Task::CommitHintWriter
