@@ -102,7 +102,9 @@ impl Single {
         // Fails the run if the disk is full and the task should have waited for space.
         self.expect_to_wait(task, &error);
         let is_poisoned = self.up.as_ref().is_some_and(|up| up.store().is_poisoned());
-        let is_injected = Blame::of(&error) == Blame::Fault;
+        // The store also reports a full disk from the free space, without a failed operation.
+        let is_injected =
+            Blame::of(&error) == Blame::Fault || (error.is_no_space() && self.found_disk_full);
         if is_poisoned {
             self.outlive_poison();
         }
