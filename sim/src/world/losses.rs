@@ -162,9 +162,14 @@ impl World {
 
     /// What the members have. A machine that is no member is not asked for its entries.
     pub(super) fn held_with(&self, check: &RepairCheck) -> Held {
+        self.held_by(check, |id| self.recorder.model().is_member(id))
+    }
+
+    /// What those of the active machines have for which `counts` holds.
+    pub(super) fn held_by(&self, check: &RepairCheck, counts: impl Fn(NodeId) -> bool) -> Held {
         let (mut held, model) = (Held::default(), self.recorder.model());
         let machines = self.machines.iter();
-        for machine in machines.filter(|it| it.duty == Duty::Active && model.is_member(it.id)) {
+        for machine in machines.filter(|it| it.duty == Duty::Active && counts(it.id)) {
             if let Some(snapshot) = model.node(machine.id).store.snapshot()
                 && !(check.survivors.bad_snapshots).contains(&(machine.id, snapshot.last_index))
             {

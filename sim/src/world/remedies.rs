@@ -71,8 +71,8 @@ impl World {
             return false;
         };
         let model = self.recorder.model();
-        let mut held = self.held_with(check);
-        // A server whose addition is not committed offers its snapshot too.
+        // A server that was removed, or whose addition is not committed, offers its data too.
+        let mut held = self.held_by(check, |_| true);
         let covered = self
             .active()
             .map(|id| model.node(id).store.snapshot_index());
