@@ -60,7 +60,7 @@ impl OpenFile {
 }
 
 impl Inode {
-    fn mark_clean(&mut self, rule: FailedSync) {
+    pub fn mark_clean(&mut self, rule: FailedSync) {
         // On btrfs, a truncation changes the tree and needs no page.
         self.set_failed(|version| rule != FailedSync::RevertsPages || !version.without_write);
     }

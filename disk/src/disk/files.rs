@@ -159,6 +159,9 @@ impl State {
     }
 
     pub fn add_handle(&mut self, inode: u64) -> Opened {
+        if !self.open.contains_key(&inode) {
+            self.fail_write_back_while_closed(inode);
+        }
         *self.open.entry(inode).or_default() += 1;
         Opened {
             inode,

@@ -48,6 +48,7 @@ mod inode;
 mod inode_sync;
 mod keep;
 mod list;
+pub(crate) mod lost_errors;
 mod name_ops;
 mod names;
 mod op;

@@ -76,6 +76,7 @@ pub(super) struct State {
     pub short_io: Ratio,
     /// Whether files support `write_through`: a write and a sync in one call.
     pub direct_io: bool,
+    pub loses_errors_on_close: bool,
     /// Inodes locked by the running incarnation.
     pub locks: BTreeSet<u64>,
     /// Whether each operation is added to `records`.

@@ -190,7 +190,9 @@ pub(crate) fn publish_segment(shared: &Shared, segment: SharedSegment, end: Mark
     state.written_index = end.index.prev();
     let previous = state.active.replace(Active { segment, end });
     // `release` lets the file pool close the file. An unsynced one stays open until its sync.
-    let synced = previous.filter(|previous| !state.unsynced.has(&previous.segment));
+    let synced = previous.filter(|previous| {
+        !state.unsynced.has(&previous.segment) || !rule!(UnsyncedSegmentsStayOpen)
+    });
     drop(state);
     if let Some(previous) = synced {
         previous.segment.file.release();

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use afterimage_engine::node::{Node, Reply, Request};
 use afterimage_engine::repair::RepairStatus;
-use afterimage_engine::store::Writer;
+use afterimage_engine::store::{CommitHintWriter, Upkeep, Writer};
 use afterimage_engine::{Job, Result, Step};
 
 use super::machine::TimedKv;
@@ -22,6 +22,9 @@ const STEP_DOWN_TICK: u64 = 60;
 
 pub(super) struct Detached {
     writer: Writer,
+    /// The node would finish the upkeep before it writes a hint. The server has a thread for each.
+    pub upkeep: Upkeep,
+    pub hint_writer: CommitHintWriter,
     /// Batches have become durable, and the node has not been told.
     has_persisted: bool,
     save: Option<Job<Result<bool>>>,
@@ -37,6 +40,8 @@ impl Detached {
     pub fn new(node: &Node<TimedKv>, has_stepped_down: Rc<Cell<bool>>) -> Self {
         Detached {
             writer: node.store().writer(),
+            upkeep: node.store().upkeep(),
+            hint_writer: node.store().hint_writer(),
             has_persisted: false,
             save: None,
             saved: None,

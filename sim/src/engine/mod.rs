@@ -40,6 +40,8 @@ pub(crate) const DIR: &str = "/raft";
 /// The task after those of the node, which runs a lent state machine.
 pub(crate) const MACHINE_TASK: usize = Task::ALL.len();
 pub(crate) const READ_TASK: usize = MACHINE_TASK + 1;
+/// A detached host writes the commit hint here, and runs only the upkeep as `Task::Hint`.
+const HINT_TASK: usize = READ_TASK + 1;
 /// A loan is given back after this many steps at the latest.
 const LOAN_STEPS_MAX: u32 = 4;
 
@@ -48,7 +50,7 @@ pub(crate) const ENGINE: Protocol = Protocol {
     has_leader: true,
     mutants: &[],
     invariant_name: crate::rule::OWN_INVARIANT,
-    tasks: READ_TASK + 1,
+    tasks: HINT_TASK + 1,
     deduplicates: true,
     ordered: false,
     panics_on_io_error: false,
@@ -289,10 +291,14 @@ impl AnyMember for Engine {
             Some(Task::Install) if self.install_loan.is_some() => true,
             Some(Task::Writer) if let Some(host) = &self.detached => host.is_writing(),
             Some(Task::Save) if self.detached.as_ref().is_some_and(Detached::is_saving) => true,
+            Some(Task::Hint) if let Some(host) = &self.detached => host.upkeep.has_work(),
             Some(task) => self.node.has_work(*task),
             None if task == READ_TASK => self.read_loan.is_some() || self.node.has_read_work(),
             None if task == MACHINE_TASK => self.loan.is_some() || self.node.has_machine_work(),
-            None => false,
+            None => self
+                .detached
+                .as_ref()
+                .is_some_and(|host| host.hint_writer.has_work()),
         })
     }
 
@@ -307,7 +313,13 @@ impl AnyMember for Engine {
             Some(Task::Save) if let Some(host) = &mut self.detached => {
                 host.step_save(&mut self.node)
             }
+            Some(Task::Hint) if let Some(host) = &mut self.detached => host.upkeep.step(),
             Some(task) => self.node.step(*task),
+            None if task == HINT_TASK
+                && let Some(host) = &mut self.detached =>
+            {
+                host.hint_writer.step()
+            }
             None if task == READ_TASK => self.step_read(),
             None => self.step_machine(),
         };

@@ -12,7 +12,7 @@ use super::{
     Start, Status, Step, Wire,
 };
 
-pub(crate) const TASKS_MAX: usize = 8;
+pub(crate) const TASKS_MAX: usize = 9;
 
 pub(crate) trait AnyWire: Wire + Any {}
 
@@ -163,7 +163,7 @@ impl<M: Member> AnyMember for Adapter<M> {
     }
 
     fn pending_tasks(&self) -> [bool; TASKS_MAX] {
-        const { assert!(M::TASKS <= TASKS_MAX, "Member::TASKS must be at most 8") };
+        const { assert!(M::TASKS <= 8, "Member::TASKS must be at most 8") };
         std::array::from_fn(|task| task < M::TASKS && self.member.has_work(task))
     }
 

@@ -47,6 +47,9 @@ impl Plan {
         disk.record_ops(true);
         disk.short_io(self.disk.short);
         disk.direct_io(self.disk.direct);
+        if self.node.host.linux || self.node.detached {
+            afterimage_disk::__private::lose_errors_on_close(&disk);
+        }
         disk
     }
 

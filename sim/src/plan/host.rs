@@ -5,7 +5,7 @@ use super::fields::{Line, Visit};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct HostSetup {
     /// Half of the appends, truncations and votes do not wait for the writer, which goes on in the
-    /// background. `sync` always waits.
+    /// background. `sync` always waits. The background tasks run in a random order.
     pub pipelines: bool,
     /// Between any two file operations, the host may read the store or misuse it: see
     /// `single/audit.rs`.
@@ -19,7 +19,8 @@ pub(crate) struct HostSetup {
     pub supervises: bool,
     /// The store lacks `accept_bad_slot`, as it does by default.
     pub strict_slots: bool,
-    /// The filesystem has what `OsFs` adds to the simulated disk: see `single/linux_fs.rs`.
+    /// The filesystem has what `OsFs` adds to the simulated disk: see `single/linux_fs.rs`. Closing a
+    /// file can lose a write-back error.
     pub linux: bool,
 }
 

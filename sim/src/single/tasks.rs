@@ -11,6 +11,8 @@ use crate::blame::Blame;
 use crate::driver::Task;
 use crate::trace::TraceEvent;
 
+const STEPS_PER_TURN: [usize; 8] = [0, 0, 0, 1, 1, 1, 2, 5];
+
 impl Single {
     /// Runs a task to its end, or leaves it in the background.
     pub(super) fn run_task(&mut self, task: Task, background: bool) {
@@ -42,12 +44,19 @@ impl Single {
         self.fail("the background never ends".into());
     }
 
-    /// Runs one step of each background task. Returns whether any of them did something.
+    /// Gives each background task a turn. Returns whether any of them did something.
     fn step_background(&mut self, except: Option<Task>) -> bool {
         let Some(up) = &self.up else { return false };
         let mut ran = false;
-        for task in up.background.clone() {
-            if Some(task) == except {
+        let mut turns = Vec::from_iter(up.background.iter().copied());
+        if self.plan.node.host.pipelines && except.is_some() {
+            // Threads do not take turns: one may stand still while another takes several steps.
+            let draw = |task| std::iter::repeat_n(task, *self.rng.pick(&STEPS_PER_TURN));
+            turns = turns.into_iter().flat_map(draw).collect();
+            self.rng.shuffle(&mut turns);
+        }
+        for task in turns {
+            if Some(task) == except || !self.is_in_background(task) {
                 continue;
             }
             match self.step(task) {

@@ -160,7 +160,7 @@ impl World {
             let delay_us = match ran {
                 Some(ran) if ran == task && outcome.is_stalled => STALLED_US,
                 Some(ran) if ran == task => took_us,
-                _ => WAKE_US,
+                _ => self.draw_wake_us(node, task),
             };
             let lag_us = self.draw_lag_us(node, task);
             self.queue_for(node, delay_us + lag_us, ProcessEvent::TaskStep(task));

@@ -4,6 +4,7 @@
 use afterimage_engine::NodeId;
 
 use super::World;
+use super::calls::WAKE_US;
 use crate::check::available::Condition;
 use crate::engine::READ_TASK;
 use crate::rng::hash;
@@ -14,7 +15,20 @@ const STEPS_PER_LAG: u64 = 8;
 /// A task then runs freely for so many times as long, or a busy one would hardly run at all.
 const FREE_PER_LAG: u64 = 3;
 
+/// About the time of two file operations.
+const WAKE_US_MAX: u64 = 200;
+
 impl World {
+    /// The time until a task that has got work takes its first step. Threads that are woken together
+    /// start in any order.
+    #[inline]
+    pub(super) fn draw_wake_us(&self, node: NodeId, task: usize) -> u64 {
+        if self.setup.lag_us_max == 0 {
+            return WAKE_US;
+        }
+        WAKE_US + hash(&[self.plan.seed, task as u64, node.0, self.now_us]) % WAKE_US_MAX
+    }
+
     /// How much later than otherwise the task takes its next step.
     #[inline]
     pub(super) fn draw_lag_us(&mut self, node: NodeId, task: usize) -> u64 {
