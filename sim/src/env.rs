@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use afterimage_engine::repair::RepairEvent;
 use afterimage_engine::{Env, Event};
 
 use crate::ambient;
@@ -21,6 +22,8 @@ pub(crate) struct SimEnv {
 struct Inner {
     rng: SimRng,
     events: Vec<Event>,
+    /// `events` has these too, but only as text.
+    repairs: Vec<RepairEvent>,
 }
 
 impl SimEnv {
@@ -31,6 +34,7 @@ impl SimEnv {
             inner: Mutex::new(Inner {
                 rng: SimRng::new(seed, rng_stream),
                 events: Vec::new(),
+                repairs: Vec::new(),
             }),
         }
     }
@@ -44,6 +48,10 @@ impl SimEnv {
 
     pub fn take_events(&self) -> Vec<Event> {
         std::mem::take(&mut self.lock().events)
+    }
+
+    pub fn take_repairs(&self) -> Vec<RepairEvent> {
+        std::mem::take(&mut self.lock().repairs)
     }
 
     /// Like [`SimEnv::take_events`], but leaves an empty buffer to the node, so that none has to be
@@ -70,5 +78,13 @@ impl Env for SimEnv {
 
     fn observe(&self, event: Event) {
         self.lock().events.push(event);
+    }
+
+    fn observe_repair(&self, event: RepairEvent) {
+        if !matches!(event, RepairEvent::Scrubbed { .. }) {
+            let what = event.to_string();
+            self.observe(Event::Decided { what });
+            self.lock().repairs.push(event);
+        }
     }
 }

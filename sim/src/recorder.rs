@@ -155,6 +155,10 @@ impl Recorder {
         !self.faults.is_empty()
     }
 
+    pub fn check_damage_causes(&mut self) {
+        self.checkers.check_damage_causes();
+    }
+
     pub fn check_availability(&mut self, resources: Resources) {
         self.checkers.check_availability(resources);
     }

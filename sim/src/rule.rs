@@ -126,7 +126,13 @@ rules! {
     RepairInventsNothing = "repair-invents-nothing" under CorruptionReported, Other:
         "A damaged member recovers only entries that were appended.",
     DoubtExplained = "doubt-explained" under CorruptionReported, Other:
-        "A member is in doubt only after a fault.",
+        "A member is in doubt only after a fault, and doubts its votes only after a fault that can have hit them.",
+    SetAsideExplained = "set-aside-explained" under CorruptionReported, StoreCause:
+        "A member sets a file aside as damaged only if a fault has hit that file.",
+    IgnoringExplained = "ignoring-explained" under CorruptionReported, Other:
+        "A member ignores a peer only while the two have different histories.",
+    StopExplained = "stop-explained" under CorruptionReported, Other:
+        "A member stops for good only if running peers of another history outnumber it.",
     DoubtLasts = "doubt-lasts" under CorruptionReported, Other:
         "A doubt lasts until the lost entries are durable again and the lost votes are obsolete.",
     DoubtLimitsVotes = "doubt-limits-votes" under CorruptionReported, Other:

@@ -114,6 +114,7 @@ pub(super) async fn assess(dir: &Dir, names: &[String], member: &mut Member) -> 
     let doubts = [
         member.memory.doubt,
         (claim > kept_end).then_some(Doubt::Entries(claim)),
+        (claim > kept_end && !rule!(LostEntriesCostNoVote)).then_some(Doubt::Votes),
         (!has_votes && rule!(LostVotesAreDoubted)).then_some(Doubt::Votes),
         member
             .memory
@@ -182,7 +183,8 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
     }
     for (at, segment) in segments.iter().enumerate() {
         if !kept.contains(&at) {
-            mover.set_aside(&segment.name, segment.is_damaged).await?;
+            let is_damaged = segment.is_damaged || !rule!(IntactFilesAreNotCalledDamaged);
+            mover.set_aside(&segment.name, is_damaged).await?;
         }
     }
     dir.sync().await?;

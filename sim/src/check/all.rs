@@ -7,6 +7,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::available::{Availability, Resources};
 use super::contract::Contract;
+use super::damage_causes::DamageCauses;
 use super::evidence::Evidence;
 use super::repair::RepairCheck;
 use super::{
@@ -27,6 +28,7 @@ pub struct Checkers {
     availability: Option<Box<Availability>>,
     contract: Option<Box<Contract>>,
     evidence: Option<Box<Evidence>>,
+    damage_causes: Option<Box<DamageCauses>>,
     repair: Option<Box<RepairCheck>>,
     /// The other checkers still follow the rest of its event, which the explanation includes.
     repair_violation: Option<Box<Finding>>,
@@ -63,6 +65,7 @@ impl Checkers {
             availability: None,
             contract: None,
             evidence: None,
+            damage_causes: None,
             repair: None,
             repair_violation: None,
             observed: None,
@@ -112,6 +115,7 @@ impl Checkers {
         let available = self.availability.observe(seen, model);
         let causes = (self.contract.observe(seen, model))
             .and(self.evidence.observe(seen, model))
+            .and(self.damage_causes.observe(seen, model))
             .and(self.of_stores.observe(seen, model))
             .and(self.of_cluster.observe(seen, model));
         if let Err(found) = causes {
@@ -166,6 +170,11 @@ impl Checkers {
         if let Some(of_cluster) = &mut self.of_cluster {
             of_cluster.membership_safety.checks_followers = true;
         }
+    }
+
+    /// From now on, a member needs a cause to call a file damaged or to doubt its votes.
+    pub(crate) fn check_damage_causes(&mut self) {
+        self.damage_causes = Some(Box::default());
     }
 
     /// The error names a request that the member's process has taken and not answered.

@@ -67,6 +67,7 @@ impl Contract {
             | Fact::Takes(..)
             | Fact::StartsInDoubt
             | Fact::OpensOn(_)
+            | Fact::FileIsDamaged(_)
             | Fact::HasSnapshot { .. }
             | Fact::WritesHint(_) => Ok(()),
             Fact::Request(request) => {

@@ -10,6 +10,7 @@ pub(crate) mod available;
 mod contract;
 mod converges;
 mod corruption_reported;
+mod damage_causes;
 mod detail;
 mod election_safety;
 mod evidence;

@@ -37,6 +37,8 @@ pub(crate) enum Fact<'a> {
         stored: Option<&'a StoredSnapshot>,
         sessions_max: u32,
     },
+    /// A fault has damaged or deleted the file at this path.
+    FileIsDamaged(&'a str),
     WritesHint(Index),
     Request(&'a Request),
     /// With the client and the sequence number.

@@ -11,7 +11,8 @@ use afterimage_engine::{Error, HardState, Host, Index, Job, SnapshotMeta, Step, 
 
 use super::data::{meta, snapshot};
 use super::{DIR, Ledger, NODE, STEPS_MAX, Single};
-use crate::check::Exemption;
+use crate::check::repair::RepairFact;
+use crate::check::{Exemption, Observation};
 use crate::model::Finding;
 use crate::plan::NodeSetup;
 use crate::trace::Contents;
@@ -72,6 +73,8 @@ impl Single {
         let Some(ledger) = &mut self.ledger else {
             return;
         };
+        let opens = RepairFact::Opens(MemberStore(store).doubt(), contents);
+        self.recorder.observe(Observation::Repair(NODE, &opens));
         let acked = &self.recorder.model().node(NODE).store;
         match ledger.opened(store, contents, acked, &self.disk) {
             Ok(true) => self

@@ -67,6 +67,9 @@ pub(crate) fn run_store(plan: &Plan, options: &RunOptions) -> Outcome {
     let run = |checks_causes| {
         let mut single = Single::new(plan, options);
         single.checks_causes = checks_causes;
+        if checks_causes && single.ledger.is_some() {
+            single.recorder.check_damage_causes();
+        }
         // A panic is a failure like any other: the trace must show what led to it.
         if let Err(panic) = panics::caught(|| single.run_plan()) {
             single.take_records();

@@ -15,6 +15,7 @@ use super::data::{UnevenSource, entry, meta, push_pieces, snapshot, varied_entry
 use super::expectations::Expected;
 use super::open_store::OpenStore;
 use super::{NODE, Single};
+use crate::check::Fact;
 use crate::disk::Damage;
 use crate::driver::{READ_BYTES, Task};
 use crate::model::Action;
@@ -189,6 +190,7 @@ impl Single {
             let acked = &self.recorder.model().node(NODE).store;
             ledger.damage(&damage.file, acked, &before, &self.disk);
         }
+        self.recorder.fact(NODE, Fact::FileIsDamaged(&damage.file));
         let kind = damage.kind.observed();
         self.record(TraceEvent::Fault { kind });
         let note = damage.to_string();

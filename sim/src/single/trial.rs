@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use afterimage_engine::__private::MemberStore;
+use afterimage_engine::format::parse_segment_name;
 use afterimage_engine::fs::Fs;
 use afterimage_engine::repair::{Doubt, Position};
 use afterimage_engine::store::{Options, Report, Store};
@@ -272,6 +273,13 @@ impl Trial<'_> {
             let end = Position::new(acked.term(index).unwrap_or_default(), index);
             let is_covered = found.last_index >= index || doubt >= Doubt::Entries(end);
             self.refuses_plain_open(store)?;
+            if let (Tampering::Flip, Some((base, _))) = (way, parse_segment_name(name)) {
+                demand(doubt != Doubt::Votes, "the member doubts its votes")?;
+                demand(
+                    found.last_index >= index.min(base.prev()),
+                    "the member sets intact segments before the damage aside",
+                )?;
+            }
             return demand(
                 is_covered,
                 format_args!("the member has lost {end}, and says only that it {doubt}"),

@@ -4,7 +4,7 @@
 use std::mem;
 
 use afterimage_disk::__private::{INTERPOSER, has_failed_operation, take_escape};
-use afterimage_engine::{NodeId, Term};
+use afterimage_engine::{Event, NodeId, Term};
 
 use super::process::{CallResult, Command};
 use super::{SimEvent, World};
@@ -290,6 +290,9 @@ impl World {
 
     fn record_events(&mut self, node: NodeId) {
         let mut events = mem::take(&mut self.events);
+        let has_decided = events
+            .iter()
+            .any(|event| matches!(event, Event::Decided { .. }));
         for event in events.drain(..) {
             // Arms or disarms a planned power cut that aims at a phase, such as a segment roll.
             self.watch_phase(node, &event);
@@ -301,6 +304,9 @@ impl World {
             self.record(Some(node), TraceEvent::Engine(event));
         }
         self.events = events;
+        if has_decided {
+            self.observe_forks(node);
+        }
     }
 
     /// Returns the result of `draw_duration_us`.

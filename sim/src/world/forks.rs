@@ -4,19 +4,35 @@
 use std::any::Any;
 
 use afterimage_engine::NodeId;
+use afterimage_engine::repair::RepairEvent;
 
 use super::World;
 use super::repair::engine;
 use crate::check::repair::{Act, RepairFact};
+use crate::engine::Engine;
 use crate::fault_model::UnnoticedLoss;
 use crate::member::erased::AnyMessage;
 use crate::model::{Finding, RuleId};
 
 impl World {
-    /// Nothing else excuses a member that stops for good, or refuses a message.
-    pub(super) fn has_fork(&self) -> bool {
+    /// Shows the checker whom the member has just begun to ignore, and whether it stops for good.
+    pub(super) fn observe_forks(&mut self, node: NodeId) {
+        for event in self.machine(node).env.take_repairs() {
+            let fact = match event {
+                RepairEvent::Forked { peer, .. } => RepairFact::Ignores(peer),
+                RepairEvent::Diverged { .. } => RepairFact::StopsForGood {
+                    voters: engine(self.machine(node)).map_or(0, Engine::voters),
+                },
+                _ => continue,
+            };
+            self.tell_repair(node, fact);
+        }
+    }
+
+    fn is_opponent(&self, id: NodeId, peer: NodeId) -> bool {
+        let incarnation = self.machines[peer.0 as usize - 1].incarnation;
         self.repair()
-            .is_some_and(|it| it.forks.is_watched && it.forks.has_any())
+            .is_some_and(|check| check.is_opponent(id, peer, incarnation))
     }
 
     pub(super) fn has_left_fault_model(&self) -> bool {
@@ -27,7 +43,7 @@ impl World {
     pub(super) fn is_refused(&mut self, to: NodeId, message: &AnyMessage) -> bool {
         let envelope = (&**message as &dyn Any).downcast_ref();
         (envelope.zip(engine(self.machine(to)))).is_some_and(|(it, member)| member.refuses(it))
-            && self.has_fork()
+            && envelope.is_some_and(|it| self.is_opponent(to, it.sender()))
     }
 
     /// Carries out the rest of the plan, and accepts the loss if the cluster then waits. Returns
@@ -65,10 +81,14 @@ impl World {
         let offence = |world: &World| world.repair()?.forks.offence.clone();
         self.run_while(|world| {
             offence(world).is_none()
+                && world.needless_caution().is_none()
                 && !world.is_finished
                 && !world.recorder.is_overruled()
                 && (world.healed_us).is_none_or(|at_us| world.now_us < at_us.max(from_us) + for_us)
         });
+        if let Some(found) = self.needless_caution().cloned() {
+            self.recorder.overrule(found);
+        }
         // In a run that was cut short, the members have not had their time to notice a fork.
         let mut ids = self
             .active()
@@ -76,10 +96,29 @@ impl World {
         offence(self).or_else(|| ids.find_map(|id| Some((id, self.ignored_fork(id)?))))
     }
 
-    /// A member must name each peer of another history, and must stop if those outnumber it.
+    fn needless_caution(&self) -> Option<&Finding> {
+        self.repair()?.needless_caution.as_ref()
+    }
+
+    /// Whether all members have come to follow one leader and one history, so that nothing is left to watch.
+    pub(super) fn is_fork_over(&self) -> bool {
+        let (Some(leader), Some(check)) = (self.leader(), self.repair()) else {
+            return false;
+        };
+        let commit = self.machines[leader.0 as usize - 1].status.commit;
+        self.active().all(|id| {
+            let machine = &self.machines[id.0 as usize - 1];
+            machine.status.applied == commit
+                && !check.forks.have_forked(id, leader)
+                && engine(machine).is_some_and(|it| it.doubt().is_none() && it.forked().is_empty())
+        })
+    }
+
+    /// A member must name exactly the peers of another history, and must stop if those outnumber it.
     fn ignored_fork(&self, id: NodeId) -> Option<String> {
         let member = |id: NodeId| engine(&self.machines[id.0 as usize - 1]);
-        let (own, forks) = (member(id)?, &self.repair()?.forks);
+        let own = member(id)?;
+        let check = self.repair()?;
         let meets = |peer: NodeId| {
             (own.lists(peer) || member(peer).is_some_and(|it| it.lists(id)))
                 && self.is_in_reach(id, peer)
@@ -87,10 +126,18 @@ impl World {
         };
         let others = Vec::from_iter(
             self.active()
-                .filter(|it| meets(*it) && forks.have_forked(id, *it)),
+                .filter(|it| meets(*it) && check.forks.have_forked(id, *it)),
         );
         if let Some(peer) = others.iter().find(|it| !own.forked().contains(it)) {
             return Some(format!("has not noticed that n{peer} has another history"));
+        }
+        let is_friend = |peer: &NodeId| {
+            meets(*peer) && check.is_well_known(*peer) && !self.is_opponent(id, *peer)
+        };
+        if let Some(peer) = own.forked().into_iter().find(is_friend) {
+            return Some(format!(
+                "still ignores n{peer}, which has no other history now"
+            ));
         }
         (2 * others.len() > own.voters())
             .then(|| format!("still runs, although {others:?} have another history"))

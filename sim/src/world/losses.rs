@@ -10,7 +10,7 @@ use afterimage_engine::repair::Position;
 use super::World;
 use super::machine::Duty;
 use crate::check::repair::{Held, RepairCheck, RepairFact};
-use crate::check::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
+use crate::check::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED, Fact};
 use crate::disk::{Damage, DamageKind, Fates, OpKind, Pattern, SimFs};
 use crate::engine::DIR;
 use crate::engine::copies::{HEADER, SECTOR, copies, current_copies, has_intact_header, names};
@@ -97,6 +97,7 @@ impl World {
         let machine = self.machine(node);
         (machine.disk, machine.armed_crash) = (disk, None);
         self.record(Some(node), TraceEvent::Fault { kind: FILE_DELETED });
+        self.recorder.fact(node, Fact::FileIsDamaged(name));
         self.tell_repair(node, RepairFact::LosesFile(name));
         self.count_survivors(node, &before, name, /* is_identified */ false);
         stopped(node, &format!("{name} is deleted"))
@@ -120,6 +121,7 @@ impl World {
                     sector: Some((bit / (8 * SECTOR)) as u32),
                     bit: Some((bit % (8 * SECTOR)) as u32),
                 };
+                self.recorder.fact(node, Fact::FileIsDamaged(&damage.file));
                 let flipped = self.machine(node).disk.damage(&damage, draw);
                 let kind = flipped.expect("the record is there").kind.observed();
                 self.record(Some(node), TraceEvent::Fault { kind });
@@ -144,6 +146,7 @@ impl World {
         let (before, undamaged) = (self.held(), disk.fork());
         let damage = disk.damage(damage, draw)?;
         let name = damage.file.rsplit('/').next().unwrap_or_default();
+        self.recorder.fact(node, Fact::FileIsDamaged(name));
         // The first flipped bit of a file's header or of a record, or any in a snapshot's data.
         let is_identified = damage.kind == DamageKind::Rot
             && if damage.sector == Some(0) {

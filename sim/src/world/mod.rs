@@ -275,6 +275,7 @@ impl World {
         }
         if checks_causes {
             checkers.check_evidence();
+            checkers.check_damage_causes();
         }
         if !protocol.is_foreign && setup.repairs() {
             checkers.check_repair(RepairCheck::new(plan.cluster.election_ticks.into()));
@@ -378,6 +379,7 @@ impl World {
             SimEvent::Heal => self.end_faults(),
             SimEvent::CheckAvailable => self.check_available(),
             SimEvent::CheckConverged if self.has_left_fault_model() => {
+                self.is_finished |= self.is_fork_over();
                 // The queue must not run empty.
                 self.queue_in(timeout_us(&self.plan), SimEvent::CheckConverged);
             }

@@ -43,7 +43,7 @@ impl World {
             && is_sole_founder
             && check.has_gone_back(node)
             && !self.recorder.model().is_quorum(|id| id == node);
-        if !(has_diverged && self.has_fork() || has_outgrown_disk) {
+        if !(has_diverged && check.has_rightly_stopped(node) || has_outgrown_disk) {
             return false;
         }
         let stopped = TraceEvent::Died {

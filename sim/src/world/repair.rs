@@ -138,6 +138,8 @@ impl World {
             return claim;
         };
         if !receiver.knows_sender(envelope) {
+            let incarnation = word.incarnation;
+            self.tell_repair(to, RepairFact::Drops { from, incarnation });
             return Claim::Nothing;
         }
         self.recorder.fact(to, Fact::Takes(envelope, number));

@@ -206,7 +206,9 @@ impl Protocol {
             it.term >= raft.term()
                 && matches!(it.body, Body::Append { .. } | Body::Heartbeat { .. })
         });
-        let other_term = if leads && knows_term && rule!(IncompleteLeadersAreRefused) {
+        let other_term = if (leads && knows_term && rule!(IncompleteLeadersAreRefused))
+            || !rule!(DeadTailsAreNoForks)
+        {
             theirs.other_term(&raft.history, committed)
         } else {
             (theirs.other_term(&raft.history, committed.min(theirs.committed)))
@@ -242,7 +244,9 @@ impl Protocol {
         // Any peer counts, because this log may lack the entry that has added it. Of two groups
         // that could each serve, at least one then stops.
         let against = self.opponents().count();
-        if against > cx.raft.membership().voters.len() / 2 && rule!(OutnumberedMembersStop) {
+        let is_outnumbered =
+            against > cx.raft.membership().voters.len() / 2 || !rule!(OnlyOutnumberedMembersStop);
+        if is_outnumbered && rule!(OutnumberedMembersStop) {
             self.stop_for_good(peer, cx.raft);
         }
     }

@@ -138,7 +138,10 @@ impl Evidence {
         let is_doubtful = matches!(fact, Fact::Takes(_, number) if self.doubtful.contains(&number));
         self.judge(id, model, |process, cx| {
             match fact {
-                Fact::OpensOn(_) | Fact::HasSnapshot { .. } | Fact::WritesHint(_) => {}
+                Fact::OpensOn(_)
+                | Fact::FileIsDamaged(_)
+                | Fact::HasSnapshot { .. }
+                | Fact::WritesHint(_) => {}
                 Fact::Sends(envelope) => {
                     if let Some(message) = envelope.message() {
                         process.elections.sends(message)?;

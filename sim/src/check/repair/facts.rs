@@ -5,7 +5,7 @@ use afterimage_engine::{Index, NodeId};
 
 use super::{Held, Judged, RepairCheck, Word};
 use crate::check::{Checked, Checker, ClusterModel, Exemption, Observation};
-use crate::model::Finding;
+use crate::model::{Finding, RuleId};
 use crate::trace::Contents;
 
 #[derive(Clone, Copy)]
@@ -30,6 +30,16 @@ pub(crate) enum RepairFact<'a> {
         last: Option<Position>,
         /// The member was a founder, and is no longer told the first members.
         joins: bool,
+    },
+    /// It gets a message of this peer and incarnation, and does not take it.
+    Drops {
+        from: NodeId,
+        incarnation: u64,
+    },
+    /// It says that this peer has another history.
+    Ignores(NodeId),
+    StopsForGood {
+        voters: usize,
     },
     /// Its disk is replaced by that of this incarnation; 0: by an empty disk.
     GoesBack(u64),
@@ -65,7 +75,11 @@ impl Checker for RepairCheck {
         };
         checked.map_err(|(rule, how)| {
             let id = node.expect("only a member breaks a rule");
-            Box::new(Finding::of_node(id, rule, format!("n{id}: {how}")))
+            let found = Finding::of_node(id, rule, format!("n{id}: {how}"));
+            if matches!(rule, RuleId::IgnoringExplained | RuleId::StopExplained) {
+                self.needless_caution.get_or_insert_with(|| found.clone());
+            }
+            Box::new(found)
         })
     }
 }
@@ -99,6 +113,9 @@ impl RepairCheck {
                 self.has_waited(id, from, joins, model)?;
                 self.hears(id, from, word, last)?;
             }
+            RepairFact::Drops { from, incarnation } => self.drops_message(id, from, incarnation),
+            RepairFact::Ignores(peer) => self.ignores(id, peer)?,
+            RepairFact::StopsForGood { voters } => self.stops_for_good(id, voters)?,
             RepairFact::GoesBack(incarnation) => self.goes_back(id, incarnation),
             RepairFact::LosesFile(name) => self.loses_file(id, name),
             RepairFact::LosesSnapshot => {

@@ -3,7 +3,8 @@
 //!
 //! The checker builds the tree of all entries from their contents, as their leaders append them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use afterimage_engine::repair::Position;
 use afterimage_engine::{EntryId, Event, Index, NodeId, SnapshotMeta, Term};
@@ -12,7 +13,7 @@ use super::witness::SAVES_UNTIL_DURABLE;
 use crate::trace::Contents;
 
 /// An entry's position and fingerprint.
-type Key = (Position, u32);
+pub(super) type Key = (Position, u32);
 
 fn key(entry: &EntryId) -> Key {
     (Position::new(entry.term, entry.index), entry.fingerprint)
@@ -27,8 +28,8 @@ pub(crate) struct Forks {
     /// Each entry, and the one before it in its leader's log, if that is known.
     parents: BTreeMap<Key, Option<Key>>,
     members: BTreeMap<NodeId, Branch>,
-    /// The last entry of each term that any member has committed.
-    commits: BTreeMap<Term, Index>,
+    /// The entries that any member has committed.
+    commits: BTreeSet<Key>,
     /// The run has left the fault model. Until then, the other checkers demand more.
     pub is_watched: bool,
     /// The first member that has broken the promise, and what it has done.
@@ -39,11 +40,22 @@ pub(crate) struct Forks {
 #[derive(Clone, Default)]
 struct Branch {
     log_end: Option<Key>,
+    /// The ends of the other logs that the member may have had, each with the incarnation.
+    other_ends: Vec<(u64, Key)>,
+    incarnation: u64,
     applied: Option<Key>,
     /// The end of the log of the member whose piece of a snapshot it has taken last.
     snapshot_source: Option<Key>,
     /// The last entry that the member knows to be committed: now, and at each of its last saves.
     committed: [Option<Key>; 1 + SAVES_UNTIL_DURABLE as usize],
+}
+
+impl Branch {
+    fn may_have_had(&mut self, ends: impl IntoIterator<Item = Key>) {
+        let incarnation = self.incarnation;
+        self.other_ends
+            .extend(ends.into_iter().map(|end| (incarnation, end)));
+    }
 }
 
 impl Forks {
@@ -78,17 +90,48 @@ impl Forks {
         self.members.entry(id).or_default().snapshot_source = source;
     }
 
-    /// Whether a term has had two leaders, or a leader has lacked a committed entry.
-    pub fn has_any(&self) -> bool {
-        let all = self.parents.iter();
-        let firsts = all.filter(|(it, parent)| parent.is_none_or(|p| p.0.term != it.0.term));
-        let firsts = Vec::from_iter(firsts.map(|(it, _)| *it));
-        let lacks_commit = |first: &Key| {
-            let earlier = self.commits.range(..first.0.term);
-            (earlier.flat_map(|(term, index)| self.entries_at(*term, *index)))
-                .any(|it| self.are_apart(it, *first))
+    /// The end of each log that the member may have had in one of these incarnations.
+    pub(super) fn ends_of(&self, id: NodeId, incarnations: RangeInclusive<u64>) -> BTreeSet<Key> {
+        let Some(branch) = self.members.get(&id) else {
+            return BTreeSet::new();
         };
-        firsts.windows(2).any(|it| it[0].0.term == it[1].0.term) || firsts.iter().any(lacks_commit)
+        let present = branch.log_end.map(|end| (branch.incarnation, end));
+        (branch.other_ends.iter().chain(&present))
+            .filter(|(incarnation, _)| incarnations.contains(incarnation))
+            .map(|(_, end)| *end)
+            .collect()
+    }
+
+    /// Whether Raft can't have produced both logs: a term has two first entries, or one log lacks a
+    /// committed entry of the other and is no dead tail. It may be so if a part of a log is unknown.
+    pub(super) fn may_contradict(&self, one: Key, other: Key) -> bool {
+        let [one, other] = [one, other].map(|end| {
+            let mut log = Vec::from_iter(self.log_up_to(end));
+            log.reverse();
+            log
+        });
+        if one[0].0.index > Index(1) || other[0].0.index > Index(1) {
+            return true;
+        }
+        let shared = one.iter().zip(&other).take_while(|(a, b)| a == b).count();
+        let (one, other) = (&one[shared..], &other[shared..]);
+        if one.is_empty() || other.is_empty() {
+            return false;
+        }
+        let lacks_commit = |log: &[Key], entry: &Key| {
+            let is_dead_tail =
+                !self.commits.contains(&log[0]) && log[log.len() - 1].0.term < entry.0.term;
+            self.commits.contains(entry) && !is_dead_tail
+        };
+        let terms = BTreeSet::from_iter(one.iter().map(|entry| entry.0.term));
+        other.iter().any(|entry| terms.contains(&entry.0.term))
+            || lacks_commit(one, &other[0])
+            || lacks_commit(other, &one[0])
+    }
+
+    /// From the last entry to the first that is known.
+    fn log_up_to(&self, end: Key) -> impl Iterator<Item = Key> {
+        std::iter::successors(Some(end), |entry| *self.parents.get(entry)?)
     }
 
     /// Whether no log can have both entries.
@@ -98,8 +141,8 @@ impl Forks {
         } else {
             (other, one)
         };
-        let mut log = std::iter::successors(Some(later), |it| *self.parents.get(it)?);
-        log.find(|it| it.0.index <= earlier.0.index)
+        self.log_up_to(later)
+            .find(|it| it.0.index <= earlier.0.index)
             .is_some_and(|it| it != earlier)
     }
 
@@ -115,8 +158,10 @@ impl Forks {
         committed[0] = committed[1];
     }
 
-    pub(super) fn boots(&mut self, id: NodeId) {
+    pub(super) fn boots(&mut self, id: NodeId, incarnation: u64) {
         let branch = self.members.entry(id).or_default();
+        branch.may_have_had(branch.log_end);
+        branch.incarnation = incarnation;
         let [newer @ .., durable] = &mut branch.committed;
         newer.fill(*durable);
         branch.applied = None;
@@ -136,7 +181,14 @@ impl Forks {
         let left = before
             .zip(end)
             .filter(|(before, end)| !self.are_apart(*before, *end));
+        let unclear = contents.snapshot.filter(|_| end.is_none());
+        let candidates = Vec::from_iter(
+            unclear
+                .into_iter()
+                .flat_map(|(index, term, _)| self.entries_at(term, index)),
+        );
         let branch = self.members.entry(id).or_default();
+        branch.may_have_had(candidates);
         branch
             .committed
             .fill(left.map(|(before, end)| before.min(end)));
@@ -149,17 +201,23 @@ impl Forks {
         }
         match event {
             Event::Appended { entries } => {
-                let end = &mut self.members.entry(id).or_default().log_end;
+                let branch = self.members.entry(id).or_default();
                 for entry in entries.iter().map(key) {
-                    self.parents.entry(entry).or_insert(end.replace(entry));
+                    let before = branch.log_end.replace(entry);
+                    if *self.parents.entry(entry).or_insert(before) != before {
+                        branch.may_have_had(before);
+                    }
                 }
             }
             Event::SnapshotInstalled {
                 meta,
                 kept_suffix: false,
             } => {
-                let end = only(self.received_at(id, meta));
-                self.members.entry(id).or_default().log_end = end;
+                let candidates = Vec::from_iter(self.received_at(id, meta));
+                let branch = self.members.entry(id).or_default();
+                branch.may_have_had(branch.log_end);
+                branch.log_end = only(candidates.iter().copied());
+                branch.may_have_had(candidates);
             }
             Event::Restored {
                 last_index,
@@ -167,9 +225,13 @@ impl Forks {
             } => {
                 self.applies(id, self.only_entry_at(*last_term, *last_index));
             }
-            Event::Committed { index, term } => {
-                let last = self.commits.entry(*term).or_default();
-                *last = (*last).max(*index);
+            Event::Committed { index, .. } => {
+                let mut next = self.members.get(&id).and_then(|branch| branch.log_end);
+                while let Some(entry) = next
+                    && (entry.0.index > *index || self.commits.insert(entry))
+                {
+                    next = self.parents.get(&entry).copied().flatten();
+                }
             }
             Event::Applied { entry } => self.applies(id, Some(key(entry))),
             _ => {}
@@ -232,7 +294,9 @@ mod tests {
             let mut forks = Forks::default();
             begin(&mut forks, 1, 1, 10, is_committed);
             begin(&mut forks, 2, term, 20, false);
-            assert_eq!(forks.has_any(), is_fork);
+            let end = |id| forks.members[&NodeId(id)].log_end.unwrap();
+            assert_eq!(forks.may_contradict(end(1), end(2)), is_fork);
+            assert!(!forks.may_contradict(end(2), end(2)));
         }
     }
 

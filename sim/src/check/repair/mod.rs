@@ -9,9 +9,11 @@
 //! - `telling`: each voter gets the chance to be such a witness.
 //! - `survivors`: whether enough is left for the cluster to recover.
 //! - `forks`: what must hold even outside the fault model.
+//! - `opponents`: when a member may ignore a peer, or stop for good.
 
 mod facts;
 mod forks;
+mod opponents;
 mod survivors;
 mod telling;
 mod unnoticed;
@@ -25,6 +27,7 @@ use afterimage_engine::{Event, Index, NodeId, Term};
 
 pub(crate) use self::facts::RepairFact;
 use self::forks::Forks;
+use self::opponents::Opponents;
 pub(crate) use self::survivors::{Held, Survivors};
 use self::telling::Telling;
 pub(crate) use self::unnoticed::Act;
@@ -34,7 +37,7 @@ pub(crate) use self::witness::Word;
 use super::{ClusterModel, DiskDamage, StoreModel, acked_durable};
 use crate::disk::{OpKind, OpOutcome, OpRecord};
 use crate::member::Claim;
-use crate::model::RuleId;
+use crate::model::{Finding, RuleId};
 use crate::trace::{Contents, Record, TraceEvent};
 
 /// A leader that answers each rejection with the same append would flood the run with messages.
@@ -69,6 +72,8 @@ pub(crate) struct RepairCheck {
     pub is_loss_accepted: bool,
     /// The latest open has lost data, so the other checkers must begin anew with its store.
     pub open_has_lost: bool,
+    /// The first violation of a rule of `opponents`. Those rules also hold outside the fault model.
+    pub needless_caution: Option<Finding>,
 }
 
 #[derive(Clone, Default)]
@@ -102,6 +107,7 @@ struct MemberModel {
     /// How often its file `member` was synced since another file got its name.
     saves: u32,
     telling: Telling,
+    opponents: Opponents,
     /// The cluster's model lacks an election that is itself the violation.
     leads: Option<Term>,
     /// Whose messages have reached this incarnation. `None` once it has taken one.
@@ -126,6 +132,7 @@ impl MemberModel {
         self.telling = Telling::default();
         self.greeted_by = Some(BTreeSet::new());
         self.newest_heard.clear();
+        self.opponents.heard.clear();
         self.earlier_word.raise(std::mem::take(&mut self.word));
         self.word.incarnation = incarnation;
     }
@@ -397,7 +404,7 @@ impl RepairCheck {
             TraceEvent::Boot { incarnation } => {
                 self.review(id, model);
                 self.member(id).boot(*incarnation);
-                self.forks.boots(id);
+                self.forks.boots(id, *incarnation);
             }
             TraceEvent::Died { corrupt: true, .. } => self.stops(id),
             TraceEvent::Killed | TraceEvent::PowerCut(_) | TraceEvent::Died { .. } => {
@@ -481,7 +488,11 @@ impl RepairCheck {
 
     fn file_operation(&mut self, id: NodeId, op: &OpRecord) {
         match (op.kind, op.outcome) {
-            (OpKind::Rename, _) => self.member(id).saves = 0,
+            (OpKind::Rename, _) => {
+                let member = self.member(id);
+                member.saves = 0;
+                member.opponents.has_files_aside |= op.path.contains("/log-");
+            }
             (OpKind::Sync, OpOutcome::Ok) if op.path.ends_with("/member") => {
                 self.member(id).saves += 1;
                 self.witnesses.saves(id);

@@ -12,7 +12,7 @@ pub(super) const SAVES_UNTIL_DURABLE: u32 = 3;
 /// What one incarnation has told its peers so far. Each later message could repeat it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Word {
-    pub(super) incarnation: u64,
+    pub incarnation: u64,
     /// The highest term in which it has voted or acknowledged.
     pub(super) term: Term,
     /// The highest entry that it has acknowledged, or has counted itself for as a leader.

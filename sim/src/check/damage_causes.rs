@@ -1,0 +1,113 @@
+//! Too much caution costs availability. So a member may call a file damaged, or doubt its votes, only
+//! after a fault that can have hit that file or those votes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use afterimage_engine::NodeId;
+use afterimage_engine::repair::Doubt;
+
+use super::repair::RepairFact;
+use super::{Checked, Checker, ClusterModel, DiskDamage, Fact, Observation};
+use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
+use crate::model::{Finding, RuleId};
+use crate::trace::TraceEvent;
+
+/// A record ends at a multiple of 8, with a CRC of four bytes.
+const INSIDE_A_CRC: std::ops::Range<u64> = 5..8;
+
+#[derive(Clone, Default)]
+pub(super) struct DamageCauses {
+    disks: BTreeMap<NodeId, Faults>,
+}
+
+/// Nothing is ever taken out, because a rollback can bring old damage back.
+#[derive(Clone, Default)]
+struct Faults {
+    files: BTreeSet<String>,
+    /// A misdirected write can have hit any file.
+    has_stray_write: bool,
+    /// A witness may remember more than the disk has.
+    has_silent_loss: bool,
+}
+
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
+impl Faults {
+    fn has_hit(&self, name: &str) -> bool {
+        self.has_stray_write || self.files.contains(name)
+    }
+
+    fn can_cost_votes(&self) -> bool {
+        self.has_silent_loss || self.has_hit("hardstate") || self.has_hit("member")
+    }
+
+    /// Returns whether the operation sets a file aside as damaged that no fault has hit.
+    fn follow(&mut self, op: &OpRecord) -> bool {
+        let name = file_name(&op.path);
+        let is_hit = match op.outcome {
+            OpOutcome::Injected(FaultKind::Short) => {
+                op.kind == OpKind::Write && INSIDE_A_CRC.contains(&((op.offset + op.len) % 8))
+            }
+            OpOutcome::Injected(fault) => {
+                self.has_stray_write |= fault == FaultKind::Misdirected;
+                self.has_silent_loss |= fault.is_latent();
+                true
+            }
+            _ => false,
+        };
+        if is_hit {
+            self.files.insert(name.to_owned());
+        }
+        let Some(new_name) = op.to.as_deref().map(file_name) else {
+            return false;
+        };
+        if self.has_hit(name) {
+            self.files.insert(new_name.to_owned());
+            return false;
+        }
+        op.outcome == OpOutcome::Ok && new_name.starts_with("damaged-")
+    }
+}
+
+impl DamageCauses {
+    fn of(&mut self, id: NodeId) -> &mut Faults {
+        self.disks.entry(id).or_default()
+    }
+}
+
+impl Checker for DamageCauses {
+    #[inline(always)]
+    fn observe(&mut self, seen: Observation, _: &ClusterModel) -> Checked {
+        match seen {
+            Observation::Fact(id, Fact::FileIsDamaged(path), _) => {
+                self.of(id).files.insert(file_name(path).to_owned());
+            }
+            Observation::Record(record) => match (record.node, &record.event) {
+                (Some(id), TraceEvent::Disk(op)) => {
+                    let matters = op.to.is_some() || op.outcome != OpOutcome::Ok;
+                    if matters && self.of(id).follow(op) {
+                        let name = file_name(&op.path);
+                        let detail = format!(
+                            "n{id}: it sets {name} aside as damaged, and no fault has hit that file"
+                        );
+                        return Err(Finding::of_node(id, RuleId::SetAsideExplained, detail).into());
+                    }
+                }
+                (Some(id), fault @ TraceEvent::Fault { .. }) => {
+                    self.of(id).has_silent_loss |= DiskDamage::of(fault) >= DiskDamage::Silent;
+                }
+                _ => {}
+            },
+            Observation::Repair(id, RepairFact::Opens(doubt, _) | RepairFact::Doubts(doubt))
+                if *doubt == Some(Doubt::Votes) && !self.of(id).can_cost_votes() =>
+            {
+                let detail = format!("n{id}: it doubts its votes, and no fault can have hit them");
+                return Err(Finding::of_node(id, RuleId::DoubtExplained, detail).into());
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,99 @@
+//! A fork somewhere in the cluster excuses nothing. A member may ignore only a peer whose own log
+//! contradicts the member's, an *opponent*, and may stop for good only if opponents outnumber it.
+
+use std::collections::BTreeMap;
+
+use afterimage_engine::NodeId;
+
+use super::{Judged, RepairCheck, breaks};
+use crate::model::RuleId;
+
+/// A peer counts as running for this many election timeouts after its last message.
+const RUNNING_TIMEOUTS: u64 = 4;
+
+#[derive(Clone, Default)]
+pub(super) struct Opponents {
+    /// Those that the member's present incarnation has heard.
+    pub heard: BTreeMap<NodeId, LastHeard>,
+    /// Files that the member has set aside may hold entries of any log that it ever had.
+    pub has_files_aside: bool,
+    pub has_rightly_stopped: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct LastHeard {
+    incarnation: u64,
+    /// On the clock of the member that has heard the opponent.
+    tick: u64,
+}
+
+impl RepairCheck {
+    /// Whether this incarnation of `peer` may have another history than the member has now.
+    pub fn is_opponent(&self, id: NodeId, peer: NodeId, incarnation: u64) -> bool {
+        let Some(member) = self.members.get(&id) else {
+            return false;
+        };
+        if (member.opponents.heard.get(&peer)).is_some_and(|last| last.incarnation == incarnation) {
+            return true;
+        }
+        if !self.is_loss_accepted && !self.members.values().any(|any| any.has_gone_back) {
+            return false;
+        }
+        let ends = |id: NodeId, last: u64| {
+            let keeps_old_logs =
+                (self.members.get(&id)).is_some_and(|it| it.opponents.has_files_aside);
+            self.forks
+                .ends_of(id, if keeps_old_logs { 0 } else { last }..=last)
+        };
+        let theirs = ends(peer, incarnation);
+        (ends(id, member.incarnation).into_iter()).any(|own| {
+            theirs
+                .iter()
+                .any(|other| self.forks.may_contradict(own, *other))
+        })
+    }
+
+    pub fn has_rightly_stopped(&self, id: NodeId) -> bool {
+        (self.members.get(&id)).is_some_and(|member| member.opponents.has_rightly_stopped)
+    }
+
+    /// Whether the member has run for so long that its peers must know this incarnation.
+    pub fn is_well_known(&self, id: NodeId) -> bool {
+        self.ticks(id) > RUNNING_TIMEOUTS * self.timeout_ticks
+    }
+
+    pub(super) fn drops_message(&mut self, id: NodeId, from: NodeId, incarnation: u64) {
+        if self.is_opponent(id, from, incarnation) {
+            let tick = self.ticks(id);
+            (self.member(id).opponents.heard).insert(from, LastHeard { incarnation, tick });
+        }
+    }
+
+    pub(super) fn ignores(&mut self, id: NodeId, peer: NodeId) -> Judged {
+        if self.member(id).opponents.heard.contains_key(&peer) {
+            return Ok(());
+        }
+        let how = format!("it ignores n{peer}, although the two have one history");
+        breaks(RuleId::IgnoringExplained, how)
+    }
+
+    pub(super) fn stops_for_good(&mut self, id: NodeId, voters: usize) -> Judged {
+        let since = self
+            .ticks(id)
+            .saturating_sub(RUNNING_TIMEOUTS * self.timeout_ticks);
+        let opponents = &mut self.member(id).opponents;
+        let running = opponents
+            .heard
+            .values()
+            .filter(|last| last.tick >= since)
+            .count();
+        if 2 * running > voters {
+            opponents.has_rightly_stopped = true;
+            return Ok(());
+        }
+        let how = format!(
+            "it stops for good; voters: {voters}, running peers of another history: {running}"
+        );
+        breaks(RuleId::StopExplained, how)
+    }
+}
