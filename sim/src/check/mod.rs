@@ -33,6 +33,7 @@ mod persist_before_send;
 mod recovery_available;
 mod recovery_idempotent;
 pub(crate) mod repair;
+pub(crate) mod resources;
 mod snapshot_covers_log;
 mod snapshot_state;
 mod span;

@@ -318,7 +318,7 @@ impl World {
         for op in ops.drain(..) {
             self.op_stats.count(opening, &op);
             if op.outcome != OpOutcome::Ok && !opening {
-                self.machine(node).waste.restart_after_failure();
+                self.machine(node).waste.restart_after_failure(op.outcome);
             }
             if self.checks_causes && stored::writes_hint(&op) {
                 let hint = stored::hint(&self.machine(node).disk);

@@ -136,7 +136,12 @@ impl World {
         let since_us = self.now_us - healed_us;
         let unmet = self.converged().err();
         let has_converged = unmet.is_none();
-        if !has_converged && since_us < self.converge_us() {
+        let goes_on = if has_converged {
+            !self.is_at_rest(since_us.saturating_sub(self.extended_converge_us()))
+        } else {
+            since_us < self.converge_us()
+        };
+        if goes_on {
             self.queue_in(CHECK_EVERY_US, SimEvent::CheckConverged);
             return;
         }
@@ -280,13 +285,16 @@ impl World {
         }
     }
 
+    /// A member with a bad disk need not come up again, unless it repairs itself.
+    pub(super) fn must_agree(&self, id: NodeId) -> bool {
+        let model = self.recorder.model();
+        model.is_member(id) && (model.is_healthy(id) || self.must_repair(id)) && self.is_in_core(id)
+    }
+
     /// The error is the first condition that is not met.
     fn converged(&self) -> Result<(), Unmet> {
         let model = self.recorder.model();
-        // A member with a bad disk need not come up again, unless it repairs itself.
-        let is_fit = |id| model.is_healthy(id) || self.must_repair(id);
-        let must_agree = |id| model.is_member(id) && is_fit(id) && self.is_in_core(id);
-        let members = || self.machines.iter().filter(|m| must_agree(m.id));
+        let members = || self.machines.iter().filter(|m| self.must_agree(m.id));
         if let Some(down) = members().find(|m| !m.is_up()) {
             return Err(format!("n{} is not up", down.id).into());
         }

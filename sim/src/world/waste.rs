@@ -1,14 +1,19 @@
 //! Checks that a member of the engine does not keep more on its disk than its options allow.
 
-use afterimage_engine::{Index, NodeId};
+use afterimage_disk::__private::allocated_bytes;
+use afterimage_engine::NodeId;
 
-use super::World;
-use super::machine::Machine;
 use super::repair::engine;
+use super::{World, timeout_us};
+use crate::check::DiskDamage;
+use crate::check::resources::{IdleMember, wasted, wasted_at_rest};
+use crate::disk::{FaultKind, OpOutcome};
 use crate::engine::file_sizes::FileSizes;
+use crate::engine::stored;
 use crate::model::{Finding, RuleId};
-use crate::plan::NodeSetup;
 
+/// At the end of a run, the members have this many election timeouts beyond the limit for converging.
+const REST_TIMEOUTS: u64 = 20;
 /// An idle member has this many election timeouts to remove a file.
 const TIMEOUTS_MAX: u32 = 3;
 
@@ -16,13 +21,17 @@ const TIMEOUTS_MAX: u32 = 3;
 pub(super) struct Waste {
     problem: Option<String>,
     timeouts: u32,
-    /// After a failed operation or a small disk, a member may pause its snapshots for long.
+    /// An operation has failed, and may have left a file behind.
+    has_failed: bool,
+    /// After a lack of space, a member may pause its snapshots for long.
     may_pause_saves: bool,
 }
 
 impl Waste {
-    pub fn restart_after_failure(&mut self) {
-        (self.timeouts, self.may_pause_saves) = (0, true);
+    pub fn restart_after_failure(&mut self, outcome: OpOutcome) {
+        self.timeouts = 0;
+        self.has_failed = true;
+        self.may_pause_saves |= outcome == OpOutcome::Injected(FaultKind::Enospc);
     }
 }
 
@@ -35,11 +44,15 @@ impl World {
         let checks_causes = self.checks_causes;
         let machine = self.machine(node);
         machine.waste.may_pause_saves |= !machine.full_steps.is_empty();
-        if !checks_causes || !(is_limited || machine.waste.may_pause_saves) {
+        if !checks_causes
+            || !(is_limited || machine.waste.has_failed || machine.waste.may_pause_saves)
+        {
             return;
         }
-        let problem = idle_member(machine).and_then(|it| wasted(&it, &setup));
-        let waste = &mut machine.waste;
+        let is_idle = !machine.task_queued.contains(&true);
+        let member = is_idle.then(|| self.idle_member(node)).flatten();
+        let problem = member.and_then(|member| wasted(&member, &setup));
+        let waste = &mut self.machine(node).waste;
         waste.timeouts = if problem == waste.problem {
             waste.timeouts + 1
         } else {
@@ -47,109 +60,60 @@ impl World {
         };
         waste.problem.clone_from(&problem);
         if let Some(problem) = problem.filter(|_| waste.timeouts >= TIMEOUTS_MAX) {
-            let detail = format!("n{node} is idle, and keeps {problem}");
-            self.recorder
-                .violate(Finding::of_node(node, RuleId::OptionsKept, detail));
+            self.report_waste(node, &problem);
         }
     }
-}
 
-struct IdleMember {
-    files: FileSizes,
-    is_prepared: bool,
-    covered: Index,
-    applied: Index,
-    is_leader: bool,
-    may_pause_saves: bool,
-}
-
-fn idle_member(machine: &Machine) -> Option<IdleMember> {
-    let status = engine(machine)
-        .filter(|it| it.doubt().is_none() && !machine.task_queued.contains(&true))?
-        .store_status();
-    Some(IdleMember {
-        files: FileSizes::read(&machine.disk)?,
-        is_prepared: status.is_prepared,
-        covered: status.snapshot_index,
-        applied: machine.status.applied,
-        is_leader: machine.status.leader,
-        may_pause_saves: machine.waste.may_pause_saves,
-    })
-}
-
-fn wasted(member: &IdleMember, setup: &NodeSetup) -> Option<String> {
-    let files = &member.files;
-    let unused = files
-        .named("segment-")
-        .skip(member.is_prepared.into())
-        .chain(files.named("displaced-"))
-        .next();
-    if let Some((name, _)) = unused {
-        return Some(name.clone());
-    }
-    if setup
-        .limits
-        .aside_bytes_max
-        .is_some_and(|max| files.bytes_of("damaged-") > max.into())
-    {
-        return Some("more damaged files than `aside_bytes_max`".to_owned());
-    }
-    if member.may_pause_saves || files.named("snapshot-").next().is_some() {
-        return None;
-    }
-    // `follow_space` promises the larger of the two. The sum leaves room for the padding of files.
-    let allowed = setup
-        .snapshot_bytes
-        .saturating_add(2 * files.bytes_of("snapshot"));
-    let (covered, trail) = (member.covered, files.log_upto(member.covered));
-    if files.log_upto(member.applied).saturating_sub(trail) > allowed {
-        return Some(format!(
-            "more than `snapshot_bytes` of applied entries after its snapshot at {covered}"
-        ));
-    }
-    // A leader keeps the entries that a follower needs.
-    (trail > allowed && !member.is_leader)
-        .then(|| format!("a trail of more than `snapshot_bytes` before its snapshot at {covered}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Its segments begin at 1, 11 and 21. One fits into `snapshot_bytes`, and two do not.
-    fn wastes(file: Option<&str>, change: fn(&mut IdleMember)) -> bool {
-        let names = [1, 11, 21].map(|base| format!("log-{base:020}-{base:016x}.seg"));
-        let names = names.into_iter().chain(file.map(str::to_owned));
-        let mut member = IdleMember {
-            files: FileSizes(names.map(|name| (name, 100)).collect()),
-            is_prepared: false,
-            covered: Index(0),
-            applied: Index(19),
-            is_leader: false,
-            may_pause_saves: false,
+    /// The last phase of a run: a cluster that has converged stays idle until each member keeps only
+    /// what its options allow. Returns whether that is so. `idle_us`: the least time for which it has been idle.
+    pub(super) fn is_at_rest(&mut self, idle_us: u64) -> bool {
+        if !self.checks_causes || !self.setup.is_server() {
+            return true;
+        }
+        let found = self
+            .ids()
+            .into_iter()
+            .filter(|id| self.must_agree(*id))
+            .find_map(|id| {
+                let member = self.idle_member(id)?;
+                let at_rest = || wasted_at_rest(&member, &self.plan.cluster);
+                Some((id, wasted(&member, &self.setup).or_else(at_rest)?))
+            });
+        let Some((node, problem)) = found else {
+            return true;
         };
-        change(&mut member);
-        let mut setup = NodeSetup::server();
-        (setup.snapshot_bytes, setup.limits.aside_bytes_max) = (100, Some(99));
-        wasted(&member, &setup).is_some()
-    }
-
-    #[test]
-    fn a_pause_of_the_saves_excuses_only_the_log() {
-        assert!(!wastes(None, |_| {}));
-        assert!(wastes(None, |it| it.applied = Index(20)));
-        assert!(!wastes(None, |it| (it.applied, it.may_pause_saves) =
-            (Index(20), true)));
-        for file in ["segment-1.tmp", "displaced-1", "damaged-1"] {
-            assert!(wastes(Some(file), |it| it.may_pause_saves = true), "{file}");
+        if idle_us >= REST_TIMEOUTS * timeout_us(&self.plan) {
+            self.report_waste(node, &problem);
         }
-        assert!(!wastes(Some("segment-1.tmp"), |it| it.is_prepared = true));
+        false
     }
 
-    #[test]
-    fn a_leader_may_keep_a_trail_but_must_save() {
-        assert!(wastes(None, |it| it.covered = Index(20)));
-        assert!(!wastes(None, |it| (it.covered, it.is_leader) = (Index(20), true)));
-        assert!(wastes(None, |it| (it.applied, it.is_leader) = (Index(20), true)));
+    fn report_waste(&mut self, node: NodeId, problem: &str) {
+        let detail = format!("n{node} is idle, and keeps {problem}");
+        self.recorder
+            .violate(Finding::of_node(node, RuleId::OptionsKept, detail));
+    }
+
+    fn idle_member(&self, node: NodeId) -> Option<IdleMember> {
+        let machine = &self.machines[node.0 as usize - 1];
+        let member = engine(machine).filter(|member| member.doubt().is_none())?;
+        let status = member.store_status();
+        let lags = |id| member.lists(id) && !self.must_agree(id);
+        let is_undamaged = self.recorder.model().node(node).disk_damage == DiskDamage::None;
+        let has_hint = is_undamaged && self.plan.cluster.commit_hint_every > 0;
+        Some(IdleMember {
+            files: FileSizes::read(&machine.disk)?,
+            is_prepared: status.is_prepared,
+            covered: status.snapshot_index,
+            applied: machine.status.applied,
+            is_leader: machine.status.leader,
+            has_lagging_follower: machine.status.leader && self.ids().into_iter().any(lags),
+            may_pause_saves: machine.waste.may_pause_saves,
+            // No file is open on a copy of the disk.
+            has_deleted_file_open: allocated_bytes(&machine.disk)
+                > allocated_bytes(&machine.disk.fork()),
+            cached_bytes: status.cached_bytes as u64,
+            hint: has_hint.then(|| stored::hint(&machine.disk)),
+        })
     }
 }

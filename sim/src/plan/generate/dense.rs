@@ -192,6 +192,11 @@ impl Vocabulary {
         }
         plan.node.lag_us_max = *rng.pick(&[0, 0, 30_000, 200_000]);
         plan.node.read_us_max = draw_sometimes(seed, "dense/reads", &[50_000, 600_000]);
+        // With the defaults, no run writes enough to reach these bounds.
+        if rng.chance(ratio(1, 4)) {
+            plan.node.snapshot_bytes = *rng.pick(&[1024, 4096]);
+            plan.node.limits.aside_bytes_max = Some(*rng.pick(&[0, 2048]));
+        }
         if plan.cluster.nodes >= 3 && rng.chance(ratio(2, 3)) {
             self.begin_with_one_of(&OPENINGS, &mut plan, rng);
         }
