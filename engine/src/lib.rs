@@ -65,6 +65,7 @@
 
 mod bytes;
 mod commit_hint;
+mod defensive;
 mod deprecated;
 mod dir;
 pub mod entry;
@@ -111,6 +112,8 @@ pub use membership::Membership;
 /// For the other crates of Afterimage. The promise of compatibility does not cover it.
 #[doc(hidden)]
 pub mod __private {
+    #[cfg(feature = "sometimes")]
+    pub use crate::defensive::take_branch;
     pub use crate::knob::Knob;
     pub use crate::later_rule::LaterRule;
     pub use crate::node::builder::ServerPreset;

@@ -181,6 +181,7 @@ thread_local! {
 
 #[cfg(feature = "sometimes")]
 pub(crate) fn reach(spot: Spot) {
+    crate::defensive::reach(spot.name());
     REACHED.with(|counts| {
         let count = &counts[spot as usize];
         count.set(count.get() + 1);

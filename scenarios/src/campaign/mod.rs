@@ -9,6 +9,7 @@ mod github;
 pub mod junit;
 pub mod labels;
 pub mod outside;
+mod regressions;
 pub mod report;
 pub mod run;
 mod setup;
@@ -78,10 +79,9 @@ impl Campaign {
     pub fn searches(&self) -> Searches {
         let seed = hash(&[self.first_seed, self.shard.number]);
         let search = |name| {
-            Some((
-                name,
-                Search::named(name, seed, self.profile, self.unbounded)?,
-            ))
+            let search = Search::named(name, seed, self.profile, self.unbounded)?;
+            search.start_from(regressions::plans());
+            Some((name, search))
         };
         self.scenarios
             .iter()

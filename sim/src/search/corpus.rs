@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::states::{Moment, State};
+use super::states::{BRANCHES, Moment, State};
 use crate::model::Plan;
 use crate::rng::SimRng;
 
@@ -14,6 +14,8 @@ const STEPS_MAX: usize = 40;
 const AT_MS_MAX: u64 = 2500;
 /// The best of so many random states is chosen.
 const CANDIDATES: usize = 16;
+/// One choice in so many is among the defensive branches.
+const BRANCH_EVERY: u64 = 4;
 /// About what a run costs after the moment from which it goes on.
 const EVENTS_AFTER: u64 = 2000;
 
@@ -91,7 +93,11 @@ impl Corpus {
     /// as any other, or those with the most states would get nearly all runs.
     pub fn choose(&mut self, rng: &mut SimRng) -> Option<Way> {
         let nth = rng.below(self.kinds.len().max(1) as u64) as usize;
-        let kind = self.kinds.values().nth(nth)?;
+        let branches = self
+            .kinds
+            .get(&BRANCHES)
+            .filter(|_| rng.below(BRANCH_EVERY) == 0);
+        let kind = branches.or(self.kinds.values().nth(nth))?;
         let cost = |state: &Known| state.visits * (state.way.moment.events + EVENTS_AFTER);
         let candidates = (0..CANDIDATES).map(|_| *rng.pick(kind));
         let place = candidates.min_by_key(|place| cost(&self.states[*place]))?;

@@ -7,6 +7,7 @@
 mod corpus;
 mod directory;
 mod mutate;
+mod starts;
 pub(crate) mod states;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -22,8 +23,8 @@ pub use self::mutate::near;
 use crate::disk::Profile;
 use crate::model::{Plan, SeedRun};
 use crate::numbers::{grouped, plural};
-use crate::plan::MessageKind;
 use crate::plan::generate::Vocabulary;
+use crate::plan::{MessageKind, NamedPlan, STORIES};
 use crate::rng::{SimRng, hash};
 use crate::user_files::FileError;
 use crate::verdict::Verdict;
@@ -35,6 +36,10 @@ pub const SEARCH: &str = "search";
 const AHEAD: u64 = 64;
 /// So many plans are drawn anew. No change of a plan gives it other settings.
 const NEW_PERCENT: u64 = 40;
+/// Of those, one in so many is made from a scripted scenario or a regression test.
+const START_EVERY: u64 = 10;
+/// The share of the runs that may leave the fault model on purpose, to test forked histories.
+const FORKS_PERCENT: u64 = 2;
 
 pub struct Search {
     learner: Mutex<Learner>,
@@ -45,6 +50,8 @@ struct Learner {
     vocabulary: Vocabulary,
     seed: u64,
     corpus: Corpus,
+    /// Plans that are known to reach a rare situation. Each takes its turn.
+    starts: VecDeque<Plan>,
     /// The plans that are made and not taken yet, by their numbers.
     planned: BTreeMap<u64, Plan>,
     next_plan: u64,
@@ -137,6 +144,7 @@ impl Search {
             vocabulary,
             seed,
             corpus: Corpus::default(),
+            starts: VecDeque::new(),
             planned: BTreeMap::new(),
             next_plan: 0,
             runs: 0,
@@ -152,6 +160,18 @@ impl Search {
             learner: Mutex::new(learner),
             has_planned: Condvar::new(),
         }
+    }
+
+    /// Lets the engine's search also start from the scripted scenarios, and from these regression tests.
+    pub fn start_from(&self, regressions: impl Iterator<Item = Plan>) {
+        if protocol::custom().is_some() {
+            return;
+        }
+        let mut learner = self.learner();
+        let plans = STORIES.iter().map(NamedPlan::parse).chain(regressions);
+        let mut starts = Vec::from_iter(plans.filter_map(starts::adopted));
+        SimRng::new(learner.seed, "search/starts").shuffle(&mut starts);
+        learner.starts = starts.into();
     }
 
     /// The plans in `dir` are run in addition to `new_plans` others, and [`Search::save`] writes there.
@@ -274,6 +294,11 @@ impl Learner {
         let percent = rng.below(100);
         let way = (percent >= NEW_PERCENT).then(|| self.corpus.choose(&mut rng));
         match (way.flatten(), percent) {
+            (None, ..FORKS_PERCENT) if let Some(plan) = vocabulary.draw_fork(seed) => plan,
+            (None, _) if !self.starts.is_empty() && rng.below(START_EVERY) == 0 => {
+                self.starts.rotate_left(1);
+                starts::varied(&self.starts[0], rng)
+            }
             (None, _) => vocabulary.draw_for_search(seed),
             (Some(way), 90..) => mutate::varied(&way, vocabulary, rng),
             (Some(way), 80..) if let Some(other) = self.corpus.choose(&mut rng) => {

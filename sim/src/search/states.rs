@@ -1,7 +1,8 @@
 //! Reduces what happens in a run to *abstract states*, so that a search can tell whether a plan has
 //! reached a new one. No state depends on a member's ID, or on the value of a term or an index.
 //!
-//! There are two kinds. A member's state is an input or event, with how that member stands to the
+//! There are three kinds. Each defensive branch of the engine is a state.
+//! A member's state is an input or event, with how that member stands to the
 //! others. The cluster's has each member's role, and whether its term, its log's last term or its
 //! membership is behind, or its log behind a snapshot.
 
@@ -11,6 +12,7 @@ use std::mem::{Discriminant, discriminant};
 
 use afterimage_engine::node::RequestKind;
 use afterimage_engine::{Event, Index, NodeId, Phase, Role, Term};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::check::{ClusterModel, NodeModel};
 use crate::member::Status;
@@ -19,6 +21,9 @@ use crate::trace::TraceEvent;
 
 /// Two hashes: that of the kind of event, and that of everything.
 pub(crate) type State = (u64, u64);
+
+/// The kind of the states that stand for the engine's defensive branches.
+pub(super) const BRANCHES: u64 = 1;
 
 /// What one run has reached.
 #[derive(Debug, Clone, Default)]
@@ -48,6 +53,7 @@ pub(crate) enum Trigger {
     Engine(Discriminant<Event>),
     /// A start, an end, or an election.
     Life(Discriminant<TraceEvent>),
+    Branch(&'static str),
 }
 
 /// A machine, and the status of its member if that is up.
@@ -134,6 +140,11 @@ impl Watch {
             Trigger::Request(kind) => (1, kind).hash(&mut state),
             Trigger::Engine(kind) => (2, kind).hash(&mut state),
             Trigger::Life(kind) => (3, kind).hash(&mut state),
+            Trigger::Branch(name) => {
+                let state = (BRANCHES, xxh3_64(name.as_bytes()));
+                self.reached.states.entry(state).or_insert(moment);
+                return;
+            }
         }
         let kind = state.finish();
         own.hash(&mut state);

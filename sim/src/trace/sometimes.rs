@@ -85,6 +85,7 @@ impl Sometimes {
     pub fn new() -> Self {
         // Discards what was counted on this thread before this run.
         take_spot_counts().for_each(drop);
+        while afterimage_engine::__private::take_branch().is_some() {}
         Sometimes::default()
     }
 

@@ -79,6 +79,8 @@ impl World {
         });
         if self.protocol.is_foreign {
             self.assign_blame(node, &mut outcome);
+        } else if self.states.is_some() {
+            self.observe_branches(node);
         }
         outcome
     }

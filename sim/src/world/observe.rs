@@ -3,6 +3,7 @@
 
 use std::any::Any;
 
+use afterimage_engine::__private::take_branch;
 use afterimage_engine::NodeId;
 use afterimage_engine::node::{Reply, Request};
 
@@ -51,6 +52,13 @@ impl World {
             && let Some(trigger) = watch.trigger(node, &record.event)
         {
             self.note_state(node, trigger);
+        }
+    }
+
+    /// Notes the defensive branches that the last call of this member has taken.
+    pub(super) fn observe_branches(&mut self, node: NodeId) {
+        while let Some(name) = take_branch() {
+            self.note_state(node, Trigger::Branch(name));
         }
     }
 

@@ -6,7 +6,7 @@
 use afterimage_engine::NodeId;
 
 use super::generator::{FaultGenerator, Focus};
-use super::openings::{OPENINGS, Opening};
+use super::openings::{OPENINGS, Opening, two_histories};
 use super::protocol::{add_lasting_faults, generate_with, keep_chosen_rates};
 use super::settings::{draw_disk, draw_net, draw_node, draw_sometimes};
 use super::strikes::{self, Strike, Striker};
@@ -201,6 +201,16 @@ impl Vocabulary {
             self.begin_with_one_of(&OPENINGS, &mut plan, rng);
         }
         plan
+    }
+
+    /// A plan in which the engine's members probably commit two histories. `None` for a user's protocol.
+    pub fn draw_fork(&self, seed: u64) -> Option<Plan> {
+        let mut plan = self.protocol.is_none().then(|| self.draw(seed))?;
+        plan.cluster.nodes = plan.cluster.nodes.max(3);
+        plan.cluster.heal = Heal::All;
+        let rng = SimRng::new(seed, "dense/fork");
+        self.begin_with_one_of(&[two_histories], &mut plan, rng);
+        Some(plan)
     }
 
     /// Replaces the plan's steps.

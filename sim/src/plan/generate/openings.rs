@@ -144,6 +144,42 @@ fn late_witness(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
     at_ms + away_ms
 }
 
+/// A bare majority commits alone. A part of it goes back in time, and commits other entries with the
+/// members that were behind. Then the rest returns. This leaves the fault model, so it is not in [`OPENINGS`].
+pub(super) fn two_histories(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+    if it.rng().chance(ratio(1, 2)) {
+        purge_often(it, plan);
+    }
+    let mut members = Vec::from_iter((1..=it.generator.nodes).map(NodeId));
+    it.rng().shuffle(&mut members);
+    let minority = (members.len() - 1) / 2;
+    let (behind, majority) = members.split_at_mut(minority);
+    let (witnesses, forgetful) =
+        majority.split_at_mut(it.rng().between(1, minority as u64) as usize);
+    behind.sort();
+    witnesses.sort();
+    let by_ms = it.timeouts(3, 5);
+    (it.generator).cut_off(at_ms, Side::Nodes(behind.to_vec()), false, by_ms);
+    // With a new leader on each side, a term is used twice.
+    if it.rng().chance(ratio(1, 2)) {
+        strikes::transfer(it, at_ms + by_ms / 2, Target::Node(forgetful[0]));
+    }
+    at_ms += by_ms;
+    let away_ms = it.timeouts(3, 7);
+    (it.generator).cut_off(at_ms, Side::Nodes(witnesses.to_vec()), false, away_ms);
+    for id in forgetful {
+        (it.generator).push(at_ms, Loss::RollBack { by_ms }.action(Target::Node(*id), 0));
+    }
+    at_ms += away_ms - 1;
+    match it.rng().below(4) {
+        0 => it.generator.cut_power(at_ms, Target::Node(witnesses[0]), 0),
+        1 => strikes::DAMAGE(it, at_ms, Target::Node(witnesses[0])),
+        2 => return scatter(it, at_ms),
+        _ => {}
+    }
+    at_ms
+}
+
 /// Another situation, which a member meets with little free space but for its reserve.
 fn short_of_space(it: &mut Striker, plan: &mut Plan, at_ms: u64) -> u64 {
     plan.cluster.reserve_bytes = 1 << 15;
@@ -296,7 +332,8 @@ mod tests {
     #[test]
     fn each_opening_leads_to_its_situation_more_often_than_chance() {
         let by_chance = traces(|_, _, at_ms| at_ms);
-        let signs: [(Opening, &str); 9] = [
+        let signs: [(Opening, &str); 10] = [
+            (two_histories, "has another history"),
             (behind_a_snapshot, "snapshot-wanted"),
             (dead_tail, "truncate"),
             (rival_leaders, "role leader term=3"),

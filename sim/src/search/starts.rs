@@ -1,0 +1,72 @@
+//! Turns the scripted scenarios and the regression tests into plans of the search. Each reaches a
+//! situation in which a bug has been, and which drawn plans seldom reach.
+
+use afterimage_engine::NodeId;
+
+use super::near;
+use crate::model::{Action, Plan, Step, Target};
+use crate::plan::generate::DENSE;
+use crate::plan::{Heal, NodeKind, NodeSetup};
+use crate::rng::SimRng;
+
+/// A longer plan costs more than ten others. The scenarios with long runs draw such plans themselves.
+const DURATION_MS_MAX: u64 = 10_000;
+
+/// The plan on the server's nodes. `None` if it is not for a cluster, or is too long.
+pub(super) fn adopted(mut plan: Plan) -> Option<Plan> {
+    let heal = plan.steps.iter().find(|step| step.action == Action::Heal);
+    let end_ms = heal.map_or(plan.cluster.duration_ms, |step| step.at_ms);
+    if plan.is_for_a_store() || end_ms > DURATION_MS_MAX {
+        return None;
+    }
+    DENSE.clone_into(&mut plan.scenario);
+    if plan.node.kind != NodeKind::Server {
+        plan.node = NodeSetup {
+            snapshot_bytes: plan.node.snapshot_bytes,
+            apply_us: plan.node.apply_us,
+            zeros: plan.node.zeros,
+            ..NodeSetup::server()
+        };
+    }
+    plan.node.plain = false;
+    if plan.cluster.heal == Heal::Nobody {
+        plan.cluster.heal = Heal::All;
+    }
+    // As in any dense plan, the first step is sure to have an effect.
+    let id = plan.steps.iter().map(|step| step.id).max().unwrap_or(0) + 1;
+    let action = Action::Kill {
+        target: Target::Node(NodeId(1)),
+        down_ms: 0,
+    };
+    let at_ms = 1;
+    for step in &mut plan.steps {
+        step.at_ms = step.at_ms.max(at_ms);
+    }
+    plan.steps.insert(0, Step { id, at_ms, action });
+    Some(plan)
+}
+
+/// The same steps with other latencies and requests, on either kind of host.
+pub(super) fn varied(start: &Plan, mut rng: SimRng) -> Plan {
+    let mut plan = near(start, 1);
+    plan.seed = rng.next_u64();
+    plan.node.detached |= plan.node.lends_reads && rng.below(2) == 0;
+    plan
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::{STORIES, WORKLOADS};
+
+    #[test]
+    fn each_scripted_scenario_of_a_cluster_is_a_start_that_can_be_stored() {
+        for story in STORIES {
+            let start = adopted(story.parse()).expect(story.name);
+            let plan = varied(&start, SimRng::new(1, "test"));
+            assert!(plan.node.is_server());
+            assert_eq!(plan.to_string().parse(), Ok(plan));
+        }
+        assert_eq!(adopted(WORKLOADS[0].parse()), None);
+    }
+}
