@@ -664,4 +664,28 @@ seeded_bugs! {
         breaks "corruption-reported" or "bad-file-reported",
         "damage before a later segment is taken for a torn tail, although that segment disproves it",
         cause: "torn tail";
+    "replaced-snapshot-stays-open" in "dense" by seed 1: Later(LaterRule::ReplacedSnapshotsAreClosed),
+        breaks "options-kept",
+        "a replaced snapshot keeps its descriptor and its space until another file is unlinked",
+        cause: "snapshot";
+    "unsynced-segment-closed" in "store" by seed 1: Later(LaterRule::UnsyncedSegmentsStayOpen),
+        breaks "acked-durable" or "always-recoverable" or "recovery-available",
+        "a segment is closed before its sync, which then misses a write-back error",
+        cause: "sync";
+    "one-opponent-stops" in "repair" by seed 1: Later(LaterRule::OnlyOutnumberedMembersStop),
+        breaks "stop-explained",
+        "a member stops for good as soon as one peer has another history",
+        cause: "stops";
+    "dead-tail-called-fork" in "dense" by seed 1: Later(LaterRule::DeadTailsAreNoForks),
+        breaks "ignoring-explained",
+        "a member ignores a peer whose uncommitted entries differ from its own",
+        cause: "another history";
+    "intact-file-called-damaged" in "member-store" by seed 1: Later(LaterRule::IntactFilesAreNotCalledDamaged),
+        breaks "set-aside-explained",
+        "a salvage reports and keeps the intact segments after the damage as damaged",
+        cause: "damaged-";
+    "lost-entry-costs-vote" in "repair" by seed 1: Later(LaterRule::LostEntriesCostNoVote),
+        breaks "doubt-explained" or "bad-file-reported",
+        "a member with a damaged log also doubts its votes",
+        cause: "votes";
 }
