@@ -17,6 +17,7 @@
 mod engine {
     pub mod bytes;
     pub mod commit_hint;
+    pub mod defensive;
     pub mod deprecated;
     pub mod dir;
     pub mod entry;

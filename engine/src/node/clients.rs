@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::defensive::defensive;
 use crate::ids::{Index, NodeId, Term};
 use crate::knob::{Knob, Limit};
 use crate::raft::ReadState;
@@ -82,6 +83,7 @@ impl Clients {
     /// another member may still have such an entry, and commit it.
     pub fn replaced(&mut self, from: Index, out: &mut Vec<Output>) {
         for command in self.commands.split_off(&(from, Term(0))).into_values() {
+            defensive!("waiting-command-replaced");
             self.bytes -= command.bytes;
             let refusal =
                 (!rule!(ReplacedCommandsAreUnknown)).then_some(Reply::NotLeader { leader: None });
@@ -132,6 +134,7 @@ impl Clients {
         {
             let (position, command) = entry.remove_entry();
             self.bytes -= command.bytes;
+            defensive!("waiting-command-skipped", position != (index, term));
             let own_answer = answer.take_if(|_| position == (index, term));
             out.push(command.reply(own_answer.unwrap_or(Reply::Unknown)));
         }

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::{fmt, mem};
 
+use crate::defensive::defensive;
 use crate::entry::Entry;
 use crate::error::{Error, Result};
 use crate::ids::{Index, Term};
@@ -199,6 +200,10 @@ impl<S: StateMachine> Node<S> {
         let mut assigned = self.replica.home.take().expect("it has work");
         self.replica.frozen = None;
         let purpose = if let Receiving::Restoring(restore) = &mut self.receiving {
+            defensive!(
+                "restore-overtakes-assigned-entries",
+                !assigned.entries.is_empty()
+            );
             assigned.entries.clear(); // The snapshot covers them.
             let restore = mem::replace(restore, Restore::new());
             Purpose::Restore(Some(restore), self.store.clone())
@@ -237,6 +242,7 @@ impl<S: StateMachine> Node<S> {
         let earlier = self.replica.home.replace(loan.assigned);
         assert!(earlier.is_none(), "the loan is that of another node");
         if let Some(error) = loan.error {
+            defensive!("machine-loan-failed");
             return Err(error);
         }
         match loan.purpose {

@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
+use crate::defensive::defensive;
 use crate::entry::{Entry, fitting};
 use crate::error::{Error, Result};
 use crate::ids::{Index, NodeId, Term};
@@ -182,6 +183,10 @@ impl<S: StateMachine> Node<S> {
                 self.ask_protocol(|protocol, cx| protocol.pass_on_entries(to, entries, cx))?;
             }
             Found::Piece(message) => {
+                defensive!(
+                    "piece-read-outlived-leadership",
+                    !self.raft.is_leader() || self.raft.term() != message.term
+                );
                 // It may have been deposed during the read.
                 if self.raft.is_leader() && self.raft.term() == message.term {
                     self.send(message);

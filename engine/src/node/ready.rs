@@ -4,6 +4,7 @@
 
 use std::mem;
 
+use crate::defensive::defensive;
 use crate::entry::Entry;
 use crate::error::Result;
 use crate::event::Event;
@@ -108,6 +109,7 @@ impl<S: StateMachine> Node<S> {
             self.clients.confirmed(read);
         }
         for context in ready.failed_reads.drain(..) {
+            defensive!("read-outlived-leadership");
             self.clients
                 .refused(context, self.raft.leader(), &mut self.outputs);
         }
@@ -122,6 +124,7 @@ impl<S: StateMachine> Node<S> {
     /// its install, none may be submitted: the batch is then held, and `receive.rs` submits it.
     fn persist(&mut self, next: Unsubmitted) -> Result<()> {
         if let Receiving::Finishing { held, .. } = &mut self.receiving {
+            defensive!("batch-held-for-install");
             assert!(
                 next.batch.entries.is_empty(),
                 "the core appends nothing while an install is finished"
@@ -160,6 +163,10 @@ impl<S: StateMachine> Node<S> {
             .pop_front_if(|batch| batch.ticket <= persisted)
         {
             let term = self.raft.term();
+            defensive!(
+                "message-outdated-when-durable",
+                batch.after_persist.iter().any(|m| m.term < term)
+            );
             // Drop messages of an earlier term: they are useless, and the entries that they
             // acknowledge may have been truncated since.
             for message in batch.after_persist.into_iter().filter(|m| m.term >= term) {

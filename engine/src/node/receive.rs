@@ -5,6 +5,7 @@
 //! done in `step_install`, when the host runs `Task::Install`, or in an [`InstallLoan`]. `drain`
 //! does what the core asks for.
 
+use crate::defensive::defensive;
 use crate::error::Result;
 use crate::ids::{NodeId, Term};
 use crate::job::Step;
@@ -109,6 +110,7 @@ impl<S: StateMachine> Node<S> {
             Receiving::Finishing { .. } => panic!("no piece comes after the last one"),
             // A newer snapshot, while this one is being read: the leader will try again.
             Receiving::Restoring(_) => {
+                defensive!("piece-during-restore");
                 self.raft.snapshot_failed();
                 return;
             }
@@ -117,6 +119,10 @@ impl<S: StateMachine> Node<S> {
             // The beginning of a snapshot. It may come again from another leader, where the same
             // state may have other bytes.
             Receiving::Nothing | Receiving::Pieces { .. } => {
+                defensive!(
+                    "install-replaced",
+                    matches!(self.receiving, Receiving::Pieces { .. })
+                );
                 self.receiving = Receiving::Nothing; // drops the old install first
                 self.receiving = Receiving::Pieces {
                     install: self.store.install(piece.meta),
@@ -134,6 +140,7 @@ impl<S: StateMachine> Node<S> {
         };
         install.set_terms(self.raft.offered_terms.clone());
         let taken = install.push(piece.offset, piece.data, piece.done);
+        defensive!("piece-refused-by-install", !taken);
         *reply_to = Some(piece.from);
         if taken && piece.done {
             let Receiving::Pieces { install, .. } = std::mem::take(&mut self.receiving) else {
@@ -241,6 +248,7 @@ impl<S: StateMachine> Node<S> {
             // Nothing was changed. The leader begins again, perhaps after the cleaner has made
             // room.
             Err(error) => {
+                defensive!("install-failed");
                 self.report_if_retryable(error)?;
                 if !rule!(HeldBatchesOutliveAFailedInstall) {
                     self.receiving = Receiving::Nothing;
@@ -267,6 +275,7 @@ impl<S: StateMachine> Node<S> {
         // Held batches are submitted first, to keep the order in which the core numbered them.
         self.release_held()?;
         if !taken {
+            defensive!("installed-snapshot-not-taken");
             // Not expected: a saved snapshot covers only applied entries, and this one is newer.
             // If it happens, the leader sends the snapshot again, and the core compares it.
             self.raft.snapshot_failed();

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use crate::defensive::defensive;
 use crate::entry::Entry;
 use crate::error::{Error, Result};
 use crate::host::Host;
@@ -213,9 +214,11 @@ impl<S: StateMachine> Node<S> {
             self.send(message);
         }
         if let Some(loan) = loan {
+            defensive!("repair-while-machine-lent");
             self.replica.take_back(loan);
         }
         let is_applied = self.applied_index() >= self.store.status().snapshot_index.max(Index(1));
+        defensive!("repair-during-install", !self.receiving.may_apply());
         let may_save = self.receiving.may_apply() && is_applied && self.replica.is_at_home();
         // Jobs that are under way would hold the lock for publishing a snapshot.
         self.receiving = super::Receiving::Nothing;
@@ -342,6 +345,7 @@ impl<S: StateMachine> Node<S> {
             // During a repair they may be the only copies, unless a leader has the entries.
             let needs_room = self.store.is_short_of_space();
             if !protocol.is_repairing() || (needs_room && self.raft.is_in_lease()) {
+                defensive!("aside-dropped-during-repair", protocol.is_repairing());
                 repairer.aside = Arc::default();
                 self.store.trim_aside(if needs_room {
                     0

@@ -2,6 +2,7 @@
 //! *sessions*. A session holds a client's last command number and answer, so that a retry is not
 //! applied twice. Snapshots contain both.
 
+use crate::defensive::defensive;
 use crate::entry::{Entry, EntryKind};
 use crate::error::{Corruption, Error, Result};
 use crate::event::Event;
@@ -116,11 +117,17 @@ impl<S: StateMachine> Replica<S> {
                     .record(entry.index, client, sequence, answer.as_slice().into());
                 Reply::Done(answer)
             }
-            Seen::Duplicate(answer) => Reply::Done(answer.to_vec()),
+            Seen::Duplicate(answer) => {
+                defensive!("command-repeated");
+                Reply::Done(answer.to_vec())
+            }
             Seen::Stale if !rule!(LateCommandsAreIgnored) => {
                 Reply::Done(self.machine.apply(entry.index, body))
             }
-            Seen::Stale => Reply::Unknown,
+            Seen::Stale => {
+                defensive!("command-stale");
+                Reply::Unknown
+            }
         })
     }
 

@@ -1,5 +1,6 @@
 //! Saves snapshots of the local state, in steps of `Task::Save` or as a job that the host runs.
 
+use crate::defensive::defensive;
 use crate::entry::SnapshotMeta;
 use crate::error::{Error, Result};
 use crate::ids::Index;
@@ -76,6 +77,7 @@ impl<S: StateMachine> Node<S> {
             }
             // The previous snapshot is still there.
             Err(error) => {
+                defensive!("save-failed");
                 self.requested_index = Index(0);
                 self.report_if_retryable(error)?;
                 if !rule!(FailedSavesAreRepeated) {

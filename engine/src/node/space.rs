@@ -2,6 +2,7 @@
 //! full log write the entries without which nothing can be committed. `shared/space.rs` has the
 //! figures.
 
+use crate::defensive::defensive;
 use crate::error::Result;
 use crate::raft::LogView;
 use crate::rule::rule;
@@ -73,6 +74,7 @@ impl<S: StateMachine> Node<S> {
         let has_applied_all = applied >= self.commit_index().min(self.raft.durable_index());
         let is_stuck = usage.is_full && usage.freeable == 0 && has_applied_all && !is_saving;
         let overdraft = if is_stuck && rule!(FullLogsCanCommit) {
+            defensive!("full-log-stuck");
             self.overdraft()?
         } else {
             None

@@ -38,6 +38,7 @@ use std::collections::BTreeMap;
 use super::core::{Raft, State};
 use super::quorum;
 use super::{LogView, NotLeader};
+use crate::defensive::defensive;
 use crate::entry::EntryKind;
 use crate::error::Result;
 use crate::event::Why;
@@ -111,6 +112,10 @@ impl Raft {
         };
         // A server that is added again may have been told of its removal until now.
         if let (Change::AddLearner(id), State::Leader(leader)) = (change, &mut self.state) {
+            defensive!(
+                "learner-added-while-dismissed",
+                leader.progress.contains_key(&id)
+            );
             leader.progress.remove(&id);
         }
         let data = encode_membership(&next).into();
@@ -122,10 +127,12 @@ impl Raft {
     fn check_change(&self) -> Result<(), Refused> {
         let leader = self.proposing_leader()?;
         if self.commit_index < leader.first_own_index && rule!(LeadersCommitBeforeTheyChange) {
+            defensive!("change-before-first-commit");
             return Err(Refused::CommitUnknown);
         }
         let index = self.members.changed_at();
         if index > self.commit_index && rule!(OneChangeAtATime) {
+            defensive!("change-while-change-pending");
             return Err(Refused::ChangePending { index });
         }
         Ok(())

@@ -17,6 +17,7 @@ use super::serving::Serving;
 use super::transfer::Receiving;
 use super::view::View;
 use super::{Body, Config, LogView, Message, Ready};
+use crate::defensive::defensive;
 use crate::entry::{Entry, HardState, SnapshotMeta};
 use crate::error::Result;
 use crate::event::{Event, Role, Why};
@@ -222,6 +223,16 @@ impl Raft {
                 return Ok(());
             }
         } else if term < self.term() && !self.counts_old_answer(&body) {
+            defensive!(
+                "vote-reply-of-old-term",
+                matches!(body, Body::VoteReply { granted: true })
+            );
+            defensive!(
+                "acceptance-of-old-term",
+                matches!(body, Body::AppendAccepted { .. })
+            );
+            defensive!("piece-of-old-term", matches!(body, Body::Snapshot { .. }));
+            defensive!("timeout-now-of-old-term", matches!(body, Body::TimeoutNow));
             self.answer_outdated(from, &body);
             return Ok(());
         }
@@ -439,6 +450,15 @@ impl Raft {
             next = next.next();
         }
         if first.index <= last_index {
+            defensive!("entries-replaced");
+            defensive!(
+                "membership-change-replaced",
+                self.members.changed_at() >= first.index
+            );
+            defensive!(
+                "entries-replaced-before-durable",
+                self.durable_index() < last_index
+            );
             self.durability.truncate_suffix(first.index);
             if rule!(TruncatedChangesAreUndone) {
                 self.members.truncate_suffix(first.index);

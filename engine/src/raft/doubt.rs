@@ -11,6 +11,7 @@
 use super::core::{Raft, State};
 use super::history::blank_data;
 use super::{Body, LogView, Message, quorum};
+use crate::defensive::defensive;
 use crate::entry::{Entry, EntryKind};
 use crate::error::Result;
 use crate::event::Why;
@@ -28,6 +29,7 @@ impl Raft {
     pub(crate) fn raise_doubt(&mut self, doubt: Option<Doubt>) {
         self.doubt = self.doubt.max(doubt);
         if self.doubt == Some(Doubt::Votes) && !matches!(self.state, State::Follower) {
+            defensive!("votes-doubted-while-not-follower");
             self.become_follower(self.term(), None, None);
         }
     }
@@ -75,6 +77,7 @@ impl Raft {
     /// Stops following this member, if it is the leader.
     pub(crate) fn distrust(&mut self, id: NodeId) {
         if self.leader == Some(id) {
+            defensive!("own-leader-distrusted");
             self.become_follower(self.term(), None, None);
         }
     }
@@ -173,6 +176,11 @@ impl Raft {
             && let Some(known) = leader.progress.get_mut(&id)
             && rule!(LeadersProbeRestartedMembers)
         {
+            defensive!(
+                "handover-target-restarted",
+                leader.handover.as_ref().is_some_and(|it| it.to == id)
+            );
+            defensive!("receiver-restarted-in-transfer", known.is_transfer());
             *known = progress;
             // It was chosen for a state that it now has to load again.
             leader.handover.take_if(|handover| handover.to == id);
@@ -202,6 +210,7 @@ impl Raft {
             return Ok(None);
         };
         let Some(progress) = leader.progress.get_mut(&id) else {
+            defensive!("clearance-for-unknown-member");
             return Ok(None);
         };
         if !restores_vote || !rule!(VotesReturnAfterANewCommit) {
@@ -228,6 +237,8 @@ impl Raft {
         let is_current = (self.leader, self.term()) == (Some(from), last.term)
             && self.durability.hard_state_waits_for().is_none();
         let is_valid = is_current && restores_vote == (self.doubt == Some(Doubt::Votes));
+        defensive!("clearance-not-current", !is_current);
+        defensive!("clearance-for-other-doubt", is_current && !is_valid);
         if is_valid {
             self.doubt = self.doubt.min(Some(Doubt::Entries(last)));
         }

@@ -11,6 +11,7 @@ use super::core::{Raft, State};
 use super::leader::Leader;
 use super::quorum::{self, Tally};
 use super::{Body, LogView};
+use crate::defensive::defensive;
 use crate::error::Result;
 use crate::event::{Role, Why};
 use crate::ids::{Index, NodeId, Term};
@@ -85,6 +86,8 @@ impl Raft {
         assert!(matches!(self.state, State::Candidate(_)));
         assert!(self.hard_state.vote == Some(self.config.id));
         assert!(self.durability.hard_state_waits_for().is_none());
+        defensive!("elected-with-change-pending", self.change_is_pending());
+        defensive!("elected-in-doubt", self.doubt.is_some());
         let next_index = self.view(log).last_index().next();
         let others = quorum::others(self.membership(), self.config.id);
         let progress = others.map(|id| (id, self.new_progress(next_index)));
@@ -107,6 +110,7 @@ impl Raft {
     ) {
         assert!(term >= self.term());
         if let State::Leader(old) = mem::replace(&mut self.state, State::Follower) {
+            defensive!("leader-deposed-by-newer-term", term > self.term());
             self.pending.failed_reads.extend(old.reads.fail());
         }
         if term > self.term() {
@@ -181,7 +185,10 @@ impl Raft {
     pub(super) fn answer_outdated(&mut self, from: NodeId, body: &Body) {
         match body {
             Body::PreVote { .. } => self.send(from, Body::PreVoteReply { granted: false }),
-            Body::Vote { .. } => self.send(from, Body::VoteReply { granted: false }),
+            Body::Vote { .. } => {
+                defensive!("vote-request-of-old-term");
+                self.send(from, Body::VoteReply { granted: false });
+            }
             Body::Append { .. }
             | Body::Heartbeat { .. }
             | Body::Snapshot { .. }
@@ -211,6 +218,7 @@ impl Raft {
         // It could not store its vote. The elections that fail for lack of that would keep
         // postponing the one of a member that can win.
         if self.serving.is_some() && self.is_stalled() && rule!(StalledMembersPromiseNoVote) {
+            defensive!("pre-vote-at-stalled-member");
             return Ok(());
         }
         if term > self.term() && self.is_up_to_date(last_index, last_term, log)? {
@@ -230,6 +238,10 @@ impl Raft {
     ) -> Result<()> {
         // A grant carries the term that was proposed, a refusal the voter's own term.
         let proposed_term = self.term().next();
+        defensive!(
+            "pre-vote-granted-for-other-term",
+            granted && term != proposed_term
+        );
         if let State::PreCandidate(votes) = &mut self.state
             && (!granted || term == proposed_term)
         {
@@ -253,7 +265,13 @@ impl Raft {
         // The same candidate may ask again: the first answer may be lost.
         let may_vote = vote_is_free || self.hard_state.vote == Some(from);
         let granted = may_vote && self.is_up_to_date(last_index, last_term, log)?;
+        defensive!("vote-refused-for-log-or-doubt", may_vote && !granted);
+        defensive!(
+            "vote-asked-in-withheld-term",
+            self.withheld_term == Some(self.term())
+        );
         if granted {
+            defensive!("vote-granted-again", self.hard_state.vote == Some(from));
             sometimes!(VoteByStranger, !self.is_voter(self.config.id));
             if self.hard_state.vote != Some(from) {
                 self.vote_for(from);
@@ -303,7 +321,10 @@ impl Raft {
         match quorum::tally(self.membership(), votes) {
             Tally::Won if self.role() == Role::Candidate => self.become_leader(log)?,
             Tally::Won => self.start_election(Why::Majority, log)?,
-            Tally::Lost => self.become_follower(self.term(), None, Why::Refused),
+            Tally::Lost => {
+                defensive!("campaign-lost");
+                self.become_follower(self.term(), None, Why::Refused);
+            }
             Tally::Open => {}
         }
         Ok(())

@@ -5,6 +5,7 @@
 
 use super::core::{Raft, State};
 use super::{Body, LogView};
+use crate::defensive::defensive;
 use crate::entry::Entry;
 use crate::error::{Error, Result};
 use crate::ids::{Index, NodeId, Term};
@@ -31,6 +32,10 @@ impl Raft {
             return self.reject(from, prev_index, prev_term, log);
         }
         let last_new = prev_index + entries.len() as u64;
+        defensive!(
+            "append-ends-before-verified",
+            last_new < self.verified_index
+        );
         let fresh = self.skip_known(&entries, log)?;
         self.append(fresh, log)?;
         self.verified_index = self.verified_index.max(last_new);
@@ -56,6 +61,10 @@ impl Raft {
         log: &dyn LogView,
     ) -> Result<()> {
         self.follow(from);
+        defensive!(
+            "heartbeat-commit-beyond-durable",
+            commit > self.durable_index()
+        );
         // The leader caps `commit` at what this node has acknowledged, so the logs match up to it.
         // The `min` keeps it within this log even if acknowledged entries were lost.
         self.commit_to(commit.min(self.durable_index()), log)?;
@@ -79,13 +88,17 @@ impl Raft {
         let view = self.view(log);
         for (known, entry) in entries.iter().enumerate() {
             let in_snapshot = entry.index < view.first_index() && entry.index <= self.commit_index;
+            defensive!("appended-entry-in-snapshot", in_snapshot);
             let differs = if in_snapshot {
                 // Committed, so it equals the leader's. Only a planted bug sees a conflict.
                 !rule!(CoveredEntriesNeverConflict)
             } else {
                 match view.term_if_present(entry.index) {
                     // A cleaner on another thread has purged it since the check above.
-                    Err(Error::Purged { .. }) if entry.index <= self.commit_index => false,
+                    Err(Error::Purged { .. }) if entry.index <= self.commit_index => {
+                        defensive!("entry-purged-while-compared");
+                        false
+                    }
                     term => term? != Some(entry.term),
                 }
             };

@@ -7,6 +7,7 @@ use super::core::{NotLeader, Raft, State};
 use super::leader::Leader;
 use super::view::View;
 use super::{Body, LogView};
+use crate::defensive::defensive;
 use crate::error::Result;
 use crate::event::Why;
 use crate::ids::NodeId;
@@ -87,6 +88,11 @@ impl Raft {
     /// The leader asks this node to take over the leadership.
     pub(super) fn on_timeout_now(&mut self, from: NodeId, log: &dyn LogView) -> Result<()> {
         let asked_by_leader = self.leader == Some(from) && matches!(self.state, State::Follower);
+        defensive!("timeout-now-not-from-leader", !asked_by_leader);
+        defensive!(
+            "timeout-now-at-unfit-member",
+            asked_by_leader && !self.may_campaign()
+        );
         if asked_by_leader && self.may_campaign() {
             self.start_election(Why::Handover, log)?;
         }

@@ -14,6 +14,7 @@ use super::reads::Reads;
 use super::serving::Pace;
 use super::view::View;
 use super::{Body, LogView, Message, SnapshotRead};
+use crate::defensive::defensive;
 use crate::entry::{Entry, EntryKind};
 use crate::error::{Error, Result};
 use crate::event::Why;
@@ -205,6 +206,7 @@ impl Raft {
             while progress.append_is_due(last_index, self.config.inflight_max) {
                 // Nothing could show whether the member's log is of this history.
                 if self.history.is_in_gap(progress.next_index().prev()) {
+                    defensive!("next-entry-in-history-gap");
                     progress.start_transfer();
                     break;
                 }
@@ -242,6 +244,7 @@ impl Raft {
     ) -> Result<()> {
         let view = View::new(log, &self.fresh);
         let Some(progress) = self.state.heard_from(from) else {
+            defensive!("acceptance-without-progress");
             return Ok(());
         };
         assert!(
@@ -271,9 +274,14 @@ impl Raft {
     ) -> Result<()> {
         let view = View::new(log, &self.fresh);
         let Some(progress) = self.state.heard_from(from) else {
+            defensive!("rejection-without-progress");
             return Ok(());
         };
         progress.answered();
+        defensive!(
+            "rejection-outdated",
+            !progress.rejection_is_current(prev_index)
+        );
         if progress.rejection_is_current(prev_index) {
             // The follower's log can match at most up to `hint_index`, where it has `hint_term`. So
             // the leader's entries of higher terms can't match either, and are skipped.
@@ -375,6 +383,7 @@ fn next_append(
     };
     let entries = if with_entries && next <= view.last_index() {
         let Some(entries) = view.entries_if_kept(next, bytes_max)? else {
+            defensive!("entries-purged-while-sent");
             return Ok(NextAppend::Purged);
         };
         if entries.is_empty() {

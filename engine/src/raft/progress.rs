@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use super::catch_up::CatchUp;
 use super::window::{Stamp, Window};
+use crate::defensive::defensive;
 use crate::entry::Entry;
 use crate::ids::Index;
 use crate::rule::rule;
@@ -242,6 +243,7 @@ impl Progress {
     /// because within a term this index only rises.
     pub(super) fn accepted(&mut self, match_index: Index) {
         self.answered();
+        defensive!("acceptance-overtaken", match_index < self.match_index);
         if match_index > self.match_index {
             (self.match_index, self.advanced_tick) = (match_index, self.ticks);
         }
@@ -306,6 +308,7 @@ impl Progress {
             Mode::Replicate { nudge, .. } => *nudge = self.match_index.next() < self.next_index,
             Mode::Snapshot(transfer) => {
                 if transfer.waited_ticks >= retry_ticks {
+                    defensive!("piece-timed-out");
                     (transfer.is_due, transfer.is_repeat) = (true, true);
                 }
             }
@@ -340,11 +343,13 @@ impl Progress {
     pub(super) fn piece_wanted(&mut self, last_index: Index, offset: u64) {
         self.answered();
         let Mode::Snapshot(transfer) = &mut self.mode else {
+            defensive!("piece-wanted-outside-transfer");
             return;
         };
         // The same request again is taken for a duplicate. If it is not one, the piece is sent
         // again later.
         if (transfer.last_index, transfer.offset) != (last_index, offset) {
+            defensive!("transfer-goes-back", offset < transfer.offset);
             if let (Some(window), Some(stamp)) = (&mut self.window, transfer.stamp.take())
                 && offset > transfer.offset
             {

@@ -14,6 +14,7 @@ use super::progress::Progress;
 use super::quorum;
 use super::window::Window;
 use super::{Body, LogView, Message};
+use crate::defensive::defensive;
 use crate::ids::{Index, NodeId, Term};
 use crate::rule::rule;
 
@@ -123,6 +124,7 @@ impl Raft {
             && !self.is_finishing_install()
             && rule!(BusyFollowersAnswer)
         {
+            defensive!("held-append-answered");
             self.acknowledge(append.from);
         }
     }
@@ -151,8 +153,10 @@ impl Raft {
         }
         self.dismiss_removed();
         if self.is_outrun() && rule!(StalledLeadersHandOver) {
+            defensive!("stalled-leader-outrun");
             self.hand_over_or_resign();
         } else if self.is_in_the_way() && rule!(StuckLeadersStepDown) {
+            defensive!("stuck-leader-resigns");
             self.resign();
         }
     }
@@ -180,7 +184,10 @@ impl Raft {
                 let began = self.transfer_leadership(to);
                 began.expect("it takes proposals, and the successor is another voter");
             }
-            _ => self.resign(),
+            _ => {
+                defensive!("stalled-leader-resigns");
+                self.resign();
+            }
         }
     }
 
@@ -232,6 +239,7 @@ impl Raft {
     /// attempts, and the one that has resigned would win in between with its longer log.
     pub(super) fn prolong_abstention(&mut self) {
         if self.abstain_ticks > 0 {
+            defensive!("abstention-prolonged");
             self.abstain_ticks = self.timeouts(STUCK_TIMEOUTS);
         }
     }
@@ -296,6 +304,7 @@ impl Raft {
         }
         let progress = self.new_progress(self.view(log).last_index().next());
         if let State::Leader(leader) = &mut self.state {
+            defensive!("removed-member-asks-for-pre-vote");
             leader.progress.entry(from).or_insert(progress);
         }
     }

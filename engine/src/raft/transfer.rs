@@ -5,6 +5,7 @@
 use super::core::Raft;
 use super::history::History;
 use super::{Body, LogView, SnapshotPiece};
+use crate::defensive::defensive;
 use crate::entry::SnapshotMeta;
 use crate::error::Result;
 use crate::ids::{Index, NodeId, Term};
@@ -57,9 +58,11 @@ impl Raft {
         self.follow(from);
         // One piece at a time. The leader sends ignored pieces again.
         if self.is_storing_piece() {
+            defensive!("piece-while-storing");
             return Ok(());
         }
         if self.commit_if_in_log(&meta, log)? {
+            defensive!("snapshot-already-in-log");
             self.receiving = None;
             self.acknowledge(from);
             return Ok(());
@@ -93,11 +96,13 @@ impl Raft {
             || meta.last_index <= self.matched_index()
             || has_last()? == Some(meta.last_term)
         {
+            defensive!("gathered-piece-not-needed");
             return Ok(false);
         }
         // A request for a snapshot that its holder has replaced gets the start of the new one.
         self.receiving.take_if(|known| known.meta != *meta);
         let is_newer = piece.term > self.term() && rule!(GatheredSnapshotsRaiseTheTerm);
+        defensive!("gathered-piece-of-newer-term", is_newer);
         self.become_follower(if is_newer { piece.term } else { self.term() }, None, None);
         Ok(self.receive_piece(SnapshotPiece {
             from,
@@ -127,6 +132,7 @@ impl Raft {
     /// term shows that.
     pub(super) fn sender_restarted(&mut self, id: NodeId) {
         if let Some(receiving) = self.receiving.as_mut().filter(|it| it.from == id) {
+            defensive!("snapshot-sender-restarted");
             receiving.term = Term(0);
         }
     }
@@ -180,13 +186,16 @@ impl Raft {
     pub fn snapshot_stored(&mut self, leader: NodeId, last_index: Index, offset: u64) {
         let term = self.term();
         let Some(receiving) = &mut self.receiving else {
+            defensive!("piece-stored-after-transfer-ended");
             return;
         };
         if receiving.from != leader || receiving.meta.last_index != last_index {
+            defensive!("piece-stored-of-other-transfer");
             return;
         }
         receiving.storing = Storing::Nothing;
         receiving.wanted = offset;
+        defensive!("piece-stored-in-other-term", receiving.term != term);
         if receiving.term == term && self.leader == Some(leader) {
             self.send(leader, Body::SnapshotWanted { last_index, offset });
         }
@@ -210,6 +219,7 @@ impl Raft {
         assert!(!self.is_leader() && self.fresh.is_empty());
         let last = meta.last_index;
         if kept_suffix {
+            defensive!("install-kept-suffix");
             assert!(log.last_index() >= last && log.term(last)? == meta.last_term);
         } else {
             assert!(log.last_index() == last && log.first_index() == last.next());

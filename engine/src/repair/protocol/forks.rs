@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 
 use super::{Context, Protocol};
+use crate::defensive::defensive;
 use crate::ids::{Index, NodeId};
 use crate::raft::history::{History, TermStart};
 use crate::raft::{Body, Raft};
@@ -199,6 +200,7 @@ impl Protocol {
             let is_stranger = envelope.stamp.is_some()
                 && raft.may_have_led_alone()
                 && raft.is_from_unknown_leader(envelope.message()?);
+            defensive!("lone-voter-meets-unknown-leader", is_stranger);
             return is_stranger.then_some(raft.history.last);
         };
         let committed = self.committed(raft);
@@ -215,6 +217,7 @@ impl Protocol {
                 .filter(|_| rule!(CommitsAreCompared))
         };
         let reused = theirs.reused_term(&raft.history, &self.terms_aside);
+        defensive!("term-used-twice", reused.is_some());
         other_term.or(reused.filter(|_| rule!(TermsAreToldApart)))
     }
 
@@ -228,12 +231,14 @@ impl Protocol {
         );
         let fork = &mut self.sessions.entry(peer).or_default().fork;
         let Some(index) = found else {
+            defensive!("fork-expired", fork.is_some_and(|it| it.ticks_left == 0));
             // A leader may have replaced the entries, if they were never committed.
             fork.take_if(|it| it.ticks_left == 0);
             return;
         };
         let ticks_left = FORK_TIMEOUTS * self.timeout_ticks;
         if fork.replace(Fork { index, ticks_left }).is_none() {
+            defensive!("fork-found");
             self.outputs
                 .events
                 .push(RepairEvent::Forked { peer, index });
@@ -247,6 +252,7 @@ impl Protocol {
         let is_outnumbered =
             against > cx.raft.membership().voters.len() / 2 || !rule!(OnlyOutnumberedMembersStop);
         if is_outnumbered && rule!(OutnumberedMembersStop) {
+            defensive!("outnumbered-in-fork");
             self.stop_for_good(peer, cx.raft);
         }
     }

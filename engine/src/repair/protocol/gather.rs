@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Context, Protocol};
+use crate::defensive::defensive;
 use crate::entry::{Entry, fitting};
 use crate::error::{Error, Result};
 use crate::ids::{Index, NodeId, Term};
@@ -59,7 +60,10 @@ impl Gather {
 /// `None` if a snapshot was saved on another thread meanwhile. The next attempt sees it.
 fn term_ends(cx: &Context<'_>) -> Result<Option<Ends>> {
     match Ends::read(cx.disk.snapshot_end(), cx.log) {
-        Err(Error::Purged { .. }) => Ok(None),
+        Err(Error::Purged { .. }) => {
+            defensive!("log-purged-while-gathering");
+            Ok(None)
+        }
         ends => ends.map(Some),
     }
 }
@@ -96,6 +100,7 @@ impl Protocol {
         peers.extend(self.unheard(cx.raft));
         // An operator must choose between the histories. An accepted loss would take the longer one.
         if self.opponents().next().is_some() {
+            defensive!("gathering-during-fork");
             peers.clear();
         }
         for to in peers {
@@ -215,7 +220,10 @@ impl Protocol {
         aside: impl FnOnce() -> Result<Vec<Entry>>,
     ) -> Result<Vec<Entry>> {
         let mut entries = match of_log {
-            Err(Error::Purged { .. } | Error::Unavailable { .. }) => Vec::new(),
+            Err(Error::Purged { .. } | Error::Unavailable { .. }) => {
+                defensive!("fetched-entries-not-in-log");
+                Vec::new()
+            }
             entries => entries?,
         };
         if entries.first().map(Position::of) != Some(first) {
@@ -246,14 +254,17 @@ impl Protocol {
         cx: &mut Context<'_>,
     ) -> Result<()> {
         let Some(first) = entries.first().map(Position::of) else {
+            defensive!("fetch-found-nothing");
             return Ok(());
         };
         if !self.take_asked(Asked::Entries(first)) || !cx.raft.may_adopt(cx.log) {
+            defensive!("fetched-entries-untimely");
             return Ok(());
         }
         // Again, because the log may have changed since the request.
         let wanted = term_ends(cx)?.and_then(|ends| self.wanted(&ends, cx.raft));
         let Some(wanted) = wanted.filter(|wanted| wanted.first == first) else {
+            defensive!("fetched-entries-no-longer-wanted");
             return Ok(());
         };
         entries.retain(|entry| entry.index <= wanted.last);
@@ -357,6 +368,7 @@ impl Protocol {
         cx: &mut Context<'_>,
     ) -> Result<()> {
         if !self.take_asked(Asked::Piece(from)) || !cx.raft.may_adopt(cx.log) {
+            defensive!("fetched-piece-untimely");
             return Ok(());
         }
         let (last, is_last) = (piece.meta.last_index, piece.done);

@@ -7,6 +7,7 @@
 
 use super::forks::Fork;
 use super::{Context, Protocol};
+use crate::defensive::defensive;
 use crate::error::Result;
 use crate::ids::NodeId;
 use crate::raft::{Body, Message, Raft};
@@ -137,6 +138,7 @@ impl Protocol {
         let has_forgotten = |it: Peer| self.memory.has_forgotten(&it, self.at_open);
         // One repair makes up for all earlier incarnations.
         if self.recall == Recall::Kept && hello.remembered.is_some_and(has_forgotten) {
+            defensive!("peer-remembers-forgotten-promise");
             self.lose_votes(envelope, cx);
         }
     }
@@ -145,6 +147,7 @@ impl Protocol {
     fn lose_votes(&mut self, envelope: &Envelope, cx: &mut Context<'_>) {
         let raft = &mut *cx.raft;
         if envelope.outline.0.is_none() && raft.may_have_led_alone() {
+            defensive!("lone-voter-has-forgotten");
             return self.stop_for_good(envelope.from, raft);
         }
         (self.recall, self.has_clearance, self.is_repairing) = (Recall::Lost, false, true);
@@ -167,6 +170,7 @@ impl Protocol {
                 peer.promised.raise_to(known.promised);
                 let session = self.sessions.get(&from);
                 if session.is_some_and(|session| stamp.recall < session.recall) {
+                    defensive!("hello-with-outdated-recall");
                     peer.incarnation = known.incarnation;
                 }
                 // No session shows the order after a restart, but only a new lineage ends a doubt.
@@ -175,7 +179,10 @@ impl Protocol {
                 }
             }
             // A late hello of an earlier incarnation has not seen what is remembered now.
-            _ if known.is_some() && hello.checked != known => return,
+            _ if known.is_some() && hello.checked != known => {
+                defensive!("hello-of-unchecked-incarnation");
+                return;
+            }
             _ => {
                 self.sessions.insert(from, Session::default());
                 self.is_save_due = true;
@@ -192,6 +199,7 @@ impl Protocol {
         }
         let session = self.sessions.entry(from).or_default();
         session.is_confirmed = true;
+        defensive!("stamp-with-outdated-recall", stamp.recall < session.recall);
         if stamp.recall >= session.recall {
             if stamp.needs_clearance && !session.needs_clearance {
                 (self.outputs.events).push(RepairEvent::PeerInDoubt { id: from });
@@ -247,6 +255,7 @@ impl Protocol {
                 && Some(peer.promised.position()) > cx.log_end().ok()
                 && rule!(PeersAheadAreGreeted)
             {
+                defensive!("former-peer-is-ahead");
                 ids.insert(*id);
             }
         }
@@ -294,6 +303,7 @@ impl Protocol {
         }
         let is_hello = matches!(&content, Content::Repair(it) if matches!(**it, Note::Hello(_)));
         if !is_hello && self.fork_with(to).is_some() {
+            defensive!("message-withheld-from-fork");
             return;
         }
         if let Some(session) = self.sessions.get_mut(&to)
