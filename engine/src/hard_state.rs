@@ -122,13 +122,23 @@ fn stored_crc(sector: &Sector) -> u32 {
 pub(crate) struct HardStateFile {
     file: Handle,
     pub current: Slot,
+    /// The other slot is bad, but is known to be the older one.
+    pub has_bad_older_slot: bool,
 }
 
 impl HardStateFile {
     /// Creates the file. Its content and its name are durable on return. The caller must make the
     /// name of the directory itself durable.
     pub async fn create(dir: &Dir, log_id: u64, tmp: &str) -> Result<Self> {
-        Self::publish(dir, log_id, FIRST_SEQUENCE, HardState::default(), tmp).await
+        Self::publish(
+            dir,
+            log_id,
+            FIRST_SEQUENCE,
+            HardState::default(),
+            /* doubtful */ false,
+            tmp,
+        )
+        .await
     }
 
     /// Replaces a damaged file, in one step, by one with the current state.
@@ -139,12 +149,28 @@ impl HardStateFile {
             hard_state,
             ..
         } = self.current;
-        Self::publish(dir, log_id, sequence | 1, hard_state, tmp).await
+        Self::publish(
+            dir,
+            log_id,
+            sequence | 1,
+            hard_state,
+            self.current.doubtful,
+            tmp,
+        )
+        .await
     }
 
     /// Replaces a damaged or missing file, in one step, by one that does not count as new.
     pub async fn replace(dir: &Dir, log_id: u64, hard_state: HardState, tmp: &str) -> Result<Self> {
-        Self::publish(dir, log_id, FIRST_SEQUENCE + 2, hard_state, tmp).await
+        Self::publish(
+            dir,
+            log_id,
+            FIRST_SEQUENCE + 2,
+            hard_state,
+            /* doubtful */ false,
+            tmp,
+        )
+        .await
     }
 
     /// `sequence` is that of the second slot, and so is odd.
@@ -153,13 +179,14 @@ impl HardStateFile {
         log_id: u64,
         sequence: u64,
         hard_state: HardState,
+        doubtful: bool,
         tmp: &str,
     ) -> Result<Self> {
         let slot = |sequence, other_crc| Slot {
             log_id,
             sequence,
             hard_state,
-            doubtful: false,
+            doubtful,
             other_crc,
         };
         let older = slot(sequence - 1, 0);
@@ -175,6 +202,7 @@ impl HardStateFile {
         Ok(HardStateFile {
             file: file.renamed(dir.join(NAME)),
             current,
+            has_bad_older_slot: false,
         })
     }
 
@@ -202,9 +230,17 @@ impl HardStateFile {
             return Err(file.corrupt(0, Corruption::HardState));
         };
         let rotten = bad.filter(|(_, sector)| !current.is_newer_than(sector));
-        sometimes!(HardStateTorn, bad.is_some() && rotten.is_none());
+        let has_bad_older_slot = bad.is_some() && rotten.is_none();
+        sometimes!(HardStateTorn, has_bad_older_slot);
         let rotten_at = rotten.map(|(offset, _)| offset);
-        Ok((HardStateFile { file, current }, rotten_at))
+        Ok((
+            HardStateFile {
+                file,
+                current,
+                has_bad_older_slot,
+            },
+            rotten_at,
+        ))
     }
 
     /// Whether nothing was written since the file was created. Then no open of this store has

@@ -167,6 +167,12 @@ async fn write_hard_state(shared: &Shared, had_file: bool, doubtful: bool) -> Re
         // right before this sync. After the write below, `is_new` is false, so later opens skip it.
         shared.dir.sync_parent().await?;
     }
+    if file.has_bad_older_slot {
+        // A repair in place might reach only the page cache. The next open would then overwrite the
+        // good slot, which alone shows that the bad one is outdated.
+        let tmp = shared.tmp_name(hard_state::NAME);
+        file = file.recreate(&shared.dir, &tmp).await?;
+    }
     file.recover(doubtful).await?;
     shared.state().hard_state_file = file;
     Ok(())
