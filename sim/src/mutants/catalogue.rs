@@ -661,7 +661,7 @@ seeded_bugs! {
         "a batch is not synced if one that needs no sync is written with it",
         cause: "append";
     "torn-segment-unread" in "store" by seed 207: Later(LaterRule::TornSegmentsAreRead),
-        breaks "corruption-reported" or "bad-file-reported",
+        breaks "corruption-reported" or "bad-file-reported" or "always-recoverable",
         "damage before a later segment is taken for a torn tail, although that segment disproves it",
         cause: "torn tail";
     "replaced-snapshot-stays-open" in "dense" by seed 1: Later(LaterRule::ReplacedSnapshotsAreClosed),

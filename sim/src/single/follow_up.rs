@@ -18,6 +18,7 @@ use super::tamper::Tampering;
 use super::trial::Trial;
 use crate::disk::{FailTrigger, Fates, FaultKind, OpKind, Pattern, SimFs};
 use crate::engine::DIR;
+use crate::engine::copies::names;
 use crate::engine::file_sizes::FileSizes;
 use crate::plan::NODE;
 
@@ -26,6 +27,8 @@ const LATE_TERM: Term = Term(1 << 40);
 /// A state that is much larger than a segment, as a real one is.
 const STATE_BYTES: u64 = 64 << 10;
 const SEGMENT_BYTES: u64 = 2 << 10;
+/// This is also the most segments that stay unsynced.
+const OPEN_FILES: usize = 4;
 
 impl Trial<'_> {
     pub(super) fn follow_up_on_store(&mut self, store: Store) -> Audited {
@@ -33,10 +36,10 @@ impl Trial<'_> {
         if store.is_poisoned() {
             return Ok(());
         }
-        if self.rng.below(2) == 0 {
-            self.fail_during_save(&store)
-        } else {
-            self.tear_first_segments(store)
+        match self.rng.below(3) {
+            0 => self.fail_during_save(&store),
+            1 => self.tear_first_segments(store),
+            _ => self.sync_many_segments(store),
         }
     }
 
@@ -106,24 +109,59 @@ impl Trial<'_> {
         )
     }
 
-    /// A power cut may keep later segments and lose the first, so that none follows the snapshot.
-    fn tear_first_segments(&mut self, store: Store) -> Audited {
+    fn reopen_with_small_segments(&mut self, store: Store) -> Result<Store, Error> {
         drop(store);
         (self.options.segment_bytes, self.options.unsynced_bytes) = (SEGMENT_BYTES, 1 << 20);
-        let (store, report) = self.open(NODE)?;
-        // The first roll may be synced.
-        for _ in 0..4 {
-            store.submit_unsynced(next_entry(&store, SEGMENT_BYTES))?;
-            let mut writer = store.writer();
-            run(|| writer.step())?;
-        }
+        (self.options.open_files, self.options.cache_bytes) = (OPEN_FILES, 0);
+        Ok(self.open(NODE)?.0)
+    }
+
+    /// A power cut may keep later segments and lose the first, so that none follows the snapshot.
+    fn tear_first_segments(&mut self, store: Store) -> Audited {
+        let durable = store.last_index();
+        let store = self.reopen_with_small_segments(store)?;
+        append_unsynced(&store, &[SEGMENT_BYTES; OPEN_FILES])?;
         drop(store);
         self.copy
             .power_cut_unreported(&Fates::Random(self.rng.next_u64()));
         demand(
-            self.open(NODE)?.1.last_index >= report.last_index,
+            self.open(NODE)?.1.last_index >= durable,
             "unsynced entries take durable ones with them",
         )
+    }
+
+    /// One sync covers several segments. Only a later record proves that, and so tells damage in
+    /// them from a torn tail.
+    fn sync_many_segments(&mut self, store: Store) -> Audited {
+        let store = self.reopen_with_small_segments(store)?;
+        let mut older = Vec::new();
+        for _ in 0..=OPEN_FILES {
+            append(&store, SEGMENT_BYTES)?;
+            older.push(store.last_index());
+        }
+        append_unsynced(&store, &[SEGMENT_BYTES, 0])?;
+        // These reads make the pool close each file that it may close.
+        for index in older.repeat(2) {
+            store.entries(index, 1)?;
+        }
+        write(&store, Batch::default())?;
+        append(&store, 0)?;
+        let durable = store.last_index();
+        drop(store);
+        let is_damaged = self.rng.below(2) == 0;
+        if is_damaged {
+            let mut segments = names(&self.copy);
+            segments.retain(|name| name.starts_with("log-"));
+            self.tamper(&segments[segments.len() - 2], Tampering::Flip);
+        }
+        self.copy.power_cut_unreported(&Fates::Lose);
+        match self.open(NODE) {
+            Err(Error::Corrupt { .. }) if is_damaged => Ok(()),
+            opened => demand(
+                opened?.1.last_index == durable,
+                "the open drops segments that were synced after their roll",
+            ),
+        }
     }
 
     /// A running member has its votes in memory, so damage to their files must cost it nothing.
@@ -252,6 +290,15 @@ fn next_entry(store: &Store, bytes: u64) -> Vec<Entry> {
 
 fn append(store: &Store, bytes: u64) -> Result<Step, Error> {
     write(store, next_entry(store, bytes).into())
+}
+
+fn append_unsynced(store: &Store, sizes: &[u64]) -> Result<(), Error> {
+    let mut writer = store.writer();
+    for bytes in sizes {
+        store.submit_unsynced(next_entry(store, *bytes))?;
+        run(|| writer.step())?;
+    }
+    Ok(())
 }
 
 fn late_meta(last_index: Index) -> SnapshotMeta {
