@@ -173,6 +173,7 @@ async fn copy(
         let end = next_segment.map_or(to, |s| s.header.base.prev().min(to));
         let entries = segment
             .read(next, end, COPY_BYTES.get(), &mut Vec::new())
+            .inspect_err(|_| new.give_up())
             .map_err(as_read_error)?;
         next = next + entries.len() as u64;
         new.write(&entries).await?;

@@ -114,7 +114,7 @@ impl<'a> NewSegment<'a> {
     }
 
     /// Leaves the temporary file for the cleaner to remove.
-    fn give_up(&self) {
+    pub fn give_up(&self) {
         sometimes!(SegmentGivenUp);
         self.shared.state().garbage.names.push(self.tmp.clone());
     }
