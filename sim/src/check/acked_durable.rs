@@ -61,7 +61,16 @@ pub(super) fn check_log(store: &StoreModel, contents: &Contents, upto: Index) ->
         if let Some(expected) = store.entry(needed)
             && found != Some(expected)
         {
-            let fate = if found.is_some() { "another" } else { "gone" };
+            let fate = match found {
+                None => "gone".to_owned(),
+                Some(other) if other.term == expected.term => {
+                    format!("another {}/{needed}", other.term)
+                }
+                Some(other) => format!(
+                    "{}/{needed} instead of {}/{needed}",
+                    other.term, expected.term
+                ),
+            };
             let (acked, recovered) = (store.durable_index(), extent(contents));
             let mut text =
                 format!("acked {from}..{acked}, recovered {recovered}: {needed} is {fate}");
