@@ -41,7 +41,7 @@ seeded_bugs! {
         source: "etcd #6368, KAFKA-3968, ClickHouse Keeper #116316, braft #254",
         rows: &[1, 5],
         cause: "rename segment.tmp -> log-";
-    "snapshot-name-not-synced" in "store" by seed 2: Fs(FsBug::NoDirSyncAfter("snapshot")),
+    "snapshot-name-not-synced" in "store" by seed 3: Fs(FsBug::NoDirSyncAfter("snapshot")),
         breaks "acked-durable" or "snapshot-stored",
         "no directory sync after a snapshot is renamed into place",
         source: "etcd #22314, BookKeeper #4740",
@@ -147,7 +147,7 @@ seeded_bugs! {
         "recovery checks the last segment alone, whatever is durable before it",
         source: "commitlog, nano-wal: an open that checks nothing; crash model, rule 2",
         cause: "up first";
-    "stall-holds-written" in "store" by seed 175: Rule(Rule::WrittenBatchesDoNotWaitForSpace),
+    "stall-holds-written" in "store" by seed 381: Rule(Rule::WrittenBatchesDoNotWaitForSpace),
         breaks "store-obeys",
         "earlier batches stay unsynced while a later one waits for space",
         source: "this engine: a roll on a full disk, for a batch behind unsynced ones",
@@ -207,7 +207,7 @@ seeded_bugs! {
         source: "raft-engine #123, RATIS-587",
         rows: &[16],
         cause: "durable";
-    "truncate-oldest-first" in "store" by seed 10: Fs(FsBug::UnlinkHidden),
+    "truncate-oldest-first" in "store" by seed 21: Fs(FsBug::UnlinkHidden),
         breaks "no-resurrection" or "always-recoverable",
         "a truncation removes whole segments, the oldest first, before the cut is durable",
         source: "braft #119, RATIS-1887",
@@ -243,13 +243,13 @@ seeded_bugs! {
         source: "raft-wal #31, #33",
         rows: &[23],
         cause: "rename segment.tmp -> log-";
-    "gap-refused" in "store" by seed 294: Rule(Rule::SnapshotsBridgeGaps),
+    "gap-refused" in "store" by seed 519: Rule(Rule::SnapshotsBridgeGaps),
         breaks "recovery-available" or "always-recoverable",
         "a gap that a purge left below the snapshot's end is refused",
         source: "RATIS-1763, RATIS-2177",
         rows: &[25],
         cause: "refused";
-    "clean-too-much" in "store" by seed 7: Rule(Rule::OnlyWhatIsCoveredIsCleaned),
+    "clean-too-much" in "store" by seed 18: Rule(Rule::OnlyWhatIsCoveredIsCleaned),
         breaks "acked-durable" or "no-panic" or "options-kept",
         "the cleaner also removes segments that the snapshot does not cover",
         source: "RATIS-1763, raft-engine #315",
@@ -312,7 +312,7 @@ seeded_bugs! {
         source: "hashicorp/raft #395, openraft 8f49a4c1",
         rows: &[33],
         cause: "saved snapshot";
-    "gap-accepted" in "store" by seed 2: Both(Rule::OtherGapsAreCorruption, FsBug::NoDirSyncAfter("snapshot")),
+    "gap-accepted" in "store" by seed 3: Both(Rule::OtherGapsAreCorruption, FsBug::NoDirSyncAfter("snapshot")),
         breaks "acked-durable" or "snapshot-stored",
         "a log that starts above 1 without a snapshot that covers it is accepted",
         source: "Kafka #12653",
@@ -394,7 +394,7 @@ seeded_bugs! {
         "a vote is never written to the disk",
         source: "Raft, figure 2",
         cause: " vote ";
-    "vote-without-log-check" in "raft-3" by seed 1: Rule(Rule::OnlyCompleteLogsAreElected),
+    "vote-without-log-check" in "raft-3" by seed 2: Rule(Rule::OnlyCompleteLogsAreElected),
         breaks "vote-evidence",
         "a vote is granted to a candidate whose log is behind",
         source: "Raft, 5.4.1",
@@ -556,7 +556,7 @@ seeded_bugs! {
     "wiped-member-counted" in "repair" by seed 15: Later(LaterRule::ForgetfulMembersDoNotCount),
         breaks "doubt-limits-commits",
         "a leader commits with the word of a member that may have forgotten a vote";
-    "catching-up-restores-vote" in "repair" by seed 12: Later(LaterRule::VotesReturnAfterANewCommit),
+    "catching-up-restores-vote" in "repair" by seed 14: Later(LaterRule::VotesReturnAfterANewCommit),
         breaks "doubt-lasts",
         "a wiped member counts again as soon as it has the leader's log";
     "wipe-unnoticed" in "repair" by seed 5: Later(LaterRule::PeersRememberIncarnations),
@@ -664,27 +664,27 @@ seeded_bugs! {
         breaks "corruption-reported" or "bad-file-reported" or "always-recoverable",
         "damage before a later segment is taken for a torn tail, although that segment disproves it",
         cause: "torn tail";
-    "replaced-snapshot-stays-open" in "dense" by seed 1: Later(LaterRule::ReplacedSnapshotsAreClosed),
+    "replaced-snapshot-stays-open" in "dense" by seed 2: Later(LaterRule::ReplacedSnapshotsAreClosed),
         breaks "options-kept",
         "a replaced snapshot keeps its descriptor and its space until another file is unlinked",
         cause: "snapshot";
-    "unsynced-segment-closed" in "store" by seed 1: Later(LaterRule::UnsyncedSegmentsStayOpen),
+    "unsynced-segment-closed" in "store" by seed 8: Later(LaterRule::UnsyncedSegmentsStayOpen),
         breaks "acked-durable" or "always-recoverable" or "recovery-available",
         "a segment is closed before its sync, which then misses a write-back error",
         cause: "sync";
-    "one-opponent-stops" in "repair" by seed 1: Later(LaterRule::OnlyOutnumberedMembersStop),
+    "one-opponent-stops" in "repair" by seed 41: Later(LaterRule::OnlyOutnumberedMembersStop),
         breaks "stop-explained",
         "a member stops for good as soon as one peer has another history",
         cause: "stops";
-    "dead-tail-called-fork" in "dense" by seed 1: Later(LaterRule::DeadTailsAreNoForks),
+    "dead-tail-called-fork" in "dense" by seed 9: Later(LaterRule::DeadTailsAreNoForks),
         breaks "ignoring-explained",
         "a member ignores a peer whose uncommitted entries differ from its own",
         cause: "another history";
-    "intact-file-called-damaged" in "member-store" by seed 1: Later(LaterRule::IntactFilesAreNotCalledDamaged),
+    "intact-file-called-damaged" in "member-store" by seed 3: Later(LaterRule::IntactFilesAreNotCalledDamaged),
         breaks "set-aside-explained",
         "a salvage reports and keeps the intact segments after the damage as damaged",
         cause: "damaged-";
-    "lost-entry-costs-vote" in "repair" by seed 1: Later(LaterRule::LostEntriesCostNoVote),
+    "lost-entry-costs-vote" in "repair" by seed 4: Later(LaterRule::LostEntriesCostNoVote),
         breaks "doubt-explained" or "bad-file-reported",
         "a member with a damaged log also doubts its votes",
         cause: "votes";
