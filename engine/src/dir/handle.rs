@@ -140,7 +140,8 @@ impl Handle {
             done += written;
             let end = offset + done as u64;
             let missing = (end.next_multiple_of(SECTOR as u64) - end) as usize;
-            if written > 0 && missing > 0 && done + missing < buf.len() {
+            let missing = missing.min(buf.len() - done);
+            if written > 0 && missing > 0 {
                 self.write_all(&buf[done..done + missing], end).await?;
                 self.sync(SyncMode::Data).await?;
                 done += missing;

@@ -1,7 +1,7 @@
 //! Tells a record that was never completely written from one that was synced and damaged later.
 //!
 //! A cluster's member appends only into allocated space, so what a crash has left unwritten is
-//! missing or reads as zeros. Flipped bits never turn any of the following into zeros:
+//! missing or reads as zeros. No flipped bit turns any of the following into zeros:
 //!
 //! | the header | the record is unwritten if these are zeros | because an intact record has there |
 //! |---|---|---|
