@@ -8,9 +8,9 @@ use super::member::Member;
 use super::notes::Notes;
 use super::{Survey, copy};
 use crate::dir::{FREE_AT_ONCE, Pool};
-use crate::error::Result;
+use crate::error::{Error, Op, Result};
 use crate::fs::Lock;
-use crate::hard_state;
+use crate::hard_state::{self, HardStateFile};
 use crate::host::Host;
 use crate::knob::{Knob, Limit};
 use crate::log::segment;
@@ -170,10 +170,30 @@ async fn write_hard_state(shared: &Shared, had_file: bool, doubtful: bool) -> Re
     if file.has_bad_older_slot {
         // A repair in place might reach only the page cache. The next open would then overwrite the
         // good slot, which alone shows that the bad one is outdated.
-        let tmp = shared.tmp_name(hard_state::NAME);
-        file = file.recreate(&shared.dir, &tmp).await?;
+        file = recreate_if_it_fits(shared, file).await?;
     }
     file.recover(doubtful).await?;
     shared.state().hard_state_file = file;
     Ok(())
+}
+
+/// On a full disk the old file stays, because a store that does not open can't free any space.
+async fn recreate_if_it_fits(shared: &Shared, old: HardStateFile) -> Result<HardStateFile> {
+    loop {
+        let tmp = shared.tmp_name(hard_state::NAME);
+        match old.recreate(&shared.dir, &tmp).await {
+            Err(
+                e @ Error::Io {
+                    op: Op::Create | Op::Write,
+                    ..
+                },
+            ) if e.is_no_space() => {
+                shared.state().garbage.names.push(tmp);
+                if !copy::make_room(shared) {
+                    return Ok(old);
+                }
+            }
+            result => return result,
+        }
+    }
 }
