@@ -49,10 +49,8 @@ pub(crate) struct Reserve {
     held: u64,
     /// A [`Claim`] exists.
     is_claimed: bool,
-    /// The number of [`Loan`]s: a save and an install can run at once.
-    loans: u32,
-    /// One of those has borrowed. The space is for all of them, until the last has ended.
-    is_lent: bool,
+    /// The number of [`Loan`]s that have borrowed: a save and an install can run at once.
+    borrowers: u32,
     /// The disk is nearly full, see [`update_is_nearly_full`].
     is_nearly_full: bool,
     /// Granted to the writer's next group.
@@ -111,7 +109,7 @@ struct Claim<'a>(&'a Shared);
 impl<'a> Claim<'a> {
     fn new(shared: &'a Shared) -> Option<Self> {
         let reserve = &mut shared.state().reserve;
-        let is_free = !reserve.is_lent && !std::mem::replace(&mut reserve.is_claimed, true);
+        let is_free = reserve.borrowers == 0 && !std::mem::replace(&mut reserve.is_claimed, true);
         is_free.then(|| Claim(shared))
     }
 }
@@ -248,7 +246,7 @@ async fn extend(shared: &Shared, file: Option<Handle>, from: u64, to: u64) -> Re
 }
 
 /// Lets a snapshot borrow from the reserve when the disk is full (rule 2). Once it has borrowed,
-/// the writer waits until all loans are dropped.
+/// the writer waits until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Loan {
     shared: Arc<Shared>,
@@ -261,14 +259,12 @@ impl Drop for Loan {
     fn drop(&mut self) {
         let mut state = self.shared.state();
         state.space.unfinished_bytes -= self.bytes;
-        state.reserve.loans -= 1;
-        state.reserve.is_lent &= state.reserve.loans > 0;
+        state.reserve.borrowers -= u32::from(self.has_borrowed);
     }
 }
 
 impl Loan {
     pub fn new(shared: &Arc<Shared>) -> Self {
-        shared.state().reserve.loans += 1;
         Loan {
             shared: shared.clone(),
             has_borrowed: false,
@@ -298,16 +294,17 @@ impl Loan {
         if !is_full || self.has_borrowed || !rule!(ReservesAreLent) {
             return Ok(false);
         }
-        if let Some(_claim) = Claim::new(&self.shared) {
-            let kept = self.shared.state().reserve.size / OPEN_DIVISOR;
-            // Set first, because the other snapshot may run at the `await`.
-            self.shared.state().reserve.is_lent = true;
-            let shrunk = shrink(&self.shared, kept).await;
-            self.shared.state().reserve.is_lent = matches!(shrunk, Ok(true));
-            shrunk?;
+        let claim = Claim::new(&self.shared);
+        let kept = {
+            let reserve = &mut self.shared.state().reserve;
+            // Even an empty reserve allows a retry: the other snapshot may have just emptied it.
+            self.has_borrowed = reserve.size > 0 && (claim.is_some() || reserve.borrowers > 0);
+            reserve.borrowers += u32::from(self.has_borrowed);
+            reserve.size / OPEN_DIVISOR
+        };
+        if claim.is_some() && shrink(&self.shared, kept).await? {
+            sometimes!(ReserveLent);
         }
-        self.has_borrowed = self.shared.state().reserve.is_lent;
-        sometimes!(ReserveLent, self.has_borrowed);
         Ok(self.has_borrowed)
     }
 }
