@@ -12,9 +12,6 @@ use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::model::{Finding, RuleId};
 use crate::trace::TraceEvent;
 
-/// A record ends at a multiple of 8, with a CRC of four bytes.
-const INSIDE_A_CRC: std::ops::Range<u64> = 5..8;
-
 #[derive(Clone, Default)]
 pub(super) struct DamageCauses {
     disks: BTreeMap<NodeId, Faults>,
@@ -34,6 +31,12 @@ fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
+/// A CRC has four bytes. It ends a record at a multiple of 8, and a slot at the end of its sector.
+fn may_be_inside_crc(name: &str, offset: u64) -> bool {
+    let unit = if name.starts_with("log-") { 8 } else { 512 };
+    offset % unit > unit - 4
+}
+
 impl Faults {
     fn has_hit(&self, name: &str) -> bool {
         self.has_stray_write || self.files.contains(name)
@@ -48,8 +51,9 @@ impl Faults {
         let name = file_name(&op.path);
         let is_hit = match op.outcome {
             OpOutcome::Injected(FaultKind::Short) => {
-                op.kind == OpKind::Write && INSIDE_A_CRC.contains(&((op.offset + op.len) % 8))
+                op.kind == OpKind::Write && may_be_inside_crc(name, op.offset + op.len)
             }
+            OpOutcome::Injected(FaultKind::Enospc) if op.kind != OpKind::Sync => false,
             OpOutcome::Injected(fault) => {
                 self.has_stray_write |= fault == FaultKind::Misdirected;
                 self.has_silent_loss |= fault.is_latent();

@@ -81,15 +81,21 @@ pub(crate) fn has_intact_header(disk: &SimFs, name: &str) -> bool {
         && file.is_ok_and(|file| begins_with_header(&readable(&*file)))
 }
 
-/// Whether a segment ends with a record that lacks exactly one bit, in the zero bytes that end its CRC.
+/// The segments that end with a record that lacks exactly one bit, in the zero bytes that end its CRC.
 /// A short write and a flipped bit both leave that, so no member can tell which has happened.
-pub(crate) fn has_ambiguous_tail(disk: &SimFs) -> bool {
+/// A segment that was set aside is listed by its first name.
+pub(crate) fn ambiguous_tails(disk: &SimFs) -> Vec<String> {
     let fs = disk.fork().boot();
-    let mut segments = names(disk).into_iter().filter(|name| name.contains("log-"));
-    segments.any(|name| {
+    let if_ambiguous = |name: String| {
+        let segment = &name[name.find("log-")?..];
         let file = fs.open(&Path::new(DIR).join(&name)).expect("it is listed");
-        lacks_one_last_bit(readable(&*file))
-    })
+        lacks_one_last_bit(readable(&*file)).then(|| segment.to_owned())
+    };
+    names(disk).into_iter().filter_map(if_ambiguous).collect()
+}
+
+pub(crate) fn has_ambiguous_tail(disk: &SimFs) -> bool {
+    !ambiguous_tails(disk).is_empty()
 }
 
 fn lacks_one_last_bit(mut segment: Vec<u8>) -> bool {

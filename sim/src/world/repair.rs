@@ -16,7 +16,7 @@ use super::{World, timeout_us};
 use crate::check::repair::{RepairCheck, RepairFact, Word};
 use crate::check::{DiskDamage, Exemption, Fact, Observation};
 use crate::disk::SimFs;
-use crate::engine::copies::has_ambiguous_tail;
+use crate::engine::copies::ambiguous_tails;
 use crate::engine::{Engine, recover, store_options, unreadable_file};
 use crate::env::SimEnv;
 use crate::fault_model::WaitCause;
@@ -55,12 +55,11 @@ impl World {
             let held = self.held_with(check);
             self.tell_repair(node, RepairFact::LosesWrites(&held));
         }
-        if doubt.is_some()
-            && !self.plan.disk.short.is_never()
-            && has_ambiguous_tail(&self.machine(node).disk)
-        {
-            self.recorder.fault("doubt-without-damage");
-            self.tell_repair(node, RepairFact::HasAmbiguousTail);
+        if doubt.is_some() && !self.plan.disk.short.is_never() {
+            for segment in ambiguous_tails(&self.machine(node).disk) {
+                self.recorder.fault("doubt-without-damage");
+                self.tell_repair(node, RepairFact::HasAmbiguousTail(&segment));
+            }
         }
         self.tell_repair(node, RepairFact::Opens(doubt, contents));
         if self.repair().is_some_and(|it| it.open_has_lost) {

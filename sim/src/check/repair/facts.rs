@@ -12,8 +12,8 @@ use crate::trace::Contents;
 pub(crate) enum RepairFact<'a> {
     /// Its disk has dropped writes, and the cluster is left with these entries.
     LosesWrites(&'a Held),
-    /// A short write has left the same bytes as a flipped bit would.
-    HasAmbiguousTail,
+    /// A short write has left the same bytes in this segment as a flipped bit would.
+    HasAmbiguousTail(&'a str),
     Opens(Option<Doubt>, &'a Contents),
     /// Its doubt changes while it runs.
     Doubts(Option<Doubt>),
@@ -88,7 +88,10 @@ impl RepairCheck {
     fn check_fact(&mut self, id: NodeId, fact: &RepairFact, model: &ClusterModel) -> Judged {
         match *fact {
             RepairFact::LosesWrites(held) => self.count_unwritten(id, held, model),
-            RepairFact::HasAmbiguousTail => self.member(id).faults += 1,
+            RepairFact::HasAmbiguousTail(segment) => {
+                let member = self.member(id);
+                member.faults += u32::from(member.ambiguous_tails.insert(segment.to_owned()));
+            }
             RepairFact::Opens(doubt, contents) => {
                 let is_silent = self.member(id).silently_back_to.is_some() || self.loses_writes(id);
                 self.forks

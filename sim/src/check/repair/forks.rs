@@ -105,6 +105,10 @@ impl Forks {
     /// Whether Raft can't have produced both logs: a term has two first entries, or one log lacks a
     /// committed entry of the other and is no dead tail. It may be so if a part of a log is unknown.
     pub(super) fn may_contradict(&self, one: Key, other: Key) -> bool {
+        let extends = |end, start| self.log_up_to(end).any(|entry| entry == start);
+        if extends(one, other) || extends(other, one) {
+            return false;
+        }
         let [one, other] = [one, other].map(|end| {
             let mut log = Vec::from_iter(self.log_up_to(end));
             log.reverse();
@@ -115,9 +119,6 @@ impl Forks {
         }
         let shared = one.iter().zip(&other).take_while(|(a, b)| a == b).count();
         let (one, other) = (&one[shared..], &other[shared..]);
-        if one.is_empty() || other.is_empty() {
-            return false;
-        }
         let lacks_commit = |log: &[Key], entry: &Key| {
             let is_dead_tail =
                 !self.commits.contains(&log[0]) && log[log.len() - 1].0.term < entry.0.term;

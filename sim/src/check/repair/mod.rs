@@ -84,6 +84,8 @@ struct MemberModel {
     lost: Option<Doubt>,
     /// Each fault can explain one repair.
     faults: u32,
+    /// Each of these segments counts as one fault.
+    ambiguous_tails: BTreeSet<String>,
     repairs: u32,
     incarnation: u64,
     /// Its next open may find a loss that the disk can't show. The disk knows this incarnation.
