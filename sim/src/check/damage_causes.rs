@@ -53,7 +53,11 @@ impl Faults {
             OpOutcome::Injected(FaultKind::Short) => {
                 op.kind == OpKind::Write && may_be_inside_crc(name, op.offset + op.len)
             }
-            OpOutcome::Injected(FaultKind::Enospc) if op.kind != OpKind::Sync => false,
+            OpOutcome::Injected(FaultKind::Enospc)
+                if !matches!(op.kind, OpKind::Sync | OpKind::SyncAll | OpKind::SyncDir) =>
+            {
+                false
+            }
             OpOutcome::Injected(fault) => {
                 self.has_stray_write |= fault == FaultKind::Misdirected;
                 self.has_silent_loss |= fault.is_latent();
