@@ -39,6 +39,11 @@ impl ListedFinding {
     }
 }
 
+/// The search looks behind a finding by adding its missing syncs. It can't look behind any other.
+pub(super) fn may_hide_findings(report: &TestReport) -> bool {
+    report.causes.iter().any(|cause| cause.missing.is_empty())
+}
+
 pub fn listed_findings(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<ListedFinding> {
     let reproduce = |file: &Option<String>, crash: &str| {
         replay(file.as_deref(), crash).map(|command| ("reproduce".to_owned(), command))
@@ -70,7 +75,14 @@ pub fn listed_findings(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<Li
             }
             diagnostic.commands.extend(reproduce(file, &cause.crash));
             if list == FindingList::PosixOnly {
-                diagnostic.label = format!("POSIX only, not found on {}", report.profile);
+                diagnostic.label = if may_hide_findings(report) {
+                    format!(
+                        "found under POSIX, and possibly hidden on {}",
+                        report.profile
+                    )
+                } else {
+                    format!("POSIX only, not found on {}", report.profile)
+                };
             }
             all.push(ListedFinding {
                 list,
