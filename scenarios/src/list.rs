@@ -68,7 +68,7 @@ fn print(out: &mut Out, kind: Kind) -> Result<(), Error> {
             let invariants = RuleId::all().map(|i| [i.name(), i.promise(), ""]);
             section(
                 out,
-                "invariants, each followed by its further rules",
+                "rules of simulated runs, in the order of their invariants",
                 invariants,
             )
         }

@@ -114,7 +114,7 @@ pub struct CrashCheckArgs {
     /// checks can use the same port
     #[arg(long)]
     pub private_network: bool,
-    /// Suppress failures whose message contains TEXT; may be repeated
+    /// Suppress failures whose result contains TEXT; may be repeated
     #[arg(long, value_name = "TEXT")]
     pub known: Vec<String>,
 }
