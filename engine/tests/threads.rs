@@ -43,7 +43,11 @@ fn what_was_appended_unsynced_is_durable_on_request() {
     let dir = tempfile::tempdir().unwrap();
     for (n, how) in ["sync", "wait", "close", "append"].into_iter().enumerate() {
         let threads = start(OsFs, dir.path());
-        let first = 1 + 200 * n as u64;
+        let first = 101 + 300 * n as u64;
+        // The first roll after an open may be synced, so these entries fill more than a segment.
+        for index in first - 100..first {
+            threads.wait(threads.append(batch(index)).unwrap()).unwrap();
+        }
         let mut last = 0;
         for index in first..first + 200 {
             last = threads.append_unsynced(batch(index).entries).unwrap();
@@ -70,8 +74,8 @@ fn what_was_appended_unsynced_is_durable_on_request() {
         assert_eq!(store.status().unsynced_bytes, 0, "{how}");
     }
     let (store, report) = open(dir.path());
-    assert_eq!(report.last_index, Index(800));
-    for index in 1..=800 {
+    assert_eq!(report.last_index, Index(1200));
+    for index in 1..=1200 {
         assert_eq!(store.entry(Index(index)).unwrap(), batch(index).entries[0]);
     }
 }

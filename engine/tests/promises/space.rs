@@ -1,6 +1,10 @@
 //! Tests of two background tasks: the preallocator, which prepares the next segment's file, and the
 //! cleaner, which frees files and memory. `Rig` is a store in a temporary directory.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use afterimage_testing::{Op, hooked};
+
 use super::*;
 
 /// The preallocator writes 1 MiB at a time, so the sizes take one, two and three writes.
@@ -85,4 +89,26 @@ fn repeated_opens_without_cleaning_do_not_fill_the_disk() {
     rig.store.clean();
     assert_eq!(rig.terms(1..=10), [2; 10]);
     assert_eq!(rig.reopened().terms(1..=10), [2; 10]);
+}
+
+#[test]
+fn an_install_that_has_not_borrowed_holds_up_no_append() {
+    let has_failed = AtomicBool::new(false);
+    let fs = hooked(Arc::new(OsFs), move |call| {
+        let writes_snapshot = call.op == Op::Write && call.name_starts_with("snapshot");
+        if writes_snapshot && !has_failed.swap(true, Ordering::SeqCst) {
+            return Err(std::io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
+    });
+    let options = Options {
+        reserve_bytes: 64 << 10,
+        ..options()
+    };
+    let rig = Rig::on(Arc::new(fs), options);
+    rig.store.write(entries(2, 1..=10));
+    let _waits_for_pieces = rig.store.install(meta(2, 99));
+    rig.store.save(meta(2, 5), vec![7; 10]);
+    rig.store.write(entries(2, 11..=11));
+    assert_eq!(rig.store.durable_index(), Index(11));
 }

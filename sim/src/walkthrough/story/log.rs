@@ -89,7 +89,7 @@ impl Log {
             TraceEvent::Engine(Event::TruncateRequested { from }) => self.truncate(*from),
             TraceEvent::Engine(Event::Durable { index }) => self.durable = *index,
             TraceEvent::Engine(Event::HardStateDurable { hard_state }) => {
-                self.hard_state = *hard_state
+                self.hard_state = *hard_state;
             }
             TraceEvent::Engine(Event::Purged { first, .. }) => self.first = *first,
             TraceEvent::Engine(Event::SnapshotSaved { meta }) => {
