@@ -41,7 +41,7 @@ impl ListedFinding {
 
 /// The search looks behind a finding by adding its missing syncs. It can't look behind any other.
 pub(super) fn may_hide_findings(report: &TestReport) -> bool {
-    report.causes.iter().any(|cause| cause.missing.is_empty())
+    report.causes.iter().any(|cause| cause.missing.is_none())
 }
 
 pub fn listed_findings(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<ListedFinding> {
