@@ -255,7 +255,7 @@ fn an_ambiguous_tail_excuses_a_doubt_but_no_loss_beyond_it() {
     let doubts = |is_ambiguous, bound| {
         let mut run = appended(&Observed::repairing()).then(|it| it.durable(1, 3));
         if is_ambiguous {
-            run = run.is_told(1, RepairFact::HasAmbiguousTail);
+            run = run.is_told(1, RepairFact::HasAmbiguousTail("log-1"));
         }
         run.starts(2)
             .opens(Some(Doubt::Entries(at(bound))), in_term_1("1/1"))
