@@ -211,8 +211,8 @@ fn runs_outside_the_fault_model_are_a_share_of_their_own_scenario() {
         )
     };
     let reports = [run(0), run(1)];
-    for (own, other, status) in [(300, 2, 0), (20, 390, 3)] {
-        for (number, seeds, outside) in [(0, own, 15), (1, other, 0)] {
+    for (own, other, status) in [(160, 2, 0), (10, 190, 3)] {
+        for (number, seeds, outside) in [(0, own, 8), (1, other, 0)] {
             let mut report = reports[number].clone();
             let run =
                 json!({"seed": 1, "scenario": report["scenarios"][0], "detail": "", "cause": ""});

@@ -1,9 +1,8 @@
 //! Tests of two background tasks: the preallocator, which prepares the next segment's file, and the
 //! cleaner, which frees files and memory. `Rig` is a store in a temporary directory.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
-use afterimage_testing::{Op, hooked};
+use afterimage_disk::disk::SimFs;
+use afterimage_testing::open_on;
 
 use super::*;
 
@@ -93,22 +92,18 @@ fn repeated_opens_without_cleaning_do_not_fill_the_disk() {
 
 #[test]
 fn an_install_that_has_not_borrowed_holds_up_no_append() {
-    let has_failed = AtomicBool::new(false);
-    let fs = hooked(Arc::new(OsFs), move |call| {
-        let writes_snapshot = call.op == Op::Write && call.name_starts_with("snapshot");
-        if writes_snapshot && !has_failed.swap(true, Ordering::SeqCst) {
-            return Err(std::io::ErrorKind::StorageFull.into());
-        }
-        Ok(())
-    });
+    let disk = SimFs::new(1);
+    disk.limit_space(Some(8 << 20));
     let options = Options {
         reserve_bytes: 64 << 10,
         ..options()
     };
-    let rig = Rig::on(Arc::new(fs), options);
-    rig.store.write(entries(2, 1..=10));
-    let _waits_for_pieces = rig.store.install(meta(2, 99));
-    rig.store.save(meta(2, 5), vec![7; 10]);
-    rig.store.write(entries(2, 11..=11));
-    assert_eq!(rig.store.durable_index(), Index(11));
+    let (store, _) = open_on(disk.boot(), Path::new("/data"), options).unwrap();
+    store.write(entries(2, 1..=10));
+    let _waits_for_pieces = store.install(meta(2, 99));
+    disk.limit_space(Some(0));
+    store.save(meta(2, 5), vec![7; 10]);
+    disk.limit_space(None);
+    store.write(entries(2, 11..=11));
+    assert_eq!(store.durable_index(), Index(11));
 }
