@@ -2,7 +2,6 @@
 //! cleaner, which frees files and memory. `Rig` is a store in a temporary directory.
 
 use afterimage_disk::disk::SimFs;
-use afterimage_testing::open_on;
 
 use super::*;
 
@@ -98,7 +97,7 @@ fn an_install_that_has_not_borrowed_holds_up_no_append() {
         reserve_bytes: 64 << 10,
         ..options()
     };
-    let (store, _) = open_on(disk.boot(), Path::new("/data"), options).unwrap();
+    let store = open(disk.boot(), Path::new("/data"), &Arc::default(), options).unwrap();
     store.write(entries(2, 1..=10));
     let _waits_for_pieces = store.install(meta(2, 99));
     disk.limit_space(Some(0));
