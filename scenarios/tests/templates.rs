@@ -107,7 +107,14 @@ fn github_merges_the_corpora_of_its_shards() {
     let first = [run(1, "0"), run(1, "1")];
     shell.sh(&steps(merge), 0);
     check(&report(&shell, "campaign.json"), &first, &run(2, "0"));
-    shell.sh(&steps(merge).replace("afterimage merge", ":"), 0);
+    // Whether one night supersedes a plan depends on its seeds.
+    for next_night in 3..10 {
+        shell.sh(&steps(merge).replace("afterimage merge", ":"), 0);
+        if !shell.read("removed-0.txt").is_empty() {
+            break;
+        }
+        run(next_night, "0");
+    }
     let removed = shell.read("removed-0.txt");
     assert!(!removed.is_empty() && removed.lines().all(|file| !shell.path(file).exists()));
 }
