@@ -68,6 +68,26 @@ fn a_full_disk_costs_no_verdict_and_no_earlier_report() {
 }
 
 #[test]
+fn a_seed_is_replayed_where_its_plan_cannot_be_saved() {
+    let shell = Shell::new();
+    shell.put("target", "");
+    let text = shell.sh(&format!("afterimage replay 1 {BUG}"), 1);
+    assert!(
+        text.contains(": fail(") && text.contains("portable"),
+        "{text}"
+    );
+    let text = shell.sh("afterimage replay 1 --scenario store", 0);
+    assert!(
+        text.contains(": pass") && !text.contains("cannot"),
+        "{text}"
+    );
+    shell.refuses(
+        &format!("replay 1 {BUG} --out target/plans"),
+        "cannot write",
+    );
+}
+
+#[test]
 fn no_output_overwrites_an_input_under_any_name() {
     let shell = with_corpus();
     shell.put("c/dense/a.plan", PLAN);

@@ -3,6 +3,7 @@
 //! 1 a bug was found, 2 an error, 3 inconclusive, 130 interrupted.
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
+mod diagnoses;
 mod disks;
 mod fault_fixes;
 mod faults;

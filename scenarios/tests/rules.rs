@@ -123,3 +123,26 @@ fn the_page_of_rules_is_current() {
         "run `just renew --rules`"
     );
 }
+
+#[test]
+fn the_list_has_each_rule_once_in_the_group_that_the_page_gives_it() {
+    let page = fs::read_to_string(root().join("docs/rules.md")).unwrap();
+    let shell = Shell::new();
+    let (text, list) = (shell.text("list rules", 0), shell.json("list", 0));
+    for rule in list["rules"].as_array().unwrap() {
+        let [name, invariant] = ["name", "invariant"].map(|key| rule[key].as_str().unwrap());
+        let is_group =
+            |line: &&str| line.starts_with("| ") && line.contains(&format!("`{invariant}`"));
+        let group = page.lines().find(is_group).unwrap();
+        let group = group[2..].split_once(". |").unwrap().0.to_lowercase();
+        let mut sections = text
+            .split("\n\n")
+            .filter(|section| section.contains(&format!("\n  {name} ")));
+        let title = sections.next().and_then(|section| section.lines().next());
+        assert!(
+            title.is_some_and(|title| title.ends_with(&group)),
+            "{name}: {title:?}"
+        );
+        assert_eq!(sections.next(), None, "{name}");
+    }
+}
