@@ -20,6 +20,7 @@ use crate::recording::{Recording, named};
 
 /// How many files or source lines a finding names.
 const NAMED_MAX: usize = 6;
+const ATTACHED: &str = "an attached database has its own setting, PRAGMA NAME.synchronous";
 
 /// All findings of one recording, as text. It has no proof of them, and so states no fix.
 pub struct Report<'a> {
@@ -80,6 +81,9 @@ impl Fixes {
                 let fix = pattern.fix(path) + &teller.likewise(&Vec::from_iter(others));
                 let has_fix = self.has_fix(found);
                 it.note(if has_fix { "fix" } else { "missing" }, fix);
+                if pattern.edit == Edit::AddSyncs && databases.are_several {
+                    it.note("note", ATTACHED);
+                }
                 for member in group {
                     // No setting covers what the program does by itself.
                     if databases.of_places(member).any(|it| it.is_none()) {
