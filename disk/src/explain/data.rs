@@ -9,14 +9,13 @@ use std::io;
 
 use serde_json::{Value, json};
 
-use super::crash::Crash;
 use super::damage::Loss;
+use super::fates::{EventFate, fates};
 use super::file_changes::file_changes;
 use super::finding::Finding;
 use super::teller::Teller;
 use super::text::Report;
 use super::timeline::ReplayedDisk;
-use crate::disk::Part;
 use crate::recording::backed::verify_bytes;
 use crate::recording::{Op, named, short};
 
@@ -76,6 +75,7 @@ fn event(teller: &Teller<'_>, index: usize, kind: &str) -> Value {
 fn finding(teller: &Teller<'_>, found: &Finding) -> io::Result<Value> {
     let crash = &found.smallest;
     let before = &ReplayedDisk::before(teller.recording, crash)?;
+    let after = before.crashed(crash);
     let (last_promise, relevant_events) = teller.story(found);
     let story: Vec<usize> = last_promise.into_iter().chain(relevant_events).collect();
     let missing = found.missing.iter().map(|missing| {
@@ -112,44 +112,25 @@ fn finding(teller: &Teller<'_>, found: &Finding) -> io::Result<Value> {
         "at": crash.at,
         "story": story,
         "lost": lost,
-        "fates": fates(crash, before),
-        "left": file_changes(&before.disk, &before.crashed(crash)),
+        "fates": rows(fates(teller.recording, crash, before, &after)?),
+        "left": file_changes(&before.disk, &after),
     }))
 }
 
-/// The *fate* of each event that was not durable at the crash: kept, lost, or kept in part.
 /// Consecutive events with the same fate share a row: (first event, last event, fate).
-fn fates(crash: &Crash, before: &ReplayedDisk) -> Vec<(usize, usize, &'static str)> {
-    let mut events: BTreeMap<usize, Vec<(Part, bool)>> = BTreeMap::new();
-    for effect in before.pending() {
-        // Garbage that shows means that the sector's data is lost. Otherwise it says nothing.
-        let (is_kept, is_garbage) = (crash.keeps(effect), effect.part.is_garbage());
-        if is_kept || !is_garbage {
-            let parts = events.entry(effect.event).or_default();
-            parts.push((effect.part, is_kept && !is_garbage));
-        }
-    }
+fn rows(fates: BTreeMap<usize, EventFate>) -> Vec<(usize, usize, &'static str)> {
     let mut rows: Vec<(usize, usize, &str)> = Vec::new();
-    for (event, parts) in events {
-        let fate = fate(&parts);
+    for (event, fate) in fates {
+        let fate = match fate {
+            EventFate::Kept => "kept",
+            EventFate::Partial => "part",
+            EventFate::Lost => "lost",
+            EventFate::LostWithFile => "gone",
+        };
         match rows.last_mut() {
             Some((_, last, same)) if *last + 1 == event && *same == fate => *last = event,
             _ => rows.push((event, event, fate)),
         }
     }
     rows
-}
-
-/// `parts`: the parts of one event, and whether each was kept.
-fn fate(parts: &[(Part, bool)]) -> &'static str {
-    // Without its name or its new length, the rest of the event can't be seen.
-    let is_hidden = parts.contains(&(Part::Name, false)) || parts.contains(&(Part::Size, false));
-    let kept = parts.iter().filter(|(_, kept)| *kept).count();
-    if is_hidden || kept == 0 {
-        "lost"
-    } else if kept < parts.len() {
-        "part"
-    } else {
-        "kept"
-    }
 }

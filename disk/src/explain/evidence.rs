@@ -1,10 +1,13 @@
 //! Chooses the few operations that show a finding, and says what the crash does to each.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use super::damage::HALF_WRITTEN;
+use super::fates::{EventFate, fates};
 use super::finding::{Finding, Kind};
 use super::teller::Teller;
+use super::timeline::ReplayedDisk;
 use crate::diagnostic::EvidenceLine;
 use crate::disk::Part;
 use crate::numbers::{grouped, plural};
@@ -61,13 +64,19 @@ impl Teller<'_> {
         }
         let early = found.too_early.filter(|early| Some(early) < shown.first());
         lines.extend(early.map(|event| self.line(event, "before the write, so too early")));
+        let fates = self.other_fates(found, &shown).unwrap_or_else(|error| {
+            let text = format!("more of these may be lost: the recording can't be played: {error}");
+            lines.push(EvidenceLine::new(text, ""));
+            BTreeMap::new()
+        });
         let gap = EvidenceLine::new("...", "");
         for (index, &event) in shown.iter().enumerate() {
             let is_shown = shown.len() <= SHOWN_MAX
                 || !(2..shown.len() - 2).contains(&index)
                 || named_in_fix(found).any(|named| named == event);
             if is_shown {
-                lines.push(self.line(event, self.fate(found, event)));
+                let remark = self.remark(found, event, fates.get(&event).copied());
+                lines.push(self.line(event, remark));
             } else if lines.last() != Some(&gap) {
                 lines.push(gap.clone());
             }
@@ -91,7 +100,29 @@ impl Teller<'_> {
         lines
     }
 
-    fn fate(&self, found: &Finding, event: usize) -> &'static str {
+    /// A finding lists only the losses that do the harm. The others take a replay of the recording.
+    fn other_fates(
+        &self,
+        found: &Finding,
+        shown: &[usize],
+    ) -> io::Result<BTreeMap<usize, EventFate>> {
+        let is_told = |event: &usize| {
+            self.recording.events[*event].op.is_print()
+                || found.lost.iter().any(|loss| loss.event == *event)
+        };
+        if found.kill || shown.iter().all(is_told) {
+            return Ok(BTreeMap::new());
+        }
+        let before = ReplayedDisk::before(self.recording, &found.crash)?;
+        fates(
+            self.recording,
+            &found.crash,
+            &before,
+            &before.crashed(&found.crash),
+        )
+    }
+
+    fn remark(&self, found: &Finding, event: usize, fate: Option<EventFate>) -> &'static str {
         let op = &self.recording.events[event].op;
         let part = Part::Size;
         let keeps_length = found.crash.keeps(super::Effect { event, part });
@@ -102,7 +133,12 @@ impl Teller<'_> {
             Some(_) if found.fatal == Some(event) => "its data never reaches the disk",
             Some(_) => "not synced, and lost",
             None if op.is_print() && !self.recording.is_of_library() => "counts as acknowledged",
-            None => "",
+            None => match fate {
+                None | Some(EventFate::Kept) => "",
+                Some(EventFate::Partial) => "partly lost too",
+                Some(EventFate::Lost) => "lost too",
+                Some(EventFate::LostWithFile) => "lost with its file",
+            },
         }
     }
 

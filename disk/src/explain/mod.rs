@@ -29,7 +29,7 @@
 //! | the whole search | `run`, which follows the table in `passes` |
 //! | known update patterns | the table in `patterns`, with `sqlite` |
 //! | a second search, with the rewrites made atomic | `fixes`, with `replacement` |
-//! | rendering | `text`, with `headline` and `evidence`; `data` |
+//! | rendering | `text`, with `headline`, `evidence` and `fates`; `data` |
 //!
 //! *Moment* `at` is the crash point after `at` events. A *state* is a disk image plus what was
 //! acknowledged. A *kill* loses nothing, and a *kill window* is a span of moments at which even that
@@ -49,6 +49,7 @@ pub(crate) mod entries;
 mod events;
 mod evidence;
 mod excused;
+mod fates;
 mod file_changes;
 mod finding;
 pub(crate) mod fixes;

@@ -35,7 +35,7 @@ const KINDS = {
   syncs: ['fsync', 'range sync', 'fsync directory', 'sync', 'failed fsync', 'sync_file_range'], printed: ['print'],
 };
 const CHANGES = new Set([...KINDS.writes, ...KINDS.names]), SYNCS = new Set(['fsync', 'range sync', 'fsync directory', 'sync']);
-const FATES = { disk: [DURABLE, 'durable'], kept: [CACHED, 'kept by chance'], lost: [LOST, 'lost'], part: [LOST, 'partly lost'], never: [NONE, 'not reached'] };
+const FATES = { disk: [DURABLE, 'durable'], kept: [CACHED, 'kept by chance'], lost: [LOST, 'lost'], part: [LOST, 'partly lost'], gone: [LOST, 'lost with its file'], never: [NONE, 'not reached'] };
 function fate(i) {
   const is = fates[i], box = make('span', { className: 'fate ' + (is || '') });
   if (!is) return box;
@@ -166,7 +166,7 @@ function sift() {
   const kinds = new Set([...filter.kinds].flatMap((k) => KINDS[k])), rows = [];
   E.forEach((e, i) => {
     if (kinds.size && !kinds.has(e.k)) return;
-    if (filter.fates.size && !filter.fates.has(fates[i] === 'part' ? 'lost' : fates[i])) return;
+    if (filter.fates.size && !filter.fates.has(['part', 'gone'].includes(fates[i]) ? 'lost' : fates[i])) return;
     if (filter.words.length) { const s = `${e.n ?? ''} ${e.p ?? ''} ${plain(e)}`; if (!filter.words.every((w) => s.includes(w))) return; }
     rows.push(i);
   });
