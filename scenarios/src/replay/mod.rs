@@ -58,7 +58,8 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         &args.perfetto,
     ])?;
     let dir = args.out.as_deref().unwrap_or(Path::new(DEFAULT_DIR));
-    if loaded.file.is_none() {
+    // The default is made only when needed, so that a seed can be replayed in a read-only directory.
+    if loaded.file.is_none() && args.out.is_some() {
         files::prepare_dir(dir)?;
     }
 
