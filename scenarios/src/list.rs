@@ -21,6 +21,20 @@ use crate::out::Out;
 use crate::out::style::styled;
 use crate::status::Status;
 
+/// What is wrong when a rule is broken, and the invariants of those rules.
+#[rustfmt::skip] // A table.
+const RULE_GROUPS: [(&str, &[&str]); 7] = [
+    ("a crash has lost data", &["acked-durable", "persist-before-send", "hard-state-monotonic"]),
+    ("a recovery fails or is wrong",
+        &["recovery-available", "recovery-idempotent", "no-resurrection", "log-contiguous", "snapshot-covers-log"]),
+    ("damage is mishandled", &["corruption-reported"]),
+    ("the members disagree",
+        &["election-safety", "log-matching", "leader-completeness", "membership-safety", "state-machine-safety"]),
+    ("a client got a wrong answer", &["fresh-reads", "linearizable"]),
+    ("the cluster makes no progress", &["converges"]),
+    ("a node panics, hangs or disobeys", &["no-panic"]),
+];
+
 pub fn list(args: &ListArgs) -> Result<Status, Error> {
     let (json, mut out) = args.json.open()?;
     for kind in Kind::value_variants() {
@@ -64,14 +78,16 @@ fn print(out: &mut Out, kind: Kind) -> Result<(), Error> {
             let title = "faults: a plan's steps, and `faults` of a cluster file";
             section(out, title, faults)
         }
-        Kind::Rules | Kind::Invariants => {
-            let invariants = RuleId::all().map(|i| [i.name(), i.promise(), ""]);
+        Kind::Rules | Kind::Invariants => RULE_GROUPS.iter().try_for_each(|(group, invariants)| {
+            let of = |name| RuleId::all().filter(move |rule| rule.invariant().name() == name);
+            let rules = invariants.iter().copied().flat_map(of);
+            let rows = rules.map(|rule| [rule.name(), rule.promise(), ""]);
             section(
                 out,
-                "rules of simulated runs, in the order of their invariants",
-                invariants,
+                &format!("rules of simulated runs, broken when {group}"),
+                rows,
             )
-        }
+        }),
         Kind::Mutants => {
             let mutants = catalogue().map(|m| [m.name, m.what, m.source]);
             section(out, "seeded bugs: --mutant NAME", mutants)
