@@ -21,6 +21,7 @@ use std::sync::Arc;
 use crate::recording::{Event, Owner};
 
 pub use hook::{Call, CallKind, Decision, FaultHook};
+pub use space::BLOCK;
 
 /// Gets a program's output while it runs, to show it to the user.
 pub type Show = Arc<dyn Fn(&[u8]) + Send + Sync>;

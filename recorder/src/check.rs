@@ -36,7 +36,7 @@ use std::sync::Arc;
 pub(crate) use budget::Budget;
 pub(crate) use checker::{Checker, trouble_in};
 pub use compare::{Checking, Comparison};
-pub(crate) use compare::{Expected, Reference};
+pub(crate) use compare::{Expected, LaterSaves, Reference};
 pub(crate) use executor::Executor;
 pub use isolation::Isolation;
 pub(crate) use isolation::WITHOUT_NAMESPACES;

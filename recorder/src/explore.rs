@@ -12,6 +12,7 @@ use crate::capture::notes::Note;
 use crate::check::{
     Budget, Check, Checker, Checking, Comparison, Expected, Explore, Trouble, trouble_in,
 };
+use crate::later_saves::LaterSaveTest;
 use crate::limits::{self, MemoryWatch};
 use crate::omission::Omission;
 use crate::recording::Recording;
@@ -84,13 +85,15 @@ pub fn search_from<'a>(
     if checker.oracle.is_vacuous() {
         (options.safe_events, options.then_posix) = (recording.events.len(), false);
     }
-    let mut outcome = resume_search(recording, options, &checker, &earlier.checkpoint);
+    let later_saves = LaterSaveTest::new(&checker, recording, explore, checking);
+    let mut outcome = resume_search(recording, options, &later_saves, &earlier.checkpoint);
     let wall = budget.elapsed();
     checker.verify()?;
     trouble_in(outcome.error.take())?;
     budget.raise_limit(explore.time - kept_for_second);
     let fixes = Fixes::verify(recording, options, &checker, &mut outcome);
     let (explained, mut coverage) = (outcome.explained, outcome.coverage);
+    let later_saves = later_saves.finish()?;
     // The checker has also counted states that were checked ahead, and then not needed.
     let set_aside_at_first = checker.set_aside();
     // Second crashes get their share of the time even if the first search used up its own.
@@ -99,7 +102,8 @@ pub fn search_from<'a>(
         crash_recoveries(recording, explore, &checker, &explained)?;
     second.is_complete &= explained.sound.len() < SOUND_MAX;
     let caveats = checker.oracle.caveats(&explained.findings)?;
-    let left_out = left_out.into_iter().chain(caveats.left_out);
+    let left_out = left_out.into_iter().chain(later_saves.left_out);
+    let left_out = left_out.chain(caveats.left_out);
     for what in left_out.chain(limits::left_out(recording, &end, budget.memory.as_ref())) {
         coverage.leave_out(what);
     }
@@ -114,7 +118,8 @@ pub fn search_from<'a>(
         second,
         wall: budget.spent(),
         as_before: outcome.suppressed,
-        set_aside: outcome.suppressed_by_checker + checker.set_aside() - set_aside_at_first,
+        set_aside: outcome.suppressed_by_checker + later_saves.known + checker.set_aside()
+            - set_aside_at_first,
     };
     let mut report = TestReport {
         search: explore.describe(checking),
@@ -127,6 +132,7 @@ pub fn search_from<'a>(
         comparison: comparison.map(|comparison| comparison.name().to_owned()),
         integrity: explore.integrity,
         warnings: caveats.warnings,
+        later_saves: later_saves.report,
         shard: Some(options.shard).filter(|shard| *shard != Shard::ALL),
         ..TestReport::of(recording, &found, profile.name, [&fixes, &second_fixes])
     };

@@ -31,7 +31,7 @@ use afterimage_disk::explain::Progress;
 
 use crate::check::{Budget, Checking, Explore, Trouble};
 use crate::error::TestError;
-use crate::omission::{EarlyEnd, Omission};
+use crate::omission::{EarlyEnd, NoTarget, Omission};
 use crate::recording::Recording;
 use crate::report::{FaultReport, TestResult};
 use crate::run::{Program, RecordError, Recorder};
@@ -42,6 +42,8 @@ use judge::Judge;
 use launch::{FaultRun, Launcher};
 use target::Site;
 
+pub(crate) use saves::{Point, Saved, Saves};
+pub(crate) use states::{Moment, moments};
 pub use target::Faults;
 
 /// What the runs with faults need besides the result of the search without them.
@@ -109,7 +111,7 @@ impl<'a> FaultSearch<'a> {
         let go_on = |_: &Progress| !stop.load(Ordering::Relaxed);
         let budget = Budget::new(self.explore.time.saturating_sub(result.found.wall), &go_on);
         let mut tally = Tally {
-            findings: result.report.causes.len() + result.report.second_crash.len(),
+            findings: result.report.crash_findings(),
             ..Tally::default()
         };
         let mut recorder = Recorder::new(self.program)?;
@@ -141,6 +143,11 @@ impl<'a> FaultSearch<'a> {
         for what in tally.left_out {
             report.leave_out(what);
         }
+        let lacking = tally
+            .lacking
+            .iter()
+            .map(|kind| format!("not tested: {kind}"));
+        report.notes.extend(lacking);
         if tally.has_unseen_stores {
             report.notes.push(
                 "mapped pages of a failed sync count as saved by the next one, because a store of \
@@ -171,6 +178,14 @@ impl<'a> FaultSearch<'a> {
         let (clean, calls) = launcher.without_fault(result.recording, self.faults.fails_reads())?;
         let mut targets = self.faults.targets(&calls);
         let plan = target::fingerprint(&targets);
+        let lacking = self.faults.without_target(&targets);
+        if targets.is_empty() {
+            tally.report.no_targets = true;
+            let omissions = lacking.into_iter().map(Omission::NoFaultTarget);
+            tally.left_out.extend(omissions);
+        } else {
+            tally.lacking = lacking;
+        }
         targets.retain(|planned| planned.target.is_in(self.explore.options.shard));
         let baseline = Baseline::new(self, result, &clean, &launcher, budget, tally)?;
         let mut judge = Judge::new(&baseline);
@@ -246,6 +261,8 @@ struct Tally {
     /// One for each finding of `report`.
     recordings: Vec<Recording>,
     left_out: BTreeSet<Omission>,
+    /// The kinds of fault without a target, while other kinds have some.
+    lacking: Vec<NoTarget>,
     not_reached: u64,
     /// Failures that match a `--known` text.
     known: u64,

@@ -4,8 +4,8 @@
 // program, in a `mount` or by a `trace`. Both report to `capture`, and `source` finds the line of
 // each operation. `explore` cuts the power in
 // the recording, `layout` writes what is left to real files, and `check` runs the user's check on
-// them. `recovery` cuts the power again during that check. `faults` runs the program again with
-// I/O errors. `report` says what was found.
+// them. `recovery` cuts the power again during that check. `later_saves` runs the program again
+// after a crash, and `faults` with I/O errors. `report` says what was found.
 //
 // `kill` stands apart: it kills a real process, to confirm a finding without the simulated disk.
 mod capture;
@@ -14,8 +14,10 @@ mod error;
 mod explore;
 mod faults;
 mod handover;
+mod home;
 #[doc(hidden)]
 pub mod kill;
+mod later_saves;
 mod layout;
 mod limits;
 mod listener;
@@ -66,7 +68,9 @@ pub use mount::MountError;
 pub use mount::{Dir, Mount};
 #[doc(hidden)]
 pub use recovery::{Recovery, SecondCrashes};
-pub use report::{FaultFinding, FaultReport, Outcome, TestReport, cause};
+pub use report::{
+    FaultFinding, FaultReport, LaterSaveFinding, LaterSaveReport, Outcome, TestReport, cause,
+};
 #[doc(hidden)]
 pub use report::{Found, ProgramReport, TestResult, set_aside, size, sound_headline};
 #[doc(hidden)]
@@ -81,6 +85,7 @@ pub use test::Test;
 /// What the other crates of this workspace need. It is outside of the promise of compatibility.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::home::has_home;
     pub use crate::report::findings::{FindingList, ReplayCommand, listed_findings};
     pub use crate::report::text::TextOptions;
     pub use crate::scratch::ScratchDir;

@@ -67,7 +67,18 @@ pub(crate) enum Omission {
     #[error("second power cuts while asynchronous writes or syncs of a recovery are in flight")]
     RecoveryAsynchronous,
 
+    // Saves after a crash.
+    #[error("saving after some crashes: the search was stopped")]
+    LaterSavesStopped,
+    #[error(
+        "saving after some interrupted appends: the next run is unlike any run without a crash, \
+         so --observe can't tell what is right; write a --check that saves too"
+    )]
+    LaterSavesUnlike,
+
     // I/O faults.
+    #[error("{0}")]
+    NoFaultTarget(NoTarget),
     #[error(
         "{} of {}: {why}",
         grouped(*.untried), plural(*.all, "I/O fault")
@@ -142,6 +153,17 @@ impl From<Omission> for String {
     fn from(omission: Omission) -> String {
         omission.to_string()
     }
+}
+
+/// A kind of fault for which the program makes no call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub(crate) enum NoTarget {
+    #[error("a full disk, because no call of the program needs space")]
+    Full,
+    #[error("I/O errors, because the program makes no call that can fail")]
+    Eio,
+    #[error("failed syncs, because the program makes no sync that can fail")]
+    Sync,
 }
 
 /// Why `--old-or-new` has no rule for a file.

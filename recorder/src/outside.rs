@@ -205,16 +205,23 @@ impl Outside {
         list(Note::Original, lock(&self.seen).refused.iter())
     }
 
-    pub fn notes(&self) -> Vec<String> {
-        let (refusal, seen) = (self.refusal(), lock(&self.seen));
+    /// The files outside of the recorded directory that the program has changed.
+    pub fn changed(&self) -> Vec<PathBuf> {
+        let seen = lock(&self.seen);
         let changed = seen.touched.iter().filter(|(path, before)| {
             let after = path.symlink_metadata().ok().as_ref().map(Stamp::of);
             after != **before
                 && after.or(**before).is_some_and(Stamp::is_file)
                 && !path.starts_with("/proc")
                 && !path.starts_with("/sys")
+                && !is_in_cache(path, &CACHES)
         });
-        let changed = list(Note::Elsewhere, changed.map(|(path, _)| path));
+        changed.map(|(path, _)| path.clone()).collect()
+    }
+
+    pub fn notes(&self) -> Vec<String> {
+        let changed = list(Note::Elsewhere, self.changed().iter());
+        let (refusal, seen) = (self.refusal(), lock(&self.seen));
         let crossed = list(Note::CrossDevice, seen.crossed.iter());
         let locked = seen
             .locked

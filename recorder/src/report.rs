@@ -1,12 +1,13 @@
 //! The result of crash-testing a program, as data. The terminal report, the HTML report, the JSON
 //! report, `merge` and [`Test`](crate::Test) all take their verdict from a [`TestReport`].
 //!
-//! `cause` and `faults` have its findings, which `findings` lists. `summary` says what was tested, and `text`
+//! `cause`, `later_saves` and `faults` have its findings, which `findings` lists. `summary` says what was tested, and `text`
 //! renders both. `program` is the same text for callers that have only a [`Found`].
 
 pub mod cause;
 mod faults;
 pub(crate) mod findings;
+mod later_saves;
 mod program;
 mod summary;
 pub(crate) mod text;
@@ -27,6 +28,7 @@ use cause::{Cause, with_fixes};
 
 pub(crate) use faults::Change;
 pub use faults::{FaultFinding, FaultReport};
+pub use later_saves::{LaterSaveFinding, LaterSaveReport};
 pub use program::{ProgramReport, sound_headline};
 pub use summary::{set_aside, size};
 
@@ -64,6 +66,9 @@ pub struct TestReport {
     pub recoveries: u64,
     /// The failures after the second power cut.
     pub second_crash: Vec<Cause>,
+    /// The runs of the program after a crash. `None` if there are none, and it appends to no file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub later_saves: Option<LaterSaveReport>,
     /// The runs with I/O faults, if any were asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub io_faults: Option<FaultReport>,
@@ -176,9 +181,13 @@ impl TestReport {
     /// What only POSIX permits does not count.
     fn has_failures(&self) -> bool {
         let mut faults = self.io_faults.iter();
-        !self.causes.is_empty()
-            || !self.second_crash.is_empty()
-            || faults.any(|faults| !faults.findings.is_empty())
+        self.crash_findings() > 0 || faults.any(|faults| !faults.findings.is_empty())
+    }
+
+    /// The number of findings that count, and need no I/O fault.
+    pub(crate) fn crash_findings(&self) -> usize {
+        let later = self.later_saves.iter().flat_map(|later| &later.findings);
+        self.causes.len() + self.second_crash.len() + later.count()
     }
 
     fn tested_nothing(&self) -> bool {
@@ -231,6 +240,9 @@ impl TestReport {
             && !ours.merge(theirs)
         {
             self.leave_out(Omission::ShardsDiffer);
+        }
+        if let Some(theirs) = other.later_saves {
+            self.later_saves.get_or_insert_default().merge(theirs);
         }
         self.level = self.level.or(other.level);
         self.depth = self.depth.or(other.depth);

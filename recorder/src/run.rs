@@ -11,6 +11,7 @@ mod program;
 pub(crate) use program::{Workplace, command, print_at_once};
 mod session;
 mod terminal;
+mod wrapper;
 
 use std::io;
 use std::sync::atomic::AtomicBool;

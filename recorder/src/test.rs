@@ -11,7 +11,7 @@ use std::time::Duration;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::explore::Level;
 
-use crate::check::{Check, Checking, Comparison, Explore};
+use crate::check::{Check, Checking, Comparison, Explore, LaterSaves};
 use crate::error::{TestError, succeeded};
 use crate::faults::Faults;
 use crate::limits::Limits;
@@ -58,8 +58,11 @@ impl Test {
         let program: Vec<OsString> = command.into_iter().map(Into::into).collect();
         Test {
             program: Program::new(&program).limits(Limits::default()),
-            explore: Explore::new(Check::Restart(program)),
-            checking: Checking::default(),
+            explore: Explore::new(Check::Restart(program.clone())),
+            checking: Checking {
+                later_saves: LaterSaves::Of(program),
+                ..Checking::default()
+            },
             has_check: false,
             in_between: false,
             require_complete: false,
@@ -92,13 +95,20 @@ impl Test {
 
     /// Takes the place of a check. The shell command runs in the directory and prints its data, as
     /// `sqlite3 db .dump` does. After a crash, its output and status must be those at the last
-    /// printed line or the next.
+    /// printed line or the next. The program is also run again after some crashes, and must not lose
+    /// what it saves then.
     pub fn observe(mut self, command: impl Into<String>) -> Self {
         self.checking.comparison = Some(Comparison::Observe {
             command: command.into(),
             in_between: self.in_between,
         });
         self.has_check = true;
+        self
+    }
+
+    /// Keeps [`Test::observe`] from running the program again after a crash.
+    pub fn no_later_saves(mut self) -> Self {
+        self.checking.later_saves = LaterSaves::Off;
         self
     }
 
@@ -143,6 +153,14 @@ impl Test {
         if !self.has_check {
             self.checking.comparison = Some(Comparison::OldOrNew);
         }
+        self
+    }
+
+    /// Makes the program's directory the home of the setup, the program, and a check that is not a
+    /// closure. `$HOME` is that directory, and the XDG directories are in it. [`Test::copy`] then
+    /// puts a file of your own home at the same place there.
+    pub fn home(mut self) -> Self {
+        self.program = self.program.home();
         self
     }
 

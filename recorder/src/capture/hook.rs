@@ -97,6 +97,9 @@ pub struct Call {
     /// The blocks of 4096 bytes that the directory's files occupy.
     pub blocks_used: u64,
     pub blocks_added: u64,
+    /// A write makes its file longer, and ends inside the file's last block. With other data before
+    /// it, the same write would need a new block.
+    pub(crate) appends_within_block: bool,
     /// The blocks of the file that the call would add, in order.
     pub(super) new_blocks: Vec<Range<u64>>,
 }

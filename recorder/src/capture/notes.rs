@@ -49,6 +49,9 @@ notes! {
         mode, or give it a terminal: script -qec 'PROGRAM' /dev/null",
     NoTerminal = "the program's output was recorded, so it was not a terminal. If the program needs \
         one, test script -qec 'PROGRAM' /dev/null",
+    Home = "the recorded directory was the program's home (--home)",
+    RealHome = "the program has changed files in your home directory. With --home, it gets a home on \
+        the tested disk instead",
 }
 
 impl Note {
@@ -69,13 +72,16 @@ impl Note {
             | CrossDevice | Uncollected | UnseenCompletion => true,
             Ptrace | OnlyLibcSyncs | UnseenSyncs | NameNotUtf8 | TargetNotUtf8 | Device
             | LinkToSpecial | Whiteout | ExtendedAttribute | Outside | IoUring | Libaio
-            | Elsewhere | Tmpdir | NeedsTerminal | NoTerminal => false,
+            | Elsewhere | Tmpdir | NeedsTerminal | NoTerminal | Home | RealHome => false,
         }
     }
 
     /// Whether ordinary runs have it, so that only a verbose report shows it.
     pub fn is_routine(self) -> bool {
-        matches!(self, Note::Ptrace | Note::ExtendedAttribute | Note::IoUring)
+        matches!(
+            self,
+            Note::Ptrace | Note::ExtendedAttribute | Note::Home | Note::IoUring
+        )
     }
 }
 

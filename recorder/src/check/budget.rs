@@ -93,6 +93,10 @@ impl<'a> Budget<'a> {
         !self.is_cancelled() && self.spent() < *lock(&self.limit)
     }
 
+    pub fn left(&self) -> Duration {
+        lock(&self.limit).saturating_sub(self.spent())
+    }
+
     /// The time limit for repeating a check that has timed out. A search may overrun by one
     /// `check_limit`, and the first attempt has used a part of that. `None`: nothing is left.
     pub fn limit_of_repeat(&self, check_limit: Duration) -> Option<Duration> {

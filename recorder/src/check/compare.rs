@@ -32,6 +32,18 @@ pub struct Checking {
     pub allow_backups: bool,
     /// The names of the files and directories that it ignores. `None`: the usual caches.
     pub caches: Option<Vec<String>>,
+    pub(crate) later_saves: LaterSaves,
+}
+
+/// Whether [`Comparison::Observe`] runs the program again on crash states.
+#[derive(Debug, Clone, Default)]
+pub(crate) enum LaterSaves {
+    #[default]
+    Off,
+    /// The command is that of a stranger's recording.
+    Untrusted,
+    /// With the program and its arguments.
+    Of(Vec<OsString>),
 }
 
 impl Checking {

@@ -1,6 +1,7 @@
 //! Runs a command or a closure on crash states: side by side where that works, once for states that
 //! it can't tell apart, and again after a timeout.
 
+mod rerun;
 mod trial;
 
 use std::path::{Path, PathBuf};

@@ -53,6 +53,7 @@ pub(super) struct Jobs {
     is_in_process: bool,
     may_add_user: bool,
     has_tmpdir: bool,
+    has_home: bool,
     /// Whether a symbolic link of the recording leads into its directory by an absolute path.
     has_absolute_links: bool,
     /// `None` if the recording has no path, or jobs get no namespaces.
@@ -72,6 +73,8 @@ pub(super) struct Job {
     pub view: Option<View>,
     /// A `$TMPDIR` on the mount of the states, if the program has needed one.
     pub tmpdir: Option<PathBuf>,
+    /// Whether the files of a state are the home directory.
+    pub has_home: bool,
 }
 
 pub(super) struct View {
@@ -104,6 +107,7 @@ impl Jobs {
             wants_network: isolation.private_network,
             is_in_process,
             has_tmpdir: tmpdir::is_recorded(recording),
+            has_home: crate::home::has_home(recording),
             // In a user namespace, root would lose its rights to the files of other users.
             may_add_user: !rustix::process::geteuid().is_root() || recording.owners.is_empty(),
             has_absolute_links: path.as_ref().is_some_and(|dir| links_into(recording, dir)),
@@ -145,6 +149,7 @@ impl Jobs {
                 supervisor: supervisor.transpose()?,
                 view: None,
                 tmpdir: self.tmpdir(&self.scratch, &self.scratch)?,
+                has_home: self.has_home,
             });
         }
         self.in_namespaces(number, matches!(*level, Level::All))
@@ -173,6 +178,7 @@ impl Jobs {
             supervisor: Some(Supervisor::start(Some(&namespaces))?),
             view,
             tmpdir,
+            has_home: self.has_home,
         })
     }
 

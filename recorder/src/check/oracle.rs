@@ -30,6 +30,12 @@ pub(crate) trait Oracle<'a>: Send + Sync {
     /// After the search: what limits its verdict.
     fn caveats(&self, findings: &[Finding]) -> Result<Caveats, Trouble>;
 
+    /// The files without a crash after so many acknowledgements, or at the end if there are fewer.
+    /// `None` unless the check compares with them.
+    fn reference_state(&self, _acknowledged: usize) -> Option<&SimFs> {
+        None
+    }
+
     /// Whether every state passes, because there is nothing to compare.
     fn is_vacuous(&self) -> bool {
         false

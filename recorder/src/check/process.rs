@@ -56,11 +56,16 @@ pub(super) fn deadline_after(limit: Duration) -> Instant {
 
 /// What a failed check has printed about it, if anything.
 pub(super) fn failure_in(output: &mut File) -> io::Result<Option<Rejection>> {
+    Ok(Rejection::from_output(&end_of(output)?))
+}
+
+/// The last [`OUTPUT_MAX`] bytes of an output.
+pub(super) fn end_of(output: &mut File) -> io::Result<String> {
     let len = output.seek(SeekFrom::End(0))?;
     output.seek(SeekFrom::Start(len.saturating_sub(OUTPUT_MAX)))?;
     let mut text = Vec::new();
     output.read_to_end(&mut text)?;
-    Ok(Rejection::from_output(&String::from_utf8_lossy(&text)))
+    Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
 /// How a process ended, in words.

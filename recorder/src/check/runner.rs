@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -15,12 +16,14 @@ use afterimage_disk::panics;
 use super::isolation::Job;
 use super::message::Rejection;
 use super::observe::{self, Observation, Observer, Output};
-use super::process::{failure_in, failure_or, failure_with, wait};
+use super::process::{deadline_after, end_of, failure_in, failure_or, failure_with, wait};
 use super::server::{Answer, Server};
 use super::{Check, Trouble, Verdict};
-use crate::recording::Recording;
-use crate::run::Workplace;
+use crate::home;
+use crate::recording::{End, Recording};
+use crate::run::{Workplace, print_at_once};
 use crate::supervisor::Supervisor;
+use crate::sys::now;
 
 /// What is run on each state.
 #[derive(Clone)]
@@ -28,6 +31,16 @@ pub(super) enum Method<'a> {
     /// With the recording, whose program a restart runs.
     Check(&'a Check, &'a Recording),
     Observe(Arc<Observer<'a>>),
+}
+
+/// How a run of the tested program on a state went.
+pub(crate) struct ProgramRun {
+    /// `None` if it could not be started, and [`End::Stopped`] at its time limit.
+    pub end: Option<End>,
+    /// The same in words, with its error message.
+    pub ending: String,
+    pub lines: Vec<String>,
+    pub duration: Duration,
 }
 
 pub(crate) struct CheckRunner<'a> {
@@ -134,6 +147,66 @@ impl<'a> CheckRunner<'a> {
         Ok(Observation { verdict, output })
     }
 
+    /// Runs the tested program on the files in `dir`, isolated like a check.
+    pub(super) fn program(
+        &self,
+        program: &[OsString],
+        recording: &Recording,
+        dir: &Path,
+        limit: Duration,
+    ) -> Result<ProgramRun, Trouble> {
+        let seen = self.seen(dir);
+        let run = || {
+            let (mut command, input) = restart_command(program, recording, seen)?;
+            let supervisor = self.prepare(&mut command, seen);
+            print_at_once(&mut command);
+            let (mut output, mut errors) = (tempfile::tempfile()?, tempfile::tempfile()?);
+            let began = now();
+            let status = self.in_view(dir, |mount| {
+                let streams = [input.as_fd(), output.as_fd(), errors.as_fd()];
+                let running = supervisor.spawn(&command, streams, mount)?;
+                Ok(running.finish(deadline_after(limit)))
+            })?;
+            let (end, ending) = match status {
+                Ok(Some(status)) if status.success() => {
+                    (Some(End::Exit(0)), "it ends with status 0".to_owned())
+                }
+                Ok(Some(status)) => {
+                    let end = status
+                        .code()
+                        .map(End::Exit)
+                        .or(status.signal().map(End::Signal));
+                    (end, failure_with(status, &mut errors)?.message)
+                }
+                Ok(None) => {
+                    let ending = format!("it is still running after {} s", limit.as_secs().max(1));
+                    (Some(End::Stopped), ending)
+                }
+                // A recording may be explored where its program is not installed.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    (None, format!("it can't be started: {error}"))
+                }
+                Err(error) => return Err(error),
+            };
+            let masked = |text: &str| text.replace(&*seen.to_string_lossy(), "DIR");
+            Ok(ProgramRun {
+                end,
+                ending: masked(&ending),
+                lines: end_of(&mut output)?.lines().map(masked).collect(),
+                duration: began.elapsed(),
+            })
+        };
+        run().map_err(|source| Trouble::Start {
+            command: crate::run::name_of(program),
+            source,
+        })
+    }
+
+    /// The path at which a command finds the files of `dir`.
+    fn seen<'p>(&'p self, dir: &'p Path) -> &'p Path {
+        self.job.view.as_ref().map_or(dir, |view| &view.place.path)
+    }
+
     /// The process that starts the check. `None` for a function.
     pub fn parent(&self) -> io::Result<Option<rustix::process::Pid>> {
         let supervisor = self.job.supervisor.as_ref();
@@ -145,8 +218,12 @@ impl<'a> CheckRunner<'a> {
         self.server = None;
     }
 
-    /// Completes a command, and returns the supervisor that is to start it.
-    fn prepare(&self, command: &mut Command) -> &Arc<Supervisor> {
+    /// Completes a command, and returns the supervisor that is to start it. `seen`: the path at
+    /// which the command finds the files.
+    fn prepare(&self, command: &mut Command, seen: &Path) -> &Arc<Supervisor> {
+        if self.job.has_home {
+            command.envs(home::variables(seen));
+        }
         command.envs(self.environment.iter().cloned());
         command.env("AFTERIMAGE_JOB", self.job.number.to_string());
         command.envs(self.job.tmpdir.iter().map(|dir| ("TMPDIR", dir)));
@@ -162,7 +239,7 @@ impl<'a> CheckRunner<'a> {
         dir: &Path,
         limit: Duration,
     ) -> io::Result<Verdict> {
-        let supervisor = self.prepare(&mut command);
+        let supervisor = self.prepare(&mut command, self.seen(dir));
         let mut output = tempfile::tempfile()?;
         self.in_view(dir, |mount| {
             let streams = [input.as_fd(), output.as_fd(), output.as_fd()];
@@ -185,7 +262,7 @@ impl<'a> CheckRunner<'a> {
     ) -> io::Result<(Verdict, Output)> {
         let from = std::env::current_dir()?;
         let mut command = observe::command(observer.command, &from, seen, &observer.paths);
-        let supervisor = self.prepare(&mut command);
+        let supervisor = self.prepare(&mut command, seen);
         let (input, output) = (no_input()?, tempfile::tempfile()?);
         let mut errors = tempfile::tempfile()?;
         let verdict = self.in_view(dir, |mount| {
@@ -208,11 +285,11 @@ impl<'a> CheckRunner<'a> {
         Ok((verdict, output))
     }
 
-    fn in_view(
+    fn in_view<T>(
         &self,
         dir: &Path,
-        check: impl FnOnce(Option<&Path>) -> io::Result<Verdict>,
-    ) -> io::Result<Verdict> {
+        check: impl FnOnce(Option<&Path>) -> io::Result<T>,
+    ) -> io::Result<T> {
         match &self.job.view {
             Some(view) => view.with(dir, check),
             None => check(None),
@@ -220,14 +297,18 @@ impl<'a> CheckRunner<'a> {
     }
 
     fn ask(&mut self, check: &str, dir: &Path, acks: &Path, limit: Duration) -> io::Result<Answer> {
+        // A server keeps its environment, so its home is a link to each state in turn.
+        let link = acks.with_extension("home");
         if let Some(view) = &self.job.view {
             view.link(dir)?;
+        } else if self.job.has_home {
+            home::relink(&link, dir)?;
         }
         let server = if let Some(server) = self.server.take() {
             server
         } else {
             let mut command = shell(check);
-            Server::start(self.prepare(&mut command), &command)?
+            Server::start(self.prepare(&mut command, self.seen(&link)), &command)?
         };
         server.ask(dir, acks, limit)
     }

@@ -5,7 +5,7 @@
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -83,6 +83,22 @@ impl<'a> StateFiles<'a> {
         runner.run(dir, &acks, &self.printed[..acknowledged], limit)
     }
 
+    /// Writes a state out, and returns its directory.
+    pub(super) fn write(
+        &self,
+        slot: &mut Slot<'_>,
+        disk: &SimFs,
+        entries: &[Entry],
+    ) -> Result<PathBuf, Trouble> {
+        // Never reuse a directory name: a long-running check (`--server`) may close its files only
+        // when it gets the next state, and then delete some of them by name.
+        let state = self.states.fetch_add(1, Ordering::Relaxed);
+        let dir = self.root.path().join(format!("state-{state}"));
+        let written = slot.files.write(disk, entries, &self.rights, &dir);
+        written.map_err(|source| self.cannot_write(source))?;
+        Ok(dir)
+    }
+
     /// Writes a state out and runs the check on it. Also returns the files that the check opened,
     /// if they are known.
     pub(super) fn run(
@@ -93,12 +109,7 @@ impl<'a> StateFiles<'a> {
         acknowledged: usize,
         limit: Duration,
     ) -> Result<(Observation, Option<Vec<u64>>), Trouble> {
-        // Never reuse a directory name: a long-running check (`--server`) may close its files only
-        // when it gets the next state, and then delete some of them by name.
-        let state = self.states.fetch_add(1, Ordering::Relaxed);
-        let dir = self.root.path().join(format!("state-{state}"));
-        let written = slot.files.write(disk, entries, &self.rights, &dir);
-        written.map_err(|source| self.cannot_write(source))?;
+        let dir = self.write(slot, disk, entries)?;
         // Directories are watched only until it is clear that the check uses them.
         let are_dirs_watched =
             !self.may_use_files.load(Ordering::Relaxed) && slot.files.watch_directories(entries);

@@ -1,12 +1,11 @@
 //! The data in a state as a comparison sees it, so that two runs of a program can be compared.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_disk::disk::{Kind, Profile, SimFs};
 
-use super::executor::Cache;
 use super::observe::{Lines, Observation};
-use super::oracle::unless_halted;
 use super::{Checker, Checking, Trouble};
 use crate::omission::Omission;
 use crate::recording::{Recording, finished};
@@ -26,6 +25,28 @@ pub(crate) enum View {
 }
 
 impl View {
+    /// The observer's message, if it has failed.
+    pub fn error(&self) -> Option<&str> {
+        match self {
+            View::Observed(seen) => seen.verdict.as_ref().err().map(|error| &*error.message),
+            View::Files { .. } => None,
+        }
+    }
+
+    pub fn is_readable(&self) -> bool {
+        self.error().is_none()
+    }
+
+    /// The output of an observer that has succeeded, unless it was too large to keep.
+    pub fn text(&self) -> Option<Cow<'_, str>> {
+        match self {
+            View::Observed(seen) if seen.verdict.is_ok() => {
+                seen.output.text.as_deref().map(String::from_utf8_lossy)
+            }
+            _ => None,
+        }
+    }
+
     pub fn has_data_of(&self, other: &View) -> bool {
         match (self, other) {
             (View::Observed(one), View::Observed(other)) => one == other,
@@ -76,8 +97,7 @@ impl Viewer {
     /// `None` if the time is up.
     pub fn view(&self, checker: &Checker<'_>, disk: &SimFs) -> Result<Option<View>, Trouble> {
         if let Some(executor) = checker.oracle.executor() {
-            let seen = unless_halted(executor.observe_in_time(disk, Cache::Use))?;
-            return Ok(seen.map(View::Observed));
+            return executor.view(disk);
         }
         let mut all = BTreeMap::from_iter(disk.entries().into_iter().map(|it| (it.path, it.kind)));
         let [old, new] = [&self.old, &self.new]

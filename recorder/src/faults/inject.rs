@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use afterimage_disk::disk::{FailedSync, Profile};
 
 use super::target::{Effect, Target, can_fail, is_sync, site_of};
-use crate::capture::{Call, CallKind, Decision};
+use crate::capture::{BLOCK, Call, CallKind, Decision};
 use crate::sys::now;
 
 /// A program may wait until somebody makes room, and that is no hang. So a full disk gets space
@@ -23,6 +23,9 @@ pub(super) struct Injector {
     stops: bool,
     seen: u64,
     disk: Disk,
+    /// A file, and the offset at which its last block is taken to end. A real log ends anywhere in
+    /// its block, so any append may be the one that needs a new block.
+    block_end: Option<(String, u64)>,
     /// The first call that went wrong, and how.
     pub struck: Option<(Call, Decision)>,
     /// How many calls went wrong.
@@ -49,6 +52,7 @@ impl Injector {
             stops: false,
             seen: 0,
             disk: Disk::Healthy,
+            block_end: None,
             struck: None,
             failed_calls: 0,
             has_waited_for_space: false,
@@ -106,6 +110,13 @@ impl Injector {
             _ if self.kills => Decision::Kill,
             Effect::Full => {
                 self.disk = Disk::Limited(call.blocks_used + call.blocks_added / 2);
+                if call.appends_within_block {
+                    // Aligned records never cross the end of a block, so their writes are not short.
+                    let is_aligned =
+                        BLOCK.is_multiple_of(call.len) && call.offset.is_multiple_of(call.len);
+                    let fitting = if is_aligned { 0 } else { call.len / 2 };
+                    self.block_end = Some((call.path.clone(), call.offset + fitting));
+                }
                 self.on_disk(call)
             }
             Effect::Eio => {
@@ -123,11 +134,17 @@ impl Injector {
             Disk::Healthy | Disk::ReadOnly => return Decision::Proceed,
             Disk::Limited(blocks) => blocks.saturating_sub(call.blocks_used),
         };
-        if call.blocks_added <= free {
+        let before_block_end = self.bytes_before_block_end(call);
+        if call.blocks_added + u64::from(before_block_end.is_some()) <= free {
+            if let (Some(_), Disk::Limited(blocks)) = (before_block_end, self.disk) {
+                (self.disk, self.block_end) = (Disk::Limited(blocks - 1), None);
+            }
             return Decision::Proceed;
         }
         if call.kind == CallKind::Write
-            && let bytes @ 1.. = call.bytes_within(free)
+            && let bytes @ 1.. = before_block_end
+                .unwrap_or(u64::MAX)
+                .min(call.bytes_within(free))
         {
             return Decision::Short(bytes);
         }
@@ -136,6 +153,24 @@ impl Injector {
             return Decision::Proceed;
         }
         Decision::Fail(libc::ENOSPC)
+    }
+
+    /// `None` unless the call writes beyond `block_end`.
+    fn bytes_before_block_end(&mut self, call: &Call) -> Option<u64> {
+        let (_, end) = self
+            .block_end
+            .as_ref()
+            .filter(|(path, _)| *path == call.path)?;
+        match call.kind {
+            CallKind::Write if call.offset + call.len > *end => {
+                Some(end.saturating_sub(call.offset))
+            }
+            CallKind::Rename | CallKind::Unlink => {
+                self.block_end = None;
+                None
+            }
+            _ => None,
+        }
     }
 
     fn is_waiting(&mut self, call: &Call) -> bool {

@@ -67,6 +67,7 @@ impl<'a> Restarts<'a> {
         }
         let earlier = after_acks(recording, 0..events.start).len();
         Ok(Some(Saves {
+            after: "fault",
             lines: self.viewer.printed_by(recording)[earlier..][..acks.len()].to_vec(),
             start: points.remove(0).view,
             end: points.pop().expect("the end is wanted"),

@@ -1,9 +1,9 @@
-//! Compares what two processes have saved: the restart after a fault, and a control.
+//! Compares what two processes have saved: the restart after a fault or a crash, and a control.
 //!
 //! A difference alone proves nothing. A correct restart may skip an ID that the failed save has
 //! used up, or add a record about its recovery. Only data that is missing counts as a loss.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_disk::lines::printable;
 use afterimage_disk::recording::quoted;
@@ -11,7 +11,9 @@ use afterimage_disk::recording::quoted;
 use crate::check::View;
 
 /// What one process has printed and saved.
-pub(super) struct Saves {
+pub(crate) struct Saves {
+    /// What a control has not had: a `fault` or a `crash`.
+    pub after: &'static str,
     pub lines: Vec<String>,
     pub start: View,
     /// By the number of lines before it: the data at some of the acknowledgements.
@@ -19,14 +21,14 @@ pub(super) struct Saves {
     pub end: Point,
 }
 
-pub(super) struct Point {
+pub(crate) struct Point {
     /// The number of events before it.
     pub at: usize,
     pub view: View,
 }
 
 #[derive(PartialEq)]
-pub(super) enum Saved {
+pub(crate) enum Saved {
     Alike,
     Lost { at: usize, says: String },
     Unknown,
@@ -36,6 +38,29 @@ impl Saves {
     pub fn changes_data(&self) -> bool {
         let mut points = self.acknowledged.values().chain([&self.end]);
         points.any(|point| !point.view.has_data_of(&self.start))
+    }
+
+    /// Whether this process prints the lines of the control, apart from numbers and IDs.
+    pub fn claims_as_much_as(&self, control: &Saves) -> bool {
+        self.positions_of(&control.lines, outline).is_some()
+    }
+
+    /// Whether this process ends with the control's data. It may have added lines, such as a record
+    /// of its recovery, but not have kept any that the control has removed.
+    pub fn includes(&self, control: &Saves) -> bool {
+        let texts = [&self.start, &self.end.view, &control.end.view].map(View::text);
+        let has_more = || {
+            let [Some(start), Some(found), Some(expected)] = &texts else {
+                return false;
+            };
+            let old = BTreeSet::from_iter(start.lines());
+            let kept = Vec::from_iter(found.lines().filter(|line| old.contains(line)));
+            missing_line(found, expected, str::to_owned).is_none()
+                && missing_line(expected, &kept.join("\n"), str::to_owned).is_none()
+                && (found != start || expected == start)
+        };
+        self.claims_as_much_as(control)
+            && (self.end.view.has_data_of(&control.end.view) || has_more())
     }
 
     pub fn compared_with(&self, control: &Saves) -> Saved {
@@ -71,7 +96,8 @@ impl Saves {
         for (ours, theirs) in pairs {
             let (found, expected) = (&ours.view, &theirs.view);
             let is_idle = found.has_data_of(before.0) && !expected.has_data_of(before.1);
-            if let Some(says) = loss(found, expected, is_idle, self.has_new_files_of(control)) {
+            let has_same_input = self.has_new_files_of(control);
+            if let Some(says) = loss(found, expected, is_idle, has_same_input, self.after) {
                 return Saved::Lost { at: ours.at, says };
             }
             before = (found, expected);
@@ -96,8 +122,14 @@ impl Saves {
 
 /// Says what `found` lacks. `is_idle`: only the control has changed its data in this step.
 /// `has_same_input`: the two have started on the same files, apart from leftovers.
-fn loss(found: &View, expected: &View, is_idle: bool, has_same_input: bool) -> Option<String> {
-    const CONTROL: &str = "started on the same data without the fault, the program";
+fn loss(
+    found: &View,
+    expected: &View,
+    is_idle: bool,
+    has_same_input: bool,
+    after: &str,
+) -> Option<String> {
+    let control = format!("started on the same data without the {after}, the program");
     match (found, expected) {
         (View::Files { old: found, .. }, View::Files { old: expected, .. }) => {
             let ((path, _), _) = found
@@ -107,11 +139,11 @@ fn loss(found: &View, expected: &View, is_idle: bool, has_same_input: bool) -> O
             let path = printable(path);
             if is_idle {
                 return Some(format!(
-                    "the restart does not save {path}; {CONTROL} changes it"
+                    "the restart does not save {path}; {control} changes it"
                 ));
             }
             has_same_input
-                .then(|| format!("the restart leaves a wrong {path}; {CONTROL} saves another one"))
+                .then(|| format!("the restart leaves a wrong {path}; {control} saves another one"))
         }
         (View::Observed(found), View::Observed(expected))
             if found != expected && expected.verdict.is_ok() =>
@@ -127,9 +159,9 @@ fn loss(found: &View, expected: &View, is_idle: bool, has_same_input: bool) -> O
             Some(match missing_line(&found, &expected, str::to_owned) {
                 Some(line) => {
                     let line = quoted(&printable(line));
-                    format!("after the restart, the output lacks {line}; {CONTROL} saves that")
+                    format!("after the restart, the output lacks {line}; {control} saves that")
                 }
-                None => format!("the restart does not change the output; {CONTROL} does"),
+                None => format!("the restart does not change the output; {control} does"),
             })
         }
         _ => None,

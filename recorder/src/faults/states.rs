@@ -29,17 +29,17 @@ pub(super) enum Loss {
 }
 
 /// The disk after `at` events.
-pub(super) struct Moment {
+pub(crate) struct Moment {
     pub at: usize,
     pub acknowledged: usize,
     pub disk: SimFs,
     profile: Profile,
     /// One for each of the disk's pending units.
-    pending: Vec<Effect>,
+    pub pending: Vec<Effect>,
 }
 
 /// Plays a recording up to each of these moments, which must be in order.
-pub(super) fn moments<'a>(
+pub(crate) fn moments<'a>(
     recording: &'a Recording,
     profile: Profile,
     wanted: impl IntoIterator<Item = usize> + 'a,
@@ -88,7 +88,7 @@ impl Moment {
         disk
     }
 
-    pub fn crashes(&self, recording: &Recording, loss: Loss) -> Vec<Crash> {
+    pub(super) fn crashes(&self, recording: &Recording, loss: Loss) -> Vec<Crash> {
         let saved = maybe_stored_again(recording, self.at);
         let mut pending = self.pending.clone();
         pending.retain(|effect| !saved.contains(&effect.event));

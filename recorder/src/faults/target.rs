@@ -3,7 +3,7 @@
 //! A call is addressed as the n-th of its kind from one call site. Unlike its number among all
 //! operations, that stays the same when threads run in another order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -12,6 +12,7 @@ use afterimage_disk::rng::hash;
 use afterimage_disk::shard::Shard;
 
 use crate::capture::{Call, CallKind};
+use crate::omission::NoTarget;
 
 /// The calls that can be made to fail. FUSE learns of `sync` and `sync_file_range` too late.
 const FALLIBLE: [CallKind; 13] = [
@@ -108,12 +109,33 @@ impl Faults {
         self.eio || self.single.iter().any(|one| one.kind == CallKind::Read)
     }
 
+    /// The kinds of fault that were asked for, and that none of the `targets` has.
+    pub(super) fn without_target(&self, targets: &[Planned]) -> Vec<NoTarget> {
+        let has = |effect| {
+            targets
+                .iter()
+                .any(|planned| planned.target.effect == effect)
+        };
+        let kinds = [
+            (NoTarget::Full, self.full && !has(Effect::Full)),
+            (NoTarget::Eio, self.eio && !has(Effect::Eio)),
+            (NoTarget::Sync, self.fsync && !self.eio && !has(Effect::Eio)),
+        ];
+        let lacking = kinds.into_iter().filter(|(_, is_lacking)| *is_lacking);
+        lacking.map(|(kind, _)| kind).collect()
+    }
+
     /// The targets among the calls of a run without faults, the most promising first.
     pub(super) fn targets(&self, calls: &[Call]) -> Vec<Planned> {
         let mut sites: BTreeMap<Site, Vec<Planned>> = BTreeMap::new();
         let mut order = Vec::new();
         let mut counts: BTreeMap<(CallKind, Option<u32>), u64> = BTreeMap::new();
-        for call in calls.iter().filter(|call| can_fail(call.kind)) {
+        let appends = appends_to_cut_short(calls);
+        for (index, call) in calls
+            .iter()
+            .enumerate()
+            .filter(|(_, call)| can_fail(call.kind))
+        {
             let mut count = |site| {
                 let count = counts.entry((call.kind, site)).or_default();
                 *count += 1;
@@ -122,7 +144,7 @@ impl Faults {
             let anywhere = count(None);
             let at_site = site_of(call).map(|site| count(Some(site)));
             let fails = self.eio || self.fsync && is_sync(call.kind);
-            let fills = self.full && call.blocks_added > 0;
+            let fills = self.full && (call.blocks_added > 0 || appends.contains(&index));
             let effects = [fails.then_some(Effect::Eio), fills.then_some(Effect::Full)];
             for effect in effects.into_iter().flatten() {
                 let target = |(site, nth)| Target {
@@ -151,6 +173,28 @@ impl Faults {
         let is_new = |planned: &Planned| !self.single.contains(&planned.target);
         single.chain(chosen.into_iter().filter(is_new)).collect()
     }
+}
+
+/// The indexes of appends that happen to need no block: the first and the last of each site at
+/// which a full disk would otherwise cut no write short.
+fn appends_to_cut_short(calls: &[Call]) -> BTreeSet<usize> {
+    let mut appends: BTreeMap<_, [usize; 2]> = BTreeMap::new();
+    let (mut cut_short, mut preallocated) = (BTreeSet::new(), BTreeSet::new());
+    for (index, call) in calls.iter().enumerate() {
+        let site = (site_of(call), role(&call.path));
+        match call.kind {
+            CallKind::Allocate => drop(preallocated.insert(&call.path)),
+            CallKind::Write if call.blocks_added > 0 => {
+                cut_short.extend((call.bytes_within(call.blocks_added / 2) > 0).then_some(site));
+            }
+            CallKind::Write if call.appends_within_block && !preallocated.contains(&call.path) => {
+                appends.entry(site).or_insert([index; 2])[1] = index;
+            }
+            _ => (),
+        }
+    }
+    appends.retain(|site, _| !cut_short.contains(site));
+    appends.into_values().flatten().collect()
 }
 
 /// The first and the last call of each site, then the second of each, and so on. The kinds of call

@@ -20,7 +20,10 @@ pub struct FaultReport {
     pub plan: String,
     /// How many faults there are to try, each at one call.
     pub targets: u64,
-    /// How many of them were injected and checked.
+    /// Whether the program makes no call for these faults, in any shard.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_targets: bool,
+    /// How many of the targets were injected and checked.
     pub tried: u64,
     pub checks: u64,
     /// After how many faults something failed that also fails without a fault.
@@ -140,9 +143,9 @@ impl FaultReport {
         false
     }
 
-    /// Whether faults were asked for and not one was tried, although there may be calls for them.
+    /// Whether faults were asked for and not one was tried. A shard may have none of the targets.
     pub(crate) fn tested_nothing(&self) -> bool {
-        self.tried == 0 && (self.targets > 0 || self.plan.is_empty())
+        self.tried == 0 && (self.targets > 0 || self.no_targets || self.plan.is_empty())
     }
 
     /// Adds the report of another shard. Returns whether the two have divided the same targets.
@@ -158,6 +161,7 @@ impl FaultReport {
         ] {
             *sum = sum.saturating_add(more);
         }
+        self.no_targets &= other.no_targets;
         for finding in other.findings {
             self.add(finding);
         }

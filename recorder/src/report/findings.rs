@@ -11,6 +11,7 @@ use super::TestReport;
 pub enum FindingList {
     Crash,
     SecondCrash,
+    LaterSave,
     Fault,
     PosixOnly,
 }
@@ -90,6 +91,21 @@ pub fn listed_findings(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<Li
                 diagnostic,
             });
         }
+    }
+    let later_saves = report.later_saves.iter().flat_map(|later| &later.findings);
+    for (index, finding) in later_saves.enumerate() {
+        let mut diagnostic = finding.diagnostic.clone();
+        if let Some(command) = reproduce(&report.recording_file, &finding.crash) {
+            let then = "run the program on DIR, and then the observer";
+            diagnostic
+                .commands
+                .extend([command, ("then".to_owned(), then.to_owned())]);
+        }
+        all.push(ListedFinding {
+            list: FindingList::LaterSave,
+            index,
+            diagnostic,
+        });
     }
     let faults = report.io_faults.as_ref().map_or(&[][..], |it| &it.findings);
     let rewritten = |it: &ListedFinding| &report.causes[it.index].rewritten;

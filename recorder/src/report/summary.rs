@@ -57,7 +57,7 @@ impl TestReport {
             let no_calls = self
                 .io_faults
                 .iter()
-                .filter(|it| it.targets == 0 && !it.tested_nothing());
+                .filter(|it| it.targets == 0 && !it.plan.is_empty());
             remarks.extend(no_calls.flat_map(FaultReport::remarks));
         } else if let Some(tested) = self.tested() {
             remarks.insert(0, tested);
@@ -95,6 +95,11 @@ impl TestReport {
             _ => "power cuts during the run".to_owned(),
         };
         text.extend((self.recoveries > 0).then_some("; a second one during recovery"));
+        match self.later_saves.as_ref().map_or(0, |later| later.tried) {
+            0 => (),
+            1 => text += "; saving after 1 crash",
+            tried => text += &format!("; saving after {tried} crashes"),
+        }
         text.extend(self.io_faults.iter().map(|it| format!("; {}", it.scope())));
         Some(("Tested", text))
     }
@@ -167,9 +172,10 @@ impl TestReport {
                 add(faults.restarts_unchecked, why);
             }
         }
-        all.push(
-            "saving after a crash, unless the check saves too (docs/io-errors.md#after-a-crash)"
-                .to_owned(),
+        all.extend(
+            self.later_saves
+                .iter()
+                .flat_map(|later| later.not_tested.clone()),
         );
         all
     }
@@ -224,6 +230,9 @@ impl TestReport {
         }
         if let Some(level @ ..4) = self.level {
             not_tried.push(format!("rarer crash states (--level {})", level + 1));
+        }
+        if self.later_saves.is_none() && !self.restarts {
+            not_tried.push("saving after a crash".to_owned());
         }
         not_tried.push("other thread schedules".to_owned());
         not_tried

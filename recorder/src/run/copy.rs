@@ -12,6 +12,7 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, mknodat, utimensat};
 
 use super::RecordError;
+use crate::home::RealHome;
 use crate::originals::{OWN_DIR, real_link};
 
 /// How many bytes are copied at a time. A piece of zeros becomes a hole.
@@ -31,8 +32,8 @@ pub(crate) struct Copies {
 
 impl Copies {
     /// A path below `from` stays as it is, so that the program's arguments can. Any other is copied
-    /// under its last name.
-    pub fn find(paths: &[PathBuf], from: &Path) -> Result<Self, RecordError> {
+    /// to its place in the program's `home`, or else under its last name.
+    pub fn find(paths: &[PathBuf], from: &Path, home: &RealHome) -> Result<Self, RecordError> {
         let mut all: Vec<Original> = Vec::new();
         for path in paths {
             let real = fs::canonicalize(from.join(path)).map_err(cannot_copy(path))?;
@@ -40,6 +41,8 @@ impl Copies {
             let parts = || path.components().filter(|part| *part != Component::CurDir);
             let copy: PathBuf = if parts().all(|part| is_name(&part)) {
                 parts().collect()
+            } else if let Some(place) = place_in(home, path, &real) {
+                place
             } else {
                 let name = path.file_name().or(real.file_name());
                 name.ok_or_else(|| cannot_copy(path)(io::Error::other("it has no name")))?
@@ -95,6 +98,13 @@ impl Copies {
             Some(path.components().collect())
         })
     }
+}
+
+/// The name that the user gave counts first: a file in the home may be a link to another place.
+fn place_in(home: &RealHome, given: &Path, real: &Path) -> Option<PathBuf> {
+    let is_direct = given.components().all(|part| part != Component::ParentDir);
+    let place = home.place_of(given).filter(|_| is_direct);
+    place.or_else(|| home.place_of(real))
 }
 
 struct Copier<'a> {

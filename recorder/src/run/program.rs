@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::Backend;
 use super::interpreter::code_paths;
+use super::wrapper::wrapped_program;
 use crate::capture::Show;
 use crate::limits::Limits;
 use crate::mount::codes::{PERL_SWITCH, PYTHON_SWITCH};
@@ -23,6 +24,7 @@ pub struct Program {
     pub(super) setup: Option<String>,
     pub(super) copies: Vec<PathBuf>,
     pub(super) has_copies: bool,
+    pub(super) has_home: bool,
     pub(super) disks: Vec<PathBuf>,
     pub(super) limits: Option<Limits>,
     pub(super) from: Option<PathBuf>,
@@ -43,6 +45,7 @@ impl Program {
             setup: None,
             copies: Vec::new(),
             has_copies: false,
+            has_home: false,
             disks: Vec::new(),
             limits: None,
             from: None,
@@ -69,6 +72,12 @@ impl Program {
     /// Runs the program as with [`Program::copy`], on copies that the setup makes.
     pub fn among_copies(mut self) -> Program {
         self.has_copies = true;
+        self
+    }
+
+    /// Makes the recorded directory the home of the program and its setup.
+    pub fn home(mut self) -> Program {
+        self.has_home = true;
         self
     }
 
@@ -126,7 +135,7 @@ pub fn print_at_once(command: &mut Command) {
 
 /// The name of a program: that of its script, if an interpreter runs it.
 pub fn name_of(program: &[OsString]) -> String {
-    let Some((name, arguments)) = program.split_first() else {
+    let Some((name, arguments)) = program[wrapped_program(program)..].split_first() else {
         return String::new();
     };
     let code = code_paths(name, arguments, Path::new(""));
@@ -172,7 +181,18 @@ pub fn command(program: &[OsString], from: &Path, place: &Workplace<'_>) -> Opti
     } else {
         place.dir
     };
-    let code = code_paths(name, arguments, from);
+    let wrapped = wrapped_program(program);
+    let (own_arguments, arguments) = arguments.split_at(wrapped);
+    for (index, word) in (1..).zip(own_arguments) {
+        // A copy, or a program that the setup has made, is found in the recorded directory.
+        let is_path = index == wrapped && word.as_bytes().contains(&b'/');
+        if is_path && !is_tested(word) && from.join(word).is_file() {
+            command.arg(from.join(word));
+        } else {
+            command.arg(fill(word, place.dir).0);
+        }
+    }
+    let code = code_paths(&program[wrapped], arguments, from);
     for (index, argument) in arguments.iter().enumerate() {
         // What looks like a script may be data, as in `perl -i -pe'...' notes.txt`.
         let is_code = code.script == Some(index) || code.loaded.contains(&index);

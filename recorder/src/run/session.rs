@@ -20,6 +20,8 @@ use super::copy::Copies;
 use super::{Program, RecordError, Workplace, print_at_once, program};
 use crate::capture::FaultHook;
 use crate::capture::guard::{self, Guard};
+use crate::capture::notes::Note;
+use crate::home::{self, RealHome};
 use crate::originals::{Originals, namesakes};
 use crate::outside::Outside;
 use crate::recording::{BackedRecording, Detail, Disks, End, Existing, Recording};
@@ -50,6 +52,8 @@ pub struct Session<'a> {
     recorder: &'a Recorder,
     dir: Dir<'a>,
     has_copies: bool,
+    /// The user's home and current directory. `None` if the recorded directory is the home.
+    real_home: Option<(RealHome, PathBuf)>,
     outside: Arc<Outside>,
     command: Vec<String>,
     before: Vec<Existing>,
@@ -112,7 +116,14 @@ impl Recorder {
         let disks = Disks::new(&program.disks).map_err(io::Error::from)?;
         let dir = self.capture.put(&[], Arc::default())?;
         let from = relative_to(program)?;
-        let copies = Copies::find(&program.copies, &from)?;
+        let real_home = RealHome::find(&program.environment);
+        let no_home = RealHome::default();
+        let copied_home = if program.has_home {
+            &real_home
+        } else {
+            &no_home
+        };
+        let copies = Copies::find(&program.copies, &from, copied_home)?;
         let own = [(Path::new(""), &PathBuf::new())]
             .into_iter()
             .chain(copies.paths().zip(&program.copies))
@@ -125,11 +136,15 @@ impl Recorder {
         let copied = copies.copy_into(dir.path());
         guard::result(&guard)?;
         copied?;
+        if program.has_home {
+            home::create_directories(dir.path())?;
+        }
         if let Some(setup) = &program.setup {
             let mut command = program::shell(setup, &from);
             // Printed lines count as promises of durability, so keep the setup's out of the recording.
             command
                 .current_dir(dir.path())
+                .envs(home::variables(dir.path()).filter(|_| program.has_home))
                 .envs(program.setup_environment.iter().cloned())
                 .stdin(Stdio::null())
                 .stdout(io::stderr());
@@ -177,6 +192,7 @@ impl Recorder {
             recorder: self,
             dir,
             has_copies: program.has_copies,
+            real_home: (!program.has_home).then_some((real_home, from)),
             outside: Arc::new(outside),
             command: program.command.iter().map(text).collect(),
             before,
@@ -233,6 +249,7 @@ impl Session<'_> {
         };
         let command = program::command(&program.command, &relative_to(program)?, &place);
         let mut command = command.ok_or(RecordError::NoProgram)?;
+        command.envs(home::variables(dir.path()).filter(|_| program.has_home));
         command.envs(program.environment.iter().cloned());
         if self.recorder.has_tmpdir {
             command.env("TMPDIR", dir.path().with_extension(tmpdir::EXTENSION));
@@ -296,6 +313,16 @@ impl Session<'_> {
         Ok(self.disks.is_empty() && dir.is_some_and(|dir| self.outside.has_crossed_to(&dir)))
     }
 
+    fn note_on_home(&self) -> Option<Note> {
+        let Some((home, from)) = &self.real_home else {
+            return Some(Note::Home);
+        };
+        let mut changed = self.outside.changed().into_iter();
+        changed
+            .any(|path| home.has_state_at(&path, from))
+            .then_some(Note::RealHome)
+    }
+
     pub fn finish(self) -> Result<Recording, RecordError> {
         let guard = self.guard.clone();
         let recording = self.finish_backed()?;
@@ -307,6 +334,7 @@ impl Session<'_> {
 
     pub fn finish_backed(self) -> Result<BackedRecording, RecordError> {
         let file = self.dir.with_tree(|tree| tree.log.bytes.file());
+        let on_home = self.note_on_home().map(|note| note.to_string());
         let (mut changes, mut details) = self.dir.take_with_details();
         details.splice(..0, self.has_copies.then_some(Detail::Copies { at: 0 }));
         guard::result(&self.guard)?;
@@ -316,7 +344,12 @@ impl Session<'_> {
         details.splice(..0, Detail::directory(self.dir.path()));
         drop(self.dir);
         let sampler = &self.recorder.sampler;
-        for note in sampler.notes().into_iter().chain(self.outside.notes()) {
+        for note in sampler
+            .notes()
+            .into_iter()
+            .chain(self.outside.notes())
+            .chain(on_home)
+        {
             changes.notes.insert(note, /* count */ 1);
         }
         let stacks = (!self.recorder.defers_stacks).then(|| self.recorder.stacks());

@@ -14,9 +14,18 @@ pub struct CopyArgs {
 }
 
 #[derive(Debug, Args)]
+pub struct HomeArgs {
+    /// Make the recorded directory the $HOME of the program, the setup and the check, with the XDG
+    /// directories in it. --copy then puts a file of your own home at the same place there
+    #[arg(long = "home")]
+    pub is_recorded: bool,
+}
+
+#[derive(Debug, Args)]
 pub struct CompareArgs {
     /// Instead of a check: a shell command that runs in the directory and prints its data. After a
-    /// crash, its output and status must be those at the last acknowledgement or the next
+    /// crash, its output and status must be those at the last acknowledgement or the next. After
+    /// some crashes the program is run again, and must not lose what it saves
     #[arg(long, value_name = "CMD", conflicts_with_all = ["check", "server", "old_or_new"])]
     pub observe: Option<String>,
     /// Make --observe also accept the states between two acknowledgements, for a program that

@@ -36,13 +36,13 @@ const OPTION_GROUPS: [(&str, OptionGroups); 3] = [
 ];
 
 const GROUPS_OF_TEST: OptionGroups = &[
-    ("The program's files", "copy setup disk recorder"),
+    ("The program's files", "copy setup home disk recorder"),
     ("The check (choose one)", "observe old-or-new check server"),
     (
         "Adjusting the check",
         "in-between allow-backups caches integrity known check-limit private-network",
     ),
-    ("What to try", "faults profile level depth"),
+    ("What to try", "faults profile level depth no-later-saves"),
     (
         "Time and resources",
         "time jobs resume shard max-findings max-memory max-data max-unsynced",
@@ -65,7 +65,8 @@ const GROUPS_OF_EXPLORE: OptionGroups = &[
     ),
     (
         "For a recording, the search",
-        "faults disk trust-recording resume max-findings max-memory max-data max-unsynced",
+        "faults no-later-saves disk trust-recording resume max-findings max-memory max-data \
+         max-unsynced",
     ),
     ("For a recording, the report", "verbose html"),
     ("For the engine's workloads", "mutant plain"),

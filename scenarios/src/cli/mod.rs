@@ -15,7 +15,7 @@ mod storage;
 mod tools;
 
 pub use cluster::{ClusterArgs, ClusterOption, TrustOption};
-pub use compare::{CompareArgs, CopyArgs, OldOrNewArgs};
+pub use compare::{CompareArgs, CopyArgs, HomeArgs, OldOrNewArgs};
 pub use faults::FaultArgs;
 pub use options::{JsonOption, MutantOption};
 pub use programs::*;

@@ -28,6 +28,8 @@ pub struct TestArgs {
     #[command(flatten)]
     pub copy: CopyArgs,
     #[command(flatten)]
+    pub home: super::HomeArgs,
+    #[command(flatten)]
     pub storage: StorageArgs,
     #[command(flatten)]
     pub recorder: super::RecorderArgs,
@@ -48,6 +50,8 @@ pub struct RecordArgs {
     pub setup: Option<String>,
     #[command(flatten)]
     pub copy: CopyArgs,
+    #[command(flatten)]
+    pub home: super::HomeArgs,
     #[command(flatten)]
     pub storage: StorageArgs,
     #[command(flatten)]
@@ -79,7 +83,7 @@ pub struct ExploreArgs {
     #[command(flatten)]
     pub storage: StorageArgs,
     /// Run the command stored in a recording that you did not make on this machine.
-    /// It is run with --faults, or without a check
+    /// It is run with --faults, with --observe, or without a check
     #[arg(long)]
     pub trust_recording: bool,
     /// Open the workloads' store with `Store::open`, and not as a cluster's member does
@@ -156,6 +160,9 @@ pub struct SearchArgs {
     pub rule: super::OldOrNewArgs,
     #[command(flatten)]
     pub io: super::FaultArgs,
+    /// With --observe, do not run the program again after a crash to test what it saves then
+    #[arg(long)]
+    pub no_later_saves: bool,
     /// Time limit of the search; checks that are running then may finish [default: 60s for a
     /// program]
     #[arg(long, value_name = "DURATION", value_parser = duration)]

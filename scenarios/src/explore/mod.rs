@@ -59,6 +59,7 @@ fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
             ("--known", !args.checks.known.is_empty()),
             ("--max-findings", args.search.max_findings.is_some()),
             ("--faults", args.search.io.faults.is_some()),
+            ("--no-later-saves", args.search.no_later_saves),
             ("--resume", args.search.resume.is_some()),
             ("--allow-backups", args.search.rule.allow_backups),
             ("--caches", args.search.rule.caches.is_some()),

@@ -1,10 +1,12 @@
-// The failures after an I/O fault. Each is from a run of its own, so it has its steps with it.
+// The failures after an I/O fault, and in a save after a crash. Each is from a run of its own, so it has its steps with it.
 
 /** A failure's facts, as pairs of a label and lines. */
 const faultFacts = (f) => [
-  ['Fault', [f.evidence[0].text]], ['In', f.sources], ['Then', f.evidence.slice(1).map((step) => step.text)], ['Result', f.message ? [f.message] : []],
+  [f.cause, [f.evidence[0].text + (f.cause === 'Crash' && f.evidence[0].remark ? ` (${f.evidence[0].remark})` : '')]], ['In', f.sources], ['Then', f.evidence.slice(1).map((step) => step.text)], ['Result', f.message ? [f.message] : []],
   ...f.notes.map(([label, text]) => [capital(label), [text]]),
 ].filter(([, lines]) => lines.length);
+
+const faultCauses = () => [...new Set(doc.faults.map((f) => (f.cause === 'Crash' ? 'a crash' : 'an I/O fault')))].join(' or ');
 
 function faults() {
   if (!doc.faults.length) return;

@@ -42,8 +42,11 @@ pub fn of_program(result: &TestResult<'_>) -> Result<String, Error> {
             FindingList::Crash => (0, found.index),
             FindingList::PosixOnly => (0, report.causes.len() + found.index),
             FindingList::SecondCrash => (1, found.index),
-            FindingList::Fault => {
-                faults.push(found.diagnostic);
+            FindingList::LaterSave | FindingList::Fault => {
+                let is_fault = found.list == FindingList::Fault;
+                let mut finding = json!(found.diagnostic);
+                finding["cause"] = json!(if is_fault { "Fault" } else { "Crash" });
+                faults.push(finding);
                 continue;
             }
         };

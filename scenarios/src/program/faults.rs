@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use afterimage_disk::disk::Profile;
-use afterimage_recorder::__private::ScratchDir;
+use afterimage_recorder::__private::{ScratchDir, has_home};
 use afterimage_recorder::recording::{Recording, prepare};
 use afterimage_recorder::{Backend, Limits, Program, TestReport, lay_out_without_set_id};
 
@@ -24,6 +24,9 @@ pub fn program_of(recording: &Recording, limits: Limits) -> Result<(Program, Scr
     let mut program = Program::new(&recording.command).setup(format!("cp -a {from} ."));
     if recording.has_copies() {
         program = program.among_copies();
+    }
+    if has_home(recording) {
+        program = program.home();
     }
     let mut program = program.limits(limits);
     // The back ends differ in details, such as the order of a listing.

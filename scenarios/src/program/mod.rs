@@ -42,6 +42,7 @@ const NAME_MAX: usize = 60;
 pub fn test(args: &TestArgs) -> Result<Status, Error> {
     let outputs = Outputs::open(&args.search)?;
     let test = settings::program(&args.program, &args.copy, &args.storage)
+        .when(args.home.is_recorded, Test::home)
         .with(&args.setup, Test::setup)
         .with(args.recorder.backend, Test::recorder);
     let is_old_or_new = args.checks.is_old_or_new(!args.copy.paths.is_empty());
@@ -92,6 +93,7 @@ pub fn record(args: &RecordArgs) -> Result<Status, Error> {
         Some(Sink::file(&args.out)?)
     };
     let test = settings::program(&args.program, &args.copy, &args.storage)
+        .when(args.home.is_recorded, Test::home)
         .with(&args.setup, Test::setup)
         .with(args.recorder.backend, Test::recorder);
     let recording = match record_program(&Runner::new(test, interrupt::flag()))? {
@@ -135,6 +137,11 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
         options: &options,
         earlier: earlier.as_ref(),
     };
+    // Only an observer runs the program unasked, and hashing a large recording takes long.
+    let is_foreign = args.checks.compare.observe.is_some()
+        && !args.trust_recording
+        && !trust::is_own_recording(file);
+    let runner = runner.when(is_foreign, Runner::distrust_program);
     reporter.run(runner.with(program, Runner::program), outputs, &|| {
         if !has_new_disks {
             return Ok(file.to_owned());

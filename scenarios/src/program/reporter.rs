@@ -131,7 +131,10 @@ impl Reporter<'_> {
     /// Saves the recordings that the findings refer to, and what it takes to resume the search.
     fn save(&self, result: &mut TestResult<'_>, ensure_saved: EnsureSaved<'_>) {
         let (report, recovery) = (&mut result.report, result.found.second.failed.as_ref());
-        let has_findings = !result.found.explained.findings.is_empty() || recovery.is_some();
+        let mut later_saves = report.later_saves.iter();
+        let has_findings = !result.found.explained.findings.is_empty()
+            || recovery.is_some()
+            || later_saves.any(|later| !later.findings.is_empty());
         let Some(file) = (has_findings || !report.complete)
             .then(ensure_saved)
             .and_then(if_saved)

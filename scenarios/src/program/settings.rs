@@ -65,6 +65,7 @@ pub fn runner(
         .with(args.level, Test::level)
         .with(args.depth, Test::depth)
         .with(args.time, Test::time)
+        .when(args.no_later_saves, Test::no_later_saves)
         .with(args.io.faults.clone(), Test::faults)
         .jobs(cli::jobs(args.jobs));
     Runner::new(test, interrupt::flag())

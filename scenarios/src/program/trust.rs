@@ -31,9 +31,13 @@ pub fn remember(file: &Path) {
     }
 }
 
+pub fn is_own_recording(file: &Path) -> bool {
+    marker(file).and_then(is_own).unwrap_or(false)
+}
+
 /// Fails unless this user recorded `file`, from which `recording` was loaded.
 pub fn require_own(file: &Path, recording: &Recording) -> Result<(), Error> {
-    if marker(file).and_then(is_own).unwrap_or(false) {
+    if is_own_recording(file) {
         return Ok(());
     }
     let words: Vec<String> = recording.command.iter().map(|word| shown(word)).collect();

@@ -188,8 +188,24 @@ impl Tree {
             len,
             blocks_used: self.space.used(),
             blocks_added: space::count(&new_blocks) + u64::from(kind == CallKind::CreateDir),
+            appends_within_block: new_blocks.is_empty() && self.ends_in_last_block(intent),
             new_blocks,
         })
+    }
+
+    /// Whether a write extends its file to a place behind which no block is reserved.
+    fn ends_in_last_block(&self, intent: Intent<'_>) -> bool {
+        let Intent::Write {
+            node, offset, len, ..
+        } = intent
+        else {
+            return false;
+        };
+        let end = offset.saturating_add(len);
+        // The kernel splits a write at the end of a block, so more of it may follow there.
+        !end.is_multiple_of(space::BLOCK)
+            && self.content(node).is_ok_and(|content| content.len() < end)
+            && !self.space.missing(node, end, space::BLOCK).is_empty()
     }
 
     fn describe_new_name(&self, intent: Intent<'_>) -> Option<(CallKind, String, String)> {

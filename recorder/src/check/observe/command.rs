@@ -11,7 +11,7 @@ use crate::run::Workplace;
 /// interpreter's script at its beginning is looked up from `from`, unless it is among the program's
 /// `own` paths.
 pub fn command(text: &str, from: &Path, dir: &Path, own: &BTreeSet<PathBuf>) -> Command {
-    let is_plain = |c: char| c.is_alphanumeric() || "_./-+:,@%".contains(c);
+    let is_plain = |c: char| c.is_alphanumeric() || "_./-+:,@%=".contains(c);
     let mut words: Vec<OsString> = Vec::new();
     let mut rest = text;
     loop {

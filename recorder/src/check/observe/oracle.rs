@@ -87,6 +87,14 @@ impl<'a> Oracle<'a> for Observing<'a> {
         Ok(caveats)
     }
 
+    fn reference_state(&self, acknowledged: usize) -> Option<&SimFs> {
+        let marks = &self.observer.marks;
+        marks
+            .get(acknowledged)
+            .or(marks.last())
+            .map(|mark| &mark.disk)
+    }
+
     fn may_end_with(&self, verdict: &Verdict, interval: usize) -> bool {
         verdict.is_ok() || self.observer.has_ended_like(verdict, interval)
     }
