@@ -9,7 +9,7 @@ use std::path::Path;
 
 use afterimage_disk::__private::{Fixes, render_all};
 use afterimage_disk::disk::{Profile, SimFs};
-use afterimage_disk::explain::{CrashChecker, Missing, Options, explain};
+use afterimage_disk::explain::{CrashChecker, Missing, Options, Report, explain};
 use afterimage_disk::explore::Level;
 use afterimage_disk::fs::{File, FileExt, Fs, FsExt, SyncMode};
 use afterimage_disk::recording::{By, Op, Outline, Recording, Tape};
@@ -536,4 +536,58 @@ fn two_syncs_of_one_commit_stay_two_findings_even_with_one_stack() {
     };
     let report = report_on_recording(&recording, check, Profile::EXT4_ORDERED);
     assert_eq!(report.matches("= fix: fsync db").count(), 2, "{report}");
+}
+
+/// Writes a new file, and promises that it exists.
+fn new_file(tape: &Tape, sync_file: bool) -> io::Result<()> {
+    let file = create(tape, "log")?;
+    file.write_all_at(b"record", 0)?;
+    if sync_file {
+        file.sync(SyncMode::All)?;
+    }
+    tape.print("saved".to_owned());
+    Ok(())
+}
+
+fn new_file_exists(fs: &dyn Fs, promised: usize) -> Result<(), String> {
+    ensure(promised == 0 || fs.read(Path::new("log")).is_ok(), "no log")
+}
+
+#[test]
+fn the_html_report_shows_no_write_to_a_missing_file_as_kept() {
+    let fates = |program: Run| {
+        let (recording, checker) = (&recorded(program), Checker(new_file_exists));
+        let explained = explain(recording, options(Profile::POSIX_WORST), &checker).unwrap();
+        let findings = &explained.findings;
+        let data = Report {
+            recording,
+            findings,
+        }
+        .data()
+        .unwrap();
+        data["findings"][0]["fates"].to_string()
+    };
+    assert_eq!(
+        fates(|tape| new_file(tape, NO_FILE_SYNC)),
+        r#"[[0,1,"lost"]]"#
+    );
+    assert_eq!(
+        fates(|tape| new_file(tape, FILE_SYNC)),
+        r#"[[0,0,"lost"],[1,1,"gone"]]"#
+    );
+}
+
+#[test]
+fn the_progress_does_not_count_what_only_posix_permits() {
+    let recording = recorded(|tape| new_file(tape, FILE_SYNC));
+    let counts = |profile| {
+        let options = Options {
+            then_posix: true,
+            ..options(profile)
+        };
+        let explained = explain(&recording, options, &Checker(new_file_exists)).unwrap();
+        (explained.progress.findings, explained.findings.len())
+    };
+    assert_eq!(counts(Profile::EXT4_ORDERED), (0, 1));
+    assert_eq!(counts(Profile::POSIX_WORST), (1, 1));
 }

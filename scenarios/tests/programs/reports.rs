@@ -244,17 +244,6 @@ fn a_missing_sync_is_one_finding_for_each_call_site_at_the_users_line_or_the_lib
     assert_has(&text, &["c.gz", "d.gz", "e.gz", "f.gz", "g.gz", "h.gz"]);
 }
 
-/// On ext4 too, the file can be missing. There the rewrite in place hides that.
-#[test]
-fn a_finding_that_another_may_hide_is_not_called_posix_only() {
-    require!(recorder());
-    let program = "sh -c 'mkdir d; for n in 1 2; do echo $n > d/f; echo saved; done'";
-    let command = format!("afterimage test --verbose --observe 'cat d/f' -- {program}");
-    let output = shell().run_expecting(&command, 1);
-    let text = String::from_utf8(output.stdout).expect("text");
-    assert_has(&text, &["possibly hidden on ext4-ordered", "!POSIX only"]);
-}
-
 #[test]
 fn what_only_posix_permits_is_one_line_unless_the_report_is_verbose() {
     require!(recorder());
