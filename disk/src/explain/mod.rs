@@ -24,7 +24,7 @@
 //! | the recording and its crash states | `events`, `entries`, `rewrites`, `crash`, `timeline`, `states`, `probes` |
 //! | verdicts on states | `verdicts`, with `workers`, `checkpoint` and `setup` |
 //! | a walker for each profile | `walker`, with `lineup`, `excused` and `tally` |
-//! | from a failure to its cause | `diagnosis`, with `shrink` and `missing_sync`; `refine` |
+//! | from a failure to its cause | `diagnosis`, with `shrink` and `missing_sync`; `refine`, `hidden` |
 //! | findings | `merge`, with `merge_key`, `quotes`, `worst`, `replay` and `finding` |
 //! | the whole search | `run`, which follows the table in `passes` |
 //! | known update patterns | the table in `patterns`, with `sqlite` |
@@ -54,6 +54,7 @@ mod file_changes;
 mod finding;
 pub(crate) mod fixes;
 mod headline;
+mod hidden;
 mod inert;
 mod lineup;
 mod masked;

@@ -11,6 +11,7 @@ use super::crash::FailedState;
 use super::diagnosis::diagnose;
 use super::events::Events;
 use super::finding::Finding;
+use super::hidden::reveal_hidden;
 use super::masked::KillWindow;
 use super::merge::{findings, rewritten};
 use super::merge_key::MergeKey;
@@ -214,7 +215,7 @@ impl<'a> Run<'a> {
                 self.explain(chosen, &failure)?;
             }
         }
-        Ok(())
+        reveal_hidden(chosen, &mut self.causes)
     }
 
     /// Explains each failure within the first `events` events. Returns whether it got to the last.
