@@ -1,6 +1,6 @@
 //! Why a test has no verdict.
 
-use crate::capture::notes::Note;
+use crate::capture::notes::{Note, refusals};
 use crate::check::Trouble;
 use crate::recording::Recording;
 use crate::run::{RecordError, failure, is_idle};
@@ -21,11 +21,14 @@ pub enum TestError {
     Nothing(String),
 }
 
-/// Fails if the recorded program failed by itself, or changed no file.
+/// Fails if the recorded program has failed, or changed no file.
 pub fn succeeded(recording: &Recording) -> Result<(), TestError> {
     let program = recording.command.first().cloned().unwrap_or_default();
     if let Some(how) = failure(recording) {
-        let mut how = how + " by itself, so nothing was tested";
+        let mut how = match refusals(recording.notes.keys()) {
+            Some(refusals) => format!("{how}, so nothing was tested; {refusals}"),
+            None => how + " by itself, so nothing was tested",
+        };
         let is_of_terminal = |note: &Note| matches!(note, Note::NeedsTerminal | Note::NoTerminal);
         let terminal = Note::all_of(recording).find(is_of_terminal);
         if recording.before.is_empty() && terminal != Some(Note::NeedsTerminal) {

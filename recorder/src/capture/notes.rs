@@ -13,6 +13,9 @@ macro_rules! notes {
     };
 }
 
+/// How the stored note on each refused call begins.
+const REFUSED: &str = "refused: ";
+
 // A recording stores a note as a text that begins like this. So the table is part of the file
 // format: add rows, and change none.
 notes! {
@@ -89,6 +92,17 @@ impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(STORED[*self as usize].1)
     }
+}
+
+/// A clause on the calls that have failed only because they were recorded, if these notes name any.
+pub fn refusals<'a>(notes: impl Iterator<Item = &'a String>) -> Option<String> {
+    let refused = notes.filter_map(|stored| match Note::decode(stored) {
+        Some(Note::CrossDevice) => Some(stored.clone()),
+        Some(Note::IoUring | Note::Libaio) => Some(format!("{stored}, so try --recorder fuse")),
+        _ => stored.starts_with(REFUSED).then(|| stored.clone()),
+    });
+    let refused = Vec::from_iter(refused).join("; ");
+    (!refused.is_empty()).then(|| format!("the recorder may be the cause ({refused})"))
 }
 
 /// Whether this note of a recording means that no search of it can be complete.

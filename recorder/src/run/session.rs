@@ -20,7 +20,7 @@ use super::copy::Copies;
 use super::{Program, RecordError, Workplace, print_at_once, program};
 use crate::capture::FaultHook;
 use crate::capture::guard::{self, Guard};
-use crate::capture::notes::Note;
+use crate::capture::notes::{Note, refusals};
 use crate::home::{self, RealHome};
 use crate::originals::{Originals, namesakes};
 use crate::outside::Outside;
@@ -173,7 +173,8 @@ impl Recorder {
                 End::Stopped => return Ok(None),
             };
             if let Some(how) = failed {
-                let why = [how].into_iter().chain(outside.refusal());
+                let refused = dir.with_tree(|tree| refusals(tree.log.notes.keys()));
+                let why = [how].into_iter().chain(outside.refusal()).chain(refused);
                 return Err(RecordError::Setup(Vec::from_iter(why).join("; ")));
             }
         }
