@@ -129,7 +129,9 @@ pub(crate) enum Omission {
          fixed"
     )]
     UnsyncedAfterFault,
-    #[error("the restarts after I/O faults: a restart hangs without a fault too")]
+    #[error(
+        "the restarts after I/O faults: even without a fault, a restart does not end in time (--check-limit)"
+    )]
     RestartHangs,
     #[error(
         "wrong data after an I/O fault where the program skips a line and goes on: --observe has \

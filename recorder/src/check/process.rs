@@ -30,7 +30,7 @@ pub(super) fn wait(
 ) -> io::Result<Verdict> {
     Ok(match processes.finish(deadline_after(limit))? {
         None => Err(Rejection::timeout(&format!(
-            "it does not end within {limit:?}"
+            "it does not end within {limit:?} (--check-limit)"
         ))),
         Some(status) if status.success() => Ok(()),
         Some(status) => Err(read_failure(status, output)?),

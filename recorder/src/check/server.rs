@@ -64,7 +64,9 @@ impl Server {
         let Some(answer) = self.next_line(deadline)? else {
             let status = self.processes.finish(deadline)?;
             let failure = match status {
-                None => Rejection::timeout(&format!("it does not answer within {limit:?}")),
+                None => Rejection::timeout(&format!(
+                    "it does not answer within {limit:?} (--check-limit)"
+                )),
                 Some(status) => failure_with(status, &mut self.errors)?,
             };
             return Ok(Answer::Broken(failure));

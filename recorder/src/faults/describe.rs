@@ -63,7 +63,7 @@ pub(super) fn finding(run: &FaultRun, failure: &Damage, fix: Option<Fix>) -> Fau
         Harm::PowerCut(_) => ("power-cut", "A later power cut loses data"),
         Harm::ErrorHandling => ("error-handling", "The error handling is not crash-safe"),
         Harm::NoRestart => ("no-restart", "The program does not start again"),
-        Harm::Hang => ("hang", "The program hangs"),
+        Harm::Hang => ("hang", "The program does not end in time"),
     };
     let mut finding = FaultFinding {
         kind: kind.to_owned(),

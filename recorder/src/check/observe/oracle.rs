@@ -126,7 +126,7 @@ impl<'a> Observing<'a> {
         };
         if let Some(timeout) = seen.timeout() {
             let why = format!("{}, even without a crash", timeout.message);
-            return Err(self.refusal(why + "; see --check-limit").into());
+            return Err(self.refusal(why).into());
         }
         let first = moment.seen.get_or_init(|| seen.clone());
         if *first != seen {

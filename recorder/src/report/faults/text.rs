@@ -98,6 +98,12 @@ impl FaultFinding {
             &mut it.sources,
             same.iter().filter_map(|one| one.source.clone()),
         );
+        if self.kind == "hang" {
+            it.note(
+                "note",
+                "it may hang, or only be slow after this error. To find out, raise --check-limit",
+            );
+        }
         if !self.lost.is_empty() {
             it.note("files", self.lost.join("; "));
         }
