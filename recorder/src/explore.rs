@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use afterimage_disk::__private::Fixes;
+use afterimage_disk::__private::{Fixes, suppressed_images};
 use afterimage_disk::explain::{Options, Progress, resume_search};
 use afterimage_disk::recording::finished;
 use afterimage_disk::shard::Shard;
@@ -92,6 +92,7 @@ pub fn search_from<'a>(
     trouble_in(outcome.error.take())?;
     budget.raise_limit(explore.time - kept_for_second);
     let fixes = Fixes::verify(recording, options, &checker, &mut outcome);
+    checker.keep_matches_of(suppressed_images(&outcome));
     let (explained, mut coverage) = (outcome.explained, outcome.coverage);
     let later_saves = later_saves.finish()?;
     // The checker has also counted states that were checked ahead, and then not needed.
@@ -121,7 +122,10 @@ pub fn search_from<'a>(
         set_aside: outcome.suppressed_by_checker + later_saves.known + checker.set_aside()
             - set_aside_at_first,
     };
+    let matched = checker.matched();
+    let unmatched = explore.known.iter().filter(|text| !matched.contains(*text));
     let mut report = TestReport {
+        unmatched_known: unmatched.cloned().collect(),
         search: explore.describe(checking),
         complete: coverage.is_complete(),
         coverage: Some(coverage),

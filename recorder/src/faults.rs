@@ -6,7 +6,7 @@
 //! look at that (`checks`). `judge` decides against the `baseline` whether the fault is to `blame`.
 //! Without a written check, `restart` finds the runs with which a restart's `saves` are compared.
 //! `handling` cuts the power in the error path. `describe` makes a finding, with the
-//! `fix` if that holds.
+//! `fix` if that holds, and without the files that are `intact`.
 
 mod baseline;
 mod blame;
@@ -15,6 +15,7 @@ mod describe;
 mod fix;
 mod handling;
 mod inject;
+mod intact;
 mod judge;
 mod launch;
 mod restart;
@@ -157,6 +158,7 @@ impl<'a> FaultSearch<'a> {
         }
         report.search += &format!(", faults {}", self.faults);
         report.set_aside += tally.known;
+        (report.unmatched_known).retain(|text| !tally.matched.contains(text));
         report.slow_checks += tally.slow_checks;
         report.wall_s += budget.elapsed().as_micros() as f64 / 1e6;
         tally.report.faults = self.faults.to_string();
@@ -266,6 +268,8 @@ struct Tally {
     not_reached: u64,
     /// Failures that match a `--known` text.
     known: u64,
+    /// The texts that they match.
+    matched: BTreeSet<String>,
     slow_checks: u64,
     /// See `states::maybe_stored_again`.
     has_unseen_stores: bool,

@@ -75,6 +75,9 @@ pub struct TestReport {
     /// Failed checks that did not count because `--known` names the failure.
     #[serde(default)]
     pub set_aside: u64,
+    /// The texts of `--known` that no failure has matched.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmatched_known: Vec<String>,
     /// Failed checks that did not count because they precede the first acknowledgement, and the
     /// check rejects the initial files too.
     #[serde(default)]
@@ -244,6 +247,7 @@ impl TestReport {
         if let Some(theirs) = other.later_saves {
             self.later_saves.get_or_insert_default().merge(theirs);
         }
+        (self.unmatched_known).retain(|text| other.unmatched_known.contains(text));
         self.level = self.level.or(other.level);
         self.depth = self.depth.or(other.depth);
         self.integrity |= other.integrity;

@@ -31,6 +31,8 @@ pub(super) struct Verified {
     pub states: u64,
     /// Findings without a fix still fail.
     pub has_rest: bool,
+    /// Some of the states fail in a way that the checker suppresses.
+    pub has_suppressed: bool,
 }
 
 /// What has come of replacing the files atomically.
@@ -51,11 +53,21 @@ impl Fixes {
             profile,
             states: proof.states,
             has_rest: explained.findings.iter().any(is_rest),
+            has_suppressed: false,
         });
         Fixes {
             verified,
             ..Fixes::default()
         }
+    }
+
+    /// Says whether the verification has passed over failures that the checker suppresses.
+    #[must_use]
+    pub fn with_suppressed(mut self, has_suppressed: bool) -> Self {
+        if let Some(verified) = &mut self.verified {
+            verified.has_suppressed = has_suppressed;
+        }
+        self
     }
 
     /// Also searches again with the failing rewrites made atomic. The findings that this cures
@@ -66,7 +78,8 @@ impl Fixes {
         checker: &dyn StateChecker,
         outcome: &mut SearchOutcome,
     ) -> Self {
-        let mut fixes = Self::of_syncs(&outcome.explained, options.profile);
+        let mut fixes = Self::of_syncs(&outcome.explained, options.profile)
+            .with_suppressed(outcome.proof_has_suppressed);
         fixes.is_shard = options.shard.of > 1;
         let Some((example, rewrites)) = failing_rewrites(recording, options.profile, outcome)
         else {
@@ -193,7 +206,11 @@ impl ReplacementTrial<'_> {
         Ok(Verified {
             profile: options.profile,
             states: (first.proof).map_or(second.explained.progress.checks, |it| it.states),
-            has_rest: !rest.iter().all(lacks_sync) || second.suppressed_by_checker > 0,
+            has_rest: !rest.iter().all(lacks_sync),
+            has_suppressed: match first.proof {
+                Some(_) => second.proof_has_suppressed,
+                None => second.suppressed_by_checker > 0,
+            },
         })
     }
 

@@ -12,7 +12,7 @@ use crate::recording::{FileNames, Scope, role};
 
 /// Two causes share it if the program does the same in both places, whatever its files are called.
 /// Each path is a [`role`]: `wal-1` becomes `wal-*`.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MergeKey {
     /// An unsynced entry of a directory, whichever event makes its loss harmful.
     Entry(String, Site),

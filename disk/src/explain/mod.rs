@@ -61,7 +61,7 @@ mod masked;
 mod merge;
 mod merge_key;
 mod missing_sync;
-mod outcome;
+pub(crate) mod outcome;
 mod passes;
 mod patterns;
 mod places;
@@ -179,6 +179,7 @@ pub struct Progress {
     /// Choices of what persists, before duplicates are removed.
     pub states: u64,
     pub checks: u64,
+    /// The causes on the chosen profile so far. A report may show several of them as one finding.
     pub findings: usize,
     /// A failure is being explained, so it is worth waiting a moment longer.
     pub explaining: bool,

@@ -37,6 +37,15 @@ pub struct SearchOutcome {
     pub error: Option<SearchError>,
     /// The files of the finding about rewrites, which shows only one of them.
     pub(super) rewritten: BTreeSet<Arc<str>>,
+    /// The checker has suppressed some states of `explained.proof`.
+    pub(super) proof_has_suppressed: bool,
+    suppressed_images: BTreeSet<u64>,
+}
+
+/// The [hashes](crate::disk::SimFs::image_hash) of the states in `suppressed_by_checker`. The checker
+/// itself also sees states that a job has checked ahead, and that the search did not need.
+pub fn suppressed_images(outcome: &SearchOutcome) -> &BTreeSet<u64> {
+    &outcome.suppressed_images
 }
 
 /// Cuts the power everywhere in a recording, and explains each failure of the checker.
@@ -91,6 +100,7 @@ fn outcome_of(recording: &Recording, options: &Options, verdicts: Verdicts<'_>) 
         rewritten,
         passes,
         proof,
+        proof_has_suppressed,
         left_out,
     } = searched.unwrap_or_else(|error| {
         verdicts.stop(Some(SearchError::Play(error)));
@@ -99,7 +109,8 @@ fn outcome_of(recording: &Recording, options: &Options, verdicts: Verdicts<'_>) 
     let (mut coverage, sound, suppressed) = tally.finish(recording.printed().count());
     coverage.merge(&left_out);
     let progress = verdicts.progress();
-    let (checkpoint, suppressed_by_checker, error) = verdicts.finish();
+    let by_checker = verdicts.suppressed();
+    let (checkpoint, error) = verdicts.finish();
     let flaky = match &error {
         Some(SearchError::Flaky(message)) => Some(message.clone()),
         _ => None,
@@ -116,10 +127,12 @@ fn outcome_of(recording: &Recording, options: &Options, verdicts: Verdicts<'_>) 
         },
         coverage,
         suppressed,
-        suppressed_by_checker,
+        suppressed_by_checker: by_checker.len() as u64,
         checkpoint,
         error,
         rewritten,
+        proof_has_suppressed,
+        suppressed_images: by_checker.iter().map(|state| state.image).collect(),
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::cause::{Cause, Reason, needs_on};
 use super::coverage::Coverage;
-use super::crash::FailedState;
+use super::crash::{FailedState, StateKey};
 use super::diagnosis::diagnose;
 use super::events::Events;
 use super::finding::Finding;
@@ -48,9 +48,12 @@ pub(super) struct Run<'a> {
     causes: Vec<Cause>,
     /// Those of all findings.
     keys: BTreeSet<MergeKey>,
+    /// How many findings there are. The progress counts only those on the chosen disk.
+    finding_count: usize,
+    chosen_keys: BTreeSet<MergeKey>,
     log: PassLog,
-    /// The syncs with which the search was last repeated, and how many states that took.
-    proved: Option<(Syncs, u64)>,
+    /// The syncs with which the search was last repeated, and the states that it tried.
+    proved: Option<(Syncs, BTreeSet<StateKey>)>,
     /// How many causes were on the chosen disk when superfluous ones were last dropped.
     pruned: usize,
 }
@@ -61,6 +64,7 @@ pub(super) struct Searched {
     pub rewritten: BTreeSet<Arc<str>>,
     pub passes: Vec<Pass>,
     pub proof: Option<Proof>,
+    pub proof_has_suppressed: bool,
     pub left_out: Coverage,
 }
 
@@ -74,6 +78,8 @@ impl<'a> Run<'a> {
             options: subject.options,
             causes: Vec::new(),
             keys: BTreeSet::new(),
+            finding_count: 0,
+            chosen_keys: BTreeSet::new(),
             log: PassLog::default(),
             proved: None,
             pruned: 0,
@@ -112,8 +118,11 @@ impl<'a> Run<'a> {
                 }
             }
         }
+        let suppressed = run.verdicts.suppressed();
         Ok(Searched {
             proof: run.proof(),
+            proof_has_suppressed: (run.proved.iter())
+                .any(|(_, states)| !states.is_disjoint(&suppressed)),
             left_out: run.left_out(),
             passes: run.log.passes().collect(),
             rewritten: rewritten(run.events, &run.causes, profile),
@@ -134,7 +143,7 @@ impl<'a> Run<'a> {
     }
 
     fn has_enough_findings(&self) -> bool {
-        self.verdicts.progress().findings >= self.options.findings_max.max(1)
+        self.finding_count >= self.options.findings_max.max(1)
     }
 
     fn is_over(&self) -> bool {
@@ -302,8 +311,12 @@ impl<'a> Run<'a> {
                     self.verdicts.workers().checker().expect_second_search();
                 }
             }
-            let new = usize::from(self.keys.is_disjoint(&keys));
-            self.verdicts.count(|progress| progress.findings += new);
+            if cause.shows_on(self.options.profile) {
+                let new = usize::from(self.chosen_keys.is_disjoint(&keys));
+                self.verdicts.count(|progress| progress.findings += new);
+                self.chosen_keys.extend(keys.iter().cloned());
+            }
+            self.finding_count += usize::from(self.keys.is_disjoint(&keys));
             self.keys.extend(keys);
         }
         let first_synced = cause.needs.iter().map(|need| need.after).min();
@@ -339,11 +352,7 @@ impl<'a> Run<'a> {
                     return Ok(());
                 }
             }
-            self.proved = walker
-                .tally()
-                .proving
-                .take()
-                .map(|states| (syncs, states.len() as u64));
+            self.proved = walker.tally().proving.take().map(|states| (syncs, states));
         }
         Ok(())
     }
@@ -357,13 +366,13 @@ impl<'a> Run<'a> {
             && self.unproved().is_none();
         holds.then_some(Proof {
             syncs: syncs.len(),
-            states: *states,
+            states: states.len() as u64,
         })
     }
 
     fn left_out(&self) -> Coverage {
         let why = if self.has_enough_findings() {
-            let findings = plural(self.verdicts.progress().findings as u64, "finding");
+            let findings = plural(self.finding_count as u64, "finding");
             format!("the search ended after {findings}")
         } else {
             "the search was stopped".to_owned()

@@ -145,11 +145,15 @@ impl Fixes {
         };
         let shard = if self.is_shard { " of one shard" } else { "" };
         let states = plural(verified.states, "crash state") + shard;
-        Some(if verified.has_rest {
-            format!("replayed with {fixes}, only the other failures remain in {states}")
-        } else {
-            format!("replayed with {fixes}, all {states} pass")
-        })
+        let rest = match (verified.has_rest, verified.has_suppressed) {
+            (false, false) => return Some(format!("replayed with {fixes}, all {states} pass")),
+            (true, false) => "the other failures",
+            (false, true) => "the suppressed known failures",
+            (true, true) => "the other failures and the suppressed known ones",
+        };
+        Some(format!(
+            "replayed with {fixes}, only {rest} remain in {states}"
+        ))
     }
 
     /// Returns the topic of the rewrite that the finding shows.

@@ -79,13 +79,19 @@ impl<'a> Verdicts<'a> {
         self.workers.stop();
     }
 
-    /// The checkpoint of a stopped search, how many states the checker suppressed, and the error.
-    pub fn finish(self) -> (Option<Checkpoint>, u64, Option<SearchError>) {
+    /// The states that the checker has suppressed.
+    pub fn suppressed(&self) -> BTreeSet<StateKey> {
+        let known = self.known.borrow();
+        let results = known.results.iter();
+        let suppressed = results.filter(|(_, verdict)| **verdict == Verdict::Suppressed);
+        suppressed.map(|(state, _)| *state).collect()
+    }
+
+    /// The checkpoint of a stopped search, and the error.
+    pub fn finish(self) -> (Option<Checkpoint>, Option<SearchError>) {
         let known = self.known.into_inner();
         let checkpoint = || self.earlier.with(&known.results, known.progress);
-        let verdicts = known.results.values();
-        let suppressed = verdicts.filter(|one| **one == Verdict::Suppressed).count() as u64;
-        (known.is_stopped.then(checkpoint), suppressed, known.error)
+        (known.is_stopped.then(checkpoint), known.error)
     }
 
     pub fn key(&self, moment: &ReplayedDisk, image: u64) -> StateKey {

@@ -3,8 +3,9 @@
 //! A *state* is what one crash left on the disk. A [`Trouble`] means that checking itself does not
 //! work, not that a state is bad.
 
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use afterimage_disk::__private::verify_bytes;
 use afterimage_disk::disk::SimFs;
@@ -19,6 +20,7 @@ use super::oracle::{Halt, Oracle};
 use super::runner::Method;
 use super::written::WrittenCheck;
 use super::{Budget, Explore, Trouble, Verdict};
+use crate::lock;
 use crate::recording::Recording;
 
 pub(crate) struct Checker<'a> {
@@ -28,6 +30,8 @@ pub(crate) struct Checker<'a> {
     recording: &'a Recording,
     /// How many failures were suppressed because they match a `--known` text.
     set_aside: AtomicU64,
+    /// Those texts, by the hash of the state that has failed.
+    matches: Mutex<BTreeMap<u64, BTreeSet<&'a String>>>,
 }
 
 /// The error that ended a search, if there was one.
@@ -70,6 +74,7 @@ impl<'a> Checker<'a> {
             explore,
             recording,
             set_aside: AtomicU64::new(0),
+            matches: Mutex::default(),
         })
     }
 
@@ -89,6 +94,34 @@ impl<'a> Checker<'a> {
 
     pub fn set_aside(&self) -> u64 {
         self.set_aside.load(Ordering::Relaxed)
+    }
+
+    /// Whether a failure of this state is known. If so, it is counted.
+    pub fn suppresses(&self, state: &SimFs, mentions: impl Fn(&str) -> bool) -> bool {
+        let texts = Vec::from_iter(self.explore.known.iter().filter(|text| mentions(text)));
+        if texts.is_empty() {
+            return false;
+        }
+        self.set_aside.fetch_add(1, Ordering::Relaxed);
+        let image = state.image_hash();
+        lock(&self.matches).entry(image).or_default().extend(texts);
+        true
+    }
+
+    /// Keeps only the matches of these states, so that they do not depend on what was checked ahead.
+    pub fn keep_matches_of(&self, images: &BTreeSet<u64>) {
+        let mut matches = lock(&self.matches);
+        matches.retain(|image, _| images.contains(image));
+        for image in images {
+            // A resumed search does not check a state again, so any text may have matched.
+            (matches.entry(*image)).or_insert_with(|| self.explore.known.iter().collect());
+        }
+    }
+
+    /// The `--known` texts that have matched a failure.
+    pub fn matched(&self) -> BTreeSet<String> {
+        let matches = lock(&self.matches);
+        matches.values().flatten().copied().cloned().collect()
     }
 
     pub fn slow_checks(&self) -> u64 {
@@ -128,8 +161,7 @@ impl<'a> Checker<'a> {
                 return Ok(Ok(()));
             }
         }
-        if self.explore.known.iter().any(|text| failure.mentions(text)) {
-            self.set_aside.fetch_add(1, Ordering::Relaxed);
+        if self.suppresses(disk, |text| failure.mentions(text)) {
             return Err(Halt::Known);
         }
         Ok(Err(failure))

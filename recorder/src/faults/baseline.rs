@@ -1,11 +1,12 @@
 //! What the program and its check do without a fault. Each run with a fault is checked against it.
 
-use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::Verdict;
+use afterimage_disk::recording::finished;
 
 use super::checks::{Checks, after_acks};
+use super::intact::UsualFiles;
 use super::launch::{FaultRun, Launcher};
-use super::states::{self, Loss};
+use super::states::{self, Loss, Moment};
 use super::{FaultSearch, Stop, Tally};
 use crate::check::{
     Budget, Checker, Checking, Executor, Expected, Explore, Reference, Trouble, Viewer,
@@ -25,6 +26,7 @@ pub(super) struct Baseline<'a> {
     pub budget: &'a Budget<'a>,
     pub launcher: &'a Launcher<'a>,
     pub clean: &'a FaultRun,
+    pub usual_files: UsualFiles,
     /// Whether the search without faults has findings.
     pub has_crash_bugs: bool,
     /// Whether the check works only without namespaces.
@@ -46,7 +48,9 @@ impl<'a> Baseline<'a> {
         // A run has only a few states, and each job would cost a supervisor and a server.
         explore.options.jobs = 1;
         let first = clean.recording.until(clean.first.events.end);
+        let end_of = |run| finished(run, explore.options.profile).map_err(Trouble::Play);
         let mut baseline = Baseline {
+            usual_files: UsualFiles::new([&end_of(&first)?, &end_of(result.recording)?]),
             explore,
             checking: search.checking,
             reference: Reference::of(search.checking, result.recording, &first)
@@ -172,13 +176,14 @@ impl<'a> Baseline<'a> {
         let result = body(&mut checks);
         checks.checker.verify()?;
         tally.report.checks += checks.count;
-        tally.known += checks.known + checks.checker.set_aside();
+        tally.known += checks.checker.set_aside();
+        tally.matched.extend(checks.checker.matched());
         tally.slow_checks += checks.checker.slow_checks();
         result
     }
 
     /// The files without a fault after so many acknowledgements, or else at the end.
-    pub fn files_after(&self, acknowledged: usize, with_restart: bool) -> Result<SimFs, Trouble> {
+    pub fn files_after(&self, acknowledged: usize, with_restart: bool) -> Result<Moment, Trouble> {
         let (recording, restart) = (&self.clean.recording, self.clean.restart.as_ref());
         let end = restart
             .filter(|_| with_restart)
@@ -189,8 +194,7 @@ impl<'a> Baseline<'a> {
             .get(acknowledged - 1)
             .copied()
             .unwrap_or(end);
-        let moment = states::moment(recording, self.explore.options.profile, at);
-        Ok(moment.map_err(Trouble::Play)?.disk)
+        states::moment(recording, self.explore.options.profile, at).map_err(Trouble::Play)
     }
 
     pub fn succeeds(&self, process: &Run) -> bool {

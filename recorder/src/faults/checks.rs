@@ -21,8 +21,6 @@ pub(super) struct Checks<'a> {
     /// By the hashes of the state, and its interval.
     verdicts: BTreeMap<(u64, u64, usize), Verdict>,
     pub count: u64,
-    /// Failures that match a `--known` text, besides those that the checker has counted.
-    pub known: u64,
 }
 
 impl<'a> Checks<'a> {
@@ -34,7 +32,6 @@ impl<'a> Checks<'a> {
             restart: None,
             verdicts: BTreeMap::new(),
             count: 0,
-            known: 0,
         }
     }
 
@@ -129,8 +126,7 @@ impl<'a> Checks<'a> {
             return Ok(verdict);
         }
         let says = "the output differs from that at the restart's last acknowledgement";
-        if self.explore.known.iter().any(|text| says.contains(text)) {
-            self.known += 1;
+        if self.checker.suppresses(state, |text| says.contains(text)) {
             return Ok(Verdict::Suppressed);
         }
         Ok(Verdict::Fail(says.to_owned()))

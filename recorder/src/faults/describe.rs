@@ -1,6 +1,6 @@
 //! Puts a failure after a fault into words: the call, what the program did next, and what is lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -181,10 +181,15 @@ pub(super) fn ending(process: &Run, time_limit: Duration) -> String {
 }
 
 /// How the files differ from those of the run without a fault. A file that is still as it was
-/// `before` the failed step is not damaged.
-pub(super) fn changes(before: &SimFs, without_fault: &SimFs, found: &SimFs) -> Vec<String> {
+/// `before` the failed step is not damaged, and neither are those that are `intact`.
+pub(super) fn changes(
+    before: &SimFs,
+    without_fault: &SimFs,
+    found: &SimFs,
+    intact: &BTreeSet<String>,
+) -> Vec<String> {
     let [before, mut expected, found] = [before, without_fault, found].map(by_path);
-    expected.retain(|path, _| before.get(path) != found.get(path));
+    expected.retain(|path, _| before.get(path) != found.get(path) && !intact.contains(path));
     differences(&expected, &found, "has other contents")
 }
 
@@ -197,9 +202,9 @@ pub(super) fn losses(cached: &SimFs, left: &SimFs) -> Vec<String> {
     )
 }
 
-type Files = BTreeMap<String, Kind>;
+pub(super) type Files = BTreeMap<String, Kind>;
 
-fn by_path(disk: &SimFs) -> Files {
+pub(super) fn by_path(disk: &SimFs) -> Files {
     disk.entries()
         .into_iter()
         .map(|entry| (entry.path, entry.kind))

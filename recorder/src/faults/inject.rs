@@ -30,6 +30,8 @@ pub(super) struct Injector {
     pub struck: Option<(Call, Decision)>,
     /// How many calls went wrong.
     pub failed_calls: u64,
+    /// For each path, the number of events before the last write to it that went wrong.
+    pub failed_writes: BTreeMap<String, usize>,
     pub has_waited_for_space: bool,
     /// By site and offset: since when a call is retried with pauses, and when it was last refused.
     refused: BTreeMap<(CallKind, Option<u64>, u64), (Instant, Instant)>,
@@ -55,6 +57,7 @@ impl Injector {
             block_end: None,
             struck: None,
             failed_calls: 0,
+            failed_writes: BTreeMap::new(),
             has_waited_for_space: false,
             refused: BTreeMap::new(),
         }
@@ -88,6 +91,9 @@ impl Injector {
         };
         if !matches!(decision, Decision::Proceed) {
             self.failed_calls += 1;
+            if call.kind == CallKind::Write {
+                self.failed_writes.insert(call.path.clone(), call.event);
+            }
             self.struck.get_or_insert_with(|| (call.clone(), decision));
         }
         decision

@@ -136,7 +136,7 @@ impl<'a> Judge<'a> {
                     .then_some(Omission::RestartUnlike);
                 tally.left_out.extend(gap);
             }
-            Saved::Lost { says, .. } if self.is_known(&says) => tally.known += 1,
+            Saved::Lost { says, .. } if self.suppresses(&says, tally) => (),
             Saved::Lost { at, says } => {
                 return Ok(Some(Damage {
                     harm: Harm::WrongResult,
@@ -151,9 +151,14 @@ impl<'a> Judge<'a> {
         Ok(None)
     }
 
-    fn is_known(&self, says: &str) -> bool {
-        let known = &self.baseline.explore.known;
-        known.iter().any(|text| says.contains(text))
+    /// Whether a failure is known. If so, it is counted.
+    fn suppresses(&self, says: &str, tally: &mut Tally) -> bool {
+        let known = self.baseline.explore.known.iter();
+        let texts = Vec::from_iter(known.filter(|text| says.contains(*text)).cloned());
+        let is_known = !texts.is_empty();
+        tally.known += u64::from(is_known);
+        tally.matched.extend(texts);
+        is_known
     }
 
     /// Whether the run without a fault shows that the check can read ACKS such as this run's: they
@@ -173,8 +178,7 @@ impl<'a> Judge<'a> {
 
     fn ended_badly(&self, run: &FaultRun, process: &Run, tally: &mut Tally) -> Option<Damage> {
         let says = describe::ending(process, run.time_limit);
-        if self.is_known(&says) {
-            tally.known += 1;
+        if self.suppresses(&says, tally) {
             return None;
         }
         Some(Damage {

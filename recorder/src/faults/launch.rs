@@ -1,6 +1,7 @@
 //! Runs the program again, with one fault or none, and then restarts it on the same page cache.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -57,6 +58,8 @@ pub(super) struct Struck {
     pub decision: Decision,
     /// This one included. A full disk refuses more than one call.
     pub failed_calls: u64,
+    /// See [`Injector::failed_writes`].
+    pub failed_writes: BTreeMap<String, usize>,
 }
 
 impl Struck {
@@ -303,6 +306,7 @@ impl<'a> Launcher<'a> {
                 call,
                 decision,
                 failed_calls: injector.failed_calls,
+                failed_writes: injector.failed_writes.clone(),
             }),
             has_waited_for_space: injector.has_waited_for_space,
             time_limit: limit,

@@ -7,6 +7,7 @@ use super::baseline::Baseline;
 use super::blame::Facts;
 use super::checks::{Checks, after_acks};
 use super::describe::{self, Damage, Harm};
+use super::intact::WrittenFiles;
 use super::launch::FaultRun;
 use super::states::Loss;
 
@@ -79,13 +80,12 @@ pub(super) fn scan(
                         Harm::WrongResult
                     };
                     let step = moment.acknowledged.max(old.acknowledged + 1);
+                    let usual = baseline.files_after(step, index > 0)?;
+                    let written = WrittenFiles::at(&baseline.clean.recording, usual.at);
+                    let intact = (baseline.usual_files).intact(run, moment.at, &state, &written);
                     (
                         harm,
-                        describe::changes(
-                            &old.disk,
-                            &baseline.files_after(step, index > 0)?,
-                            &state,
-                        ),
+                        describe::changes(&old.disk, &usual.disk, &state, &intact),
                     )
                 }
                 _ => (Harm::PowerCut(loss), describe::losses(&moment.disk, &state)),

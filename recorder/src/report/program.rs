@@ -65,7 +65,8 @@ impl ProgramReport<'_> {
 
     fn report(&self) -> TestReport {
         let fixes = [
-            &Fixes::of_syncs(&self.found.explained, self.profile),
+            &Fixes::of_syncs(&self.found.explained, self.profile)
+                .with_suppressed(self.found.set_aside > 0),
             &Fixes::default(),
         ];
         TestReport {

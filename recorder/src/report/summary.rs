@@ -107,6 +107,13 @@ impl TestReport {
     /// Reasons not to take the verdict as it stands.
     fn doubts(&self) -> Vec<Remark> {
         let mut doubts = Vec::from_iter(self.warnings.iter().map(|it| ("Warning", it.clone())));
+        for text in &self.unmatched_known {
+            let warning = format!(
+                "--known {text:?} matches no failure. It is looked for in the check's message, after \
+                 `result:`, and not in a finding's title"
+            );
+            doubts.push(("Warning", warning));
+        }
         if self.set_aside > 0 {
             doubts.push((KNOWN, plural(self.set_aside, "failed check")));
         }
@@ -259,12 +266,17 @@ pub(super) fn proof(found: &Found, profile: &str) -> Option<String> {
     let states = grouped(states);
     let (findings, _posix_only) = by_profile(found, profile);
     let syncs_fix_all = findings.iter().all(|found| found.kind == Kind::MissingSync);
+    let known = if found.set_aside > 0 {
+        ", apart from the suppressed known failures"
+    } else {
+        ""
+    };
     Some(if syncs_fix_all {
-        format!("with {syncs}, none of {states} disk states fails.")
+        format!("with {syncs}, none of {states} disk states fails{known}.")
     } else {
         format!(
             "with {syncs}, the only failures are those that no fsync prevents ({states} disk \
-             states)."
+             states){known}."
         )
     })
 }

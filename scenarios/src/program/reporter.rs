@@ -198,9 +198,11 @@ fn progress_line(recording: &Recording) -> impl Fn(Stage<'_>) + Sync {
                 let line = checks.get_or_insert_with(|| Progress::new("checks", None));
                 line.set_done(done.checks, || {
                     let (pass, current) = (done.pass, grouped(done.events as u64));
-                    let found = match done.findings {
-                        0 => String::new(),
-                        found => format!(", {found} found"),
+                    // Failures become findings only at the end, when those with one fix are joined.
+                    let found = if done.findings > 0 {
+                        ", failures found"
+                    } else {
+                        ""
                     };
                     format!(", pass {pass}, event {current} of {total}{found}")
                 });
