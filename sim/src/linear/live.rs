@@ -9,7 +9,7 @@ use super::collection::{Collection, CollectionHistory};
 use super::numbers::Numbers;
 use super::parse::{Reader, name_of, outcome, process};
 use super::read::Syntax;
-use super::{Done, Model, Wrong};
+use super::{Call, Done, Model, Wrong};
 use crate::numbers::plural;
 
 /// What a history can be checked against.
@@ -56,8 +56,10 @@ pub(crate) struct LiveEntry {
     pub done: Option<Done>,
     /// The line of the invocation.
     pub invoked: usize,
-    /// `None` in a set or a queue.
+    /// `None` in a set or a queue. A single register has the empty key.
     pub key: Option<String>,
+    /// What a write stores, a read has seen, or a `cas` expects.
+    pub value: Option<String>,
     pub is_write: bool,
     /// It replaces the value without looking at it.
     pub overwrites: bool,
@@ -131,20 +133,27 @@ impl LiveHistory {
         let entry = Value::Object(fields);
         self.text += &(numbers.restore(&entry.to_string()) + "\n");
         self.lines += 1;
-        let key = match &mut self.operations {
+        let (key, value) = match &mut self.operations {
             Operations::Linear(reader) => {
                 reader.entry(self.lines, entry)?;
-                Some(reader.key_at(invoked))
+                let operation = reader.operation_at(invoked);
+                let value = match &operation.call {
+                    Call::Read { seen } => seen.clone(),
+                    Call::Write { value } | Call::Cas { from: value, .. } => Some(value.clone()),
+                    Call::Append { .. } => None,
+                };
+                (Some(operation.key.clone().unwrap_or_default()), value)
             }
             Operations::Collection(history) => {
                 history.entry(self.lines, entry)?;
-                None
+                (None, None)
             }
         };
         Ok(LiveEntry {
             done,
             invoked,
             key,
+            value,
             is_write,
             overwrites,
             is_conditional,

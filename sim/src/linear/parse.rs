@@ -153,10 +153,9 @@ impl Reader {
         }
     }
 
-    /// The key of the operation that was invoked in this line. A single register has the empty key.
-    pub(super) fn key_at(&self, line: usize) -> String {
-        let index = self.operations.partition_point(|it| it.invoked < line);
-        self.operations[index].key.clone().unwrap_or_default()
+    /// The operation that was invoked in this line.
+    pub(super) fn operation_at(&self, line: usize) -> &Operation {
+        &self.operations[self.operations.partition_point(|it| it.invoked < line)]
     }
 
     pub fn finish(self, lines: usize) -> History {

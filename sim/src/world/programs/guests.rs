@@ -94,8 +94,7 @@ impl World {
         let disk = if is_node {
             guest.log.clear();
             let run = self.programs();
-            run.unread_since_start.clone_from(&run.unread_keys);
-            run.start_line = run.history.lines;
+            (run.unread_since_start).start(&run.unread_keys, run.history.lines);
             self.machine(id).state = ProcessState::Booting;
             self.record(Some(id), TraceEvent::Boot { incarnation });
             self.machine(id).disk.clone()

@@ -7,6 +7,7 @@ mod guests;
 mod log;
 mod packets;
 mod recovery;
+mod unread;
 mod verdict;
 mod workload;
 
@@ -17,6 +18,7 @@ use afterimage_engine::NodeId;
 
 use self::guests::GuestState;
 use self::recovery::Stage;
+use self::unread::UnreadSinceStart;
 use super::net::SimNet;
 use super::{SimEvent, World};
 use crate::disk::Keep;
@@ -72,12 +74,7 @@ pub(super) struct ProgramRun {
     healed_line: Option<usize>,
     /// The keys with an acknowledged write from before that, which no client has read since.
     unread_keys: BTreeSet<String>,
-    /// The written keys that no client has read since the latest start of a node.
-    unread_since_start: BTreeSet<String>,
-    /// The length of the history at that start.
-    start_line: usize,
-    /// A write may have replaced the value of such a key, so a loss of that value can't show any more.
-    has_overwritten_unread: bool,
+    unread_since_start: UnreadSinceStart,
     /// When all clients had been served again.
     served_us: Option<u64>,
     has_written: bool,
@@ -231,9 +228,7 @@ impl World {
             last_writer: None,
             healed_line: None,
             unread_keys: BTreeSet::new(),
-            unread_since_start: BTreeSet::new(),
-            start_line: 0,
-            has_overwritten_unread: false,
+            unread_since_start: UnreadSinceStart::default(),
             served_us: None,
             has_written: false,
             is_trustworthy: true,

@@ -81,7 +81,7 @@ impl World {
             let has_unseen = matches!(&run.history.operations, Operations::Collection(it) if it.has_unseen_elements());
             all.extend([
                 (
-                    run.has_overwritten_unread,
+                    run.unread_since_start.has_overwritten,
                     "after a restart, some keys were overwritten before they were read",
                 ),
                 (

@@ -5,7 +5,6 @@ use afterimage_engine::NodeId;
 use super::ProgramRun;
 use super::recovery::Stage;
 use crate::linear::Done;
-use crate::linear::live::LiveEntry;
 use crate::plan::Milestone;
 use crate::programs::{GuestRole, excerpt};
 use crate::walkthrough::programs::LineKind;
@@ -42,21 +41,6 @@ impl ProgramRun {
             .chain(self.last_writer)
             .chain(nodes);
         guesses.find(|id| self.guests[id.0 as usize - 1].started_us.is_some())
-    }
-
-    /// Notes whether an operation checks what a key had before a restart, or covers it up.
-    fn note_access_after_start(&mut self, entry: &LiveEntry) {
-        let Some(key) = &entry.key else { return };
-        let is_append = entry.is_write && !entry.overwrites && !entry.is_conditional;
-        let was_unread = match entry.done {
-            Some(Done::Ok) if !is_append => self.unread_since_start.remove(key),
-            // Any client leaves writes without an answer when a node goes down.
-            Some(Done::Info) if entry.invoked > self.start_line => {
-                self.unread_since_start.contains(key)
-            }
-            _ => false,
-        };
-        self.has_overwritten_unread |= was_unread && entry.overwrites;
     }
 }
 
@@ -109,7 +93,7 @@ impl World {
             };
             *known = progress.max(*known);
         }
-        self.programs().note_access_after_start(&entry);
+        self.programs().unread_since_start.follow(&entry);
         if entry.done != Some(Done::Ok) {
             return;
         }
