@@ -1,22 +1,26 @@
 //! What the simulation has found in OpenRaft itself, without the simulator: on tokio and real files.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use afterimage_engine::fs::{Fs, OsFs};
-use afterimage_openraft::SnapshotData;
+use afterimage_openraft::{LogStore, SnapshotData};
 use futures_util::stream;
 use openraft::alias::{EntryOf, SnapshotOf, VoteOf};
 use openraft::entry::RaftEntry;
-use openraft::errors::{Fatal, RPCError, ReplicationClosed, StreamingError};
+use openraft::errors::{Fatal, ForwardToLeader, RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
-use openraft::{BasicNode, Config, Membership, OptionalSend, Raft};
+use openraft::{BasicNode, Config, Membership, OptionalSend, Raft, ServerState};
+use tokio::time::sleep;
 
-use crate::{Types, entries, log_id, open_log, open_machine, run};
+use crate::{Machine, Types, entries, host, log_id, open_log, open_machine, options, run};
 
 /// A follower that holds no election sends no request.
 struct Silent;
@@ -98,4 +102,132 @@ async fn install_after_appending(last: u64) -> Result<(), Fatal<Types>> {
 fn a_snapshot_behind_the_same_leaders_entries_stops_a_follower() {
     run(install_after_appending(4)).unwrap();
     assert_eq!(run(install_after_appending(5)), Err(Fatal::Panicked));
+}
+
+/// Members in one process, which call each other directly.
+#[derive(Clone, Default)]
+struct Cluster {
+    members: Arc<Mutex<BTreeMap<u64, Raft<Types, Machine>>>>,
+}
+
+impl Cluster {
+    async fn start(&self, id: u64, dir: &Path) {
+        const STEP_INTERVAL: Duration = Duration::from_millis(5);
+
+        let fs: Arc<dyn Fs> = Arc::new(OsFs);
+        // A task writes the log. The paused clock would not wait for a thread, and time out.
+        let (log, stepper) =
+            LogStore::<Types>::open_stepped(host(&fs).unwrap(), &dir.join("log"), options())
+                .unwrap();
+        tokio::spawn(async move {
+            loop {
+                while stepper.has_work() {
+                    stepper.step().unwrap();
+                }
+                sleep(STEP_INTERVAL).await;
+            }
+        });
+        let config = afterimage_openraft::safe(Config::default()).unwrap();
+        let machine = open_machine(&fs, dir).unwrap();
+        let raft = Raft::new(id, config, self.clone(), log, machine)
+            .await
+            .unwrap();
+        self.members.lock().unwrap().insert(id, raft);
+    }
+
+    fn member(&self, id: u64) -> Raft<Types, Machine> {
+        self.members.lock().unwrap()[&id].clone()
+    }
+}
+
+impl RaftNetworkFactory<Types> for Cluster {
+    type Network = Link;
+
+    async fn new_client(&mut self, target: u64, _: &BasicNode) -> Link {
+        Link {
+            target: self.member(target),
+        }
+    }
+}
+
+struct Link {
+    target: Raft<Types, Machine>,
+}
+
+impl RaftNetworkV2<Types> for Link {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        _: RPCOption,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        Ok(self.target.append_entries(request).await.unwrap())
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        Ok(self.target.vote(request).await.unwrap())
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        _: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        Ok(self.target.handle_transfer_leader(request).await.unwrap())
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        _: VoteOf<Types>,
+        _: SnapshotOf<Types, SnapshotData>,
+        _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        unreachable!("no log is purged")
+    }
+}
+
+/// `current_leader` comes from a member's own vote, and no later vote reaches a removed member.
+#[test]
+fn a_removed_leader_names_itself_after_it_has_stepped_down() {
+    /// Many times the default timeouts of an election and of stepping down.
+    const SETTLING_TIME: Duration = Duration::from_secs(10);
+
+    let dirs = [1, 2, 3].map(|id| (id, tempfile::tempdir().unwrap()));
+    run(async {
+        let cluster = Cluster::default();
+        for (id, dir) in &dirs {
+            cluster.start(*id, dir.path()).await;
+        }
+        let removed = cluster.member(1);
+        let founders = BTreeMap::from([1, 2, 3].map(|id| (id, BasicNode::default())));
+        removed.initialize(founders).await.unwrap();
+        sleep(SETTLING_TIME).await;
+        assert!(removed.is_leader());
+
+        let keep_as_learner = false;
+        let removal = removed.change_membership(BTreeSet::from([2, 3]), keep_as_learner);
+        removal.await.unwrap();
+        sleep(SETTLING_TIME).await;
+
+        let successor = cluster.member(2).current_leader().await.unwrap();
+        assert_ne!(successor, 1);
+        let write = cluster.member(successor).client_write("x".into()).await;
+        write.unwrap();
+
+        let stepped_down = removed.wait(Some(SETTLING_TIME));
+        stepped_down
+            .state(ServerState::Learner, "it steps down")
+            .await
+            .unwrap();
+        assert_eq!(removed.current_leader().await, Some(1));
+        // Unlike `current_leader`, OpenRaft's own redirect names nobody.
+        let refusal = removed.client_write("x".into()).await.unwrap_err();
+        assert_eq!(refusal.forward_to_leader(), Some(&ForwardToLeader::empty()));
+    });
 }
