@@ -48,6 +48,12 @@ pub(super) fn fates(
         match (fates.get_mut(&at), file.len_left, op) {
             (None, None, _) => _ = fates.insert(at, EventFate::LostWithFile),
             (Some(fate), None, _) => *fate = EventFate::Lost,
+            // A truncation also clears bytes, which can't be seen beyond the file's end.
+            (Some(fate @ EventFate::Partial), Some(len_left), Op::SetLen { len, .. })
+                if len_left == *len =>
+            {
+                *fate = EventFate::Kept;
+            }
             (Some(fate), Some(len_left), Op::Write { offset, data, .. }) => {
                 // The program itself may have truncated the file since.
                 let len = file.len.saturating_sub(*offset).min(data.len() as u64) as usize;
