@@ -102,7 +102,7 @@ table! {
     Shape::Paths(&[(None, 1)]) => SYS_inotify_add_watch;
     Shape::Paths(&[(Some(0), 1), (Some(2), 3)]) => RENAMEAT SYS_renameat2 SYS_linkat;
     Shape::Paths(&[(Some(1), 2)]) => SYS_symlinkat;
-    Shape::Global => SYS_sync SYS_msync SYS_io_uring_setup SYS_io_setup STARTS_PROCESS
+    Shape::Global => SYS_sync SYS_msync SYS_madvise SYS_io_uring_setup SYS_io_setup STARTS_PROCESS
         SHARES_MUTEX DUPLICATES_MAP;
     Shape::Descriptors(&[0, 1]) => #[cfg(target_arch = "x86_64")]
         SYS_dup2;

@@ -166,6 +166,7 @@ hooks! {
     mmap | mmap64: (at: Any, len: usize, access: c_int, flags: c_int, fd: c_int, offset: i64) -> Any
         = SYS_mmap(at, len, access, flags, fd, offset);
     msync: (at: Any, len: usize, flags: c_int) -> c_int = SYS_msync(at, len, flags);
+    madvise: (at: Any, len: usize, advice: c_int) -> c_int = SYS_madvise(at, len, advice);
 
     // Not simulated. They have hooks in order to be reported.
     sync: () -> () = SYS_sync() => |_| ();

@@ -235,6 +235,7 @@ pub(super) fn carry_out(call: &Call, regions: &[Region], disk: &Disk) -> Answer 
         .map(|it| (it.mirror.inode, it.bytes_at(&addresses(call))));
     match call.number() {
         libc::SYS_msync => sync(call, mirrors, parts),
+        libc::SYS_madvise => punch_holes(call, mirrors, parts),
         SHARES_MUTEX => {
             // SAFETY: this call has an initialized mutex there.
             let [.., kind] = unsafe { call.get::<[u32; mutexes::KIND + 1]>(0) }?;
@@ -246,6 +247,30 @@ pub(super) fn carry_out(call: &Call, regions: &[Region], disk: &Disk) -> Answer 
         }
         _ => unsupported("an `mremap` that duplicates a map"),
     }
+}
+
+/// `MADV_REMOVE`. The simulated file gets zeros in place of the pages that the mirror has lost.
+fn punch_holes(
+    call: &Call,
+    mirrors: &mut Mirrors,
+    parts: impl Iterator<Item = (u64, Range<u64>)>,
+) -> Answer {
+    // SAFETY: it is the caller's own call.
+    let result = match unsafe { madvise(call.size(0) as *mut c_void, call.size(1), MADV_REMOVE) } {
+        0 => Ok(0),
+        _ => errno(get_errno()),
+    };
+    // A call that fails may have punched a part of its range.
+    for (inode, bytes) in parts {
+        let mirror = mirrors.0.get_mut(&inode).expect("it is mapped");
+        let watch = mirror.watch.as_mut().expect("its map can change it");
+        for (offset, len) in watch.take_punched(&mirror.real, &bytes)? {
+            if let Err(error) = mirror.simulated.write_all_at(&vec![0; len], offset) {
+                mirror.error = Some(errno_of(&error));
+            }
+        }
+    }
+    result
 }
 
 /// `parts` are the inodes that the call covers, each with a range of bytes.

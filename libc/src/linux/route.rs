@@ -66,6 +66,10 @@ fn dispatch(call: &Call) -> Option<isize> {
             (fd > STDERR_FILENO && call.writes()).then(|| guard(call, fd, b""))?
         }
         Shape::Paths(_) => is_observed().then(|| on_paths(call))?,
+        // Allocators give other advice all the time, and that changes no file.
+        Shape::Global if call.number() == SYS_madvise => {
+            (call.int(2) == MADV_REMOVE).then(|| on_map(call))?
+        }
         Shape::Global if matches!(call.number(), SYS_msync | SHARES_MUTEX | DUPLICATES_MAP) => {
             on_map(call)
         }

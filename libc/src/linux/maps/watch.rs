@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::num::TryFromIntError;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -40,6 +41,12 @@ fn read_page(real: &File, at: u64) -> io::Result<(Vec<u8>, usize)> {
     let mut page = vec![0; PAGE as usize];
     let len = real.read_at(&mut page, at)?;
     Ok((page, len))
+}
+
+/// Fails if the file has no such place.
+fn seek(real: &File, from: u64, whence: libc::c_int) -> Result<u64, TryFromIntError> {
+    // SAFETY: it takes no pointer.
+    u64::try_from(unsafe { libc::lseek(real.as_raw_fd(), from as i64, whence) })
 }
 
 impl Watch {
@@ -125,6 +132,25 @@ impl Watch {
         Ok(())
     }
 
+    /// Forgets the pages with these bytes that have become holes, and returns the offset and the length
+    /// of each. Otherwise a new hole would hide a filled one from the count of blocks.
+    pub fn take_punched(
+        &mut self,
+        real: &File,
+        bytes: &Range<u64>,
+    ) -> io::Result<Vec<(u64, usize)>> {
+        let len = real.metadata()?.len();
+        let known = self.clean.range(bytes.clone()).map(|(at, _)| *at);
+        let punched =
+            Vec::from_iter(known.filter(|at| seek(real, *at, libc::SEEK_DATA) != Ok(*at)));
+        for at in &punched {
+            self.filled.remove(*at..at + PAGE);
+            self.clean.remove(at);
+        }
+        let with_len = |at: u64| (at, len.saturating_sub(at).min(PAGE) as usize);
+        Ok(punched.into_iter().map(with_len).collect())
+    }
+
     fn clean_page(&mut self, at: u64) -> &mut [u8] {
         self.clean
             .entry(at)
@@ -149,12 +175,8 @@ impl Watch {
         {
             return Ok(holes);
         }
-        // SAFETY: it takes no pointer.
-        let seek = |from: u64, to| {
-            u64::try_from(unsafe { libc::lseek(real.as_raw_fd(), from as i64, to) })
-        };
-        while let Ok(start) = seek(end, libc::SEEK_DATA) {
-            end = seek(start, libc::SEEK_HOLE)
+        while let Ok(start) = seek(real, end, libc::SEEK_DATA) {
+            end = seek(real, start, libc::SEEK_HOLE)
                 .map_err(io::Error::other)?
                 .next_multiple_of(PAGE);
             holes.extend(self.filled.gaps(&(start..end)));
