@@ -290,3 +290,45 @@ fn optimized_code_is_also_preempted_after_an_atomic() {
     });
     assert_finds(&explored, &["between"]);
 }
+
+#[test]
+fn a_wait_with_a_timeout_is_woken_without_a_cause() {
+    // The timer is the only one, so it must not fire first.
+    let explored = by_default(|| {
+        let (lock, never) = (Mutex::new(()), Condvar::new());
+        let wait = || {
+            let (_guard, wait) = never
+                .wait_timeout(lock.lock().unwrap(), Duration::from_secs(9))
+                .unwrap();
+            assert!(wait.timed_out(), "too early");
+        };
+        both(|| (), wait);
+    });
+    assert_finds(&explored, &["too early", "a spurious wake-up", ">wake"]);
+}
+
+#[test]
+fn two_plain_restarts_come_before_most_single_crashes() {
+    let mount = afterimage_libc::mount("/sim");
+    let explored = mount
+        .schedule_threads(Explore::new())
+        .effort(0.05)
+        .run_with_recovery(
+            |_, acks| {
+                (1..=30).try_for_each(|key| put(key, acks))?;
+                Ok(File::create("/sim/closed")
+                    .and_then(|_| open_log())
+                    .map(drop)?)
+            },
+            |_, acked, acks| {
+                // The mark of a clean close is never removed.
+                if fs::exists("/sim/closed")? {
+                    open_log()?.set_len(30)?;
+                }
+                super::require(acked).and_then(|()| put(40, acks))
+            },
+        );
+    assert_finds(&explored, &["40 is lost"]);
+    let checks = explored.explored.counts.recoveries;
+    assert!(checks < 30, "{checks}");
+}
