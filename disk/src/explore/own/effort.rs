@@ -2,7 +2,7 @@
 //! from what the store does, and not measured, so that a limit on it gives the same result everywhere.
 
 use std::io::{self, Write};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -27,6 +27,9 @@ pub(super) struct Effort {
     /// What had been spent when the first failure was found.
     failed_at_us: OnceLock<u64>,
     unprinted_failure: Mutex<Option<String>>,
+    /// In real time, since the estimate misses what a store computes between its calls.
+    time_limit: OnceLock<Duration>,
+    has_run_out_of_time: AtomicBool,
 }
 
 pub(super) struct Limit<'a> {
@@ -36,7 +39,7 @@ pub(super) struct Limit<'a> {
 
 impl Limit<'_> {
     pub fn is_reached(&self) -> bool {
-        self.effort.spent_us() > self.until_us
+        self.effort.spent_us() > self.until_us || self.effort.is_report_overdue()
     }
 }
 
@@ -47,7 +50,10 @@ fn print_now(line: Option<String>) {
 }
 
 impl Effort {
-    #[allow(clippy::disallowed_methods, reason = "no result depends on it")]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "a result that depends on it says so"
+    )]
     pub fn new() -> Self {
         Effort {
             // The test harness names each thread after its test.
@@ -57,7 +63,35 @@ impl Effort {
             spent_us: AtomicU64::new(0),
             failed_at_us: OnceLock::new(),
             unprinted_failure: Mutex::default(),
+            time_limit: OnceLock::new(),
+            has_run_out_of_time: AtomicBool::new(false),
         }
+    }
+
+    pub fn limit_time(&self, limit: Duration) {
+        self.time_limit.get_or_init(|| limit);
+    }
+
+    /// Whether a search that has work left must end. The result then says so.
+    pub fn must_stop_for_time(&self) -> bool {
+        let is_late = |limit: &Duration| self.began.elapsed() >= *limit;
+        let must_stop = !self.has_failed() && self.time_limit.get().is_some_and(is_late);
+        self.has_run_out_of_time.fetch_or(must_stop, Relaxed);
+        must_stop
+    }
+
+    pub fn has_run_out_of_time(&self) -> bool {
+        self.has_run_out_of_time.load(Relaxed)
+    }
+
+    /// A failure that was found at the end of the time still gets as long again for its report.
+    fn is_report_overdue(&self) -> bool {
+        (self.time_limit.get()).is_some_and(|limit| self.began.elapsed() / 2 >= *limit)
+    }
+
+    /// Prints a line that the user must see even if the test passes.
+    pub fn tell(&self, line: &str) {
+        print_now(Some(format!("{}: {line}\n", self.test)));
     }
 
     pub fn count_run(&self, cost_us: u64) {
@@ -90,7 +124,8 @@ impl Effort {
 
     /// Whether the search for a simpler failure than the first one must end.
     pub fn has_searched_enough(&self) -> bool {
-        (self.failed_at_us.get()).is_some_and(|at_us| self.spent_us() > at_us + STAGE_US)
+        (self.failed_at_us.get())
+            .is_some_and(|at_us| self.spent_us() > at_us + STAGE_US || self.is_report_overdue())
     }
 
     pub fn has_failed(&self) -> bool {
