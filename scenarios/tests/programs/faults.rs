@@ -116,6 +116,39 @@ fn an_ignored_short_write_is_reported_and_can_be_repeated() {
 }
 
 #[test]
+fn an_append_that_fits_into_its_block_is_cut_short_too() {
+    require!(recorder());
+    let options = "--setup 'echo a > log' --check ./no-hole --faults full --require-complete";
+    let append = "echo second >> log";
+    let report = test(&format!("{append}; sync log; echo 9"), options, 1);
+    assert_eq!(findings(&report), ["wrong-result: write log"]);
+    let what =
+        "write log is short: the disk is full at byte 5 of the file, as if a block ended there";
+    let found = report["io_faults"]["findings"][0]["what"].to_string();
+    assert!(found.contains(what), "{found}");
+    let careful = format!("set -e; {append}; sync log; wc -c < log");
+    assert_eq!(test(&careful, options, 0)["io_faults"]["tried"], 1);
+    // A record of two bytes at an even offset never crosses the end of a block.
+    let report = test("echo b >> log; sync log; echo 4", options, 1);
+    let found = &report["io_faults"]["findings"][0]["what"];
+    assert_eq!(found, "write log fails with ENOSPC");
+}
+
+#[test]
+fn faults_without_a_call_to_fail_do_not_pass() {
+    require!(recorder());
+    let overwrites = "echo new | dd of=data conv=notrunc,fsync status=none";
+    let report = test(overwrites, &format!("{REPLACES} --faults full"), 3);
+    assert!(left_out(&report).contains("a full disk, because no call"));
+    let report = test(overwrites, &format!("{REPLACES} --faults full,fsync"), 0);
+    assert!(
+        report["notes"]
+            .to_string()
+            .contains("not tested: a full disk")
+    );
+}
+
+#[test]
 fn freeing_space_helps_and_waiting_for_it_is_no_hang() {
     require!(recorder());
     let options = format!("{REPLACES} --faults full");

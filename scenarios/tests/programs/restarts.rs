@@ -19,8 +19,8 @@ show=$PWD/show; cd \"$1\"
 pub const JSONL: &str = "grep -aE '^[{][^{}[:cntrl:]]*[}]$' log | tr -d ' '";
 pub const ADD_JSON: &str = "printf '{%s%3000s}\\n' $i x >> log";
 /// Removes what follows the last line break.
-const TRIM: &str = "truncate -s $(head -n $(wc -l < log) log | wc -c) log";
-const REPLACE: &str = "{ cat log; echo new; } > t; sync t; mv t log; sync .";
+pub const TRIM: &str = "truncate -s $(head -n $(wc -l < log) log | wc -c) log";
+pub const REPLACE: &str = "{ cat log; echo new; } > t; sync t; mv t log; sync .";
 
 pub fn shell(show: &str, program: &str) -> Shell {
     let shell = Shell::new();
@@ -39,8 +39,14 @@ pub fn twice(add: &str) -> String {
 #[track_caller]
 pub fn test(shell: &Shell, options: &str, status: i32) -> (String, Value) {
     let quick = "--copy log --jobs 1 --level 1 --require-complete --json -";
+    // The leftovers of a crash would give the same findings, and hide a fault that was missed.
+    let only_faults = if options.contains("--faults") {
+        "--no-later-saves"
+    } else {
+        ""
+    };
     let output = shell.run_expecting(
-        &format!("afterimage test {quick} {options} -- ./program"),
+        &format!("afterimage test {quick} {only_faults} {options} -- ./program"),
         status,
     );
     let text = String::from_utf8_lossy(&output.stderr);
@@ -190,25 +196,6 @@ fn a_restart_that_only_differs_is_named_as_untested() {
         &text,
         &["after 2 I/O faults: the program could not be restarted"],
     );
-}
-
-#[test]
-fn saving_after_a_crash_is_tested_by_an_observer_that_saves() {
-    require!(recorder());
-    let wrong = twice(ADD_JSON);
-    let (text, _) = test(&shell(JSONL, &wrong), OBSERVE, 0);
-    assert_has(
-        &text,
-        &[
-            "Not tested: saving after a crash",
-            "io-errors.md#after-a-crash",
-        ],
-    );
-    assert!(include_str!("../../../docs/io-errors.md").contains("# After a crash\n"));
-    let saves = "--observe \"$PWD/program > /dev/null && $PWD/show\"";
-    for (program, status) in [(format!("{TRIM}; {wrong}"), 0), (wrong, 1)] {
-        shell(JSONL, &program).test(&format!("--copy log {saves}"), "./program", status);
-    }
 }
 
 #[test]

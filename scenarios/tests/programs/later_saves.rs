@@ -1,0 +1,182 @@
+//! What a program saves when it is run again after a crash. Each wrong program has a correct twin.
+
+use afterimage_prerequisites::require;
+use afterimage_recorder::Test;
+use serde_json::{Value, json};
+
+use super::reports::assert_has;
+use super::restarts::{ADD_JSON, JSONL, OBSERVE, REPLACE, TRIM, shell, test, twice};
+use crate::machine::recorder;
+
+fn finding(report: &Value) -> &Value {
+    assert_eq!(report["causes"], json!([]));
+    &report["later_saves"]["findings"][0]
+}
+
+#[test]
+fn a_record_that_is_appended_to_a_torn_one_is_lost() {
+    require!(recorder());
+    let wrong = shell(JSONL, &twice(ADD_JSON));
+    let (text, report) = test(&wrong, OBSERVE, 1);
+    assert_has(&text, &["after a power cut, the later save is lost"]);
+    assert_has(&text, &["append to log <- torn", "lacks \"{1x}\""]);
+    let found = finding(&report);
+    assert_eq!(
+        (&found["kind"], &found["kill"]),
+        (&json!("lost"), &json!(false))
+    );
+    // The crash ID gives the files on which the program loses the first of its two new records.
+    let [file, crash] = [&report["recording_file"], &found["crash"]];
+    wrong.run_expecting(
+        &format!("afterimage replay {file} --crash {crash} --into left"),
+        0,
+    );
+    let saved = wrong.run_expecting("cd left && ../program > /dev/null && ../show", 0);
+    assert_eq!(saved.stdout, b"{1x}\n{2x}\n");
+    let (_, known) = test(&wrong, &format!("{OBSERVE} --known 'output lacks'"), 0);
+    assert_ne!(known["set_aside"], 0);
+
+    let right = shell(JSONL, &format!("{TRIM}; {}", twice(ADD_JSON)));
+    let (text, _) = test(&right, OBSERVE, 0);
+    assert_has(&text, &["; saving after", "!Not tested: saving"]);
+}
+
+#[test]
+fn a_reader_that_forgives_only_a_torn_end_fails_after_the_next_save() {
+    require!(recorder());
+    let show = "head -n $(wc -l < log) log | tail -n +2 | tr '\\0' '?' | grep -v '?.*}$' > t || :
+        [ $(grep -ac '[[:cntrl:]].*}.*}\\|{.*{' log) = 0 ] || { echo 'bad record' >&2; exit 1; }
+        tr -d ' ' < t";
+    let (text, report) = test(
+        &shell(show, &twice(ADD_JSON)),
+        &format!("{OBSERVE} --integrity"),
+        1,
+    );
+    assert_eq!(finding(&report)["kind"], "unreadable");
+    assert_has(&text, &["the later save is lost", "bad record"]);
+}
+
+#[test]
+fn a_save_that_fails_on_a_torn_record_is_tried_again() {
+    require!(recorder());
+    // The reader forgives only the last line, and the program reads back what it has appended.
+    let show = format!("! sed '1d;$d' log | grep -aqvE '^[{{][0-9]* *x[}}]$' && {JSONL}");
+    let program =
+        format!("{ADD_JSON}; sync log; tail -n 1 log | grep -aq '^{{[^{{[:cntrl:]]*$'; echo saved");
+    let program = format!("i=$(wc -l < log); {program}");
+    let (text, report) = test(&shell(&show, &program), OBSERVE, 1);
+    assert_eq!(finding(&report)["kind"], "unreadable");
+    assert_has(&text, &["it ends with status 1 | it runs once more"]);
+}
+
+#[test]
+fn half_a_record_or_a_lock_that_a_kill_leaves_spoils_the_next_save() {
+    require!(recorder());
+    let halves = twice("printf '{' >> log; sync log; echo $i} >> log");
+    let locks = format!("if mkdir lock; then {REPLACE}; rmdir lock; fi; echo saved");
+    for (show, wrong, repair) in [(JSONL, halves, TRIM), ("cat log", locks, "rm -rf lock")] {
+        let (text, report) = test(&shell(show, &wrong), OBSERVE, 1);
+        assert_eq!(finding(&report)["kind"], "lost", "{text}");
+        test(&shell(show, &format!("{repair}; {wrong}")), OBSERVE, 0);
+    }
+}
+
+#[test]
+fn a_program_may_refuse_a_lock_but_not_a_torn_append() {
+    require!(recorder());
+    let locks = format!(
+        "mkdir lock; {}; rmdir lock; sync .; echo saved",
+        ADD_JSON.replace("log", "log; sync log")
+    );
+    let (text, _) = test(&shell(JSONL, &locks), OBSERVE, 0);
+    assert_has(
+        &text,
+        &["Not tested: saving after some crashes, on whose files the program fails"],
+    );
+    let strict = format!(
+        "[ $(tr -cd '\\0' < log | wc -c) = 0 ]; {TRIM}; {}",
+        twice(ADD_JSON)
+    );
+    let (_, report) = test(&shell(JSONL, &strict), OBSERVE, 1);
+    assert_eq!(finding(&report)["kind"], "no-restart");
+}
+
+#[test]
+fn times_and_a_record_of_the_recovery_are_no_loss() {
+    require!(recorder());
+    let timed = twice(&format!("i=$(date +%N); {ADD_JSON}"));
+    test(&shell(JSONL, &timed), OBSERVE, 1);
+    test(&shell(JSONL, &format!("{TRIM}; {timed}")), OBSERVE, 0);
+    let seal = "[ $(tr -cd '\\0' < log | wc -c) = 0 ] && [ -z \"$(tail -c 1 log)\" ] ||
+        printf '\\n{recovered}\\n' >> log";
+    test(
+        &shell(JSONL, &format!("{seal}; {}", twice(ADD_JSON))),
+        OBSERVE,
+        0,
+    );
+    // A count that differs proves nothing, and must not pass either.
+    let (text, _) = test(
+        &shell(&format!("{JSONL} | wc -l"), &twice(ADD_JSON)),
+        OBSERVE,
+        3,
+    );
+    assert_has(
+        &text,
+        &["Not tested: saving after some interrupted appends"],
+    );
+}
+
+#[test]
+fn a_warning_is_printed_only_where_an_append_is_not_tested() {
+    require!(recorder());
+    let appends = shell(JSONL, &twice(ADD_JSON));
+    let warning = "Not tested: saving after a crash tears the end of log";
+    for options in ["--check ./count", "--observe ./show --no-later-saves"] {
+        assert_has(&test(&appends, options, 0).0, &[warning]);
+        let replaces = shell("cat log", &twice(REPLACE));
+        assert_has(&test(&replaces, options, 0).0, &["!saving after"]);
+    }
+    assert!(include_str!("../../../docs/io-errors.md").contains("# After a crash\n"));
+}
+
+#[test]
+fn a_foreign_program_and_one_that_changes_other_files_run_only_once() {
+    require!(recorder());
+    let counts = shell(
+        JSONL,
+        &format!("echo >> \"${{0%/*}}/runs\"; {}", twice(ADD_JSON)),
+    );
+    assert_has(
+        &test(&counts, OBSERVE, 0).0,
+        &["outside of its directory again"],
+    );
+    assert_eq!(std::fs::read(counts.path().join("runs")).unwrap(), b"\n");
+
+    let shell = shell(JSONL, &twice(ADD_JSON));
+    shell.run_expecting("afterimage record --copy log -o r.rec -- ./program", 0);
+    let explore = format!("afterimage explore r.rec --level 1 {OBSERVE}");
+    shell.run_expecting(&explore, 1);
+    let foreign = format!("XDG_STATE_HOME=$PWD/other {explore}");
+    let report = shell.json(&format!("{foreign} --json -"), 0);
+    assert_has(
+        &report["later_saves"]["not_tested"].to_string(),
+        &["--trust-recording"],
+    );
+    for shard in 0..2 {
+        shell.run(&format!(
+            "{foreign} --trust-recording --shard {shard}/2 --json {shard}.json"
+        ));
+    }
+    let merged = shell.json("afterimage merge 0.json 1.json --json -", 1);
+    assert_eq!(finding(&merged)["path"], "log");
+}
+
+#[test]
+fn the_library_tests_later_saves_too() {
+    require!(recorder());
+    let test = Test::new(["sh", "-c", &twice(ADD_JSON)]).setup("echo {0} > log");
+    let test = test.observe(JSONL);
+    let (report, _) = test.report().unwrap();
+    assert_eq!(report.later_saves.unwrap().findings[0].kind, "lost");
+    assert!(test.no_later_saves().run().unwrap().0);
+}
