@@ -41,7 +41,7 @@ pub(crate) use executor::Executor;
 pub use isolation::Isolation;
 pub(crate) use isolation::WITHOUT_NAMESPACES;
 pub(crate) use message::Rejection;
-pub(crate) use runner::CheckRunner;
+pub(crate) use runner::{CheckRunner, ProgramRun};
 pub use settings::Explore;
 pub(crate) use view::{View, Viewer};
 

@@ -39,6 +39,8 @@ pub(crate) struct ProgramRun {
     pub end: Option<End>,
     /// The same in words, with its error message.
     pub ending: String,
+    /// If this was a retry: how the first attempt ended.
+    pub first_ending: Option<String>,
     pub lines: Vec<String>,
     pub duration: Duration,
 }
@@ -192,6 +194,7 @@ impl<'a> CheckRunner<'a> {
             Ok(ProgramRun {
                 end,
                 ending: masked(&ending),
+                first_ending: None,
                 lines: end_of(&mut output)?.lines().map(masked).collect(),
                 duration: began.elapsed(),
             })

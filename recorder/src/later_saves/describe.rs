@@ -2,22 +2,23 @@
 
 use afterimage_disk::__private::{Diagnostic, EvidenceLine, Origin};
 use afterimage_disk::numbers::plural;
-use afterimage_disk::recording::{Outline, named, quoted};
+use afterimage_disk::recording::{Outline, named, quoted, short};
 
+use super::MANUAL;
+use super::judge::{Harm, Rerun};
 use super::sample::{Leftover, Sampled, Tear};
-use super::{Harm, MANUAL, Rerun};
 use crate::originals;
 use crate::recording::{Op, Recording};
 use crate::report::LaterSaveFinding;
 
 pub(super) fn finding(
     recording: &Recording,
-    outline: &Outline,
     state: &Sampled,
     rerun: &Rerun,
     harm: Harm,
     says: String,
 ) -> LaterSaveFinding {
+    let outline = Outline::of(recording);
     let last = state.crash.at - 1;
     let (event, step) = (&recording.events[last], &outline.steps[last]);
     let is_kill = state.tear == Tear::None;
@@ -65,12 +66,23 @@ pub(super) fn finding(
                 ..EvidenceLine::new(operation, torn)
             },
             EvidenceLine::new(stop, "the data is still right"),
-            EvidenceLine::new(format!("the program runs again{printed}"), ""),
-            EvidenceLine::new(&rerun.ending, ""),
         ],
         message: says.clone(),
         ..Diagnostic::default()
     };
+    let again = "the program runs again";
+    let attempts = match &rerun.first_ending {
+        None => vec![format!("{again}{printed}")],
+        Some(ending) => vec![
+            again.to_owned(),
+            short(ending),
+            format!("it runs once more{printed}"),
+        ],
+    };
+    let steps = attempts.into_iter().chain([short(&rerun.ending)]);
+    diagnostic
+        .evidence
+        .extend(steps.map(|step| EvidenceLine::new(step, "")));
     let is_new =
         |(_, how): &&(String, Leftover)| matches!(how, Leftover::New | Leftover::NewAndEmpty);
     let mut new = state.leftovers.iter().filter(is_new).peekable();

@@ -45,6 +45,24 @@ pub(super) fn may_hide_findings(report: &TestReport) -> bool {
     report.causes.iter().any(|cause| cause.missing.is_none())
 }
 
+fn of_later_saves(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<ListedFinding> {
+    let findings = report.later_saves.iter().flat_map(|later| &later.findings);
+    let listed = findings.enumerate().map(|(index, finding)| {
+        let mut diagnostic = finding.diagnostic.clone();
+        if let Some(command) = replay(report.recording_file.as_deref(), &finding.crash) {
+            let then = "run the program on DIR, and then the observer".to_owned();
+            diagnostic.commands =
+                vec![("reproduce".to_owned(), command), ("then".to_owned(), then)];
+        }
+        ListedFinding {
+            list: FindingList::LaterSave,
+            index,
+            diagnostic,
+        }
+    });
+    listed.collect()
+}
+
 pub fn listed_findings(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<ListedFinding> {
     let reproduce = |file: &Option<String>, crash: &str| {
         replay(file.as_deref(), crash).map(|command| ("reproduce".to_owned(), command))
@@ -92,21 +110,7 @@ pub fn listed_findings(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<Li
             });
         }
     }
-    let later_saves = report.later_saves.iter().flat_map(|later| &later.findings);
-    for (index, finding) in later_saves.enumerate() {
-        let mut diagnostic = finding.diagnostic.clone();
-        if let Some(command) = reproduce(&report.recording_file, &finding.crash) {
-            let then = "run the program on DIR, and then the observer";
-            diagnostic
-                .commands
-                .extend([command, ("then".to_owned(), then.to_owned())]);
-        }
-        all.push(ListedFinding {
-            list: FindingList::LaterSave,
-            index,
-            diagnostic,
-        });
-    }
+    all.extend(of_later_saves(report, replay));
     let faults = report.io_faults.as_ref().map_or(&[][..], |it| &it.findings);
     let rewritten = |it: &ListedFinding| &report.causes[it.index].rewritten;
     let rewrite = all

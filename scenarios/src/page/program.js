@@ -214,7 +214,7 @@ function header() {
 function sound() {
   E = doc.parts[0].events;
   $('main').hidden = $('#fates').hidden = true;
-  $('#title').append(doc.faults.length ? `${many(doc.faults.length, 'failure')} after an I/O fault.` : doc.headline);
+  $('#title').append(doc.faults.length ? `${many(doc.faults.length, 'failure')} after ${faultCauses()}.` : doc.headline);
   for (const [label, text] of doc.remarks) fact(label, `${text}.`);
   fact('Searched', doc.searched); fact('Rerun', commandBox(doc.again));
   sift(); about();

@@ -19,19 +19,30 @@ impl Executor<'_> {
         Ok(seen.map(View::Observed))
     }
 
-    /// The program runs alone, because it may need a fixed port. `None` if the search was cancelled.
+    /// The program runs alone, because it may need a fixed port. If `retries` says so of its first
+    /// run, it runs once more within the same `limit`. `None` if the search was cancelled.
     pub fn rerun(
         &self,
         disk: &SimFs,
         program: &[OsString],
         recording: &Recording,
         limit: Duration,
+        retries: impl FnOnce(&ProgramRun) -> bool,
     ) -> Result<Option<(ProgramRun, View)>, Trouble> {
         let _alone = self.running.write().unwrap_or_else(PoisonError::into_inner);
         let (run, seen) = self.with_slot(|slot| {
             let entries = crate::tmpdir::visible_entries(disk);
             let dir = self.files.write(slot, disk, &entries)?;
-            let run = slot.runner.program(program, recording, &dir, limit)?;
+            let mut run = slot.runner.program(program, recording, &dir, limit)?;
+            if retries(&run) && !self.budget.is_cancelled() {
+                let left = limit.saturating_sub(run.duration);
+                let retry = slot.runner.program(program, recording, &dir, left)?;
+                run = ProgramRun {
+                    duration: run.duration + retry.duration,
+                    first_ending: Some(run.ending),
+                    ..retry
+                };
+            }
             let check_limit = self.explore.check_limit;
             let seen = self.files.run_in(&dir, &mut slot.runner, 0, check_limit)?;
             slot.files.forget_files();
