@@ -40,11 +40,6 @@ impl ListedFinding {
     }
 }
 
-/// The search looks behind a finding by adding its missing syncs. It can't look behind any other.
-pub(super) fn may_hide_findings(report: &TestReport) -> bool {
-    report.causes.iter().any(|cause| cause.missing.is_none())
-}
-
 fn of_later_saves(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<ListedFinding> {
     let findings = report.later_saves.iter().flat_map(|later| &later.findings);
     let listed = findings.enumerate().map(|(index, finding)| {
@@ -94,14 +89,7 @@ pub fn listed_findings(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<Li
             }
             diagnostic.commands.extend(reproduce(file, &cause.crash));
             if list == FindingList::PosixOnly {
-                diagnostic.label = if may_hide_findings(report) {
-                    format!(
-                        "found under POSIX, and possibly hidden on {}",
-                        report.profile
-                    )
-                } else {
-                    format!("POSIX only, not found on {}", report.profile)
-                };
+                diagnostic.label = format!("POSIX only, not found on {}", report.profile);
             }
             all.push(ListedFinding {
                 list,

@@ -81,12 +81,7 @@ impl TextOptions<'_> {
             0 => self.more.to_owned(),
             count => {
                 let findings = plural(count, "finding");
-                let only = if super::findings::may_hide_findings(report) {
-                    ""
-                } else {
-                    "only "
-                };
-                format!("{} shows {findings} that {only}POSIX permits.", self.more)
+                format!("{} shows {findings} that only POSIX permits.", self.more)
             }
         };
         report

@@ -147,7 +147,10 @@ fn a_loss_that_ext4_prevents_stays_posix_only_beside_another_finding() {
     require!(recorder());
     let program = "sh -c 'mkdir d; echo 1 > d/f; sync d/f d; echo saved'";
     let (text, report) = failure(&Shell::new(), &format!("--observe 'cat d/f' -- {program}"));
-    assert_has(&text, &["\n1 finding on"]);
+    assert_has(
+        &text,
+        &["\n1 finding on", "1 finding that only POSIX permits"],
+    );
     assert_eq!(report["posix_only"][0]["missing"]["sync"], ".", "{text}");
 }
 
