@@ -27,9 +27,18 @@ pub(super) struct Effort {
     /// What had been spent when the first failure was found.
     failed_at_us: OnceLock<u64>,
     unprinted_failure: Mutex<Option<String>>,
-    /// In real time, since the estimate misses what a store computes between its calls.
-    time_limit: OnceLock<Duration>,
+    time_limit: OnceLock<TimeLimit>,
+    /// What the store's own processes have really used.
+    cpu_ms: AtomicU64,
     has_run_out_of_time: AtomicBool,
+}
+
+/// The estimate misses what a store computes between its calls, so a search is bounded by time too.
+#[derive(Clone, Copy)]
+pub(super) enum TimeLimit {
+    Real(Duration),
+    /// That of the store's processes. A busy machine does not reach it sooner.
+    Cpu(Duration),
 }
 
 pub(super) struct Limit<'a> {
@@ -64,18 +73,33 @@ impl Effort {
             failed_at_us: OnceLock::new(),
             unprinted_failure: Mutex::default(),
             time_limit: OnceLock::new(),
+            cpu_ms: AtomicU64::new(0),
             has_run_out_of_time: AtomicBool::new(false),
         }
     }
 
-    pub fn limit_time(&self, limit: Duration) {
+    pub fn limit_time(&self, limit: TimeLimit) {
         self.time_limit.get_or_init(|| limit);
+    }
+
+    pub fn count_cpu_time(&self, ms: u64) {
+        self.cpu_ms.fetch_add(ms, Relaxed);
+    }
+
+    /// Whether this many times the limit have passed.
+    fn has_used_time(&self, limits: u32) -> bool {
+        match self.time_limit.get() {
+            None => false,
+            Some(TimeLimit::Real(limit)) => self.began.elapsed() / limits >= *limit,
+            Some(TimeLimit::Cpu(limit)) => {
+                Duration::from_millis(self.cpu_ms.load(Relaxed)) / limits >= *limit
+            }
+        }
     }
 
     /// Whether a search that has work left must end. The result then says so.
     pub fn must_stop_for_time(&self) -> bool {
-        let is_late = |limit: &Duration| self.began.elapsed() >= *limit;
-        let must_stop = !self.has_failed() && self.time_limit.get().is_some_and(is_late);
+        let must_stop = !self.has_failed() && self.has_used_time(1);
         self.has_run_out_of_time.fetch_or(must_stop, Relaxed);
         must_stop
     }
@@ -86,7 +110,7 @@ impl Effort {
 
     /// A failure that was found at the end of the time still gets as long again for its report.
     fn is_report_overdue(&self) -> bool {
-        (self.time_limit.get()).is_some_and(|limit| self.began.elapsed() / 2 >= *limit)
+        self.has_used_time(2)
     }
 
     /// Prints a line that the user must see even if the test passes.
@@ -197,6 +221,18 @@ mod tests {
         assert!(!effort.has_searched_enough());
         effort.charge(STAGE_US + 1);
         assert!(effort.has_searched_enough());
+    }
+
+    #[test]
+    fn a_limit_on_cpu_time_ignores_real_time() {
+        let effort = Effort::new();
+        effort.limit_time(TimeLimit::Cpu(Duration::from_millis(1)));
+        assert!(!effort.must_stop_for_time() && !effort.has_run_out_of_time());
+        effort.count_cpu_time(1);
+        assert!(effort.must_stop_for_time() && effort.has_run_out_of_time());
+        assert!(!effort.limit_stage().is_reached());
+        effort.count_cpu_time(1);
+        assert!(effort.limit_stage().is_reached());
     }
 
     #[test]

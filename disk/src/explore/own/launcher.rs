@@ -159,6 +159,8 @@ pub struct Launched {
     pub blocked: Vec<String>,
     /// An estimate that is the same in each run.
     pub cost_us: u64,
+    /// What it has really used.
+    pub cpu_ms: u64,
     /// Each file operation and acknowledgement in words, with its thread and a hash of its data.
     pub calls: Vec<String>,
     #[serde(skip)]

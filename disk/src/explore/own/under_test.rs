@@ -139,6 +139,7 @@ impl<'a> StoreUnderTest<'a> {
         let mut ended = self.store.run(disk, fs, role, observer);
         self.effort
             .count_run(20 * (1 + disk.op_count() - ops_before) + ended.launched.cost_us);
+        self.effort.count_cpu_time(ended.launched.cpu_ms);
         if let Err(stop) = &mut ended.result {
             let is_known = self.filter.is_known(&stop.message);
             stop.is_suppressed = match self.suppressed {

@@ -101,9 +101,9 @@ impl ExploreThreads<'_> {
         self
     }
 
-    /// Ends the search after this much real time, and the result then says that it is incomplete. The
-    /// default is 90 seconds, times an [`ExploreThreads::effort`] above 1. With
-    /// [`ExploreThreads::schedules`] there is no limit by default.
+    /// Ends the search after this much real time, and the result then says that it is incomplete. By
+    /// default it ends so when the store's processes have used a minute of CPU time, times an
+    /// [`ExploreThreads::effort`] above 1. With [`ExploreThreads::schedules`] there is no default limit.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.options.time_limit = Some(limit);
         self

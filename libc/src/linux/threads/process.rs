@@ -14,7 +14,7 @@ use super::channel::{Channel, Frame, Message, Order, Sender, Stack};
 use super::remote::{RemoteFs, Request};
 use super::scheduler::Id;
 use super::stuck::{Halt, Waiter};
-use super::{baton, calls, watchdog};
+use super::{baton, calls, kernel, watchdog};
 use crate::linux::lock;
 
 /// That of a main thread.
@@ -185,6 +185,7 @@ fn end(error: Option<String>, is_inconsistent: bool, halt: Option<Halt>) -> ! {
         error,
         is_inconsistent,
         threads: table.threads(),
+        cpu_ms: kernel::cpu_time_ms(),
         has_read_date: calls::has_read_date(),
         ..table.scheduler.report()
     };

@@ -338,7 +338,7 @@ impl Frontier {
     /// The threads take turns, so that the long jobs of a worker do not crowd out a client's few places.
     fn queue_hold(&mut self, child: Child, point: &SwitchPoint, penalty: u64) {
         let has_fault = u64::from(!child.parent.faults.is_empty());
-        let repeats = self.count(&[Tier::Hold as u64, point.context, has_fault]);
+        let repeats = self.count(&[point.context, penalty, has_fault]);
         let class = repeats * holds::PENALTIES + penalty;
         let turn = self.count(&[Tier::Hold as u64, class, point.thread.into(), has_fault]);
         self.insert(Tier::Hold, class << 32 | turn, child);

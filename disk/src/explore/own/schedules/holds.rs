@@ -9,6 +9,8 @@ use crate::explore::own::launcher::{Access, SwitchPoint};
 
 /// The number of values of a `penalty`.
 pub(super) const PENALTIES: u64 = 8;
+/// Up to this many of a thread's points, two compare-and-swaps of one word count as a lock and its release.
+const SHORT_SPAN: usize = 32;
 
 /// One for each point, and 0 for the likeliest places of a bug.
 pub(super) fn penalties(points: &[SwitchPoint]) -> Vec<u64> {
@@ -33,15 +35,24 @@ pub(super) fn penalties(points: &[SwitchPoint]) -> Vec<u64> {
 }
 
 /// Whether the thread seems to hold a lock at each point: it is between a compare-and-swap and its own
-/// next change of that word.
+/// next change of that word. Counters and lists use that instruction too, so a very long span is no lock.
 fn lock_holding(points: &[SwitchPoint]) -> Vec<bool> {
+    let mut totals = BTreeMap::<u32, usize>::new();
+    let own_numbers = Vec::from_iter(points.iter().map(|point| {
+        let total = totals.entry(point.thread).or_default();
+        std::mem::replace(total, *total + 1)
+    }));
     let mut taken = BTreeMap::<(u32, u64), usize>::new();
     let mut changes = vec![0_i32; points.len()];
     for (at, point) in points.iter().enumerate() {
-        if !matches!(point.access, Access::Locks | Access::Writes) {
-            continue;
-        }
-        if let Some(start) = taken.remove(&(point.thread, point.address)) {
+        let span_max = match point.access {
+            Access::Locks => SHORT_SPAN,
+            Access::Writes => SHORT_SPAN.max(totals[&point.thread] / 2),
+            _ => continue,
+        };
+        let start = taken.remove(&(point.thread, point.address));
+        if let Some(start) = start.filter(|start| own_numbers[at] - own_numbers[*start] <= span_max)
+        {
             (changes[start], changes[at]) = (1, -1);
         } else if point.access == Access::Locks {
             taken.insert((point.thread, point.address), at);

@@ -22,6 +22,7 @@ use self::frontier::{Frontier, Trial};
 use self::scheduled::{Detail, ScheduledStore};
 use self::summary::Summary;
 use super::downtime::Downtimes;
+use super::effort::TimeLimit;
 use super::launcher::{Launcher, Timers};
 use super::position::Position;
 use super::process::ProcessRun;
@@ -40,8 +41,8 @@ use crate::rng::hash;
 const SEED: &str = "AFTERIMAGE_SEED";
 /// What an effort of 1 may cost, in the estimated microseconds of `Effort`.
 const BUDGET_US: f64 = 45e6;
-/// The real time after which a search with a budget ends, at an effort of up to 1.
-const TIME_LIMIT: Duration = Duration::from_secs(90);
+/// A search with a budget also ends when the store's processes have used this, at an effort of up to 1.
+const CPU_TIME_MAX: Duration = Duration::from_secs(60);
 /// The plain schedule gets this part of the budget first, so that a bug which needs no race is shown
 /// without one.
 const HEAD_START: f64 = 0.1;
@@ -66,10 +67,10 @@ pub struct ScheduleOptions {
 }
 
 impl ScheduleOptions {
-    fn time_limit(&self) -> Duration {
-        let scaled = Duration::try_from_secs_f64(TIME_LIMIT.as_secs_f64() * self.effort.max(1.0));
+    fn time_limit(&self) -> Option<TimeLimit> {
+        let scaled = Duration::try_from_secs_f64(CPU_TIME_MAX.as_secs_f64() * self.effort.max(1.0));
         let default = scaled.ok().filter(|_| self.schedules.is_none());
-        self.time_limit.or(default).unwrap_or(Duration::MAX)
+        (self.time_limit.map(TimeLimit::Real)).or(default.map(TimeLimit::Cpu))
     }
 }
 
@@ -115,7 +116,9 @@ pub fn explore_schedules(
         summary: Summary::default(),
     };
     search.under_test.begin_seeds_at(seed);
-    search.under_test.effort.limit_time(options.time_limit());
+    if let Some(limit) = options.time_limit() {
+        search.under_test.effort.limit_time(limit);
+    }
     let explored = if let Some(key) = position.requested_key() {
         search.replay(&key)
     } else {
