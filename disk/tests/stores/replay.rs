@@ -251,8 +251,11 @@ fn a_bug_of_one_crash_costs_no_more_at_depth_two() {
 
 #[test]
 fn sampled_crashes_give_the_same_with_any_number_of_jobs() {
-    let [one, three] =
-        [1, 3].map(|jobs| explore(Explore::new().seeds(300).jobs(jobs), Variant::NoRepair));
+    let [one, three] = [1, 3].map(|jobs| {
+        let run = || explore(Explore::new().seeds(300).jobs(jobs), Variant::NoRepair);
+        // A key names its exploration among those of a thread.
+        std::thread::scope(|scope| scope.spawn(run).join().unwrap())
+    });
     assert!(one.failure.is_some());
     assert_eq!(
         (one.counts, one.to_string()),
