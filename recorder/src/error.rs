@@ -35,6 +35,8 @@ pub fn succeeded(recording: &Recording) -> Result<(), TestError> {
             how += "; it runs in an empty directory of its own, and --copy puts your files there";
         }
         how.extend(terminal.map(|note| format!("; {note}")));
+        let home = Note::all_of(recording).find(|note| *note == Note::RealHome);
+        how.extend(home.map(|note| format!("; {note}")));
         return Err(TestError::Failed { program, how });
     }
     if is_idle(recording) {

@@ -104,7 +104,12 @@ fn what(struck: &Struck) -> String {
     let how = match (written, struck.target.effect) {
         (Some(bytes), _) => {
             let end = grouped(call.offset + bytes);
-            format!("is short: the disk is full at byte {end} of the file")
+            let supposed = if call.appends_within_block {
+                ", as if a block ended there"
+            } else {
+                ""
+            };
+            format!("is short: the disk is full at byte {end} of the file{supposed}")
         }
         (None, Effect::Full) => "fails with ENOSPC".to_owned(),
         (None, Effect::Eio) => "fails with EIO".to_owned(),
