@@ -32,6 +32,8 @@ const OPT_OUT: &str = "AFTERIMAGE_NO_NAMESPACES";
 pub struct Isolation {
     /// Each check gets a network of its own, with only a loopback interface.
     pub private_network: bool,
+    /// The files of a state are the home directory of its check.
+    pub(crate) has_home: bool,
 }
 
 /// The namespaces that jobs get.
@@ -107,7 +109,7 @@ impl Jobs {
             wants_network: isolation.private_network,
             is_in_process,
             has_tmpdir: tmpdir::is_recorded(recording),
-            has_home: crate::home::has_home(recording),
+            has_home: isolation.has_home,
             // In a user namespace, root would lose its rights to the files of other users.
             may_add_user: !rustix::process::geteuid().is_root() || recording.owners.is_empty(),
             has_absolute_links: path.as_ref().is_some_and(|dir| links_into(recording, dir)),

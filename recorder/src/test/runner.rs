@@ -10,6 +10,7 @@ use crate::check::{Check, LaterSaves};
 use crate::error::TestError;
 use crate::explore::search_from;
 use crate::faults::FaultSearch;
+use crate::home::has_home;
 use crate::recording::{BackedRecording, Recording};
 use crate::report::TestResult;
 use crate::resume::Resume;
@@ -85,14 +86,17 @@ impl<'a> Runner<'a> {
         on_progress: &(dyn Fn(Stage<'_>) + Sync),
     ) -> Result<(TestResult<'r>, Vec<Recording>), TestError> {
         let (test, explore) = (&self.test, &self.test.explore);
+        // A part of a recording has no notes, so each check is told what the whole one says.
+        let mut checking = test.checking.clone();
+        checking.isolation.has_home = has_home(recording);
         let faults = test.faults.as_ref();
-        let faults = faults.map(|it| FaultSearch::new(it, &test.program, explore, &test.checking));
+        let faults = faults.map(|it| FaultSearch::new(it, &test.program, explore, &checking));
         let first = faults.map_or_else(|| explore.clone(), |faults| faults.first_search());
         let go_on = |done: &Progress| {
             on_progress(Stage::Crashes(done));
             !self.stop.load(Ordering::Relaxed) && done.findings < explore.options.findings_max
         };
-        let mut result = search_from(recording, &first, &test.checking, &self.earlier, &go_on)?;
+        let mut result = search_from(recording, &first, &checking, &self.earlier, &go_on)?;
         let on_fault = &mut |tried, all| on_progress(Stage::Faults { tried, all });
         let runs = faults.map(|faults| faults.run(&mut result, self.stop, on_fault));
         Ok((result, runs.transpose()?.unwrap_or_default()))
