@@ -174,7 +174,7 @@ fn a_restart_that_only_differs_is_named_as_untested() {
         // The restart says that it saves nothing.
         (
             format!("[ ! -e t ] || exec echo busy; {}", saving("new")),
-            "full",
+            "full@write1",
         ),
         // Only a second run saves random data.
         (
