@@ -71,7 +71,9 @@ pub(super) fn text(under_test: &StoreUnderTest<'_>, series: &Series, replay: &Re
 }
 
 fn passes_evicted(under_test: &StoreUnderTest<'_>, series: &Series) -> bool {
-    Replay::with(under_test, series, PageCache::Evicted).passes()
+    let replay = Replay::with(under_test, series, PageCache::Evicted);
+    let mut stages = replay.stages.iter();
+    stages.all(|stage| stage.run.violation().is_none())
 }
 
 /// An operation with its number in the trace.
