@@ -119,3 +119,43 @@ impl Checker for DamageCauses {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::testing::op;
+
+    /// Whether this fault lets a member set the file aside as damaged.
+    fn explains_damage(kind: OpKind, name: &str, end: u64, fault: FaultKind) -> bool {
+        let path = format!("raft/{name}");
+        let mut faults = Faults::default();
+        faults.follow(&OpRecord {
+            len: end,
+            ..op(1, kind, &path, 0, OpOutcome::Injected(fault))
+        });
+        !faults.follow(&OpRecord {
+            to: Some(format!("raft/damaged-1-{name}")),
+            ..op(2, OpKind::Rename, &path, 0, OpOutcome::Ok)
+        })
+    }
+
+    #[test]
+    fn a_full_disk_damages_a_file_only_in_a_sync() {
+        let explains = |kind| explains_damage(kind, "log-1", 0, FaultKind::Enospc);
+        assert!(explains(OpKind::Sync) && explains(OpKind::SyncAll));
+        assert!(!explains(OpKind::Write) && !explains(OpKind::Create));
+        assert!(explains_damage(OpKind::Write, "log-1", 0, FaultKind::Eio));
+    }
+
+    #[test]
+    fn a_short_write_damages_a_file_only_inside_a_crc() {
+        let ends = |name| {
+            let explains = |end: &u64| explains_damage(OpKind::Write, name, *end, FaultKind::Short);
+            Vec::from_iter((496..=512).filter(explains))
+        };
+        assert_eq!(ends("log-1"), [501, 502, 503, 509, 510, 511]);
+        assert_eq!(ends("hardstate"), [509, 510, 511]);
+        let short_read = explains_damage(OpKind::Read, "log-1", 511, FaultKind::Short);
+        assert!(!short_read);
+    }
+}

@@ -266,6 +266,24 @@ fn an_ambiguous_tail_excuses_a_doubt_but_no_loss_beyond_it() {
 }
 
 #[test]
+fn an_ambiguous_tail_excuses_only_one_doubt() {
+    let doubt = Some(Doubt::Entries(at(4)));
+    let doubts_again = |segment| {
+        appended(&Observed::repairing())
+            .then(|it| it.durable(1, 3))
+            .is_told(1, RepairFact::HasAmbiguousTail("log-1"))
+            .starts(2)
+            .opens(doubt, in_term_1("1/1..3"))
+            .is_told(1, RepairFact::Doubts(None))
+            .is_told(1, RepairFact::HasAmbiguousTail(segment))
+            .starts(3)
+            .opens(doubt, in_term_1("1/1..3"))
+    };
+    doubts_again("log-4").passes();
+    doubts_again("log-1").breaks("doubt-explained");
+}
+
+#[test]
 fn an_accepted_loss_ends_a_doubt_but_keeps_the_earlier_entries() {
     let doubting = committed()
         .then(|it| it.rotten(1))

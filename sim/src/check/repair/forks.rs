@@ -302,6 +302,23 @@ mod tests {
     }
 
     #[test]
+    fn a_log_of_unknown_origin_may_contradict_any_but_its_own_prefix() {
+        let at = |term, index| (Position::new(Term(term), Index(index)), 0);
+        let forks = Forks {
+            parents: [
+                (at(1, 5), None),
+                (at(1, 6), Some(at(1, 5))),
+                (at(2, 6), None),
+            ]
+            .into(),
+            ..Forks::default()
+        };
+        assert!(!forks.may_contradict(at(1, 5), at(1, 6)));
+        assert!(!forks.may_contradict(at(1, 6), at(1, 5)));
+        assert!(forks.may_contradict(at(1, 6), at(2, 6)));
+    }
+
+    #[test]
     fn a_snapshot_is_of_its_senders_history() {
         for (sender, is_offence) in [(2, false), (3, true)] {
             let mut forks = Forks::default();
