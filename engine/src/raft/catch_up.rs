@@ -2,6 +2,7 @@
 //! after the snapshot were purged meanwhile, the member would need the next one, without an end.
 //! But a member that gets nowhere must not make the log grow without an end either.
 
+use crate::defensive::defensive;
 use crate::ids::Index;
 
 /// The election timeouts after which a member must have got further.
@@ -41,6 +42,10 @@ impl CatchUp {
     /// The member has the snapshot, and now gets entries.
     pub(super) fn replicates(&mut self, match_index: Index, last_index: Index, tick: u64) {
         let lag = last_index - match_index;
+        defensive!(
+            "catch-up-falls-behind",
+            self.lag.is_some_and(|least| lag > least)
+        );
         if self.lag.is_none_or(|least| lag < least) {
             (self.lag, self.advanced_tick) = (Some(lag), tick);
         }

@@ -400,7 +400,9 @@ impl Progress {
             // Up to `next_index`, the entries are on their way.
             let is_done =
                 !is_transfer && self.match_index >= recent_commit && self.next_index > last;
-            is_done || catch_up.is_hopeless(self.ticks, election_ticks)
+            let is_hopeless = catch_up.is_hopeless(self.ticks, election_ticks);
+            defensive!("catch-up-given-up", is_hopeless && !is_done);
+            is_done || is_hopeless
         });
     }
 

@@ -2,6 +2,7 @@
 //! have lost, and `raft/doubt.rs` says when it can.
 
 use super::{Context, Protocol};
+use crate::defensive::defensive;
 use crate::error::Result;
 use crate::ids::NodeId;
 use crate::repair::Position;
@@ -14,6 +15,7 @@ impl Protocol {
         };
         let restores_vote = session.recall == Recall::Lost;
         if let Some(last) = cx.raft.clearance(to, restores_vote, cx.log)? {
+            defensive!("clearance-restores-vote", restores_vote);
             let note = Note::Clearance {
                 last,
                 restores_vote,
@@ -31,6 +33,7 @@ impl Protocol {
         cx: &mut Context<'_>,
     ) {
         if cx.raft.take_clearance(from, last, restores_vote) {
+            defensive!("clearance-repeated", self.has_clearance);
             self.has_clearance = true;
             if restores_vote {
                 self.forgive(last, cx);

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::{Context, Protocol};
+use crate::defensive::defensive;
 use crate::ids::{NodeId, Term};
 use crate::raft::Raft;
 use crate::repair::holdings::{Salvage, known_upto};
@@ -38,6 +39,7 @@ impl Protocol {
         }
         self.gather.best = Some(best.end);
         let has_best = all[&own].end() == Some(best.end) && cx.raft.may_adopt(cx.log);
+        defensive!("loss-awaits-best-log", !has_best);
         if self.outrank(&all, cx.raft) && has_best && self.suits_all(&best, &all) {
             let term = cx.raft.term();
             cx.raft.give_up_doubt();
@@ -59,12 +61,14 @@ impl Protocol {
         if let Some(former) = raft.membership_if_undone()
             && rule!(UncommittedRemovalsAreAwaited)
         {
+            defensive!("loss-with-uncommitted-change");
             awaited.extend(former.voters.iter().chain(&former.learners));
         }
         for (id, peer) in &self.memory.peers {
             let had = peer.promised.index.max(peer.promised.committed);
             // A shorter log is the better one if it ends in a later term.
             let may_have_more = had > best.end.index || peer.promised.term > best.end.term;
+            defensive!("remembered-peer-may-have-more", may_have_more);
             awaited.extend((may_have_more || raft.has_configured_members()).then_some(*id));
         }
         awaited.retain(|id| *id != self.memory.id && !self.gather.holdings.contains_key(id));
@@ -76,6 +80,7 @@ impl Protocol {
     fn outrank(&mut self, all: &BTreeMap<NodeId, Holdings>, raft: &mut Raft) -> bool {
         // A joiner without a log does not know whom it has yet to hear.
         if raft.membership().voters.is_empty() {
+            defensive!("loss-at-joiner-without-log");
             return false;
         }
         let outranked = self.gather.outranked.get_or_insert_default();
@@ -97,7 +102,9 @@ impl Protocol {
             let promised = self.memory.peers.get(id).map(|peer| peer.promised);
             let committed = promised.unwrap_or(self.memory.promised).committed;
             let committed = held.position_at(committed.min(held.last_index));
-            held.end().is_some_and(|end| end <= best.end) && committed.is_none_or(|it| best.has(it))
+            let keeps_commit = committed.is_none_or(|entry| best.has(entry));
+            defensive!("best-log-contradicts-commit", !keeps_commit);
+            held.end().is_some_and(|end| end <= best.end) && keeps_commit
         })
     }
 }
