@@ -6,7 +6,7 @@ use afterimage_engine::NodeId;
 use super::near;
 use crate::model::{Action, Plan, Step, Target};
 use crate::plan::generate::DENSE;
-use crate::plan::{Heal, NodeKind, NodeSetup};
+use crate::plan::{Cluster, Heal, NodeKind, NodeSetup};
 use crate::rng::SimRng;
 
 /// A longer plan costs more than ten others. The scenarios with long runs draw such plans themselves.
@@ -32,6 +32,8 @@ pub(super) fn adopted(mut plan: Plan) -> Option<Plan> {
     if plan.cluster.heal == Heal::Nobody {
         plan.cluster.heal = Heal::All;
     }
+    // A shorter limit holds only for the plan's own timing, and the search adds faults to it.
+    plan.cluster.converge_ms = plan.cluster.converge_ms.max(Cluster::default().converge_ms);
     // As in any dense plan, the first step is sure to have an effect.
     let id = plan.steps.iter().map(|step| step.id).max().unwrap_or(0) + 1;
     let action = Action::Kill {
@@ -68,5 +70,14 @@ mod tests {
             assert_eq!(plan.to_string().parse(), Ok(plan));
         }
         assert_eq!(adopted(WORKLOADS[0].parse()), None);
+    }
+
+    #[test]
+    fn a_start_has_the_usual_time_to_converge_or_its_own_longer_one() {
+        for (own_ms, adopted_ms) in [(1000, 10_000), (30_000, 30_000)] {
+            let mut plan = STORIES[0].parse();
+            plan.cluster.converge_ms = own_ms;
+            assert_eq!(adopted(plan).unwrap().cluster.converge_ms, adopted_ms);
+        }
     }
 }
