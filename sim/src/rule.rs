@@ -109,6 +109,8 @@ rules! {
         "A member sends, appends, acknowledges and drops entries only as its log and its leader permit.",
     CommitEvidence = "commit-evidence" under StateMachineSafety, Cause:
         "A member treats an entry as committed only after a majority or a leader has told it so.",
+    SnapshotEvidence = "snapshot-evidence" under Converges, Cause:
+        "A leader sends a member no second snapshot while its log continues the first.",
     ReadEvidence = "read-evidence" under FreshReads, Cause:
         "A leader answers a read only after a majority has confirmed its term and its state is current.",
     RefusalEvidence = "refusal-evidence" under Linearizable, Cause:

@@ -10,6 +10,7 @@ mod reads;
 mod replication;
 #[cfg(test)]
 mod tests;
+mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +22,7 @@ use self::commands::Commands;
 use self::elections::Elections;
 use self::reads::Reads;
 use self::replication::Replication;
+use self::transfers::Transfers;
 use super::repair::RepairFact;
 use super::{Checked, Checker, ClusterModel, Exemption, Fact, NodeModel, Observation};
 use crate::model::{Finding, RuleId};
@@ -47,6 +49,7 @@ struct Process {
     term: Term,
     elections: Elections,
     replication: Replication,
+    transfers: Transfers,
     reads: Reads,
     commands: Commands,
 }
@@ -116,6 +119,7 @@ impl Evidence {
                     }
                     process.elections.event(event, cx)?;
                     process.replication.event(event, cx)?;
+                    process.transfers.event(event);
                     process.reads.event(event, cx);
                     process.commands.event(event);
                 }
@@ -146,6 +150,7 @@ impl Evidence {
                     if let Some(message) = envelope.message() {
                         process.elections.sends(message)?;
                         process.replication.sends(message, cx)?;
+                        process.transfers.sends(message)?;
                     }
                 }
                 Fact::Takes(envelope, number) => {
@@ -155,6 +160,9 @@ impl Evidence {
                     }
                     if let Some(message) = envelope.message() {
                         process.elections.takes(message);
+                        if message.term == cx.term {
+                            process.transfers.takes(message);
+                        }
                         if !matches!(message.body, Body::PreVote { .. }) {
                             process.reads.hears(message, number);
                         }

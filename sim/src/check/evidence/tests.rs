@@ -3,7 +3,7 @@
 use afterimage_engine::node::{Reply, Request, RequestKind};
 use afterimage_engine::raft::{Body, Message};
 use afterimage_engine::repair::{Doubt, Envelope};
-use afterimage_engine::{Entry, EntryKind, Index, NodeId, Role, Term};
+use afterimage_engine::{Entry, EntryKind, Event, Index, NodeId, Phase, Role, SnapshotMeta, Term};
 
 use super::Evidence;
 use crate::check::repair::RepairFact;
@@ -342,4 +342,49 @@ fn a_member_that_doubts_its_votes_confirms_no_read() {
     answers(&[doubts]).is_unfounded("no majority has confirmed");
     answers(&[accepted, doubts]).is_founded();
     answers(&[accepted, sound, doubts]).is_unfounded("no majority has confirmed");
+}
+
+#[test]
+fn a_second_snapshot_needs_a_purge_or_a_rejection() {
+    let piece = |last, offset| Body::Snapshot {
+        meta: SnapshotMeta {
+            last_index: Index(last),
+            last_term: Term(2),
+            membership: Default::default(),
+        },
+        offset,
+        data: Vec::new(),
+        done: false,
+    };
+    let purges = |run: &Run, first| {
+        let (first, segments) = (Index(first), 1);
+        run.then(|it| it.event(1, Event::Purged { first, segments }))
+    };
+    let sends_second = |run: &Run| {
+        run.sends(1, 3, 2, piece(3, 0))
+            .sends(1, 3, 2, piece(3, 100))
+    };
+    let sent = committed()
+        .then(|it| it.append(1, "2/2..3"))
+        .takes(1, 2, 2, accepted(3))
+        .then(|it| it.committed(1, 3, 2))
+        .sends(1, 3, 2, piece(1, 0));
+    let installed = sent.takes(1, 3, 2, accepted(1));
+    sends_second(&installed).is_unfounded("sends n3 a snapshot up to 3");
+    sends_second(&purges(&installed, 2)).is_unfounded("sends n3 a snapshot up to 3");
+
+    sends_second(&sent).is_founded();
+    sends_second(&purges(&installed, 3)).is_founded();
+    installed.sends(1, 3, 2, piece(3, 0)).is_founded();
+    installed.sends(1, 3, 2, piece(1, 100)).is_founded();
+    let cleans = installed.then(|it| it.event(1, Event::Begin(Phase::Clean)));
+    sends_second(&cleans).is_founded();
+    let cleaned = cleans.then(|it| it.event(1, Event::End(Phase::Clean)));
+    sends_second(&cleaned).is_unfounded("sends n3 a snapshot up to 3");
+    let rejection = Body::AppendRejected {
+        prev_index: Index(1),
+        hint_index: Index(0),
+        hint_term: Term(0),
+    };
+    sends_second(&installed.takes(1, 3, 2, rejection)).is_founded();
 }
