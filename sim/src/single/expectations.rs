@@ -167,8 +167,14 @@ impl Single {
 
     pub(super) fn expect_done(&mut self, task: Task, step: Step) {
         let Some(up) = &mut self.up else { return };
+        let may_lack_space = self.found_disk_full && self.attempt_may_fail;
+        if task == Task::Writer && step != Step::Ran {
+            // The next attempt begins. A running snapshot may have borrowed from the reserve.
+            let has_snapshot = up.driver.save.is_some() || up.driver.install.is_some();
+            self.attempt_may_fail = self.is_space_limited || has_snapshot;
+        }
         let problem = match (task, step) {
-            (Task::Writer, Step::Stalled) if !self.found_disk_full => Some(format!(
+            (Task::Writer, Step::Stalled) if !may_lack_space => Some(format!(
                 "{task:?} waits for space on a disk that is not full"
             )),
             (_, Step::Stalled) if !self.had_io_error => {
@@ -329,6 +335,12 @@ impl Single {
     pub(super) fn note_failure(&mut self, op: &OpRecord) {
         self.armed_enospc.count(op);
         self.found_disk_full |= op.outcome == OpOutcome::Injected(FaultKind::Enospc);
-        self.had_io_error |= matches!(op.outcome, OpOutcome::Injected(_));
+        if let OpOutcome::Injected(fault) = op.outcome {
+            self.had_io_error = true;
+            if fault != FaultKind::Short {
+                self.failed_ops += 1;
+                self.attempt_may_fail = true;
+            }
+        }
     }
 }

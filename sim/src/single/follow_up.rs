@@ -18,7 +18,7 @@ use super::tamper::Tampering;
 use super::trial::Trial;
 use crate::disk::{FailTrigger, Fates, FaultKind, OpKind, Pattern, SimFs};
 use crate::engine::DIR;
-use crate::engine::copies::names;
+use crate::engine::copies::{has_ambiguous_tail, names};
 use crate::engine::file_sizes::FileSizes;
 use crate::plan::NODE;
 
@@ -29,6 +29,7 @@ const STATE_BYTES: u64 = 64 << 10;
 const SEGMENT_BYTES: u64 = 2 << 10;
 /// This is also the most segments that stay unsynced.
 const OPEN_FILES: usize = 4;
+const CUTS_AFTER_SHORT_WRITE: u32 = 8;
 
 impl Trial<'_> {
     pub(super) fn follow_up_on_store(&mut self, store: Store) -> Audited {
@@ -44,9 +45,11 @@ impl Trial<'_> {
     }
 
     pub(super) fn follow_up_on_member(&mut self, store: Store) -> Audited {
-        let choice = self.rng.below(6);
-        if choice == 0 {
-            return self.lose_votes_while_running(store);
+        let choice = self.rng.below(7);
+        match choice {
+            0 => return self.lose_votes_while_running(store),
+            6 => return self.cut_after_short_write(store),
+            _ => {}
         }
         drop(store);
         match choice {
@@ -183,6 +186,36 @@ impl Trial<'_> {
             store.hard_state() == had && MemberStore(&store).doubt().is_none(),
             format_args!("a running member does not restore an overwritten {name}"),
         )
+    }
+
+    /// A power cut may keep the first part of a short write, lose its rest, and keep later appends.
+    /// Few random cuts choose just that, so this tries several.
+    fn cut_after_short_write(&mut self, store: Store) -> Audited {
+        enter_late_term(&store)?;
+        append(&store, 0)?;
+        let pattern = Pattern {
+            kind: Some(OpKind::Write),
+            name: "log-*".into(),
+        };
+        self.copy.arm_fail(FailTrigger {
+            pattern,
+            nth: 1,
+            fault: FaultKind::Short,
+        });
+        let short_bytes = *self.rng.pick(&[0, 0, 700]);
+        append_unsynced(&store, &[short_bytes, 700])?;
+        drop(store);
+        let written = self.copy.fork();
+        (0..CUTS_AFTER_SHORT_WRITE).try_for_each(|_| {
+            self.copy = written.fork();
+            self.copy
+                .power_cut_unreported(&Fates::Random(self.rng.next_u64()));
+            let doubt = MemberStore(&self.open(NODE)?.0).doubt();
+            demand(
+                doubt.is_none() || has_ambiguous_tail(&self.copy),
+                "a member takes a short write and a power cut for damage",
+            )
+        })
     }
 
     /// The oldest damaged files go first, in whatever order the directory lists them.

@@ -4,10 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use afterimage_engine::host::CountingEnv;
-use afterimage_engine::store::Store;
-use afterimage_engine::{Error, Host, Step};
+use afterimage_engine::store::{Install, Store};
+use afterimage_engine::{Error, Host, Index, Step, Term};
 
 use super::audit::{Audit, Audited, Mismatch};
+use super::data::{meta, snapshot};
+use super::open_store::OpenStore;
 use super::{Single, misuse, store_options};
 use crate::blame::Blame;
 use crate::check::DiskDamage;
@@ -96,9 +98,39 @@ impl Single {
         }
     }
 
+    /// Whether a save or an install of so many bytes never reaches its end.
+    pub(super) fn abandons(&self, bytes: u64) -> bool {
+        self.plan.node.host.abandons && !bytes.is_multiple_of(2)
+    }
+
+    /// Begins an install whose last piece never comes, so that all later steps run beside it.
+    pub(super) fn start_stalled_install(&mut self, last: Index, term: Term, bytes: u64) {
+        let host = self.plan.node.host;
+        let Some(up) = &mut self.up else { return };
+        let mut install = up.store().install(meta(last, term, host));
+        install.push(
+            0,
+            snapshot(last, term, bytes, host).0,
+            /* done */ false,
+        );
+        up.driver.install = Some(install);
+        let failed_ops = self.failed_ops;
+        let has_work = |up: &OpenStore| up.driver.install.as_ref().is_some_and(Install::has_work);
+        while self.up.as_ref().is_some_and(has_work) {
+            self.step(Task::Install);
+        }
+        let Some(up) = &mut self.up else { return };
+        // After a failure it may have borrowed from the reserve, and then the log has to wait for it.
+        let has_failed = self.failed_ops > failed_ops;
+        up.stalled_install = up.driver.install.take().filter(|_| !has_failed);
+        self.record(TraceEvent::Fault {
+            kind: super::ABANDONED,
+        });
+    }
+
     /// Runs a save or an install of so many bytes, or gives it up on the way.
     pub(super) fn run_snapshot(&mut self, task: Task, bytes: u64, background: bool) {
-        if !self.plan.node.host.abandons || bytes.is_multiple_of(2) {
+        if !self.abandons(bytes) {
             self.run_task(task, background);
             if task == Task::Install && !background {
                 self.expect_install_to_end();

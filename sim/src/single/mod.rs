@@ -115,10 +115,16 @@ struct Single {
     /// The disk has no pending writes: it is new, or the power was cut since the last open. Only
     /// then can an open that a power cut interrupts be compared with the real one.
     settled: bool,
-    /// An operation found the disk full since the last open. Only then may the writer stall.
+    /// An operation found the disk full since the last open.
     found_disk_full: bool,
     /// Like `found_disk_full`, but for any injected fault. Only then may any task stall.
     had_io_error: bool,
+    /// A step `full` is in force.
+    is_space_limited: bool,
+    /// The writer's present attempt may have met a full disk or a failure. Only then may it stall.
+    attempt_may_fail: bool,
+    /// The operations that an injected error has failed so far.
+    failed_ops: u64,
     armed_enospc: ArmedEnospc,
     checks_causes: bool,
     /// The host's choices within the current step. They do not depend on the other steps.
@@ -171,6 +177,9 @@ impl Single {
             settled: true,
             found_disk_full: false,
             had_io_error: false,
+            is_space_limited: false,
+            attempt_may_fail: false,
+            failed_ops: 0,
             armed_enospc: ArmedEnospc::default(),
             checks_causes: false,
             rng: SimRng::new(plan.seed, "host"),

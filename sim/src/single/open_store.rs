@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use afterimage_engine::fs::Fs;
-use afterimage_engine::store::{Store, Ticket};
+use afterimage_engine::store::{Install, Store, Ticket};
 use afterimage_engine::{Index, Result, Step};
 
 use super::audit::Readers;
@@ -33,6 +33,8 @@ pub(super) struct OpenStore {
     pub save_upto: Option<Index>,
     /// Whether the save fits into the space reserved for a full disk, so that it must succeed.
     pub save_fits_reserve: bool,
+    /// An install that waits for a piece that never comes.
+    pub stalled_install: Option<Install>,
     /// The index that the reader must return next.
     pub next_read: Index,
     /// Tasks that the plan left running. Each takes a step after every step of a later task.
@@ -58,6 +60,7 @@ impl OpenStore {
             last_synced: 0,
             save_upto: None,
             save_fits_reserve: false,
+            stalled_install: None,
             next_read: Index(0),
             background: BTreeSet::new(),
             applied: snapshot_index.max(commit_hint),
@@ -71,6 +74,12 @@ impl OpenStore {
     /// Whether the writer has work left. After it was run to the end, that means a full disk.
     pub fn is_stalled(&self) -> bool {
         self.driver.has_work(Task::Writer)
+    }
+
+    /// The saves and installs that have begun and not ended. Each has a temporary file.
+    pub fn unfinished_snapshots(&self) -> usize {
+        let installs = self.driver.install.iter().chain(&self.stalled_install);
+        installs.count() + usize::from(self.driver.save.is_some())
     }
 
     /// Does at most one file operation of a task.

@@ -52,10 +52,7 @@ impl Single {
                 term,
                 bytes,
                 background,
-            } => {
-                self.start_install(last, term, bytes)?;
-                self.run_snapshot(Task::Install, bytes, background);
-            }
+            } => self.install(last, term, bytes, background)?,
             StoreOp::Commit { upto } => self.commit(upto)?,
             StoreOp::Read { from, background } => {
                 self.start_read(from)?;
@@ -102,6 +99,8 @@ impl Single {
             }
             StoreOp::Full { bytes } => {
                 self.disk.limit_space(Some(bytes));
+                self.is_space_limited = true;
+                self.attempt_may_fail = true;
                 self.note_reserve();
             }
             StoreOp::Heal => {
@@ -177,6 +176,7 @@ impl Single {
 
     fn give_space(&mut self) {
         self.disk.limit_space(None);
+        self.is_space_limited = false;
         self.reserved = None;
     }
 
@@ -354,6 +354,18 @@ impl Single {
         self.committed = self.committed.max(upto);
         self.remember();
         self.run_to_end(Task::CommitHintWriter);
+        Ok(())
+    }
+
+    fn install(&mut self, last: Index, term: Term, bytes: u64, background: bool) -> StepResult {
+        // A new transfer replaces one that has stalled.
+        self.require_no_install()?.stalled_install = None;
+        if background && self.abandons(bytes) {
+            self.start_stalled_install(last, term, bytes);
+        } else {
+            self.start_install(last, term, bytes)?;
+            self.run_snapshot(Task::Install, bytes, background);
+        }
         Ok(())
     }
 

@@ -77,7 +77,7 @@ impl Single {
         let (driver, names) = (&self.up.as_ref()?.driver, names(&self.disk));
         let is_preparing = self.up.as_ref()?.background.contains(&Task::Preallocator);
         let segments = usize::from(is_preparing || driver.store.status().is_prepared);
-        let snapshots = usize::from(driver.save.is_some()) + usize::from(driver.install.is_some());
+        let snapshots = self.up.as_ref()?.unfinished_snapshots();
         [
             ("segment-", segments),
             ("snapshot-", snapshots),
@@ -124,10 +124,8 @@ impl Single {
             .filter(|(at, _)| **at <= status.last_index)
             .map(|(_, bytes)| bytes)
             .sum();
-        let tasks_with_a_file = [Task::Save, Task::Install, Task::Reader]
-            .into_iter()
-            .filter(|task| up.driver.has_work(*task));
-        let files_max = options.open_files.max(1) + OTHER_FILES + tasks_with_a_file.count();
+        let tasks_with_a_file = up.unfinished_snapshots() + usize::from(up.driver.reader.is_some());
+        let files_max = options.open_files.max(1) + OTHER_FILES + tasks_with_a_file;
         let problem = match task {
             Task::Writer
                 if unsynced > options.unsynced_bytes

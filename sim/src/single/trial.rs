@@ -211,8 +211,30 @@ impl Trial<'_> {
         )
     }
 
+    /// Whether an open of this disk fails for lack of space once the disk is full.
+    fn needs_space(&mut self, disk: &SimFs) -> bool {
+        let full = disk.fork();
+        // Otherwise the open would get the space of the deleted files that this process holds.
+        full.kill();
+        full.sync_all();
+        full.limit_space(Some(0));
+        let copy = std::mem::replace(&mut self.copy, full);
+        let fs = self.fs.take();
+        let needs_space = self.open(NODE).is_err_and(|error| error.is_no_space());
+        self.copy = copy;
+        self.fs = fs;
+        needs_space
+    }
+
     fn with_bad_file(&mut self, name: &str, way: Tampering, mirror: &Mirror) -> Audited {
         let before = self.copy.fork();
+        // A store that does not open can't free any space. Only a damaged segment needs a copy.
+        if way == Tampering::Flip && parse_segment_name(name).is_none() {
+            demand(
+                !self.needs_space(&before) || self.needs_space(&self.run.disk),
+                "only for that reason, the store does not open on a full disk",
+            )?;
+        }
         if self.run.ledger.is_some() && name == "member" && self.rng.below(2) == 0 {
             // The last process has met damage, so the open salvages the directory.
             self.copy

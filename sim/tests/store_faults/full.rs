@@ -9,6 +9,9 @@ use afterimage_engine::Step;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Options, Store, Writer};
 use afterimage_sim::disk::{CrashPoint, Fates, FaultKind};
+use afterimage_sim::plan::FullPlan;
+use afterimage_sim::run::{Detail, RunOptions};
+use afterimage_sim::runner::Runner;
 use afterimage_testing::{MORE_PIECES, StoreExt, meta};
 
 use crate::store_faults::rig::{Acked, Rig, check_works, drain, entry, save, submit, terms, write};
@@ -218,4 +221,36 @@ fn a_snapshot_that_is_given_up_returns_what_it_took_from_the_reserve() {
             break;
         }
     }
+}
+
+/// A plan also passes if a full disk fails its last open, so this looks for the step `check`.
+#[track_caller]
+fn assert_opens(plan: &str) {
+    let plan: FullPlan = plan.parse().unwrap();
+    let options = RunOptions::default().traced(Detail::Story);
+    let runner = Runner::new(None).for_plan(&plan);
+    let report = runner.run_with(&plan.base, options);
+    let trace = report.trace.unwrap();
+    assert_eq!(report.violation, None, "{trace}");
+    assert!(trace.contains("FAULT enospc"), "{trace}");
+    assert!(trace.contains("read back"), "{trace}");
+}
+
+#[test]
+fn a_member_with_a_bad_sector_in_its_own_file_opens_on_a_full_disk() {
+    assert_opens(
+        "plan 4\nscenario member-store\n\
+         s1 append 1/1:8\ns2 save upto=1\ns3 restart\ns4 rot file=member sector=1 bit=300\n\
+         s5 full bytes=0\ns6 cut keep=none\ns7 restart\ns8 check",
+    );
+}
+
+/// The copy needs the free space and also that of the prepared segment, which is freed late.
+#[test]
+fn the_second_attempt_to_copy_a_tail_gets_the_space_of_the_first() {
+    assert_opens(
+        "plan 4\nscenario store\ncluster segment_bytes=8192\nlimits free_bytes=1000\n\
+         s1 append 1/1:8\ns2 append 1/2:9000\ns3 prepare\ns4 kill\n\
+         s5 full bytes=4096\ns6 restart\ns7 check",
+    );
 }

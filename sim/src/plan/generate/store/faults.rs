@@ -88,7 +88,27 @@ impl StoreGenerator {
         self.go_on_after(op, effect);
     }
 
+    /// Begins an install whose last piece never comes. The steps after it run beside that install.
+    fn stall_install(&mut self) {
+        // The released `generate` drops the section `host`, so there this install ends. It then
+        // changes nothing that a later step relies on.
+        let Some((last, term)) = self.last_applied() else {
+            return;
+        };
+        let bytes = *self.rng.pick(&[1, 2501, 2501, 6001]);
+        self.push(StoreOp::Install {
+            last,
+            term,
+            bytes,
+            background: true,
+        });
+        self.push(StoreOp::Wait);
+    }
+
     fn abandon(&mut self) {
+        if self.rng.chance(ratio(1, 3)) {
+            return self.stall_install();
+        }
         let (op, effect) = if self.can_save() && self.rng.chance(ratio(1, 2)) {
             self.save()
         } else {
@@ -272,6 +292,10 @@ impl StoreGenerator {
     }
 
     fn full(&mut self) {
+        let has_install = self.host.abandons && self.rng.chance(ratio(3, 4));
+        if has_install {
+            self.stall_install();
+        }
         let bytes = *self.rng.pick(&[0, 512, 1024, 4096, 16_384]);
         self.push(StoreOp::Full { bytes });
         for _ in 0..self.rng.between(1, 4) {
@@ -283,7 +307,7 @@ impl StoreGenerator {
             }
             self.apply_uncertain(op, effect);
         }
-        if self.rng.chance(ratio(1, 2)) {
+        if has_install || self.rng.chance(ratio(1, 2)) {
             // The way out of a full disk: a snapshot, a purge, and then further entries.
             if let Some(upto) = self.apply_synced() {
                 self.push(StoreOp::Save {

@@ -369,6 +369,12 @@ impl StoreGenerator {
         (self.applied > 0).then_some(Index(self.applied))
     }
 
+    /// The newest applied entry whose term is known.
+    pub(super) fn last_applied(&self) -> Option<(Index, Term)> {
+        let (index, term) = self.terms.range(..=self.applied).next_back()?;
+        Some((Index(*index), Term(*term)))
+    }
+
     pub(super) fn can_save(&self) -> bool {
         self.last > self.applied && !self.terms.is_empty()
     }
