@@ -180,6 +180,14 @@ pub enum LaterRule {
     IntactFilesAreNotCalledDamaged,
     /// Damage to the log or the snapshot costs a member no vote.
     LostEntriesCostNoVote,
+    /// A short write is completed and synced also if it stops in its last sector.
+    LastSectorsAreCompleted,
+    /// An open repairs a bad slot in place if no new file fits.
+    BadSlotsNeedNoSpace,
+    /// A snapshot that has not borrowed from the reserve does not hold up the log.
+    OnlyBorrowersHoldUpTheLog,
+    /// A leader sends its first entry also if its snapshot no longer ends right before that entry.
+    LogsContinueOlderSnapshots,
 
     // --- the server's state machine
     /// A leader whose state machine or reads hang gives way.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::change::Refused;
 use super::core::{NotLeader, Raft, State};
 use super::handover::Handover;
+use super::history::History;
 use super::progress::{PeerProgress, Progress};
 use super::quorum;
 use super::reads::Reads;
@@ -215,7 +216,14 @@ impl Raft {
                 // empty if a test breaks this rule of `follower.rs`, or that bug would not show.
                 let with_entries = progress.has_room(self.config.inflight_max)
                     && (rule!(FollowersCommitWhatWasCompared) || !progress.is_probe());
-                match next_append(progress, with_entries, bytes_max, self.commit_index, &view)? {
+                match next_append(
+                    progress,
+                    with_entries,
+                    bytes_max,
+                    self.commit_index,
+                    &view,
+                    &self.history,
+                )? {
                     NextAppend::Ready(append) => send(append),
                     NextAppend::Unread => break,
                     // Send a snapshot instead. No append is due then, so the loop ends.
@@ -254,7 +262,9 @@ impl Raft {
         progress.accepted(match_index);
         // A snapshot transfer ends as soon as the leader's log reaches back to the member's last
         // entry, no matter how the member got there.
-        if progress.is_transfer() && view.term_if_kept(progress.match_index())?.is_some() {
+        if progress.is_transfer()
+            && prev_term(progress.match_index(), &view, &self.history)?.is_some()
+        {
             progress.replicate();
         } else if progress.transfer_is_superfluous() && rule!(OutdatedTransfersBeginAgain) {
             // The member has all that this snapshot covers, but the log was purged further since.
@@ -369,6 +379,14 @@ enum NextAppend {
     Purged,
 }
 
+/// The term that an `Append` of the entries after `prev` must name. `None` if they need a snapshot.
+fn prev_term(prev: Index, view: &View<'_>, history: &History) -> Result<Option<Term>> {
+    // The log knows the term before its first entry only while the snapshot ends there.
+    let precedes_log = prev.next() == view.first_index() && rule!(LogsContinueOlderSnapshots);
+    let remembered = || history.term_at(prev).filter(|_| precedes_log);
+    Ok(view.term_if_kept(prev)?.or_else(remembered))
+}
+
 /// Builds the next `Append`, and notes it as sent.
 fn next_append(
     progress: &mut Progress,
@@ -376,9 +394,10 @@ fn next_append(
     bytes_max: usize,
     commit: Index,
     view: &View<'_>,
+    history: &History,
 ) -> Result<NextAppend> {
     let next = progress.next_index();
-    let Some(prev_term) = view.term_if_kept(next.prev())? else {
+    let Some(prev_term) = prev_term(next.prev(), view, history)? else {
         return Ok(NextAppend::Purged);
     };
     let entries = if with_entries && next <= view.last_index() {
