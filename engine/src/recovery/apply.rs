@@ -111,11 +111,13 @@ async fn write_member(shared: &Shared) -> Result<()> {
         shared.with_member(|member| (member.file.clone(), member.saved.clone()));
     // The file must not name a segment, or be found without a hard state, that a crash can undo.
     shared.dir.sync().await?;
-    match file.write(&shared.dir, &memory).await {
-        Err(e) if e.is_no_space() && copy::make_room(shared) => {
-            file.write(&shared.dir, &memory).await?;
+    while let Err(e) = file.write(&shared.dir, &memory).await {
+        // A store that does not open can't free any space, so a damaged file may have to stay.
+        let tries_again = (e.is_no_space() && copy::make_room(shared))
+            || (new_file_does_not_fit(&e) && file.keep_damaged(&shared.dir).await?);
+        if !tries_again {
+            return Err(e);
         }
-        written => written?,
     }
     shared.with_member(|member| member.file = file);
     Ok(())
@@ -182,12 +184,7 @@ async fn recreate_if_it_fits(shared: &Shared, old: HardStateFile) -> Result<Hard
     loop {
         let tmp = shared.tmp_name(hard_state::NAME);
         match old.recreate(&shared.dir, &tmp).await {
-            Err(
-                e @ Error::Io {
-                    op: Op::Create | Op::Write,
-                    ..
-                },
-            ) if e.is_no_space() => {
+            Err(e) if new_file_does_not_fit(&e) && rule!(BadSlotsNeedNoSpace) => {
                 shared.state().garbage.names.push(tmp);
                 if !copy::make_room(shared) {
                     return Ok(old);
@@ -196,4 +193,16 @@ async fn recreate_if_it_fits(shared: &Shared, old: HardStateFile) -> Result<Hard
             result => return result,
         }
     }
+}
+
+/// Whether the disk was full before the new file could have replaced the old one.
+fn new_file_does_not_fit(error: &Error) -> bool {
+    let is_before_rename = matches!(
+        error,
+        Error::Io {
+            op: Op::Create | Op::Write,
+            ..
+        }
+    );
+    is_before_rename && error.is_no_space()
 }

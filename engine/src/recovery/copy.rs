@@ -75,6 +75,11 @@ pub(super) async fn make_durable(
     };
     let mut garbage = match copy(shared, log, from, copied_to, link).await {
         Err(e) if e.is_no_space() && make_room(shared) => {
+            // The file of the failed attempt has taken all the space that there was.
+            let unfinished = std::mem::take(&mut shared.state().garbage.names);
+            for name in unfinished {
+                shared.dir.unlink(&name).await?;
+            }
             copy(shared, log, from, copied_to, link).await?
         }
         copied => copied?,

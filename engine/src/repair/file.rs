@@ -18,6 +18,7 @@ use crate::ids::NodeId;
 use crate::raft::history::TermStart;
 
 pub(crate) const NAME: &str = "member";
+const TMP: &str = "member.tmp";
 /// An empty file. While it exists, the next open reads everything.
 pub(crate) const SUSPECT: &str = "suspect";
 /// The host has found its state wrong. While this file exists, an open takes the snapshot as damaged.
@@ -35,6 +36,8 @@ pub(crate) const TERMS_MAX: usize = ROOM_BYTES / size_of::<TermStart>();
 pub(crate) struct MemberFile {
     /// `None`: it is missing or has a bad sector, and must be created.
     file: Option<Handle>,
+    /// The file that was found, if it has a bad sector and the memory could still be read.
+    damaged: Option<Handle>,
     pub log_id: u64,
     sequence: u64,
 }
@@ -43,6 +46,7 @@ impl MemberFile {
     pub fn missing() -> Self {
         MemberFile {
             file: None,
+            damaged: None,
             log_id: 0,
             sequence: 0,
         }
@@ -81,9 +85,10 @@ impl MemberFile {
                 }
             }
         }
-        let file = sectors.iter().all(Option::is_some).then_some(file);
+        let is_intact = sectors.iter().all(Option::is_some);
         let found = MemberFile {
-            file,
+            damaged: (!is_intact && memory.is_some()).then(|| file.clone()),
+            file: is_intact.then_some(file),
             log_id,
             sequence,
         };
@@ -110,15 +115,26 @@ impl MemberFile {
             }
             return file.sync(SyncMode::Data).await;
         }
-        let tmp = format!("{NAME}.tmp");
-        dir.unlink(&tmp).await?;
-        let file = dir.create_new(&tmp).await?;
+        dir.unlink(TMP).await?;
+        let file = dir.create_new(TMP).await?;
         file.write_all(sectors.as_flattened(), 0).await?;
         file.sync(SyncMode::All).await?;
-        dir.rename(&tmp, NAME).await?;
+        dir.rename(TMP, NAME).await?;
         dir.sync().await?;
         self.file = Some(file.renamed(dir.join(NAME)));
+        self.damaged = None;
         Ok(())
+    }
+
+    /// Gives up replacing a damaged file, so that the next write repairs that file in place. Returns
+    /// whether there is such a file.
+    pub async fn keep_damaged(&mut self, dir: &Dir) -> Result<bool> {
+        let Some(damaged) = self.damaged.take() else {
+            return Ok(false);
+        };
+        dir.unlink(TMP).await?;
+        self.file = Some(damaged);
+        Ok(true)
     }
 
     fn sector(&self, body: &[u8]) -> Sector {
