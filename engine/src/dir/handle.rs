@@ -12,6 +12,7 @@ use crate::bytes::{SECTOR, VERSION};
 use crate::error::{Corruption, Error, Op, Result};
 use crate::fs::{Advice, File, SyncMode};
 use crate::job::yield_now;
+use crate::rule::rule;
 
 /// An open file, and its name for error messages.
 #[derive(Clone)]
@@ -141,7 +142,8 @@ impl Handle {
             let end = offset + done as u64;
             let missing = (end.next_multiple_of(SECTOR as u64) - end) as usize;
             let missing = missing.min(buf.len() - done);
-            if written > 0 && missing > 0 {
+            let is_last_sector = done + missing == buf.len();
+            if written > 0 && missing > 0 && (!is_last_sector || rule!(LastSectorsAreCompleted)) {
                 self.write_all(&buf[done..done + missing], end).await?;
                 self.sync(SyncMode::Data).await?;
                 done += missing;

@@ -200,6 +200,9 @@ async fn refill(shared: &Shared, size: u64) -> Result<()> {
         return Ok(());
     }
     let no_space = || shared.dir.no_space(NAME);
+    if !rule!(OnlyBorrowersHoldUpTheLog) && shared.state().space.unfinished_bytes > 0 {
+        return Err(no_space());
+    }
     let _claim = Claim::new(shared).ok_or_else(no_space)?;
     let (file, held) = {
         let reserve = &shared.state().reserve;

@@ -688,4 +688,20 @@ seeded_bugs! {
         breaks "doubt-explained" or "bad-file-reported",
         "a member with a damaged log also doubts its votes",
         cause: "votes";
+    "last-sector-left-short" in "member-store" by seed 1: Later(LaterRule::LastSectorsAreCompleted),
+        breaks "always-recoverable" or "set-aside-explained" or "doubt-explained",
+        "a short write that stops in its last sector is not synced, so a power cut can look like damage",
+        cause: "short";
+    "bad-slot-needs-space" in "store" by seed 22: Later(LaterRule::BadSlotsNeedNoSpace),
+        breaks "bad-file-reported",
+        "a store with a bad slot of its hard state does not open on a full disk",
+        cause: "hardstate";
+    "stalled-install-blocks-log" in "store" by seed 551: Later(LaterRule::OnlyBorrowersHoldUpTheLog),
+        breaks "store-obeys",
+        "after a full disk, the log waits for an install whose pieces never come",
+        cause: "append";
+    "second-snapshot-sent" in "dense" by seed 443: Later(LaterRule::LogsContinueOlderSnapshots),
+        breaks "snapshot-evidence",
+        "a member whose snapshot ends right before the leader's log gets another snapshot",
+        cause: "snapshot";
 }
