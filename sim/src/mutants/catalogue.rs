@@ -106,7 +106,7 @@ seeded_bugs! {
         "a record that is read again is believed without its CRC",
         source: "Protocol-Aware Recovery (FAST '18), table 1",
         cause: "read back";
-    "trust-corrupt-slot" in "store" by seed 468: Rule(Rule::SlotsAreChecked),
+    "trust-corrupt-slot" in "store" by seed 285: Rule(Rule::SlotsAreChecked),
         breaks "corruption-reported" or "bad-file-reported",
         "a slot of the hard state is believed although its CRC is wrong",
         source: "Protocol-Aware Recovery (FAST '18), 2.2",
@@ -121,7 +121,7 @@ seeded_bugs! {
         "a tail that may have been durable is cut, and the report does not say so",
         source: "Protocol-Aware Recovery (FAST '18), 3.3.3",
         cause: "torn tail";
-    "limit-before-durable" in "store" by seed 8: Rule(Rule::OpensSyncBeforeTheyRemove),
+    "limit-before-durable" in "store" by seed 216: Rule(Rule::OpensSyncBeforeTheyRemove),
         breaks "recovery-available" or "acked-durable" or "always-recoverable",
         "an open removes hidden segments while the name of what hides them is in the cache alone",
         source: "crash-model finding: kill, restart, power cut",
@@ -147,7 +147,7 @@ seeded_bugs! {
         "recovery checks the last segment alone, whatever is durable before it",
         source: "commitlog, nano-wal: an open that checks nothing; crash model, rule 2",
         cause: "up first";
-    "stall-holds-written" in "store" by seed 381: Rule(Rule::WrittenBatchesDoNotWaitForSpace),
+    "stall-holds-written" in "store" by seed 234: Rule(Rule::WrittenBatchesDoNotWaitForSpace),
         breaks "store-obeys",
         "earlier batches stay unsynced while a later one waits for space",
         source: "this engine: a roll on a full disk, for a batch behind unsynced ones",
@@ -183,7 +183,7 @@ seeded_bugs! {
         "the commit hint runs ahead of what is durable in the local log",
         source: "Raft, figure 2: a follower learns of commits before its own copy is durable",
         cause: "write commit";
-    "hole-after-failed-write" in "store" by seed 8: Rule(Rule::FailedWritesDoNotMoveTheEnd),
+    "hole-after-failed-write" in "store" by seed 46: Rule(Rule::FailedWritesDoNotMoveTheEnd),
         breaks "recovery-available" or "acked-durable" or "store-reads",
         "a write that found no space moves the end of the log all the same",
         source: "raft-engine #200, #245",
@@ -278,7 +278,7 @@ seeded_bugs! {
         source: "NATS #8101",
         rows: &[29],
         cause: "rename snapshot.tmp -> snapshot";
-    "install-keeps-old-log" in "store" by seed 12: Rule(Rule::InstallsKillOldSegments),
+    "install-keeps-old-log" in "store" by seed 15: Rule(Rule::InstallsKillOldSegments),
         breaks "no-resurrection",
         "a discarding install leaves the old log's segments alive",
         source: "dqlite-raft #373",
@@ -479,7 +479,7 @@ seeded_bugs! {
         "a member that lost its disk comes back under its old name, empty",
         source: "braft #292",
         cause: "up";
-    "cleaner-ignores-readers" in "store" by seed 14: Rule(Rule::ReadersHoldTheCleanerBack),
+    "cleaner-ignores-readers" in "store" by seed 21: Rule(Rule::ReadersHoldTheCleanerBack),
         breaks "store-obeys" or "store-reads",
         "the cleaner removes what an open reader has yet to read",
         source: "Camunda #4103",
@@ -668,7 +668,7 @@ seeded_bugs! {
         breaks "options-kept",
         "a replaced snapshot keeps its descriptor and its space until another file is unlinked",
         cause: "snapshot";
-    "unsynced-segment-closed" in "store" by seed 8: Later(LaterRule::UnsyncedSegmentsStayOpen),
+    "unsynced-segment-closed" in "store" by seed 13: Later(LaterRule::UnsyncedSegmentsStayOpen),
         breaks "acked-durable" or "always-recoverable" or "recovery-available",
         "a segment is closed before its sync, which then misses a write-back error",
         cause: "sync";
@@ -688,7 +688,7 @@ seeded_bugs! {
         breaks "doubt-explained" or "bad-file-reported",
         "a member with a damaged log also doubts its votes",
         cause: "votes";
-    "last-sector-left-short" in "member-store" by seed 1: Later(LaterRule::LastSectorsAreCompleted),
+    "last-sector-left-short" in "member-store" by seed 110: Later(LaterRule::LastSectorsAreCompleted),
         breaks "always-recoverable" or "set-aside-explained" or "doubt-explained",
         "a short write that stops in its last sector is not synced, so a power cut can look like damage",
         cause: "short";
@@ -696,7 +696,7 @@ seeded_bugs! {
         breaks "bad-file-reported",
         "a store with a bad slot of its hard state does not open on a full disk",
         cause: "hardstate";
-    "stalled-install-blocks-log" in "store" by seed 551: Later(LaterRule::OnlyBorrowersHoldUpTheLog),
+    "stalled-install-blocks-log" in "member-store" by seed 551: Later(LaterRule::OnlyBorrowersHoldUpTheLog),
         breaks "store-obeys",
         "after a full disk, the log waits for an install whose pieces never come",
         cause: "append";
