@@ -285,3 +285,26 @@ fn a_symbolic_link_is_durable_only_after_a_sync_of_its_directory() {
         assert_eq!(what.as_deref(), (!syncs).then_some("no link"));
     }
 }
+
+#[test]
+fn a_hole_that_a_map_punches_reaches_the_file_and_hides_no_store() {
+    let _mount = mount("/sim");
+    on(&SimFs::new(1), || {
+        let path = Path::new("/sim/a");
+        open(path, O_RDWR | O_CREAT)
+            .set_len(3 * PAGE as u64)
+            .unwrap();
+        let map = Map::shared(path);
+        let firsts = || Vec::from_iter(fs::read(path).unwrap().into_iter().step_by(PAGE));
+        // SAFETY: the page is mapped, and nothing refers to its bytes.
+        let advise = |page, advice| assert_eq!(unsafe { madvise(map.page(page), PAGE, advice) }, 0);
+        map.store(0, 1);
+        assert_eq!(firsts(), [1, 0, 0]);
+        advise(0, MADV_REMOVE);
+        map.store(1, 2);
+        assert_eq!(firsts(), [0, 2, 0]);
+        map.store(0, 3).store(1, 4);
+        advise(1, MADV_DONTNEED);
+        assert_eq!(firsts(), [3, 4, 0]);
+    });
+}
