@@ -226,14 +226,18 @@ impl Trial<'_> {
         needs_space
     }
 
+    /// A store that does not open can't free any space. Only a damaged segment needs a copy.
+    fn needs_no_more_space(&mut self, damaged: &SimFs) -> Audited {
+        demand(
+            !self.needs_space(damaged) || self.needs_space(&self.run.disk),
+            "only for that reason, the store does not open on a full disk",
+        )
+    }
+
     fn with_bad_file(&mut self, name: &str, way: Tampering, mirror: &Mirror) -> Audited {
         let before = self.copy.fork();
-        // A store that does not open can't free any space. Only a damaged segment needs a copy.
         if way == Tampering::Flip && parse_segment_name(name).is_none() {
-            demand(
-                !self.needs_space(&before) || self.needs_space(&self.run.disk),
-                "only for that reason, the store does not open on a full disk",
-            )?;
+            self.needs_no_more_space(&before)?;
         }
         if self.run.ledger.is_some() && name == "member" && self.rng.below(2) == 0 {
             // The last process has met damage, so the open salvages the directory.
