@@ -220,7 +220,8 @@ fn a_missing_sync_is_one_finding_for_each_call_site_at_the_users_line_or_the_lib
     shell.run_expecting("mkdir site-packages", 0);
     shell.script("site-packages/box.py", LIBRARY);
     shell.script("new/app.py", "import box\nbox.main()\n");
-    let python = "--observe 'cat size && head -c $(cat size) items' -- \
+    // The library also loses a later save, which would be one more finding at its append.
+    let python = "--observe 'cat size && head -c $(cat size) items' --no-later-saves -- \
                   env PYTHONPATH=$PWD/site-packages python3 -B";
     let own = |dir: &str| format!("{dir}new/app.py:2 in <module>, through ");
     let absolute = format!("{}/", shell.path().display());
