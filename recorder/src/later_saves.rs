@@ -56,6 +56,9 @@ enum Untested {
     Unlike,
 }
 
+/// Makes the reason from the names of the files that the program appends to.
+type UntestedLogs = fn(String) -> Untested;
+
 /// Why the test ends early.
 enum Stop {
     OutOfTime,
@@ -113,7 +116,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         let is_observed = checker.oracle.reference_state(0).is_some();
         let is_written =
             checking.comparison.is_none() && !matches!(explore.check, Check::Restart(_));
-        let (program, reason): (_, Option<fn(String) -> Untested>) = match &checking.later_saves {
+        let (program, reason): (_, Option<UntestedLogs>) = match &checking.later_saves {
             _ if is_written => (None, Some(Untested::WrittenCheck)),
             // The other checks say themselves that they test no data, or no appended file.
             _ if !is_observed => (None, None),
