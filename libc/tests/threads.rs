@@ -1,8 +1,10 @@
 //! `Mount::schedule_threads`.
 
 mod as_on_linux;
+mod clock;
 mod races;
 mod reports;
+mod workers;
 
 use std::hash::{BuildHasher, RandomState};
 use std::hint::{black_box, spin_loop};

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Condvar, Mutex, mpsc};
+use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -289,4 +289,109 @@ fn optimized_code_is_also_preempted_after_an_atomic() {
         });
     });
     assert_finds(&explored, &["between"]);
+}
+
+#[test]
+fn a_wait_with_a_timeout_is_woken_without_a_cause() {
+    // The timer is the only one, so it must not fire first.
+    let explored = by_default(|| {
+        let (lock, never) = (Mutex::new(()), Condvar::new());
+        let wait = || {
+            let (_guard, wait) = never
+                .wait_timeout(lock.lock().unwrap(), Duration::from_secs(9))
+                .unwrap();
+            assert!(wait.timed_out(), "too early");
+        };
+        both(|| (), wait);
+    });
+    assert_finds(&explored, &["too early", "a spurious wake-up", ">wake"]);
+}
+
+#[test]
+fn a_reader_is_held_back_while_a_job_passes_through_several_workers() {
+    let explored = by_default(|| {
+        let (version, rounds) = (AtomicU64::new(0), 6);
+        let (request, requests) = mpsc::channel();
+        let (answer, answers) = mpsc::channel();
+        let version = &version;
+        thread::scope(|scope| {
+            // Each wait of this thread would give the reader its turn again.
+            scope.spawn(move || {
+                for () in requests {
+                    version.fetch_add(1, SeqCst);
+                    thread::yield_now();
+                    answer.send(()).unwrap();
+                }
+            });
+            scope.spawn(move || {
+                for _ in 0..rounds {
+                    request.send(()).unwrap();
+                    answers.recv().unwrap();
+                }
+            });
+            let pinned = version.load(SeqCst);
+            assert!(version.load(SeqCst) < pinned + rounds, "collected");
+        });
+    });
+    assert_finds(&explored, &["collected", "is held back"]);
+    let key = explored.explored.failure.unwrap().crashes;
+    assert_eq!(key.matches('>').count(), 1, "{key}");
+}
+
+#[test]
+fn a_periodic_worker_that_counts_after_its_sync_is_found() {
+    let workload = |acks: &Acks<u8>| {
+        let shared = Arc::new((open_log()?, AtomicU64::new(0), AtomicU64::new(0)));
+        let of_worker = shared.clone();
+        thread::spawn(move || {
+            let (log, written, synced) = &*of_worker;
+            loop {
+                thread::sleep(Duration::from_millis(250));
+                if synced.load(SeqCst) < written.load(SeqCst) {
+                    log.sync_data().unwrap();
+                    synced.store(written.load(SeqCst), SeqCst);
+                }
+            }
+        });
+        let (log, written, synced) = &*shared;
+        for key in 1..=2 {
+            (&*log).write_all(&[key])?;
+            written.fetch_add(1, SeqCst);
+        }
+        if synced.load(SeqCst) < 2 {
+            log.sync_data()?;
+        }
+        acks.ack(2);
+        Ok(())
+    };
+    assert_finds(
+        &explore_with(Explore::new(), |it| it, workload),
+        &["2 is lost"],
+    );
+}
+
+#[test]
+fn two_plain_restarts_come_before_most_single_crashes() {
+    let mount = afterimage_libc::mount("/sim");
+    let explored = mount
+        .schedule_threads(Explore::new())
+        .effort(0.05)
+        .run_with_recovery(
+            |_, acks| {
+                (1..=30).try_for_each(|key| put(key, acks))?;
+                Ok(File::create("/sim/closed")
+                    .and_then(|_| open_log())
+                    .map(drop)?)
+            },
+            |_, acked, acks| {
+                // The mark of a clean close is never removed.
+                if fs::exists("/sim/closed")? {
+                    open_log()?.set_len(30)?;
+                }
+                super::require(acked).and_then(|()| put(40, acks))
+            },
+        );
+    assert_finds(&explored, &["40 is lost"]);
+    let checks = explored.explored.counts.recoveries;
+    assert!(checks < 30, "{checks}");
 }

@@ -6,13 +6,13 @@ use std::sync::mpsc;
 use std::time::{Duration, SystemTime};
 use std::{env, panic, thread};
 
-use afterimage_disk::explore::{Acks, Explore};
+use afterimage_disk::explore::{Acks, Explore, Outcome};
 
 use super::{assert_finds, assert_says, both, explore, explore_after, explore_with};
 use crate::stores::{group_commit, open_log, put, require};
 
 /// What the present test prints in a child process with this variable.
-fn printed_with(name: &str, value: &str) -> String {
+pub fn printed_with(name: &str, value: &str) -> String {
     let mut command = Command::new(env::current_exe().unwrap());
     command.args(["--exact", thread::current().name().unwrap(), "--nocapture"]);
     String::from_utf8(
@@ -162,4 +162,62 @@ fn a_race_in_a_recovery_is_found_and_replayed() {
         &explored.explored.failure.unwrap().crashes,
     );
     assert!(printed.contains("one is lost"), "{printed}");
+}
+
+#[test]
+fn the_key_of_a_later_exploration_replays() {
+    explore(2, |acks| put(1, acks)).assert();
+    let explored = explore(16, |acks| group_commit(true, acks));
+    if env::var_os("IS_CHILD").is_some() {
+        return print!("replayed: {explored}");
+    }
+    let failure = explored.explored.failure.unwrap();
+    let printed = printed_with("AFTERIMAGE_REPLAY", &failure.crashes);
+    let expected = format!("replayed: {}\n{}", failure.what, failure.trace);
+    assert!(printed.contains(&expected), "{printed}");
+}
+
+/// Without a switch it ends well. Most switches show its first bug, and those within `add` the second.
+fn has_two_races(acks: &Acks<u8>) -> Outcome {
+    let (count, is_late) = (AtomicU64::new(0), AtomicU64::new(0));
+    put(1, acks)?;
+    let add = || count.store(count.load(SeqCst) + 1, SeqCst);
+    let own = || {
+        open_log().unwrap();
+        is_late.store(count.load(SeqCst), SeqCst);
+        add();
+    };
+    both(own, add);
+    match (is_late.into_inner(), count.into_inner()) {
+        (1, _) => Err("overtaken".into()),
+        (_, 1) => Err("an update is lost".into()),
+        _ => Ok(()),
+    }
+}
+
+#[test]
+fn a_known_failure_does_not_hide_the_next() {
+    let knowing = |texts| {
+        explore_with(
+            Explore::new().known(texts),
+            |it| it.effort(0.1),
+            has_two_races,
+        )
+    };
+    assert_finds(&knowing(&[]), &["overtaken"]);
+    assert_finds(&knowing(&["overtaken"]), &["an update is lost"]);
+    let both_known = knowing(&["overtaken", "update is lost"]);
+    assert_says(&both_known, &["ONLY KNOWN FAILURES FOUND"]);
+}
+
+#[test]
+fn a_search_that_a_limit_ends_can_be_refused() {
+    let demanding = Explore::new().require_complete(true);
+    let workload = |acks: &Acks<u8>| group_commit(false, acks);
+    let few = explore_with(demanding, |it| it.schedules(2), workload);
+    assert_finds(&few, &["INCOMPLETE", "some schedules"]);
+    let hasty = explore_with(demanding, |it| it.time_limit(Duration::ZERO), workload);
+    assert_finds(&hasty, &["INCOMPLETE", "`time_limit` was reached"]);
+    assert_eq!(hasty.schedules, 1);
+    explore_with(demanding, |it| it, |acks| put(1, acks)).assert();
 }

@@ -36,7 +36,6 @@ const FAULTS: [&str; 5] = [
 ];
 
 pub(super) const RECOVERY_USES_DISK: &str = "a file operation after a crash";
-pub(super) const RECOVERY_HAS_THREADS: &str = "a second thread after a crash";
 
 // Each option has a limit, which is listed whenever it is on. `Explored` can't get more fields, so
 // that is also how its text tells which options were on.
@@ -52,7 +51,19 @@ pub(super) const LATER_ACKS: &str = "acknowledgements after the first: the check
                                      all that was written since is lost";
 pub(super) const ALL_ACKS: &str = "acknowledgements: the check passes on an empty disk";
 const OTHER_ERRORS: &str = "wrong answers after a fault, unless they are `Inconsistent`";
-const INCOMPLETE: [&str; 4] = [REAL_READS, ALL_ACKS, LATER_ACKS, CAPPED];
+pub(super) const KNOWN_FAILURES: &str = "what follows a known failure";
+pub(super) const REST_OF_WORKLOAD: &str = "the rest of the workload, which has a known failure";
+pub(super) const OUT_OF_TIME: &str = "the rest of the search, because `time_limit` was reached";
+const INCOMPLETE: [&str; 6] = [
+    REAL_READS,
+    ALL_ACKS,
+    LATER_ACKS,
+    CAPPED,
+    REST_OF_WORKLOAD,
+    OUT_OF_TIME,
+];
+/// The summary of the schedules has a line for it.
+pub(super) const SOME_SCHEDULES: &str = "some schedules with at most 1 preemption";
 
 pub(super) const SOME_FAULTS: &str = "some I/O faults";
 pub(super) const SOME_PLAIN_CRASHES: &str = "some crashes of the first schedule";
@@ -90,7 +101,7 @@ pub(super) fn seen_in(explore: &Explore, role: Role, run: &ProcessRun) -> Seen {
             _ => None,
         });
     }
-    let is_excused = run.violation().is_none();
+    let is_excused = run.failure().is_none();
     let stop = run.stop.as_ref().filter(|_| is_excused);
     // An error without this word of the disk's may be the store's own, or a finding of the check.
     let is_other = stop.is_some_and(|stop| !stop.message.to_lowercase().contains("injected"));
@@ -120,6 +131,14 @@ pub(super) fn not_covered(explore: &Explore, seen: &Seen) -> Vec<&'static str> {
     items
 }
 
+/// Those of the items that make a search incomplete.
+pub(super) fn omissions(not_covered: &[&'static str]) -> Vec<&'static str> {
+    let is_omission = |item: &&str| {
+        INCOMPLETE.contains(item) || OVER_BUDGET.contains(item) || *item == SOME_SCHEDULES
+    };
+    not_covered.iter().copied().filter(is_omission).collect()
+}
+
 /// Writes the lines of a pass that follow its counts.
 pub(super) fn write(f: &mut fmt::Formatter<'_>, not_covered: &[&'static str]) -> fmt::Result {
     let (mut tried, mut not_tried) = (Vec::<&str>::new(), Vec::new());
@@ -143,7 +162,15 @@ pub(super) fn write(f: &mut fmt::Formatter<'_>, not_covered: &[&'static str]) ->
     let (incomplete, mut absent): (Vec<&str>, Vec<&str>) = not_covered
         .iter()
         .partition(|item| INCOMPLETE.contains(item));
-    absent.retain(|item| !not_tried.contains(item));
+    absent.retain(|item| {
+        !not_tried.contains(item) && ![SOME_SCHEDULES, KNOWN_FAILURES].contains(item)
+    });
+    if not_covered.contains(&KNOWN_FAILURES) {
+        write!(
+            f,
+            "\nONLY KNOWN FAILURES FOUND; not tried: {KNOWN_FAILURES}"
+        )?;
+    }
     let over_budget = Vec::from_iter(absent.extract_if(.., |item| OVER_BUDGET.contains(item)));
     let lines = [
         ("also tried", tried.join(", ")),
@@ -151,7 +178,11 @@ pub(super) fn write(f: &mut fmt::Formatter<'_>, not_covered: &[&'static str]) ->
         ("not tried", not_tried.join("; ")),
         ("INCOMPLETE, not tried", incomplete.join("; ")),
         (
-            "INCOMPLETE, left out for lack of `effort`",
+            if not_covered.contains(&OUT_OF_TIME) {
+                "INCOMPLETE, left out for lack of time"
+            } else {
+                "INCOMPLETE, left out for lack of `effort`"
+            },
             over_budget.join("; "),
         ),
     ];

@@ -2,7 +2,7 @@
 //! from what the store does, and not measured, so that a limit on it gives the same result everywhere.
 
 use std::io::{self, Write};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -27,6 +27,18 @@ pub(super) struct Effort {
     /// What had been spent when the first failure was found.
     failed_at_us: OnceLock<u64>,
     unprinted_failure: Mutex<Option<String>>,
+    time_limit: OnceLock<TimeLimit>,
+    /// What the store's own processes have really used.
+    cpu_ms: AtomicU64,
+    has_run_out_of_time: AtomicBool,
+}
+
+/// The estimate misses what a store computes between its calls, so a search is bounded by time too.
+#[derive(Clone, Copy)]
+pub(super) enum TimeLimit {
+    Real(Duration),
+    /// That of the store's processes. A busy machine does not reach it sooner.
+    Cpu(Duration),
 }
 
 pub(super) struct Limit<'a> {
@@ -36,7 +48,7 @@ pub(super) struct Limit<'a> {
 
 impl Limit<'_> {
     pub fn is_reached(&self) -> bool {
-        self.effort.spent_us() > self.until_us
+        self.effort.spent_us() > self.until_us || self.effort.is_report_overdue()
     }
 }
 
@@ -47,7 +59,10 @@ fn print_now(line: Option<String>) {
 }
 
 impl Effort {
-    #[allow(clippy::disallowed_methods, reason = "no result depends on it")]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "a result that depends on it says so"
+    )]
     pub fn new() -> Self {
         Effort {
             // The test harness names each thread after its test.
@@ -57,7 +72,50 @@ impl Effort {
             spent_us: AtomicU64::new(0),
             failed_at_us: OnceLock::new(),
             unprinted_failure: Mutex::default(),
+            time_limit: OnceLock::new(),
+            cpu_ms: AtomicU64::new(0),
+            has_run_out_of_time: AtomicBool::new(false),
         }
+    }
+
+    pub fn limit_time(&self, limit: TimeLimit) {
+        self.time_limit.get_or_init(|| limit);
+    }
+
+    pub fn count_cpu_time(&self, ms: u64) {
+        self.cpu_ms.fetch_add(ms, Relaxed);
+    }
+
+    /// Whether this many times the limit have passed.
+    fn has_used_time(&self, limits: u32) -> bool {
+        match self.time_limit.get() {
+            None => false,
+            Some(TimeLimit::Real(limit)) => self.began.elapsed() / limits >= *limit,
+            Some(TimeLimit::Cpu(limit)) => {
+                Duration::from_millis(self.cpu_ms.load(Relaxed)) / limits >= *limit
+            }
+        }
+    }
+
+    /// Whether a search that has work left must end. The result then says so.
+    pub fn must_stop_for_time(&self) -> bool {
+        let must_stop = !self.has_failed() && self.has_used_time(1);
+        self.has_run_out_of_time.fetch_or(must_stop, Relaxed);
+        must_stop
+    }
+
+    pub fn has_run_out_of_time(&self) -> bool {
+        self.has_run_out_of_time.load(Relaxed)
+    }
+
+    /// A failure that was found at the end of the time still gets as long again for its report.
+    fn is_report_overdue(&self) -> bool {
+        self.has_used_time(2)
+    }
+
+    /// Prints a line that the user must see even if the test passes.
+    pub fn tell(&self, line: &str) {
+        print_now(Some(format!("{}: {line}\n", self.test)));
     }
 
     pub fn count_run(&self, cost_us: u64) {
@@ -90,7 +148,8 @@ impl Effort {
 
     /// Whether the search for a simpler failure than the first one must end.
     pub fn has_searched_enough(&self) -> bool {
-        (self.failed_at_us.get()).is_some_and(|at_us| self.spent_us() > at_us + STAGE_US)
+        (self.failed_at_us.get())
+            .is_some_and(|at_us| self.spent_us() > at_us + STAGE_US || self.is_report_overdue())
     }
 
     pub fn has_failed(&self) -> bool {
@@ -162,6 +221,18 @@ mod tests {
         assert!(!effort.has_searched_enough());
         effort.charge(STAGE_US + 1);
         assert!(effort.has_searched_enough());
+    }
+
+    #[test]
+    fn a_limit_on_cpu_time_ignores_real_time() {
+        let effort = Effort::new();
+        effort.limit_time(TimeLimit::Cpu(Duration::from_millis(1)));
+        assert!(!effort.must_stop_for_time() && !effort.has_run_out_of_time());
+        effort.count_cpu_time(1);
+        assert!(effort.must_stop_for_time() && effort.has_run_out_of_time());
+        assert!(!effort.limit_stage().is_reached());
+        effort.count_cpu_time(1);
+        assert!(effort.limit_stage().is_reached());
     }
 
     #[test]

@@ -44,10 +44,12 @@ pub(super) fn explain(under_test: &StoreUnderTest<'_>, series: Series) -> (Serie
     } else if series.has_faults() {
         (None, fault_report::text(under_test, &series, &replay))
     } else {
-        match Recorded::of(under_test, &series, &replay) {
-            Some(recorded) => recorded.explain(under_test, &series),
-            None => (None, unexplained(under_test, &series)),
-        }
+        let explain = |under_test: &StoreUnderTest<'_>| {
+            Recorded::of(under_test, &series, &replay)?.explain(under_test, &series)
+        };
+        // The first search names all causes, but other failures may hide the chosen one from it.
+        let explained = explain(&under_test.for_any_failure()).or_else(|| explain(under_test));
+        explained.unwrap_or_else(|| (None, unexplained(under_test, &series)))
     };
     (explained.0.unwrap_or(series), explained.1)
 }
@@ -65,7 +67,7 @@ fn unexplained(under_test: &StoreUnderTest<'_>, series: &Series) -> String {
                 .collect();
         }
     }
-    if zeroed != *series && Replay::of(under_test, &zeroed).violation.is_none() {
+    if zeroed != *series && Replay::of(under_test, &zeroed).passes() {
         text += &format!(
             " It takes a filesystem that shows the bytes of deleted or truncated files in new blocks \
              (`garbage` in the trace): without that, the same crashes pass. See {}.",
@@ -103,7 +105,7 @@ impl<'a> Recorded<'a> {
             || under_test.effort.runs_per_stage()
                 < CHECKS_PER_POINT * replay.stages[earlier.len()].run.points.len() as u64;
         let mut recording = Recording::starting_on(&replay.stages[first].disk);
-        let mut acked = vec![replay.stages[first].run.acked(0)];
+        let mut acked = vec![replay.stages[first].role.acked()];
         let (mut numbers, mut starts, mut last) = (Vec::new(), Vec::new(), None);
         for index in first..series.crashes.len() {
             let Stage { disk, role, .. } = &replay.stages[index];
@@ -112,6 +114,12 @@ impl<'a> Recorded<'a> {
             let stage = Stage::new(disk.clone(), *role, run, crash);
             starts.push(numbers.len());
             numbers.extend(numbers_of(&stage));
+            let until_ack = stage
+                .run
+                .acks
+                .first()
+                .map_or(usize::MAX, |ack| ack.ops_before);
+            acked.last_mut()?.age_ns = stage.run.launched.age_ns(until_ack);
             acked.extend(stage.run.acks[..stage.acks].iter().map(|ack| ack.acked));
             let events = recording.events.get(..numbers.len())?.iter();
             let are_acks = events.map(|event| event.op.is_print());
@@ -138,11 +146,12 @@ impl<'a> Recorded<'a> {
         self.starts[self.starts.len() - 1]
     }
 
+    /// `None` if it explains only other failures than the chosen one.
     fn explain(
         &self,
         under_test: &StoreUnderTest<'_>,
         series: &Series,
-    ) -> (Option<Series>, String) {
+    ) -> Option<(Option<Series>, String)> {
         let explore = &under_test.explore;
         let sampled_from = self.numbers.len().saturating_sub(SAMPLED_EVENTS);
         let options = Options {
@@ -164,7 +173,7 @@ impl<'a> Recorded<'a> {
         };
         let mut outcome = explain::search_recording(&self.recording, options, self);
         if let Some(error @ SearchError::Play(_)) = &outcome.error {
-            return (None, format!("no explanation: {error}\n"));
+            return Some((None, format!("no explanation: {error}\n")));
         }
         let fixes = Fixes::verify(&self.recording, options, self, &mut outcome);
         let findings = &outcome.explained.findings;
@@ -181,10 +190,13 @@ impl<'a> Recorded<'a> {
                 (!finding.unexplained).then_some((diagnostic, series, replay.key))
             });
         let mut all = Vec::from_iter(replayed);
-        all.sort_by_key(|(diagnostic, ..)| diagnostic.rank);
+        let is_chosen = |diagnostic: &Diagnostic| under_test.filter.is_chosen(&diagnostic.message);
+        all.sort_by_key(|(diagnostic, ..)| (!is_chosen(diagnostic), diagnostic.rank));
         match all.first() {
-            Some((_, first, _)) => (Some(first.clone()), text(&all)),
-            None => (None, unexplained(under_test, series)),
+            Some((diagnostic, first, _)) => {
+                is_chosen(diagnostic).then(|| (Some(first.clone()), text(&all)))
+            }
+            None => Some((None, unexplained(under_test, series))),
         }
     }
 
@@ -288,12 +300,12 @@ fn paragraph(text: &str) -> String {
 
 impl StateChecker for Recorded<'_> {
     fn check(&self, request: &CheckRequest<'_>) -> Result<Verdict, CheckError> {
-        Ok(process::check(
-            self.under_test,
-            request.disk,
-            self.acked[request.acknowledged],
-        )
-        .into())
+        let acked = self.acked[request.acknowledged];
+        let result = match process::check(self.under_test, request.disk, acked) {
+            Err(stop) if !stop.is_suppressed => Err(stop.message),
+            _ => Ok(()),
+        };
+        Ok(result.into())
     }
 
     fn go_on(&self, progress: &Progress) -> bool {

@@ -47,9 +47,14 @@ impl fmt::Display for Explored {
             0 => "random crash",
             _ => "crash",
         };
+        let verdict = if self.not_covered.contains(&coverage::KNOWN_FAILURES) {
+            "no new failure"
+        } else {
+            "consistent"
+        };
         write!(
             f,
-            "consistent after {} at {}: {}",
+            "{verdict} after {} at {}: {}",
             plural(self.counts.states, crash).replace("crashs", "crashes"),
             plural(self.counts.crash_points, "crash point"),
             plural(self.counts.recoveries, "check"),

@@ -71,9 +71,7 @@ pub(super) fn text(under_test: &StoreUnderTest<'_>, series: &Series, replay: &Re
 }
 
 fn passes_evicted(under_test: &StoreUnderTest<'_>, series: &Series) -> bool {
-    let replay = Replay::with(under_test, series, PageCache::Evicted);
-    let mut stages = replay.stages.iter();
-    stages.all(|stage| stage.run.violation().is_none())
+    Replay::with(under_test, series, PageCache::Evicted).passes()
 }
 
 /// An operation with its number in the trace.

@@ -1,6 +1,7 @@
 //! What an exploration needs of `afterimage-libc` to run each process of a store as a real one, with
 //! scheduled threads.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,7 @@ pub trait Launcher: Sync {
 }
 
 /// All that decides what a process does, besides its disk.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Launch {
     /// `None` for the workload.
     pub acked: Option<Vec<EncodedAck>>,
@@ -32,7 +33,7 @@ pub struct Launch {
     /// For its random numbers.
     pub seed: u64,
     /// For how long its machine has existed.
-    pub age_s: u64,
+    pub age_ns: u64,
     pub timers: Timers,
     pub has_symlinks: bool,
     /// These ask for more reports, and do not change what it does.
@@ -46,7 +47,7 @@ pub struct Launch {
 pub struct Timers {
     /// A thread that can run is kept waiting for at most this long.
     pub stall_ns_max: u64,
-    /// The other threads may go on for this long after the workload has returned.
+    /// The other threads may go on for this long after a closure has returned.
     pub linger_ns: u64,
 }
 
@@ -76,6 +77,8 @@ impl fmt::Debug for EncodedAck {
 pub enum Report {
     Turn(Caller, Deed),
     Ack(EncodedAck),
+    /// The age of its machine at the next file operation or acknowledgement.
+    Age(u64),
 }
 
 /// Why a trace names a thread. Threads count from 1.
@@ -92,6 +95,8 @@ pub enum Deed {
         to: Option<u32>,
         ns: u64,
     },
+    /// The other threads go on, and no timer is due yet.
+    IsHeldBack,
     GoesOn,
     WakesSpuriously,
     Lingers,
@@ -111,9 +116,10 @@ impl Deed {
                 "a stall of {:.1?} lets the timer of thread {to} fire",
                 Duration::from_nanos(ns)
             ),
+            Deed::IsHeldBack => "is held back, while the other threads go on".to_owned(),
             Deed::GoesOn => "goes on, although its turn is over".to_owned(),
             Deed::WakesSpuriously => "a spurious wake-up ends its wait".to_owned(),
-            Deed::Lingers => "the workload returns, and its threads and timers linger".to_owned(),
+            Deed::Lingers => "the closure returns, and its threads and timers linger".to_owned(),
         })
     }
 }
@@ -142,10 +148,19 @@ pub struct Launched {
     pub is_inconsistent: bool,
     pub caught_panic: Option<String>,
     pub threads: Vec<ThreadReport>,
-    /// The age of its machine at its end.
-    pub age_s: u64,
+    /// The age of its machine, by the number of file operations that it had made.
+    #[serde(skip)]
+    pub ages_ns: BTreeMap<usize, u64>,
+    /// For how long its machine was down before it. `None` for the workload.
+    #[serde(skip)]
+    pub downtime_ns: Option<u64>,
+    pub has_read_date: bool,
+    /// The threads that still waited for a lock or for room in a channel at its end.
+    pub blocked: Vec<String>,
     /// An estimate that is the same in each run.
     pub cost_us: u64,
+    /// What it has really used.
+    pub cpu_ms: u64,
     /// Each file operation and acknowledgement in words, with its thread and a hash of its data.
     pub calls: Vec<String>,
     #[serde(skip)]
@@ -156,6 +171,10 @@ pub struct Launched {
     pub has_cut_linger: bool,
     /// The longest timer of a worker, if no stall reaches it.
     pub long_timer_ns: Option<u64>,
+    /// A thread has started a timer that a stall reaches.
+    pub has_short_timer: bool,
+    /// A thread has given way although it could go on.
+    pub has_yielded: bool,
     /// A hash of the steps and atomics of all threads up to the last switch.
     pub course: u64,
     /// The first switch of its schedule that could not be made.
@@ -164,8 +183,17 @@ pub struct Launched {
     pub switches: Option<Vec<Switch>>,
 }
 
+impl Launched {
+    /// The age of its machine at a crash after so many file operations.
+    pub(super) fn age_ns(&self, ops: usize) -> u64 {
+        let latest = self.ages_ns.range(..=ops).next_back();
+        latest.map_or(0, |(_, age_ns)| *age_ns)
+    }
+}
+
 #[derive(Clone, Serialize, Deserialize)]
 pub struct ThreadReport {
     pub name: String,
+    pub has_ended: bool,
     pub has_used_disk: bool,
 }

@@ -1,12 +1,15 @@
 //! Tests a store of your own against every crash: [`Explore`] is what a test calls.
 
 mod coverage;
+mod downtime;
 mod effort;
 mod explanation;
 mod explored;
 mod fault_report;
 mod faults;
+mod known;
 pub(crate) mod launcher;
+mod position;
 mod process;
 mod replay;
 pub(crate) mod saved;
@@ -30,6 +33,7 @@ use super::search::Bounds;
 use crate::choices::Level;
 use crate::disk::Profile;
 pub use explored::{Explored, ExploredSchedules, Failure};
+use position::Position;
 use store::{Closures, Observer, Store};
 use under_test::StoreUnderTest;
 
@@ -108,6 +112,8 @@ pub struct Explore {
     io_faults: bool,
     allow_real_io: bool,
     seeds: Option<u64>,
+    known: &'static [&'static str],
+    require_complete: bool,
     /// Whether the second closure can acknowledge.
     recovery_acks: bool,
 }
@@ -212,6 +218,29 @@ impl Explore {
         self
     }
 
+    /// Suppresses and counts each failure whose message contains one of these texts, so that a bug which
+    /// is not fixed yet does not hide the others. Any other bug with such a message is hidden too. A
+    /// replay suppresses nothing.
+    ///
+    /// # Panics
+    ///
+    /// If a text is empty, since that would suppress everything.
+    pub fn known(mut self, texts: &'static [&'static str]) -> Self {
+        assert!(
+            texts.iter().all(|text| !text.trim().is_empty()),
+            "the text of a known failure must not be empty"
+        );
+        self.known = texts;
+        self
+    }
+
+    /// Fails the test in place of a pass that says `INCOMPLETE`, or that has only sampled with
+    /// [`Explore::seeds`].
+    pub fn require_complete(mut self, require: bool) -> Self {
+        self.require_complete = require;
+        self
+    }
+
     /// Runs `workload`, and `recovery` on everything that a crash of it, or of a recovery, may
     /// leave. A recovery gets all that the processes before it have acknowledged, in order.
     pub fn run_with_recovery<A, W, R>(&self, workload: W, recovery: R) -> Explored
@@ -250,8 +279,9 @@ impl Explore {
     }
 
     fn explore(&self, store: &dyn Store) -> Explored {
-        let under_test = StoreUnderTest::new(*self, store);
-        let Ok(key) = std::env::var(REPLAY) else {
+        let position = Position::next();
+        let under_test = StoreUnderTest::new(*self, store, position);
+        let Some(key) = position.requested_key() else {
             return under_test.run();
         };
         under_test.replayed(&parsed(&key, &key), None)

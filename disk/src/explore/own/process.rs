@@ -67,8 +67,11 @@ impl ProcessRun {
         }
         let observer = Observer::new(disk, tape.clone());
         let mut ended = under_test.run_store(disk, fs, role, Some(observer.clone()));
-        for ack in &mut ended.acks {
-            ack.acked.age_s = ended.launched.age_s;
+        // An explanation uses these for each crash up to the next acknowledgement.
+        let mut until = usize::MAX;
+        for ack in ended.acks.iter_mut().rev() {
+            ack.acked.age_ns = ended.launched.age_ns(until);
+            until = ack.ops_before;
         }
         if let (Some(recording), Some(tape)) = (recording, tape) {
             *recording = tape.take();
@@ -88,7 +91,7 @@ impl ProcessRun {
             .map(|((index, op), capture)| (index, Place::of(0, op.n, &capture), capture.disk));
         let end = (run.ops.len(), Place::end(0), disk.fork());
         let points = places.chain([end]).map(|(ops_before, place, disk)| {
-            let promised = run.acked(run.acks_before(ops_before));
+            let promised = run.acked(run.acks_before(ops_before), ops_before);
             Point {
                 place,
                 disk,
@@ -105,11 +108,12 @@ impl ProcessRun {
         self.acks.partition_point(|ack| ack.ops_before <= op)
     }
 
-    /// All that was acknowledged, up to the first `count` acknowledgements of this process.
-    pub fn acked(&self, count: usize) -> Acked {
+    /// All that was acknowledged, up to the first `count` acknowledgements of this process, at a
+    /// crash after so many of its `ops`.
+    pub fn acked(&self, count: usize, ops: usize) -> Acked {
         let last = self.acks[..count].last();
         let mut acked = last.map_or(self.role.acked(), |ack| ack.acked);
-        acked.age_s = self.launched.age_s;
+        acked.age_ns = self.launched.age_ns(ops);
         acked
     }
 
@@ -133,19 +137,29 @@ impl ProcessRun {
     }
 
     /// What is wrong, if anything. After a fault, a store may stop with an error or a panic.
-    pub fn violation(&self) -> Option<&str> {
-        let stop = self.stop.as_ref()?;
-        (stop.is_inconsistent || self.first_fault().is_none()).then_some(&*stop.message)
+    pub fn failure(&self) -> Option<&Stop> {
+        (self.stop.as_ref()).filter(|stop| stop.is_inconsistent || self.first_fault().is_none())
     }
 
-    pub fn is_idle(&self) -> bool {
-        self.points.len() == 1 && self.acks.is_empty()
+    /// The message of its failure, unless that is suppressed.
+    pub fn violation(&self) -> Option<&str> {
+        let stop = self.failure().filter(|stop| !stop.is_suppressed)?;
+        Some(&stop.message)
+    }
+
+    /// Whatever follows a recovery that has failed could be a consequence of that failure.
+    pub fn is_dead_end(&self) -> bool {
+        matches!(self.role, Role::Recovery(_)) && self.failure().is_some()
+    }
+
+    pub fn has_new_points(&self) -> bool {
+        (self.points.len() > 1 || !self.acks.is_empty()) && !self.is_dead_end()
     }
 
     /// The crash points that no other run has: those after the fault, if there was one. There are
     /// none if the process changed and acknowledged nothing.
     pub fn into_new_points(mut self) -> Vec<Point<Acked>> {
-        if self.is_idle() {
+        if !self.has_new_points() {
             return Vec::new();
         }
         let mutations = self.first_fault().map_or(0, |index| self.ops[index].n);
@@ -158,7 +172,7 @@ pub(super) fn check(
     under_test: &StoreUnderTest<'_>,
     disk: &SimFs,
     acked: Acked,
-) -> Result<(), String> {
+) -> Result<(), Stop> {
     let ended = under_test.run_store(disk, disk.boot(), Role::Recovery(acked), None);
-    ended.result.map_err(|stop| stop.message)
+    ended.result
 }

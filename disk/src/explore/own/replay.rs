@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 
+use super::downtime;
 use super::launcher::Deed;
 use super::process::ProcessRun;
 use super::series::{Crash, Series};
@@ -59,22 +60,27 @@ impl Replay {
             let crash = series.crashes.get(index);
             let run = ProcessRun::new(under_test, &disk, role, faults);
             let stage = Stage::new(disk.clone(), role, run, crash);
+            if index > 0 {
+                let downtime = stage.run.launched.downtime_ns.map(downtime::in_words);
+                let after = downtime.map(|time| format!("after a downtime of {time}"));
+                replay.add_line(under_test.recovery_name(), &after.unwrap_or_default());
+            }
             replay.add_process(&stage, crash.is_none());
             if let Some(crash) = crash {
                 disk = stage.run.point(crash.nth).disk.fork();
-                role = Role::Recovery(stage.run.acked(stage.acks));
+                role = Role::Recovery(stage.run.acked(stage.acks, stage.ops));
                 replay.add_crash(&stage, crash, &disk);
                 if cache == PageCache::Evicted {
                     disk.evict();
                 }
-                replay.add_line(under_test.recovery_name(), "");
             } else {
                 replay.add_end(&stage.run);
                 replay.violation = stage.run.violation().map(str::to_owned);
             }
             replay.stages.push(stage);
         }
-        replay.key = under_test.store.key(series, replay.course());
+        let key = under_test.store.key(series, replay.course());
+        replay.key = under_test.position.add_to(key);
         replay
     }
 
@@ -115,8 +121,13 @@ impl Replay {
     /// Whether the last process fails, and is the first to do so.
     pub fn fails_only_at_the_end(&self) -> bool {
         let mut stages = self.stages.iter();
-        let first = stages.position(|stage| stage.run.violation().is_some());
-        first == Some(self.stages.len() - 1)
+        let first = stages.position(|stage| stage.run.failure().is_some());
+        first == Some(self.stages.len() - 1) && self.violation.is_some()
+    }
+
+    /// Whether no process fails, not even in a way that is suppressed.
+    pub fn passes(&self) -> bool {
+        (self.stages.iter()).all(|stage| stage.run.failure().is_none())
     }
 
     fn add_line(&mut self, verb: &str, what: &str) {

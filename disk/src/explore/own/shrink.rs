@@ -11,15 +11,24 @@ const SECTORS_OF_A_PAGE: usize = 8;
 impl StoreUnderTest<'_> {
     pub fn announce(&self, found: &Series) {
         if !self.effort.has_failed() {
-            self.effort.announce(&Replay::of(self, found));
+            self.announce_replay(&Replay::of(self, found));
         }
+    }
+
+    /// The first failure is the one that the report will be about.
+    pub fn announce_replay(&self, replay: &Replay) {
+        if let Some(message) = &replay.violation {
+            self.filter.choose(message);
+        }
+        self.effort.announce(replay);
     }
 
     /// Builds the report. Its message, trace and key all come from one replay, which is returned too.
     pub fn failure(&self, found: Series) -> (Failure, Series, Vec<Stage>) {
         self.announce(&found);
-        let shrunk = self.shrink(self.simpler(&found).unwrap_or(found));
-        let (series, explanation) = explanation::explain(self, shrunk);
+        let chosen = self.for_chosen_failure();
+        let shrunk = chosen.shrink(chosen.simpler(&found).unwrap_or(found));
+        let (series, explanation) = explanation::explain(&chosen, shrunk);
         let mut replay = Replay::of(self, &series);
         let stages = std::mem::take(&mut replay.stages);
         (

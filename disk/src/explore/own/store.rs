@@ -73,6 +73,8 @@ pub struct Stop {
     pub message: String,
     /// The error is an [`Inconsistent`], which no injected fault excuses.
     pub is_inconsistent: bool,
+    /// The `FailureFilter` has taken it out.
+    pub is_suppressed: bool,
 }
 
 /// A list of acknowledgements, without their type: the first `count` of `AckLists::runs[run]`,
@@ -83,8 +85,8 @@ pub struct Acked {
     count: usize,
     /// A hash of the whole list.
     pub key: u64,
-    /// No process before the crash has seen its machine older than this.
-    pub age_s: u64,
+    /// The age of the machine at the crash.
+    pub age_ns: u64,
 }
 
 /// One acknowledgement of a process.
@@ -230,7 +232,7 @@ impl<A: Clone> AckLists<A> {
                     run,
                     count,
                     key,
-                    age_s: 0,
+                    age_ns: 0,
                 },
             }
         });
@@ -287,6 +289,7 @@ fn call(fs: &Arc<dyn Fs>, closure: &mut dyn FnMut() -> Outcome) -> Result<(), St
     Err(Stop {
         message,
         is_inconsistent,
+        is_suppressed: false,
     })
 }
 

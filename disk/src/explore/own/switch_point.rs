@@ -31,10 +31,21 @@ pub struct SwitchPoint {
     /// preemption, and with one. A stall and a spurious wake-up count as preemptions.
     pub free: u64,
     pub preempting: u64,
+    /// Whether the thread can be held back here, and whether it begins a wait with a timeout that can
+    /// end spuriously. Each is a preemption.
+    pub may_hold: bool,
+    pub may_wake: bool,
 }
 
 impl SwitchPoint {
     pub const THREADS_MAX: usize = 64;
+    /// These share a word with the access.
+    const MAY_HOLD: u64 = 1 << 8;
+    const MAY_WAKE: u64 = 1 << 9;
+
+    pub(super) fn is_call(&self) -> bool {
+        matches!(self.access, Access::Calls | Access::Syncs)
+    }
 
     pub(super) fn thread_bit(&self) -> u64 {
         1_u64.rotate_left(self.thread - 1)
@@ -49,11 +60,12 @@ impl SwitchPoint {
         }
     }
 
-    /// Each thread, and whether a switch to it is a preemption.
+    /// The `to` of each switch other than a hold, and whether that is a preemption.
     pub(super) fn alternatives(&self) -> impl Iterator<Item = (u32, bool)> {
         let all = self.free | self.preempting;
         let bits = (0..u64::BITS - all.leading_zeros()).filter(move |bit| all >> bit & 1 == 1);
-        bits.map(|bit| (bit + 1, self.preempting >> bit & 1 == 1))
+        let threads = bits.map(|bit| (bit + 1, self.preempting >> bit & 1 == 1));
+        threads.chain(self.may_wake.then_some((Switch::WAKE, true)))
     }
 
     /// A run has too many of them for JSON.
@@ -62,7 +74,9 @@ impl SwitchPoint {
             self.thread.into(),
             self.step,
             self.atomic.into(),
-            self.access as u64,
+            self.access as u64
+                | (u64::from(self.may_hold) * Self::MAY_HOLD)
+                | (u64::from(self.may_wake) * Self::MAY_WAKE),
             self.address,
             self.context,
             self.free,
@@ -75,7 +89,7 @@ impl SwitchPoint {
             thread,
             step,
             atomic,
-            access,
+            flags,
             address,
             context,
             free,
@@ -88,7 +102,7 @@ impl SwitchPoint {
             Access::Reads,
             Access::Writes,
             Access::Locks,
-        ][access as usize];
+        ][usize::from(flags as u8)];
         SwitchPoint {
             thread: thread as u32,
             step,
@@ -98,6 +112,8 @@ impl SwitchPoint {
             context,
             free,
             preempting,
+            may_hold: flags & Self::MAY_HOLD != 0,
+            may_wake: flags & Self::MAY_WAKE != 0,
         }
     }
 }

@@ -12,6 +12,8 @@ use afterimage_fs::Fs;
 use super::coverage::{self, Seen};
 use super::effort::Effort;
 use super::faults::{self, Fault};
+use super::known::FailureFilter;
+use super::position::Position;
 use super::process::{self, ProcessRun};
 use super::replay::Replay;
 use super::series::{Crash, Series};
@@ -41,6 +43,18 @@ pub(super) struct StoreUnderTest<'a> {
     /// Where the seeds of the next random search begin.
     next_seed: Arc<AtomicU64>,
     pub effort: Arc<Effort>,
+    pub filter: Arc<FailureFilter>,
+    suppressed: Suppressed,
+    pub position: Position,
+}
+
+/// Which failures of the store do not count.
+#[derive(Clone, Copy)]
+enum Suppressed {
+    Nothing,
+    Known,
+    /// All but the one that the `FailureFilter` has chosen.
+    Others,
 }
 
 /// What one search found.
@@ -51,7 +65,7 @@ pub(super) struct Searched {
 }
 
 impl<'a> StoreUnderTest<'a> {
-    pub fn new(explore: Explore, store: &'a dyn Store) -> Self {
+    pub fn new(explore: Explore, store: &'a dyn Store, position: Position) -> Self {
         StoreUnderTest {
             explore,
             store,
@@ -60,15 +74,37 @@ impl<'a> StoreUnderTest<'a> {
             known: Arc::default(),
             next_seed: Arc::default(),
             effort: Arc::new(Effort::new()),
+            filter: Arc::new(FailureFilter::new(explore.known)),
+            suppressed: Suppressed::Known,
+            position,
         }
     }
 
     /// The same store, for a search that owes nothing to the earlier ones.
     pub fn anew(&self, explore: Explore) -> Self {
         StoreUnderTest {
-            effort: self.effort.clone(),
-            ..StoreUnderTest::new(explore, self.store)
+            explore,
+            seen: Arc::default(),
+            known: Arc::default(),
+            next_seed: Arc::default(),
+            ..self.on(self.store)
         }
+    }
+
+    fn suppressing(&self, suppressed: Suppressed) -> Self {
+        StoreUnderTest {
+            suppressed,
+            ..self.on(self.store)
+        }
+    }
+
+    /// The same exploration, in which only the failure that was announced counts.
+    pub fn for_chosen_failure(&self) -> Self {
+        self.suppressing(Suppressed::Others)
+    }
+
+    pub fn for_any_failure(&self) -> Self {
+        self.suppressing(Suppressed::Known)
     }
 
     /// The same exploration, with another schedule of the store.
@@ -81,6 +117,9 @@ impl<'a> StoreUnderTest<'a> {
             known: self.known.clone(),
             next_seed: self.next_seed.clone(),
             effort: self.effort.clone(),
+            filter: self.filter.clone(),
+            suppressed: self.suppressed,
+            position: self.position,
         }
     }
 
@@ -97,17 +136,19 @@ impl<'a> StoreUnderTest<'a> {
         observer: Option<Observer>,
     ) -> Ended {
         let ops_before = disk.op_count();
-        let ended = self.store.run(disk, fs, role, observer);
+        let mut ended = self.store.run(disk, fs, role, observer);
         self.effort
             .count_run(20 * (1 + disk.op_count() - ops_before) + ended.launched.cost_us);
-        if ended.launched.threads.len() > 1 && matches!(role, Role::Recovery(_)) {
-            lock(&self.seen).insert(coverage::RECOVERY_HAS_THREADS);
+        self.effort.count_cpu_time(ended.launched.cpu_ms);
+        if let Err(stop) = &mut ended.result {
+            let is_known = self.filter.is_known(&stop.message);
+            stop.is_suppressed = match self.suppressed {
+                Suppressed::Nothing => false,
+                Suppressed::Known => is_known,
+                Suppressed::Others => is_known || !self.filter.is_chosen(&stop.message),
+            };
         }
         ended
-    }
-
-    pub fn recovery_has_threads(&self) -> bool {
-        lock(&self.seen).contains(coverage::RECOVERY_HAS_THREADS)
     }
 
     pub fn new_disk(&self) -> SimFs {
@@ -137,16 +178,54 @@ impl<'a> StoreUnderTest<'a> {
     ) -> Explored {
         let mut not_covered = coverage::not_covered(&self.explore, &lock(&self.seen));
         not_covered.extend(verdict.iter().flatten());
+        not_covered.extend(
+            self.filter
+                .has_counted()
+                .then_some(coverage::KNOWN_FAILURES),
+        );
+        let failure = verdict.err().or_else(|| self.qualify_pass(&not_covered));
         Explored {
             counts,
             not_covered,
-            failure: verdict.err(),
+            failure,
         }
+    }
+
+    /// The harness hides the output of a test that passes, so this prints what limits the pass. It fails
+    /// a search that had to be complete.
+    fn qualify_pass(&self, not_covered: &[&'static str]) -> Option<Failure> {
+        for line in self.filter.lines() {
+            self.effort.tell(&line);
+        }
+        let mut omissions = coverage::omissions(not_covered);
+        if self.explore.require_complete {
+            omissions.extend(
+                self.explore
+                    .seeds
+                    .map(|_| "the crashes that `seeds` has not drawn"),
+            );
+        }
+        if omissions.is_empty() {
+            return None;
+        }
+        let what = format!(
+            "the search is INCOMPLETE; not tried: {}",
+            omissions.join("; ")
+        );
+        if !self.explore.require_complete {
+            self.effort.tell(&what);
+            return None;
+        }
+        Some(Failure::without_replay(
+            what,
+            "Nothing else has failed, but `require_complete` is set. If a limit has ended the search, \
+             raise it or shorten the workload.",
+        ))
     }
 
     /// Only this series, from a replay key.
     pub fn replayed(&self, series: &Series, course: Option<u16>) -> Explored {
-        let replay = Replay::of(self, series);
+        let replay = Replay::of(&self.suppressing(Suppressed::Nothing), series);
         let misfit = replay.misfit(series, course).map(|why| {
             Failure::without_replay(
                 format!("the replay key does not fit this build: {why}"),
@@ -187,6 +266,7 @@ impl<'a> StoreUnderTest<'a> {
         let (workload, real_io) =
             watch_real_io(|| self.run_process(&self.new_disk(), Role::Workload, &[]));
         self.check_workload(&workload)?;
+        limits.extend(workload.failure().map(|_| coverage::REST_OF_WORKLOAD));
         limits.extend(vacuity::before_search(self, &workload, real_io)?);
         Ok(workload)
     }
@@ -216,6 +296,9 @@ impl<'a> StoreUnderTest<'a> {
         let run = ProcessRun::new(self, disk, role, faults);
         let seen = coverage::seen_in(&self.explore, role, &run);
         lock(&self.seen).extend(seen);
+        if let Some(stop) = run.failure() {
+            self.filter.count(&stop.message);
+        }
         run
     }
 
@@ -243,11 +326,11 @@ impl<'a> StoreUnderTest<'a> {
             crashes: Vec::from_iter(found.trail.crashes().into_iter().map(|it| self.crash(it))),
             last_faults: found.violation.clone(),
         };
-        let watch = &mut |_: &Counts, found: &[_]| {
+        let watch = &mut |counts: &Counts, found: &[_]| {
             if let Some(first) = found.first() {
                 self.announce(&series_of(first));
             }
-            !self.effort.has_searched_enough()
+            !self.must_stop(counts)
         };
         let (known, bounds) = (&mut *lock(&self.known), self.explore.bounds);
         // Single crashes are a small part of the work, and show most bugs.
@@ -261,14 +344,40 @@ impl<'a> StoreUnderTest<'a> {
                 watch,
             )
         });
-        let result = (single.filter(|it| !it.found.is_empty()))
-            .unwrap_or_else(|| search_beyond(known, self, workload.points, bounds, watch));
-        let found = result.found.iter().map(series_of);
+        let result = (single
+            .filter(|it| !it.found.is_empty() || self.effort.has_run_out_of_time()))
+        .unwrap_or_else(|| search_beyond(known, self, workload.points, bounds, watch));
         Searched {
             counts: result.counts,
-            simplest: found.min_by_key(Series::complexity),
-            is_capped: !result.complete,
+            simplest: self.simplest_of(result.found.iter().map(series_of).collect()),
+            is_capped: !result.complete && !self.effort.has_run_out_of_time(),
         }
+    }
+
+    /// The simplest series that fails like the first one, which was announced.
+    fn simplest_of(&self, found: Vec<Series>) -> Option<Series> {
+        let (first, others) = found.split_first()?;
+        let mut simpler = Vec::from_iter(
+            others
+                .iter()
+                .filter(|it| it.complexity() < first.complexity()),
+        );
+        simpler.sort_by_key(|series| series.complexity());
+        let chosen = self.for_chosen_failure();
+        let fails_alike = |series: &&Series| Replay::of(&chosen, series).violation.is_some();
+        Some(
+            simpler
+                .into_iter()
+                .find(fails_alike)
+                .unwrap_or(first)
+                .clone(),
+        )
+    }
+
+    /// However short the time is, some crash is checked.
+    fn must_stop(&self, counts: &Counts) -> bool {
+        self.effort.has_searched_enough()
+            || counts.recoveries > 0 && self.effort.must_stop_for_time()
     }
 
     /// The crash points of a process, with and without faults. A violation is given by its faults.
@@ -305,7 +414,7 @@ impl<'a> StoreUnderTest<'a> {
     }
 
     pub fn faults_for(&self, run: &ProcessRun) -> Vec<Vec<Fault>> {
-        if self.explore.io_faults {
+        if self.explore.io_faults && !run.is_dead_end() {
             Vec::from_iter(
                 faults::by_operation(&run.ops)
                     .into_iter()
@@ -343,7 +452,7 @@ impl<'a> StoreUnderTest<'a> {
         let mut counts = Counts::default();
         let first = self.next_seed.fetch_add(seeds, Relaxed);
         let mut seeds = first..first.saturating_add(seeds);
-        while simplest.is_none() && !seeds.is_empty() && !self.effort.has_searched_enough() {
+        while simplest.is_none() && !seeds.is_empty() && !self.must_stop(&counts) {
             let batch = seeds.by_ref().take(SEED_BATCH).collect();
             let tried = parallel::map(self.explore.bounds.jobs, batch, |seed| {
                 let mut counts = Counts::default();
@@ -417,7 +526,10 @@ impl<'a> StoreUnderTest<'a> {
     /// Whether a recovery fails that no crash follows.
     pub fn check_last(&self, disk: &SimFs, acked: Acked) -> bool {
         let ops_before = disk.op_count();
-        let fails = process::check(self, disk, acked).is_err();
+        let fails = process::check(self, disk, acked).is_err_and(|stop| {
+            self.filter.count(&stop.message);
+            !stop.is_suppressed
+        });
         if disk.op_count() > ops_before {
             lock(&self.seen).insert(coverage::RECOVERY_USES_DISK);
         }

@@ -10,6 +10,9 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 use afterimage_disk::__private::{Access, Deed, Launch, ThreadReport};
 use libc::*;
 
+use super::blocked::EndlessWait;
+use super::channel::Message;
+use super::holders::{Holders, LockWord};
 use super::kernel::{cpu_time_ms, real, real_plain};
 use super::scheduler::{Id, Next, Place, Scheduler, Step, Stuck, Wait};
 use super::strategy::THREADS_EXPECTED;
@@ -32,6 +35,7 @@ const SLEEP: u32 = 0;
 const RUN: u32 = 1;
 const REPORT: u32 = 2;
 const BURY: u32 = 3;
+const REPORT_BLOCKED: u32 = 4;
 
 static TABLE: OnceLock<Mutex<Table>> = OnceLock::new();
 /// The kernel's ID of the holder.
@@ -46,6 +50,7 @@ thread_local! {
 
 pub(super) struct Table {
     pub scheduler: Scheduler,
+    holders: Holders,
     seats: Vec<&'static Seat>,
     /// The thread that is ending, and how many atomics it had left.
     dying: (Id, u32),
@@ -74,6 +79,7 @@ impl Table {
         Vec::from_iter(self.seats.iter().map(|seat| ThreadReport {
             name: seat.title(*seat.name.get().unwrap_or(&seat.inherited_name)),
             has_used_disk: self.scheduler.has_used_disk(seat.id),
+            has_ended: self.scheduler.has_ended(seat.id),
         }))
     }
 
@@ -136,12 +142,39 @@ impl Seat {
                     report_own_wait();
                     self.set(SLEEP);
                 }
+                REPORT_BLOCKED => {
+                    self.report_blocked();
+                    self.set(SLEEP);
+                }
                 BURY => self.bury(),
                 _ => self.futex(FUTEX_WAIT, SLEEP),
             }
         }
         self.word.store(SLEEP, SeqCst);
         HOLDER.store(self.task.load(SeqCst), SeqCst);
+    }
+
+    /// Has the sleeping thread make a report, because only a thread itself can take its call stack.
+    fn ask_for(&self, report: u32) {
+        self.set(report);
+        while self.word.load(SeqCst) == report {
+            self.futex(FUTEX_WAIT, report);
+        }
+    }
+
+    fn report_blocked(&self) {
+        let table = table();
+        let wait = table.scheduler.endless_futex(self.id);
+        let Some(Wait::Futex { address, .. }) = wait else {
+            unreachable!("only a thread with such a wait is asked");
+        };
+        let wait = EndlessWait {
+            thread: self.id,
+            address,
+            waiter: Waiter::of(wait, &table),
+        };
+        drop(table);
+        process::report(&Message::Blocked(own_name(), wait));
     }
 
     /// Takes the last step of a thread that is ending. The kernel then clears the word on which a join
@@ -241,11 +274,13 @@ pub(super) fn table() -> MutexGuard<'static, Table> {
     lock(TABLE.wait())
 }
 
-pub(super) fn prepare(launch: &Launch, patience_ms: u64) {
-    let (scheduler, seats) = (Scheduler::new(launch), Vec::with_capacity(THREADS_EXPECTED));
+pub(super) fn prepare(launch: &Launch, patience_ms: u64, watched: &[LockWord]) {
+    let scheduler = Scheduler::new(launch, !watched.is_empty());
+    let seats = Vec::with_capacity(THREADS_EXPECTED);
     TABLE.get_or_init(|| {
         Mutex::new(Table {
             scheduler,
+            holders: Holders::new(watched),
             seats,
             dying: (0, 0),
             patience_ms,
@@ -323,10 +358,12 @@ pub(super) fn at_atomic(place: Place) {
             process::halt(Halt::Hang);
         }
         own.pass(chosen);
+        // SAFETY: this thread has the baton again, and its atomic comes next.
+        unsafe { (table().holders).before_atomic(own.id, place.address as usize) };
     });
 }
 
-/// Lets the other threads and their timers go on for a while, after the workload has returned.
+/// Lets the other threads and their timers go on for a while, after the closure has returned.
 pub(super) fn linger() {
     if let Some(wait) = inside(|| table().scheduler.linger()) {
         inside(|| process::note(0, Deed::Lingers));
@@ -334,7 +371,26 @@ pub(super) fn linger() {
     }
 }
 
-/// Only a thread itself can take its call stack.
+/// Reports the threads that wait without a timeout at the end, and the holders of the watched locks.
+pub(super) fn report_blocked() {
+    let count = table().seats.len();
+    for id in 1..count {
+        let (seat, wait) = {
+            let table = table();
+            (table.seats[id], table.scheduler.endless_futex(id))
+        };
+        if wait.is_some() {
+            seat.ask_for(REPORT_BLOCKED);
+        }
+    }
+    if table().holders.is_watching() {
+        // SAFETY: this run repeats one at whose end threads waited for those locks. If it has taken
+        // another course, a wrong read can only end this process, whose report is then not used.
+        let holders = unsafe { table().holders.finish() };
+        process::report(&Message::Holders(holders));
+    }
+}
+
 fn report_all(own: &Seat, stuck: Stuck) -> ! {
     let alive = Vec::from_iter(table().scheduler.alive());
     for (id, _) in alive {
@@ -343,10 +399,7 @@ fn report_all(own: &Seat, stuck: Stuck) -> ! {
             report_own_wait();
             continue;
         }
-        seat.set(REPORT);
-        while seat.word.load(SeqCst) == REPORT {
-            seat.futex(FUTEX_WAIT, REPORT);
-        }
+        seat.ask_for(REPORT);
     }
     process::halt(match stuck {
         Stuck::Deadlock => Halt::Deadlock,

@@ -3,6 +3,7 @@
 #![allow(non_upper_case_globals, reason = "libc's names")]
 
 use std::io::Write;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, OnceLock};
 
 use afterimage_disk::rng::SimRng;
@@ -11,6 +12,7 @@ use libc::*;
 use super::baton::{self, inside, step, table};
 use super::events::announce;
 use super::kernel::{TRAPPED, real, real_plain};
+use super::polling::CALLS_PER_YIELD;
 use super::scheduler::{Id, Scheduler, Step, Wait};
 use super::{atomics, process, watchdog};
 use crate::linux::lock;
@@ -29,23 +31,25 @@ const IDLE_CALLS_PER_YIELD: u64 = 64;
 
 struct Machine {
     rng: Mutex<SimRng>,
-    age_s: u64,
+    age_ns: u64,
+    has_read_date: AtomicBool,
     pid: usize,
 }
 
 static MACHINE: OnceLock<Machine> = OnceLock::new();
 
-pub(super) fn prepare(seed: u64, age_s: u64) {
+pub(super) fn prepare(seed: u64, age_ns: u64) {
     MACHINE.get_or_init(|| Machine {
         rng: Mutex::new(SimRng::new(seed, "random")),
-        age_s,
+        age_ns,
+        has_read_date: AtomicBool::new(false),
         pid: (PID_MIN + seed % PID_MIN) as usize,
     });
 }
 
-/// That of the machine at this time of the process, rounded up.
-pub(super) fn age_s(now_ns: u64) -> u64 {
-    MACHINE.wait().age_s + now_ns.div_ceil(NS_PER_S)
+/// Whether the process has used the wall clock, which alone shows how long its machine was down.
+pub(super) fn has_read_date() -> bool {
+    MACHINE.wait().has_read_date.load(Relaxed)
 }
 
 /// The arguments of a system call. Its methods are unsafe because they trust the pointers among them.
@@ -83,20 +87,32 @@ pub(super) fn scheduler<T>(work: impl FnOnce(&mut Scheduler) -> T) -> T {
 
 /// For a call that neither waits nor works. It may be that of a loop which polls.
 pub(super) fn idle(result: isize) -> isize {
-    if !baton::is_inside() && scheduler(Scheduler::idle).is_multiple_of(IDLE_CALLS_PER_YIELD) {
+    if let Some(me) = baton::me().filter(|_| !baton::is_inside())
+        && scheduler(|it| it.idle(me, 1)).is_multiple_of(IDLE_CALLS_PER_YIELD)
+    {
         step(Step::Yield);
     }
     result
 }
 
+fn yield_now() {
+    if let Some(me) = baton::me() {
+        scheduler(|it| it.idle(me, CALLS_PER_YIELD));
+    }
+    step(Step::Yield);
+}
+
 /// What a clock showed when the process began.
 fn start_ns(clock: usize) -> u64 {
-    NS_PER_S
-        * match clock as clockid_t {
-            CLOCK_REALTIME | CLOCK_REALTIME_COARSE | CLOCK_TAI => EPOCH_S + MACHINE.wait().age_s,
-            CLOCK_PROCESS_CPUTIME_ID | CLOCK_THREAD_CPUTIME_ID | ..0 => 0,
-            _ => UPTIME_S,
+    match clock as clockid_t {
+        CLOCK_REALTIME | CLOCK_REALTIME_COARSE | CLOCK_TAI => {
+            let machine = MACHINE.wait();
+            machine.has_read_date.store(true, Relaxed);
+            (EPOCH_S * NS_PER_S).saturating_add(machine.age_ns)
         }
+        CLOCK_PROCESS_CPUTIME_ID | CLOCK_THREAD_CPUTIME_ID | ..0 => 0,
+        _ => UPTIME_S * NS_PER_S,
+    }
 }
 
 fn now_ns(clock: usize) -> u64 {
@@ -163,8 +179,7 @@ impl Args {
             _ if self.has_invalid_time(number) => -EINVAL as isize,
             SYS_futex => self.futex(),
             SYS_sched_yield => {
-                scheduler(Scheduler::idle);
-                step(Step::Yield);
+                yield_now();
                 0
             }
             SYS_nanosleep => self.sleep(self.ns(0).map(after)),
@@ -300,8 +315,7 @@ impl Args {
 
     pub fn sleep(self, deadline_ns: Option<u64>) -> isize {
         if deadline_ns.is_some_and(|ns| ns <= after(0)) {
-            scheduler(Scheduler::idle);
-            step(Step::Yield);
+            yield_now();
         } else {
             wait(Wait::Time, deadline_ns);
         }

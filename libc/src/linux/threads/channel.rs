@@ -10,6 +10,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::atomics::{Module, TRAPPED_AT};
+use super::blocked::EndlessWait;
+use super::holders::LockWord;
 use super::kernel::real;
 use super::remote::Request;
 use super::scheduler::Id;
@@ -26,6 +28,8 @@ pub(super) struct Order<L = Launch> {
     pub launch: L,
     /// For how long a thread may run or block without a call.
     pub patience_ms: u64,
+    /// The locks whose holders it reports at its end.
+    pub watched: Vec<LockWord>,
 }
 
 /// What a process says. Only `File` is answered.
@@ -36,16 +40,26 @@ pub(super) enum Message {
         has_random_addresses: bool,
         patched: Vec<Module>,
     },
-    /// Each begins with the name of its thread.
-    File(String, Request),
-    Ack(String, EncodedAck),
+    File(Sender, Request),
+    Ack(Sender, EncodedAck),
     /// One for each thread that can't go on.
     Waits(String, Waiter),
+    /// One for each thread that waits without a timeout after the closure has returned.
+    Blocked(String, EndlessWait),
+    /// For each of `Order::watched`.
+    Holders(Vec<Option<Vec<Id>>>),
     Note(Id, Deed),
     Panics(Id, String),
     Catches(Id),
     /// Its bytes are the switch points.
     End(Box<Launched>, Option<Halt>),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Sender {
+    pub thread: String,
+    /// The simulated time since the process began.
+    pub now_ns: u64,
 }
 
 /// Return addresses in the executable, as offsets: it has another address in each process.
@@ -94,12 +108,7 @@ pub(super) struct Channel(pub c_int);
 
 impl Channel {
     pub fn send(self, message: &impl Serialize, stack: &Stack, bytes: &[u8]) -> io::Result<()> {
-        let mut frame = Vec::with_capacity(PREFIX_BYTES + 200 + bytes.len());
-        frame.extend_from_slice(&[0; PREFIX_BYTES]);
-        serde_json::to_writer(&mut frame, message)?;
-        write_prefix(&mut frame, stack, bytes.len())?;
-        frame.extend_from_slice(bytes);
-        self.write_all(&frame)
+        self.write_all(&encode(message, stack, bytes)?)
     }
 
     /// For a message of a few numbers. It does not allocate.
@@ -164,6 +173,15 @@ impl Channel {
             real(SYS_read, &[self.0 as usize, at + done, len])
         })
     }
+}
+
+pub(super) fn encode(message: &impl Serialize, stack: &Stack, bytes: &[u8]) -> io::Result<Vec<u8>> {
+    let mut frame = Vec::with_capacity(PREFIX_BYTES + 200 + bytes.len());
+    frame.extend_from_slice(&[0; PREFIX_BYTES]);
+    serde_json::to_writer(&mut frame, message)?;
+    write_prefix(&mut frame, stack, bytes.len())?;
+    frame.extend_from_slice(bytes);
+    Ok(frame)
 }
 
 /// `frame` ends with its message.

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::marker::PhantomData;
+use std::ops::RangeInclusive;
 use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +26,8 @@ use crate::linux::node;
 const DEFAULTS: ScheduleOptions = ScheduleOptions {
     schedules: None,
     effort: 1.0,
+    time_limit: None,
+    downtime_ns: [0, Duration::from_hours(3 * 24).as_nanos() as u64],
     timers: Timers {
         stall_ns_max: 1_000_000_000,
         linger_ns: 600_000_000_000,
@@ -76,14 +79,15 @@ pub struct ExploreThreads<'a> {
 
 impl ExploreThreads<'_> {
     /// Tries this many schedules of the workload, each with all the faults and crashes that the
-    /// [`Explore`] asks for, however long that takes. By default, [`ExploreThreads::effort`] decides.
+    /// [`Explore`] asks for, without a budget. By default, [`ExploreThreads::effort`] decides.
     pub fn schedules(mut self, schedules: u64) -> Self {
         self.options.schedules = Some(schedules.max(1));
         self
     }
 
     /// Scales the budget for schedules, faults and crashes. The default of 1 is about a minute of one
-    /// CPU. The budget counts the store's work and not the time, so the result is the same on each machine.
+    /// CPU. The budget counts the store's work and not the time, so the result is the same on each machine
+    /// that stays within [`ExploreThreads::time_limit`].
     ///
     /// # Panics
     ///
@@ -97,6 +101,29 @@ impl ExploreThreads<'_> {
         self
     }
 
+    /// Ends the search after this much real time, and the result then says that it is incomplete. By
+    /// default it ends so when the store's processes have used a minute of CPU time, times an
+    /// [`ExploreThreads::effort`] above 1. With [`ExploreThreads::schedules`] there is no default limit.
+    pub fn time_limit(mut self, limit: Duration) -> Self {
+        self.options.time_limit = Some(limit);
+        self
+    }
+
+    /// How much simulated time may pass between a crash and the restart. The default is from none to
+    /// three days.
+    ///
+    /// # Panics
+    ///
+    /// If the range is empty.
+    pub fn downtime(mut self, range: RangeInclusive<Duration>) -> Self {
+        assert!(
+            !range.is_empty(),
+            "the downtime {range:?} is an empty range"
+        );
+        self.options.downtime_ns = [*range.start(), *range.end()].map(nanoseconds);
+        self
+    }
+
     /// For how long a thread that could run may be kept waiting, so that a timer fires first. The
     /// default is a second, and zero turns such stalls off.
     pub fn stall_max(mut self, duration: Duration) -> Self {
@@ -104,7 +131,7 @@ impl ExploreThreads<'_> {
         self
     }
 
-    /// For how much simulated time the other threads may go on after the workload has returned, so
+    /// For how much simulated time the other threads may go on after a closure has returned, so
     /// that their timers fire. The default is ten minutes, and zero ends them at once.
     pub fn linger(mut self, duration: Duration) -> Self {
         self.options.timers.linger_ns = nanoseconds(duration);

@@ -11,12 +11,14 @@ use std::process::{Child, Command, ExitStatus};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::{env, thread};
 
-use afterimage_disk::__private::{Launch, Launched, Launcher, Report};
+use afterimage_disk::__private::{Launch, Launched, Launcher, Report, Schedule, Tracing};
 use afterimage_disk::fs::Fs;
 use afterimage_disk::lines::safe_for_logs;
 
 use super::atomics::{Module, PATCHES};
+use super::blocked::Waits;
 use super::channel::{Channel, Message, Order, Received, Stack};
+use super::holders::LockWord;
 use super::remote::Server;
 use super::template::{History, MARK};
 use super::transcript::{Transcript, in_sequence};
@@ -39,6 +41,9 @@ pub(super) struct Templates {
     returned: Condvar,
     /// The first report of a hang stands for all: each names another place in the same loop.
     hang: OnceLock<String>,
+    /// Ends at which threads waited for one lock, whose holder was idle. Each run of such a store ends so,
+    /// and repeating all of them would be slow.
+    idle_pools: Mutex<Vec<Waits>>,
 }
 
 struct Template {
@@ -63,6 +68,7 @@ impl Templates {
             patched,
             returned: Condvar::new(),
             hang: OnceLock::new(),
+            idle_pools: Mutex::default(),
         }
     }
 
@@ -82,24 +88,93 @@ impl Templates {
         fs: Arc<dyn Fs>,
         report: &mut dyn FnMut(Report),
     ) -> io::Result<(Launched, Option<ExitStatus>)> {
-        let patience_ms = self.hang.get().map_or(PATIENCE_MS, |_| SHORT_PATIENCE_MS);
-        channel.write_all(&[0])?;
-        let order = Order {
-            launch,
-            patience_ms,
-        };
-        channel.send(&order, &Stack::EMPTY, &[])?;
+        self.start(channel, launch, Vec::new())?;
         let (mut server, mut transcript) =
             (Server::new(fs, channel), Transcript::new(launch, report));
         loop {
             match channel.receive()? {
                 Received::Frame(frame) => transcript.take(frame, &mut server)?,
                 Received::Exit(status) => {
-                    let status = (!transcript.has_ended()).then(|| ExitStatus::from_raw(status));
+                    let status = transcript
+                        .end()
+                        .is_none()
+                        .then(|| ExitStatus::from_raw(status));
+                    self.find_holders(channel, launch, &server.answers, &mut transcript)?;
                     return Ok((transcript.finish(&self.hang), status));
                 }
             }
         }
+    }
+
+    fn start(&self, channel: Channel, launch: &Launch, watched: Vec<LockWord>) -> io::Result<()> {
+        let patience_ms = self.hang.get().map_or(PATIENCE_MS, |_| SHORT_PATIENCE_MS);
+        channel.write_all(&[0])?;
+        let order = Order {
+            launch,
+            patience_ms,
+            watched,
+        };
+        channel.send(&order, &Stack::EMPTY, &[])
+    }
+
+    /// Repeats a run whose threads still wait for locks, to learn who holds those.
+    fn find_holders(
+        &self,
+        channel: Channel,
+        launch: &Launch,
+        answers: &[Vec<u8>],
+        transcript: &mut Transcript,
+    ) -> io::Result<()> {
+        let words = transcript.blocked.words();
+        if words.is_empty() {
+            return Ok(());
+        }
+        let Some(switches) = transcript.end().and_then(|end| end.switches.clone()) else {
+            return Ok(());
+        };
+        let waits = transcript.blocked.waits().clone();
+        if lock(&self.idle_pools).contains(&waits) {
+            for word in words {
+                transcript.blocked.set_holders(word, &[]);
+            }
+            return Ok(());
+        }
+        let again = Launch {
+            // A random schedule would take another course with more traps.
+            schedule: Schedule::Switches(switches),
+            tracing: Tracing::Nothing,
+            wants_stacks: false,
+            ..launch.clone()
+        };
+        self.start(channel, &again, words.clone())?;
+        let (mut answers, mut repeated, mut holders) = (answers.iter(), Vec::new(), Vec::new());
+        while let Received::Frame(frame) = channel.receive()? {
+            match frame.message {
+                Message::File(..) => match answers.next() {
+                    Some(answer) => channel.write_all(answer)?,
+                    // It has taken another course, and ends at this frame.
+                    None => channel.send_exit(0)?,
+                },
+                Message::Blocked(_, wait) => repeated.push(wait),
+                Message::Holders(found) => holders = found,
+                _ => {}
+            }
+        }
+        if !repeated.iter().eq(waits.iter().map(|(wait, _)| wait)) {
+            return Ok(());
+        }
+        for (word, holders) in words.iter().zip(&holders) {
+            if let Some(holders) = holders {
+                transcript.blocked.set_holders(*word, holders);
+            }
+        }
+        if let [Some(holders)] = &holders[..]
+            && let [holder] = holders[..]
+            && transcript.blocked.is_idle(holder)
+        {
+            lock(&self.idle_pools).push(waits);
+        }
+        Ok(())
     }
 }
 

@@ -8,17 +8,21 @@
 //! In the process, `kernel` traps the system calls that wait, or that tell the time or a random
 //! number, and `calls` and `events` simulate them. At each such call, each file call and some `atomics`,
 //! the `scheduler` asks its `strategy` for the next thread, and the present one passes the `baton`. The
-//! `watchdog` finds a thread that has none of those.
+//! `watchdog` finds a thread that has none of those. `blocked` looks for a deadlock among the threads that
+//! outlive their closure.
 
 mod atomics;
 mod baton;
+mod blocked;
 mod calls;
 mod channel;
 mod events;
 mod explore;
+mod holders;
 mod kernel;
 mod launcher;
 mod panics;
+mod polling;
 mod process;
 mod record;
 mod remote;

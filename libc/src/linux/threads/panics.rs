@@ -43,6 +43,7 @@ pub(super) fn on_catch() {
 /// Gives way while a worker unwinds, because the store may be about to catch that panic.
 pub(super) fn await_catches() {
     for _ in (0..UNWINDING_TURNS_MAX).take_while(|_| baton::inside(|| UNWINDING.load(SeqCst) > 0)) {
+        baton::inside(|| baton::table().scheduler.end_holds());
         baton::step(Step::Yield);
     }
 }

@@ -10,11 +10,11 @@ use afterimage_disk::panics;
 use afterimage_disk::std_fs::{self, Disk};
 use serde::de::DeserializeOwned;
 
-use super::channel::{Channel, Frame, Message, Order, Stack};
+use super::channel::{Channel, Frame, Message, Order, Sender, Stack};
 use super::remote::{RemoteFs, Request};
 use super::scheduler::Id;
 use super::stuck::{Halt, Waiter};
-use super::{baton, calls, watchdog};
+use super::{baton, calls, kernel, watchdog};
 use crate::linux::lock;
 
 /// That of a main thread.
@@ -49,21 +49,24 @@ pub(super) fn run(channel: Channel, program: &Program) -> ! {
         disk: fs.clone().into(),
         wants_stacks: launch.wants_stacks,
     });
-    baton::prepare(&launch, message.patience_ms);
-    calls::prepare(launch.seed, launch.age_s);
+    baton::prepare(&launch, message.patience_ms, &message.watched);
+    calls::prepare(launch.seed, launch.age_ns);
     let closure = program(launch.acked.as_deref()).unwrap_or_else(|it| end(Some(it), true, None));
     let first = || {
         baton::begin();
         let _run = begin_run(|| launch.seed);
         let result = std_fs::on(process.disk.clone(), || panics::caught(|| closure(fs)));
-        if launch.acked.is_none() && matches!(result, Ok(Ok(()))) {
+        if matches!(result, Ok(Ok(()))) {
             baton::linger();
         }
         super::panics::await_catches();
         baton::inside(|| {
             write_back_maps();
             match result {
-                Ok(Ok(())) => end(None, false, None),
+                Ok(Ok(())) => {
+                    baton::report_blocked();
+                    end(None, false, None)
+                }
                 Ok(Err(error)) => end(Some(error.to_string()), error.is::<Inconsistent>(), None),
                 Err(panic) => end(Some(panic), false, None),
             }
@@ -100,6 +103,14 @@ impl Process {
     }
 }
 
+fn sender() -> Sender {
+    let now_ns = baton::table().scheduler.now_ns();
+    Sender {
+        thread: baton::own_name(),
+        now_ns,
+    }
+}
+
 /// Fails if the request can't be encoded.
 pub(super) fn ask<T: DeserializeOwned>(request: Request, bytes: &[u8]) -> io::Result<Frame<T>> {
     let process = PROCESS.wait();
@@ -116,7 +127,7 @@ pub(super) fn ask<T: DeserializeOwned>(request: Request, bytes: &[u8]) -> io::Re
             process.stack(request.changes() || matches!(request, Request::Open(_))),
             lock(&process.exchange),
         );
-        let message = Message::File(baton::own_name(), request);
+        let message = Message::File(sender(), request);
         process.channel.send(&message, &stack, bytes)?;
         Ok(process.channel.receive_frame().unwrap_or_else(|_| exit()))
     })
@@ -127,7 +138,7 @@ pub(super) fn acknowledge(encode: &dyn Fn() -> Result<EncodedAck, String>) {
     baton::inside(|| {
         let ack = ack.unwrap_or_else(|why| end(Some(why), true, None));
         baton::table().scheduler.acknowledge();
-        process.tell(&Message::Ack(baton::own_name(), ack), &process.stack(true));
+        process.tell(&Message::Ack(sender(), ack), &process.stack(true));
     });
 }
 
@@ -174,7 +185,8 @@ fn end(error: Option<String>, is_inconsistent: bool, halt: Option<Halt>) -> ! {
         error,
         is_inconsistent,
         threads: table.threads(),
-        age_s: calls::age_s(table.scheduler.now_ns()),
+        cpu_ms: kernel::cpu_time_ms(),
+        has_read_date: calls::has_read_date(),
         ..table.scheduler.report()
     };
     let (message, points) = (

@@ -9,6 +9,7 @@ const POINTS_MAX: usize = 100_000;
 /// Rough costs in a test's build, for `Launched::cost_us`.
 const STEP_US: u64 = 15;
 const POINT_US: u64 = 15;
+const IDLE_CALL_US: u64 = 4;
 const ATOMICS_PER_US: u64 = 2;
 
 pub(super) struct Record {
@@ -22,6 +23,7 @@ pub(super) struct Record {
     course_at_switch: u64,
     steps: u64,
     atomics: u64,
+    pub idle_calls: u64,
 }
 
 impl Record {
@@ -35,6 +37,7 @@ impl Record {
             course_at_switch: 0,
             steps: 0,
             atomics: 0,
+            idle_calls: 0,
         }
     }
 
@@ -73,6 +76,7 @@ impl Record {
             lacks_points: self.lacks_points,
             cost_us: STEP_US * self.steps
                 + POINT_US * self.points.len() as u64
+                + IDLE_CALL_US * self.idle_calls
                 + self.atomics / ATOMICS_PER_US,
             ..Launched::default()
         }

@@ -14,7 +14,7 @@ use afterimage_disk::fs::{Advice, File, Fs, Inode, Lock, SyncMode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::channel::{Channel, Stack};
+use super::channel::{Channel, Stack, encode};
 use super::process;
 
 /// A `u64` that comes first is the handle of a file.
@@ -308,6 +308,8 @@ pub(super) struct Server {
     locks: BTreeMap<u64, Box<dyn Lock>>,
     handles: u64,
     pub bytes_read: usize,
+    /// The frames that it has sent, with which the run can be repeated without a disk.
+    pub answers: Vec<Vec<u8>>,
 }
 
 impl Server {
@@ -319,6 +321,7 @@ impl Server {
             locks: BTreeMap::new(),
             handles: 0,
             bytes_read: 0,
+            answers: Vec::new(),
         }
     }
 
@@ -355,7 +358,7 @@ impl Server {
                 bytes.truncate(*read.as_ref().unwrap_or(&0));
                 self.bytes_read += bytes.len();
                 let read = read.map(drop).map_err(Error::from);
-                self.channel.send(&read, &Stack::EMPTY, &bytes)
+                self.send(&read, &bytes)
             }
             Request::Write { file, offset } => self.reply(files[file].write_at(bytes, *offset)),
             Request::WriteThrough { file, offset } => {
@@ -396,7 +399,14 @@ impl Server {
         self.reply(added.map(|_| self.handles))
     }
 
-    fn reply(&self, result: io::Result<impl Serialize>) -> io::Result<()> {
-        (self.channel).send(&result.map_err(Error::from), &Stack::EMPTY, &[])
+    fn reply(&mut self, result: io::Result<impl Serialize>) -> io::Result<()> {
+        self.send(&result.map_err(Error::from), &[])
+    }
+
+    fn send(&mut self, answer: &impl Serialize, bytes: &[u8]) -> io::Result<()> {
+        let frame = encode(answer, &Stack::EMPTY, bytes)?;
+        self.channel.write_all(&frame)?;
+        self.answers.push(frame);
+        Ok(())
     }
 }

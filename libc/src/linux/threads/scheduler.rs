@@ -5,6 +5,7 @@ use afterimage_disk::__private::{
     Access, Deed, Launch, Launched, Switch, SwitchPoint, Timers, Tracing,
 };
 
+use super::polling;
 use super::record::Record;
 use super::strategy::{Choice, Strategy, THREADS_EXPECTED};
 
@@ -19,9 +20,13 @@ const TURN_STEPS_MAX: u64 = 1000;
 const SLICE_ATOMICS: u32 = 2000;
 /// A thread that is chosen again at the end of its slice gets this many.
 const LONG_SLICE_ATOMICS: u32 = 200_000;
-/// The stall of one thread ends after this many steps of the others, which may be polling for it.
-const STALL_STEPS_MAX: u64 = 300;
-/// After the workload has returned, the other threads may take this many steps.
+/// A thread that is held back goes on after this many steps of the others, which may never be done.
+const HOLD_STEPS_MAX: u64 = 5000;
+/// It does so after this many without a file call, because they may be polling for it.
+const HOLD_IDLE_STEPS_MAX: u64 = 300;
+/// After this many timers their file calls no longer count, because they are a periodic worker's.
+const HOLD_TIMERS_MAX: u64 = 8;
+/// After the closure has returned, the other threads may take this many steps.
 const LINGER_STEPS_MAX: u64 = 400;
 /// Each of them then starts this many timers, or only two more once it makes file calls.
 const LINGER_WAKES_MAX: u32 = 128;
@@ -40,10 +45,20 @@ pub(super) enum Wait {
     Time,
     /// For any other thread to change the memory that its loop reads.
     Spin,
-    /// For the other threads, after the workload has returned.
+    /// For the other threads, after the closure has returned.
     Linger,
-    /// For the end of a stall that holds back this thread alone.
-    Stall,
+    /// For the other threads, while the scheduler holds back this one.
+    Hold(Hold),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct Hold {
+    /// The timers up to this time fire before the thread goes on.
+    until_ns: u64,
+    /// How many had fired when it began.
+    timers_before: u64,
+    /// The step at which the others were last seen to work.
+    work_step: u64,
 }
 
 /// What the running thread does at a step.
@@ -85,6 +100,10 @@ struct Thread {
     /// The step of the process at which it began to wait.
     since: u64,
     has_timed_out: bool,
+    /// Its wait has a timeout, even if `ration_timers` has taken the deadline away.
+    has_timeout: bool,
+    /// Its calls since any thread has worked, or since its last timer.
+    idle_calls: u64,
     has_ended: bool,
     /// Its last step was in a loop without calls.
     has_spun: bool,
@@ -104,9 +123,19 @@ impl Thread {
         !self.has_ended && self.wait.is_none()
     }
 
+    fn is_held(&self) -> bool {
+        matches!(self.wait, Some(Wait::Hold(_)))
+    }
+
+    /// When its own timer fires. The scheduler's waits are none.
+    fn timer_ns(&self) -> Option<u64> {
+        self.deadline_ns
+            .filter(|_| self.wait != Some(Wait::Linger) && !self.is_held())
+    }
+
     /// A periodic worker would otherwise add the same crash points again and again.
     fn ration_timers(&mut self) {
-        if self.deadline_ns.is_some() {
+        if self.timer_ns().is_some() {
             self.wakes += if std::mem::take(&mut self.has_worked) {
                 LINGER_WAKES_MAX / 2
             } else {
@@ -122,7 +151,12 @@ pub(super) struct Scheduler {
     strategy: Strategy,
     pub record: Record,
     timers: Timers,
-    /// The step at which the workload has returned.
+    /// Each atomic traps, as if it were traced.
+    watches_locks: bool,
+    timers_fired: u64,
+    has_short_timer: bool,
+    has_yielded: bool,
+    /// The step at which the closure has returned.
     lingers_since: Option<u64>,
     /// The number of slices since the last file call, or since any call of the thread whose slice ended last.
     pub slices: u64,
@@ -137,12 +171,16 @@ pub(super) struct Scheduler {
 }
 
 impl Scheduler {
-    pub fn new(launch: &Launch) -> Self {
+    pub fn new(launch: &Launch, watches_locks: bool) -> Self {
         Scheduler {
             threads: Vec::with_capacity(THREADS_EXPECTED),
             strategy: Strategy::new(launch.schedule.clone()),
             record: Record::new(launch.tracing),
             timers: launch.timers,
+            watches_locks,
+            timers_fired: 0,
+            has_short_timer: false,
+            has_yielded: false,
             lingers_since: None,
             slices: 0,
             last_sliced: 0,
@@ -169,13 +207,23 @@ impl Scheduler {
         (self.threads[me].has_used_disk, self.threads[me].has_worked) = (true, true);
         self.now_ns = self.now_ns.saturating_add(ns);
         (self.idle_calls, self.slices) = (0, 0);
+        for thread in &mut self.threads {
+            thread.idle_calls = 0;
+            if let Some(Wait::Hold(hold)) = &mut thread.wait
+                && self.timers_fired - hold.timers_before <= HOLD_TIMERS_MAX
+            {
+                hold.work_step = self.steps;
+            }
+        }
     }
 
-    /// Time passes ever faster while threads only poll, so that they reach their deadlines. Returns
-    /// the number of such calls in a row.
-    pub fn idle(&mut self) -> u64 {
+    /// Lets the time of a call pass that neither waits nor works, and counts as `calls` in `polling`.
+    /// Returns the number of such calls in a row.
+    pub fn idle(&mut self, me: Id, calls: u64) -> u64 {
         self.idle_calls += 1;
-        let ns = 1000 + self.idle_calls.saturating_pow(2) / 10;
+        self.record.idle_calls += 1;
+        self.threads[me].idle_calls += calls;
+        let ns = calls * polling::call_ns(self.threads[me].idle_calls);
         self.now_ns = self.now_ns.saturating_add(ns);
         self.idle_calls
     }
@@ -210,11 +258,22 @@ impl Scheduler {
         self.threads[id].has_used_disk
     }
 
+    pub fn has_ended(&self, id: Id) -> bool {
+        self.threads[id].has_ended
+    }
+
+    /// The thread's wait, if it is one on a futex without a timeout.
+    pub fn endless_futex(&self, id: Id) -> Option<Wait> {
+        let thread = &self.threads[id];
+        (thread.wait).filter(|wait| matches!(wait, Wait::Futex { .. }) && !thread.has_timeout)
+    }
+
     /// Whether another thread can run, now or after its timer.
     pub fn has_rival(&self, me: Id) -> bool {
         let mut all = self.threads.iter().enumerate();
         all.any(|(id, it)| {
-            id != me && (it.can_run() || it.deadline_ns.is_some() || it.wait == Some(Wait::Spin))
+            let is_waiting_for_us = matches!(it.wait, Some(Wait::Spin | Wait::Hold(_)));
+            id != me && (it.can_run() || it.deadline_ns.is_some() || is_waiting_for_us)
         })
     }
 
@@ -224,6 +283,8 @@ impl Scheduler {
         Launched {
             has_cut_linger,
             long_timer_ns: self.long_timer_ns,
+            has_short_timer: self.has_short_timer,
+            has_yielded: self.has_yielded,
             ..self.record.report(self.strategy.listed())
         }
     }
@@ -233,10 +294,15 @@ impl Scheduler {
             .is_some_and(|since| self.steps - since > LINGER_STEPS_MAX)
     }
 
+    pub fn end_holds(&mut self) {
+        self.wake(usize::MAX, |wait| matches!(wait, Wait::Hold(_)));
+    }
+
     /// The step with which the first thread lets the others go on, if any can.
     pub fn linger(&mut self) -> Option<Step> {
         self.acknowledge();
         self.lingers_since = Some(self.steps);
+        self.end_holds();
         let until_ns = self.now_ns.saturating_add(self.timers.linger_ns);
         (until_ns > self.now_ns && self.has_rival(0))
             .then_some(Step::Wait(Wait::Linger, Some(until_ns)))
@@ -244,7 +310,8 @@ impl Scheduler {
 
     /// How many more atomics the running thread may begin before it traps.
     pub fn atomics_until_trap(&mut self, me: Id) -> u32 {
-        let is_traced = self.record.tracing == Tracing::Atomics && self.threads.len() > 1;
+        let is_traced = (self.record.tracing == Tracing::Atomics || self.watches_locks)
+            && self.threads.len() > 1;
         let thread = &mut self.threads[me];
         let passed = thread.trap_at;
         // With a fixed length, each slice of a loop could end while the loop holds its lock.
@@ -271,7 +338,7 @@ impl Scheduler {
             return Ok(self.choose(me, Step::Continue, place));
         }
         // Other points may conflict with this one.
-        self.note_point(me, place, [0; 2]);
+        self.note_point(me, place, SwitchPoint::default());
         let (next, deed) = self.step(me, Step::SliceEnd, Place::default(), 0)?;
         self.threads[me].has_spun = next != me;
         self.threads[me].has_long_slice = deed == Some(Deed::GoesOn);
@@ -297,9 +364,11 @@ impl Scheduler {
             self.slices = 0;
         }
         if step == Step::SliceEnd {
-            // Time passes ever faster, as in `idle`.
             (self.slices, self.last_sliced) = (self.slices + 1, me);
-            self.now_ns = self.now_ns.saturating_add(20_000 + self.slices.pow(2) / 10);
+            let timer_ns = self.threads.iter().filter_map(|it| it.deadline_ns).min();
+            let until_timer_ns = timer_ns.map(|ns| ns.saturating_sub(self.now_ns));
+            let ns = polling::slice_ns(self.slices, until_timer_ns);
+            self.now_ns = self.now_ns.saturating_add(ns);
         } else if step == Step::Continue && (has_spun || self.turn_steps > TURN_STEPS_MAX) {
             step = Step::Yield;
         }
@@ -308,17 +377,18 @@ impl Scheduler {
         }
         let thread = &mut self.threads[me];
         (thread.steps, thread.since, thread.has_timed_out) = (thread.steps + 1, self.steps, false);
+        thread.has_timeout = matches!(step, Step::Wait(_, Some(_)));
         match step {
-            Step::Continue | Step::Yield | Step::SliceEnd => {}
+            Step::Continue => {}
+            Step::Yield | Step::SliceEnd => self.has_yielded = true,
             Step::Wait(wait, until) => (thread.wait, thread.deadline_ns) = (Some(wait), until),
             Step::SpinAgain => thread.wait = Some(Wait::Spin),
             Step::End => thread.has_ended = true,
         }
-        if let Some(deadline_ns) = self.threads[me].deadline_ns.filter(|_| me > 0)
-            && let ns = deadline_ns.saturating_sub(self.now_ns)
-            && ns > self.timers.stall_ns_max
-        {
-            self.long_timer_ns = self.long_timer_ns.max(Some(ns));
+        match (self.threads[me].timer_ns()).map(|ns| ns.saturating_sub(self.now_ns)) {
+            Some(ns) if ns <= self.timers.stall_ns_max => self.has_short_timer = true,
+            Some(ns) if me > 0 => self.long_timer_ns = self.long_timer_ns.max(Some(ns)),
+            _ => {}
         }
         if self.lingers_since.is_some() {
             if self.has_lingered_enough() && self.wake(1, |it| it == Wait::Linger) > 0 {
@@ -329,14 +399,48 @@ impl Scheduler {
         if self.steps - self.steps_at_ack > STEPS_MAX {
             return Err(Stuck::Livelock);
         }
+        // This comes before any time passes, which could end the wait by its timeout.
+        if matches!(step, Step::Wait(Wait::Futex { .. }, _)) && self.wakes_spuriously(me, place) {
+            return Ok((me, Some(Deed::WakesSpuriously)));
+        }
         self.await_thread()?;
         Ok(self.choose(me, step, place))
+    }
+
+    fn switch_of(&self, me: Id, to: u32) -> Switch {
+        Switch {
+            from: me as u32 + 1,
+            step: self.threads[me].steps,
+            atomic: self.threads[me].trap_at,
+            to,
+        }
+    }
+
+    fn wakes_spuriously(&mut self, me: Id, place: Place) -> bool {
+        let wake = self.switch_of(me, Switch::WAKE);
+        let wakes = self.strategy.wakes_spuriously(wake);
+        if wakes {
+            (self.threads[me].wait, self.threads[me].deadline_ns) = (None, None);
+            self.note_point(me, place, SwitchPoint::default());
+            self.record.switch(wake);
+        }
+        wakes
     }
 
     /// Lets time pass until a thread can run.
     fn await_thread(&mut self) -> Result<(), Stuck> {
         self.advance_to(self.now_ns);
-        if !self.threads.iter().any(Thread::can_run) {
+        if self.threads.iter().any(Thread::can_run) {
+            return Ok(());
+        }
+        let waiting = self
+            .threads
+            .iter()
+            .filter(|it| it.wait != Some(Wait::Linger));
+        let next_ns = waiting.filter_map(|it| it.deadline_ns).min();
+        let is_over =
+            |wait| matches!(wait, Wait::Hold(hold) if next_ns.is_none_or(|ns| ns > hold.until_ns));
+        if self.wake(1, is_over) == 0 {
             let deadlines = self.threads.iter().filter_map(|it| it.deadline_ns);
             self.advance_to(deadlines.min().ok_or(Stuck::Deadlock)?);
         }
@@ -354,9 +458,8 @@ impl Scheduler {
         let (threads, count) = (&self.threads, self.threads.len());
         let plain = self.next_from(me + usize::from(step != Step::Continue));
         let soon_ns = self.now_ns.saturating_add(self.timers.stall_ns_max);
-        let is_due_soon = |it: &Thread| {
-            it.wait != Some(Wait::Linger) && it.deadline_ns.is_some_and(|ns| ns <= soon_ns)
-        };
+        let is_due_soon = |it: &Thread| it.timer_ns().is_some_and(|ns| ns <= soon_ns);
+        let could_run = |(id, it): (Id, &Thread)| id != me && (it.can_run() || is_due_soon(it));
         let choice = Choice {
             me,
             nth: threads[me].steps,
@@ -364,17 +467,19 @@ impl Scheduler {
             step,
             plain,
             can_run: &|id| threads.get(id).is_some_and(Thread::can_run),
+            is_held: &|id| threads.get(id).is_some_and(Thread::is_held),
             is_due_soon: &|id| threads.get(id).is_some_and(is_due_soon),
-            may_stall: step == Step::Continue
-                && threads[me].trap_at == 0
-                && threads.iter().any(is_due_soon),
+            may_hold: step == Step::Continue && threads.iter().enumerate().any(could_run),
         };
-        let (from, step_number, atomic) = (me as u32 + 1, choice.nth, choice.atomic);
-        let alternatives =
-            (self.record.tracing != Tracing::Nothing).then(|| choice.alternatives(count));
+        let mut options = SwitchPoint::default();
+        if self.record.tracing != Tracing::Nothing {
+            [options.free, options.preempting] = choice.alternatives(count);
+            options.may_hold = choice.may_hold;
+            options.may_wake = matches!(step, Step::Wait(Wait::Futex { .. }, Some(_)));
+        }
         let departure = self.strategy.choose(&choice);
         let next = departure.unwrap_or(plain);
-        self.note_point(me, place, alternatives.unwrap_or_default());
+        self.note_point(me, place, options);
         if next != me || step != Step::Continue {
             self.turn_steps = 0;
         }
@@ -382,76 +487,82 @@ impl Scheduler {
             return (next, None);
         }
         let to = next as u32 + 1;
-        self.record.switch(Switch {
-            from,
-            step: step_number,
-            atomic,
-            to,
-        });
+        self.record.switch(self.switch_of(me, to));
         if next == plain {
-            (self.threads[me].wait, self.threads[me].deadline_ns) =
-                (Some(Wait::Stall), Some(soon_ns));
-            self.await_thread().expect("a timer is pending");
-            return (
-                self.next_from(me + 1),
-                Some(Deed::Stalls {
-                    to: None,
-                    ns: self.timers.stall_ns_max,
-                }),
-            );
+            return self.hold(me, soon_ns);
         }
-        let deadline_ns = self.threads[next].deadline_ns;
-        let deed = match deadline_ns {
-            Some(deadline_ns) => {
-                let ns = deadline_ns.saturating_sub(self.now_ns);
-                self.advance_to(deadline_ns);
-                Deed::Stalls { to: Some(to), ns }
+        let thread = &mut self.threads[next];
+        let deed = if let Some(timer_ns) = thread.timer_ns() {
+            let ns = timer_ns.saturating_sub(self.now_ns);
+            self.advance_to(timer_ns);
+            Deed::Stalls { to: Some(to), ns }
+        } else {
+            thread.deadline_ns = None;
+            match thread.wait.take() {
+                Some(Wait::Futex { .. }) => Deed::WakesSpuriously,
+                _ if next == me => Deed::GoesOn,
+                _ => Deed::GivesWay { to },
             }
-            None if self.threads[next].wait.take().is_some() => Deed::WakesSpuriously,
-            None if next == me => Deed::GoesOn,
-            None => Deed::GivesWay { to },
         };
         (next, Some(deed))
     }
 
-    fn note_point(&mut self, me: Id, place: Place, [free, preempting]: [u64; 2]) {
-        let (
-            Thread {
-                steps: step,
-                trap_at: atomic,
-                ..
-            },
-            count,
-        ) = (&self.threads[me], self.threads.len());
-        let Place {
-            access,
-            address,
-            context,
-            ..
-        } = place;
+    /// Holds back the running thread until the others, and their timers up to this time, have nothing
+    /// left to do.
+    fn hold(&mut self, me: Id, until_ns: u64) -> Next {
+        let mut timers = self.threads.iter().filter_map(Thread::timer_ns);
+        let is_stall = timers.any(|ns| ns <= until_ns);
+        let thread = &mut self.threads[me];
+        thread.since = self.steps;
+        thread.deadline_ns = is_stall.then_some(until_ns);
+        thread.wait = Some(Wait::Hold(Hold {
+            until_ns,
+            timers_before: self.timers_fired,
+            work_step: self.steps,
+        }));
+        self.turn_steps = 0;
+        self.await_thread().expect("the thread can be released");
+        let deed = if is_stall {
+            Deed::Stalls {
+                to: None,
+                ns: self.timers.stall_ns_max,
+            }
+        } else {
+            Deed::IsHeldBack
+        };
+        (self.next_from(me + 1), Some(deed))
+    }
+
+    /// `options` says what else could have been done here.
+    fn note_point(&mut self, me: Id, place: Place, options: SwitchPoint) {
+        let count = self.threads.len();
         if self.record.tracing != Tracing::Nothing && count > 1 {
-            self.record.point(
-                SwitchPoint {
-                    thread: me as u32 + 1,
-                    step: *step,
-                    atomic: *atomic,
-                    access,
-                    address,
-                    context,
-                    free,
-                    preempting,
-                },
-                count,
-            );
+            let point = SwitchPoint {
+                thread: me as u32 + 1,
+                step: self.threads[me].steps,
+                atomic: self.threads[me].trap_at,
+                access: place.access,
+                address: place.address,
+                context: place.context,
+                ..options
+            };
+            self.record.point(point, count);
         }
     }
 
     fn advance_to(&mut self, ns: u64) {
         self.now_ns = self.now_ns.max(ns);
         for thread in &mut self.threads {
-            let has_stalled_enough = matches!(thread.wait, Some(Wait::Stall))
-                && self.steps - thread.since > STALL_STEPS_MAX;
-            if has_stalled_enough || thread.deadline_ns.is_some_and(|ns| ns <= self.now_ns) {
+            let is_due = thread.deadline_ns.is_some_and(|ns| ns <= self.now_ns);
+            if is_due && thread.timer_ns().is_some() {
+                self.timers_fired += 1;
+                thread.idle_calls = 0;
+            }
+            let was_held_enough = matches!(thread.wait, Some(Wait::Hold(hold))
+                if self.steps - thread.since > HOLD_STEPS_MAX
+                    || self.steps - hold.work_step > HOLD_IDLE_STEPS_MAX
+                    || self.timers.stall_ns_max > 0 && self.now_ns >= hold.until_ns);
+            if is_due || was_held_enough {
                 (thread.wait, thread.deadline_ns, thread.has_timed_out) = (None, None, true);
             }
         }

@@ -13,6 +13,9 @@ const CHANGE_ONE_IN: [u64; 5] = [3, 6, 16, 50, 200];
 const ATOMIC_CHANGE_ONE_IN: [u64; 6] = [10, 50, 300, 3000, 50_000, 1 << 30];
 const ATOMIC_CHANGES_MAX: u64 = 50;
 const STALLS_MAX: u64 = 3;
+/// One seed in so many has spurious wake-ups: at one wait in so many, up to a number of times.
+const WAKES_ONE_IN: u64 = 3;
+const WAKES_MAX: u64 = 3;
 /// Allocated at once, so that the heap of the store's threads is the same with either strategy.
 pub(super) const THREADS_EXPECTED: usize = 1024;
 
@@ -26,19 +29,23 @@ pub(super) struct Choice<'a> {
     /// The next thread of the plain schedule.
     pub plain: Id,
     pub can_run: &'a dyn Fn(Id) -> bool,
+    /// Whether a thread is held back. To choose it is to release it.
+    pub is_held: &'a dyn Fn(Id) -> bool,
     /// Whether a thread's timer ends soon. To choose it is to *stall* all others until then.
     pub is_due_soon: &'a dyn Fn(Id) -> bool,
-    /// Whether `me` can be stalled alone, while timers fire. That is written as a switch to itself.
-    pub may_stall: bool,
+    /// Whether `me` can be held back while the others go on. That is written as a switch to itself.
+    pub may_hold: bool,
 }
 
 impl Choice<'_> {
-    /// A thread that begins to wait on a futex may also go on itself, which is a spurious wake-up.
+    /// A thread that begins to wait on a futex without a timeout may also go on itself, which is a
+    /// spurious wake-up.
     fn allows(&self, id: Id) -> bool {
         if id == self.plain {
-            return self.may_stall;
+            return self.may_hold;
         }
         (self.can_run)(id)
+            || (self.is_held)(id)
             || (self.is_due_soon)(id)
             || id == self.me && matches!(self.step, Step::Wait(Wait::Futex { .. }, None))
     }
@@ -48,7 +55,7 @@ impl Choice<'_> {
     pub fn alternatives(&self, threads: usize) -> [u64; 2] {
         let (mut masks, has_stopped) = ([0; 2], !(self.can_run)(self.me));
         for id in 0..threads.min(SwitchPoint::THREADS_MAX) {
-            if self.allows(id) {
+            if id != self.plain && self.allows(id) {
                 masks[usize::from(!(has_stopped && (self.can_run)(id)))] |= 1 << id;
             }
         }
@@ -70,6 +77,8 @@ pub(super) struct Priorities {
     atomic_change_one_in: u64,
     atomic_changes_left: u64,
     stalls_left: u64,
+    wakes: SimRng,
+    wakes_left: u64,
     /// At the end of a time slice, the thread may go on once. It is dear if that thread spins.
     has_long_slice: bool,
 }
@@ -83,12 +92,15 @@ impl Strategy {
             }
             Schedule::Seed(seed) => {
                 let mut rng = SimRng::new(seed, "schedule");
+                let mut wakes = SimRng::new(seed, "wake-ups");
                 Strategy::Drawn(Box::new(Priorities {
                     change_one_in: *rng.pick(&CHANGE_ONE_IN),
                     atomic_change_one_in: *rng.pick(&ATOMIC_CHANGE_ONE_IN),
                     atomic_changes_left: ATOMIC_CHANGES_MAX,
                     stalls_left: rng.below(STALLS_MAX + 1),
                     has_long_slice: rng.below(8) == 0,
+                    wakes_left: WAKES_MAX * u64::from(wakes.below(WAKES_ONE_IN) == 0),
+                    wakes,
                     order: Vec::with_capacity(THREADS_EXPECTED),
                     rng,
                 }))
@@ -123,6 +135,18 @@ impl Strategy {
             }
             Strategy::Drawn(it) => (it.atomic_changes_left > 0 && it.order.len() > 1)
                 .then(|| passed + 1 + it.rng.below(2 * it.atomic_change_one_in) as u32),
+        }
+    }
+
+    /// Whether a wait on a futex, which a thread begins with this step, ends at once.
+    pub fn wakes_spuriously(&mut self, wake: Switch) -> bool {
+        match self {
+            Strategy::Listed(switches) => switches.binary_search(&wake).is_ok(),
+            Strategy::Drawn(it) => {
+                let wakes = it.wakes_left > 0 && it.wakes.below(WAKES_ONE_IN) == 0;
+                it.wakes_left -= u64::from(wakes);
+                wakes
+            }
         }
     }
 

@@ -12,17 +12,21 @@ use super::scheduler::{Id, STEPS_MAX, Wait};
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) enum Halt {
     Deadlock,
+    /// See `blocked.rs`.
+    WorkerDeadlock,
     Livelock,
     /// The watchdog's finding. Where it meets the thread depends on real time.
     Hang,
 }
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) enum Waiter {
     Ready,
     Join(Id),
-    /// With the owner, if it is a mutex of glibc.
+    /// With the holder, if it is a mutex and that is known.
     Futex(Option<Id>),
+    /// With its only holder.
+    RwLock(Id),
     Event,
     Time,
     Spin,
@@ -41,6 +45,9 @@ const PRIMITIVES: [(&str, &str); 7] = [
     ("sync/once", "an initialization"),
 ];
 
+/// The futex of a mutex for which a thread waits, unless it is a robust one.
+const CONTENDED: u32 = 2;
+
 const OWN: &str = "linux/threads/";
 
 impl Waiter {
@@ -50,16 +57,19 @@ impl Waiter {
             Some(Wait::Futex { address, .. }) if let Some(id) = table.joined_at(address) => {
                 Waiter::Join(id)
             }
-            Some(Wait::Futex { address, .. }) => {
+            Some(Wait::Futex {
+                address, expected, ..
+            }) => {
                 // A `pthread_mutex_t` has its owner two words after the futex.
-                let has_room = address % 4096 < 4096 - 8;
+                let is_contended = expected == CONTENDED || expected & libc::FUTEX_WAITERS != 0;
+                let may_be_mutex = is_contended && address % 4096 < 4096 - 8;
                 // SAFETY: a thread waits on this page, and no other thread runs.
                 let owner =
-                    has_room.then(|| unsafe { (address as *const u32).add(2).read_volatile() });
+                    may_be_mutex.then(|| unsafe { (address as *const u32).add(2).read_volatile() });
                 Waiter::Futex(owner.and_then(|task| table.id_of(task)))
             }
             Some(Wait::Event) => Waiter::Event,
-            Some(Wait::Time | Wait::Linger | Wait::Stall) => Waiter::Time,
+            Some(Wait::Time | Wait::Linger | Wait::Hold(_)) => Waiter::Time,
             Some(Wait::Spin) => Waiter::Spin,
         }
     }
@@ -69,6 +79,9 @@ impl Waiter {
             Waiter::Ready => "can run".into(),
             Waiter::Join(id) => format!("waits for the end of thread {}", id + 1),
             Waiter::Futex(Some(id)) => format!("waits for a mutex that thread {} holds", id + 1),
+            Waiter::RwLock(id) => {
+                format!("waits for a read-write lock that thread {} holds", id + 1)
+            }
             Waiter::Futex(None) => {
                 let frames = Stacks::resolve(stack);
                 // The innermost frames are the scheduler's own.
@@ -94,6 +107,9 @@ impl Waiter {
 pub(super) fn describe(halt: Halt, waiters: &[(Caller, Waiter)]) -> String {
     let mut text = match halt {
         Halt::Deadlock => "deadlock: no thread can run".to_owned(),
+        Halt::WorkerDeadlock => {
+            "deadlock: the closure has returned, but these threads can never go on".to_owned()
+        }
         Halt::Livelock => format!("no progress: {STEPS_MAX} steps without an acknowledgement"),
         Halt::Hang => "a thread keeps all others from running".to_owned(),
     };

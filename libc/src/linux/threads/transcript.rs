@@ -6,7 +6,8 @@ use std::sync::OnceLock;
 use afterimage_disk::__private::{Caller, Deed, Launch, Launched, Report, on_behalf_of};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::channel::{Frame, Message};
+use super::blocked::Blocked;
+use super::channel::{Frame, Message, Sender};
 use super::panics::Panics;
 use super::record::decode_points;
 use super::remote::{Request, Server};
@@ -25,6 +26,7 @@ pub(super) struct Transcript<'a> {
     last_thread: String,
     calls: Vec<String>,
     waiters: Vec<(Caller, Waiter)>,
+    pub blocked: Blocked,
     panics: Panics,
     cost_us: u64,
     end: Option<(Launched, Option<Halt>)>,
@@ -45,6 +47,7 @@ impl<'a> Transcript<'a> {
             last_thread: String::new(),
             calls: Vec::new(),
             waiters: Vec::new(),
+            blocked: Blocked::default(),
             panics: Panics::default(),
             cost_us: PROCESS_US,
             end: None,
@@ -55,7 +58,8 @@ impl<'a> Transcript<'a> {
         let (stack, bytes) = (frame.stack.addresses(), frame.bytes);
         self.cost_us += MESSAGE_US;
         match frame.message {
-            Message::File(thread, request) => {
+            Message::File(sender, request) => {
+                let thread = self.note_time(sender);
                 self.calls
                     .extend(self.launch.wants_calls.then(|| match bytes.len() {
                         0 => format!("{thread}: {request:?}"),
@@ -73,7 +77,8 @@ impl<'a> Transcript<'a> {
                 self.cost_us +=
                     ((bytes.len() + std::mem::take(&mut server.bytes_read)) / BYTES_PER_US) as u64;
             }
-            Message::Ack(thread, ack) => {
+            Message::Ack(sender, ack) => {
+                let thread = self.note_time(sender);
                 self.calls.extend(
                     self.launch
                         .wants_calls
@@ -87,6 +92,7 @@ impl<'a> Transcript<'a> {
                 self.turn(format!("thread {}", id + 1), &stack, deed);
             }
             Message::Waits(thread, waiter) => self.waiters.push((Caller { thread, stack }, waiter)),
+            Message::Blocked(thread, wait) => self.blocked.add(Caller { thread, stack }, wait),
             Message::Panics(id, text) => self.panics.begin(id, text),
             Message::Catches(id) => self.panics.catch(id, stack),
             Message::End(launched, halt) => {
@@ -98,9 +104,19 @@ impl<'a> Transcript<'a> {
                     halt,
                 ));
             }
-            Message::Ready { .. } => return Err(io::ErrorKind::InvalidData.into()),
+            Message::Ready { .. } | Message::Holders(_) => {
+                return Err(io::ErrorKind::InvalidData.into());
+            }
         }
         Ok(())
+    }
+
+    /// Returns the sender's name.
+    fn note_time(&mut self, sender: Sender) -> String {
+        (self.report)(Report::Age(
+            self.launch.age_ns.saturating_add(sender.now_ns),
+        ));
+        sender.thread
     }
 
     fn turn(&mut self, thread: String, stack: &[usize], deed: Deed) {
@@ -117,15 +133,15 @@ impl<'a> Transcript<'a> {
         }
     }
 
-    pub fn has_ended(&self) -> bool {
-        self.end.is_some()
+    /// What the process has reported at its end, if it has ended in order.
+    pub fn end(&self) -> Option<&Launched> {
+        self.end.as_ref().map(|(launched, _)| launched)
     }
 
     /// `hang`: the first report of a hang.
     pub fn finish(self, hang: &OnceLock<String>) -> Launched {
         let killed = || Launched {
             lacks_points: true,
-            age_s: self.launch.age_s,
             ..Launched::default()
         };
         let (mut launched, halt) = self.end.unwrap_or_else(|| (killed(), None));
@@ -138,7 +154,10 @@ impl<'a> Transcript<'a> {
                 describe()
             }
         });
-        let (error, caught_panic) = (launched.error.or(stuck), self.panics.first(true));
+        let deadlock = self.blocked.deadlock(&launched);
+        launched.is_inconsistent |= deadlock.is_some();
+        let error = launched.error.or(stuck).or(deadlock);
+        let caught_panic = self.panics.first(true);
         // A panic that was caught may still be the cause of an error.
         let panic = self
             .panics
@@ -147,6 +166,7 @@ impl<'a> Transcript<'a> {
         Launched {
             error: in_sequence(panic, error),
             caught_panic,
+            blocked: self.blocked.names(),
             calls: self.calls,
             ..launched
         }

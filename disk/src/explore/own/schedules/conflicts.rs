@@ -20,6 +20,13 @@ pub(super) enum Conflict {
     None,
 }
 
+impl Conflict {
+    /// Whether a switch here can change what another thread finds.
+    pub fn is_likely(self) -> bool {
+        !matches!(self, Conflict::Behind | Conflict::None)
+    }
+}
+
 /// A compare-and-swap that is not a lock is never released, so only the latest ones count as held.
 const HELD_MAX: usize = 8;
 
@@ -48,12 +55,7 @@ pub(super) fn of(points: &[SwitchPoint]) -> Vec<Conflict> {
         _ => Conflict::Ahead,
     }));
     let mut words = BTreeMap::<u64, Users>::new();
-    let atomics = || {
-        points
-            .iter()
-            .enumerate()
-            .filter(|(_, it)| !matches!(it.access, Access::Calls | Access::Syncs))
-    };
+    let atomics = || points.iter().enumerate().filter(|(_, it)| !it.is_call());
     for (at, point) in atomics().rev() {
         let later = words.entry(point.address).or_default();
         if !later.collide_with(point) {

@@ -10,6 +10,7 @@ use super::scheduled::ScheduledStore;
 use crate::choices::{Level, Limits, Subset, choices};
 use crate::disk::{Part, Unit};
 use crate::explore::own::coverage;
+use crate::explore::own::downtime::Downtimes;
 use crate::explore::own::faults::Fault;
 use crate::explore::own::process::ProcessRun;
 use crate::explore::own::schedule::Schedule;
@@ -26,12 +27,14 @@ const STATES_PER_VISIT_MAX: usize = 64;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Lane {
-    /// The crashes of the plain schedule without faults.
+    /// The crashes of the plain schedule without faults, and the plain restarts that follow its end.
     Plain,
     /// Those of the other runs of the workload.
     Other,
     /// The faults and crashes of recoveries.
     Deep,
+    /// Recoveries from a single crash that have passed, after the other downtimes.
+    Downtimes,
     /// Recoveries from a single crash that have passed, with other schedules. It is never exhausted.
     Repeats,
 }
@@ -41,7 +44,17 @@ pub(super) enum Lane {
 pub(super) struct Lineage {
     pub schedule: Schedule,
     pub salt: u32,
+    pub downtime_ns: u64,
     pub series: Series,
+}
+
+impl Lineage {
+    /// The store whose recoveries are as in this lineage.
+    pub fn applied_to<'a>(&self, store: &ScheduledStore<'a>) -> ScheduledStore<'a> {
+        store
+            .salted(Some(self.salt))
+            .with_downtime(self.downtime_ns)
+    }
 }
 
 enum Item {
@@ -52,6 +65,8 @@ enum Item {
     },
     /// A recovery, and the faults that it has yet to meet.
     Faults(Recovery, Vec<Vec<Fault>>),
+    /// A recovery, and the downtimes that it has yet to get.
+    Downtimes(Recovery, Vec<u64>),
     Repeat(Recovery),
 }
 
@@ -62,13 +77,19 @@ struct Recovery {
     point: Arc<Point<Acked>>,
     /// The key of the state that it starts on.
     state: u64,
+    /// Each process before it has run to its end, and was killed or lost all that was unsynced.
+    is_plain_restart: bool,
+    /// It has passed on the same state, with another schedule or downtime.
+    is_repeat: bool,
 }
 
-pub(super) struct CrashQueue {
+pub(super) struct CrashQueue<'a> {
     bounds: Bounds,
+    downtimes: &'a Downtimes,
+    seed: u64,
     rng: SimRng,
     /// By the round in which an item is due, and a random number.
-    lanes: [BTreeMap<(u32, u64), Item>; 4],
+    lanes: [BTreeMap<(u32, u64), Item>; 5],
     /// For each point that was queued, a hash of all that its process had done to the disk.
     histories: BTreeSet<u64>,
     known: Known,
@@ -77,10 +98,12 @@ pub(super) struct CrashQueue {
     pub repeats: u64,
 }
 
-impl CrashQueue {
-    pub fn new(bounds: Bounds, seed: u64) -> Self {
+impl<'a> CrashQueue<'a> {
+    pub fn new(bounds: Bounds, downtimes: &'a Downtimes, seed: u64) -> Self {
         CrashQueue {
             bounds,
+            downtimes,
+            seed,
             rng: SimRng::new(seed, "crashes"),
             lanes: Default::default(),
             histories: BTreeSet::new(),
@@ -121,10 +144,11 @@ impl CrashQueue {
             last_faults: trial.faults,
         };
         self.add_points(
-            lane,
+            [lane; 2],
             Lineage {
                 schedule: trial.schedule,
                 salt: 0,
+                downtime_ns: self.downtimes.usual(),
                 series,
             },
             0,
@@ -132,7 +156,14 @@ impl CrashQueue {
         );
     }
 
-    fn add_points(&mut self, lane: Lane, of: Lineage, start: u64, points: Vec<Point<Acked>>) {
+    /// The lanes are that of the last point, and that of the others.
+    fn add_points(
+        &mut self,
+        [end_lane, lane]: [Lane; 2],
+        of: Lineage,
+        start: u64,
+        points: Vec<Point<Acked>>,
+    ) {
         let (mut history, of) = (hash(&[start, of.series.crashes.len() as u64]), Arc::new(of));
         let mut promises = points.first().map(|it| it.key);
         for point in points {
@@ -140,10 +171,10 @@ impl CrashQueue {
             history = hash(&[history, state, point.disk.is_read_only().into()]);
             // What a race or a fault loses is mostly missing right after its acknowledgement, or for good.
             let follows_ack = promises.replace(point.key) != Some(point.key);
-            let round = if point.place.is_end() {
-                0
+            let (lane, round) = if point.place.is_end() {
+                (end_lane, 0)
             } else {
-                2 - u32::from(follows_ack)
+                (lane, 2 - u32::from(follows_ack))
             };
             if self.histories.insert(history) {
                 let (of, point) = (of.clone(), Arc::new(point));
@@ -172,7 +203,7 @@ impl CrashQueue {
         counts.recoveries += batch.len() as u64;
         counts.distinct_images = self.images.len() as u64;
         let results = parallel::map(self.bounds.jobs, batch, |recovery| {
-            let store = store.salted(Some(recovery.lineage.salt));
+            let store = recovery.lineage.applied_to(store);
             let under_test = under_test.on(&store);
             let (series, acked) = (&recovery.lineage.series, recovery.point.promised);
             let disk = recovery
@@ -188,22 +219,57 @@ impl CrashQueue {
             if fails {
                 return Err(recovery.lineage);
             }
-            if matches!(lane, Lane::Plain | Lane::Other) {
-                self.push(Lane::Repeats, 0, Item::Repeat(recovery.clone()));
+            let is_repeat = recovery.is_repeat;
+            if !is_repeat && lane != Lane::Deep && recovery.lineage.series.crashes.len() == 1 {
+                self.add_repeats(&recovery, store.recovery_reads_date());
             }
-            let Some(run) = run else { continue };
-            if lane != Lane::Repeats
+            let Some(mut run) = run else { continue };
+            if !is_repeat
                 && recovery.lineage.series.last_faults.is_empty()
                 && let faults = under_test.faults_for(&run)
                 && !faults.is_empty()
             {
                 self.push(Lane::Deep, 1, Item::Faults(recovery.clone(), faults));
             }
-            if !run.is_idle() {
-                self.add_points(Lane::Deep, recovery.lineage, recovery.state, run.points);
+            if run.has_new_points() {
+                if is_repeat && lane != Lane::Repeats {
+                    // A store that writes the time would otherwise have all its second crashes again.
+                    run.points.retain(|point| point.place.is_end());
+                }
+                let end_lane = if recovery.is_plain_restart {
+                    Lane::Plain
+                } else {
+                    Lane::Deep
+                };
+                self.add_points(
+                    [end_lane, Lane::Deep],
+                    recovery.lineage,
+                    recovery.state,
+                    run.points,
+                );
             }
         }
         Ok(())
+    }
+
+    /// Queues the other schedules and downtimes of a recovery from a single crash.
+    fn add_repeats(&mut self, recovery: &Recovery, reads_date: bool) {
+        let mut repeat = Recovery {
+            is_repeat: true,
+            ..recovery.clone()
+        };
+        let mut others = self.downtimes.all().to_vec();
+        others.retain(|ns| *ns != recovery.lineage.downtime_ns);
+        if !others.is_empty() {
+            let lane = if recovery.is_plain_restart && reads_date {
+                Lane::Plain
+            } else {
+                Lane::Downtimes
+            };
+            self.push(lane, 0, Item::Downtimes(repeat.clone(), others));
+        }
+        repeat.is_plain_restart = false;
+        self.push(Lane::Repeats, 0, Item::Repeat(repeat));
     }
 
     fn next_batch(
@@ -218,7 +284,16 @@ impl CrashQueue {
             let Some(((round, _), mut item)) = self.lanes[lane as usize].pop_first() else {
                 break;
             };
+            let mut next_lane = lane;
             let has_more = match &mut item {
+                Item::Downtimes(recovery, left) => {
+                    batch.extend(left.drain(..).map(|downtime_ns| {
+                        let mut recovery = recovery.clone();
+                        recovery.lineage.downtime_ns = downtime_ns;
+                        recovery
+                    }));
+                    false
+                }
                 Item::Repeat(recovery) => {
                     recovery.lineage.salt = self.rng.below(1 << 20) as u32;
                     batch.push(recovery.clone());
@@ -227,13 +302,21 @@ impl CrashQueue {
                 }
                 Item::Faults(recovery, left) => {
                     let mut recovery = recovery.clone();
+                    recovery.is_plain_restart = false;
                     recovery.lineage.series.last_faults =
                         left.swap_remove(self.rng.below(left.len() as u64) as usize);
                     batch.push(recovery);
                     !left.is_empty()
                 }
                 Item::Point { of, point, visits } => {
-                    let (recoveries, has_more) = self.visit(of, point, *visits, under_test);
+                    let (mut recoveries, has_more) = self.visit(of, point, *visits, under_test);
+                    for recovery in &mut recoveries {
+                        recovery.is_plain_restart =
+                            lane == Lane::Plain && point.place.is_end() && *visits == 0;
+                    }
+                    if !of.series.crashes.is_empty() {
+                        next_lane = Lane::Deep;
+                    }
                     counts.crash_points += u64::from(*visits == 0);
                     counts.states += recoveries.len() as u64;
                     batch.extend(recoveries);
@@ -242,7 +325,7 @@ impl CrashQueue {
                 }
             };
             if has_more {
-                self.push(lane, round + 2, item);
+                self.push(next_lane, round + 2, item);
             }
             if batch.len() >= BATCH {
                 break;
@@ -305,6 +388,9 @@ impl CrashQueue {
         under_test.effort.charge(cost_us as u64);
         let recoveries = states.into_iter().map(|(state, kind)| {
             let mut lineage = of.clone();
+            if lineage.series.crashes.is_empty() {
+                lineage.downtime_ns = self.downtimes.draw(hash(&[self.seed, state]));
+            }
             let faults = std::mem::take(&mut lineage.series.last_faults);
             lineage.series.crashes.push(Crash {
                 faults,
@@ -316,6 +402,8 @@ impl CrashQueue {
                 lineage,
                 point: point.clone(),
                 state,
+                is_plain_restart: false,
+                is_repeat: false,
             }
         });
         (

@@ -1,9 +1,11 @@
 //! A store whose processes are real ones, with one schedule for its workload.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 
 use afterimage_fs::Fs;
 
+use super::summary::ThreadNotes;
 use crate::disk::{Kind, SimFs};
 use crate::explore::own::Failure;
 use crate::explore::own::launcher::{
@@ -13,9 +15,7 @@ use crate::explore::own::process::ProcessRun;
 use crate::explore::own::schedule::{Key, Schedule};
 use crate::explore::own::series::Series;
 use crate::explore::own::store::{AckLists, Ended, Observer, Role, Stop, Store};
-
-/// A recovery starts this long after the process before it would have ended.
-const DOWNTIME_S: u64 = 3600;
+use crate::explore::own::under_test::lock;
 
 /// What a process reports. None of it changes what the process does.
 #[derive(Clone, Copy, PartialEq)]
@@ -35,7 +35,10 @@ impl Detail {
 pub(super) struct ScheduledStore<'a> {
     launcher: &'a dyn Launcher,
     lists: &'a AckLists<EncodedAck>,
+    /// What the threads of all recoveries have done.
+    recoveries: &'a Mutex<ThreadNotes>,
     timers: Timers,
+    pub downtime_ns: u64,
     schedule: Schedule,
     /// That of the recoveries' schedules. With `None`, they get the plain one.
     salt: Option<u32>,
@@ -46,12 +49,16 @@ impl<'a> ScheduledStore<'a> {
     pub fn new(
         launcher: &'a dyn Launcher,
         lists: &'a AckLists<EncodedAck>,
+        recoveries: &'a Mutex<ThreadNotes>,
         timers: Timers,
+        downtime_ns: u64,
     ) -> Self {
         ScheduledStore {
             launcher,
             lists,
+            recoveries,
             timers,
+            downtime_ns,
             schedule: Schedule::PLAIN,
             salt: Some(0),
             detail: Detail::Verdict,
@@ -74,9 +81,26 @@ impl<'a> ScheduledStore<'a> {
         }
     }
 
-    pub fn without_stalls(mut self) -> Self {
-        self.timers.stall_ns_max = 0;
-        self
+    pub fn with_downtime(&self, downtime_ns: u64) -> Self {
+        ScheduledStore {
+            downtime_ns,
+            schedule: self.schedule.clone(),
+            ..*self
+        }
+    }
+
+    pub fn without_stalls(&self) -> Self {
+        let mut store = self.salted(self.salt);
+        store.timers.stall_ns_max = 0;
+        store
+    }
+
+    pub fn recovery_has_threads(&self) -> bool {
+        lock(self.recoveries).count() > 1
+    }
+
+    pub fn recovery_reads_date(&self) -> bool {
+        lock(self.recoveries).has_read_date
     }
 
     /// Fails unless two runs of the closure with this name have made the same calls.
@@ -110,21 +134,21 @@ impl Store for ScheduledStore<'_> {
     fn run(&self, disk: &SimFs, fs: Arc<dyn Fs>, role: Role, observer: Option<Observer>) -> Ended {
         let (seed, mut launched) = (role.seed(disk), Launched::default());
         let ended = self.lists.run(role, observer.clone(), &mut |acked, acks| {
-            let (acked, schedule, age_s) = match role {
+            let (acked, schedule, age_ns) = match role {
                 Role::Workload => (None, self.schedule.clone(), 0),
                 Role::Recovery(it) => (
                     Some(acked.to_vec()),
                     self.salt.map_or(Schedule::PLAIN, |salt| {
                         Schedule::Seed(seed ^ u64::from(salt))
                     }),
-                    it.age_s + DOWNTIME_S,
+                    it.age_ns.saturating_add(self.downtime_ns),
                 ),
             };
             let launch = Launch {
                 acked,
                 schedule,
                 seed,
-                age_s,
+                age_ns,
                 timers: self.timers,
                 has_symlinks: disk
                     .entries()
@@ -141,25 +165,36 @@ impl Store for ScheduledStore<'_> {
                 wants_output: self.detail == Detail::Output,
             };
             let mut ack_count = 0;
+            let ops_at_start = disk.op_count();
+            let mut ages_ns = BTreeMap::from([(0, age_ns)]);
             let mut take = |report| match report {
                 Report::Turn(caller, deed) if let Some(it) = &observer => {
                     it.begin_turn(ack_count, caller, deed);
                 }
                 Report::Turn(..) => {}
+                Report::Age(age_ns) => {
+                    ages_ns.insert((disk.op_count() - ops_at_start) as usize, age_ns);
+                }
                 Report::Ack(ack) => {
                     ack_count += 1;
                     acks.ack(ack);
                 }
             };
             launched = self.launcher.run(&launch, fs.clone(), &mut take);
+            launched.ages_ns = ages_ns;
             let is_inconsistent = launched.is_inconsistent;
             (launched.error.clone()).map_or(Ok(()), |message| {
                 Err(Stop {
                     message,
                     is_inconsistent,
+                    is_suppressed: false,
                 })
             })
         });
+        if matches!(role, Role::Recovery(_)) {
+            launched.downtime_ns = Some(self.downtime_ns);
+            lock(self.recoveries).add(&launched);
+        }
         Ended { launched, ..ended }
     }
 
@@ -168,6 +203,7 @@ impl Store for ScheduledStore<'_> {
         let key = Key {
             schedule,
             salt: self.salt.unwrap_or(0),
+            downtime_ns: self.downtime_ns,
             course,
         };
         format!("{key} {series}").trim_end().to_owned()
