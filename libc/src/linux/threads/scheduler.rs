@@ -99,6 +99,8 @@ struct Thread {
     deadline_ns: Option<u64>,
     /// The step of the process at which it began to wait.
     since: u64,
+    /// The step at which its last wait ended, or 0 if it has yielded since.
+    woken_at: u64,
     has_timed_out: bool,
     /// Its wait has a timeout, even if `ration_timers` has taken the deadline away.
     has_timeout: bool,
@@ -125,6 +127,13 @@ impl Thread {
 
     fn is_held(&self) -> bool {
         matches!(self.wait, Some(Wait::Hold(_)))
+    }
+
+    fn end_wait(&mut self, step: u64) {
+        // Each step of another thread ends a spin, so that says nothing about new work.
+        let has_spun = self.wait == Some(Wait::Spin);
+        self.woken_at = if has_spun { 0 } else { step };
+        (self.wait, self.deadline_ns) = (None, None);
     }
 
     /// When its own timer fires. The scheduler's waits are none.
@@ -239,7 +248,7 @@ impl Scheduler {
             let Some(thread) = waiting.min_by_key(|it| it.since) else {
                 return woken;
             };
-            (thread.wait, thread.deadline_ns) = (None, None);
+            thread.end_wait(self.steps);
         }
         count
     }
@@ -380,7 +389,7 @@ impl Scheduler {
         thread.has_timeout = matches!(step, Step::Wait(_, Some(_)));
         match step {
             Step::Continue => {}
-            Step::Yield | Step::SliceEnd => self.has_yielded = true,
+            Step::Yield | Step::SliceEnd => (self.has_yielded, thread.woken_at) = (true, 0),
             Step::Wait(wait, until) => (thread.wait, thread.deadline_ns) = (Some(wait), until),
             Step::SpinAgain => thread.wait = Some(Wait::Spin),
             Step::End => thread.has_ended = true,
@@ -454,9 +463,24 @@ impl Scheduler {
             .expect("a thread can run")
     }
 
+    /// While a thread is held back, the thread that was woken last runs first, as if each had a core.
+    /// Otherwise a client would queue all its jobs before a worker began the first.
+    fn plain_next(&self, first_in_turn: Id) -> Id {
+        let is_holding = self.threads.iter().any(Thread::is_held);
+        let all = self.threads.iter().enumerate();
+        all.filter(|(_, thread)| is_holding && thread.can_run() && thread.woken_at > 0)
+            .max_by_key(|(_, thread)| thread.woken_at)
+            .map_or_else(|| self.next_from(first_in_turn), |(id, _)| id)
+    }
+
     fn choose(&mut self, me: Id, step: Step, place: Place) -> Next {
         let (threads, count) = (&self.threads, self.threads.len());
-        let plain = self.next_from(me + usize::from(step != Step::Continue));
+        // Whether an atomic traps depends on the tracing, so the plain schedule never switches at one.
+        let plain = if threads[me].trap_at > 0 {
+            me
+        } else {
+            self.plain_next(me + usize::from(step != Step::Continue))
+        };
         let soon_ns = self.now_ns.saturating_add(self.timers.stall_ns_max);
         let is_due_soon = |it: &Thread| it.timer_ns().is_some_and(|ns| ns <= soon_ns);
         let could_run = |(id, it): (Id, &Thread)| id != me && (it.can_run() || is_due_soon(it));
@@ -469,7 +493,9 @@ impl Scheduler {
             can_run: &|id| threads.get(id).is_some_and(Thread::can_run),
             is_held: &|id| threads.get(id).is_some_and(Thread::is_held),
             is_due_soon: &|id| threads.get(id).is_some_and(is_due_soon),
-            may_hold: step == Step::Continue && threads.iter().enumerate().any(could_run),
+            may_hold: step == Step::Continue
+                && plain == me
+                && threads.iter().enumerate().any(could_run),
         };
         let mut options = SwitchPoint::default();
         if self.record.tracing != Tracing::Nothing {
@@ -530,7 +556,7 @@ impl Scheduler {
         } else {
             Deed::IsHeldBack
         };
-        (self.next_from(me + 1), Some(deed))
+        (self.plain_next(me + 1), Some(deed))
     }
 
     /// `options` says what else could have been done here.
@@ -563,7 +589,8 @@ impl Scheduler {
                     || self.steps - hold.work_step > HOLD_IDLE_STEPS_MAX
                     || self.timers.stall_ns_max > 0 && self.now_ns >= hold.until_ns);
             if is_due || was_held_enough {
-                (thread.wait, thread.deadline_ns, thread.has_timed_out) = (None, None, true);
+                thread.end_wait(self.steps);
+                thread.has_timed_out = true;
             }
         }
     }
