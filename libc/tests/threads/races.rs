@@ -339,6 +339,34 @@ fn a_reader_is_held_back_while_a_job_passes_through_several_workers() {
 }
 
 #[test]
+fn a_worker_keeps_up_with_its_client_while_a_reader_is_held_back() {
+    let explored = by_default(|| {
+        let (newest, flushes) = (&AtomicU64::new(0), &AtomicU64::new(0));
+        let (request, requests) = mpsc::channel();
+        thread::scope(|scope| {
+            // A worker that lags joins all requests into one flush.
+            scope.spawn(move || {
+                let mut flushed = 0;
+                for () in requests {
+                    let version = newest.load(SeqCst);
+                    flushes.fetch_add(u64::from(version > flushed), SeqCst);
+                    flushed = version;
+                }
+            });
+            scope.spawn(move || {
+                for _ in 0..8 {
+                    newest.fetch_add(1, SeqCst);
+                    request.send(()).unwrap();
+                }
+            });
+            let pinned = flushes.load(SeqCst);
+            assert!(flushes.load(SeqCst) < pinned + 8, "collected");
+        });
+    });
+    assert_finds(&explored, &["collected", "is held back"]);
+}
+
+#[test]
 fn a_periodic_worker_that_counts_after_its_sync_is_found() {
     let workload = |acks: &Acks<u8>| {
         let shared = Arc::new((open_log()?, AtomicU64::new(0), AtomicU64::new(0)));

@@ -83,7 +83,7 @@ fn a_deadlock_of_other_locks_is_found_too() {
 }
 
 #[test]
-fn idle_pools_are_no_deadlock_but_are_named() {
+fn idle_pools_are_no_deadlock() {
     let start_pool = || {
         let (jobs, queue) = mpsc::channel::<()>();
         let queue = Arc::new(Mutex::new(queue));
@@ -96,7 +96,33 @@ fn idle_pools_are_no_deadlock_but_are_named() {
     };
     for pools in 1..=2 {
         let explored = explore_after(8, || (0..pools).for_each(|_| start_pool()));
-        assert_says(&explored, &["without a proven deadlock: thread"]);
+        explored.assert();
+        assert!(!explored.to_string().contains("deadlock"), "{explored}");
+    }
+}
+
+#[test]
+fn a_deadlock_without_proof_makes_the_search_incomplete() {
+    let waits_for_a_reply_under_a_lock = explore_after(2, || {
+        static LOCK: Mutex<()> = Mutex::new(());
+        let (reply, replies) = mpsc::channel();
+        thread::spawn(move || {
+            let _guard = LOCK.lock();
+            thread::spawn(move || reply.send(LOCK.lock().is_ok()));
+            replies.recv()
+        });
+    });
+    let fills_both_channels = explore_after(2, || {
+        let [(ask, questions), (answer, answers)] = [(); 2].map(|()| mpsc::sync_channel(0));
+        for (outgoing, incoming) in [(ask, answers), (answer, questions)] {
+            thread::spawn(move || outgoing.send(()).map(|()| incoming.recv()));
+        }
+    });
+    for (explored, threads) in [
+        (waits_for_a_reply_under_a_lock, "deadlock: thread 3"),
+        (fills_both_channels, "deadlock: thread 2, thread 3"),
+    ] {
+        assert_says(&explored, &["INCOMPLETE, not tried: whether", threads]);
     }
 }
 

@@ -54,7 +54,10 @@ const OTHER_ERRORS: &str = "wrong answers after a fault, unless they are `Incons
 pub(super) const KNOWN_FAILURES: &str = "what follows a known failure";
 pub(super) const REST_OF_WORKLOAD: &str = "the rest of the workload, which has a known failure";
 pub(super) const OUT_OF_TIME: &str = "the rest of the search, because `time_limit` was reached";
-const INCOMPLETE: [&str; 6] = [
+pub(super) const BLOCKED_WORKERS: &str = "whether the workers that wait for a lock or a full channel at the \
+                                          end are deadlocked (join them)";
+const INCOMPLETE: [&str; 7] = [
+    BLOCKED_WORKERS,
     REAL_READS,
     ALL_ACKS,
     LATER_ACKS,

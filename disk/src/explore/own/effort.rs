@@ -28,7 +28,7 @@ pub(super) struct Effort {
     failed_at_us: OnceLock<u64>,
     unprinted_failure: Mutex<Option<String>>,
     time_limit: OnceLock<TimeLimit>,
-    /// What the store's own processes have really used.
+    /// What the store's processes and the simulation of their disks have really used.
     cpu_ms: AtomicU64,
     has_run_out_of_time: AtomicBool,
 }
@@ -37,7 +37,7 @@ pub(super) struct Effort {
 #[derive(Clone, Copy)]
 pub(super) enum TimeLimit {
     Real(Duration),
-    /// That of the store's processes. A busy machine does not reach it sooner.
+    /// A busy machine does not reach it sooner.
     Cpu(Duration),
 }
 

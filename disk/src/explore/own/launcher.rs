@@ -155,11 +155,11 @@ pub struct Launched {
     #[serde(skip)]
     pub downtime_ns: Option<u64>,
     pub has_read_date: bool,
-    /// The threads that still waited for a lock or for room in a channel at its end.
+    /// The threads that may have been deadlocked at its end, without proof.
     pub blocked: Vec<String>,
     /// An estimate that is the same in each run.
     pub cost_us: u64,
-    /// What it has really used.
+    /// What it has really used, with the test's own work since the run before.
     pub cpu_ms: u64,
     /// Each file operation and acknowledgement in words, with its thread and a hash of its data.
     pub calls: Vec<String>,

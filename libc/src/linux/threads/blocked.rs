@@ -72,17 +72,24 @@ pub(super) struct Blocked {
     all: Waits,
 }
 
-fn primitive_of(stack: &[usize]) -> Option<Primitive> {
-    static KNOWN: Mutex<BTreeMap<usize, Option<Primitive>>> = Mutex::new(BTreeMap::new());
-    let mut known = lock(&KNOWN);
-    stack.iter().find_map(|address| {
-        *known.entry(*address).or_insert_with(|| {
-            let name = SYMBOLS.caller(*address);
-            let is_it = |parts: &[&str]| parts.iter().all(|part| name.contains(part));
-            let found = PRIMITIVES.iter().find(|(parts, _)| is_it(parts));
-            found.map(|(_, primitive)| *primitive)
-        })
+/// The mangled name of the function with this return address, and what a thread waits for in it.
+fn function_at(address: usize) -> (&'static str, Option<Primitive>) {
+    static KNOWN: Mutex<BTreeMap<usize, (&str, Option<Primitive>)>> = Mutex::new(BTreeMap::new());
+    *lock(&KNOWN).entry(address).or_insert_with(|| {
+        let name = SYMBOLS.caller(address);
+        let matches = |parts: &[&str]| parts.iter().all(|part| name.contains(part));
+        let found = PRIMITIVES.iter().find(|(parts, _)| matches(parts));
+        (name, found.map(|(_, primitive)| *primitive))
     })
+}
+
+/// Whether two threads wait at different places of one function, as in `queue.lock().recv()`.
+fn run_the_same_code(one: &[usize], other: &[usize]) -> bool {
+    let functions = |own: &[usize], rest: &[usize]| {
+        let apart = own.iter().filter(|address| !rest.contains(address));
+        BTreeSet::from_iter(apart.map(|address| function_at(*address).0))
+    };
+    (functions(one, other).intersection(&functions(other, one))).any(|name| !name.is_empty())
 }
 
 impl Blocked {
@@ -94,7 +101,7 @@ impl Blocked {
                 is_rw_lock,
             })
         };
-        let primitive = primitive_of(&caller.stack);
+        let primitive = (caller.stack.iter()).find_map(|address| function_at(*address).1);
         let (need, word) = match (primitive, wait.waiter) {
             (_, Waiter::Join(id)) | (None, Waiter::Futex(Some(id))) => {
                 (Need::Threads(vec![id]), None)
@@ -175,10 +182,28 @@ impl Blocked {
         (!waiters.is_empty()).then(|| stuck::describe(Halt::WorkerDeadlock, &waiters))
     }
 
-    /// Those that wait for a lock or for room in a channel.
-    pub fn names(&self) -> Vec<String> {
-        let threads = self.threads.iter();
-        let not_joining = threads.filter(|it| !matches!(it.wait.waiter, Waiter::Join(_)));
-        not_joining.map(|it| it.caller.thread.clone()).collect()
+    /// Whether the thread waits for the lock of an idle worker of its own pool.
+    fn is_in_pool(&self, thread: &BlockedThread) -> bool {
+        let may_hold_lock = |id: Id| match &thread.need {
+            Need::Threads(holders) => holders[..] == [id],
+            Need::Lock => true,
+            Need::Receiver => false,
+        };
+        self.all.iter().any(|(wait, stack)| {
+            may_hold_lock(wait.thread)
+                && self.is_idle(wait.thread)
+                && run_the_same_code(&thread.caller.stack, stack)
+        })
+    }
+
+    /// The threads that may be deadlocked: they wait for a lock or for room in a channel.
+    pub fn suspects(&self) -> Vec<String> {
+        let is_suspect = |thread: &&BlockedThread| {
+            !matches!(thread.wait.waiter, Waiter::Join(_)) && !self.is_in_pool(thread)
+        };
+        let suspects = self.threads.iter().filter(is_suspect);
+        suspects
+            .map(|thread| thread.caller.thread.clone())
+            .collect()
     }
 }

@@ -102,7 +102,7 @@ impl ExploreThreads<'_> {
     }
 
     /// Ends the search after this much real time, and the result then says that it is incomplete. By
-    /// default it ends so when the store's processes have used a minute of CPU time, times an
+    /// default it ends so when it has used 90 seconds of CPU time, times an
     /// [`ExploreThreads::effort`] above 1. With [`ExploreThreads::schedules`] there is no default limit.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.options.time_limit = Some(limit);

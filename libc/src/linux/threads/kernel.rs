@@ -117,15 +117,20 @@ pub(super) fn real_plain(number: c_long, args: &[usize]) -> isize {
 
 /// The real CPU time of this process.
 pub(super) fn cpu_time_ms() -> u64 {
+    real_time_ms(CLOCK_PROCESS_CPUTIME_ID)
+}
+
+pub(super) fn thread_cpu_time_ms() -> u64 {
+    real_time_ms(CLOCK_THREAD_CPUTIME_ID)
+}
+
+fn real_time_ms(clock: clockid_t) -> u64 {
     let mut time = [0_u64; 2];
     // SAFETY: it gets room for a `timespec`.
     unsafe {
         real(
             SYS_clock_gettime,
-            &[
-                CLOCK_PROCESS_CPUTIME_ID as usize,
-                time.as_mut_ptr() as usize,
-            ],
+            &[clock as usize, time.as_mut_ptr() as usize],
         )
     };
     time[0] * 1000 + time[1] / 1_000_000

@@ -1,5 +1,6 @@
 //! Starts templates, and serves the processes that they fork.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -19,7 +20,9 @@ use super::atomics::{Module, PATCHES};
 use super::blocked::Waits;
 use super::channel::{Channel, Message, Order, Received, Stack};
 use super::holders::LockWord;
+use super::kernel::thread_cpu_time_ms;
 use super::remote::Server;
+use super::scheduler::Id;
 use super::template::{History, MARK};
 use super::transcript::{Transcript, in_sequence};
 use crate::linux::lock;
@@ -32,6 +35,11 @@ const SHORT_PATIENCE_MS: u64 = 300;
 /// share one with the scheduler.
 const TUNABLES: &str = "glibc.pthread.rseq=0:glibc.malloc.arena_max=1024";
 
+thread_local! {
+    /// The test's own thread simulates the disk. Each run is charged with its CPU time since this reading.
+    static COUNTED_CPU_MS: Cell<u64> = const { Cell::new(0) };
+}
+
 pub(super) struct Templates {
     test: String,
     history: History,
@@ -41,9 +49,9 @@ pub(super) struct Templates {
     returned: Condvar,
     /// The first report of a hang stands for all: each names another place in the same loop.
     hang: OnceLock<String>,
-    /// Ends at which threads waited for one lock, whose holder was idle. Each run of such a store ends so,
-    /// and repeating all of them would be slow.
-    idle_pools: Mutex<Vec<Waits>>,
+    /// Ends at which threads waited for one lock, with its holder, which was idle. Each run of a store
+    /// with such a pool ends so, and repeating all of them would be slow.
+    idle_pools: Mutex<Vec<(Waits, Id)>>,
 }
 
 struct Template {
@@ -57,6 +65,7 @@ impl Templates {
         let Some(test) = thread::current().name().map(str::to_owned) else {
             panic!("call `schedule_threads` on the thread of a test, which has that test's name");
         };
+        COUNTED_CPU_MS.set(thread_cpu_time_ms());
         let (first, has_random_addresses, patched) = Template::start(&test, &history);
         // Two take turns, so that a run is compared with one in another process of the test.
         let second = (!has_random_addresses).then(|| Template::start(&test, &history).0);
@@ -133,10 +142,8 @@ impl Templates {
             return Ok(());
         };
         let waits = transcript.blocked.waits().clone();
-        if lock(&self.idle_pools).contains(&waits) {
-            for word in words {
-                transcript.blocked.set_holders(word, &[]);
-            }
+        if let Some((_, holder)) = lock(&self.idle_pools).iter().find(|pool| pool.0 == waits) {
+            transcript.blocked.set_holders(words[0], &[*holder]);
             return Ok(());
         }
         let again = Launch {
@@ -172,7 +179,7 @@ impl Templates {
             && let [holder] = holders[..]
             && transcript.blocked.is_idle(holder)
         {
-            lock(&self.idle_pools).push(waits);
+            lock(&self.idle_pools).push((waits, holder));
         }
         Ok(())
     }
@@ -190,6 +197,8 @@ impl Launcher for Templates {
         }
         let (mut launched, status) =
             served.unwrap_or_else(|error| panic!("a template broke: {error}\n{output}"));
+        let cpu_ms = thread_cpu_time_ms();
+        launched.cpu_ms += cpu_ms - COUNTED_CPU_MS.replace(cpu_ms);
         if let Some(status) = status {
             let last = output.lines().rfind(|line| !line.trim().is_empty());
             let last = last.map_or(String::new(), |line| format!(", after {line:?}"));

@@ -166,7 +166,7 @@ impl<'a> Transcript<'a> {
         Launched {
             error: in_sequence(panic, error),
             caught_panic,
-            blocked: self.blocked.names(),
+            blocked: self.blocked.suspects(),
             calls: self.calls,
             ..launched
         }

@@ -41,8 +41,9 @@ use crate::rng::hash;
 const SEED: &str = "AFTERIMAGE_SEED";
 /// What an effort of 1 may cost, in the estimated microseconds of `Effort`.
 const BUDGET_US: f64 = 45e6;
-/// A search with a budget also ends when the store's processes have used this, at an effort of up to 1.
-const CPU_TIME_MAX: Duration = Duration::from_secs(60);
+/// A search with a budget also ends when it has used this, at an effort of up to 1. It is twice the budget,
+/// so that a slow machine usually has the same result as a fast one.
+const CPU_TIME_MAX: Duration = Duration::from_secs(90);
 /// The plain schedule gets this part of the budget first, so that a bug which needs no race is shown
 /// without one.
 const HEAD_START: f64 = 0.1;
@@ -220,6 +221,8 @@ impl ScheduleSearch<'_> {
         }
         let is_sampled = self.summary.threads() > 1 && self.frontier.exhausted() < Some(1);
         limits.extend(is_sampled.then_some(coverage::SOME_SCHEDULES));
+        let may_deadlock = self.summary.has_blocked() || self.store.recovery_has_blocked();
+        limits.extend(may_deadlock.then_some(coverage::BLOCKED_WORKERS));
         limits.extend(
             effort
                 .has_run_out_of_time()

@@ -99,6 +99,10 @@ impl<'a> ScheduledStore<'a> {
         lock(self.recoveries).count() > 1
     }
 
+    pub fn recovery_has_blocked(&self) -> bool {
+        lock(self.recoveries).has_blocked()
+    }
+
     pub fn recovery_reads_date(&self) -> bool {
         lock(self.recoveries).has_read_date
     }

@@ -42,6 +42,10 @@ impl ThreadNotes {
         self.threads.len()
     }
 
+    pub fn has_blocked(&self) -> bool {
+        !self.blocked.is_empty()
+    }
+
     fn lines(&self, closure: &str) -> Vec<String> {
         let mut lines = Vec::new();
         if let Some(timer) = self.long_timer_ns.map(Duration::from_nanos) {
@@ -54,7 +58,7 @@ impl ThreadNotes {
                 "a worker was still active at the end; for more of its rounds, sleep in the {closure}"
             ));
         }
-        if !self.blocked.is_empty() {
+        if self.has_blocked() {
             lines.push(format!(
                 "waiting at the end for a lock or for room in a channel, without a proven deadlock: {}",
                 Vec::from_iter(self.blocked.iter().map(String::as_str)).join(", ")
@@ -117,6 +121,10 @@ impl Summary {
         if self.caught_panic.is_none() && trial.faults.is_empty() {
             self.caught_panic.clone_from(&launched.caught_panic);
         }
+    }
+
+    pub fn has_blocked(&self) -> bool {
+        self.workloads.has_blocked()
     }
 
     pub fn threads(&self) -> u32 {
