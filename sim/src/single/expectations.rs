@@ -169,9 +169,8 @@ impl Single {
         let Some(up) = &mut self.up else { return };
         let may_lack_space = self.found_disk_full && self.attempt_may_fail;
         if task == Task::Writer && step != Step::Ran {
-            // The next attempt begins. A running snapshot may have borrowed from the reserve.
-            let has_snapshot = up.driver.save.is_some() || up.driver.install.is_some();
-            self.attempt_may_fail = self.is_space_limited || has_snapshot;
+            // The next attempt begins.
+            self.attempt_may_fail = self.is_space_limited || up.may_have_lent_reserve();
         }
         let problem = match (task, step) {
             (Task::Writer, Step::Stalled) if !may_lack_space => Some(format!(

@@ -9,7 +9,7 @@ use afterimage_engine::{Error, Host, Index, Step, Term};
 
 use super::audit::{Audit, Audited, Mismatch};
 use super::data::{meta, snapshot};
-use super::open_store::OpenStore;
+use super::open_store::{OpenStore, StalledInstall};
 use super::{Single, misuse, store_options};
 use crate::blame::Blame;
 use crate::check::DiskDamage;
@@ -120,9 +120,10 @@ impl Single {
             self.step(Task::Install);
         }
         let Some(up) = &mut self.up else { return };
-        // After a failure it may have borrowed from the reserve, and then the log has to wait for it.
-        let has_failed = self.failed_ops > failed_ops;
-        up.stalled_install = up.driver.install.take().filter(|_| !has_failed);
+        up.stalled_install = up.driver.install.take().map(|install| StalledInstall {
+            _install: install,
+            may_have_borrowed: self.failed_ops > failed_ops,
+        });
         self.record(TraceEvent::Fault {
             kind: super::ABANDONED,
         });

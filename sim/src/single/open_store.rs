@@ -34,13 +34,20 @@ pub(super) struct OpenStore {
     /// Whether the save fits into the space reserved for a full disk, so that it must succeed.
     pub save_fits_reserve: bool,
     /// An install that waits for a piece that never comes.
-    pub stalled_install: Option<Install>,
+    pub stalled_install: Option<StalledInstall>,
     /// The index that the reader must return next.
     pub next_read: Index,
     /// Tasks that the plan left running. Each takes a step after every step of a later task.
     pub background: BTreeSet<Task>,
     /// Entries up to here are committed, and never replaced.
     pub applied: Index,
+}
+
+/// An install whose last piece never comes.
+pub(super) struct StalledInstall {
+    pub _install: Install,
+    /// One of its file operations has failed, so it may have borrowed from the reserve.
+    pub may_have_borrowed: bool,
 }
 
 impl OpenStore {
@@ -78,8 +85,26 @@ impl OpenStore {
 
     /// The saves and installs that have begun and not ended. Each has a temporary file.
     pub fn unfinished_snapshots(&self) -> usize {
-        let installs = self.driver.install.iter().chain(&self.stalled_install);
-        installs.count() + usize::from(self.driver.save.is_some())
+        usize::from(self.driver.install.is_some())
+            + usize::from(self.stalled_install.is_some())
+            + usize::from(self.driver.save.is_some())
+    }
+
+    /// Whether a save or an install may hold space of the reserve, so that the writer has to wait.
+    pub fn may_have_lent_reserve(&self) -> bool {
+        let stalled = self.stalled_install.as_ref();
+        self.driver.save.is_some()
+            || self.driver.install.is_some()
+            || stalled.is_some_and(|install| install.may_have_borrowed)
+    }
+
+    /// A node gives up an overdue transfer when its log waits for space. Returns whether there was one.
+    /// An install that has borrowed nothing stays, because the log must not wait for it.
+    pub fn give_up_borrowing_install(&mut self) -> bool {
+        let stalled = &mut self.stalled_install;
+        stalled
+            .take_if(|install| install.may_have_borrowed)
+            .is_some()
     }
 
     /// Does at most one file operation of a task.

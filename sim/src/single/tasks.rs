@@ -95,6 +95,8 @@ impl Single {
             // The entries under a reader were replaced or purged. Only the reader stops.
             Err(error) if self.ends_reader(&error) => return Some(Step::Idle),
             Ok(step) => {
+                let tries_again = (task, step) == (Task::Writer, Step::Stalled)
+                    && self.up.as_mut()?.give_up_borrowing_install();
                 self.expect_done(task, step);
                 self.audit();
                 // Between its write and its sync, the writer has data that a power cut can tear.
@@ -104,7 +106,7 @@ impl Single {
                     Task::Writer => 24,
                     _ => 48,
                 });
-                return Some(step);
+                return Some(if tries_again { Step::Ran } else { step });
             }
             Err(error) => error,
         };

@@ -211,19 +211,25 @@ impl Trial<'_> {
         )
     }
 
-    /// Whether an open of this disk fails for lack of space once the disk is full.
-    fn needs_space(&mut self, disk: &SimFs) -> bool {
-        let full = disk.fork();
+    /// Opens a copy of this disk, with a limit on its free space.
+    fn open_error(&mut self, disk: &SimFs, free_bytes: Option<u64>) -> Option<Error> {
+        let limited = disk.fork();
         // Otherwise the open would get the space of the deleted files that this process holds.
-        full.kill();
-        full.sync_all();
-        full.limit_space(Some(0));
-        let copy = std::mem::replace(&mut self.copy, full);
+        limited.kill();
+        limited.sync_all();
+        limited.limit_space(free_bytes);
+        let copy = std::mem::replace(&mut self.copy, limited);
         let fs = self.fs.take();
-        let needs_space = self.open(NODE).is_err_and(|error| error.is_no_space());
+        let error = self.open(NODE).err();
         self.copy = copy;
         self.fs = fs;
-        needs_space
+        error
+    }
+
+    /// Whether an open of this disk fails because the disk is full, whatever its error says.
+    fn needs_space(&mut self, disk: &SimFs) -> bool {
+        self.open_error(disk, Some(0))
+            .is_some_and(|error| error.is_no_space() || self.open_error(disk, None).is_none())
     }
 
     /// A store that does not open can't free any space. Only a damaged segment needs a copy.
