@@ -42,6 +42,15 @@ pub mod __private {
         disk.allocated_bytes()
     }
 
+    /// Moves back the modification time of what has this `Entry::id`, if that time is known.
+    pub fn backdate(disk: &crate::disk::SimFs, id: u64, seconds: i64) {
+        disk.change_attributes(id, |attributes| {
+            if let Some(stat) = &mut attributes.stat {
+                stat.mtime.0 = stat.mtime.0.saturating_sub(seconds);
+            }
+        });
+    }
+
     pub use crate::diagnostic::{
         Diagnostic, Emphasis, EvidenceLine, PLAIN, Paint, Topic, labelled, render_all, safe_line,
     };

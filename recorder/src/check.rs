@@ -21,6 +21,7 @@ mod process;
 mod runner;
 mod server;
 mod settings;
+mod stale_locks;
 mod state_dir;
 mod states;
 mod verdicts;

@@ -123,8 +123,8 @@ pub fn search_from<'a>(
             - set_aside_at_first,
     };
     let matched = checker.matched();
-    // The test of later saves only counts its known failures, so any text may have matched there.
-    let is_unmatched = |text: &&String| !matched.contains(*text) && later_saves.known == 0;
+    let is_unmatched =
+        |text: &&String| !matched.contains(*text) && !later_saves.matched.contains(*text);
     let unmatched = explore.known.iter().filter(is_unmatched);
     let mut report = TestReport {
         unmatched_known: unmatched.cloned().collect(),

@@ -92,6 +92,7 @@ struct Tested {
     untested: BTreeSet<Untested>,
     left_out: BTreeSet<Omission>,
     known: u64,
+    matched: BTreeSet<String>,
 }
 
 /// The result of [`LaterSaveTest`].
@@ -102,6 +103,8 @@ pub(crate) struct LaterSaveResult {
     pub left_out: BTreeSet<Omission>,
     /// Failures that match a `--known` text.
     pub known: u64,
+    /// The texts that they match.
+    pub matched: BTreeSet<String>,
 }
 
 impl<'a, 'c> LaterSaveTest<'a, 'c> {
@@ -157,6 +160,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             report: (self.program.is_some() || !reasons.is_empty()).then_some(report),
             left_out: tested.left_out,
             known: tested.known,
+            matched: tested.matched,
         })
     }
 
@@ -219,12 +223,15 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             Outcome::Untested(reason) => drop(tested.untested.insert(reason)),
             Outcome::Harmed { harm, says, rerun } => {
                 tested.report.tried += 1;
-                if !self.explore.known.iter().any(|text| says.contains(text)) {
+                let known = self.explore.known.iter();
+                let matched = Vec::from_iter(known.filter(|text| says.contains(*text)).cloned());
+                if matched.is_empty() {
                     let finding = describe::finding(self.recording, state, &rerun, harm, says);
                     tested.report.findings.push(finding);
                     return Ok(false);
                 }
                 tested.known += 1;
+                tested.matched.extend(matched);
             }
         }
         // Each further run that hangs would take as long.

@@ -229,7 +229,11 @@ impl RecoveryRecorder<'_, '_> {
         promised: usize,
         is_kill: bool,
     ) -> Result<Option<Recording>, Trouble> {
-        let state = CrashState::of(self.program, crash).map_err(Trouble::Play)?;
+        let mut state = CrashState::of(self.program, crash).map_err(Trouble::Play)?;
+        let locks = &self.executor.files.locks;
+        if let Some(rebooted) = locks.after_reboot(&state.disk, &state.disk.entries()) {
+            state.disk = rebooted;
+        }
         // After a kill, both sets of events share one recording, so their file IDs must agree.
         let names = is_kill.then(|| FileNames::at(self.program, crash.at));
         let (before, data) = files(&state.disk, names.as_ref());

@@ -13,6 +13,7 @@ use afterimage_disk::disk::{Entry, SimFs};
 use tempfile::TempDir;
 
 use super::observe::Observation;
+use super::stale_locks::Locks;
 use super::state_dir::StateDir;
 use super::{CheckRunner, Trouble};
 use crate::recording::{Recording, Rights};
@@ -24,6 +25,7 @@ pub(crate) struct StateFiles<'a> {
     pub(super) printed: Vec<String>,
     printed_bytes: Vec<Vec<u8>>,
     rights: Rights<'a>,
+    pub locks: Locks<'a>,
     /// How many states there have been. Their directories are named by this number.
     states: AtomicU64,
     /// Whether the check was seen to open a file of a state.
@@ -54,6 +56,7 @@ impl<'a> StateFiles<'a> {
             printed: recording.printed().map(str::to_owned).collect(),
             printed_bytes: recording.printed_bytes(),
             rights: recording.rights(),
+            locks: Locks::of(recording),
             states: AtomicU64::new(0),
             has_opened: AtomicBool::new(false),
             may_use_files: AtomicBool::new(false),
@@ -94,6 +97,8 @@ impl<'a> StateFiles<'a> {
         // when it gets the next state, and then delete some of them by name.
         let state = self.states.fetch_add(1, Ordering::Relaxed);
         let dir = self.root.path().join(format!("state-{state}"));
+        let rebooted = self.locks.after_reboot(disk, entries);
+        let disk = rebooted.as_ref().unwrap_or(disk);
         let written = slot.files.write(disk, entries, &self.rights, &dir);
         written.map_err(|source| self.cannot_write(source))?;
         Ok(dir)

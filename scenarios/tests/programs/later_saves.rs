@@ -33,12 +33,29 @@ fn a_record_that_is_appended_to_a_torn_one_is_lost() {
     );
     let saved = wrong.run_expecting("cd left && ../program > /dev/null && ../show", 0);
     assert_eq!(saved.stdout, b"{1x}\n{2x}\n");
-    let (_, known) = test(&wrong, &format!("{OBSERVE} --known 'output lacks'"), 0);
+    let texts = "--known 'output lacks' --known misspelt";
+    let (_, known) = test(&wrong, &format!("{OBSERVE} {texts}"), 0);
     assert_ne!(known["set_aside"], 0);
+    assert_eq!(known["unmatched_known"], json!(["misspelt"]));
 
     let right = shell(JSONL, &format!("{TRIM}; {}", twice(ADD_JSON)));
     let (text, _) = test(&right, OBSERVE, 0);
     assert_has(&text, &["; saving after", "!Not tested: saving"]);
+}
+
+#[test]
+fn a_lock_that_a_crash_has_left_is_a_minute_old_and_other_files_keep_their_times() {
+    require!(recorder());
+    let guarded_by = |name: &str| {
+        let program = format!("mkdir {name}; sync .; {}; rmdir {name}", twice(ADD_JSON));
+        let is_fresh = format!("[ -n \"$(find {name} -newermt '50 seconds ago' 2> /dev/null)\" ]");
+        let show = format!("if {is_fresh}; then echo 'it is locked' >&2; exit 1; fi; {JSONL}");
+        shell(&show, &program)
+    };
+    let options = format!("{OBSERVE} --no-later-saves");
+    test(&guarded_by("log.lock"), &format!("{options} --depth 2"), 0);
+    let (text, _) = test(&guarded_by("blocks"), &options, 2);
+    assert_has(&text, &["it is locked"]);
 }
 
 #[test]
