@@ -84,6 +84,8 @@ impl Sampler {
     /// Adds to a program's environment what its runtime needs to have lines. Call this when the
     /// user's own variables are set, and keep the sampler until the program has ended.
     pub(crate) fn prepare(&self, command: &mut Command) {
+        // The setup has run without the hook, and its lines are not needed.
+        lock(&self.without_lines).clear();
         let new = || Hook::new().map_err(|error| format!("its hook can't be written: {error}"));
         if let Ok(hook) = self.hook.get_or_init(new) {
             hook.add_to(command);

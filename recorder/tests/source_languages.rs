@@ -57,6 +57,19 @@ fn lines_of_node() {
 }
 
 #[test]
+fn a_setup_in_node_needs_no_hook() {
+    require!(can_record("node"));
+    let setup = r#"node -e "require('fs').mkdirSync('made')""#;
+    let recording = recorded(&Program::new(["rmdir", "made"]).setup(setup));
+    let is_about_node = |note: &String| note.contains("Node");
+    assert!(
+        !recording.notes.keys().any(is_about_node),
+        "{:?}",
+        recording.notes
+    );
+}
+
+#[test]
 fn the_users_node_options_and_source_maps_apply() {
     require!(can_record("node"));
     let dir = tempfile::tempdir().unwrap();
