@@ -47,7 +47,7 @@ impl Definition {
         commands.extend(args.copy.paths.iter().map(OsString::from));
         let disks = &args.storage.disks;
         let options = (&args.checks, &args.program, &args.setup, &args.copy, disks);
-        // Without the option, the text stays that of the checkpoints of earlier versions.
+        // Stored checkpoints must still match, so the text changes only with the option.
         let home = if args.home.is_recorded { "home" } else { "" };
         Definition {
             options: format!("{options:?}{home}"),

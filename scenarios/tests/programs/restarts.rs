@@ -165,21 +165,24 @@ fn sqlite_saves_after_a_full_disk() {
 fn a_restart_that_only_differs_is_named_as_untested() {
     require!(recorder());
     let saving = |text| REPLACE.replace("new", text) + "; echo saved";
-    for (program, fault) in [
+    for (program, fault, count) in [
         // The failed save uses up an ID.
         (
             format!("echo >> ids; {}", saving("$(wc -l < ids)")),
             "full@write2",
+            "1 I/O fault",
         ),
         // The restart says that it saves nothing.
         (
             format!("[ ! -e t ] || exec echo busy; {}", saving("new")),
-            "full@write1",
+            "full",
+            "2 I/O faults",
         ),
         // Only a second run saves random data.
         (
             saving("new$(grep -q new log && date +%N | tr 0-9 a-j)"),
             "eio@fsync-directory1",
+            "1 I/O fault",
         ),
     ] {
         let shell = shell("cat log", &program);
@@ -188,7 +191,7 @@ fn a_restart_that_only_differs_is_named_as_untested() {
         let (text, _) = test(&shell, &format!("--faults {fault}"), 0);
         assert_has(
             &text,
-            &["Not tested: what a restart saves after 1 I/O fault"],
+            &[&format!("Not tested: what a restart saves after {count}")],
         );
     }
     let (text, _) = test(&shell("", REPLACE), "--faults fsync --profile btrfs", 0);
@@ -196,6 +199,16 @@ fn a_restart_that_only_differs_is_named_as_untested() {
         &text,
         &["after 2 I/O faults: the program could not be restarted"],
     );
+}
+
+#[test]
+fn saving_after_a_crash_is_also_tested_by_an_observer_that_saves() {
+    require!(recorder());
+    let wrong = twice(ADD_JSON);
+    let saves = "--no-later-saves --observe \"$PWD/program > /dev/null && $PWD/show\"";
+    for (program, status) in [(format!("{TRIM}; {wrong}"), 0), (wrong, 1)] {
+        shell(JSONL, &program).test(&format!("--copy log {saves}"), "./program", status);
+    }
 }
 
 #[test]
