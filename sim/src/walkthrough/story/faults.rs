@@ -177,7 +177,13 @@ pub(super) fn io_error_note(
     } else {
         "fails"
     };
-    let mut text = format!("A {} of `{}` {result}", op.kind, short(&op.path));
+    let call = op.kind.to_string();
+    let article = if call.starts_with(['a', 'e', 'i', 'o', 'u']) {
+        "An"
+    } else {
+        "A"
+    };
+    let mut text = format!("{article} {call} of `{}` {result}", short(&op.path));
     if !run.plan.is_for_a_store() {
         text += &format!(" on n{node}");
     }
