@@ -158,10 +158,9 @@ fn a_failed_workload_and_a_panicking_check_are_reported() {
 #[test]
 fn threads_change_nothing() {
     let run = |jobs| {
-        let options = Explore::new().jobs(jobs);
-        let explore = || options.run(|fs, acks| fill(fs, Syncs::File, acks), check);
-        // A key names its exploration among those of a thread.
-        let explored = std::thread::scope(|scope| scope.spawn(explore).join().unwrap());
+        let explored = Explore::new()
+            .jobs(jobs)
+            .run(|fs, acks| fill(fs, Syncs::File, acks), check);
         (explored.counts, failure(explored))
     };
     assert_eq!(run(1), run(3));

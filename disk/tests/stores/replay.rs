@@ -48,7 +48,7 @@ fn run((bug, profile, acknowledges, is_sampled): Case) -> Explored {
     }
 }
 
-/// A key names its exploration among those of a thread, and a child process runs only one.
+/// A key counts the earlier passes of its thread, and a child process runs only one case.
 fn run_as_first(case: Case) -> Explored {
     std::thread::scope(|scope| scope.spawn(|| run(case)).join().unwrap())
 }
@@ -159,7 +159,7 @@ fn every_bug_is_reported_as_one_crash() {
         .position(|profile| *profile == Profile::default());
     for bug in 0..BUGS.len() {
         let case = (bug, posix.unwrap(), true, false);
-        assert_consistent(case, &super::failure(run_as_first(case)));
+        assert_consistent(case, &super::failure(run(case)));
     }
 }
 
@@ -196,7 +196,7 @@ fn the_key_of_a_second_exploration_is_not_given_to_the_first() {
     }
     let case = (2, 0, false, false);
     let failure = super::failure(run(case));
-    assert!(failure.crashes.ends_with(" exploration=2"), "{failure}");
+    assert!(failure.crashes.ends_with(" after-passes=1"), "{failure}");
     assert_consistent(case, &failure);
 }
 
@@ -251,11 +251,8 @@ fn a_bug_of_one_crash_costs_no_more_at_depth_two() {
 
 #[test]
 fn sampled_crashes_give_the_same_with_any_number_of_jobs() {
-    let [one, three] = [1, 3].map(|jobs| {
-        let run = || explore(Explore::new().seeds(300).jobs(jobs), Variant::NoRepair);
-        // A key names its exploration among those of a thread.
-        std::thread::scope(|scope| scope.spawn(run).join().unwrap())
-    });
+    let [one, three] =
+        [1, 3].map(|jobs| explore(Explore::new().seeds(300).jobs(jobs), Variant::NoRepair));
     assert!(one.failure.is_some());
     assert_eq!(
         (one.counts, one.to_string()),

@@ -279,7 +279,7 @@ impl Explore {
     }
 
     fn explore(&self, store: &dyn Store) -> Explored {
-        let position = Position::next();
+        let position = Position::current();
         let under_test = StoreUnderTest::new(*self, store, position);
         let Some(key) = position.requested_key() else {
             return under_test.run();

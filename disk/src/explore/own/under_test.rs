@@ -184,6 +184,9 @@ impl<'a> StoreUnderTest<'a> {
                 .then_some(coverage::KNOWN_FAILURES),
         );
         let failure = verdict.err().or_else(|| self.qualify_pass(&not_covered));
+        if failure.is_none() {
+            self.position.count_pass();
+        }
         Explored {
             counts,
             not_covered,

@@ -95,7 +95,7 @@ pub fn explore_schedules(
     let (lists, seed) = (AckLists::new(), seed());
     let downtimes = Downtimes::within(options.downtime_ns);
     let recoveries = Mutex::default();
-    let position = Position::next();
+    let position = Position::current();
     let store = ScheduledStore::new(
         launcher,
         &lists,
