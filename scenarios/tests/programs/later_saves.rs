@@ -47,14 +47,14 @@ fn a_record_that_is_appended_to_a_torn_one_is_lost() {
 fn a_lock_that_a_crash_has_left_is_a_minute_old_and_other_files_keep_their_times() {
     require!(recorder());
     let guarded_by = |name: &str| {
-        let program = format!("mkdir {name}; sync .; {}; rmdir {name}", twice(ADD_JSON));
+        let program = format!("mkdir {name}; {REPLACE}; rmdir {name}; sync .; echo saved");
         let is_fresh = format!("[ -n \"$(find {name} -newermt '50 seconds ago' 2> /dev/null)\" ]");
-        let show = format!("if {is_fresh}; then echo 'it is locked' >&2; exit 1; fi; {JSONL}");
+        let show = format!("if {is_fresh}; then echo 'it is locked' >&2; exit 1; fi; cat log");
         shell(&show, &program)
     };
     let options = format!("{OBSERVE} --no-later-saves");
     test(&guarded_by("log.lock"), &format!("{options} --depth 2"), 0);
-    let (text, _) = test(&guarded_by("blocks"), &options, 2);
+    let (text, _) = test(&guarded_by("blocks"), &options, 1);
     assert_has(&text, &["it is locked"]);
 }
 
