@@ -44,11 +44,12 @@ fn a_record_that_is_appended_to_a_torn_one_is_lost() {
 }
 
 #[test]
-fn a_lock_that_a_crash_has_left_is_a_minute_old_and_other_files_keep_their_times() {
+fn a_lock_that_a_crash_has_left_is_backdated_and_other_files_keep_their_times() {
     require!(recorder());
     let guarded_by = |name: &str| {
-        let program = format!("mkdir {name}; {REPLACE}; rmdir {name}; sync .; echo saved");
-        let is_fresh = format!("[ -n \"$(find {name} -newermt '50 seconds ago' 2> /dev/null)\" ]");
+        let save = format!("mkdir {name}; {REPLACE}; rmdir {name}; sync .; echo saved");
+        let program = format!("touch began; sync began .; {save}");
+        let is_fresh = format!("[ -e {name} ] && ! [ {name} -ot began ]");
         let show = format!("if {is_fresh}; then echo 'it is locked' >&2; exit 1; fi; cat log");
         shell(&show, &program)
     };
