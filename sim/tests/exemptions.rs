@@ -2,7 +2,7 @@
 
 use afterimage_sim::__private::{Plan, Runner, StoredPlan};
 use afterimage_sim::mutants::find;
-use afterimage_sim::run::RunOptions;
+use afterimage_sim::run::{Detail, RunOptions};
 
 fn verdict(plan: &Plan, bug: Option<&str>) -> String {
     let options = RunOptions::with_mutant(bug.map(|name| find(name).unwrap()));
@@ -33,4 +33,21 @@ fn only_repeated_requests_extend_the_time_to_converge() {
     assert_eq!(verdict(&plan, None), "pass");
     (plan.workload.timeout_ms, plan.cluster.converge_ms) = (60_000, 1);
     assert_eq!(verdict(&plan, None), "fail(converges)");
+}
+
+#[test]
+fn the_log_waits_for_a_stalled_install_only_if_that_has_borrowed_the_reserve() {
+    for (free_bytes, must_wait) in [(0, true), (1 << 20, false)] {
+        let text = format!(
+            "plan 4\nscenario store\ncluster reserve_bytes=32768\nhost abandons\n\
+            s1 append 1/1:8\ns2 full bytes={free_bytes}\ns3 install last=9 term=1 bytes=3001 background\n\
+            s4 space\ns5 append 1/2:8"
+        );
+        let options = RunOptions::default().traced(Detail::Story);
+        let outcome = Runner::new(None).run_with(&text.parse().unwrap(), options);
+        assert_eq!(outcome.headline(), "pass");
+        let trace = outcome.trace.unwrap();
+        assert_eq!(trace.contains("stalled"), must_wait, "{trace}");
+        assert!(trace.contains("durable         2"), "{trace}");
+    }
 }

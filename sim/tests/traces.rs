@@ -78,7 +78,6 @@ traces! {
     truncate_below_snapshot: "truncate-below-snapshot" => Verdict::Pass;
     install_dir_sync_full: "install-dir-sync-full" => Verdict::Pass;
     disk_full: "disk-full" => Verdict::Pass;
-    stalled_install_borrows: "stalled-install-borrows" => Verdict::Pass;
     vote: "vote" => Verdict::Pass;
     first_open: "first-open" => Verdict::Pass;
     rot_in_the_middle: "rot-in-the-middle" => Verdict::Pass;
