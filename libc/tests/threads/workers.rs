@@ -142,3 +142,31 @@ fn the_timers_of_a_recovery_fire_or_its_worker_is_named() {
         &["after a restart, no file call in any schedule: thread 2"],
     );
 }
+
+/// Waits under the name that `parking_lot` uses, whose futex does not show who holds the lock.
+struct RawMutex;
+
+impl RawMutex {
+    #[inline(never)]
+    fn lock_slow() {
+        loop {
+            thread::park();
+        }
+    }
+}
+
+#[test]
+fn an_idle_sibling_does_not_excuse_a_lock_whose_holder_is_unknown() {
+    let explored = explore_after(1, || {
+        let (jobs, queue) = mpsc::channel::<()>();
+        for queue in [None, None, Some(queue)] {
+            thread::spawn(move || match queue {
+                Some(queue) => queue.recv().unwrap(),
+                None => RawMutex::lock_slow(),
+            });
+        }
+        std::mem::forget(jobs);
+    });
+    let threads = "deadlock: thread 2, thread 3";
+    assert_says(&explored, &["INCOMPLETE, not tried: whether", threads]);
+}

@@ -184,13 +184,12 @@ impl Blocked {
 
     /// Whether the thread waits for the lock of an idle worker of its own pool.
     fn is_in_pool(&self, thread: &BlockedThread) -> bool {
-        let may_hold_lock = |id: Id| match &thread.need {
-            Need::Threads(holders) => holders[..] == [id],
-            Need::Lock => true,
-            Need::Receiver => false,
+        // If the holder is not known, an idle worker may only be the sibling of two deadlocked ones.
+        let Need::Threads(holders) = &thread.need else {
+            return false;
         };
         self.all.iter().any(|(wait, stack)| {
-            may_hold_lock(wait.thread)
+            holders[..] == [wait.thread]
                 && self.is_idle(wait.thread)
                 && run_the_same_code(&thread.caller.stack, stack)
         })
