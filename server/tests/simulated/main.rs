@@ -12,6 +12,7 @@ mod counter;
 mod crowding;
 mod disaster;
 mod durable;
+mod forks;
 mod founding;
 mod insight;
 mod kv;
@@ -20,6 +21,7 @@ mod logs;
 mod machine_faults;
 #[path = "../../examples/kv/on_redb.rs"]
 mod on_redb;
+mod overload;
 #[path = "../../examples/kv/redb_file.rs"]
 mod redb_file;
 mod restores;

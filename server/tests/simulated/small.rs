@@ -1,4 +1,4 @@
-//! A small world for the campaigns about sessions, founding and crowds: servers with any settings,
+//! A small world for the campaigns about one subject each: servers with any settings,
 //! and a ledger of what each has applied.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,10 +51,23 @@ pub fn config(id: u64, founders: &[u64]) -> Config {
     config
 }
 
-pub fn client(servers: &[u64], timeout: Duration, attempt_timeout: Duration) -> Client {
+pub fn client_config(servers: &[u64], timeout: Duration, attempt_timeout: Duration) -> ClientConfig {
     let mut config = ClientConfig::new("sim", members(servers));
     (config.timeout, config.attempt_timeout) = (timeout, attempt_timeout);
-    Client::new(config).unwrap()
+    config
+}
+
+pub fn client(servers: &[u64], timeout: Duration, attempt_timeout: Duration) -> Client {
+    Client::new(client_config(servers, timeout, attempt_timeout)).unwrap()
+}
+
+/// The machine at [`address`], which runs `program` at each start.
+pub fn server_machine<F: Future<Output = ()> + 'static>(
+    id: u64,
+    program: impl Fn() -> F + Send + Sync + 'static,
+) -> NodeHandle {
+    let ip = IpAddr::V4(Ipv4Addr::new(10, 0, 0, id as u8));
+    Handle::current().create_node().ip(ip).init(program).build()
 }
 
 pub fn client_machine(number: u8) -> NodeHandle {
@@ -94,9 +107,7 @@ impl Ledger {
     ) -> NodeHandle {
         // Weak, or the runtime and the ledger would keep each other alive.
         let weak = Arc::downgrade(&self.0);
-        let init = move || Ledger(weak.upgrade().unwrap()).serve(config());
-        let ip = IpAddr::V4(Ipv4Addr::new(10, 0, 0, id as u8));
-        Handle::current().create_node().ip(ip).init(init).build()
+        server_machine(id, move || Ledger(weak.upgrade().unwrap()).serve(config()))
     }
 
     async fn serve(self, config: Config) {
