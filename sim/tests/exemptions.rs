@@ -51,3 +51,13 @@ fn the_log_waits_for_a_stalled_install_only_if_that_has_borrowed_the_reserve() {
         assert!(trace.contains("durable         2"), "{trace}");
     }
 }
+
+#[test]
+fn an_empty_member_may_refuse_the_second_leader_of_a_term() {
+    // The founder goes back and leads term 2 alone, beside its successor. Both add n3.
+    let text = "plan 3\nscenario repair\nseed 0x57beadf\ncluster nodes=1 spares=2 duration_ms=7600\n\
+        node lends_reads\nnet latency_us=9503..12503\nworkload clients=1\n\
+        s10 @511 add_learner n2 for=0\ns11 @811 promote n2 for=0\ns2 @1197 remove n1 for=0\n\
+        s12 @6178 roll_back n1 down=53 by=5850\ns5 @7200 add_learner n3 for=0";
+    assert_eq!(verdict(&text.parse().unwrap(), None), "outside-fault-model");
+}

@@ -4,7 +4,7 @@
 use std::any::Any;
 
 use afterimage_engine::NodeId;
-use afterimage_engine::repair::RepairEvent;
+use afterimage_engine::repair::{Envelope, RepairEvent};
 
 use super::World;
 use super::repair::engine;
@@ -41,9 +41,15 @@ impl World {
 
     /// Whether the member drops the message as invalid, as it may if a term has two leaders.
     pub(super) fn is_refused(&mut self, to: NodeId, message: &AnyMessage) -> bool {
-        let envelope = (&**message as &dyn Any).downcast_ref();
-        (envelope.zip(engine(self.machine(to)))).is_some_and(|(it, member)| member.refuses(it))
-            && envelope.is_some_and(|it| self.is_opponent(to, it.sender()))
+        let envelope: Option<&Envelope> = (&**message as &dyn Any).downcast_ref();
+        let Some(envelope) = envelope else {
+            return false;
+        };
+        // A member without entries has no opponent, but can hear both leaders of a term.
+        let is_of_contested_term = (envelope.message().zip(self.repair()))
+            .is_some_and(|(message, check)| check.has_had_two_leaders(message.term));
+        engine(self.machine(to)).is_some_and(|member| member.refuses(envelope))
+            && (is_of_contested_term || self.is_opponent(to, envelope.sender()))
     }
 
     /// Carries out the rest of the plan, and accepts the loss if the cluster then waits. Returns

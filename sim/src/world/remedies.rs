@@ -41,7 +41,7 @@ impl World {
         let has_outgrown_disk = is_damaged
             && !machine.is_up()
             && is_sole_founder
-            && check.has_gone_back(node)
+            && check.is_on_older_disk(node)
             && !self.recorder.model().is_quorum(|id| id == node);
         if !(has_diverged && check.has_rightly_stopped(node) || has_outgrown_disk) {
             return false;

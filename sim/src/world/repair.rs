@@ -250,7 +250,17 @@ impl World {
         };
         let is_gone = |id: &NodeId| model.is_member(*id) && !is_there(*id);
         let (survivors, held) = (&check.survivors, self.held_with(check));
-        if model.is_quorum(|id| is_there(id) && check.doubt(id).is_none()) {
+        // A joiner whose disk has lost its log unnoticed has no doubt, but does not know that it may
+        // lead. If all members are like that, no witness is left who could tell them.
+        let is_blank = |id: &NodeId| {
+            (id.0 > u64::from(self.plan.cluster.nodes) || self.machines[id.0 as usize - 1].joins)
+                && check.has_gone_back(*id)
+                && check.doubt(*id).is_none()
+        };
+        let mut members = self.ids().into_iter().filter(|id| model.is_member(*id));
+        if members.all(|id| is_blank(&id) || !is_there(id)) && survivors.lack_an_entry(&held) {
+            Some(WaitCause::MemberGone)
+        } else if model.is_quorum(|id| is_there(id) && check.doubt(id).is_none()) {
             None
         } else if self.ids().iter().any(is_gone) {
             Some(WaitCause::MemberGone)

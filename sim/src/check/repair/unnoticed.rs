@@ -241,6 +241,15 @@ impl RepairCheck {
         self.members.get(&id).is_some_and(|it| it.has_gone_back)
     }
 
+    /// Like `has_gone_back`, but also if no open has succeeded on that disk yet.
+    pub fn is_on_older_disk(&self, id: NodeId) -> bool {
+        (self.members.get(&id)).is_some_and(|it| it.has_gone_back || it.silently_back_to.is_some())
+    }
+
+    pub fn has_had_two_leaders(&self, term: Term) -> bool {
+        self.leaders.iter().filter(|(led, _)| *led == term).count() > 1
+    }
+
     /// The member's doubt changes while it runs.
     pub fn learns(&mut self, id: NodeId, doubt: Option<Doubt>, model: &ClusterModel) -> Judged {
         self.may_lower_doubt(id, doubt, model)?;
