@@ -150,6 +150,10 @@ pub enum LaterRule {
     NonMembersGreetTheirPeers,
     /// A member greets a peer whose promise is beyond the end of its own log.
     PeersAheadAreGreeted,
+    /// A member that began empty does not campaign until it has reached a peer's commit index.
+    EmptyMembersWaitToCampaign,
+    /// A checkpoint counts only if the log's entry has the same nonce.
+    CheckpointsNameTheirLeader,
     /// A message counts only if it is of its sender's newest known incarnation.
     EarlierIncarnationsAreIgnored,
     /// A doubt ends only when the entries that make it good are durable.
@@ -194,6 +198,16 @@ pub enum LaterRule {
     StuckServersHandOver,
     /// So does a leader whose state machine stays behind those of its followers.
     LaggingLeadersHandOver,
+    /// The time behind queries does not count as such a lag.
+    LagsCountOnlyApplies,
+    /// A leader waits longer before it hands over for its load, if that has not helped before.
+    FutileHandoversBackOff,
+    /// Commands, linearizable reads and stale reads get equal shares of the state machine.
+    CallsShareTheMachine,
+    /// A leader proposes no more commands than its state machine applies in an election timeout.
+    ProposalsFollowTheMachine,
+    /// A call that would wait too long is refused.
+    OverloadIsRefused,
     /// A leader chooses no successor whose state machine is behind its own.
     SuccessorsHaveApplied,
     /// A server that can't work does not announce that it leads.
@@ -224,6 +238,10 @@ pub enum LaterRule {
     OperatorsNeedNoSlot,
     /// A client does not wait for the handshake of one server alone.
     ClientsDialPastASilentServer,
+    /// After a failure, the next address of a host name or of a member is tried.
+    AddressesAreTriedInTurn,
+    /// A lookup that fails leaves the last good answer in use.
+    FailedLookupsKeepTheAnswer,
     /// A follower serves a linearizable read only once it has applied what the leader had committed.
     FollowersCatchUpToRead,
     /// A forwarded command that gets no answer is reported as unknown.

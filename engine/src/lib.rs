@@ -117,7 +117,9 @@ pub mod __private {
     pub use crate::knob::Knob;
     pub use crate::later_rule::LaterRule;
     pub use crate::node::builder::ServerPreset;
-    pub use crate::node::server_hooks::{hold_log, rank_successors, snapshot_in};
+    pub use crate::node::server_hooks::{
+        can_query, hold_log, lend_for_queries, rank_successors, replaces_unchecked, snapshot_in,
+    };
     pub use crate::repair::file::OUTVOTED;
     pub use crate::store::lone_member::MemberStore;
 }

@@ -26,7 +26,7 @@ use afterimage_engine::{
 use afterimage_testing::{StoreExt, files_in, finish, seal, segments};
 
 /// The directories, each with the version of the format that its files need.
-const DIRECTORIES: [(u32, &str); 14] = [
+const DIRECTORIES: [(u32, &str); 15] = [
     (1, "empty"),
     (1, "segments"),
     (1, "truncated"),
@@ -41,6 +41,7 @@ const DIRECTORIES: [(u32, &str); 14] = [
     (3, "member"),
     (3, "member-with-opens"),
     (3, "member-with-terms"),
+    (4, "member-of-many-terms"),
 ];
 
 const HARD_STATE: &str = "hardstate";
@@ -121,6 +122,9 @@ fn listing(dir: &Path) -> String {
 fn write(name: &str, dir: &Path) {
     if name == "member-with-terms" {
         return crate::repair::write_member(dir);
+    }
+    if name == "member-of-many-terms" {
+        return crate::repair::write_member_of_many_terms(dir);
     }
     let (store, _) = open(dir).unwrap();
     match name {

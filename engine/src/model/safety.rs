@@ -10,7 +10,7 @@ use super::{Group, place};
 use crate::ids::{NodeId, Term};
 
 const TERMS_MAX: usize = 24;
-const ENTRIES_MAX: usize = 16;
+const ENTRIES_MAX: usize = 24;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Violation {

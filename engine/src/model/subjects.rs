@@ -403,3 +403,28 @@ pub(super) const ADDED_BY_STRANGER: Bounds = Bounds {
     more: &[(Elections, 1), (Restarts, 1)],
     ..THREE
 };
+
+/// Member 2 was the only voter once, and was removed. Member 4 has never met it, and may add it
+/// again on an empty directory.
+pub(super) const REUSED_ID: Bounds = Bounds {
+    members: 4,
+    voters: 1,
+    opening: &[
+        "1 campaigns [1]",
+        "1 adds 2 [1 2]",
+        "1 promotes 2 [1 2]",
+        "1 removes 1 [1 2]",
+        "2 adds 3 [2 3]",
+        "2 promotes 3 [2 3]",
+        "2 removes 2 [2 3]",
+        "3 adds 4 [3 4]",
+        "3 promotes 4 [3 4]",
+        "3 removes 3 [3 4]",
+        "2 is wiped [2]",
+    ],
+    victims: &[2],
+    damages: |it| it == Damage::Wipe,
+    limits: &[(Changes, 1), (Cuts, 1), (Elections, 1), (Restarts, 1)],
+    more: &[(Stalls, 1)],
+    ..THREE
+};

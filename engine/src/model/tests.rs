@@ -56,6 +56,7 @@ searches! {
     added_again: ADDED_AGAIN,
     removed_witness: REMOVED_WITNESS,
     added_by_stranger: ADDED_BY_STRANGER,
+    reused_id: REUSED_ID,
 }
 
 #[cfg(feature = "mutants")]
@@ -128,6 +129,7 @@ mod seeded {
         UncommittedRemovalsAreAwaited: DEAD_REMOVAL => IncompleteLeader,
         NonMembersGreetTheirPeers: REMOVED_WITNESS => Unnoticed,
         PeersAheadAreGreeted: ADDED_BY_STRANGER => Unnoticed,
+        EmptyMembersWaitToCampaign: REUSED_ID => IncompleteLeader,
     }
 
     #[test]

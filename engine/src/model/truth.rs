@@ -119,6 +119,10 @@ impl Witnesses {
         let is_silent = match input {
             // The file `member` may show it.
             Input::Damage(Damage::LastWrite) => after.doubt() <= before.doubt(),
+            // A removed server may be added again on an empty directory, without any witness.
+            Input::Damage(Damage::Wipe) if before.raft.is_removed() && !after.counts_in(id) => {
+                false
+            }
             Input::Damage(damage) => damage.is_silent(),
             _ => input == Input::Rejoin,
         };

@@ -39,6 +39,8 @@ struct Assigned<S> {
     reads: VecDeque<(u64, Vec<u8>)>,
     /// The next entries. They are committed, so no truncation makes them outdated.
     entries: VecDeque<Entry>,
+    /// Whether the last loan with the node's work has applied an entry.
+    has_applied: bool,
 }
 
 impl<S: StateMachine> Lender<S> {
@@ -48,6 +50,7 @@ impl<S: StateMachine> Lender<S> {
                 replica,
                 reads: VecDeque::new(),
                 entries: VecDeque::new(),
+                has_applied: false,
             })),
             lent_at: (Index(0), Term(0)),
             frozen: None,
@@ -139,6 +142,7 @@ impl<S: StateMachine> Loan<S> {
             replica,
             reads,
             entries,
+            has_applied,
         } = &mut *self.assigned;
         match &mut self.purpose {
             Purpose::Serve {
@@ -152,12 +156,12 @@ impl<S: StateMachine> Loan<S> {
                         .entries_if_present(replica.applied_index().next(), APPLY_BYTES.get())?;
                     entries.extend(read.into_iter().take_while(|entry| entry.index <= goal));
                 }
-                // Reads can't starve the entries: a later read needs those that are committed.
                 if let Some((context, query)) = reads.pop_front() {
                     answers.push((context, replica.machine().query(&query)));
                 } else if let Some(entry) = entries.pop_front() {
                     let answer = replica.apply(&entry)?;
                     applied.push((entry, answer));
+                    *has_applied = true;
                 }
                 Ok(!reads.is_empty() || !entries.is_empty())
             }
@@ -210,7 +214,11 @@ impl<S: StateMachine> Node<S> {
         } else if is_save_due {
             Purpose::Freeze(None)
         } else {
-            self.clients.hand_out(applied, &mut assigned.reads);
+            // Reads come first. Stale reads need no entry, and would starve the entries if new ones
+            // were handed out with each loan.
+            if std::mem::take(&mut assigned.has_applied) || assigned.entries.is_empty() {
+                self.clients.hand_out(applied, &mut assigned.reads);
+            }
             let (goal, mut unread) = (self.applicable_index(), None);
             if assigned.entries.is_empty() {
                 let at_hand = match self.reads {
@@ -234,6 +242,28 @@ impl<S: StateMachine> Node<S> {
             purpose,
             error: None,
         }))
+    }
+
+    /// Whether [`Node::lend_idle_machine`] would hand it out.
+    pub(super) fn can_lend_idle_machine(&self) -> bool {
+        self.replica.is_at_home() && self.lends_machine() && self.receiving.may_apply()
+    }
+
+    /// Hands out the state machine without work, for queries of the host's own.
+    pub(super) fn lend_idle_machine(&mut self) -> Option<Loan<S>> {
+        if !self.can_lend_idle_machine() {
+            return None;
+        }
+        self.replica.lent_at = (self.applied_index(), self.replica.applied_term());
+        Some(Loan {
+            assigned: self.replica.home.take()?,
+            purpose: Purpose::Serve {
+                answers: Vec::new(),
+                applied: Vec::new(),
+                unread: None,
+            },
+            error: None,
+        })
     }
 
     /// Takes back this node's loan, and answers the clients that waited for its work. If it has

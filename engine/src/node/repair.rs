@@ -58,6 +58,10 @@ impl Disk for Files<'_> {
         self.store.possible_doubt()
     }
 
+    fn saved_join_index(&self) -> Index {
+        self.store.saved_join_index()
+    }
+
     fn spans_aside(&self) -> Vec<Span> {
         self.aside.spans().collect()
     }
@@ -143,7 +147,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Whether the node takes the envelope's content. Others only take part in a handshake: they are
     /// from or to an earlier incarnation, or of another history, or the node has just started and waits
-    /// for its peers.
+    /// for its peers or its disk.
     pub fn knows_sender(&self, envelope: &Envelope) -> bool {
         let repairer = self.repairer.as_ref();
         repairer.is_none_or(|it| it.protocol.accepts(envelope, &self.raft))
@@ -239,9 +243,20 @@ impl<S: StateMachine> Node<S> {
         self.repairer.as_deref().is_some_and(has_peer) && self.store.saved_memory().peers.is_empty()
     }
 
+    /// Unlike the commit index, this outlasts a restart.
+    pub(super) fn known_commit(&self) -> Index {
+        let repairer = self.repairer.as_ref();
+        repairer.map_or(Index(0), |it| it.protocol.committed(&self.raft))
+    }
+
     /// The terms that a snapshot of the applied state stores.
     pub(super) fn applied_terms(&self) -> Vec<TermStart> {
-        let terms = |it: &Repairer| it.protocol.snapshot_terms(self.applied_index(), &self.raft);
+        let terms = |_| {
+            self.raft
+                .history
+                .between(Index(0), self.applied_index())
+                .starts
+        };
         self.repairer.as_deref().map(terms).unwrap_or_default()
     }
 

@@ -7,6 +7,7 @@ use crate::entry::{Entry, EntryKind};
 use crate::error::{Corruption, Error, Result};
 use crate::event::Event;
 use crate::ids::{Index, Term};
+use crate::raft::history::TermStart;
 use crate::rule::rule;
 use crate::store::{SnapshotReader, SnapshotSource, Store};
 
@@ -22,6 +23,8 @@ pub(super) struct Replica<S> {
     sessions: Sessions,
     applied_index: Index,
     applied_term: Term,
+    /// That of `applied_term`: see `raft/history.rs`.
+    term_nonce: u64,
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -32,6 +35,7 @@ impl<S: StateMachine> Replica<S> {
             sessions: Sessions::new(limits),
             applied_index: Index(0),
             applied_term: Term(0),
+            term_nonce: 0,
         }
     }
 
@@ -40,6 +44,7 @@ impl<S: StateMachine> Replica<S> {
         self.machine.reset();
         self.sessions = Sessions::new(self.sessions.limits());
         (self.applied_index, self.applied_term) = (Index(0), Term(0));
+        self.term_nonce = 0;
     }
 
     pub fn into_machine(self) -> S {
@@ -57,16 +62,20 @@ impl<S: StateMachine> Replica<S> {
     pub fn checkpoint(&self) -> Checkpoint {
         let (mut frozen, mut sessions) = (self.sessions.freeze(), Vec::new());
         frozen.read(&mut sessions, usize::MAX);
-        Checkpoint::new(self.applied_index, self.applied_term, sessions)
+        Checkpoint {
+            term_nonce: self.term_nonce,
+            ..Checkpoint::new(self.applied_index, self.applied_term, sessions)
+        }
     }
 
     /// The state machine must be as of that entry. `None`: the table is invalid.
-    pub fn resume(&mut self, at: &Checkpoint) -> Option<()> {
+    pub fn resume(&mut self, at: &Checkpoint, term_nonce: u64) -> Option<()> {
         let mut decoder = Decoder::new(self.sessions.limits());
         decoder.push(&at.sessions).ok()?;
         let sessions = decoder.finish().ok();
         self.sessions = sessions.filter(|sessions| sessions.last_use() <= at.index)?;
         (self.applied_index, self.applied_term) = (at.index, at.term);
+        self.term_nonce = term_nonce;
         Some(())
     }
 
@@ -95,6 +104,9 @@ impl<S: StateMachine> Replica<S> {
             EntryKind::Blank | EntryKind::Membership => Reply::Unknown,
             EntryKind::Command => self.command(entry)?,
         };
+        if entry.term != self.applied_term {
+            self.term_nonce = TermStart::of_blank(entry.into()).map_or(0, |start| start.nonce);
+        }
         self.applied_index = entry.index;
         self.applied_term = entry.term;
         Ok(answer)
@@ -223,6 +235,11 @@ impl Restore {
         replica.machine.restored().map_err(corrupt)?;
         replica.applied_index = meta.last_index;
         replica.applied_term = meta.last_term;
+        let last_start = reader
+            .terms()
+            .last()
+            .filter(|start| start.term == meta.last_term);
+        replica.term_nonce = last_start.map_or(0, |start| start.nonce);
         Ok(true)
     }
 }

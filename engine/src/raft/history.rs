@@ -4,26 +4,19 @@
 //! *nonce*, the random number of its incarnation. An index, a term and a nonce identify an entry and
 //! all before it, whatever happens to the disks.
 
-use std::ops::RangeInclusive;
-
 use crate::entry::{Entry, EntryKind, EntryRef};
 use crate::ids::{Index, Term};
 use crate::repair::Position;
 use crate::rule::rule;
 
-/// An excerpt has this many terms from the wanted index on, and this many of the newest. With a gap
-/// before each part, that fills a snapshot's header.
-const WANTED_TERMS: usize = 5;
-const NEWEST_TERMS: usize = 10;
-pub(crate) const SUMMARY_MAX: usize = 1 + WANTED_TERMS + 1 + NEWEST_TERMS;
-/// A running member remembers this many of the terms that its snapshot covers.
-const COVERED_TERMS_MAX: usize = 4096;
+/// A member keeps this many of the terms that its snapshot covers, so that the list fits in a message.
+const COVERED_TERMS_MAX: usize = 65_536;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct TermStart {
     /// The first entry that is known to be of this term.
     pub first: Index,
-    /// 0: a gap, whose terms are left out.
+    /// 0: the terms from `first` on are forgotten. See [`History::has_forgotten`].
     pub term: Term,
     /// 0: unknown, because an older version has written the blank entry or the snapshot.
     pub nonce: u64,
@@ -42,14 +35,6 @@ impl TermStart {
             nonce: u64::from_le_bytes(*nonce),
         };
         (u64::from_le_bytes(*prev_term) != entry.term.0).then_some(start)
-    }
-
-    fn gap(first: Index) -> Self {
-        TermStart {
-            first,
-            term: Term(0),
-            nonce: 0,
-        }
     }
 }
 
@@ -107,8 +92,12 @@ impl History {
 
     pub fn snapshot_saved(&mut self, last: Index) {
         let surplus = self.count_upto(last).saturating_sub(COVERED_TERMS_MAX);
-        self.starts
-            .splice(..surplus, (surplus > 0).then_some(TermStart::gap(Index(1))));
+        let forgotten = (surplus > 0).then_some(TermStart {
+            first: Index(1),
+            term: Term(0),
+            nonce: 0,
+        });
+        self.starts.splice(..surplus, forgotten);
     }
 
     /// The number of starts at or before `index`.
@@ -122,7 +111,8 @@ impl History {
         (start.term > Term(0) && index <= self.last).then_some(start.term)
     }
 
-    pub fn is_in_gap(&self, index: Index) -> bool {
+    /// Whether the entry's term was dropped: beyond [`COVERED_TERMS_MAX`], or by release 0.1.3.
+    pub fn has_forgotten(&self, index: Index) -> bool {
         self.starts[..self.count_upto(index)]
             .last()
             .is_some_and(|it| it.term == Term(0))
@@ -138,39 +128,17 @@ impl History {
         (self.starts[at].term == term).then_some((self.starts[at], last))
     }
 
-    /// The terms of the `wanted` entries, a few after them, and the newest ones.
-    pub fn excerpt(&self, wanted: RangeInclusive<Index>) -> History {
-        let from = self.count_upto(*wanted.start()).saturating_sub(1);
-        let count = self.count_upto(*wanted.end()).saturating_sub(from);
-        History {
-            starts: shortened(&self.starts[from..], count.max(WANTED_TERMS)),
-            last: self.last,
-        }
+    /// Whether it has as many terms as a snapshot keeps.
+    pub fn is_full(&self) -> bool {
+        self.starts.len() > COVERED_TERMS_MAX
     }
 
-    /// As much of the log up to `last` as a snapshot's header holds, with the terms from `wanted` on.
-    pub fn summary(&self, wanted: Index, last: Index) -> History {
-        let all = &self.starts[..self.count_upto(last)];
-        let all_fit_from = all.len().saturating_sub(SUMMARY_MAX - 1);
-        let from = self.count_upto(wanted).saturating_sub(1).min(all_fit_from);
-        let mut starts = shortened(&all[from..], WANTED_TERMS);
-        if from > 0 {
-            starts.insert(0, TermStart::gap(Index(1)));
-        }
+    /// The terms of the entries from `first` to `last`.
+    pub fn between(&self, first: Index, last: Index) -> History {
+        let from = self.count_upto(first.min(last)).saturating_sub(1);
+        let starts = self.starts[from..self.count_upto(last)].to_vec();
         History { starts, last }
     }
-}
-
-/// The first `count` starts and the newest ones, with a gap between them.
-fn shortened(starts: &[TermStart], count: usize) -> Vec<TermStart> {
-    if starts.len() <= count + 1 + NEWEST_TERMS {
-        return starts.to_vec();
-    }
-    let (gap, newest) = (
-        TermStart::gap(starts[count].first),
-        starts.len() - NEWEST_TERMS,
-    );
-    [&starts[..count], &[gap], &starts[newest..]].concat()
 }
 
 #[cfg(test)]
@@ -186,37 +154,27 @@ mod tests {
     }
 
     #[test]
-    fn a_summary_fits_a_header_and_names_no_wrong_term() {
-        let all = with_terms(40);
-        for last in 1..=80 {
-            for wanted in 1..=last {
-                let summary = all.summary(Index(wanted), Index(last));
-                assert!(summary.starts.len() <= 17);
-                for index in 1..=last {
-                    let is_kept = (wanted..wanted + 9).contains(&index) || index + 19 > last;
-                    match summary.term_at(Index(index)) {
-                        Some(term) => assert_eq!(term.0, index.div_ceil(2)),
-                        None => assert!(!is_kept && summary.is_in_gap(Index(index))),
-                    }
+    fn a_part_has_the_terms_of_its_entries() {
+        let all = with_terms(20);
+        for last in 1..=40 {
+            for first in 0..=last {
+                let part = all.between(Index(first), Index(last));
+                for index in 1..=41_u64 {
+                    let is_kept = index.div_ceil(2) >= first.div_ceil(2) && index <= last;
+                    let term = is_kept.then_some(Term(index.div_ceil(2)));
+                    assert_eq!(part.term_at(Index(index)), term);
                 }
             }
         }
     }
 
     #[test]
-    fn an_excerpt_has_all_wanted_terms() {
-        let excerpt = with_terms(40).excerpt(Index(10)..=Index(40));
-        assert!((10..=40).all(|it| excerpt.term_at(Index(it)) == Some(Term(it.div_ceil(2)))));
-        assert_eq!(excerpt.term_at(Index(41)), None);
-    }
-
-    #[test]
-    fn only_covered_terms_are_forgotten() {
-        let mut history = with_terms(5000);
-        history.snapshot_saved(Index(8192));
-        assert_eq!(history, with_terms(5000));
-        history.snapshot_saved(Index(8200));
-        assert!(history.is_in_gap(Index(8)));
+    fn only_the_oldest_of_too_many_covered_terms_are_forgotten() {
+        let mut history = with_terms(70_000);
+        history.snapshot_saved(Index(2 * 65_536));
+        assert_eq!(history, with_terms(70_000));
+        history.snapshot_saved(Index(2 * 65_540));
+        assert!(history.has_forgotten(Index(8)));
         assert_eq!(history.term_at(Index(9)), Some(Term(5)));
     }
 }

@@ -206,7 +206,8 @@ impl Raft {
             }
             while progress.append_is_due(last_index, self.config.inflight_max) {
                 // Nothing could show whether the member's log is of this history.
-                if self.history.is_in_gap(progress.next_index().prev()) {
+                let next = progress.next_index();
+                if self.history.has_forgotten(next.prev()) || self.history.has_forgotten(next) {
                     defensive!("next-entry-in-history-gap");
                     progress.start_transfer();
                     break;

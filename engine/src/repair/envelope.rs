@@ -10,8 +10,8 @@ use super::wire::Wire;
 use super::{Holdings, Position};
 use crate::entry::{Entry, SnapshotMeta};
 use crate::ids::{Index, NodeId, Term};
-use crate::raft::history::SUMMARY_MAX;
 use crate::raft::{Body, Message};
+use crate::snapshot::HEADER_TERMS_MAX;
 
 /// A message of Raft or of the repair, with the incarnations of its sender and its receiver.
 ///
@@ -250,8 +250,18 @@ impl Envelope {
     /// are not in the attachment, because an older version would refuse that.
     pub fn history(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(size_of::<Outline>());
-        if let Some(outline) = &self.outline.0 {
-            outline.put(&mut out);
+        match &self.outline.0 {
+            None => {}
+            // Release 0.1.3 refuses a snapshot with more terms than its header holds, and ignores
+            // what follows the outline.
+            Some(outline) if self.terms_max() < outline.history.starts.len() => {
+                let mut newest = outline.clone();
+                let starts = &mut newest.history.starts;
+                let earlier = Vec::from_iter(starts.drain(..starts.len() - self.terms_max()));
+                newest.put(&mut out);
+                earlier.put(&mut out);
+            }
+            Some(outline) => outline.put(&mut out),
         }
         out
     }
@@ -260,15 +270,48 @@ impl Envelope {
     /// can have sent that. Bytes that a later version has added are ignored.
     pub fn with_history(mut self, mut history: &[u8]) -> Option<Self> {
         if !history.is_empty() {
-            let outline = Outline::take(&mut history)?;
-            let starts = &outline.history.starts;
-            let fits = self.snapshot_end().is_none() || starts.len() <= SUMMARY_MAX;
-            if !fits || !starts.is_sorted_by_key(|it| it.first) {
+            let mut outline = Outline::take(&mut history)?;
+            let starts = &mut outline.history.starts;
+            if starts.len() == self.terms_max() {
+                starts.splice(..0, Vec::take(&mut history).unwrap_or_default());
+            }
+            if !starts.is_sorted_by_key(|it| it.first) {
                 return None;
             }
             self.outline.0 = Some(outline);
         }
         Some(self)
+    }
+
+    /// Whether it is an append or a heartbeat of the leader of this term, or of a later term.
+    pub(crate) fn is_from_leader(&self, term: Term) -> bool {
+        self.message().is_some_and(|message| {
+            message.term >= term
+                && matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. })
+        })
+    }
+
+    /// How many terms the outline itself may list.
+    fn terms_max(&self) -> usize {
+        self.snapshot_end().map_or(usize::MAX, |_| HEADER_TERMS_MAX)
+    }
+
+    /// Whether it carries the first or the last piece of a snapshot.
+    pub(crate) fn begins_or_ends_snapshot(&self) -> bool {
+        match (self.message().map(|it| &it.body), self.note()) {
+            (Some(Body::Snapshot { offset, done, .. }), _)
+            | (_, Some(Note::Piece(Piece { offset, done, .. }))) => *offset == 0 || *done,
+            _ => false,
+        }
+    }
+
+    /// Whether it lists the terms of a snapshot that covers this entry, and the entry's is not among them.
+    pub(crate) fn lacks_term_of(&self, index: Index) -> bool {
+        let lacks = |theirs: &Outline| {
+            (Index(1)..=theirs.history.last).contains(&index)
+                && theirs.history.term_at(index).is_none()
+        };
+        self.begins_or_ends_snapshot() && self.outline.0.as_ref().is_some_and(lacks)
     }
 
     /// The last index of the snapshot of which it carries a piece.

@@ -168,6 +168,7 @@ fn encode_own(memory: &Memory) -> Vec<u8> {
     memory.outlook.put(&mut out);
     memory.opens.put(&mut out);
     memory.committed.put(&mut out);
+    memory.join_index.put(&mut out);
     out
 }
 
@@ -188,6 +189,7 @@ fn decode_own(mut body: &[u8]) -> Option<Memory> {
         outlook: Wire::take(bytes)?,
         opens: Vec::take(bytes).filter(|opens| opens.len() <= OPENS)?,
         committed: Wire::take(bytes)?,
+        join_index: Wire::take(bytes)?,
         peers: BTreeMap::new(),
         terms: Vec::new(),
     })

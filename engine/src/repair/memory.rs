@@ -126,6 +126,8 @@ pub(crate) struct Memory {
     pub opens: Vec<Position>,
     /// The last entry that it knew to be committed. Unlike its promise, this outlasts restarts.
     pub committed: Position,
+    /// It began empty, and does not campaign until its log reaches this index. 0: it has got there.
+    pub join_index: Index,
     pub peers: BTreeMap<NodeId, Peer>,
     /// The last terms of its log, the newest first. Damage can destroy the entries that have their nonces.
     pub terms: Vec<TermStart>,

@@ -1,20 +1,24 @@
 //! Encodes the header of the snapshot file, and computes the offsets in it. After the header come
 //! the membership and the data, in chunks with a CRC each. `snapshot/mod.rs` has the byte table.
 
-use crate::bytes::{CRC_BYTES, Put, SECTOR, Sector, fields, seal};
+use crate::bytes::{CRC_BYTES, Get, Put, SECTOR, Sector, fields, seal};
 use crate::ids::{Index, NUMBER_MAX, Term};
 use crate::membership::{Membership, decode_membership};
 use crate::raft::history::TermStart;
 use crate::repair::wire::Wire;
 
 const MAGIC: &[u8; 8] = b"AFTIMSNP";
-/// The version that is written. Every one up to `bytes::VERSION` can be read.
+/// The versions that are written. Every one up to `bytes::VERSION` can be read.
 const VERSION: u32 = 1;
+const VERSION_WITH_TRAILER: u32 = 4;
 /// A membership's encoding is at most this long, in bytes.
 pub(crate) const MEMBERSHIP_BYTES_MAX: usize = 1 << 20;
 
 /// The offset of the terms in the first sector. Older versions leave zeros there, and ignore them.
 const TERMS_AT: usize = 80;
+/// So many of the newest terms fit there. The earlier terms follow the chunks, as the *trailer*.
+pub(crate) const HEADER_TERMS_MAX: usize = 17;
+const TRAILER_LEN_AT: usize = 68;
 
 /// The first sector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,19 +40,43 @@ pub struct Header {
 
 impl Header {
     pub fn encode(&self) -> Sector {
-        self.encode_with(&Vec::new())
+        self.encode_with(&[]).0
     }
 
     pub(crate) fn terms_in(sector: &Sector) -> Vec<TermStart> {
         Wire::take(&mut &sector[TERMS_AT..]).unwrap_or_default()
     }
 
-    pub(crate) fn encode_with(&self, terms: &Vec<TermStart>) -> Sector {
+    pub(crate) fn trailer_len_in(sector: &Sector) -> u64 {
+        Get::new(&sector[TRAILER_LEN_AT..]).u32().into()
+    }
+
+    /// `None` if the bytes are bad.
+    pub(crate) fn terms_in_trailer(&self, trailer: &[u8]) -> Option<Vec<TermStart>> {
+        let (terms, crc) = trailer.split_last_chunk()?;
+        (self.trailer_crc(terms) == *crc).then(|| Wire::from_all(terms))?
+    }
+
+    /// The trailer counts as the chunk after the last one.
+    fn trailer_crc(&self, terms: &[u8]) -> [u8; CRC_BYTES] {
+        self.chunks().crc(self.chunk_count(), terms).to_le_bytes()
+    }
+
+    /// The header, and the trailer, which is empty if the header has all terms.
+    pub(crate) fn encode_with(&self, terms: &[TermStart]) -> (Sector, Vec<u8>) {
+        let (earlier, newest) = terms.split_at(terms.len().saturating_sub(HEADER_TERMS_MAX));
+        let mut trailer = Vec::new();
+        let mut version = VERSION;
+        if !earlier.is_empty() {
+            earlier.to_vec().put(&mut trailer);
+            trailer.extend(self.trailer_crc(&trailer));
+            version = VERSION_WITH_TRAILER;
+        }
         let (mut sector, mut encoded_terms) = ([0; SECTOR], Vec::new());
-        terms.put(&mut encoded_terms);
+        newest.to_vec().put(&mut encoded_terms);
         Put::new(&mut sector)
             .bytes(MAGIC)
-            .u32(VERSION)
+            .u32(version)
             .u32(self.chunk_bytes)
             .u64(self.log_id)
             .u64(self.last_index.0)
@@ -58,11 +86,11 @@ impl Header {
             .u32(self.data_crc)
             .u32(self.membership_len)
             .u32(self.membership_crc)
-            .u32(0)
+            .u32(trailer.len() as u32)
             .u64(self.nonce)
             .bytes(&encoded_terms);
         seal(&mut sector);
-        sector
+        (sector, trailer)
     }
 
     /// `Ok(None)`: not a header. `Err(version)`: a header of a newer version, which this build
@@ -82,7 +110,7 @@ impl Header {
             membership_len: get.u32(),
             membership_crc: get.u32(),
             nonce: {
-                get.u32(); // the field that is always 0
+                get.u32(); // the length of the trailer
                 get.u64()
             },
         };
@@ -105,8 +133,8 @@ impl Header {
         self.data_len.div_ceil(u64::from(self.chunk_bytes))
     }
 
-    /// How long the file must be. `None`: no file can be that long.
-    pub(crate) fn file_len(&self) -> Option<u64> {
+    /// Where the trailer begins, or else the file ends. `None`: no file can be that long.
+    pub(crate) fn chunks_end(&self) -> Option<u64> {
         let crcs = self.chunk_count().checked_mul(CRC_BYTES as u64)?;
         crcs.checked_add(self.data_len)?
             .checked_add(chunks_start(self.membership_len as usize))
@@ -165,7 +193,7 @@ mod tests {
             seal(&mut sector);
             if let Ok(Some(header)) = Header::decode(&sector) {
                 let _ = header.chunks().offset(u64::MAX / 2);
-                // The first 72 bytes survive a round trip, except for the field that is always 0.
+                // The first 72 bytes survive a round trip, except for the length of the trailer.
                 sector[68..72].fill(0);
                 prop_assert_eq!(header.encode()[..72].to_vec(), sector[..72].to_vec());
             }

@@ -14,12 +14,13 @@
 //! | 56 | 4 | CRC over the CRCs of all chunks |
 //! | 60 | 4 | length of the membership, in bytes |
 //! | 64 | 4 | CRC of the membership |
-//! | 68 | 4 | 0 |
+//! | 68 | 4 | length of the trailer, in bytes |
 //! | 72 | 8 | nonce: seeds the chunks' CRCs |
-//! | 80 | | on a member that repairs itself: some of the terms that it covers (`raft/history.rs`) |
+//! | 80 | | on a member that repairs itself: the newest terms that it covers (`raft/history.rs`) |
 //! | 508 | 4 | CRC of this sector |
 //! | 512 | m | the membership, padded with zeros to whole sectors |
 //! | | | chunks: data, then a CRC over nonce, number and data; all but the last are full |
+//! | | | the trailer, only if there are earlier terms: those terms, then a CRC as for one more chunk |
 //!
 //! The header is written last: only then is the length of the data known, and whether the existing
 //! log is kept or discarded (`min_generation`). It is synced together with the data, before the
@@ -29,7 +30,7 @@ mod format;
 mod reader;
 
 pub use format::Header;
-pub(crate) use format::{ChunkLayout, MEMBERSHIP_BYTES_MAX, chunks_start};
+pub(crate) use format::{ChunkLayout, HEADER_TERMS_MAX, MEMBERSHIP_BYTES_MAX, chunks_start};
 pub use reader::SnapshotReader;
 
 /// The file name of the current snapshot.

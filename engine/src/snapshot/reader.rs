@@ -40,8 +40,8 @@ impl SnapshotReader {
         }
     }
 
-    /// Opens the snapshot of a directory. Checks the header, the membership, and whether the file
-    /// has the length that the header states.
+    /// Opens the snapshot of a directory. Checks the header, the membership, the terms, and whether
+    /// the file has the length that the header states.
     pub(crate) async fn open(dir: &Dir) -> Result<Self> {
         SnapshotReader::of(dir.open(super::NAME).await?).await
     }
@@ -55,9 +55,11 @@ impl SnapshotReader {
             Err(found) => return Err(file.too_new(found)),
         };
         let len = file.len().await?;
-        if header.file_len() != Some(len) {
+        let trailer_len = Header::trailer_len_in(&sector);
+        let chunks_end = len.checked_sub(trailer_len);
+        let Some(chunks_end) = chunks_end.filter(|end| header.chunks_end() == Some(*end)) else {
             return Err(file.corrupt(len, Corruption::SnapshotData));
-        }
+        };
         let mut bytes = vec![0; header.membership_len as usize];
         file.read(&mut bytes, SECTOR as u64).await?;
         let Some(membership) = header.membership(&bytes) else {
@@ -68,12 +70,16 @@ impl SnapshotReader {
             last_term: header.last_term,
             membership,
         };
-        Ok(SnapshotReader::new(
-            file,
-            header,
-            meta,
-            Header::terms_in(&sector),
-        ))
+        let mut terms = Header::terms_in(&sector);
+        if trailer_len > 0 {
+            let mut trailer = vec![0; trailer_len as usize];
+            file.read(&mut trailer, chunks_end).await?;
+            let Some(earlier) = header.terms_in_trailer(&trailer) else {
+                return Err(file.corrupt(chunks_end, Corruption::SnapshotData));
+            };
+            terms.splice(..0, earlier);
+        }
+        Ok(SnapshotReader::new(file, header, meta, terms))
     }
 
     /// The file, if no other reader uses it. The cleaner can then free its space piece by piece.

@@ -193,7 +193,12 @@ impl SnapshotWriter {
             membership_crc: crc32fast::hash(&self.membership),
             nonce: self.chunks.nonce,
         };
-        let mut front = header.encode_with(&self.terms).to_vec();
+        let (sector, trailer) = header.encode_with(&self.terms);
+        if !trailer.is_empty() {
+            let offset = header.chunks_end().expect("the chunks are written");
+            self.loan.write_all(&self.file, &trailer, offset).await?;
+        }
+        let mut front = sector.to_vec();
         front.extend_from_slice(&self.membership);
         front.resize(self.chunks.start as usize, 0);
         self.loan.write_all(&self.file, &front, 0).await?;

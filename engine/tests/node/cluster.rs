@@ -73,7 +73,7 @@ pub struct Cluster {
     pub cut_off: BTreeSet<NodeId>,
     /// Set if the nodes lend their state machines.
     backlog_max: Option<u64>,
-    loans: BTreeMap<NodeId, Loan<Chain>>,
+    pub loans: BTreeMap<NodeId, Loan<Chain>>,
     /// The nodes whose lent state machines make no progress.
     pub stuck: BTreeSet<NodeId>,
     /// By (client, sequence).

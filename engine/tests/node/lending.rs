@@ -1,7 +1,7 @@
 //! Nodes that lend their state machines. Those in `Cluster::stuck` do not get them back.
 
 use afterimage_engine::NodeId;
-use afterimage_engine::node::{Reply, RequestKind};
+use afterimage_engine::node::{Reply, Request, RequestKind};
 use afterimage_engine::raft::LogView;
 
 use super::cluster::Cluster;
@@ -88,4 +88,34 @@ fn followers_that_replay_their_logs_help_to_commit() {
     let leader = cluster.wait_for_leader();
     cluster.stuck.remove(&leader);
     assert_eq!(cluster.command(1, 41, b"x"), [b'x'; 41]);
+}
+
+#[test]
+fn stale_reads_do_not_starve_the_entries() {
+    let mut cluster = Cluster::lending(3, BACKLOG_MAX);
+    cluster.command(0, 1, b"");
+    let follower = a_follower(&mut cluster);
+    cluster.stuck.insert(follower);
+    for sequence in 1..=5 {
+        cluster.command(1, sequence, b"x");
+    }
+    cluster.round();
+    let mut loan = cluster.loans.remove(&follower).unwrap();
+    let node = cluster.node(follower);
+    let committed = node.commit_index();
+    assert!(committed - node.applied_index() >= 5);
+    // Each loan has time for one call, and a read arrives during each.
+    for sequence in 1..=50 {
+        let read = Request {
+            client: 2,
+            sequence,
+            kind: RequestKind::Query,
+            body: Vec::new(),
+        };
+        node.read_applied(read).unwrap();
+        loan.step();
+        node.take_machine_back(loan).unwrap();
+        loan = node.lend_machine().unwrap().unwrap();
+    }
+    assert_eq!(node.applied_index(), committed);
 }

@@ -3,12 +3,13 @@
 use std::fs;
 use std::sync::Arc;
 
+use afterimage_engine::__private::replaces_unchecked;
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::inspect::Inspector;
 use afterimage_engine::node::{NodeBuilder, NodeConfig};
 use afterimage_engine::raft::{Body, Message};
 use afterimage_engine::repair::{Envelope, RepairOptions};
-use afterimage_engine::{Entry, EntryKind, Index, NodeId, Term};
+use afterimage_engine::{Entry, EntryKind, Index, Membership, NodeId, SnapshotMeta, Term};
 
 use super::cluster::{Cluster, Stateless};
 
@@ -93,27 +94,109 @@ fn snapshots_and_many_later_terms_hide_no_fork() {
 }
 
 #[test]
-fn a_member_that_was_only_away_catches_up_across_forgotten_terms() {
+fn a_member_that_was_only_away_catches_up_across_many_terms() {
     let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
     cluster.transfer(2);
     cluster.close(1);
     cluster.trailing_entries = 1000;
     save_and_restart(&mut cluster);
-    change_leaders(&mut cluster, 12);
-    // The first append ends before this entry, in a term that the next snapshot does not name.
-    cluster.propose(&vec![
-        0;
-        afterimage_engine::raft::Config::default()
-            .append_bytes_max
-            - 20
-    ]);
-    change_leaders(&mut cluster, 20);
+    change_leaders(&mut cluster, 32);
     save_and_restart(&mut cluster);
     cluster.open(1).unwrap();
     cluster.ticks(60);
     assert!(cluster.is_sound());
+}
+
+#[test]
+fn a_fork_is_noticed_although_the_witness_has_a_snapshot_of_many_later_terms() {
+    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    cluster.ticks(10);
+    for id in [2, 3] {
+        cluster.back_up(id);
+    }
+    for _ in 0..2 {
+        change_leaders(&mut cluster, 20);
+        cluster.propose(&[0; 3000]);
+    }
+    cluster.save_snapshot(1);
+    cluster.ticks(10);
     cluster.close(1);
-    assert!(log_of(&cluster, 1).len() < 20, "it has got no snapshot");
+    for id in [2, 3] {
+        cluster.roll_back(id);
+    }
+    for id in [2, 3] {
+        cluster.open(id).unwrap();
+    }
+    cluster.ticks(40);
+    cluster.propose(b"the second history");
+    cluster.open(1).unwrap();
+    cluster.ticks(60);
+    assert!(cluster.open(1).is_err_and(|it| it.is_divergence()));
+    assert_eq!(cluster.node(2).repair_status().forked, [NodeId(1)]);
+}
+
+fn bytes(numbers: &[u64]) -> Vec<u8> {
+    Vec::from_iter(numbers.iter().flat_map(|it| it.to_le_bytes()))
+}
+
+/// The only piece of a snapshot that ends with entry `last` of term `last`.
+fn snapshot_piece(last: u64) -> Envelope {
+    let body = Body::Snapshot {
+        meta: SnapshotMeta {
+            last_index: Index(last),
+            last_term: Term(last),
+            membership: Membership::of([1, 2].map(NodeId)),
+        },
+        offset: 0,
+        data: Vec::new(),
+        done: true,
+    };
+    Envelope::from(Message {
+        from: NodeId(2),
+        to: NodeId(1),
+        term: Term(last),
+        body,
+    })
+}
+
+/// Term `n` begins with entry `n`, and has the nonce `11 n`.
+fn terms(terms: std::ops::RangeInclusive<u64>) -> Vec<u64> {
+    terms.flat_map(|term| [term, term, 11 * term]).collect()
+}
+
+#[test]
+fn the_earlier_terms_of_a_snapshot_follow_the_outline_that_older_versions_read() {
+    let golden = [&[17], &terms(14..=30)[..], &[30, 30, 0, 13], &terms(1..=13)].concat();
+    let envelope = snapshot_piece(30).with_history(&bytes(&golden));
+    assert_eq!(envelope.unwrap().history(), bytes(&golden));
+}
+
+#[test]
+fn a_snapshot_that_lacks_the_term_of_a_commit_is_taken_only_after_an_older_release() {
+    for (known, is_taken, is_unchecked) in [
+        (1..=30, true, false),
+        (3..=30, true, true),
+        (2..=65_537, true, false),
+        (3..=65_538, false, false),
+    ] {
+        let mut cluster = Cluster::new(2, None);
+        let builder = NodeBuilder::new(NodeConfig::default());
+        let builder = builder.repair_itself(RepairOptions::default());
+        let opened = builder.open(cluster.host(), &cluster.path(9), Stateless);
+        let (mut node, _) = opened.run().unwrap();
+        node.handle_envelope(blank_entry(&[11])).unwrap();
+        node.handle_envelope(blank_entry(&[11, 22])).unwrap();
+        cluster.close(2);
+        cluster.nodes[0] = Some(node);
+        cluster.settle();
+        let (first, last) = (*known.start(), *known.end());
+        let forgotten = if first > 1 { &[1, 0, 0][..] } else { &[] };
+        let known = [forgotten, &terms(known)].concat();
+        let history = [&[known.len() as u64 / 3], &known[..], &[last, last, 0]].concat();
+        let envelope = snapshot_piece(last).with_history(&bytes(&history)).unwrap();
+        assert_eq!(cluster.node(1).knows_sender(&envelope), is_taken);
+        assert_eq!(replaces_unchecked(cluster.node(1), &envelope), is_unchecked);
+    }
 }
 
 #[test]
@@ -194,7 +277,6 @@ fn an_accepted_loss_does_not_choose_between_two_running_histories() {
 
 /// The leader of term `n` sends its blank entry `n`, which is committed. Its log has these nonces.
 fn blank_entry(nonces: &[u64]) -> Envelope {
-    let bytes = |numbers: &[u64]| Vec::from_iter(numbers.iter().flat_map(|it| it.to_le_bytes()));
     let n = nonces.len() as u64;
     let mut entry = Entry::command(Index(n), Term(n), bytes(&[n - 1, nonces[nonces.len() - 1]]));
     entry.kind = EntryKind::Blank;

@@ -30,6 +30,37 @@ pub fn write_member(dir: &Path) {
     copy_files(&cluster.close(2), dir);
 }
 
+/// For `golden.rs`: a member whose snapshot covers more terms than its header holds.
+pub fn write_member_of_many_terms(dir: &Path) {
+    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    for term in 0..20 {
+        cluster.transfer(2 + term % 2);
+    }
+    cluster.save_snapshot(2);
+    copy_files(&cluster.close(2), dir);
+}
+
+#[test]
+fn damage_to_the_earlier_terms_of_a_snapshot_is_found() {
+    let dir = tempfile::tempdir().unwrap();
+    write_member_of_many_terms(dir.path());
+    let path = dir.path().join("snapshot");
+    let intact = fs::read(&path).unwrap();
+    let trailer_len = u32::from_le_bytes(*intact[68..].first_chunk().unwrap()) as usize;
+    assert!(trailer_len > 24);
+    let has_problems = |bytes: &[u8]| {
+        fs::write(&path, bytes).unwrap();
+        let inspector = Inspector::open(Arc::new(OsFs), dir.path()).unwrap();
+        !inspector.verify().unwrap().problems.is_empty()
+    };
+    assert!(!has_problems(&intact) && has_problems(&intact[..intact.len() - trailer_len]));
+    for at in intact.len() - trailer_len..intact.len() {
+        let mut damaged = intact.clone();
+        damaged[at] ^= 1;
+        assert!(has_problems(&damaged), "byte {at}");
+    }
+}
+
 fn count_named(dir: &Path, prefix: &str) -> usize {
     let names = files_in(dir)
         .into_iter()

@@ -47,12 +47,13 @@ impl Checkpoints {
         }
     }
 
-    /// Right after the open. A checkpoint that the node turns down is deleted.
+    /// Right after the open. A checkpoint that the node turns down stays until the next one is stored,
+    /// as in a database whose reset a kill undoes.
     pub fn resume(&self, node: &mut Node<TimedKv>, machine: &TimedKv) -> Result<()> {
-        let mut stored = self.stored.borrow_mut();
-        match stored.get(&self.id) {
-            Some((at, kv)) if node.resume(at)? => *machine.kv() = kv.clone(),
-            _ => _ = stored.remove(&self.id),
+        if let Some((at, kv)) = self.stored.borrow().get(&self.id)
+            && node.resume(at)?
+        {
+            *machine.kv() = kv.clone();
         }
         Ok(())
     }

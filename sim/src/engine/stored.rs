@@ -37,7 +37,8 @@ fn file(copy: &SimFs, name: &str) -> Option<Vec<u8>> {
 pub(crate) fn durable_snapshot(disk: &SimFs) -> Option<StoredSnapshot> {
     let bytes = file(&after_power_cut(disk), "snapshot")?;
     let short = |at| Some(number(&bytes, at)? as u32 as usize);
-    let chunks = bytes.get(SECTOR + short(60)?.next_multiple_of(SECTOR)..)?;
+    let (before, trailer) = bytes.split_at_checked(bytes.len().checked_sub(short(68)?)?)?;
+    let chunks = before.get(SECTOR + short(60)?.next_multiple_of(SECTOR)..)?;
     let (mut data, mut crcs) = (Vec::with_capacity(chunks.len()), crc32fast::Hasher::new());
     for (chunk, nth) in chunks.chunks(short(12)? + 4).zip(0u64..) {
         let (piece, crc) = chunk.split_last_chunk::<4>()?;
@@ -47,8 +48,14 @@ pub(crate) fn durable_snapshot(disk: &SimFs) -> Option<StoredSnapshot> {
         crcs.update(crc);
     }
     let end = Position::new(Term(number(&bytes, 32)?), Index(number(&bytes, 24)?));
-    let is_whole =
-        data.len() as u64 == number(&bytes, 48)? && crcs.finalize() as usize == short(56)?;
+    let seed = [
+        number(&bytes, 72)?,
+        chunks.chunks(short(12)? + 4).len() as u64,
+    ]
+    .map(u64::to_le_bytes);
+    let is_whole = data.len() as u64 == number(&bytes, 48)?
+        && crcs.finalize() as usize == short(56)?
+        && (trailer.is_empty() || ends_with_crc(seed.as_flattened(), trailer));
     is_whole.then_some(StoredSnapshot { end, data })
 }
 

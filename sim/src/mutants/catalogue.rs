@@ -414,12 +414,12 @@ seeded_bugs! {
         "a read is served without asking a quorum who leads",
         source: "Raft thesis, 6.4",
         cause: "reply";
-    "leader-counts-early" in "raft-3" by seed 1: Rule(Rule::LeadersCountWhatIsDurable),
+    "leader-counts-early" in "raft-3" by seed 2: Rule(Rule::LeadersCountWhatIsDurable),
         breaks "membership-safety",
         "a leader counts its own entries before they are durable",
         source: "Raft thesis, 10.2.1",
         cause: "commit";
-    "misses-newer-term" in "raft-3" by seed 155: Rule(Rule::LeadersStepDownForNewerTerms),
+    "misses-newer-term" in "raft-3" by seed 447: Rule(Rule::LeadersStepDownForNewerTerms),
         breaks "heeds-newer-term",
         "a leader does not step down for a newer term in an answer",
         source: "Raft, 5.1",
@@ -434,7 +434,7 @@ seeded_bugs! {
         "a change of the membership is taken before the former one is committed",
         source: "Redpanda #17675",
         cause: "members";
-    "change-before-own-commit" in "membership-5" by seed 1: Rule(Rule::LeadersCommitBeforeTheyChange),
+    "change-before-own-commit" in "membership-5" by seed 2: Rule(Rule::LeadersCommitBeforeTheyChange),
         breaks "membership-safety",
         "a new leader takes a change before it has committed an entry of its own term",
         source: "Raft's single-server change (Ongaro, 2015)",
@@ -449,7 +449,7 @@ seeded_bugs! {
         "a truncated change stays in effect",
         source: "Camunda #57393",
         cause: "truncate";
-    "learners-count" in "membership-5" by seed 53: Rule(Rule::LearnersDoNotVote),
+    "learners-count" in "membership-5" by seed 43: Rule(Rule::LearnersDoNotVote),
         breaks "membership-safety",
         "learners vote, and what they have counts towards a quorum of the voters",
         source: "ra #427",
@@ -505,7 +505,7 @@ seeded_bugs! {
     "thin-link-flooded" in "serving" by seed 174: Later(LaterRule::AppendsFollowTheLink),
         breaks "member-catches-up",
         "more entries are sent than a thin link can queue, and then sent again";
-    "promotion-needs-no-lag" in "serving" by seed 4: Later(LaterRule::LearnersThatKeepUpArePromoted),
+    "promotion-needs-no-lag" in "serving" by seed 35: Later(LaterRule::LearnersThatKeepUpArePromoted),
         breaks "learner-promoted",
         "a learner is promoted only at a moment when it has every committed entry";
     "live-voter-removed" in "serving" by seed 13: Later(LaterRule::ChangesKeepAWorkingMajority),
@@ -553,7 +553,7 @@ seeded_bugs! {
     "wiped-member-votes" in "repair" by seed 8: Later(LaterRule::ForgetfulMembersDoNotVote),
         breaks "doubt-limits-votes",
         "a member votes although it may have forgotten a vote";
-    "wiped-member-counted" in "repair" by seed 15: Later(LaterRule::ForgetfulMembersDoNotCount),
+    "wiped-member-counted" in "repair" by seed 25: Later(LaterRule::ForgetfulMembersDoNotCount),
         breaks "doubt-limits-commits",
         "a leader commits with the word of a member that may have forgotten a vote";
     "catching-up-restores-vote" in "repair" by seed 14: Later(LaterRule::VotesReturnAfterANewCommit),
@@ -592,7 +592,7 @@ seeded_bugs! {
     "vote-not-scrubbed" in "repair" by seed 143: Later(LaterRule::VotesAreScrubbed),
         breaks "converges",
         "a damaged hard state is found only at the next start, when memory no longer has the vote";
-    "rollback-behind-dead-tail" in "repair" by seed 62: Later(LaterRule::PromisesNameTheirTerm),
+    "rollback-behind-dead-tail" in "repair" by seed 324: Later(LaterRule::PromisesNameTheirTerm),
         breaks "witness-heeded",
         "a long tail of an older term is taken for the entries that a member has acknowledged";
     "rollback-behind-restart" in "repair" by seed 23: Later(LaterRule::OpensAreRemembered),
@@ -700,7 +700,7 @@ seeded_bugs! {
         breaks "store-obeys",
         "after a full disk, the log waits for an install whose pieces never come",
         cause: "append";
-    "second-snapshot-sent" in "dense" by seed 443: Later(LaterRule::LogsContinueOlderSnapshots),
+    "second-snapshot-sent" in "dense" by seed 201: Later(LaterRule::LogsContinueOlderSnapshots),
         breaks "snapshot-evidence",
         "a member whose snapshot ends right before the leader's log gets another snapshot",
         cause: "snapshot";

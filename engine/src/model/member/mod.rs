@@ -400,7 +400,7 @@ impl Member {
                 last_term: self.log.position(state.len()).term,
                 membership: self.raft.membership_at(last_index).clone(),
             };
-            let terms = self.protocol.snapshot_terms(last_index, &self.raft);
+            let terms = self.raft.history.between(Index(0), last_index).starts;
             self.install(&meta, terms, &state);
             self.raft.snapshot_saved(last_index);
         }

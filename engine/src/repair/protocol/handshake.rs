@@ -69,6 +69,7 @@ impl Protocol {
                 };
                 (self.is_in_session(envelope.from, stamp) || takes_any())
                     && !self.awaits_witness(envelope.from, raft)
+                    && !self.awaits_join_index(envelope, raft)
             }
             // An older leader would count the answers of a member that has forgotten its votes.
             None => raft.doubt() != Some(Doubt::Votes),
@@ -108,6 +109,7 @@ impl Protocol {
         let is_in_session = self.is_in_session(from, &stamp);
         if is_in_session {
             self.hear(from, &stamp, cx.raft);
+            self.note_join_index(&envelope, cx.raft);
         }
         if !is_in_session || hello.is_some_and(|hello| hello.wants_reply) {
             let compared = hello.and_then(|hello| hello.remembered);

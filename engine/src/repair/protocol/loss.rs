@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::{Context, Protocol};
 use crate::defensive::defensive;
-use crate::ids::{NodeId, Term};
+use crate::ids::{Index, NodeId, Term};
 use crate::raft::Raft;
 use crate::repair::holdings::{Salvage, known_upto};
 use crate::repair::{Holdings, Outlook, Position, RepairEvent};
@@ -43,6 +43,7 @@ impl Protocol {
         if self.outrank(&all, cx.raft) && has_best && self.suits_all(&best, &all) {
             let term = cx.raft.term();
             cx.raft.give_up_doubt();
+            self.memory.join_index = Index(0);
             (self.gather.outranked, self.gather.best) = (None, None);
             self.forgive(Position::open_ended(Term(term.0 - 1)), cx);
             self.outputs.events.push(RepairEvent::LossAccepted(outlook));

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `handshake` | whose messages count, and whether this disk has gone back in time |
 //! | `forks` | whether a peer has another history, and whether this member must stop |
+//! | `joining` | when a member that began empty may campaign |
 //! | `clearance` | when a doubt ends under a leader |
 //! | `gather` | what to fetch while there is no leader |
 //! | `loss` | what the cluster would lose, and when a doubt ends that an operator has given up |
@@ -13,6 +14,7 @@ mod clearance;
 mod forks;
 mod gather;
 mod handshake;
+mod joining;
 mod loss;
 #[cfg(test)]
 mod untimed;
@@ -27,7 +29,7 @@ use super::memory::{Extent, Memory};
 use super::{Doubt, Envelope, Position, RepairEvent, RepairStatus, Span};
 use crate::entry::Entry;
 use crate::error::Result;
-use crate::ids::NodeId;
+use crate::ids::{Index, NodeId};
 use crate::knob::{Knob, Limit};
 use crate::raft::history::TermStart;
 use crate::raft::{Config, LogView, Raft, SnapshotRead};
@@ -45,6 +47,7 @@ pub(crate) trait Disk {
     fn possible_doubt(&self) -> Option<Doubt> {
         self.saved_doubt()
     }
+    fn saved_join_index(&self) -> Index;
     /// The entries in the files that were set aside.
     fn spans_aside(&self) -> Vec<Span>;
     /// The terms whose first entry is intact among those.
@@ -97,6 +100,7 @@ pub(crate) struct Protocol {
     is_repairing: bool,
     /// It still waits for peers that may know of a rollback.
     is_starting: bool,
+    is_join_index_saved: bool,
     sessions: BTreeMap<NodeId, Session>,
     /// The terms of the entries in the files that were set aside.
     terms_aside: Vec<TermStart>,
@@ -123,6 +127,7 @@ impl Protocol {
             is_save_due: false,
             is_repairing: memory.doubt.is_some(),
             is_starting: true,
+            is_join_index_saved: false,
             sessions: BTreeMap::new(),
             terms_aside: Vec::new(),
             gather: Gather::default(),
@@ -132,6 +137,7 @@ impl Protocol {
             memory,
         };
         protocol.recall_terms(cx);
+        protocol.review_joining(cx);
         let doubt = protocol.memory.doubt;
         cx.raft.begin_incarnation(last, doubt);
         let noticed_by = None;
@@ -184,6 +190,7 @@ impl Protocol {
     #[inline]
     pub fn review(&mut self, cx: &mut Context<'_>) -> Result<Option<&Memory>> {
         cx.raft.review_doubt(cx.log)?;
+        self.review_joining(cx);
         self.ask_for_next_piece(cx);
         // A member that stops because of a fork has lost nothing by that.
         let doubt = if self.memory.is_diverged {
