@@ -8,8 +8,7 @@ use crate::{Index, lock};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Doing {
     Apply(Index),
-    /// With the number of its `Ticket`.
-    Query(u64),
+    Query,
     /// Any other method of the state machine.
     Call(&'static str),
     /// Reading entries or the snapshot for the state machine.
@@ -25,7 +24,7 @@ impl fmt::Display for Doing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Doing::Apply(index) => write!(f, "the state machine's `apply` of entry {index}"),
-            Doing::Query(_) => f.write_str("the state machine's `query`"),
+            Doing::Query => f.write_str("the state machine's `query`"),
             Doing::Call(name) => write!(f, "the state machine's `{name}`"),
             Doing::Loading | Doing::Sending => f.write_str("a read of the log or the snapshot"),
             Doing::Upkeep => f.write_str("the scrub, or a write of the file `member`,"),

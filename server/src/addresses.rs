@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use afterimage_engine::__private::LaterRule;
+
+use crate::net::Target;
 use crate::{NodeId, lock};
 
 /// The most peers that may be connected, or be remembered only because they were.
@@ -16,6 +19,8 @@ pub struct Addresses {
     replicated: Mutex<BTreeMap<NodeId, String>>,
     /// From handshakes, so that a server that is behind can answer a leader that is new to it.
     advertised: Mutex<BTreeMap<NodeId, String>>,
+    /// How often a connection to each peer has failed to come about.
+    failures: Mutex<BTreeMap<NodeId, usize>>,
 }
 
 impl Addresses {
@@ -24,6 +29,7 @@ impl Addresses {
             configured,
             replicated: Mutex::default(),
             advertised: Mutex::default(),
+            failures: Mutex::default(),
         }
     }
 
@@ -31,6 +37,25 @@ impl Addresses {
         (self.configured.get(&id).cloned())
             .or_else(|| lock(&self.replicated).get(&id).cloned())
             .or_else(|| lock(&self.advertised).get(&id).cloned())
+    }
+
+    /// Where to connect next. The log's address is outdated if this server has missed a correction,
+    /// and a peer may advertise an address that only it can reach. So those two take turns.
+    pub fn target(&self, id: NodeId) -> Option<Target> {
+        let mut known = vec![self.get(id)?];
+        if self.configured(id).is_none() && LaterRule::AddressesAreTriedInTurn.is_kept() {
+            known.extend(lock(&self.advertised).get(&id).cloned());
+            known.dedup();
+        }
+        let failures = lock(&self.failures).get(&id).copied().unwrap_or(0);
+        Some(Target {
+            failures: failures / known.len(),
+            address: known.swap_remove(failures % known.len()),
+        })
+    }
+
+    pub fn count_failure(&self, id: NodeId) {
+        *bounded_entry(&mut lock(&self.failures), id) += 1;
     }
 
     pub fn configured(&self, id: NodeId) -> Option<&str> {
@@ -42,10 +67,13 @@ impl Addresses {
     }
 
     pub fn set_advertised(&self, id: NodeId, address: String) {
-        let mut advertised = lock(&self.advertised);
-        if advertised.len() >= PEERS_MAX && !advertised.contains_key(&id) {
-            advertised.pop_first();
-        }
-        advertised.insert(id, address);
+        *bounded_entry(&mut lock(&self.advertised), id) = address;
     }
+}
+
+fn bounded_entry<T: Default>(by_peer: &mut BTreeMap<NodeId, T>, id: NodeId) -> &mut T {
+    if by_peer.len() >= PEERS_MAX && !by_peer.contains_key(&id) {
+        by_peer.pop_first();
+    }
+    by_peer.entry(id).or_default()
 }

@@ -4,14 +4,13 @@
 //! A call waits in its socket until there is room. An answer can't wait, because its size shows
 //! only when it is made: without room it is dropped, and the client asks again.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use crate::ANSWER_BYTES_MAX;
 use crate::call::Answer;
-use crate::{ANSWER_BYTES_MAX, lock};
 
 pub const SMALL_BYTES_MAX: usize = 16 << 10;
 const CALLS_BYTES_MAX: usize = 64 << 20;
@@ -37,17 +36,6 @@ impl Drop for Share {
 pub struct Buffers {
     calls: Semaphore,
     answer_bytes: AtomicUsize,
-    /// The reads that wait. The node would collect the answers of a whole batch before it hands
-    /// out any, so each is counted here as soon as it is made.
-    reads: Mutex<BTreeMap<u64, Read>>,
-    last_ticket: AtomicU64,
-}
-
-#[derive(Debug)]
-struct Read {
-    /// The server's own handle takes its answer at once, whatever its size.
-    is_local: bool,
-    answer: Option<Held>,
 }
 
 impl Default for Buffers {
@@ -55,8 +43,6 @@ impl Default for Buffers {
         Buffers {
             calls: Semaphore::new(CALLS_BYTES_MAX),
             answer_bytes: AtomicUsize::new(0),
-            reads: Mutex::default(),
-            last_ticket: AtomicU64::new(0),
         }
     }
 }
@@ -81,6 +67,10 @@ impl Buffers {
         self.hold(body, COMMANDS_BYTES_MAX, Answer::Unknown)
     }
 
+    pub fn hold_read_answer(self: &Arc<Self>, body: Vec<u8>) -> Held {
+        self.hold(body, READS_BYTES_MAX, Answer::Busy)
+    }
+
     fn hold(self: &Arc<Self>, body: Vec<u8>, max: usize, dropped: fn(String) -> Answer) -> Held {
         let bytes = body.len();
         if bytes <= SMALL_BYTES_MAX {
@@ -96,56 +86,5 @@ impl Buffers {
             return Held(dropped(why.to_owned()), None);
         }
         Held(Answer::Done(body), Some(share))
-    }
-
-    pub fn begin_read(self: &Arc<Self>, is_local: bool) -> Ticket {
-        let number = self.last_ticket.fetch_add(1, Relaxed);
-        lock(&self.reads).insert(
-            number,
-            Read {
-                is_local,
-                answer: None,
-            },
-        );
-        Ticket(self.clone(), number)
-    }
-
-    /// Runs the query and keeps its answer or refusal, if the holder of the ticket still waits.
-    pub fn answer_read(
-        self: &Arc<Self>,
-        ticket: u64,
-        query: impl FnOnce() -> Result<Vec<u8>, String>,
-    ) {
-        let Some(is_local) = lock(&self.reads).get(&ticket).map(|read| read.is_local) else {
-            return;
-        };
-        let held = match query() {
-            Ok(body) if is_local => Held(Answer::Done(body), None),
-            Ok(body) => self.hold(body, READS_BYTES_MAX, Answer::Busy),
-            Err(why) => Held(Answer::Refused(why), None),
-        };
-        if let Some(read) = lock(&self.reads).get_mut(&ticket) {
-            read.answer = Some(held);
-        }
-    }
-}
-
-/// The claim to the answer of one read.
-#[derive(Debug)]
-pub struct Ticket(Arc<Buffers>, u64);
-
-impl Ticket {
-    pub fn number(&self) -> u64 {
-        self.1
-    }
-
-    pub fn take(&self) -> Option<Held> {
-        lock(&self.0.reads).remove(&self.1)?.answer
-    }
-}
-
-impl Drop for Ticket {
-    fn drop(&mut self) {
-        self.take();
     }
 }

@@ -11,6 +11,8 @@ use crate::{Error, NodeId, REQUEST_BYTES_MAX, Status, rt};
 pub const READ_CLIENT: u64 = 0;
 /// The engine's client ID for the commands of the server itself, such as addresses.
 pub const ADDRESS_CLIENT: u64 = 1;
+/// A stale read needs this entry, because a server that has applied nothing may not even be a member.
+pub const STALE_INDEX: u64 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Call {
@@ -171,8 +173,7 @@ impl Freshness {
     pub(crate) fn call(self, query: Vec<u8>) -> Call {
         match self {
             Freshness::Linearizable => Call::ReadHere(query),
-            // A server that has applied nothing may not even be a member.
-            Freshness::Stale => Call::ReadAfter(1, query),
+            Freshness::Stale => Call::ReadAfter(STALE_INDEX, query),
         }
     }
 }

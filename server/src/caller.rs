@@ -5,16 +5,18 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use crate::Index;
-use crate::buffers::{Buffers, Held, Ticket};
+use crate::buffers::{Buffers, Held};
 use crate::call::{Answer, Call};
-use crate::machine::{Outcome, user_query};
+use crate::machine::{Machine, Outcome};
 
 pub struct Caller {
     sender: oneshot::Sender<Held>,
-    /// `None` for the server's own handle, which takes its answer at once.
+    /// `None` for the server's own handle, which takes its answer at once, whatever its size.
     buffers: Option<Arc<Buffers>>,
-    /// For a read.
-    pub ticket: Option<Ticket>,
+    /// For a read, until the query runs.
+    pub query: Option<Vec<u8>>,
+    /// Any other member could serve the call too.
+    is_for_any_member: bool,
     /// The state machine's answer ends with an [`Outcome`].
     is_in_session: bool,
     /// The answer, once the leadership is confirmed or the entry is committed.
@@ -27,20 +29,26 @@ impl Caller {
         let caller = Caller {
             sender,
             buffers: buffers.cloned(),
-            ticket: None,
+            query: None,
+            is_for_any_member: matches!(call, Call::ReadHere(_) | Call::ReadAfter(..)),
             read_index: None,
             is_in_session: call.needs_sessions(),
         };
         (caller, receiver)
     }
 
-    /// Returns the query for the node.
-    pub fn begin_read(&mut self, buffers: &Arc<Buffers>, body: &[u8]) -> Vec<u8> {
-        user_query(
-            body,
-            self.ticket
-                .insert(buffers.begin_read(self.buffers.is_none())),
-        )
+    pub fn has_left(&self) -> bool {
+        self.sender.is_closed()
+    }
+
+    /// The answer takes its share of the memory at once, because many may be made before any is sent.
+    pub fn run_query(&mut self, machine: &Machine) -> Held {
+        let query = self.query.take().expect("only reads wait for the machine");
+        match (machine.ask(&query), &self.buffers) {
+            (Ok(body), Some(buffers)) => buffers.hold_read_answer(body),
+            (Ok(body), None) => Held(Answer::Done(body), None),
+            (Err(why), _) => Held(Answer::Refused(why), None),
+        }
     }
 
     /// Whether these bytes of the state machine answer a user's command.
@@ -48,16 +56,27 @@ impl Caller {
         !self.is_in_session || answer.last() == Some(&(Outcome::Applied as u8))
     }
 
+    /// The call has had no effect, and may be made again.
+    pub fn turn_away(self, why: &str) {
+        let answer = if self.is_for_any_member {
+            Answer::Elsewhere(why.to_owned())
+        } else {
+            Answer::Busy(why.to_owned())
+        };
+        drop(self.send(answer));
+    }
+
     /// A caller that has left needs no answer, so this may fail.
     pub fn send(self, answer: Answer) -> Result<(), Held> {
-        let held = match (answer, self.ticket.as_ref().and_then(Ticket::take)) {
-            (Answer::Done(_), Some(read)) => read,
-            (Answer::Done(body), None) => match self.read_index {
-                Some(index) => Held(Answer::Index(index.0), None),
-                None => self.done(body),
-            },
+        let held = match (answer, self.read_index) {
+            (Answer::Done(_), Some(index)) => Held(Answer::Index(index.0), None),
+            (Answer::Done(body), None) => self.done(body),
             (other, _) => Held(other, None),
         };
+        self.send_held(held)
+    }
+
+    pub fn send_held(self, held: Held) -> Result<(), Held> {
         self.sender.send(held)
     }
 

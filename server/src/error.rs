@@ -58,9 +58,8 @@ pub enum Error {
     /// rolled back without a witness, or a loss was accepted. The directory is kept as it is.
     #[error(
         "the history in {} has forked from that of this server's peers, because a disk was wiped or \
-         rolled back, or a loss was accepted. To keep this history, recover a cluster from it. To keep \
-         theirs, move it away, and the files of a `DiskMachine` too. Then start the server with `joins`, \
-         and accept the loss if the cluster waits",
+         rolled back, or a loss was accepted. Keep the directory, and follow \"Choose a history\" in the \
+         manual (docs/operating.md#choose-a-history)",
         dir.display()
     )]
     #[non_exhaustive]

@@ -117,6 +117,7 @@ impl Server {
             comparisons: Arc::new(Comparisons::new(&config)),
             activities: Arc::default(),
             needs_successor: Notify::new(),
+            is_apply_slow: false.into(),
             failed_entry: OnceLock::new(),
             raft_leadership: Mutex::default(),
             config,

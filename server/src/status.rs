@@ -60,7 +60,7 @@ pub struct Status {
     pub is_rebuilding: bool,
     /// Its last few comparisons, oldest first.
     pub comparisons: Vec<Comparison>,
-    /// For how long a committed entry has been waiting for its state machine, once that is
+    /// For how long its state machine has been behind the committed entries, once that is
     /// [`Config::machine_timeout`](crate::Config::machine_timeout) or more.
     pub apply_lag: Option<Duration>,
     /// The indexes of the comparisons in which its digest is a vote.

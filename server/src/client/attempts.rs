@@ -9,7 +9,7 @@ use super::dials::{Dialed, Dials};
 use super::{Client, Unsettled};
 use crate::addresses::PEERS_MAX;
 use crate::call::{Answer, Call};
-use crate::net::{Dial, Line, Purpose, Working, connect_timed_out, unless_silent};
+use crate::net::{Dial, Line, Purpose, Target, Working, connect_timed_out, unless_silent};
 use crate::wire::{Version, WireError};
 use crate::{ClientConfig, Error, NodeId, lock, rt};
 
@@ -208,7 +208,10 @@ impl Client {
             security: self.config.security.clone(),
             cluster: self.config.cluster.clone(),
             to,
-            address: self.members[&to].clone(),
+            target: Target {
+                address: self.members[&to].clone(),
+                failures: self.failures.get(&to).copied().unwrap_or(0),
+            },
             purpose: Purpose {
                 is_operator,
                 is_balanced: self.config.is_balanced,
@@ -241,6 +244,7 @@ impl Client {
         {
             if self.members.len() >= self.config.members.len() + PEERS_MAX {
                 self.members = self.config.members.clone();
+                self.failures.clear();
             }
             self.members.insert(leader, address);
         }
@@ -252,6 +256,7 @@ impl Client {
     /// Whom to ask after `failed`. The turn does not follow redirects: a server that names a former
     /// leader would keep sending the client back to it, and the others would never be asked.
     pub(super) fn member_after(&mut self, failed: NodeId) -> NodeId {
+        *self.failures.entry(failed).or_default() += 1;
         let in_turn = self.members.keys().filter(|id| **id > self.turn);
         let mut in_turn = in_turn.chain(self.members.keys());
         self.turn = in_turn.find(|id| **id != failed).copied().unwrap_or(failed);

@@ -35,6 +35,8 @@ pub struct Client {
     target: NodeId,
     /// The last server that was asked without being named by another.
     turn: NodeId,
+    /// How often the client has turned away from each server: see `Target::failures`.
+    failures: BTreeMap<NodeId, usize>,
     leader: Option<NodeId>,
     /// The lock only makes the client `Sync`, which madsim's streams are not.
     connection: Mutex<Option<(NodeId, Line)>>,
@@ -69,6 +71,7 @@ impl Client {
         Client {
             target: first,
             turn: first,
+            failures: BTreeMap::new(),
             members,
             config,
             leader: None,

@@ -166,7 +166,7 @@ impl Core {
     /// Reports success once a quorum confirms that this server leads: a leader that was replaced
     /// may know an outdated membership.
     fn confirm(&mut self, caller: Caller) {
-        self.read(Vec::new(), caller);
+        self.confirmations.add(caller);
     }
 
     /// Answers the changes that are done, or whose outcome this server will not learn.

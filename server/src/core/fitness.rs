@@ -1,6 +1,7 @@
 //! Notices that this server can't work, says so, and sends its callers elsewhere. `net/succession.rs`
 //! finds the member that takes over from such a leader.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use afterimage_engine::__private::{LaterRule, rank_successors};
@@ -21,7 +22,16 @@ impl Core {
             .node
             .commit_index()
             .min(self.node.store().durable_index());
-        self.pace.tick(committed, self.node.applied_index());
+        // Queries and backups follow the leader, so no successor would be spared their time.
+        let is_applying = matches!(
+            self.shared.activities.machine.lasting(0),
+            Some(Doing::Apply(_) | Doing::Loading | Doing::Call("commit"))
+        ) || !LaterRule::LagsCountOnlyApplies.is_kept();
+        self.pace
+            .tick(committed, self.node.applied_index(), is_applying);
+        self.shared
+            .is_apply_slow
+            .store(self.is_apply_slow(), Relaxed);
         let members = self.node.membership();
         lock(&self.shared.peers_ready)
             .retain(|id, _| members.voters.contains(id) || members.learners.contains(id));
@@ -38,8 +48,13 @@ impl Core {
         })
     }
 
+    fn is_apply_slow(&self) -> bool {
+        self.pace.slow_ticks() >= self.shared.config.machine_ticks()
+    }
+
     pub(super) fn apply_lag(&self) -> Option<Duration> {
-        let (config, ticks) = (&self.shared.config, self.pace.lag_ticks());
+        let config = &self.shared.config;
+        let ticks = self.pace.lag_ticks().max(self.pace.slow_ticks());
         (ticks >= config.machine_ticks()).then(|| config.tick().saturating_mul(ticks))
     }
 
@@ -75,10 +90,10 @@ impl Core {
         }
         if !self.node.is_leader() {
             if let Some(why) = self.why_no_reads() {
-                self.dismiss_callers(&Answer::Unknown(why));
+                lock(&self.queries).dismiss(&Answer::Unknown(why));
             }
         } else if LaterRule::StuckServersHandOver.is_kept() {
-            let lags = self.apply_lag().is_some() && LaterRule::LaggingLeadersHandOver.is_kept();
+            let lags = self.is_apply_slow() && LaterRule::LaggingLeadersHandOver.is_kept();
             if stuck == Some(Doing::Sending) && self.node.membership().voters.len() > 1 {
                 // A handover would have to read what the successor lacks.
                 self.node.step_down()?;
@@ -110,16 +125,5 @@ impl Core {
         let comparisons = &self.shared.comparisons;
         (comparisons.is_distrusted() && LaterRule::OutvotedServersDoNotServe.is_kept())
             .then(|| comparisons.alarm())?
-    }
-
-    /// Answers all that wait, except for the one whose query is running: it would run again elsewhere.
-    pub(super) fn dismiss_callers(&mut self, answer: &Answer) {
-        let running = self.shared.activities.machine.lasting(0);
-        let others = self.waiting.extract_if(.., |_, caller| {
-            (caller.ticket.as_ref()).is_none_or(|it| running != Some(Doing::Query(it.number())))
-        });
-        for (_, caller) in others {
-            let _ = caller.send(answer.clone());
-        }
     }
 }

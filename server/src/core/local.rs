@@ -1,13 +1,12 @@
 //! What any member does with its own state: reads, and snapshots on demand.
 
 use afterimage_engine::Result;
-use afterimage_engine::node::{Request, RequestKind};
 use afterimage_engine::raft::LogView;
 
-use super::{Caller, Core};
-use crate::Index;
+use super::{Caller, Core, Turn};
 use crate::activity::Doing;
-use crate::call::Answer;
+use crate::call::{Answer, STALE_INDEX};
+use crate::{Index, lock};
 
 impl Core {
     /// The leader's part of a follower's read (Raft thesis, 6.4).
@@ -17,34 +16,24 @@ impl Core {
             // Until it has committed an entry of its own, any entry of its log may be committed.
             let is_own = store.term(commit)? == self.node.term();
             caller.read_index = Some(if is_own { commit } else { store.last_index() });
-            self.read(Vec::new(), caller);
+            self.confirmations.add(caller);
         } else {
             drop(caller.send(self.shared.redirect(self.node.leader())));
         }
         Ok(())
     }
 
-    pub(super) fn read_after(
-        &mut self,
-        index: Index,
-        query: &[u8],
-        mut caller: Caller,
-    ) -> Result<()> {
+    pub(super) fn read_after(&mut self, index: Index, query: Vec<u8>, mut caller: Caller) {
         if let Some(why) = self.why_no_reads().or_else(|| self.why_not_at(index)) {
             drop(caller.send(Answer::Elsewhere(why)));
-            return Ok(());
+            return;
         }
-        let (name, body) = (
-            self.reads.advance(),
-            caller.begin_read(&self.shared.buffers, query),
-        );
-        self.waiting.insert(name, caller);
-        self.node.read_applied(Request {
-            client: name.client,
-            sequence: name.sequence,
-            kind: RequestKind::Query,
-            body,
-        })
+        let turn = match index {
+            Index(STALE_INDEX) => Turn::StaleReads,
+            _ => Turn::Reads,
+        };
+        caller.query = Some(query);
+        lock(&self.queries).add(turn, caller);
     }
 
     fn why_not_at(&self, index: Index) -> Option<String> {

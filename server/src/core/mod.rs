@@ -2,24 +2,35 @@
 //! here waits.
 
 mod admin;
+mod commands;
+mod confirmations;
 mod fitness;
+mod loans;
 mod local;
 mod pace;
+mod queries;
+mod queue;
 mod report;
+mod turns;
 mod upgrade;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
-use afterimage_engine::__private::{hold_log, snapshot_in};
-use afterimage_engine::node::{Input, Loan, Node, Output, Reply, Request, RequestKind};
+use afterimage_engine::__private::{hold_log, replaces_unchecked, snapshot_in};
+use afterimage_engine::node::{Input, Loan, Node, Output, Reply, Request};
 use afterimage_engine::repair::Envelope;
 use afterimage_engine::{Error, Job, Result, Term};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
+pub use self::queries::Queries;
+pub use self::turns::Turn;
+
 use self::admin::Pending;
+use self::commands::Commands;
+use self::confirmations::Confirmations;
 use self::pace::Pace;
+use self::turns::Turns;
 use self::upgrade::Upgrade;
 use crate::activity::Doing;
 use crate::call::{Answer, Call, READ_CLIENT, Session};
@@ -28,7 +39,7 @@ use crate::config::ELECTION_TICKS;
 use crate::machine::{Command, Machine};
 use crate::net::{Links, Shared};
 use crate::workers::Work;
-use crate::{Index, Membership, NodeId};
+use crate::{Index, Membership, NodeId, lock};
 
 pub struct Core {
     pub node: Node<Machine>,
@@ -37,15 +48,18 @@ pub struct Core {
     opened_index: Index,
     shared: Arc<Shared>,
     links: Links,
-    /// The callers of the requests that the node has taken, which limits their number.
-    waiting: BTreeMap<Session, Caller>,
+    commands: Commands,
+    /// Those that begin or renew a session. Their speed says nothing about the user's commands.
+    session_commands: Commands,
+    confirmations: Confirmations,
+    pub queries: Arc<Mutex<Queries>>,
+    turns: Turns,
     /// Requests that the node gets together, so that they share a sync and a message.
     batch: Vec<Request>,
     /// Only its capacity outlasts a flush.
     outputs: Vec<Output>,
     /// Changes of the members or the leader that have begun.
     pending: Vec<(Pending, Caller)>,
-    reads: Session,
     /// The term in which this server led at the last `flush`.
     leading: Option<Term>,
     upgrade: Upgrade,
@@ -66,16 +80,16 @@ impl Core {
             opened_index: node.store().status().last_index,
             node,
             has_failed: false,
+            commands: Commands::new(&shared.config),
+            session_commands: Commands::new(&shared.config),
+            confirmations: Confirmations::new(&shared.config),
+            queries: Arc::new(Mutex::new(Queries::new(&shared.config))),
+            turns: Turns::default(),
             shared,
             links,
-            waiting: BTreeMap::new(),
             batch: Vec::new(),
             outputs: Vec::new(),
             pending: Vec::new(),
-            reads: Session {
-                client: READ_CLIENT,
-                sequence: 0,
-            },
             leading: None,
             upgrade: Upgrade::default(),
             ticks: 0,
@@ -114,6 +128,10 @@ impl Core {
                 .retain(self.node.membership(), self.node.leader());
         }
         hold_log(&mut self.node, self.shared.comparisons.holds_log());
+        self.commands.tick();
+        self.session_commands.tick();
+        self.confirmations.tick();
+        lock(&self.queries).tick();
         self.review_pace();
         self.review_fitness()?;
         self.node.handle(Input::Tick)?;
@@ -178,6 +196,14 @@ impl Core {
             }) {
                 return Ok(());
             }
+            if replaces_unchecked(&self.node, &envelope) {
+                warn!(
+                    node = self.shared.config.id.0,
+                    "the snapshot of node {} replaces this server's log without a check for a fork: \
+                     an older release has dropped the terms that would show one",
+                    envelope.sender()
+                );
+            }
             return self.node.handle_envelope(envelope);
         };
         self.shared.counters.messages_refused.add(1);
@@ -198,8 +224,8 @@ impl Core {
         }
         match call {
             Call::Command { session, body } => {
-                let body = Command::User(&body).encode();
-                self.request(session, RequestKind::Command, body, caller);
+                self.commands
+                    .add(session, Command::User(&body).encode(), caller);
             }
             Call::Register(client) => {
                 let name = Session {
@@ -212,11 +238,12 @@ impl Core {
             Call::CommandInSession { session, body } => {
                 self.call_in_session(session, Command::InSession(session, &body), caller);
             }
-            Call::Read(body) | Call::ReadHere(body) => {
-                self.read(caller.begin_read(&self.shared.buffers, &body), caller);
+            Call::Read(query) | Call::ReadHere(query) => {
+                caller.query = Some(query);
+                self.confirmations.add(caller);
             }
             Call::ReadIndex | Call::CatchUp => self.read_index(caller)?,
-            Call::ReadAfter(index, query) => self.read_after(Index(index), &query, caller)?,
+            Call::ReadAfter(index, query) => self.read_after(Index(index), query, caller),
             Call::Snapshot { covering, .. } => drop(caller.send(self.snapshot(Index(covering)))),
             Call::BeginBackup | Call::NextPiece => {
                 let why = "a backup needs a connection of its own".to_owned();
@@ -234,32 +261,43 @@ impl Core {
         Ok(())
     }
 
-    fn read(&mut self, query: Vec<u8>, caller: Caller) {
-        let name = self.reads.advance();
-        self.request(name, RequestKind::Query, query, caller);
-    }
-
-    fn request(&mut self, session: Session, kind: RequestKind, body: Vec<u8>, caller: Caller) {
-        // A retry of a command that still waits here takes its place. Proposing it again could be
-        // refused, and that answer would be false for the first attempt.
-        if let Some(earlier) = self.waiting.insert(session, caller) {
-            let _ = earlier.send(Answer::Unknown("a retry has replaced it".to_owned()));
-            return;
-        }
-        self.batch.push(Request {
-            client: session.client,
-            sequence: session.sequence,
-            kind,
-            body,
-        });
-    }
-
-    /// Proposes the batch, and passes on all that the node has to say.
+    /// Proposes what is due, and passes on all that the node has to say.
     pub fn flush(&mut self) -> Result<()> {
         self.upgrade()?;
-        if !self.batch.is_empty() {
-            self.node.handle_requests(self.batch.drain(..))?;
+        self.submit()?;
+        self.pass_on_outputs();
+        // The answers may have made room. This thread may not be the one that writes the log.
+        while self.submit()? {
+            self.pass_on_outputs();
+            self.shared.inbox.wake_log();
         }
+        self.query_unless_lent();
+        self.send_query_answers();
+        self.settle_pending();
+        let leading = self.node.is_leader().then(|| self.node.term());
+        if std::mem::replace(&mut self.leading, leading) != leading && leading.is_none() {
+            // The node would answer once it learns of their fate, which a partition can prevent.
+            self.dismiss_callers_of_leader(&Answer::Unknown(
+                "the leader has stepped down".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the node has got any request.
+    fn submit(&mut self) -> Result<bool> {
+        for commands in [&mut self.session_commands, &mut self.commands] {
+            commands.release(self.node.is_leader(), &mut self.batch);
+        }
+        self.batch.extend(self.confirmations.release());
+        if self.batch.is_empty() {
+            return Ok(false);
+        }
+        self.node.handle_requests(self.batch.drain(..))?;
+        Ok(true)
+    }
+
+    fn pass_on_outputs(&mut self) {
         self.send_envelopes();
         self.announce();
         let mut outputs = std::mem::take(&mut self.outputs);
@@ -275,13 +313,24 @@ impl Core {
             }
         }
         self.outputs = outputs;
-        self.settle_pending();
-        let leading = self.node.is_leader().then(|| self.node.term());
-        if std::mem::replace(&mut self.leading, leading) != leading && leading.is_none() {
-            // The node would answer once it learns of their fate, which a partition can prevent.
-            self.dismiss_callers(&Answer::Unknown("the leader has stepped down".to_owned()));
+    }
+
+    fn send_query_answers(&mut self) {
+        let answered = std::mem::take(&mut lock(&self.queries).answered);
+        for (caller, answer) in answered {
+            if let Some(why) = self.distrust() {
+                let _ = caller.send(Answer::Unknown(why));
+            } else {
+                self.shared.counters.reads.add(1);
+                let _ = caller.send_held(answer);
+            }
         }
-        Ok(())
+    }
+
+    fn dismiss_callers_of_leader(&mut self, answer: &Answer) {
+        self.commands.dismiss(answer);
+        self.session_commands.dismiss(answer);
+        self.confirmations.dismiss(answer);
     }
 
     fn send_envelopes(&mut self) {
@@ -308,10 +357,12 @@ impl Core {
         let job = self.node.prepare_repair(cause, loan);
         self.send_envelopes();
         self.announce();
-        let pending = self.pending.drain(..).map(|(_, caller)| caller);
-        for caller in pending.chain(std::mem::take(&mut self.waiting).into_values()) {
-            let _ = caller.send(Answer::Unknown("the server repairs its disk".to_owned()));
+        let answer = Answer::Unknown("the server repairs its disk".to_owned());
+        for (_, caller) in self.pending.drain(..) {
+            let _ = caller.send(answer.clone());
         }
+        self.dismiss_callers_of_leader(&answer);
+        lock(&self.queries).dismiss(&answer);
         job
     }
 
@@ -325,25 +376,39 @@ impl Core {
     }
 
     fn reply(&mut self, session: Session, reply: Reply) {
-        let Some(caller) = self.waiting.remove(&session) else {
-            return;
-        };
-        let counters = &self.shared.counters;
-        let answer = match reply {
-            Reply::Done(_) if let Some(why) = self.distrust() => Answer::Unknown(why),
-            Reply::Done(answer) => {
-                match session.client {
-                    READ_CLIENT => counters.reads.add(caller.read_index.is_none().into()),
-                    _ => counters.commands.add(caller.is_applied(&answer).into()),
+        let answer = self.answer_for(reply);
+        if session.client == READ_CLIENT {
+            let callers = self.confirmations.finish(session.sequence);
+            let mut queries = lock(&self.queries);
+            for caller in callers {
+                if matches!(answer, Answer::Done(_)) && caller.query.is_some() {
+                    queries.add(Turn::Reads, caller);
+                } else {
+                    let _ = caller.send(answer.clone());
                 }
-                Answer::Done(answer)
             }
+        } else if let Some(caller) = (self.commands.finish(session, &answer))
+            .or_else(|| self.session_commands.finish(session, &answer))
+        {
+            if let Answer::Done(body) = &answer {
+                self.shared
+                    .counters
+                    .commands
+                    .add(caller.is_applied(body).into());
+            }
+            let _ = caller.send(answer);
+        }
+    }
+
+    fn answer_for(&self, reply: Reply) -> Answer {
+        match reply {
+            Reply::Done(_) if let Some(why) = self.distrust() => Answer::Unknown(why),
+            Reply::Done(answer) => Answer::Done(answer),
             Reply::NotLeader { leader } if leader == Some(self.shared.config.id) => {
                 Answer::Busy("too many calls wait at the leader".to_owned())
             }
             Reply::NotLeader { leader } => self.shared.redirect(leader),
             Reply::Unknown => Answer::Unknown("its entry was replaced or is outdated".to_owned()),
-        };
-        let _ = caller.send(answer);
+        }
     }
 }

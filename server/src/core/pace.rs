@@ -7,33 +7,65 @@ use crate::config::ELECTION_TICKS;
 
 /// Beyond this many rises, the newest ones are merged.
 const RISES_MAX: usize = 1 << 14;
+/// A leader proposes only about an election timeout of work (`commands.rs`). So entries that keep
+/// waiting this long for other entries show a state machine that can't keep up.
+const SATURATED_TICKS: u32 = 3 * ELECTION_TICKS / 4;
 
 #[derive(Default)]
 pub(super) struct Pace {
     ticks: u64,
-    /// Each rise of the commit index that is not applied yet, with its tick.
-    rises: VecDeque<(Index, u64)>,
+    /// The ticks at which the state machine was applying entries.
+    apply_ticks: u64,
+    /// Each rise of the commit index that is not applied yet.
+    rises: VecDeque<Rise>,
+    slow_ticks: u32,
     /// The applied index at each tick of the last election timeout.
     applied: VecDeque<Index>,
 }
 
+struct Rise {
+    committed: Index,
+    ticks: u64,
+    apply_ticks: u64,
+}
+
+fn saturating(ticks: u64) -> u32 {
+    ticks.try_into().unwrap_or(u32::MAX)
+}
+
 impl Pace {
-    pub fn tick(&mut self, committed: Index, applied: Index) {
+    pub fn tick(&mut self, committed: Index, applied: Index, is_applying: bool) {
         self.ticks += 1;
-        if self.rises.back().is_none_or(|last| last.0 < committed) {
+        self.apply_ticks += u64::from(is_applying);
+        if (self.rises.back()).is_none_or(|last| last.committed < committed) {
             self.rises.truncate(RISES_MAX);
-            self.rises.push_back((committed, self.ticks));
+            self.rises.push_back(Rise {
+                committed,
+                ticks: self.ticks,
+                apply_ticks: self.apply_ticks,
+            });
         }
         self.rises
-            .drain(..self.rises.partition_point(|rise| rise.0 <= applied));
+            .drain(..self.rises.partition_point(|rise| rise.committed <= applied));
+        let waited = |rise: &Rise| saturating(self.apply_ticks - rise.apply_ticks);
+        self.slow_ticks = match self.rises.front().map_or(0, waited) {
+            // With a quarter of the time for queries, any follower would seem faster than it is.
+            waited if waited < self.lag_ticks() - self.lag_ticks() / 4 => 0,
+            waited @ ..SATURATED_TICKS => waited,
+            waited => waited.max(self.slow_ticks.saturating_add(is_applying.into())),
+        };
         self.applied.push_front(applied);
         self.applied.truncate(ELECTION_TICKS as usize);
     }
 
     /// For how long the next entry has been committed.
     pub fn lag_ticks(&self) -> u32 {
-        let ticks = self.rises.front().map_or(0, |rise| self.ticks - rise.1);
-        ticks.try_into().unwrap_or(u32::MAX)
+        (self.rises.front()).map_or(0, |rise| saturating(self.ticks - rise.ticks))
+    }
+
+    /// For how long the state machine has been applying entries without catching up.
+    pub fn slow_ticks(&self) -> u32 {
+        self.slow_ticks
     }
 
     /// What was applied an election timeout ago.
@@ -46,8 +78,25 @@ impl Pace {
 fn the_lag_is_the_age_of_the_next_entry() {
     let mut pace = Pace::default();
     let lags = [(1, 1), (2, 1), (3, 1), (3, 1), (4, 2), (4, 4)].map(|(committed, applied)| {
-        pace.tick(Index(committed), Index(applied));
+        pace.tick(Index(committed), Index(applied), true);
         pace.lag_ticks()
     });
     assert_eq!(lags, [0, 0, 1, 2, 2, 0]);
+}
+
+#[test]
+fn a_lasting_lag_is_slow_only_if_applying_takes_the_time() {
+    // Each entry waits for one election timeout.
+    for (applies_every, slow_ticks) in [(1, 99), (2, 0)] {
+        let mut pace = Pace::default();
+        for tick in 1..=100_u64 {
+            let applied = Index(tick.saturating_sub(20));
+            pace.tick(
+                Index(tick),
+                applied,
+                tick % applies_every == applies_every - 1,
+            );
+        }
+        assert_eq!((pace.lag_ticks(), pace.slow_ticks()), (19, slow_ticks));
+    }
 }

@@ -102,12 +102,16 @@ impl Core {
         if self.shared.cluster.has_sessions()
             || (knows_its_log && self.upgrade.has_proposed_sessions)
         {
-            self.request(name, RequestKind::Command, command.encode(), caller);
+            let commands = match command {
+                Command::InSession(..) => &mut self.commands,
+                _ => &mut self.session_commands,
+            };
+            commands.add(name, command.encode(), caller);
         } else if !self.node.is_leader() {
             drop(caller.send(self.shared.redirect(self.node.leader())));
         } else if knows_its_log {
             // There are no sessions, unless another leader has replaced this one.
-            self.read(Vec::new(), caller);
+            self.confirmations.add(caller);
         } else {
             drop(caller.send(Answer::Busy("the leader is catching up".to_owned())));
         }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! version 1   1, cluster ID, index, term, the engine's sessions, the head (postcard), CRC-32
+//! version 2   2, the same, the nonce of the term (postcard), CRC-32
 //! ```
 //! The snapshot and the log can always rebuild the data, so an unreadable checkpoint only costs time.
 
@@ -13,7 +14,7 @@ use super::{Head, Machine, OnDisk, User};
 use crate::activity::Doing;
 use crate::{Config, Error, Index, Term};
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 
 fn encode(cluster_id: Option<u64>, at: &Checkpoint, head: &Head) -> Vec<u8> {
     let (sessions, head) = (Bytes::new(&at.sessions), head.encode());
@@ -24,6 +25,7 @@ fn encode(cluster_id: Option<u64>, at: &Checkpoint, head: &Head) -> Vec<u8> {
         at.term.0,
         sessions,
         Bytes::new(&head),
+        at.term_nonce,
     );
     let mut bytes = postcard::to_allocvec(&parts).expect("numbers and bytes can be encoded");
     bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
@@ -34,10 +36,14 @@ fn encode(cluster_id: Option<u64>, at: &Checkpoint, head: &Head) -> Vec<u8> {
 fn decode(bytes: &[u8]) -> Option<(u64, Checkpoint, Head)> {
     let (body, crc) = bytes.split_last_chunk()?;
     let is_intact = crc32fast::hash(body).to_le_bytes() == *crc;
-    let body = body.strip_prefix(&[VERSION]).filter(|_| is_intact)?;
-    let (cluster_id, index, term, sessions, head): (Option<u64>, _, _, &[u8], _) =
-        postcard::from_bytes(body).ok()?;
-    let at = Checkpoint::new(Index(index), Term(term), sessions.to_vec());
+    let is_readable = |(version, _): &(&u8, _)| is_intact && (1..=VERSION).contains(version);
+    let (&version, body) = body.split_first().filter(is_readable)?;
+    let ((cluster_id, index, term, sessions, head), rest): ((Option<u64>, _, _, &[u8], _), _) =
+        postcard::take_from_bytes(body).ok()?;
+    let mut at = Checkpoint::new(Index(index), Term(term), sessions.to_vec());
+    if version > 1 {
+        at.term_nonce = postcard::from_bytes(rest).ok()?;
+    }
     Some((cluster_id?, at, Head::split(head).ok()??.0))
 }
 
@@ -122,15 +128,19 @@ impl Machine {
 }
 
 #[test]
-fn a_checkpoint_keeps_its_format_and_shows_damage() {
-    let mut golden = b"\x01\x01\x09\x07\x02\x01s\x05\x01\0\0\0\0".to_vec();
-    golden.extend(crc32fast::hash(&golden).to_le_bytes());
-    let (cluster_id, at, head) = decode(&golden).unwrap();
-    assert_eq!(at, Checkpoint::new(Index(7), Term(2), b"s".into()));
-    assert_eq!(encode(Some(cluster_id), &at, &head), golden);
-    for byte in 0..golden.len() {
-        golden[byte] ^= 2;
-        assert!(decode(&golden).is_none());
-        golden[byte] ^= 2;
+fn a_checkpoint_keeps_its_formats_and_shows_damage() {
+    let sealed = |body: &[u8]| [body, &crc32fast::hash(body).to_le_bytes()].concat();
+    let first = sealed(b"\x01\x01\x09\x07\x02\x01s\x05\x01\0\0\0\0");
+    let second = sealed(b"\x02\x01\x09\x07\x02\x01s\x05\x01\0\0\0\0\x2a");
+    for (mut golden, term_nonce) in [(first, 0), (second, 42)] {
+        let (cluster_id, at, head) = decode(&golden).unwrap();
+        assert_eq!(at, Checkpoint::new(Index(7), Term(2), b"s".into()));
+        assert_eq!((cluster_id, at.term_nonce), (9, term_nonce));
+        assert!(term_nonce == 0 || encode(Some(cluster_id), &at, &head) == golden);
+        for byte in 0..golden.len() {
+            golden[byte] ^= 2;
+            assert!(decode(&golden).is_none());
+            golden[byte] ^= 2;
+        }
     }
 }

@@ -32,8 +32,8 @@ impl Machine {
                     .map_err(failed)?;
             }
             User::Plain(..) => {}
-            // The first call after an open resets it, and only a commit makes that durable.
-            User::OnDisk(machine) => drop(machine.call(|user| user.commit(&[]))),
+            // The first call after an open resets it.
+            User::OnDisk(machine) => drop(machine.call(|_| Ok(()))),
         }
         self.has_state = false;
         self.check()

@@ -26,16 +26,9 @@ pub use self::on_disk::{DiskMachine, OnDisk};
 use self::sessions::Sessions;
 use crate::activity::{Activities, Doing};
 use crate::addresses::Addresses;
-use crate::buffers::{Buffers, Ticket};
 use crate::cluster::Cluster;
 use crate::compare::Comparisons;
 use crate::{Index, NodeId, SnapshotSource, StateMachine, rt};
-
-/// A query for the user's state machine. Its answer is left in the [`Buffers`], for the holder of the
-/// ticket. An empty query only confirms the leadership.
-pub fn user_query(body: &[u8], ticket: &Ticket) -> Vec<u8> {
-    [&ticket.number().to_le_bytes(), body].concat()
-}
 
 pub enum User {
     /// With a snapshot of its initial state, if it may have to go back to that.
@@ -72,7 +65,6 @@ pub struct Machine {
     upgraded: Option<(u64, Sessions)>,
     addresses: Arc<Addresses>,
     cluster: Arc<Cluster>,
-    buffers: Arc<Buffers>,
     pub activities: Arc<Activities>,
     pub comparisons: Arc<Comparisons>,
     /// While a snapshot is restored, its bytes until the head is complete, or why it is unreadable.
@@ -80,12 +72,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    pub fn new(
-        user: User,
-        addresses: Arc<Addresses>,
-        cluster: Arc<Cluster>,
-        buffers: Arc<Buffers>,
-    ) -> Self {
+    pub fn new(user: User, addresses: Arc<Addresses>, cluster: Arc<Cluster>) -> Self {
         Machine {
             user,
             has_state: false,
@@ -93,7 +80,6 @@ impl Machine {
             upgraded: None,
             addresses,
             cluster,
-            buffers,
             activities: Arc::default(),
             comparisons: Arc::default(),
             head: None,
@@ -111,7 +97,8 @@ impl Machine {
     }
 
     /// A query changes nothing, so the state outlasts its panic.
-    fn ask(&self, request: &[u8]) -> Result<Vec<u8>, String> {
+    pub fn ask(&self, request: &[u8]) -> Result<Vec<u8>, String> {
+        self.begin(Doing::Query);
         if !LaterRule::QueriesFailAlone.is_kept() {
             return Ok(self.user.query(request));
         }
@@ -190,12 +177,8 @@ impl StateMachine for Machine {
         Vec::new()
     }
 
-    fn query(&self, request: &[u8]) -> Vec<u8> {
-        if let Some((ticket, request)) = request.split_first_chunk() {
-            let ticket = u64::from_le_bytes(*ticket);
-            self.begin(Doing::Query(ticket));
-            self.buffers.answer_read(ticket, || self.ask(request));
-        }
+    /// The node gets only empty reads (`core/confirmations.rs`). A user's query goes to `ask`.
+    fn query(&self, _: &[u8]) -> Vec<u8> {
         Vec::new()
     }
 

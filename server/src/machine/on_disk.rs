@@ -30,7 +30,8 @@ pub trait DiskMachine: Send + 'static {
     /// Returns a frozen view of all that was applied, without the index and the checkpoint. Another
     /// thread reads it while later commands are applied.
     fn snapshot(&self) -> io::Result<Box<dyn Read + Send>>;
-    /// Removes the checkpoint, and with it or after it the index and all data.
+    /// Removes the checkpoint, and with it or after it the index and all data. A `commit` with an
+    /// empty checkpoint follows.
     fn reset(&mut self) -> io::Result<()>;
     /// After `reset`, takes the next piece of a snapshot.
     fn restore(&mut self, piece: &[u8]) -> io::Result<()>;
@@ -112,6 +113,8 @@ impl OnDisk {
         let call = || {
             if self.is_outdated.get() {
                 user.reset()?;
+                // Or a kill could bring back the old data, with a checkpoint that looks valid.
+                user.commit(&[])?;
                 // Only now: the server outlasts a panic during a query.
                 self.is_outdated.set(false);
             }

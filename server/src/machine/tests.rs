@@ -32,7 +32,6 @@ fn machine() -> Machine {
         User::Plain(Box::new(Last::default()), None),
         addresses,
         cluster,
-        Arc::default(),
     )
 }
 

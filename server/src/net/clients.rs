@@ -205,8 +205,7 @@ async fn turn_away(shared: &Shared) -> Result<Answer, crate::Error> {
     if status.role == Role::Leader {
         return Ok(Answer::Busy(TOO_MANY_CLIENTS.to_owned()));
     }
-    let address = status.leader.and_then(|id| shared.addresses.get(id));
-    Ok(Answer::NotLeader(status.leader.map(|id| id.0), address))
+    Ok(shared.redirect(status.leader))
 }
 
 async fn send(

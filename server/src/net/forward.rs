@@ -65,7 +65,7 @@ async fn report_slow_queries(shared: &Shared, working: Option<&Working>) -> Infa
     };
     loop {
         rt::sleep(shared.config.tick()).await;
-        if let Some(Doing::Query(_)) = shared.activities.machine.lasting(1) {
+        if shared.activities.machine.lasting(0) == Some(Doing::Query) {
             working.report();
         }
     }
@@ -163,13 +163,12 @@ async fn connect(shared: &Shared, to: NodeId) -> Result<Line, WireError> {
     if let Some(line) = shared.lines.get(to) {
         return Ok(line);
     }
-    let (config, address) = (&shared.config, shared.addresses.get(to));
+    let (config, target) = (&shared.config, shared.addresses.target(to));
     let dial = Dial {
         security: config.security.clone(),
         cluster: config.cluster.clone(),
         to,
-        address: address
-            .ok_or_else(|| WireError::Refused("its address is not known".to_owned()))?,
+        target: target.ok_or_else(|| WireError::Refused("its address is not known".to_owned()))?,
         purpose: Purpose {
             member: Some((config.id, shared.cluster.id())),
             ..Purpose::default()

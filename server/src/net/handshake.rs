@@ -1,7 +1,10 @@
 //! The beginning of a connection: TLS if it is configured, then who speaks to whom.
 
+use std::net::SocketAddr;
+
 use super::security::Proof;
 use super::slots::Party;
+use super::tcp::{self, Target};
 use super::{NamedCluster, Shared, Stream};
 use crate::call::Answer;
 use crate::cluster::{Origin, Standing};
@@ -66,7 +69,7 @@ pub struct Dial {
     pub security: Security,
     pub cluster: String,
     pub to: NodeId,
-    pub address: String,
+    pub target: Target,
     pub purpose: Purpose,
 }
 
@@ -82,7 +85,7 @@ impl Dial {
     async fn connect_once(&self) -> Result<(Framed<Stream>, NamedCluster), WireError> {
         let (cluster, to, from) = (self.cluster.clone(), self.to.0, None);
         let (hello, fields) = (Hello { cluster, to, from }, self.purpose.to_fields());
-        let (connected, fields) = connect(&self.security, &self.address, &hello, &fields).await?;
+        let (connected, fields) = connect(&self.security, &self.target, &hello, &fields).await?;
         Ok((connected?, NamedCluster::of_welcome(&fields)?))
     }
 }
@@ -91,7 +94,7 @@ impl Dial {
 pub async fn connect_peer(
     shared: &Shared,
     to: NodeId,
-    address: &str,
+    target: &Target,
 ) -> Result<(Framed<Stream>, Origin), WireError> {
     let (config, own) = (&shared.config, shared.cluster.origin());
     let hello = Hello {
@@ -102,7 +105,7 @@ pub async fn connect_peer(
     let mut standing = shared.cluster.standing(to);
     standing.is_leader = shared.is_leader();
     let fields = standing.add_to(own.to_fields());
-    let (connected, fields) = connect(&config.security, address, &hello, &fields).await?;
+    let (connected, fields) = connect(&config.security, target, &hello, &fields).await?;
     // Also after a refusal: both sides must learn of a mismatch.
     let other = Origin::from_fields(&fields)?;
     if connected.is_ok() || other.is_some() {
@@ -115,19 +118,39 @@ pub async fn connect_peer(
     }
 }
 
-/// Connects to the server that `hello` names, in the newest version that it speaks. Returns the
-/// connection or the refusal, and the fields of either.
+/// The connection or the refusal, and the fields of either.
+type Greeted = (Result<Framed<Stream>, WireError>, Fields);
+
 async fn connect(
     security: &Security,
-    address: &str,
+    target: &Target,
     hello: &Hello,
     fields: &Fields,
-) -> Result<(Result<Framed<Stream>, WireError>, Fields), WireError> {
+) -> Result<Greeted, WireError> {
+    let addresses = target.resolve().await?;
+    if !fields.get::<bool>(Field::IsBalanced)? {
+        return greet(security, &addresses, hello, fields).await;
+    }
+    // Each address may be another member, and a member that hangs still accepts connections.
+    let mut greetings = Vec::new();
+    for address in addresses.chunks(1) {
+        greetings.push(greet(security, address, hello, fields));
+    }
+    tcp::first_success(greetings).await
+}
+
+/// Connects to the server that `hello` names, in the newest version that it speaks.
+async fn greet(
+    security: &Security,
+    addresses: &[SocketAddr],
+    hello: &Hello,
+    fields: &Fields,
+) -> Result<Greeted, WireError> {
     let mut offered = Version::NEWEST;
     let is_balanced: bool = fields.get(Field::IsBalanced)?;
     let to = (!is_balanced).then_some(NodeId(hello.to));
     loop {
-        let stream = super::tcp::connect(address).await?;
+        let stream = tcp::connect(addresses).await?;
         let (stream, proof) = security.connect(stream, &hello.cluster, to).await?;
         let mut framed = Framed::new(stream);
         framed.version = offered;

@@ -107,6 +107,7 @@ pub async fn run(
                 failure.to_string()
             }
             Err(failure) => {
+                shared.addresses.count_failure(to);
                 // By the next attempt they would be outdated.
                 let queued = std::iter::from_fn(|| queue.try_recv().ok()).take(QUEUE_MAX);
                 shared
@@ -138,12 +139,12 @@ pub async fn run(
 
 async fn dial(shared: &Shared, to: NodeId) -> Result<(Framed<Stream>, Origin), WireError> {
     let config = &shared.config;
-    let Some(address) = shared.addresses.get(to) else {
+    let Some(target) = shared.addresses.target(to) else {
         return Err(WireError::Refused("its address is not known".to_owned()));
     };
-    let connect = handshake::connect_peer(shared, to, &address);
+    let connect = handshake::connect_peer(shared, to, &target);
     let connected = rt::timeout(2 * config.election_timeout, connect).await;
-    connected.unwrap_or_else(|_| Err(connect_timed_out(&address)))
+    connected.unwrap_or_else(|_| Err(connect_timed_out(&target.address)))
 }
 
 /// Returns `Ok` once the queue is closed and empty.

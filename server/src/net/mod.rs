@@ -9,8 +9,7 @@ mod handshake;
 mod inbound;
 mod line;
 mod link;
-#[cfg(not(madsim))]
-mod names;
+pub mod names;
 mod outlet;
 mod security;
 mod slots;
@@ -21,7 +20,7 @@ mod vet;
 mod working;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -35,7 +34,7 @@ use tracing::warn;
 pub use self::handshake::{Dial, Purpose};
 pub use self::line::{CALLS_MAX, Line, Lines, NamedCluster};
 pub use self::link::{Links, NewLink};
-pub use self::tcp::connect_timed_out;
+pub use self::tcp::{Target, connect_timed_out};
 pub use self::working::{Working, unless_silent};
 
 use self::slots::Slots;
@@ -76,6 +75,8 @@ pub struct Shared {
     pub failed_entry: OnceLock<Index>,
     /// This server leads, and can't work or lags.
     pub needs_successor: Notify,
+    /// The state machine has been applying entries for `machine_timeout` without catching up.
+    pub is_apply_slow: AtomicBool,
     pub inbox: Inbox,
     pub errands: mpsc::Sender<Errand>,
     pub telemetry: Telemetry,
@@ -185,7 +186,7 @@ impl Shared {
     }
 
     pub fn redirect(&self, leader: Option<NodeId>) -> Answer {
-        let address = leader.and_then(|id| self.addresses.get(id));
+        let address = leader.and_then(|id| Some(self.addresses.target(id)?.address));
         Answer::NotLeader(leader.map(|id| id.0), address)
     }
 

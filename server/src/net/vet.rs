@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{Shared, handshake};
+use super::{Shared, Target, handshake};
 use crate::call::{Answer, Call};
 use crate::cluster::Peer;
 use crate::wire::WireError;
@@ -11,7 +11,11 @@ use crate::{Error, NodeId, Role, rt};
 
 /// A handshake with a server that is to be added.
 async fn probe(shared: Arc<Shared>, id: NodeId, address: String) -> Option<String> {
-    let connect = handshake::connect_peer(&shared, id, &address);
+    let target = Target {
+        address,
+        failures: 0,
+    };
+    let connect = handshake::connect_peer(&shared, id, &target);
     // A server may be added before it is started. If it then turns out wrong, its link says so.
     let limit = shared.config.election_timeout / 2;
     match rt::timeout(limit, connect).await {

@@ -118,7 +118,11 @@ fn note_lag(health: &mut Health, id: NodeId, resources: &Resources) {
             .values()
             .any(|it| it.process.applied >= committed(1));
     let member = health.member(id);
-    if is_overtaken && !(resources.is_patient && resources.slow.is_some()) {
+    // A lag behind a crowd is no reason to hand over: the crowd follows the leader.
+    if is_overtaken
+        && !(resources.is_patient && resources.slow.is_some())
+        && resources.crowds.is_empty()
+    {
         member.process.overdue_until = member.process.overdue_until.max(now());
     }
     if member.process.applied >= goal {
@@ -304,7 +308,7 @@ fn explain(state: &State, duty: Duty, wait: &Wait, group: &Group) -> String {
 /// The table is printed by itself, because the runner puts a panic's message on one line.
 #[track_caller]
 pub fn fail(why: &str, health: &Health) -> ! {
-    eprintln!("the servers at {:.3?}:\n{health}", now());
+    eprintln!("{why}\nthe servers at {:.3?}:\n{health}", now());
     panic!("{why}");
 }
 

@@ -16,6 +16,7 @@ use super::Fs;
 use super::dice::{Dice, Stream};
 use super::machine_faults::{self, FLAW, FLAW_KEY, Method, POISON};
 use super::monitor::{Monitor, Seen};
+use super::overload::{BUSY_KEY, CALL_TIME};
 use super::replicas::{Reading, Readings, show};
 use super::resources::{Resources, SLOW_CALL, Slow};
 use super::service::{Subject, reader};
@@ -303,6 +304,7 @@ impl DiskMachine for Checked {
                 self.monitor.state().slow_queries += 1;
                 self.spend(SLOW_CALL);
             }
+            Ok(BUSY_KEY) => spend(CALL_TIME),
             Ok(POISON) => machine_faults::panic(),
             Ok(FLAW_KEY) => return Ok(self.flaw().to_vec()),
             _ => {}

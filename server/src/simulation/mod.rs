@@ -2,7 +2,7 @@
 //! `docs/simulate.md` lists what it finds.
 
 // A run (`run`) starts 3 or 5 servers and a spare one (`world`), with finite `resources`. Clients
-// (`workload`, `load`, `probes`) and an `operator` use them while faults strike (`nemesis`). Every
+// (`workload`, `load`, `overload`, `probes`) and an `operator` use them while faults strike (`nemesis`). Every
 // eighth seed damages disks instead (`repair`). Each state machine is wrapped (`checked`). A run
 // fails if `replicas` differ, even a `late` one, if no serial order explains the `history`, if Raft's invariants break
 // (`monitor`), or if healthy servers do not serve (`availability`).
@@ -20,6 +20,7 @@ mod machine_faults;
 mod monitor;
 mod nemesis;
 mod operator;
+mod overload;
 mod probes;
 mod relay;
 mod repair;
@@ -62,6 +63,7 @@ pub mod __private {
     pub use super::run::{Wanted, narrate, run};
     pub use super::world::{ELECTION_TIMEOUT, World, address, now};
     pub use crate::compare::model::explore_comparisons;
+    pub use crate::net::names::simulated::set_name;
 
     pub fn service<M: 'static>(simulation: &super::Simulation<M>) -> super::Service {
         simulation.service()

@@ -86,6 +86,7 @@ seen! {
     SlowQuery,
     SlowSnapshot,
     SlowRestore,
+    CrowdServed,
     // From here on, only with `Resources::has_damage`.
     Rot,
     Unreadable,

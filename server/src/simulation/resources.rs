@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::monitor::Seen;
+use super::overload::Crowd;
 use super::relay::Link;
 use super::world::{ELECTION_TIMEOUT, draw, pick};
 use crate::{Config, NodeId};
@@ -39,6 +40,8 @@ pub struct Resources {
     pub writers: u64,
     /// The sizes of their commands.
     pub command_bytes: &'static [usize],
+    /// Each of these alone overloads a state machine.
+    pub crowds: &'static [Crowd],
     /// The faults are those of `repair`.
     pub has_damage: bool,
     /// The servers compare their states.
@@ -61,6 +64,9 @@ impl Resources {
                 ..Resources::default()
             };
         }
+        if madsim::runtime::Handle::current().seed() % 16 == 3 {
+            return Resources::with_overload();
+        }
         if one_in(12) {
             return Resources::with_thin_link(NodeId(draw(1..spare + 1)));
         }
@@ -82,6 +88,7 @@ impl Resources {
                 Some(_) => &[2000],
                 None => pick(&[&[0][..], &[0], &[0, 0, 0, 0, 0, 0, 0, 0, 3000, 40_000]]),
             },
+            crowds: &[],
             has_damage: false,
             compares: one_in(3),
             is_patient: one_in(2),
@@ -91,6 +98,22 @@ impl Resources {
     /// Whether this run's seed is one that damages disks.
     pub fn has_damage() -> bool {
         madsim::runtime::Handle::current().seed() % 8 == 5
+    }
+
+    fn with_overload() -> Self {
+        use Crowd::*;
+        Resources {
+            crowds: pick(&[
+                &[Reads][..],
+                &[StaleReads],
+                &[Commands, ReadsAnywhere],
+                &[Commands, Reads, StaleReads],
+            ]),
+            writers: pick(&[0, 1]),
+            command_bytes: &[0, 0, 0, 40_000],
+            compares: draw(0..3) == 0,
+            ..Resources::default()
+        }
     }
 
     /// One chunk of a snapshot takes this link two election timeouts.
@@ -118,6 +141,7 @@ impl Resources {
             Seen::LargeCommand => self.writers > 0 && self.command_bytes.len() > 1,
             Seen::InstallOverAThinLink => self.is_thin(),
             Seen::DiskWrittenOver => self.disk_bytes.is_some(),
+            Seen::CrowdServed => !self.crowds.is_empty(),
             Seen::Backlog => self.slow == Some(Slow::Backlog),
             Seen::SlowApply => self.slow == Some(Slow::Apply),
             Seen::SlowQuery => self.slow == Some(Slow::Query),

@@ -16,7 +16,7 @@ use super::nemesis::Nemesis;
 use super::resources::Resources;
 use super::service::Service;
 use super::world::{ELECTION_TIMEOUT, World, now, pick};
-use super::{dice, late, load, machine_faults, operator, probes, repair, workload};
+use super::{dice, late, load, machine_faults, operator, overload, probes, repair, workload};
 use crate::{Index, Membership, NodeId};
 
 pub type Wanted<'a> = &'a (dyn Fn(&Resources) -> bool + Sync);
@@ -92,7 +92,9 @@ fn start_clients(world: &Arc<World>) -> Vec<JoinHandle<()>> {
     {
         tasks.push(machine.spawn(operator::run(world.clone(), FAULTS_LAST)));
     }
-    if pick(&[true, false, false]) && step("backups", "and snapshots on demand") {
+    let is_overloaded = !world.resources.crowds.is_empty();
+    if (pick(&[true, false, false]) || is_overloaded) && step("backups", "and snapshots on demand")
+    {
         tasks.push(machine.spawn(operator::back_up(world.clone())));
     }
     for duty in [Duty::Write, Duty::Read] {
@@ -106,6 +108,9 @@ fn start_clients(world: &Arc<World>) -> Vec<JoinHandle<()>> {
     }
     for number in 0..world.resources.writers {
         tasks.push(machine.spawn(load::write(world.clone(), number)));
+    }
+    for crowd in world.resources.crowds {
+        tasks.push(machine.spawn(overload::press(world.clone(), *crowd)));
     }
     if pick(&[true, false, false]) && step("fault", "a query that panics") {
         tasks.push(machine.spawn(machine_faults::ask_for_poison(world.clone())));

@@ -9,6 +9,7 @@ use tracing::{Level, error};
 use super::Workers;
 use super::open::Starting;
 use crate::activity::Doing;
+use crate::core::Turn;
 use crate::machine::Machine;
 use crate::{Error, Index, lock, rt};
 
@@ -18,27 +19,33 @@ const LOAN_TIME: Duration = Duration::from_millis(1);
 impl Workers {
     /// Runs the state machine while it has work, unless another thread does.
     pub(super) async fn run_machine(&self) -> Result<(), Error> {
-        let mut loan = None;
-        while loan.is_some() || self.due.machine.load(Relaxed) {
+        let (mut lent, mut took) = (None, Duration::ZERO);
+        while lent.is_some() || self.due.machine.load(Relaxed) {
             let is_running = !self.stop.is_cancelled();
             let exchanged = self.with_core(|core| {
-                if let Some(loan) = loan.take() {
-                    core.node.take_machine_back(loan)?;
+                if let Some((loan, turn)) = lent.take() {
+                    core.take_machine_back(loan, turn, took)?;
                     Starting::end_if_restored(&self.starting, &self.shared, &core.node);
                 }
                 if is_running {
-                    loan = core.node.lend_machine()?;
+                    lent = core.lend_machine()?;
                 }
                 Ok(())
             });
             if let Err(error) = exchanged.await {
-                if loan.is_some() {
-                    *lock(&self.loan) = loan;
+                if let Some((loan, _)) = lent {
+                    *lock(&self.loan) = Some(loan);
                 }
                 return Err(error);
             }
-            if let Some(loan) = &mut loan {
-                self.run_loan(loan).await?;
+            if let Some((loan, turn)) = &mut lent {
+                let began = rt::now();
+                match turn {
+                    Turn::Log => self.run_loan(loan, began).await?,
+                    Turn::Reads | Turn::StaleReads => self.run_queries(loan, *turn, began).await?,
+                }
+                took = began.elapsed();
+                self.shared.telemetry.machine.record(took);
             } else if !is_running {
                 break;
             }
@@ -47,8 +54,7 @@ impl Workers {
     }
 
     /// The loan has the answers. After a failure it is dropped, so nobody gets them.
-    async fn run_loan(&self, loan: &mut Loan<Machine>) -> Result<(), Error> {
-        let began = rt::now();
+    async fn run_loan(&self, loan: &mut Loan<Machine>, began: rt::Instant) -> Result<(), Error> {
         while self.watch(loan, Loan::step).await? && began.elapsed() < LOAN_TIME {}
         if loan
             .machine_mut()
@@ -58,8 +64,26 @@ impl Workers {
             self.watch(loan, |loan| loan.machine_mut().commit(checkpoint))
                 .await?;
         }
-        self.shared.telemetry.machine.record(began.elapsed());
         Ok(())
+    }
+
+    async fn run_queries(
+        &self,
+        loan: &mut Loan<Machine>,
+        turn: Turn,
+        began: rt::Instant,
+    ) -> Result<(), Error> {
+        loop {
+            let Some(mut caller) = lock(&self.queries).next(turn) else {
+                return Ok(());
+            };
+            let query = |loan: &mut Loan<Machine>| caller.run_query(loan.machine_mut());
+            let answer = self.watch(loan, query).await?;
+            lock(&self.queries).finish(turn, caller, answer);
+            if began.elapsed() >= LOAN_TIME {
+                return Ok(());
+            }
+        }
     }
 
     /// Runs code of the user's, which may hang, fail or panic. `Machine` says which call that is.

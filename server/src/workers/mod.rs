@@ -38,7 +38,7 @@ use self::inbox::Queued;
 use self::lanes::Kind;
 use self::marks::MarkFiles;
 use self::open::Starting;
-use crate::core::Core;
+use crate::core::{Core, Queries};
 use crate::machine::Machine;
 use crate::net::Shared;
 use crate::{Error, lock, rt};
@@ -82,6 +82,7 @@ pub struct Workers {
     stop: CancellationToken,
     core: rt::Lock<Core>,
     store: Store,
+    queries: Arc<Mutex<Queries>>,
     queues: Queues,
     /// `None` while a thread writes, and after an error.
     writer: Mutex<Option<Writer>>,
@@ -130,7 +131,7 @@ impl Due {
         if core.node.has_read_work() {
             self.reads.notify_one();
         }
-        self.machine.store(core.node.has_machine_work(), Relaxed);
+        self.machine.store(core.has_machine_work(), Relaxed);
         Ok(value)
     }
 }
@@ -148,6 +149,7 @@ impl Workers {
         let workers = Arc::new(Workers {
             stop: shared.stop.child_token(),
             shared,
+            queries: core.queries.clone(),
             core: rt::Lock::new(core),
             writer: Mutex::new(Some(store.writer())),
             store,

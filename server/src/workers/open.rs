@@ -156,7 +156,7 @@ fn open_node(
     };
     shared.cluster.set_stored(identity.origin.clone());
     let (addresses, cluster) = (shared.addresses.clone(), shared.cluster.clone());
-    let mut machine = Machine::new(machine, addresses, cluster, shared.buffers.clone());
+    let mut machine = Machine::new(machine, addresses, cluster);
     (machine.activities, machine.comparisons) =
         (shared.activities.clone(), shared.comparisons.clone());
     machine.has_state = needs_snapshot.is_some();

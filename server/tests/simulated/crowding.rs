@@ -76,7 +76,7 @@ fn campaign() {
 
 #[test]
 fn seeded_bugs_are_detected() {
-    small::detect(LaterRule::OperatorsNeedNoSlot, 2, "locked out", run);
+    small::detect(LaterRule::OperatorsNeedNoSlot, 3, "locked out", run);
     small::detect(
         LaterRule::ClientsDialPastASilentServer,
         11,

@@ -252,8 +252,8 @@ fn seeded_bugs_are_detected() {
         "an old member has joined",
         run,
     );
-    small::detect(LaterRule::RestoresAreAtomic, 0, "it does not start", run);
-    small::detect(LaterRule::BackupsAreSynced, 5, "Backup {", run);
+    small::detect(LaterRule::RestoresAreAtomic, 1, "it does not start", run);
+    small::detect(LaterRule::BackupsAreSynced, 11, "Backup {", run);
 }
 
 #[test]

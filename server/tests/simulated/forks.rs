@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use afterimage_madsim::{Crash, NodeDisk};
+use afterimage_server::engine::__private::LaterRule;
 use afterimage_server::{Client, Config, DiskMachine, Error, Freshness, Index, NodeId, Server};
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
@@ -269,4 +270,12 @@ fn a_late_witness_is_noticed_after_any_number_of_terms() {
 fn a_server_that_began_empty_does_not_lead_alone() {
     let required = ["a past membership", "a restart while joining"];
     small::campaign(4, &required, || run(add_the_founder_again));
+}
+
+#[test]
+fn seeded_bugs_are_detected() {
+    let bug = LaterRule::CheckpointsNameTheirLeader;
+    small::detect(bug, 0, "joins two histories", || run(return_late));
+    let bug = LaterRule::EmptyMembersWaitToCampaign;
+    small::detect(bug, 0, "leads alone", || run(add_the_founder_again));
 }

@@ -4,6 +4,7 @@
 //! lines, and requires that every kind of fault and outcome was met.
 #![cfg(madsim)]
 
+mod addresses;
 #[path = "../../examples/kv/command.rs"]
 mod command;
 #[path = "../../examples/counter.rs"]
@@ -66,6 +67,8 @@ fn check_log() {
         assert!(!is_refusal, "{line}");
         // Each fault leaves a witness in reach, so no history may fork.
         assert!(!line.contains("has another history"), "{line}");
+        // No server here is of an older release, so each knows all its terms.
+        assert!(!line.contains("without a check for a fork"), "{line}");
         // Otherwise a repair would hide a bug that loses or corrupts data.
         let signs = ["is corrupt", "is kept as", "repairs itself from its peers"];
         let is_repair = signs.iter().any(|sign| line.contains(sign));
@@ -178,6 +181,12 @@ fn a_save_that_is_cut_short_stops_no_rebuild() {
 #[test]
 fn a_handover_ends_if_its_successor_restarts() {
     pass(508..509, &mut Coverage::default());
+}
+
+/// In this seed a founder is removed while it is away, before it has reached its join index.
+#[test]
+fn a_member_that_may_not_campaign_learns_of_its_removal() {
+    pass(94_100_612..94_100_613, &mut Coverage::default());
 }
 
 /// The campaign has found a client that gave up each attempt just before its answer, for ever.

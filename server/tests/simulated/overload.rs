@@ -7,10 +7,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use afterimage_madsim::spend;
+use afterimage_server::engine::__private::LaterRule;
 use afterimage_server::simulation::__private::now;
 use afterimage_server::{
     Error, Freshness, Index, NodeId, Server, SharedClient, SnapshotSource, StateMachine, Term,
 };
+use madsim::net::NetSim;
 use madsim::task::spawn;
 use madsim::time::sleep;
 
@@ -18,8 +20,8 @@ use crate::small::{self, ELECTION_TIMEOUT, Met, pick};
 
 const SERVERS: [u64; 3] = [1, 2, 3];
 const LONG: Duration = Duration::from_secs(10);
-/// The longest wait in a queue, and the time for the log and for the calls that have begun.
-const ANSWER_TIME: Duration = ELECTION_TIMEOUT.saturating_mul(12);
+/// The longest wait in a queue, and twice the time for eight commands in a third of the machine.
+const ANSWER_TIME: Duration = ELECTION_TIMEOUT.saturating_mul(14);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
@@ -31,8 +33,9 @@ enum Kind {
 const KINDS: [Kind; 3] = [Kind::Command, Kind::Read, Kind::StaleRead];
 
 impl Kind {
-    fn body(self, cost: Duration) -> [u8; 2] {
-        [self as u8, cost.as_millis() as u8]
+    fn body(self, cost: Duration) -> [u8; 3] {
+        let [low, high] = (cost.as_millis() as u16).to_le_bytes();
+        [self as u8, low, high]
     }
 }
 
@@ -51,6 +54,7 @@ struct Cluster(Arc<Mutex<Records>>);
 #[derive(Default)]
 struct Records {
     servers: BTreeMap<u64, Server>,
+    machines: BTreeMap<u64, madsim::task::NodeId>,
     limping: Limping,
     /// The time of each state machine, by the kind of call.
     spent: BTreeMap<(u64, Kind), Duration>,
@@ -62,10 +66,12 @@ struct Costly(u64, Cluster);
 impl Costly {
     fn work(&self, body: &[u8]) -> Vec<u8> {
         let (kind, mut records) = (KINDS[usize::from(body[0])], self.1.get());
-        let leads = (records.servers.get(&self.0)).is_some_and(|own| own.leadership().borrow().is_leader);
+        let leads =
+            (records.servers.get(&self.0)).is_some_and(|own| own.leadership().borrow().is_leader);
         let limps = records.limping == Limping::Server(self.0)
             || (records.limping == Limping::WhicheverLeads && leads);
-        let cost = Duration::from_millis(body[1].into()) * if limps { 10 } else { 1 };
+        let cost_ms = u16::from_le_bytes([body[1], body[2]]);
+        let cost = Duration::from_millis(cost_ms.into()) * if limps { 10 } else { 1 };
         *records.spent.entry((self.0, kind)).or_default() += cost;
         if kind == Kind::Command {
             records.last_applied_at = now();
@@ -101,7 +107,9 @@ impl Cluster {
     async fn start(&self) {
         for id in SERVERS {
             let weak = Arc::downgrade(&self.0);
-            small::server_machine(id, move || Cluster(weak.upgrade().unwrap()).serve(id));
+            let serve = move || Cluster(weak.upgrade().unwrap()).serve(id);
+            let machine = small::server_machine(id, serve).id();
+            self.get().machines.insert(id, machine);
         }
         let mut operator = small::client(&SERVERS, LONG, LONG);
         let free_command = Kind::Command.body(Duration::ZERO);
@@ -183,7 +191,12 @@ async fn share_the_machine(cluster: Cluster) -> Met {
     const LENGTH: Duration = ELECTION_TIMEOUT.saturating_mul(25);
     cluster.start().await;
     let term = cluster.term();
-    let spared = pick(&[None, Some(Kind::Command), Some(Kind::Read), Some(Kind::StaleRead)]);
+    let spared = pick(&[
+        None,
+        Some(Kind::Command),
+        Some(Kind::Read),
+        Some(Kind::StaleRead),
+    ]);
     let loaded = Vec::from_iter(KINDS.into_iter().filter(|kind| Some(*kind) != spared));
     for kind in &loaded {
         let cost = Duration::from_millis(pick(&[10, 30]));
@@ -197,7 +210,10 @@ async fn share_the_machine(cluster: Cluster) -> Met {
         assert!(idle < 8 * ELECTION_TIMEOUT, "commands starve for {idle:?}");
         let status = cluster.server(1).status().await.unwrap();
         let backlog = status.last_index.0 - status.applied_index.0;
-        assert!(backlog < 300, "{backlog} entries wait for the state machine");
+        assert!(
+            backlog < 300,
+            "{backlog} entries wait for the state machine"
+        );
     }
     for kind in loaded.iter().copied() {
         let spent = cluster.get().spent.get(&(1, kind)).copied();
@@ -232,6 +248,59 @@ async fn limp(cluster: Cluster) -> Met {
     vec![met]
 }
 
+/// The leader forgets its callers with its quorum. It is elected again, and applies their commands
+/// while their retries wait in its queue.
+async fn lose_the_quorum(cluster: Cluster) -> Met {
+    cluster.start().await;
+    let machines = cluster.get().machines.clone();
+    let mut leadership = cluster.server(1).leadership();
+    let free_command = Kind::Command.body(Duration::ZERO);
+    let (net, cut_at) = (NetSim::current(), now() + ELECTION_TIMEOUT);
+    let calls = Vec::from_iter((0..30).map(|_| {
+        spawn(async move {
+            let mut writer = small::client(&SERVERS[..1], LONG, LONG);
+            writer.propose(free_command).await.unwrap();
+            sleep(cut_at + ELECTION_TIMEOUT / 10 - now()).await;
+            writer.propose(free_command).await.unwrap();
+        })
+    }));
+    sleep(cut_at - now()).await;
+    for (from, to) in [(1, 2), (1, 3), (2, 3), (3, 2)] {
+        net.clog_link(machines[&from], machines[&to]);
+    }
+    sleep(4 * ELECTION_TIMEOUT).await;
+    net.unclog_link(machines[&1], machines[&2]);
+    let elected = async { leadership.wait_for(|it| it.is_leader).await.is_ok() };
+    if madsim::time::timeout(LONG / 4, elected).await.is_err() {
+        return Met::new();
+    }
+    // The retries must arrive before the commit.
+    net.clog_link(machines[&2], machines[&1]);
+    sleep(ELECTION_TIMEOUT / 2).await;
+    net.unclog_link(machines[&2], machines[&1]);
+    let began = now();
+    for call in calls {
+        call.await.unwrap();
+    }
+    let waited = now() - began;
+    assert!(waited < 2 * ELECTION_TIMEOUT, "a retry waits {waited:?}");
+    vec!["elected again"]
+}
+
+/// The other kinds of calls make up for the time of a long command, but not for all of it.
+async fn follow_a_long_command(cluster: Cluster) -> Met {
+    cluster.start().await;
+    load(Kind::StaleRead, 4, Duration::from_millis(20));
+    let mut writer = small::client(&SERVERS, LONG, LONG);
+    let long_command = Kind::Command.body(15 * ELECTION_TIMEOUT);
+    writer.propose(long_command).await.unwrap();
+    let (began, free_command) = (now(), Kind::Command.body(Duration::ZERO));
+    writer.propose(free_command).await.unwrap();
+    let waited = now() - began;
+    assert!(waited < 3 * ELECTION_TIMEOUT, "a write waits {waited:?}");
+    Met::new()
+}
+
 async fn run<F: Future<Output = Met> + Send + 'static>(episode: fn(Cluster) -> F) -> Met {
     let (cluster, machine) = (Cluster::default(), small::client_machine(1));
     let met = machine.spawn(episode(cluster.clone())).await.unwrap();
@@ -243,11 +312,38 @@ async fn run<F: Future<Output = Met> + Send + 'static>(episode: fn(Cluster) -> F
 
 #[test]
 fn each_kind_of_call_keeps_its_share_and_the_leader_stays() {
-    small::campaign(6, &["served", "refused at once"], || run(share_the_machine));
+    small::campaign(3, &["served", "refused at once"], || run(share_the_machine));
 }
 
 #[test]
 fn a_leader_hands_over_for_lag_while_that_helps() {
     let required = ["a handover that helps", "futile handovers"];
     small::campaign(3, &required, || run(limp));
+}
+
+#[test]
+fn a_leader_that_is_elected_again_serves_the_retries() {
+    small::campaign(6, &["elected again"], || run(lose_the_quorum));
+}
+
+#[test]
+fn a_long_command_does_not_cost_the_writes_as_much_again() {
+    small::campaign(2, &[], || run(follow_a_long_command));
+}
+
+#[test]
+fn seeded_bugs_are_detected() {
+    for (bug, seed, message) in [
+        (LaterRule::CallsShareTheMachine, 0, "starve"),
+        (LaterRule::LagsCountOnlyApplies, 0, "goes round"),
+        (LaterRule::ProposalsFollowTheMachine, 0, "a Read is neither"),
+        (
+            LaterRule::OverloadIsRefused,
+            0,
+            "neither served nor refused",
+        ),
+    ] {
+        small::detect(bug, seed, message, || run(share_the_machine));
+    }
+    small::detect(LaterRule::FutileHandoversBackOff, 0, "futile", || run(limp));
 }

@@ -50,23 +50,23 @@ const LOST_COMMIT: &[&str] = &[
 
 bugs! {
     Rule::FailedSyncsAreFinal, 1732, LOST_FILES, quick;
-    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 288, LOST_FILES, quick;
-    Rule::CleaningWaitsForTheSnapshot, 1184, LOST_FILES, quick;
+    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 291, LOST_FILES, quick;
+    Rule::CleaningWaitsForTheSnapshot, 1239, LOST_FILES, quick;
     Rule::OneVoteATerm, 636, &["two leaders of term"], quick;
     Rule::FollowersAcknowledgeWhatIsDurable, 410, &["remembers more of it"], quick;
-    Rule::ReadsAskAQuorum, 1379, &["not linearizable"], quick;
-    Rule::InstallsBringTheirMembers, 126, &["two memberships at"], quick;
+    Rule::ReadsAskAQuorum, 1439, &["not linearizable"], quick;
+    Rule::InstallsBringTheirMembers, 143, &["two memberships at"], quick;
     LaterRule::MachinesRunOutsideTheNode, 6, &["does not report its status"], slow;
     LaterRule::StalledLeadersHandOver, 859, &["the disk of leader"], quick;
     LaterRule::LaggingLeadersHandOver, 118, &["the state machine of leader"], quick;
-    LaterRule::SuccessorsHaveApplied, 67, &["hands over to node"], slow;
+    LaterRule::SuccessorsHaveApplied, 116, &["hands over to node"], slow;
     LaterRule::PiecesFollowTheLink, 4136, &["unavailable"], thin;
-    LaterRule::LogsAreKeptForCatchingUp, 424, &["does not catch up"], thin;
+    LaterRule::LogsAreKeptForCatchingUp, 439, &["does not catch up"], thin;
     LaterRule::LearnersThatKeepUpArePromoted, 250, &["is not promoted"], distant;
-    LaterRule::ChangesKeepAWorkingMajority, 3353, &["accepts the voters"], quick;
-    LaterRule::RemovedMembersAreTold, 100, &["is not told of its removal"], quick;
+    LaterRule::ChangesKeepAWorkingMajority, 3574, &["accepts the voters"], quick;
+    LaterRule::RemovedMembersAreTold, 104, &["is not told of its removal"], quick;
     LaterRule::SnapshotsFollowFreeSpace, 289, &["out of space"], finite;
-    LaterRule::TrailsFollowFreeSpace, 465, &["out of space"], finite;
+    LaterRule::TrailsFollowFreeSpace, 500, &["out of space"], finite;
     LaterRule::FollowersCatchUpToRead, 2, &["not linearizable"], quick;
     LaterRule::LostForwardsAreUnknown, 89, &["reported as without effect", "two indexes of the write"], quick;
     LaterRule::DamagedTailsAreNotTorn, 1141, &["no repair", "two terms of committed entry", "has another history"], damaged;

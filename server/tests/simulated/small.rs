@@ -51,7 +51,11 @@ pub fn config(id: u64, founders: &[u64]) -> Config {
     config
 }
 
-pub fn client_config(servers: &[u64], timeout: Duration, attempt_timeout: Duration) -> ClientConfig {
+pub fn client_config(
+    servers: &[u64],
+    timeout: Duration,
+    attempt_timeout: Duration,
+) -> ClientConfig {
     let mut config = ClientConfig::new("sim", members(servers));
     (config.timeout, config.attempt_timeout) = (timeout, attempt_timeout);
     config
