@@ -52,6 +52,14 @@ impl Endpoint {
         ClientConfig::new("kv", [(NodeId(self.id), self.address.to_string())])
     }
 
+    pub async fn term(self) -> Result<u64> {
+        match self.connect().await? {
+            Client::Afterimage(mut client) => Ok(client.status(NodeId(self.id)).await?.term.0),
+            Client::Etcd(mut client) => client.term().await,
+            Client::Shared(_) | Client::OpenRaft(_) => Err("its term is not measured".into()),
+        }
+    }
+
     async fn is_leader(self) -> Result<bool> {
         Ok(match self.connect().await? {
             Client::Afterimage(mut client) => {

@@ -22,7 +22,10 @@ impl Client {
     pub async fn connect(address: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let (requests, connection) = h2::client::handshake(stream).await?;
+        // Under overload, so many small answers arrive at once that the default takes them for a flood.
+        let mut settings = h2::client::Builder::new();
+        let handshake = settings.data_frame_budget(1 << 30).handshake(stream);
+        let (requests, connection) = handshake.await?;
         // If the connection fails, so do the calls on it.
         tokio::spawn(connection);
         Ok(Client(requests))
@@ -49,10 +52,19 @@ impl Client {
             .map(<[u8]>::len))
     }
 
+    async fn status(&mut self) -> Result<Vec<u8>> {
+        self.call("http://etcd/etcdserverpb.Maintenance/Status", &[])
+            .await
+    }
+
+    pub async fn term(&mut self) -> Result<u64> {
+        let status = self.status().await?;
+        let term = field(&status, 6).and_then(|mut bytes| take_varint(&mut bytes));
+        Ok(term.ok_or("a status without a term")?)
+    }
+
     pub async fn is_leader(&mut self) -> Result<bool> {
-        let status = self
-            .call("http://etcd/etcdserverpb.Maintenance/Status", &[])
-            .await?;
+        let status = self.status().await?;
         let header = field(&status, 1).ok_or("a status without a header")?;
         let member_id = field(header, 2).ok_or("a header without a member")?;
         Ok(field(&status, 4) == Some(member_id))

@@ -15,6 +15,7 @@ mod etcd;
 mod large;
 mod load;
 mod open_raft;
+mod overload;
 mod report;
 
 use std::path::PathBuf;
@@ -56,6 +57,13 @@ struct Settings {
         default_value = "writes,reads,follower-reads"
     )]
     calls: Vec<Calls>,
+    /// Offer these multiples of each system's capacity for writes; OpenRaft takes no part
+    #[arg(long, value_name = "X,...", value_delimiter = ',', num_args = 0..=1,
+          default_value = "0.5,1,2,5,10", value_parser = multiple)]
+    overload: Vec<f64>,
+    /// For how long each of those loads lasts
+    #[arg(long, value_name = "N", default_value = "10000", value_parser = value_parser!(u64).range(1..))]
+    overload_ms: u64,
     /// Also measure a snapshot and a backup of Afterimage with this much state on each node
     #[arg(long, value_name = "N")]
     state_mb: Option<usize>,
@@ -71,6 +79,13 @@ struct Settings {
     /// Elections start after one to two such timeouts; heartbeats are a tenth of it apart
     #[arg(long, value_name = "N", default_value = "500")]
     election_ms: u64,
+}
+
+fn multiple(text: &str) -> Result<f64> {
+    match text.parse()? {
+        multiple @ 0.01..=1000.0 => Ok(multiple),
+        _ => Err("it must be between 0.01 and 1000".into()),
+    }
 }
 
 impl Settings {
@@ -123,6 +138,12 @@ async fn run(settings: &Settings) -> Result {
                 calls(kind, &mut clusters, clients.into(), settings).await?;
             }
         }
+    }
+    for cluster in clusters
+        .iter_mut()
+        .filter(|cluster| cluster.system != System::OpenRaft)
+    {
+        overload::run(cluster, settings).await?;
     }
     if settings.failovers > 0 {
         failovers(&mut clusters, settings).await?;
