@@ -48,11 +48,13 @@ impl Pace {
         self.rises
             .drain(..self.rises.partition_point(|rise| rise.committed <= applied));
         let waited = |rise: &Rise| saturating(self.apply_ticks - rise.apply_ticks);
-        self.slow_ticks = match self.rises.front().map_or(0, waited) {
-            // With a quarter of the time for queries, any follower would seem faster than it is.
-            waited if waited < self.lag_ticks() - self.lag_ticks() / 4 => 0,
-            waited @ ..SATURATED_TICKS => waited,
-            waited => waited.max(self.slow_ticks.saturating_add(is_applying.into())),
+        let waited = self.rises.front().map_or(0, waited);
+        // If queries take a quarter of the time, any follower would seem faster than it is.
+        let is_mostly_applying = waited >= self.lag_ticks() - self.lag_ticks() / 4;
+        self.slow_ticks = if waited >= SATURATED_TICKS && is_mostly_applying {
+            waited.max(self.slow_ticks.saturating_add(is_applying.into()))
+        } else {
+            waited
         };
         self.applied.push_front(applied);
         self.applied.truncate(ELECTION_TICKS as usize);
@@ -63,7 +65,8 @@ impl Pace {
         (self.rises.front()).map_or(0, |rise| saturating(self.ticks - rise.ticks))
     }
 
-    /// For how long the state machine has been applying entries without catching up.
+    /// How long the next entry has waited for `apply`, or else for how long the state machine has
+    /// been saturated with entries.
     pub fn slow_ticks(&self) -> u32 {
         self.slow_ticks
     }
@@ -87,7 +90,7 @@ fn the_lag_is_the_age_of_the_next_entry() {
 #[test]
 fn a_lasting_lag_is_slow_only_if_applying_takes_the_time() {
     // Each entry waits for one election timeout.
-    for (applies_every, slow_ticks) in [(1, 99), (2, 0)] {
+    for (applies_every, slow_ticks) in [(1, 99), (2, 9)] {
         let mut pace = Pace::default();
         for tick in 1..=100_u64 {
             let applied = Index(tick.saturating_sub(20));

@@ -189,6 +189,12 @@ fn a_member_that_may_not_campaign_learns_of_its_removal() {
     pass(94_100_612..94_100_613, &mut Coverage::default());
 }
 
+/// In this seed the leader's state machine is slow, and reads take two thirds of its time.
+#[test]
+fn a_slow_leader_hands_over_under_a_mixed_overload() {
+    pass(94_200_259..94_200_260, &mut Coverage::default());
+}
+
 /// The campaign has found a client that gave up each attempt just before its answer, for ever.
 #[test]
 fn a_client_outlasts_a_leader_that_is_slower_than_one_attempt() {
