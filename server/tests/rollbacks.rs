@@ -210,9 +210,7 @@ async fn diverges(cluster: &mut Cluster) {
     let server = cluster.servers.remove(&ONE).unwrap();
     let error = timeout(PATIENCE, server.stopped()).await.unwrap();
     let error = error.unwrap_err();
-    let has_remedy = error
-        .to_string()
-        .contains("`DiskMachine` too. Then start the server with `joins`");
+    let has_remedy = error.to_string().contains("Choose a history");
     assert!(
         matches!(error, Error::Diverged { .. }) && has_remedy,
         "{error}"

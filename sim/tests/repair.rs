@@ -293,7 +293,7 @@ fn a_server_that_left_long_ago_is_no_peer_of_a_founder() {
 fn a_late_message_of_a_founder_is_no_meeting_with_its_peers() {
     let plan = "plan 3\n\
         scenario repair\n\
-        seed 0x6ad123\n\
+        seed 0x6ad189\n\
         cluster nodes=1 spares=3 election_ticks=12 duration_ms=6083\n\
         net latency_us=1125..2125 reorder=79/1000 reorder_us_max=400000\n\
         disk sync_us=179..379\n\
