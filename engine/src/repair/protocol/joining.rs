@@ -13,9 +13,9 @@ use crate::repair::Envelope;
 use crate::rule::rule;
 
 impl Protocol {
-    /// The join index that this envelope sets. A member in doubt has a stricter bound already.
+    /// The join index that this envelope sets.
     fn offered_join_index(envelope: &Envelope, raft: &Raft) -> Option<Index> {
-        if raft.history.last > Index(0) || raft.doubt().is_some() {
+        if raft.history.last > Index(0) {
             return None;
         }
         let committed = envelope.outline.0.as_ref()?.committed;
@@ -26,19 +26,22 @@ impl Protocol {
             .then_some(committed)
     }
 
-    /// The join index must be durable before any entry is, or a restart would end the wait.
+    /// The join index, or else a doubt, must be durable before any entry is. Otherwise a restart
+    /// would end the wait.
     pub(super) fn awaits_join_index(&self, envelope: &Envelope, raft: &Raft) -> bool {
         let is_heartbeat =
             (envelope.message()).is_some_and(|it| matches!(it.body, Body::Heartbeat { .. }));
-        !self.is_join_index_saved
-            && !is_heartbeat
-            && Self::offered_join_index(envelope, raft).is_some()
+        !self.is_wait_saved && !is_heartbeat && Self::offered_join_index(envelope, raft).is_some()
     }
 
     /// The envelope is from the peer's present incarnation.
     pub(super) fn note_join_index(&mut self, envelope: &Envelope, raft: &Raft) {
         if self.memory.join_index == Index(0) {
-            self.memory.join_index = Self::offered_join_index(envelope, raft).unwrap_or_default();
+            // A doubt is the stricter bound.
+            let offered = Self::offered_join_index(envelope, raft);
+            self.memory.join_index = offered
+                .filter(|_| raft.doubt().is_none())
+                .unwrap_or_default();
             self.is_save_due |= self.memory.join_index > Index(0);
         } else if let Some(outline) = &envelope.outline.0
             && envelope.is_from_leader(raft.term())
@@ -56,6 +59,8 @@ impl Protocol {
             *join_index = Index(0);
         }
         cx.raft.is_joining = *join_index > Index(0);
-        self.is_join_index_saved = cx.raft.is_joining && cx.disk.saved_join_index() > Index(0);
+        self.is_wait_saved = cx.raft.history.last == Index(0)
+            && (cx.raft.is_joining && cx.disk.saved_join_index() > Index(0)
+                || cx.raft.doubt().is_some() && cx.disk.saved_doubt().is_some());
     }
 }

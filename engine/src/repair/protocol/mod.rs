@@ -100,7 +100,7 @@ pub(crate) struct Protocol {
     is_repairing: bool,
     /// It still waits for peers that may know of a rollback.
     is_starting: bool,
-    is_join_index_saved: bool,
+    is_wait_saved: bool,
     sessions: BTreeMap<NodeId, Session>,
     /// The terms of the entries in the files that were set aside.
     terms_aside: Vec<TermStart>,
@@ -127,7 +127,7 @@ impl Protocol {
             is_save_due: false,
             is_repairing: memory.doubt.is_some(),
             is_starting: true,
-            is_join_index_saved: false,
+            is_wait_saved: false,
             sessions: BTreeMap::new(),
             terms_aside: Vec::new(),
             gather: Gather::default(),
