@@ -378,7 +378,10 @@ impl Member {
             let before = self.saved();
             let is_repaired = before.doubt.is_some() && memory.doubt.is_none();
             let has_regained_votes = memory.forgiven.is_some() && memory.lineage != before.lineage;
-            self.truth.has_silent_loss &= !has_regained_votes;
+            if has_regained_votes && std::mem::take(&mut self.truth.has_silent_loss) {
+                // The repair goes on until the member has the entry that has cleared it.
+                self.truth.is_damaged |= memory.doubt.is_some();
+            }
             if is_repaired {
                 self.truth.is_repaired();
             }
