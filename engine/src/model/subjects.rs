@@ -407,6 +407,8 @@ pub(super) const ADDED_BY_STRANGER: Bounds = Bounds {
 /// Member 2 was the only voter once, and was removed. Member 4 has never met it, and may add it
 /// again on an empty directory.
 pub(super) const REUSED_ID: Bounds = Bounds {
+    // A third step takes more than 12 GB.
+    more_steps: 0,
     members: 4,
     voters: 1,
     opening: &[
