@@ -1,5 +1,5 @@
-//! Decides what becomes of each system call. A call is harmless and never stops, or it is handled
-//! by name here, or it is refused: none reaches the real kernel by default.
+//! Decides what becomes of each system call. [`TABLE`] says whether a call is simulated, passed on
+//! or refused: none reaches the real kernel by default.
 #![allow(non_upper_case_globals)] // The names of the calls.
 
 mod descriptors;
@@ -18,6 +18,7 @@ use afterimage_recorder::__private::{Call, Only, filter_except, in_modern_form};
 use libc::*;
 use rustix::io::Errno;
 
+use self::Treatment::{Absent, PassedOn, Refused, Returns, Simulated};
 use super::{Kernel, NEVER, State, Wait};
 use crate::interface::{Event, GuestError};
 use crate::memory::Memory;
@@ -25,21 +26,177 @@ use crate::tracee::{call_of, with_call};
 pub(super) use files::SyncedWrite;
 pub(super) use futex::FutexKey;
 
-/// These don't wait, change nothing outside the machine, and give the same result in each run.
+/// What becomes of a system call.
+#[derive(Clone, Copy)]
+enum Treatment {
+    /// The real kernel carries the call out, and the thread does not stop. Such a call does not wait,
+    /// changes nothing outside the machine, and gives the same result in each run.
+    PassedOn,
+    /// The handler answers the call, delays it, or lets the real kernel carry it out.
+    Simulated(fn(&mut Kernel, Call) -> Handled),
+    /// The call returns this value, and has no effect.
+    Returns(i64),
+    /// The call fails as in a kernel without the feature. Programs probe for the feature and do
+    /// without it, so the user is not told.
+    Absent(Errno),
+    /// The call fails, and the user is told.
+    Refused(Errno),
+}
+
+/// The treatment by the method of `Kernel` with this name.
+macro_rules! by {
+    ($handler:ident) => {
+        Simulated(|kernel, call| kernel.$handler(call))
+    };
+}
+
+/// Any other call is refused with `ENOSYS`. An old call such as `open` is looked up in its modern form.
 #[rustfmt::skip]
-const HARMLESS: &[c_long] = &[
-    SYS_rt_sigprocmask, SYS_rt_sigreturn, SYS_rt_sigpending, SYS_sigaltstack, SYS_shmdt,
-    SYS_munmap, SYS_mprotect, SYS_mremap, SYS_madvise, SYS_brk, SYS_set_robust_list, SYS_memfd_create,
-    SYS_pread64, SYS_preadv, SYS_getdents, SYS_getdents64, SYS_getcwd, SYS_fchdir, SYS_umask,
-    SYS_getpid, SYS_gettid, SYS_getppid, SYS_getpgid, SYS_getpgrp, SYS_getsid, SYS_setpgid, SYS_setsid,
-    SYS_getuid, SYS_geteuid, SYS_getresuid, SYS_getgid, SYS_getegid, SYS_getresgid,
-    SYS_setuid, SYS_setreuid, SYS_setresuid, SYS_setgid, SYS_setregid, SYS_setresgid, SYS_setgroups,
-    SYS_capget, SYS_uname, SYS_getrlimit, SYS_sched_get_priority_max, SYS_sched_get_priority_min,
+const TABLE: &[(&[c_long], Treatment)] = &[
+    // Memory.
+    (&[SYS_munmap, SYS_mprotect, SYS_mremap, SYS_madvise, SYS_brk, SYS_memfd_create, SYS_shmdt], PassedOn),
+    (&[SYS_mmap], by!(map_shared)),
+    (&[SYS_msync], by!(sync_memory)),
+    (&[SYS_shmget, SYS_shmat], by!(attach_segment)),
+    (&[SYS_shmctl], by!(control_segment)),
+    (&[SYS_mlock, SYS_mlock2, SYS_munlock, SYS_mlockall, SYS_munlockall], Returns(0)),
+    (&[SYS_membarrier, SYS_pkey_alloc, SYS_get_mempolicy, SYS_set_mempolicy, SYS_mbind], Absent(Errno::NOSYS)),
+
+    // Descriptors of any kind.
+    (&[SYS_close], by!(close)),
+    (&[SYS_close_range], by!(close_range)),
+    (&[SYS_dup, SYS_dup2, SYS_dup3], by!(duplicate)),
+    (&[SYS_fcntl], by!(control_descriptor)),
+    (&[SYS_ioctl], by!(control_device)),
+    (&[SYS_read, SYS_readv, SYS_preadv2, SYS_lseek], by!(read_or_seek)),
+    (&[SYS_pread64, SYS_preadv], PassedOn),
+    (&[SYS_write, SYS_writev, SYS_pwrite64, SYS_pwritev, SYS_pwritev2], by!(write)),
+    (&[SYS_sendfile], by!(send_file)),
+    // Go copies by itself only after this error.
+    (&[SYS_splice], Refused(Errno::INVAL)),
+    (&[SYS_copy_file_range], Absent(Errno::NOSYS)),
+
+    // Open files.
+    (&[SYS_ftruncate, SYS_fallocate], by!(resize)),
+    (&[SYS_fsync, SYS_fdatasync], by!(sync_descriptor)),
+    (&[SYS_sync, SYS_syncfs], by!(sync_filesystem)),
+    (&[SYS_sync_file_range, SYS_fadvise64, SYS_readahead], Returns(0)),
+    (&[SYS_flock], by!(lock_file)),
+    (&[SYS_getdents, SYS_getdents64], PassedOn),
+
+    // Paths.
+    (&[SYS_openat], by!(open)),
+    (&[SYS_mkdirat, SYS_unlinkat, SYS_symlinkat], by!(change_one_name)),
+    (&[SYS_renameat2, SYS_linkat], by!(change_two_names)),
+    (&[SYS_truncate], by!(truncate)),
+    (&[SYS_access, SYS_readlink, SYS_chdir, SYS_execve], by!(use_path)),
+    (&[SYS_faccessat, SYS_faccessat2, SYS_readlinkat, SYS_execveat], by!(use_path_at)),
+    (&[SYS_getcwd, SYS_fchdir, SYS_umask], PassedOn),
+
+    // The status of files.
+    (&[SYS_stat, SYS_lstat, SYS_fstat, SYS_newfstatat, SYS_statx], by!(stat)),
+    (&[SYS_statfs, SYS_fstatfs], by!(stat_filesystem)),
+    (&[SYS_utimensat], by!(set_times)),
+    (&[SYS_fchmod, SYS_fchown, SYS_fchmodat, SYS_fchownat], by!(set_rights)),
+    (&[SYS_getxattr, SYS_lgetxattr, SYS_fgetxattr], Absent(Errno::NODATA)),
+    (&[SYS_listxattr, SYS_llistxattr, SYS_flistxattr], Returns(0)),
+    (&[SYS_SETXATTRAT, SYS_fsetxattr], by!(set_attribute)),
+
+    // Pipes, counters, timers, polling and sockets.
+    (&[SYS_pipe, SYS_pipe2, SYS_eventfd, SYS_eventfd2], by!(use_objects)),
+    (&[SYS_timerfd_create, SYS_timerfd_settime, SYS_timerfd_gettime], by!(use_objects)),
+    (&[SYS_epoll_create, SYS_epoll_create1, SYS_epoll_ctl], by!(use_objects)),
+    (&[SYS_epoll_wait, SYS_epoll_pwait, SYS_epoll_pwait2], by!(use_objects)),
+    (&[SYS_poll, SYS_ppoll, SYS_select, SYS_pselect6], by!(use_objects)),
+    (&[SYS_socket, SYS_socketpair, SYS_bind, SYS_listen, SYS_connect, SYS_accept, SYS_accept4], by!(use_objects)),
+    (&[SYS_shutdown, SYS_getsockname, SYS_getpeername, SYS_setsockopt, SYS_getsockopt], by!(use_objects)),
+    (&[SYS_sendto, SYS_sendmsg, SYS_sendmmsg, SYS_recvfrom, SYS_recvmsg, SYS_recvmmsg], by!(use_objects)),
+
+    // Time.
+    (&[SYS_clock_gettime, SYS_gettimeofday, SYS_time], by!(read_clock)),
+    (&[SYS_clock_getres], by!(clock_resolution)),
+    (&[SYS_nanosleep, SYS_clock_nanosleep], by!(nanosleep)),
+    (&[SYS_alarm], by!(alarm)),
+    (&[SYS_getitimer, SYS_setitimer], by!(interval_timer)),
+    (&[SYS_times], by!(process_times)),
+
+    // Signals.
+    (&[SYS_rt_sigprocmask, SYS_rt_sigreturn, SYS_rt_sigpending, SYS_sigaltstack], PassedOn),
+    (&[SYS_rt_sigaction], by!(set_signal_action)),
+    (&[SYS_kill, SYS_tkill, SYS_tgkill, SYS_rt_sigqueueinfo, SYS_rt_tgsigqueueinfo], by!(send_signal)),
+    (&[SYS_pause, SYS_rt_sigsuspend], by!(suspend)),
+    (&[SYS_rt_sigtimedwait], by!(take_signal)),
+    (&[SYS_signalfd4], by!(open_signals)),
+
+    // Threads and processes.
+    (&[SYS_futex], by!(futex)),
+    (&[SYS_sched_yield], by!(give_way)),
+    (&[SYS_clone], by!(clone_thread)),
+    (&[SYS_fork, SYS_vfork, SYS_exit_group], by!(let_through)),
+    (&[SYS_set_tid_address], by!(set_exit_futex)),
+    (&[SYS_exit], by!(exit_thread)),
+    (&[SYS_wait4, SYS_waitid], by!(wait_for_child)),
+    (&[SYS_getrusage], by!(resource_usage)),
+    (&[SYS_setrlimit, SYS_prlimit64], by!(resource_limit)),
+    (&[SYS_prctl], by!(process_control)),
+    (&[SYS_arch_prctl], by!(processor_control)),
+    (&[SYS_set_robust_list, SYS_getrlimit, SYS_capget], PassedOn),
+    (&[SYS_getpid, SYS_gettid, SYS_getppid, SYS_getpgid, SYS_getpgrp, SYS_getsid, SYS_setpgid, SYS_setsid], PassedOn),
+    (&[SYS_getuid, SYS_geteuid, SYS_getresuid, SYS_getgid, SYS_getegid, SYS_getresgid], PassedOn),
+    (&[SYS_setuid, SYS_setreuid, SYS_setresuid, SYS_setgid, SYS_setregid, SYS_setresgid, SYS_setgroups], PassedOn),
+    (&[SYS_getgroups], Returns(0)),
+    (&[SYS_rseq, SYS_clone3, SYS_pidfd_open], Absent(Errno::NOSYS)),
+
+    // The machine, and priorities, which only affect speed.
+    (&[SYS_uname, SYS_sched_get_priority_max, SYS_sched_get_priority_min], PassedOn),
+    (&[SYS_getrandom], by!(random_bytes)),
+    (&[SYS_sysinfo], by!(system_information)),
+    (&[SYS_sched_getaffinity], by!(affinity)),
+    (&[SYS_getcpu], by!(current_cpu)),
+    (&[SYS_sched_getparam], by!(scheduling_priority)),
+    (&[SYS_sched_setaffinity, SYS_sched_getscheduler, SYS_sched_setscheduler, SYS_sched_setparam], Returns(0)),
+    (&[SYS_setpriority, SYS_ioprio_get, SYS_ioprio_set], Returns(0)),
+    // This is the kernel's encoding of a niceness of 0.
+    (&[SYS_getpriority], Returns(20)),
 ];
 
+const SYS_SETXATTRAT: c_long = 463;
+
+/// The table by the number of the call. A call that is listed twice does not compile.
+static TREATMENTS: [Option<Treatment>; 512] = {
+    let mut treatments = [None; 512];
+    let mut rows = TABLE;
+    while let [(numbers, treatment), later_rows @ ..] = rows {
+        let mut numbers = *numbers;
+        while let [number, later_numbers @ ..] = numbers {
+            let earlier = treatments[*number as usize].replace(*treatment);
+            assert!(earlier.is_none(), "a call is listed twice");
+            numbers = later_numbers;
+        }
+        rows = later_rows;
+    }
+    treatments
+};
+
+/// The seccomp filter, which stops a thread at each call that is not passed on.
 pub(super) fn filter() -> Vec<sock_filter> {
-    let always = HARMLESS.iter().map(|number| (*number, Only::Always));
-    filter_except(always.chain([(SYS_mmap, Only::NoneOf(3, MAP_SHARED))]))
+    let passed_on = TABLE
+        .iter()
+        .filter(|(_, treatment)| matches!(treatment, PassedOn))
+        .flat_map(|(numbers, _)| numbers.iter().map(|number| (*number, Only::Always)));
+    // A private map changes no file, and allocators make many.
+    filter_except(passed_on.chain([(SYS_mmap, Only::NoneOf(3, MAP_SHARED))]))
+}
+
+/// Whether the timers of sockets fire before this call, unless its handler fires them.
+#[rustfmt::skip]
+fn fires_timers(number: c_long) -> bool {
+    ![
+        SYS_futex, SYS_nanosleep, SYS_clock_nanosleep, SYS_sched_yield, SYS_clock_gettime, SYS_gettimeofday,
+        SYS_time, SYS_clock_getres, SYS_alarm, SYS_getitimer, SYS_setitimer, SYS_read, SYS_readv, SYS_sendfile,
+        SYS_close, SYS_close_range, SYS_dup, SYS_dup2, SYS_dup3, SYS_fcntl, SYS_ioctl, SYS_bind, SYS_connect,
+    ]
+    .contains(&number)
 }
 
 pub(super) fn name_of(number: i64) -> String {
@@ -99,24 +256,25 @@ impl Kernel<'_> {
     }
 
     fn handle(&mut self, call: Call) -> Handled {
-        // Each of these passes on the calls that are not its own.
-        let handlers = [
-            Self::finish_write,
-            Self::futex_call,
-            Self::time_call,
-            Self::descriptor_call,
-            Self::object_call,
-            Self::file_call,
-            Self::name_call,
-            Self::metadata_call,
-            Self::signal_call,
-            Self::process_call,
-            Self::system_call,
-        ];
-        match handlers.into_iter().find_map(|handler| handler(self, call)) {
-            Some(handled) => handled,
-            None => self.refuse(&name_of(call.number), Errno::NOSYS),
+        if let Some(write) = self.thread().synced_write.take() {
+            return self.finish_write(write);
         }
+        if fires_timers(call.number) {
+            self.hardware.objects.advance(self.hardware.now_ns);
+        }
+        let listed = TREATMENTS.get(call.number as usize).copied().flatten();
+        match listed.unwrap_or(Refused(Errno::NOSYS)) {
+            PassedOn => Ok(State::Continues),
+            Simulated(handler) => handler(self, call),
+            Returns(result) => Ok(State::Returns(result)),
+            Absent(errno) => Err(errno.into()),
+            Refused(errno) => self.refuse(&name_of(call.number), errno),
+        }
+    }
+
+    /// For a call that the real kernel carries out, but at which another thread may take over.
+    fn let_through(&mut self, _: Call) -> Handled {
+        Ok(State::Continues)
     }
 
     fn refuse<T>(&mut self, what: &str, errno: Errno) -> Handled<T> {

@@ -24,35 +24,58 @@ fn placeholder_flags(is_cloexec: bool) -> u64 {
 }
 
 impl Kernel<'_> {
-    pub(super) fn descriptor_call(&mut self, call: Call) -> Option<Handled> {
-        let [descriptor, command, flags, ..] = call.args.map(|argument| argument as c_int);
-        Some(match (call.number, command) {
-            (SYS_read | SYS_readv, _) => self.read_signals(call).transpose()?,
-            (SYS_sendfile, _) => self.send_file(call.args),
-            (SYS_close, _) => {
-                self.forget_descriptor(descriptor);
-                Ok(State::Continues)
-            }
-            (SYS_close_range, _) if flags as c_uint & CLOSE_RANGE_UNSHARE != 0 => {
-                self.refuse("CLOSE_RANGE_UNSHARE", Errno::INVAL)
-            }
-            (SYS_close_range, _) => {
-                let result = self.real(call.number, call.args);
-                self.forget_closed_descriptors();
-                result.map(State::Returns)
-            }
-            (SYS_dup | SYS_dup2 | SYS_dup3, _) | (SYS_fcntl, F_DUPFD | F_DUPFD_CLOEXEC) => {
-                self.duplicate(call)
-            }
-            (SYS_fcntl, F_GETFD | F_SETFD) => Ok(State::Continues),
-            // etcd tries this on its input, to learn whether the kernel has such locks.
-            (SYS_fcntl, F_GETLK | F_OFD_GETLK) => Ok(State::Continues),
-            (SYS_ioctl, _) if [FIOCLEX, FIONCLEX].contains(&(command as _)) => Ok(State::Continues),
-            _ => return None,
-        })
+    pub(super) fn close(&mut self, call: Call) -> Handled {
+        self.forget_descriptor(call.args[0] as c_int);
+        Ok(State::Continues)
     }
 
-    fn duplicate(&mut self, call: Call) -> Handled {
+    pub(super) fn close_range(&mut self, call: Call) -> Handled {
+        if call.args[2] as c_uint & CLOSE_RANGE_UNSHARE != 0 {
+            return self.refuse("CLOSE_RANGE_UNSHARE", Errno::INVAL);
+        }
+        let result = self.real(call.number, call.args);
+        self.forget_closed_descriptors();
+        result.map(State::Returns)
+    }
+
+    /// `fcntl`.
+    pub(super) fn control_descriptor(&mut self, call: Call) -> Handled {
+        match call.args[1] as c_int {
+            F_DUPFD | F_DUPFD_CLOEXEC => self.duplicate(call),
+            F_GETFD | F_SETFD => Ok(State::Continues),
+            // etcd tries this on its input, to learn whether the kernel has such locks.
+            F_GETLK | F_OFD_GETLK => Ok(State::Continues),
+            _ => self
+                .object_call(call)
+                .unwrap_or_else(|| self.control_file(call)),
+        }
+    }
+
+    /// `ioctl`.
+    pub(super) fn control_device(&mut self, call: Call) -> Handled {
+        if [FIOCLEX, FIONCLEX].contains(&(call.args[1] as c_int as _)) {
+            return Ok(State::Continues);
+        }
+        self.object_call(call)
+            .unwrap_or_else(|| self.file_ioctl(call))
+    }
+
+    pub(super) fn read_or_seek(&mut self, call: Call) -> Handled {
+        if matches!(call.number, SYS_read | SYS_readv)
+            && let Some(state) = self.read_signals(call)?
+        {
+            return Ok(state);
+        }
+        self.object_call(call).unwrap_or(Ok(State::Continues))
+    }
+
+    /// For a call that concerns only sockets, pipes and the like.
+    pub(super) fn use_objects(&mut self, call: Call) -> Handled {
+        self.object_call(call)
+            .expect("the table lists only calls that the objects know")
+    }
+
+    pub(super) fn duplicate(&mut self, call: Call) -> Handled {
         let (old, new) = (
             call.args[0] as c_int,
             self.real(call.number, call.args)? as c_int,
@@ -92,7 +115,7 @@ impl Kernel<'_> {
         self.process().objects.get(&(descriptor as c_int)).copied()
     }
 
-    /// The calls on sockets, pipes and the like.
+    /// `None` if the call's descriptor is not a socket, a pipe or the like.
     pub(super) fn object_call(&mut self, call: Call) -> Option<Handled> {
         match self.socket_file(call) {
             Ok(file) => self.ask_objects(call, self.memory(), file),
@@ -101,7 +124,8 @@ impl Kernel<'_> {
     }
 
     /// Reads a piece of the file, and writes it from the tracer's own memory.
-    fn send_file(&mut self, [to, from, offset_at, len, ..]: [u64; 6]) -> Handled {
+    pub(super) fn send_file(&mut self, call: Call) -> Handled {
+        let [to, from, offset_at, len, ..] = call.args;
         if self.object(to).is_none()
             || self.object(from).is_some()
             || !self.metadata(from)?.is_file()

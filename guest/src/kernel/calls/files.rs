@@ -34,58 +34,78 @@ pub struct SyncedWrite {
 }
 
 impl Kernel<'_> {
-    pub(super) fn file_call(&mut self, call: Call) -> Option<Handled> {
-        let [descriptor, b, c, ..] = call.args;
-        Some(match (call.number, self.data_file(descriptor)) {
-            (SYS_write | SYS_writev | SYS_pwrite64 | SYS_pwritev | SYS_pwritev2, Some(file)) => {
-                self.write(&file, call)
-            }
-            (SYS_ftruncate | SYS_fallocate, Some(file)) => self.resize(&file, call),
-            (
-                SYS_read | SYS_readv | SYS_preadv2 | SYS_lseek | SYS_write | SYS_writev
-                | SYS_pwrite64 | SYS_pwritev | SYS_pwritev2 | SYS_ftruncate | SYS_fallocate,
-                _,
-            ) => Ok(State::Continues),
-            (SYS_fsync | SYS_fdatasync, Some(file)) => {
-                let mode = if call.number == SYS_fsync {
-                    SyncMode::All
-                } else {
-                    SyncMode::Data
-                };
-                let real = self.real_file(descriptor);
-                self.timed_sync(|kernel| kernel.sync_file(&file, &real, mode, None))
-            }
-            (SYS_fsync | SYS_fdatasync, None) => self.sync_dir(descriptor),
-            (SYS_syncfs, _) if !self.is_on_disk(descriptor) => SUCCESS,
-            (SYS_sync | SYS_syncfs, _) => self.timed_sync(|kernel| {
-                let data = &kernel.system.data;
-                kernel.disk_result(data.write_back(None).and_then(|()| data.process.sync_all()))
-            }),
-            (SYS_msync, _) if c as c_int & MS_SYNC != 0 => {
-                self.timed_sync(|it| it.sync_maps(call.args[0], b))
-            }
-            // These make nothing durable.
-            (SYS_sync_file_range | SYS_msync, _) => SUCCESS,
-            (SYS_mmap, _) if call.args[3] as c_int & MAP_HUGETLB != 0 => Err(Errno::NOMEM.into()),
-            (SYS_mmap, _) => self.map_shared(call.args),
-            (SYS_flock, _) => self.lock(call, b as c_int | LOCK_NB),
-            (SYS_fcntl, _) => match b as c_int {
-                F_SETLK | F_SETLKW => self.lock(call, F_SETLK),
-                F_OFD_SETLK | F_OFD_SETLKW => self.lock(call, F_OFD_SETLK),
-                F_GETFL | F_ADD_SEALS | F_GET_SEALS => Ok(State::Continues),
-                F_SETFL => self
-                    .real(SYS_fcntl, [descriptor, b, c & !(O_DIRECT as u64), 0, 0, 0])
-                    .and(SUCCESS),
-                command => self.refuse(&format!("fcntl command {command} on a file"), Errno::INVAL),
-            },
-            (SYS_ioctl, _) if [FIONREAD, FIONBIO].contains(&(b as _)) => Ok(State::Continues),
-            // Programs ask any file whether it is a terminal, and try to clone it before they copy it.
-            (SYS_ioctl, _) if (b >> 8) as u8 == b'T' || b as Ioctl == FICLONE => {
-                self.metadata(descriptor).and(Err(Errno::NOTTY.into()))
-            }
-            (SYS_ioctl, _) => self.refuse(&format!("ioctl {:#x}", b as u32), Errno::NOTTY),
-            _ => return None,
+    pub(super) fn write(&mut self, call: Call) -> Handled {
+        if let Some(handled) = self.object_call(call) {
+            return handled;
+        }
+        match self.data_file(call.args[0]) {
+            Some(file) => self.write_file(&file, call),
+            None => Ok(State::Continues),
+        }
+    }
+
+    pub(super) fn sync_descriptor(&mut self, call: Call) -> Handled {
+        let descriptor = call.args[0];
+        let Some(file) = self.data_file(descriptor) else {
+            return self.sync_dir(descriptor);
+        };
+        let mode = if call.number == SYS_fsync {
+            SyncMode::All
+        } else {
+            SyncMode::Data
+        };
+        let real = self.real_file(descriptor);
+        self.timed_sync(|kernel| kernel.sync_file(&file, &real, mode, None))
+    }
+
+    pub(super) fn sync_filesystem(&mut self, call: Call) -> Handled {
+        if call.number == SYS_syncfs && !self.is_on_disk(call.args[0]) {
+            return SUCCESS;
+        }
+        self.timed_sync(|kernel| {
+            let data = &kernel.system.data;
+            kernel.disk_result(data.write_back(None).and_then(|()| data.process.sync_all()))
         })
+    }
+
+    pub(super) fn sync_memory(&mut self, call: Call) -> Handled {
+        let [address, len, flags, ..] = call.args;
+        if flags as c_int & MS_SYNC == 0 {
+            return SUCCESS;
+        }
+        self.timed_sync(|kernel| kernel.sync_maps(address, len))
+    }
+
+    pub(super) fn lock_file(&mut self, call: Call) -> Handled {
+        self.lock(call, call.args[1] as c_int | LOCK_NB)
+    }
+
+    pub(super) fn control_file(&mut self, call: Call) -> Handled {
+        let [descriptor, command, value, ..] = call.args;
+        match command as c_int {
+            F_SETLK | F_SETLKW => self.lock(call, F_SETLK),
+            F_OFD_SETLK | F_OFD_SETLKW => self.lock(call, F_OFD_SETLK),
+            F_GETFL | F_ADD_SEALS | F_GET_SEALS => Ok(State::Continues),
+            F_SETFL => self
+                .real(
+                    SYS_fcntl,
+                    [descriptor, command, value & !(O_DIRECT as u64), 0, 0, 0],
+                )
+                .and(SUCCESS),
+            command => self.refuse(&format!("fcntl command {command} on a file"), Errno::INVAL),
+        }
+    }
+
+    pub(super) fn file_ioctl(&mut self, call: Call) -> Handled {
+        let [descriptor, request, ..] = call.args;
+        if [FIONREAD, FIONBIO].contains(&(request as _)) {
+            return Ok(State::Continues);
+        }
+        // Programs ask any file whether it is a terminal, and try to clone it before they copy it.
+        if (request >> 8) as u8 == b'T' || request as Ioctl == FICLONE {
+            return self.metadata(descriptor).and(Err(Errno::NOTTY.into()));
+        }
+        self.refuse(&format!("ioctl {:#x}", request as u32), Errno::NOTTY)
     }
 
     fn data_file(&mut self, descriptor: u64) -> Option<Rc<OpenFile>> {
@@ -191,7 +211,7 @@ impl Kernel<'_> {
         self.hardware.attributes.modified_ns.insert(file, wall_ns);
     }
 
-    fn write(&mut self, file: &Rc<OpenFile>, Call { number, args }: Call) -> Handled {
+    fn write_file(&mut self, file: &Rc<OpenFile>, Call { number, args }: Call) -> Handled {
         let [descriptor, at, count, offset, _, call_flags] = args;
         let (mut flags, position) = self.writable(descriptor, Errno::BADF)?;
         if number == SYS_pwritev2 {
@@ -274,15 +294,17 @@ impl Kernel<'_> {
         Ok(State::Returns(written.cast_signed()))
     }
 
-    pub(super) fn finish_write(&mut self, _: Call) -> Option<Handled> {
-        let write = self.thread().synced_write.take()?;
+    pub(super) fn finish_write(&mut self, write: SyncedWrite) -> Handled {
         let (real, len) = (own_path(&write.real), write.bytes.end - write.bytes.start);
         let synced = self.sync_file(&write.file, &real, write.mode, Some(write.bytes));
-        Some(synced.and(Ok(State::Returns(len.cast_signed()))))
+        synced.and(Ok(State::Returns(len.cast_signed())))
     }
 
-    fn resize(&mut self, file: &OpenFile, Call { number, args }: Call) -> Handled {
+    pub(super) fn resize(&mut self, Call { number, args }: Call) -> Handled {
         let [descriptor, mode, offset, len, ..] = args;
+        let Some(file) = &self.data_file(descriptor) else {
+            return Ok(State::Continues);
+        };
         let real = self.real_file(descriptor);
         if number == SYS_ftruncate {
             self.writable(descriptor, Errno::INVAL)?;
@@ -350,7 +372,11 @@ impl Kernel<'_> {
         self.timed_sync(|kernel| kernel.disk_result(kernel.system.data.process.sync_dir(&dir)))
     }
 
-    fn map_shared(&mut self, [_, _, access, flags, descriptor, _]: [u64; 6]) -> Handled {
+    pub(super) fn map_shared(&mut self, call: Call) -> Handled {
+        let [_, _, access, flags, descriptor, _] = call.args;
+        if flags as c_int & MAP_HUGETLB != 0 {
+            return Err(Errno::NOMEM.into());
+        }
         let is_writable = access as c_int & PROT_WRITE != 0;
         self.process().has_shared_maps |= is_writable;
         if is_writable

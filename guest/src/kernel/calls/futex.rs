@@ -16,11 +16,8 @@ pub enum FutexKey {
 }
 
 impl Kernel<'_> {
-    pub(super) fn futex_call(&mut self, call: Call) -> Option<Handled> {
-        (call.number == SYS_futex).then(|| self.futex(call.args))
-    }
-
-    fn futex(&mut self, [address, flags, value, timeout, other, third]: [u64; 6]) -> Handled {
+    pub(super) fn futex(&mut self, call: Call) -> Handled {
+        let [address, flags, value, timeout, other, third] = call.args;
         let (flags, value, third) = (flags as c_int, value as u32, third as u32);
         let operation = flags & !(FUTEX_PRIVATE_FLAG | FUTEX_CLOCK_REALTIME);
         let (key, since_ns) = (self.futex_key(address, flags), self.now_ns());

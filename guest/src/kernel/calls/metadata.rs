@@ -18,7 +18,6 @@ const HERE: u64 = AT_FDCWD as u64;
 const BLOCK: u64 = 4096;
 const SECTOR: u64 = 512;
 const DISK_BYTES: u64 = 64 << 30;
-const SYS_SETXATTRAT: c_long = 463;
 /// `STATX_BASIC_STATS` and `STATX_DIOALIGN`.
 const STATX_FIELDS: u64 = 0x7ff | 0x2000;
 
@@ -26,26 +25,20 @@ const STATX_FIELDS: u64 = 0x7ff | 0x2000;
 type Target = (u64, u64, u64);
 
 impl Kernel<'_> {
-    pub(super) fn metadata_call(&mut self, Call { number, args }: Call) -> Option<Handled> {
-        let [a, b, c, d, e, _] = args;
-        Some(match number {
-            SYS_fstat => self.stat((a, 0, 0), b, false),
-            SYS_stat => self.stat((HERE, a, 0), b, false),
-            SYS_lstat => self.stat((HERE, a, AT_SYMLINK_NOFOLLOW as u64), b, false),
-            SYS_newfstatat => self.stat((a, b, d), c, false),
-            SYS_statx => self.stat((a, b, c), e, true),
-            SYS_statfs => self.stat_filesystem((HERE, a, 0), b),
-            SYS_fstatfs => self.stat_filesystem((a, 0, 0), b),
-            SYS_utimensat => self.set_times((a, b, d), c),
+    /// The calls that change a mode or an owner.
+    pub(super) fn set_rights(&mut self, Call { number, args }: Call) -> Handled {
+        match number {
             // The placeholders of simulated descriptors may share their inode with the host.
-            SYS_fchmod | SYS_fchown if self.object(a).is_some() => SUCCESS,
+            SYS_fchmod | SYS_fchown if self.object(args[0]).is_some() => SUCCESS,
             SYS_fchmod | SYS_fchown => Ok(State::Continues),
-            SYS_fchmodat | SYS_fchownat => self.locate(a, b, false).and(Ok(State::Continues)),
-            SYS_getxattr | SYS_lgetxattr | SYS_fgetxattr => Err(Errno::NODATA.into()),
-            SYS_listxattr | SYS_llistxattr | SYS_flistxattr => SUCCESS,
-            SYS_SETXATTRAT | SYS_fsetxattr => self.refuse("extended attributes", Errno::OPNOTSUPP),
-            _ => return None,
-        })
+            _ => self
+                .locate(args[0], args[1], false)
+                .and(Ok(State::Continues)),
+        }
+    }
+
+    pub(super) fn set_attribute(&mut self, _: Call) -> Handled {
+        self.refuse("extended attributes", Errno::OPNOTSUPP)
     }
 
     fn real_status(&mut self, (dir, name_at, flags): Target) -> Handled<Stat> {
@@ -88,7 +81,15 @@ impl Kernel<'_> {
             .filter(|_| status.st_dev == data.device)
     }
 
-    fn stat(&mut self, target: Target, at: u64, is_statx: bool) -> Handled {
+    pub(super) fn stat(&mut self, Call { number, args }: Call) -> Handled {
+        let [a, b, c, d, e, _] = args;
+        let (target, at) = match number {
+            SYS_fstat => ((a, 0, 0), b),
+            SYS_stat => ((HERE, a, 0), b),
+            SYS_lstat => ((HERE, a, AT_SYMLINK_NOFOLLOW as u64), b),
+            SYS_newfstatat => ((a, b, d), c),
+            _ => ((a, b, c), e),
+        };
         let real = self.real_status(target)?;
         let is_own = self.system.sandbox.is_own_device(real.st_dev);
         // A memfd has no name, and its inode is numbered by the host.
@@ -116,7 +117,7 @@ impl Kernel<'_> {
         let sectors = len.next_multiple_of(BLOCK) / SECTOR;
         let pair = |low: u64, high: u64| low | high << 32;
         #[rustfmt::skip] // The layouts of `struct statx` and `struct stat`.
-        let words: &[u64] = if is_statx {
+        let words: &[u64] = if number == SYS_statx {
             &[
                 pair(STATX_FIELDS, BLOCK), 0, pair(links, user), pair(group, mode), inode, len, sectors, 0,
                 s, ns, 0, 0, s, ns, s, ns,
@@ -129,8 +130,14 @@ impl Kernel<'_> {
         SUCCESS
     }
 
-    fn stat_filesystem(&mut self, target: Target, at: u64) -> Handled {
+    pub(super) fn stat_filesystem(&mut self, Call { number, args }: Call) -> Handled {
         const EXT4: u64 = 0xef53;
+        let [file, at, ..] = args;
+        let target = if number == SYS_statfs {
+            (HERE, file, 0)
+        } else {
+            (file, 0, 0)
+        };
         let is_on_disk = self.real_status(target)?.st_dev == self.system.data.device;
         let free = self
             .system
@@ -165,8 +172,9 @@ impl Kernel<'_> {
         )
     }
 
-    fn set_times(&mut self, target: Target, times_at: u64) -> Handled {
-        let real = self.real_status(target)?;
+    pub(super) fn set_times(&mut self, call: Call) -> Handled {
+        let [dir, name_at, times_at, flags, ..] = call.args;
+        let real = self.real_status((dir, name_at, flags))?;
         let Some(id) = self.id_on_disk(&real) else {
             return if real.st_dev == 0 {
                 SUCCESS

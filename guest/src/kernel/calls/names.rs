@@ -78,21 +78,14 @@ fn lookup_error(errno: Errno) -> CallError {
 }
 
 impl Kernel<'_> {
-    pub(super) fn name_call(&mut self, call: Call) -> Option<Handled> {
-        let [a, b, ..] = call.args;
-        Some(match call.number {
-            SYS_openat => self.open(call.args),
-            SYS_mkdirat | SYS_unlinkat | SYS_symlinkat => self.change_one_name(call),
-            SYS_renameat2 | SYS_linkat => self.change_two_names(call),
-            SYS_truncate => self.truncate(a, b),
-            SYS_access | SYS_readlink | SYS_chdir | SYS_execve => {
-                self.path(a).and(Ok(State::Continues))
-            }
-            SYS_faccessat | SYS_faccessat2 | SYS_readlinkat | SYS_execveat => {
-                self.path(b).and(Ok(State::Continues))
-            }
-            _ => return None,
-        })
+    /// For a call that changes no file, and whose first argument is a path.
+    pub(super) fn use_path(&mut self, call: Call) -> Handled {
+        self.path(call.args[0]).and(Ok(State::Continues))
+    }
+
+    /// Like `use_path`, for a call whose path follows a directory.
+    pub(super) fn use_path_at(&mut self, call: Call) -> Handled {
+        self.path(call.args[1]).and(Ok(State::Continues))
     }
 
     /// Reads a path that the current thread is about to use.
@@ -174,7 +167,7 @@ impl Kernel<'_> {
         Err(Errno::LOOP.into())
     }
 
-    fn open(&mut self, mut args: [u64; 6]) -> Handled {
+    pub(super) fn open(&mut self, Call { mut args, .. }: Call) -> Handled {
         let flags = args[2] as c_int;
         let has = |flag: c_int| flags & flag == flag;
         // The real files are in memory. A direct write needs a sync like any other.
@@ -225,7 +218,8 @@ impl Kernel<'_> {
         Ok(State::Returns(descriptor))
     }
 
-    fn truncate(&mut self, name_at: u64, len: u64) -> Handled {
+    pub(super) fn truncate(&mut self, call: Call) -> Handled {
+        let [name_at, len, ..] = call.args;
         let place = self.locate(AT_FDCWD as u64, name_at, true)?;
         let (Some(S_IFREG), Some(path)) = (place.kind(), place.on_disk.clone()) else {
             return Ok(State::Continues);
@@ -268,7 +262,7 @@ impl Kernel<'_> {
         Ok(Some(format!("{} {}", file.st_dev, file.st_ino).into()))
     }
 
-    fn change_one_name(&mut self, call: Call) -> Handled {
+    pub(super) fn change_one_name(&mut self, call: Call) -> Handled {
         let [a, b, c, ..] = call.args;
         let (dir, name_at) = if call.number == SYS_symlinkat {
             (b, c)
@@ -292,7 +286,7 @@ impl Kernel<'_> {
         }
     }
 
-    fn change_two_names(&mut self, call: Call) -> Handled {
+    pub(super) fn change_two_names(&mut self, call: Call) -> Handled {
         let [from_dir, from, to_dir, to, flags, _] = call.args;
         let is_link = call.number == SYS_linkat;
         let from = self.locate(

@@ -28,34 +28,34 @@ const PR_GET_AUXV: c_int = 0x4155_5856;
 const NO_USAGE: [u64; 18] = [0; 18];
 
 impl Kernel<'_> {
-    pub(super) fn process_call(&mut self, Call { number, args }: Call) -> Option<Handled> {
-        let [a, b, ..] = args;
-        let flags = a as c_int;
+    pub(super) fn clone_thread(&mut self, call: Call) -> Handled {
+        let flags = call.args[0] as c_int;
         let is_ordinary =
             flags & !CLONE_FLAGS == 0 && (flags & CLONE_THREAD == 0) == (flags & CLONE_FILES == 0);
-        Some(match number {
-            SYS_clone if !is_ordinary => {
-                self.refuse(&format!("clone with the flags {flags:#x}"), Errno::INVAL)
-            }
-            SYS_clone | SYS_fork | SYS_vfork | SYS_exit_group => Ok(State::Continues),
-            SYS_set_tid_address => {
-                self.thread().exit_futex = a;
-                Ok(State::Continues)
-            }
-            SYS_exit => self.exit_thread(args),
-            SYS_wait4 | SYS_waitid => self.wait_for_child(number, args),
-            SYS_getrusage => self.answer(b, NO_USAGE),
-            SYS_prctl => self.process_control(flags, b),
-            // These set and get the bases of thread-local storage. C libraries probe for the others.
-            SYS_arch_prctl if (0x1001..=0x1004).contains(&flags) => Ok(State::Continues),
-            SYS_arch_prctl => Err(Errno::INVAL.into()),
-            SYS_setrlimit => self.resource_limit([0, a, b, 0, 0, 0]),
-            SYS_prlimit64 => self.resource_limit(args),
-            _ => return None,
-        })
+        if !is_ordinary {
+            return self.refuse(&format!("clone with the flags {flags:#x}"), Errno::INVAL);
+        }
+        Ok(State::Continues)
     }
 
-    fn exit_thread(&mut self, args: [u64; 6]) -> Handled {
+    pub(super) fn set_exit_futex(&mut self, call: Call) -> Handled {
+        self.thread().exit_futex = call.args[0];
+        Ok(State::Continues)
+    }
+
+    pub(super) fn resource_usage(&mut self, call: Call) -> Handled {
+        self.answer(call.args[1], NO_USAGE)
+    }
+
+    pub(super) fn processor_control(&mut self, call: Call) -> Handled {
+        match call.args[0] as c_int {
+            // These set and get the bases of thread-local storage. C libraries probe for the others.
+            0x1001..=0x1004 => Ok(State::Continues),
+            _ => Err(Errno::INVAL.into()),
+        }
+    }
+
+    pub(super) fn exit_thread(&mut self, Call { args, .. }: Call) -> Handled {
         let thread = self.thread();
         let (tracee, process, futex) = (thread.tracee, thread.process, thread.exit_futex);
         let alive = self
@@ -87,7 +87,7 @@ impl Kernel<'_> {
         Err(CallError::Ended)
     }
 
-    fn wait_for_child(&mut self, number: c_long, mut args: [u64; 6]) -> Handled {
+    pub(super) fn wait_for_child(&mut self, Call { number, mut args }: Call) -> Handled {
         let options = if number == SYS_wait4 { 2 } else { 3 };
         let waits = args[options] as c_int & WNOHANG == 0;
         args[options] |= WNOHANG as u64;
@@ -105,7 +105,8 @@ impl Kernel<'_> {
         Ok(State::Returns(result))
     }
 
-    fn process_control(&mut self, option: c_int, value: u64) -> Handled {
+    pub(super) fn process_control(&mut self, call: Call) -> Handled {
+        let option = call.args[0] as c_int;
         match option {
             PR_SET_NAME | PR_GET_NAME | PR_GET_DUMPABLE | PR_CAPBSET_READ | PR_GET_THP_DISABLE
             | PR_SET_NO_NEW_PRIVS | PR_GET_NO_NEW_PRIVS | PR_GET_SECUREBITS | PR_CAP_AMBIENT => {
@@ -115,7 +116,7 @@ impl Kernel<'_> {
             PR_SET_DUMPABLE | PR_SET_THP_DISABLE | PR_SET_TIMERSLACK | PR_SET_VMA
             | PR_SET_PTRACER => SUCCESS,
             PR_SET_PDEATHSIG => {
-                self.process().parent_death_signal = value as c_int;
+                self.process().parent_death_signal = call.args[1] as c_int;
                 SUCCESS
             }
             // As in an older kernel. The real vector has the real vDSO.
@@ -124,7 +125,10 @@ impl Kernel<'_> {
         }
     }
 
-    fn resource_limit(&mut self, mut args: [u64; 6]) -> Handled {
+    pub(super) fn resource_limit(&mut self, Call { number, mut args }: Call) -> Handled {
+        if number == SYS_setrlimit {
+            args = [0, args[0], args[1], 0, 0, 0];
+        }
         // These limits stay as they are, because real time or the host's core handler would act on them.
         if [RLIMIT_CPU, RLIMIT_CORE].contains(&(args[1] as _)) {
             args[2] = 0;

@@ -16,42 +16,24 @@ use crate::tracee::Tracee;
 const IGNORED_BY_DEFAULT: u64 = (1 << SIGCHLD | 1 << SIGURG | 1 << SIGWINCH | 1 << SIGCONT) >> 1;
 
 impl Kernel<'_> {
-    pub(super) fn signal_call(&mut self, call: Call) -> Option<Handled> {
-        let [a, b, c, ..] = call.args;
-        Some(match call.number {
-            SYS_kill | SYS_rt_sigqueueinfo => self.send_signal(call, None, b as c_int),
-            SYS_tkill => self.send_signal(call, Some(a), b as c_int),
-            SYS_tgkill | SYS_rt_tgsigqueueinfo => self.send_signal(call, Some(b), c as c_int),
-            SYS_pause => self.wait(
-                Wait::Signal {
-                    wanted: 0,
-                    mask_at: 0,
-                },
-                None,
-            ),
-            SYS_rt_sigsuspend => self.wait(
-                Wait::Signal {
-                    wanted: 0,
-                    mask_at: a,
-                },
-                None,
-            ),
-            SYS_rt_sigaction => {
-                if a as c_int == SIGSEGV
-                    && let Ok(action) = self.memory().get(b)
-                {
-                    self.process().fault_action = action;
-                }
-                Ok(State::Continues)
-            }
-            SYS_signalfd4 => self.open_signals(call.args),
-            SYS_rt_sigtimedwait => self.take_signal(a, c),
-            _ => return None,
-        })
+    /// `pause` and `rt_sigsuspend`.
+    pub(super) fn suspend(&mut self, Call { number, args }: Call) -> Handled {
+        let mask_at = if number == SYS_pause { 0 } else { args[0] };
+        self.wait(Wait::Signal { wanted: 0, mask_at }, None)
+    }
+
+    pub(super) fn set_signal_action(&mut self, call: Call) -> Handled {
+        if call.args[0] as c_int == SIGSEGV
+            && let Ok(action) = self.memory().get(call.args[1])
+        {
+            self.process().fault_action = action;
+        }
+        Ok(State::Continues)
     }
 
     /// A `signalfd` is real and never blocks. Its simulated object only tells when it is ready.
-    fn open_signals(&mut self, [old, mask_at, len, flags, ..]: [u64; 6]) -> Handled {
+    pub(super) fn open_signals(&mut self, call: Call) -> Handled {
+        let [old, mask_at, len, flags, ..] = call.args;
         let args = [old, mask_at, len, flags | O_NONBLOCK as u64, 0, 0];
         let (descriptor, mask) = (self.real(SYS_signalfd4, args)?, self.memory().get(mask_at)?);
         let old = self.object(old);
@@ -110,7 +92,13 @@ impl Kernel<'_> {
         }
     }
 
-    fn send_signal(&mut self, call: Call, thread: Option<u64>, signal: c_int) -> Handled {
+    pub(super) fn send_signal(&mut self, call: Call) -> Handled {
+        let [a, b, c, ..] = call.args;
+        let (thread, signal) = match call.number {
+            SYS_kill | SYS_rt_sigqueueinfo => (None, b as c_int),
+            SYS_tkill => (Some(a), b as c_int),
+            _ => (Some(b), c as c_int),
+        };
         if [SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU].contains(&signal) {
             return self.refuse("signals that stop a process", Errno::PERM);
         }
@@ -153,7 +141,8 @@ impl Kernel<'_> {
         Ok(targets)
     }
 
-    fn take_signal(&mut self, set_at: u64, timeout_at: u64) -> Handled {
+    pub(super) fn take_signal(&mut self, call: Call) -> Handled {
+        let [set_at, _, timeout_at, ..] = call.args;
         let (wanted, now_ns) = (self.memory().get(set_at)?, self.now_ns());
         if self.pending()? & wanted != 0_u64 {
             return Ok(State::Continues);

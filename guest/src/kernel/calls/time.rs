@@ -15,28 +15,35 @@ const YIELD_NS: u64 = 50_000;
 const YIELD_DOUBLINGS_MAX: u32 = 5;
 
 impl Kernel<'_> {
-    pub(super) fn time_call(&mut self, Call { number, args }: Call) -> Option<Handled> {
+    pub(super) fn nanosleep(&mut self, Call { number, args }: Call) -> Handled {
         let [a, b, c, d, ..] = args;
-        Some(match number {
+        match number {
             SYS_nanosleep => self.sleep(None, a, b),
-            SYS_clock_nanosleep if b as c_int & TIMER_ABSTIME != 0 => self.sleep(Some(a), c, 0),
-            SYS_clock_nanosleep => self.sleep(None, c, d),
-            SYS_sched_yield => {
-                self.thread().due_ns = self.end_of_yield_ns();
-                SUCCESS
-            }
-            SYS_clock_gettime | SYS_gettimeofday | SYS_time => self.read_clock(number, a, b),
-            SYS_clock_getres if b == 0 => SUCCESS,
-            SYS_clock_getres => self.answer(b, time_words(1, 1)),
-            SYS_alarm => {
-                let [_, left_ns] = self.alarm_ns();
-                self.set_alarm(u64::from(a as u32) * SECOND_NS, 0);
-                Ok(State::Returns(left_ns.div_ceil(SECOND_NS).cast_signed()))
-            }
-            SYS_getitimer => self.interval_timer(a, 0, b),
-            SYS_setitimer => self.interval_timer(a, b, c),
-            _ => return None,
-        })
+            _ if b as c_int & TIMER_ABSTIME != 0 => self.sleep(Some(a), c, 0),
+            _ => self.sleep(None, c, d),
+        }
+    }
+
+    pub(super) fn give_way(&mut self, _: Call) -> Handled {
+        self.thread().due_ns = self.end_of_yield_ns();
+        SUCCESS
+    }
+
+    pub(super) fn clock_resolution(&mut self, call: Call) -> Handled {
+        self.memory().put_optional(call.args[1], time_words(1, 1))?;
+        SUCCESS
+    }
+
+    pub(super) fn alarm(&mut self, call: Call) -> Handled {
+        let [_, left_ns] = self.alarm_ns();
+        self.set_alarm(u64::from(call.args[0] as u32) * SECOND_NS, 0);
+        Ok(State::Returns(left_ns.div_ceil(SECOND_NS).cast_signed()))
+    }
+
+    pub(super) fn process_times(&mut self, call: Call) -> Handled {
+        self.memory().put_optional(call.args[0], [0_u64; 4])?;
+        let ticks = self.now_ns() / (SECOND_NS / 100);
+        Ok(State::Returns(ticks.cast_signed()))
     }
 
     fn clock_offset_ns(&self, clock: u64) -> u64 {
@@ -46,7 +53,8 @@ impl Kernel<'_> {
         if is_wall { self.wall_offset_ns } else { 0 }
     }
 
-    fn read_clock(&mut self, number: c_long, a: u64, b: u64) -> Handled {
+    pub(super) fn read_clock(&mut self, Call { number, args }: Call) -> Handled {
+        let [a, b, ..] = args;
         // Most reads come here only after a thousand in a row, so the thread is waiting for a time.
         self.thread().due_ns = self.now_ns() + YIELD_NS;
         let (memory, [seconds, micros]) = (self.memory(), time_words(self.wall_ns(), 1000));
@@ -94,7 +102,11 @@ impl Kernel<'_> {
         self.process().alarm_ns = (after_ns > 0).then_some((due_ns, period_ns));
     }
 
-    fn interval_timer(&mut self, which: u64, new_at: u64, old_at: u64) -> Handled {
+    pub(super) fn interval_timer(&mut self, Call { number, args }: Call) -> Handled {
+        let [which, new_at, old_at] = match number {
+            SYS_getitimer => [args[0], 0, args[1]],
+            _ => [args[0], args[1], args[2]],
+        };
         // The other timers count CPU time, which stands still.
         let (memory, is_real) = (self.memory(), which as c_int == ITIMER_REAL);
         let old = if is_real { self.alarm_ns() } else { [0; 2] };
