@@ -110,12 +110,15 @@ pub fn next_stop(tracee: Tracee) -> Result<Stop, GuestError> {
             },
             Some((_, stop)) => return Ok(stop),
             None => {
-                let ticks = tracee.user_ticks()?;
-                let used = ticks - *first_ticks.get_or_insert(ticks);
-                if used > COMPUTE_TICKS_MAX {
+                let [user, system] = tracee.ticks()?;
+                let [first_user, first_system] = *first_ticks.get_or_insert([user, system]);
+                let used = user - first_user;
+                // A loop over calls that never stop, such as `pread`, spends its time in the kernel.
+                if used + (system - first_system) > COMPUTE_TICKS_MAX {
                     return Err(GuestError::Unsupported(format!(
-                        "a thread has computed for {} s without a system call, and no other thread \
-                         can run meanwhile",
+                        "a thread ({}) has computed for {} s without a system call that is \
+                         simulated, and no other thread can run meanwhile",
+                        tracee.name()?,
                         COMPUTE_TICKS_MAX / 100
                     )));
                 }

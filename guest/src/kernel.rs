@@ -4,6 +4,8 @@
 mod calls;
 mod lifecycle;
 mod resume;
+mod stalls;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::process::ExitStatus;
@@ -19,6 +21,9 @@ use crate::sandbox::Sandbox;
 use crate::tracee::{Registers, Tracee};
 use crate::vdso::SharedClock;
 use calls::{FutexKey, SyncedWrite};
+use stalls::Stall;
+use turns::Turn;
+pub use turns::Turns;
 
 const NEVER: u64 = u64::MAX;
 /// How far a machine may run ahead of the others.
@@ -91,6 +96,13 @@ struct Thread {
     yields: u32,
     /// The futex that is cleared at its exit.
     exit_futex: u64,
+    stall: Stall,
+    /// When it last had a turn.
+    ran_ns: u64,
+    /// Since when it has done nothing but spin.
+    spins_since_ns: Option<u64>,
+    /// The signal at whose delivery it has stopped, or 0.
+    undelivered: i32,
 }
 
 #[derive(Clone, Default)]
@@ -135,12 +147,26 @@ pub struct Kernel<'a> {
 }
 
 impl Thread {
+    /// When it may run.
     fn ready_ns(&self, changes: u64) -> u64 {
+        self.wanted_ns(changes).max(self.stall.until_ns)
+    }
+
+    /// When it would run without a stall.
+    fn wanted_ns(&self, changes: u64) -> u64 {
         match self.state {
             State::Waits(_) if self.is_signalled => 0,
             State::Waits(Wait::Objects { seen, .. }) if seen != changes => 0,
             State::Lends(_) | State::Parked => NEVER,
             _ => self.due_ns,
+        }
+    }
+
+    fn describe(&self) -> String {
+        // Only a thread that was killed from outside has no name, and its next turn reports that.
+        match self.tracee.name() {
+            Ok(name) => format!("thread {} ({name})", self.id),
+            Err(_) => format!("thread {}", self.id),
         }
     }
 
@@ -151,7 +177,13 @@ impl Thread {
 
 impl System {
     pub fn next_due_ns(&self, changes: u64) -> Option<u64> {
-        let threads = self.threads.iter().map(|thread| thread.ready_ns(changes));
+        let threads = self.threads.iter().map(|thread| {
+            if thread.stall.is_unnoticed {
+                thread.wanted_ns(changes)
+            } else {
+                thread.ready_ns(changes)
+            }
+        });
         let alarms = self
             .processes
             .values()
@@ -187,6 +219,7 @@ impl Kernel<'_> {
 
     /// Sets the current thread. Returns false if none is ready.
     fn choose(&mut self) -> bool {
+        self.notice_stalls();
         let (changes, now_ns) = (self.hardware.objects.changes(), self.now_ns());
         let (
             System {

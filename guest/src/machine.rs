@@ -1,6 +1,6 @@
 //! One machine: time and packets go in, packets and printed lines come out.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 
 use afterimage_disk::disk::SimFs;
@@ -8,7 +8,7 @@ use afterimage_disk::rng::SimRng;
 
 use crate::data_dir::FileAttributes;
 use crate::interface::{Conditions, Event, GuestError, Program, Setup};
-use crate::kernel::{Kernel, System};
+use crate::kernel::{Kernel, System, Turns};
 use crate::memory::SECOND_NS;
 use crate::objects::{Objects, Packet};
 
@@ -27,6 +27,9 @@ pub struct Hardware {
     pub events: Vec<Event>,
     pub refused: BTreeSet<String>,
     pub digest: u64,
+    pub turns: Turns,
+    /// The threads that a stall has delayed, until the simulator asks for them.
+    pub stalled: VecDeque<String>,
 }
 
 /// Only the thread that has created a machine can trace its programs.
@@ -49,6 +52,8 @@ impl Machine {
             events: Vec::new(),
             refused: BTreeSet::new(),
             digest: 0,
+            turns: Turns::default(),
+            stalled: VecDeque::new(),
         };
         Machine {
             hardware,
@@ -164,6 +169,37 @@ impl Machine {
         hardware.objects = Objects::new(hardware.setup.address, hardware.rng.next_u64());
         self.has_power = false;
         stopped
+    }
+
+    /// Holds one thread of any process for `for_us`, while the others go on. `choice` selects it
+    /// among those that have run lately, or else among all. The stall ends with its thread.
+    pub fn stall_thread(&mut self, now_us: u64, choice: u64, for_us: u64) {
+        let now_ns = self.advance(now_us);
+        if let Some(system) = &mut self.system {
+            system.stall_thread(now_ns, choice, for_us.saturating_mul(1000));
+        }
+    }
+
+    pub fn end_stalls(&mut self) {
+        if let Some(system) = &mut self.system {
+            system.end_stalls();
+        }
+    }
+
+    /// Describes a thread that a stall has delayed during `run`, once for each such stall.
+    pub fn take_stalled(&mut self) -> Option<String> {
+        self.hardware.stalled.pop_front()
+    }
+
+    /// The number of turns of all threads so far, over all starts. A turn is a simulated system
+    /// call, a preempted spin, a trapped instruction or an alarm.
+    pub fn calls(&self) -> u64 {
+        self.hardware.turns.count
+    }
+
+    /// Names the thread that has had most of the recent turns, and what it does in them.
+    pub fn describe_loop(&self) -> String {
+        self.hardware.turns.describe_loop(self.system.as_ref())
     }
 
     /// A hash of the time, thread, place and result of each call so far, and of the written data.

@@ -210,17 +210,25 @@ impl Tracee {
         Ok(numbers)
     }
 
-    /// The time that the thread has spent outside the kernel, in hundredths of a second.
-    pub fn user_ticks(self) -> io::Result<u64> {
+    pub fn name(self) -> io::Result<String> {
+        let name = fs::read(format!("/proc/{0}/task/{0}/comm", self.0))?;
+        Ok(String::from_utf8_lossy(name.trim_ascii_end()).into_owned())
+    }
+
+    /// The time that the thread has spent outside the kernel and inside, in hundredths of a second.
+    pub fn ticks(self) -> io::Result<[u64; 2]> {
         let text = fs::read(format!("/proc/{0}/task/{0}/stat", self.0))?;
         let text = String::from_utf8_lossy(&text);
         let after_name = text.rsplit(") ").next().unwrap_or("");
-        after_name
-            .split(' ')
-            .nth(11)
-            .unwrap_or("")
-            .parse()
-            .map_err(io::Error::other)
+        let mut fields = after_name.split(' ').skip(11);
+        let mut next = || {
+            fields
+                .next()
+                .unwrap_or("")
+                .parse()
+                .map_err(io::Error::other)
+        };
+        Ok([next()?, next()?])
     }
 }
 

@@ -5,6 +5,7 @@
 mod descriptors;
 mod files;
 mod isolation;
+mod scheduling;
 mod support;
 mod tcp;
 mod threads;

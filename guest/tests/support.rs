@@ -155,6 +155,15 @@ impl Node {
         Ok(())
     }
 
+    /// Runs the program that has been started, up to a time.
+    pub fn run_until_ms(&mut self, end_ms: u64) {
+        let is_due = |now_us: &u64| *now_us < end_ms * 1000;
+        while let Some(now_us) = self.machine.next_wake_us(self.is_paused).filter(is_due) {
+            self.step(now_us).unwrap();
+        }
+        self.now_us = end_ms * 1000;
+    }
+
     /// The lines of a program that must succeed.
     #[track_caller]
     pub fn output(&mut self, program: &Program) -> Vec<String> {

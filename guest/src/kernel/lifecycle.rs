@@ -9,7 +9,7 @@ use std::process::ExitStatus;
 
 use afterimage_disk::disk::SimFs;
 
-use super::{Kernel, Process, State, System, Thread, Wait, calls};
+use super::{Kernel, Process, Stall, State, System, Thread, Wait, calls};
 use crate::data_dir::DataDir;
 use crate::interface::{GuestError, Program, Stream};
 use crate::machine::Hardware;
@@ -102,6 +102,10 @@ impl System {
             is_signalled: false,
             yields: 0,
             exit_futex,
+            stall: Stall::default(),
+            ran_ns: 0,
+            spins_since_ns: None,
+            undelivered: 0,
         });
         Ok(())
     }
@@ -212,6 +216,9 @@ impl Kernel<'_> {
         let thread = self.thread();
         (thread.exit_futex, thread.progress, thread.deadline_ns) = (0, Progress::default(), None);
         thread.synced_write = None;
+        // These may belong to the former first thread, which has ended.
+        thread.stall = Stall::default();
+        thread.undelivered = 0;
         let [handler, ..] = &mut self.process().fault_action;
         if *handler != libc::SIG_IGN as u64 {
             *handler = libc::SIG_DFL as u64;

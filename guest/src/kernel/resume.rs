@@ -1,9 +1,11 @@
 //! Lets the current thread run up to its next system call.
 
+use std::mem;
+
 use afterimage_disk::rng::hash;
 
 use super::calls::name_of;
-use super::{Kernel, State};
+use super::{Kernel, State, Turn};
 use crate::cpu;
 use crate::interface::{Event, GuestError};
 use crate::machine::START_NS;
@@ -17,6 +19,10 @@ const NO_CALL: u64 = u64::MAX;
 const ERESTARTSYS: i64 = 512;
 /// How long a thread that spins gives way at first. Noticing the spin takes real time.
 const SPIN_NS: u64 = 1_000_000;
+/// A long spin, as on a stalled thread, gives way for this fraction of its time so far.
+const SPIN_FRACTION: u64 = 8;
+/// A handler that returns to the faulting instruction makes a loop without a call.
+const SIGNALS_PER_TURN_MAX: u32 = 16;
 
 impl Kernel<'_> {
     pub(super) fn resume(&mut self) -> Result<(), GuestError> {
@@ -45,7 +51,7 @@ impl Kernel<'_> {
         self.system
             .clock
             .set(self.now_ns() + CALL_NS, self.wall_offset_ns);
-        tracee.resume(0)?;
+        tracee.resume(mem::take(&mut self.thread().undelivered))?;
         let is_exec =
             state == State::Continues && [libc::SYS_execve, libc::SYS_execveat].contains(&number);
         let mut stop = if is_exec && self.has_siblings() {
@@ -59,6 +65,7 @@ impl Kernel<'_> {
                 ..returning(-ERESTARTSYS)
             })?;
         }
+        let mut signals = 0;
         let next = loop {
             self.hardware.now_ns = self.system.clock.now_ns();
             match stop {
@@ -72,6 +79,11 @@ impl Kernel<'_> {
                     let [handler, flags, ..] = &mut self.process().fault_action;
                     if signal == libc::SIGSEGV && *flags as i32 & libc::SA_RESETHAND != 0 {
                         *handler = libc::SIG_DFL as u64;
+                    }
+                    signals += 1;
+                    if signals == SIGNALS_PER_TURN_MAX {
+                        self.thread().undelivered = signal;
+                        break State::Continues;
                     }
                     tracee.resume(signal)?;
                 }
@@ -94,18 +106,25 @@ impl Kernel<'_> {
             }
             stop = cpu::next_stop(tracee)?;
         };
+        self.end_turn(tracee.registers()?, next, stop == Stop::Interrupted);
+        Ok(())
+    }
+
+    fn end_turn(&mut self, registers: Registers, next: State, spins: bool) {
         let now_ns = self.now_ns();
         let thread = self.thread();
-        thread.registers = tracee.registers()?;
+        thread.registers = registers;
+        thread.ran_ns = now_ns;
         thread.wake(next);
         if next != State::Called {
             thread.registers.orig_rax = NO_CALL;
         }
-        if stop == Stop::Interrupted {
-            thread.due_ns = now_ns + (SPIN_NS << thread.yields.min(6));
+        thread.spins_since_ns = spins.then(|| thread.spins_since_ns.unwrap_or(now_ns));
+        if let Some(since_ns) = thread.spins_since_ns {
+            let pause_ns = SPIN_NS << thread.yields.min(6);
+            thread.due_ns = now_ns + pause_ns.max((now_ns - since_ns) / SPIN_FRACTION);
             thread.yields = thread.yields.saturating_add(1);
         }
-        Ok(())
     }
 
     fn record_call(&mut self) {
@@ -126,6 +145,11 @@ impl Kernel<'_> {
         let (time_ns, id) = (hardware.now_ns - START_NS, thread.id);
         let returned = result.unwrap_or(0).cast_unsigned();
         hardware.digest = hash(&[hardware.digest, time_ns, id, number, rip, rsp, returned]);
+        let turn = match number {
+            NO_CALL => Turn::Computes,
+            _ => Turn::Call(number.cast_signed()),
+        };
+        hardware.turns.record(id, turn);
         if hardware.setup.traces_calls {
             let name = if number == NO_CALL {
                 "goes on".to_owned()

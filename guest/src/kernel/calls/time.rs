@@ -5,7 +5,7 @@ use libc::*;
 use rustix::io::Errno;
 
 use super::{Handled, SUCCESS};
-use crate::kernel::{Kernel, State, Wait};
+use crate::kernel::{Kernel, State, Turn, Wait};
 use crate::memory::{SECOND_NS, time_words};
 use crate::vdso::WALL_CLOCKS;
 
@@ -127,6 +127,11 @@ impl Kernel<'_> {
                 process.alarm_ns =
                     (period_ns > 0).then_some((now_ns.saturating_add(period_ns), period_ns));
                 ringing.push(*id);
+            }
+        }
+        for thread in &self.system.threads {
+            if ringing.contains(&thread.tracee) {
+                self.hardware.turns.record(thread.id, Turn::Alarm);
             }
         }
         for process in ringing {

@@ -1,0 +1,95 @@
+//! A stall holds one thread, and each endless loop is counted and named.
+
+use std::collections::BTreeSet;
+
+use afterimage_prerequisites::require;
+
+use crate::support::{Node, compiled, program};
+
+const SECOND_US: u64 = 1_000_000;
+
+fn started(case: &str) -> Result<Node, String> {
+    let executable = compiled("scheduling")?;
+    let mut node = Node::new(1, 1);
+    node.start(&program(&executable, &[case])).unwrap();
+    Ok(node)
+}
+
+#[test]
+fn a_stall_holds_one_busy_thread_of_any_process_and_names_it_once_it_is_late() {
+    let mut held = BTreeSet::new();
+    for choice in 0..4 {
+        let mut node = require!(started("tickers"));
+        node.run_until_ms(3500);
+        node.stdout.clear();
+        node.machine
+            .stall_thread(node.now_us, choice, 3 * SECOND_US);
+        node.run_until_ms(3900);
+        assert_eq!(node.machine.take_stalled(), None);
+        node.run_until_ms(4100);
+        let thread = node.machine.take_stalled().unwrap();
+        let [late, other] = match thread.split_once(" (").unwrap().1 {
+            "child)" => ["child", "sibling"],
+            _ => ["sibling", "child"],
+        };
+        node.run_until_ms(6600);
+        assert_eq!(node.stdout, [other, other, other, late]);
+        assert_eq!(node.machine.take_stalled(), None);
+        held.insert(late);
+    }
+    assert_eq!(held.len(), 2);
+}
+
+#[test]
+fn a_stall_that_delays_nothing_is_not_reported() {
+    let mut node = require!(started("tickers"));
+    node.run_until_ms(3500);
+    node.machine.stall_thread(node.now_us, 0, SECOND_US / 10);
+    node.run_until_ms(5000);
+    assert_eq!(node.machine.take_stalled(), None);
+}
+
+#[test]
+fn a_thread_may_spin_on_a_held_one_until_the_stalls_end() {
+    let mut node = require!(started("spinner"));
+    node.run_until_ms(100);
+    node.machine.stall_thread(node.now_us, 1, u64::MAX);
+    node.run_until_ms(1500);
+    assert!(node.exit.is_none() && node.machine.take_stalled().is_some());
+    node.machine.end_stalls();
+    node.run_until_ms(2000);
+    assert!(node.exit.unwrap().success());
+}
+
+#[test]
+fn a_new_program_does_not_inherit_the_stall_of_the_thread_that_it_replaces() {
+    let mut node = require!(started("replaced"));
+    node.run_until_ms(100);
+    node.machine.stall_thread(node.now_us, 0, 9 * SECOND_US);
+    node.run_until_ms(2000);
+    assert_eq!(node.stdout, ["replaced"]);
+}
+
+#[test]
+fn each_kind_of_endless_loop_is_counted_and_named() {
+    for (case, repeated) in [
+        ("writes", "write"),
+        ("reads_clock", "clock_gettime"),
+        ("faults", "a loop without system calls"),
+        ("alarms", "SIGALRM"),
+    ] {
+        let mut node = require!(started(case));
+        for _ in 0..2000 {
+            if node.machine.calls() < 1500 {
+                let now_us = node.machine.next_wake_us(false).unwrap();
+                node.step(now_us).unwrap();
+            }
+        }
+        assert!(node.machine.calls() >= 1500, "{case}");
+        let text = node.machine.describe_loop();
+        assert!(text.contains(" (first) repeats "), "{text}");
+        assert!(text.contains(repeated), "{text}");
+        node.machine.cut_power(node.now_us).unwrap();
+        assert!(node.machine.calls() >= 1500, "{case}");
+    }
+}
