@@ -3,6 +3,7 @@
 
 mod calls;
 mod lifecycle;
+mod proc_files;
 mod resume;
 mod stalls;
 mod turns;
@@ -96,6 +97,9 @@ struct Thread {
     yields: u32,
     /// The futex that is cleared at its exit.
     exit_futex: u64,
+    /// The time of the wall clock at which its wait ends, if that is how the wait was given.
+    awaited_date_ns: Option<u64>,
+    started_ns: u64,
     stall: Stall,
     /// When it last had a turn.
     ran_ns: u64,
@@ -142,7 +146,6 @@ pub struct System {
 pub struct Kernel<'a> {
     pub hardware: &'a mut Hardware,
     pub system: &'a mut System,
-    pub wall_offset_ns: u64,
     pub disk_us: &'a mut dyn FnMut(bool) -> u64,
 }
 
@@ -176,6 +179,17 @@ impl Thread {
 }
 
 impl System {
+    /// Moves the end of each wait for a date that had not come before the wall clock jumped.
+    pub fn follow_wall_clock(&mut self, now_ns: u64, wall_offset_ns: u64) {
+        for thread in &mut self.threads {
+            if let (State::Waits(_), Some(date_ns)) = (thread.state, thread.awaited_date_ns)
+                && thread.due_ns > now_ns
+            {
+                thread.due_ns = date_ns.saturating_sub(wall_offset_ns);
+            }
+        }
+    }
+
     pub fn next_due_ns(&self, changes: u64) -> Option<u64> {
         let threads = self.threads.iter().map(|thread| {
             if thread.stall.is_unnoticed {
@@ -269,7 +283,12 @@ impl Kernel<'_> {
     }
 
     fn wall_ns(&self) -> u64 {
-        self.now_ns() + self.wall_offset_ns
+        self.now_ns() + self.hardware.wall_offset_ns
+    }
+
+    /// The monotonic clock.
+    fn uptime_ns(&self) -> u64 {
+        self.now_ns() - self.hardware.boot.at_ns
     }
 
     fn thread(&mut self) -> &mut Thread {

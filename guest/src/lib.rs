@@ -3,8 +3,10 @@
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 #![deny(clippy::undocumented_unsafe_blocks)]
 
+mod boot;
 mod cpu;
 mod data_dir;
+mod harshness;
 mod interface;
 mod kernel;
 mod machine;

@@ -6,13 +6,15 @@ use std::mem;
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::rng::SimRng;
 
+use crate::boot::Boot;
 use crate::data_dir::FileAttributes;
+use crate::harshness::Harshness;
 use crate::interface::{Conditions, Event, GuestError, Program, Setup};
 use crate::kernel::{Kernel, System, Turns};
 use crate::memory::SECOND_NS;
 use crate::objects::{Objects, Packet};
 
-/// The monotonic clock when a simulation begins. Programs subtract timeouts from it.
+/// The time at which a simulation begins. It leaves room for each machine's earlier boot.
 pub const START_NS: u64 = 1_000_000 * SECOND_NS;
 /// The date then: the beginning of 2030.
 pub const START_DATE_NS: u64 = 1_893_456_000 * SECOND_NS;
@@ -21,6 +23,10 @@ pub const START_DATE_NS: u64 = 1_893_456_000 * SECOND_NS;
 pub struct Hardware {
     pub setup: Setup,
     pub now_ns: u64,
+    /// How far the wall clock is ahead of `now_ns`.
+    pub wall_offset_ns: u64,
+    pub boot: Boot,
+    pub harshness: Harshness,
     pub rng: SimRng,
     pub objects: Objects,
     pub attributes: FileAttributes,
@@ -43,8 +49,12 @@ impl Machine {
     /// A machine that has power, and no process.
     pub fn new(setup: Setup) -> Machine {
         let mut rng = SimRng::new(setup.seed, &setup.host_name);
+        let harshness = Harshness::of(&setup);
         let hardware = Hardware {
-            objects: Objects::new(setup.address, rng.next_u64()),
+            objects: Objects::new(setup.address, rng.next_u64(), harshness),
+            wall_offset_ns: START_DATE_NS - START_NS,
+            boot: Boot::first(START_NS, &mut rng),
+            harshness,
             setup,
             now_ns: START_NS,
             rng,
@@ -76,26 +86,46 @@ impl Machine {
         disk: &SimFs,
     ) -> Result<(), GuestError> {
         self.kill(now_us)?;
-        self.has_power = true;
+        if !mem::replace(&mut self.has_power, true) {
+            let hardware = &mut self.hardware;
+            hardware.boot = hardware.boot.next(hardware.now_ns, &mut hardware.rng);
+        }
         self.system = Some(System::start(&mut self.hardware, program, disk)?);
         Ok(())
     }
 
-    /// Runs what is due, up to the first call that gives an event or uses the disk.
+    /// Moves the waits for a date. The jump counts as having come right after the machine last ran.
+    fn set_wall_clock(&mut self, ahead_ms: i64) {
+        let hardware = &mut self.hardware;
+        let ahead_ns = ahead_ms.saturating_mul(1_000_000);
+        let new_ns = (START_DATE_NS - START_NS).saturating_add_signed(ahead_ns);
+        let old_ns = mem::replace(&mut hardware.wall_offset_ns, new_ns);
+        if new_ns != old_ns {
+            hardware.objects.advance(hardware.now_ns);
+            hardware
+                .objects
+                .follow_wall_clock(new_ns.wrapping_sub(old_ns).cast_signed());
+            if let Some(system) = &mut self.system {
+                system.follow_wall_clock(hardware.now_ns, new_ns);
+            }
+        }
+    }
+
+    /// Runs what is due, up to the first call that gives an event or uses the disk. Call this also
+    /// when the wall clock has jumped, because that may end a wait.
     pub fn run(
         &mut self,
         now_us: u64,
         conditions: &mut Conditions,
     ) -> Result<Vec<Event>, GuestError> {
+        self.set_wall_clock(conditions.clock_ahead_ms);
         let now_ns = self.advance(now_us);
         self.hardware.objects.advance(now_ns);
         let mut exit = None;
         if let Some(system) = self.system.as_mut().filter(|_| !conditions.is_paused) {
-            let ahead_ns = conditions.clock_ahead_ms.saturating_mul(1_000_000);
             let mut kernel = Kernel {
                 hardware: &mut self.hardware,
                 system,
-                wall_offset_ns: (START_DATE_NS - START_NS).saturating_add_signed(ahead_ns),
                 disk_us: &mut *conditions.disk_us,
             };
             exit = kernel.run()?;
@@ -166,7 +196,11 @@ impl Machine {
         hardware
             .events
             .retain(|event| !matches!(event, Event::Sent(_)));
-        hardware.objects = Objects::new(hardware.setup.address, hardware.rng.next_u64());
+        hardware.objects = Objects::new(
+            hardware.setup.address,
+            hardware.rng.next_u64(),
+            hardware.harshness,
+        );
         self.has_power = false;
         stopped
     }

@@ -4,17 +4,21 @@
 //! [`Objects::changes`] has risen.
 
 mod address;
+mod attachments;
 mod counters;
 mod datagrams;
 mod epoll;
+mod listing;
 mod netlink;
 mod network;
 mod options;
 mod packet;
 mod pipe;
 mod poll;
+mod segmenter;
 mod socket;
 mod tcp;
+mod time_wait;
 mod transfer;
 mod unix;
 
@@ -25,12 +29,14 @@ use std::net::Ipv4Addr;
 use afterimage_recorder::__private::Call;
 use rustix::io::{Errno, Result};
 
+pub use self::attachments::{Passed, PassedFile};
 use self::counters::{Counter, Timer};
 use self::epoll::Epoll;
 use self::network::Network;
 pub use self::packet::{Packet, PacketKind};
 use self::pipe::{Output, Pipe};
 use self::socket::{Link, Socket};
+use crate::harshness::Harshness;
 use crate::interface::{Event, Stream};
 use crate::memory::Memory;
 
@@ -64,18 +70,21 @@ pub struct Context<'a> {
     pub table: &'a Table,
     /// Whether a number that is not in the table is a real file. It is slow.
     pub is_open: &'a dyn Fn(i32) -> bool,
-    /// The monotonic clock.
     pub now_ns: u64,
-    /// How far the wall clock is ahead of the monotonic clock.
+    /// How far the wall clock is ahead of `now_ns`.
     pub wall_offset_ns: u64,
+    /// When the monotonic clock was at zero.
+    pub boot_ns: u64,
     pub progress: &'a mut Progress,
 }
 
 /// What the attempts at one call have in common.
-#[derive(Debug, Default, Clone)]
+#[derive(Default)]
 pub struct Progress {
     /// If this is positive, it is the result of a call that a signal interrupts.
     pub transferred: u64,
+    /// The descriptors that `sendmsg` is to send, or that `recvmsg` has received.
+    pub passed: Vec<Passed>,
     deadline_ns: Option<u64>,
     /// The object on which the call has blocked. Another thread may reuse its descriptor.
     object: Option<ObjectId>,
@@ -185,6 +194,7 @@ pub struct Objects {
     unix_names: BTreeMap<Vec<u8>, ObjectId>,
     timers: BTreeSet<(u64, ObjectId)>,
     now_ns: u64,
+    harshness: Harshness,
     seed: u64,
     draws: u64,
     changes: u64,
@@ -193,7 +203,7 @@ pub struct Objects {
 
 impl Objects {
     /// Each power-on needs a new seed, which tells its connections from earlier ones.
-    pub fn new(address: Ipv4Addr, seed: u64) -> Objects {
+    pub fn new(address: Ipv4Addr, seed: u64, harshness: Harshness) -> Objects {
         Objects {
             all: BTreeMap::new(),
             next_id: 0,
@@ -201,6 +211,7 @@ impl Objects {
             unix_names: BTreeMap::new(),
             timers: BTreeSet::new(),
             now_ns: 0,
+            harshness,
             seed,
             draws: 0,
             changes: 0,

@@ -2,7 +2,7 @@
 //! only to filesystems in memory. The kernel removes it all when the tracer ends.
 
 mod child;
-mod proc_files;
+mod proc_dir;
 mod root;
 
 use std::fs::File;
@@ -21,6 +21,7 @@ use crate::interface::{GuestError, Program, Setup};
 use crate::tracee::{Stop, Tracee};
 use crate::tracer_thread::TracerThread;
 use child::Step;
+pub use proc_dir::numbers_in;
 
 /// The user and group of all programs and files, whoever runs the simulation. Some servers refuse root.
 pub const NOBODY: u32 = 65534;
@@ -51,10 +52,19 @@ impl Sandbox {
     pub fn new(
         setup: &Setup,
         program: &Program,
+        process_id: u64,
         filter: Vec<libc::sock_filter>,
     ) -> Result<Sandbox, GuestError> {
         let thread = TracerThread::current()?;
         let (mut steps, data_dir) = root::steps(setup, program)?;
+        // This step needs the host's `/proc`, so it comes before the root changes.
+        steps.insert(
+            1,
+            Step::SkipIds {
+                last: process_id - 1,
+                text: (process_id - 1).to_string(),
+            },
+        );
         steps.extend([Step::Fork, Step::Enter(child::text(&program.working_dir)?)]);
         steps.extend([Step::Confine(filter), Step::execute(program)?]);
         let (mut socket, theirs) = UnixStream::pair()?;
@@ -83,7 +93,6 @@ impl Sandbox {
             let device = sandbox.on_host(dir).metadata()?.dev();
             sandbox.own_devices.push(device);
         }
-        sandbox.write_proc_files(setup)?;
         Ok(sandbox)
     }
 

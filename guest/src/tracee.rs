@@ -1,10 +1,13 @@
 //! One thread under ptrace.
 #![allow(unsafe_code)]
 
+use std::os::fd::OwnedFd;
 use std::{fs, io, mem};
 
 use afterimage_recorder::__private::{Call, Caller, checked};
 use libc::c_int;
+use rustix::io::Errno;
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
 use crate::memory::Memory;
 
@@ -208,6 +211,16 @@ impl Tracee {
             *number = u64::from_str_radix(word.unwrap_or(""), radix).map_err(io::Error::other)?;
         }
         Ok(numbers)
+    }
+
+    /// A descriptor of the tracer for what the process has open. This must be its first thread.
+    pub fn copy_descriptor(self, descriptor: c_int) -> rustix::io::Result<OwnedFd> {
+        if descriptor < 0 {
+            return Err(Errno::BADF);
+        }
+        let process = Pid::from_raw(self.0).ok_or(Errno::SRCH)?;
+        let process = pidfd_open(process, PidfdFlags::empty())?;
+        pidfd_getfd(process, descriptor, PidfdGetfdFlags::empty())
     }
 
     pub fn name(self) -> io::Result<String> {

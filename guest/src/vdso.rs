@@ -17,6 +17,9 @@ pub const WALL_CLOCKS: u32 = 1 << libc::CLOCK_REALTIME
     | 1 << libc::CLOCK_REALTIME_ALARM
     | 1 << libc::CLOCK_TAI;
 
+/// The distance from the vDSO to memory that the tracer may use for the calls that it injects.
+pub const SCRATCH_OFFSET: u64 = PAGE as u64 + 1024;
+
 const PAGE: usize = 4096;
 const READ_NS: u64 = 25;
 /// A thread that only reads the clock must give way to the others at some point.
@@ -73,6 +76,7 @@ impl SharedClock {
         unsafe { &*self.0 }
     }
 
+    /// `now_ns` is the monotonic time, which the wall clock is ahead of by the offset.
     pub fn set(&self, now_ns: u64, wall_offset_ns: u64) {
         self.page().now_ns.store(now_ns, Relaxed);
         self.page().free_reads.store(FREE_READS, Relaxed);

@@ -60,6 +60,8 @@ afterimage_vdso:
     mov eax, {clock_gettime}
     cmp edi, 11
     ja .Lask_tracer
+    cmp edi, 10                             # no clock has this ID
+    je .Lask_tracer
     mov ecx, {wall_clocks}
     bt ecx, edi
     sbb r8, r8

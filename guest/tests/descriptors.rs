@@ -7,7 +7,7 @@ use afterimage_prerequisites::require;
 
 use crate::support::{Node, compiled, program, shell};
 
-fn real(executable: &Path, args: &[&str]) -> Vec<String> {
+pub fn real(executable: &Path, args: &[&str]) -> Vec<String> {
     let output = Command::new(executable).args(args).output().unwrap();
     assert!(
         output.status.success(),
@@ -72,6 +72,16 @@ fn ports_and_names_are_shared_only_on_request() {
 }
 
 #[test]
+fn only_the_end_that_closes_first_holds_its_port_in_time_wait() {
+    holds_on_both_kernels("time_wait");
+}
+
+#[test]
+fn small_buffers_shorten_a_send_and_still_carry_all_data() {
+    holds_on_both_kernels("buffers");
+}
+
+#[test]
 fn epoll_takes_turns_among_ready_descriptors() {
     holds_on_both_kernels("fairness");
 }
@@ -79,6 +89,7 @@ fn epoll_takes_turns_among_ready_descriptors() {
 #[test]
 fn bad_arguments_get_the_errors_of_the_real_kernel() {
     holds_on_both_kernels("arguments");
+    holds_on_both_kernels("socket_arguments");
 }
 
 #[test]

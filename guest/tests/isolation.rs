@@ -113,10 +113,3 @@ fn a_program_that_cannot_start_is_named() {
         "cannot run \"/etc/passwd\": Permission denied (os error 13)"
     );
 }
-
-#[test]
-fn a_process_finds_only_itself_by_its_number() {
-    require!(machines());
-    let script = shell("read name </proc/$$/comm; echo $name; ! cat /proc/$$/comm");
-    assert_eq!(Node::new(1, 1).output(&script), ["sh"]);
-}

@@ -2,9 +2,12 @@
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
+mod clocks;
 mod descriptors;
 mod files;
 mod isolation;
+mod passing;
+mod processes;
 mod scheduling;
 mod support;
 mod tcp;

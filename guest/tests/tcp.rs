@@ -1,6 +1,6 @@
 //! TCP between two machines, which run the steps of `programs/tcp.c`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use afterimage_disk::rng::SimRng;
@@ -29,9 +29,13 @@ struct Pair {
 
 impl Pair {
     fn new(server: &str, client: &str) -> Result<Pair, String> {
+        Pair::seeded(1, server, client)
+    }
+
+    fn seeded(seed: u64, server: &str, client: &str) -> Result<Pair, String> {
         let mut pair = Pair {
             executable: compiled("tcp")?,
-            nodes: [1, 2].map(|number| Node::new(number, 1)),
+            nodes: [1, 2].map(|number| Node::new(number, seed)),
             now_us: 0,
             in_flight: BTreeMap::new(),
             sent: Vec::new(),
@@ -124,7 +128,8 @@ impl Pair {
 #[test]
 fn bytes_arrive_whole_and_in_order_despite_loss_duplicates_and_reordering() {
     for seed in 0..20 {
-        let mut pair = require!(Pair::new(
+        let mut pair = require!(Pair::seeded(
+            seed,
             "listen accept answer=5 pieces=100000 sleep=9 receive=700000 pieces=300000",
             "connect ask=5 pieces=600000 shutdown receive=700000",
         ));
@@ -149,6 +154,70 @@ fn a_transfer_larger_than_the_window_waits_for_no_timer() {
     ));
     pair.run_until_us(SECOND_US / 4);
     assert_eq!(pair.nodes[SERVER].stdout, ["received 4000000"]);
+}
+
+#[test]
+fn some_seeds_split_long_messages_and_none_splits_a_short_one() {
+    let mut reads = BTreeSet::new();
+    for seed in 0..16 {
+        let client = format!(
+            "connect {}",
+            "send=500 sleep=1 send=48000 sleep=1 ".repeat(4)
+        );
+        let mut pair = require!(Pair::seeded(seed, "listen accept reads", &client));
+        pair.run_until(20);
+        let lines = &pair.nodes[SERVER].stdout;
+        assert_eq!(lines.iter().filter(|line| *line == "500").count(), 4);
+        let total: usize = lines
+            .iter()
+            .map(|line| line.parse::<usize>().unwrap())
+            .sum();
+        assert_eq!(total, 4 * 48_500);
+        reads.insert(lines.len());
+    }
+    assert!(reads.first() == Some(&8) && reads.len() > 2, "{reads:?}");
+}
+
+#[test]
+fn the_seed_chooses_how_much_a_first_send_takes() {
+    let mut taken = BTreeSet::new();
+    for seed in 0..16 {
+        let mut pair = require!(Pair::seeded(
+            seed,
+            "listen accept reads",
+            "connect offer=500000"
+        ));
+        pair.run_until(1);
+        taken.insert(pair.nodes[CLIENT].stdout[0].clone());
+    }
+    assert_eq!(Vec::from_iter(taken), ["46080", "500000", "87040"]);
+}
+
+#[test]
+fn a_small_send_buffer_waits_for_no_delayed_acknowledgement() {
+    let mut pair = require!(Pair::new(
+        "listen accept receive=200000",
+        "connect send-buffer=4096 send=200000"
+    ));
+    pair.run_until_us(SECOND_US / 4);
+    assert_eq!(pair.nodes[SERVER].stdout, ["received 200000"]);
+    assert!(
+        pair.sent
+            .iter()
+            .all(|packet| packet.payload().len() <= 8192)
+    );
+}
+
+#[test]
+fn time_wait_lasts_a_minute_unless_the_power_is_cut() {
+    let mut pair = require!(Pair::connected("", "receive=1"));
+    pair.start(SERVER, "sleep=58 listen sleep=2 listen time");
+    pair.ends_with(&["listen: Address already in use", "60 s"], &["received 0"]);
+
+    let mut pair = require!(Pair::connected("", "receive=1"));
+    pair.cut_power(SERVER);
+    pair.start(SERVER, "listen");
+    pair.ends_with(&[], &["received 0"]);
 }
 
 #[test]
@@ -288,7 +357,7 @@ fn a_reset_fault_reaches_both_ends_and_spares_local_connections() {
 fn a_paused_reader_blocks_the_writer_and_a_probe_finds_the_reopened_window() {
     let mut pair = require!(Pair::connected(
         "receive=2000000",
-        "sleep=2 send-timeout=3 send=2000000 time send-timeout=0 send=1",
+        "sleep=2 send-buffer=200000 send-timeout=3 send=2000000 time send-timeout=0 send=1",
     ));
     pair.nodes[SERVER].is_paused = true;
     // Longer than a silent peer is given.
@@ -297,7 +366,7 @@ fn a_paused_reader_blocks_the_writer_and_a_probe_finds_the_reopened_window() {
     (pair.nodes[SERVER].is_paused, pair.is_partitioned) = (false, true);
     pair.run_until(2001);
     pair.is_partitioned = false;
-    pair.ends_with(&["received 1310721"], &["sent only 1310720", "5 s"]);
+    pair.ends_with(&["received 662145"], &["sent only 662144", "5 s"]);
 }
 
 #[test]

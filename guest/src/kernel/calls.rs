@@ -5,6 +5,7 @@
 mod descriptors;
 mod files;
 mod futex;
+mod messages;
 mod metadata;
 mod names;
 mod processes;
@@ -110,7 +111,9 @@ const TABLE: &[(&[c_long], Treatment)] = &[
     (&[SYS_poll, SYS_ppoll, SYS_select, SYS_pselect6], by!(use_objects)),
     (&[SYS_socket, SYS_socketpair, SYS_bind, SYS_listen, SYS_connect, SYS_accept, SYS_accept4], by!(use_objects)),
     (&[SYS_shutdown, SYS_getsockname, SYS_getpeername, SYS_setsockopt, SYS_getsockopt], by!(use_objects)),
-    (&[SYS_sendto, SYS_sendmsg, SYS_sendmmsg, SYS_recvfrom, SYS_recvmsg, SYS_recvmmsg], by!(use_objects)),
+    (&[SYS_sendto, SYS_sendmmsg, SYS_recvfrom, SYS_recvmmsg], by!(use_objects)),
+    (&[SYS_sendmsg], by!(send_message)),
+    (&[SYS_recvmsg], by!(receive_message)),
 
     // Time.
     (&[SYS_clock_gettime, SYS_gettimeofday, SYS_time], by!(read_clock)),

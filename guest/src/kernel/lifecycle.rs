@@ -32,7 +32,8 @@ impl System {
         program: &Program,
         disk: &SimFs,
     ) -> Result<System, GuestError> {
-        let sandbox = Sandbox::new(&hardware.setup, program, calls::filter())?;
+        let id = hardware.boot.draw_program_id(&mut hardware.rng);
+        let sandbox = Sandbox::new(&hardware.setup, program, id, calls::filter())?;
         let clock = File::options()
             .read(true)
             .write(true)
@@ -53,7 +54,7 @@ impl System {
             sandbox,
         };
         let first = system.sandbox.launch()?;
-        system.add_thread(first, first, 0)?;
+        system.add_thread(first, first, 0, hardware)?;
         let objects = Table::from([
             (0, hardware.objects.open_input()),
             (1, hardware.objects.open_output(Stream::Stdout)),
@@ -75,10 +76,17 @@ impl System {
         while let Some(thread) = self.threads.last() {
             self.remove_process(thread.process, hardware);
         }
+        hardware.objects.discard_all_passed();
         self.data.close(&mut hardware.attributes)
     }
 
-    fn add_thread(&mut self, tracee: Tracee, process: Tracee, exit_futex: u64) -> io::Result<()> {
+    fn add_thread(
+        &mut self,
+        tracee: Tracee,
+        process: Tracee,
+        exit_futex: u64,
+        hardware: &mut Hardware,
+    ) -> io::Result<()> {
         let looked =
             || -> io::Result<_> { Ok((tracee.status(["NSpid"], 10)?, tracee.registers()?)) };
         // A tracee that nobody reaps would keep the namespace from ending.
@@ -86,6 +94,7 @@ impl System {
             process.signal_process(libc::SIGKILL);
             tracee.reap();
         })?;
+        hardware.boot.note_id(id);
         self.threads.push(Thread {
             tracee,
             id,
@@ -102,6 +111,8 @@ impl System {
             is_signalled: false,
             yields: 0,
             exit_futex,
+            awaited_date_ns: None,
+            started_ns: hardware.now_ns,
             stall: Stall::default(),
             ran_ns: 0,
             spins_since_ns: None,
@@ -187,10 +198,12 @@ impl Kernel<'_> {
             0
         };
         if has(libc::CLONE_THREAD) {
-            self.system.add_thread(child, parent, exit_futex)?;
+            self.system
+                .add_thread(child, parent, exit_futex, self.hardware)?;
             return Ok(child);
         }
-        self.system.add_thread(child, child, exit_futex)?;
+        self.system
+            .add_thread(child, child, exit_futex, self.hardware)?;
         let process = Process {
             parent: Some(parent),
             parent_death_signal: 0,
@@ -219,6 +232,7 @@ impl Kernel<'_> {
         // These may belong to the former first thread, which has ended.
         thread.stall = Stall::default();
         thread.undelivered = 0;
+        thread.awaited_date_ns = None;
         let [handler, ..] = &mut self.process().fault_action;
         if *handler != libc::SIG_IGN as u64 {
             *handler = libc::SIG_DFL as u64;

@@ -31,6 +31,7 @@ impl Kernel<'_> {
         let (mut tracee, registers, state) = (thread.tracee, thread.registers, thread.state);
         (thread.progress, thread.deadline_ns, thread.is_signalled) =
             (Progress::default(), None, false);
+        thread.awaited_date_ns = None;
         let returning = |result: i64| Registers {
             orig_rax: NO_CALL,
             rax: result.cast_unsigned(),
@@ -48,9 +49,11 @@ impl Kernel<'_> {
             }
             _ => {}
         }
+        let boot_ns = self.hardware.boot.at_ns;
+        let boot_date_ns = boot_ns + self.hardware.wall_offset_ns;
         self.system
             .clock
-            .set(self.now_ns() + CALL_NS, self.wall_offset_ns);
+            .set(self.uptime_ns() + CALL_NS, boot_date_ns);
         tracee.resume(mem::take(&mut self.thread().undelivered))?;
         let is_exec =
             state == State::Continues && [libc::SYS_execve, libc::SYS_execveat].contains(&number);
@@ -67,11 +70,11 @@ impl Kernel<'_> {
         }
         let mut signals = 0;
         let next = loop {
-            self.hardware.now_ns = self.system.clock.now_ns();
+            self.hardware.now_ns = boot_ns + self.system.clock.now_ns();
             match stop {
                 Stop::Call => break State::Called,
                 Stop::Interrupted => break State::Continues,
-                Stop::Signal(libc::SIGSEGV) if cpu::emulate(tracee, self.now_ns())? => {
+                Stop::Signal(libc::SIGSEGV) if cpu::emulate(tracee, self.uptime_ns())? => {
                     cpu::restore_action(tracee, self.process().fault_action)?;
                     break State::Continues;
                 }

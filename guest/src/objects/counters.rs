@@ -1,9 +1,11 @@
 //! `eventfd` and `timerfd`: the objects from which a program reads a count.
 
+use std::mem;
+
 use rustix::io::{Errno, Result};
 
 use super::transfer::Transfer;
-use super::{Context, DONE, Kind, OPEN_FLAGS, ObjectId, Objects, Reply, refuse, require, when};
+use super::{Context, DONE, IN, Kind, OPEN_FLAGS, ObjectId, Objects, Reply, require, when};
 use crate::memory::time_words;
 
 const COUNT_BYTES: usize = size_of::<u64>();
@@ -37,10 +39,14 @@ impl Counter {
     }
 }
 
-/// A timer keeps monotonic time once it is set, even if the wall clock jumps.
 #[derive(Default)]
 pub struct Timer {
     uses_wall_clock: bool,
+    /// Whether it was set to a date. Only then does a jump of the wall clock move it.
+    awaits_date: bool,
+    is_cancelled_by_jump: bool,
+    /// Whether the next read fails, to tell of a jump.
+    is_cancelled: bool,
     /// The first expiry that has not been read.
     expiry_ns: Option<u64>,
     interval_ns: u64,
@@ -48,7 +54,10 @@ pub struct Timer {
 
 impl Timer {
     pub fn readiness(&self, now_ns: u64) -> u32 {
-        when(self.expiries(now_ns).0 > 0, libc::EPOLLIN as u32)
+        when(
+            self.is_cancelled || self.expiries(now_ns).0 > 0,
+            libc::EPOLLIN as u32,
+        )
     }
 
     /// The number of unread expiries, and the time of the next one.
@@ -116,19 +125,25 @@ impl Objects {
     ) -> Result<Reply> {
         let interval_ns = cx.memory.duration_ns(at, 1)?.ok_or(Errno::FAULT)?;
         let value_ns = cx.memory.duration_ns(at + 16, 1)?.ok_or(Errno::FAULT)?;
-        if flags & libc::TFD_TIMER_CANCEL_ON_SET != 0 {
-            return refuse("TFD_TIMER_CANCEL_ON_SET", Errno::INVAL);
-        }
-        require(flags & !libc::TFD_TIMER_ABSTIME == 0, Errno::INVAL)?;
+        let known = libc::TFD_TIMER_ABSTIME | libc::TFD_TIMER_CANCEL_ON_SET;
+        require(flags & !known == 0, Errno::INVAL)?;
         let id = cx.object(fd, Errno::INVAL)?;
         let timer = self.timer(id)?;
         let old = timer.setting(cx.now_ns);
-        let expiry_ns = (value_ns > 0).then_some(match flags {
-            0 => cx.now_ns.saturating_add(value_ns),
-            _ => value_ns.saturating_sub(when(timer.uses_wall_clock, cx.wall_offset_ns)),
+        let is_absolute = flags & libc::TFD_TIMER_ABSTIME != 0;
+        timer.awaits_date = is_absolute && timer.uses_wall_clock;
+        timer.is_cancelled_by_jump = timer.awaits_date && flags == known;
+        let expiry_ns = (value_ns > 0).then_some(match (is_absolute, timer.uses_wall_clock) {
+            (false, _) => value_ns.saturating_add(cx.now_ns),
+            (true, false) => value_ns.saturating_add(cx.boot_ns),
+            (true, true) => value_ns.saturating_sub(cx.wall_offset_ns),
         });
+        // The timer is set even if the call fails to tell of a jump.
+        let tells =
+            mem::take(&mut timer.is_cancelled) && timer.is_cancelled_by_jump && value_ns > 0;
         (timer.expiry_ns, timer.interval_ns) = (expiry_ns, interval_ns);
         self.set_timer(id, expiry_ns);
+        require(!tells, Errno::CANCELED)?;
         cx.memory.put_optional(old_at, old).and(DONE)
     }
 
@@ -142,10 +157,33 @@ impl Objects {
         let timer = self.timer(id)?;
         let (count, next_ns) = timer.expiries(now_ns);
         require(to.len >= COUNT_BYTES, Errno::INVAL)?;
+        if mem::take(&mut timer.is_cancelled) {
+            timer.expiry_ns = timer.expiry_ns.filter(|_| count == 0);
+            return Err(Errno::CANCELED);
+        }
         require(count > 0, Errno::AGAIN)?;
         timer.expiry_ns = next_ns;
         self.set_timer(id, next_ns);
         to.store(&count.to_ne_bytes())
+    }
+
+    /// Moves the timers that were set to a date, after the wall clock has jumped ahead by `jump_ns`.
+    pub fn follow_wall_clock(&mut self, jump_ns: i64) {
+        let now_ns = self.now_ns;
+        for id in Vec::from_iter(self.all.keys().copied()) {
+            let Some(timer) = self.timer(id).ok().filter(|timer| timer.awaits_date) else {
+                continue;
+            };
+            timer.is_cancelled |= timer.is_cancelled_by_jump;
+            let events = when(timer.is_cancelled, IN);
+            // A jump back does not undo an expiry.
+            if let Some(old_ns) = timer.expiry_ns.filter(|ns| *ns > now_ns || jump_ns > 0) {
+                let new_ns = old_ns.saturating_add_signed(jump_ns.saturating_neg());
+                timer.expiry_ns = Some(new_ns);
+                self.set_timer(id, (old_ns > now_ns).then_some(new_ns));
+            }
+            self.wake(id, events);
+        }
     }
 
     fn timer(&mut self, id: ObjectId) -> Result<&mut Timer> {

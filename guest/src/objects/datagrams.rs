@@ -16,6 +16,8 @@ const QUEUED_MAX: usize = 256;
 
 #[derive(Default)]
 pub struct Inbox {
+    /// The last argument of `socket`.
+    pub protocol: i32,
     pub peer: Option<Address>,
     /// Each datagram with its sender.
     pub queue: VecDeque<(Address, Vec<u8>)>,
@@ -44,7 +46,11 @@ impl Objects {
         require(data.len <= DATAGRAM_BYTES_MAX, Errno::MSGSIZE)?;
         let (payload, peer) = (data.load(data.len)?, self.inbox(id).peer.clone());
         if self.socket(id)?.local == Address::Netlink {
-            for answer in netlink::answer(&payload, self.network.address)? {
+            let answers = match self.inbox(id).protocol {
+                libc::NETLINK_SOCK_DIAG => vec![netlink::decline(&payload)?],
+                _ => netlink::answer(&payload, self.network.address)?,
+            };
+            for answer in answers {
                 self.enqueue(id, Address::Netlink, answer);
             }
             return Ok(data.len);
@@ -52,6 +58,7 @@ impl Objects {
         let Some(&Address::Inet(to)) = data.address.as_ref().or(peer.as_ref()) else {
             return Err(Errno::DESTADDRREQ);
         };
+        require(to.port() != 0, Errno::INVAL)?;
         let [from, to] = self
             .route(id, to)?
             .map(|address| Endpoint { address, tag: None });

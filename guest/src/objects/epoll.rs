@@ -12,6 +12,9 @@ use super::{Context, DONE, ERR, HUP, IN, Kind, Object, ObjectId, Objects, Reply,
 const EDGE: u32 = libc::EPOLLET as u32;
 const ONE_SHOT: u32 = libc::EPOLLONESHOT as u32;
 const EXCLUSIVE: u32 = libc::EPOLLEXCLUSIVE as u32;
+/// The only events that can be combined with `EPOLLEXCLUSIVE`.
+const EXCLUSIVE_EVENTS: u32 =
+    (libc::EPOLLIN | libc::EPOLLOUT | libc::EPOLLWAKEUP) as u32 | ERR | HUP | EDGE | EXCLUSIVE;
 /// The longest chain of instances that watch each other.
 const CHAIN_MAX: usize = 5;
 const EVENTS_MAX: i32 = i32::MAX / size_of::<libc::epoll_event>() as i32;
@@ -101,13 +104,17 @@ impl Objects {
         );
         require(self.mode(target) != libc::S_IFCHR, Errno::PERM)?;
         require(id != target, Errno::INVAL)?;
+        if events & EXCLUSIVE != 0 {
+            let is_allowed = operation == libc::EPOLL_CTL_ADD && events & !EXCLUSIVE_EVENTS == 0;
+            require(is_allowed && self.epoll(target).is_err(), Errno::INVAL)?;
+        }
         let key = (fd as i32, target);
         let old = self.epoll(id)?.interests.get(&key).map(|it| it.events);
         match (operation, old) {
             (libc::EPOLL_CTL_ADD, None) => self.check_nesting(id, target)?,
             (libc::EPOLL_CTL_ADD, Some(_)) => return Err(Errno::EXIST),
             (libc::EPOLL_CTL_MOD, Some(old)) => {
-                require((old | events) & EXCLUSIVE == 0, Errno::INVAL)?;
+                require(old & EXCLUSIVE == 0, Errno::INVAL)?;
             }
             (libc::EPOLL_CTL_DEL, Some(_)) => {
                 self.epoll(id)?.remove(key);

@@ -59,3 +59,18 @@ pub fn answer(request: &[u8], own: Ipv4Addr) -> Result<Vec<Vec<u8>>> {
     add(NLMSG_DONE as u16, &[0]);
     Ok(messages)
 }
+
+/// The answer of a kernel without socket diagnostics. Tools such as `ss` then read `/proc/net`.
+pub fn decline(request: &[u8]) -> Result<Vec<u8>> {
+    let header = request.get(..size_of::<nlmsghdr>()).ok_or(Errno::INVAL)?;
+    let [_, _, sequence, _]: [u32; 4] = bytemuck::pod_read_unaligned(header);
+    let len = (header.len() + size_of::<nlmsgerr>()) as u32;
+    let words = [
+        len,
+        NLMSG_ERROR as u32,
+        sequence,
+        0,
+        (-ENOENT).cast_unsigned(),
+    ];
+    Ok([bytemuck::bytes_of(&words), header].concat())
+}

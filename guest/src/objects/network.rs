@@ -11,6 +11,7 @@ use super::address::{Address, UNBOUND};
 use super::packet::{Endpoint, Packet, PacketKind};
 use super::socket::{Link, Socket};
 use super::tcp::{Connection, Phase};
+use super::time_wait::TimeWaits;
 use super::{Context, DONE, IN, OUT, ObjectId, Objects, Reply, require};
 use crate::interface::Event;
 
@@ -21,6 +22,7 @@ pub struct Network {
     ports: BTreeSet<(u16, ObjectId)>,
     /// The connections that have not ended, by the tag of their local end.
     connections: BTreeMap<u64, ObjectId>,
+    pub time_waits: TimeWaits,
     next_tag: u64,
     loopback: VecDeque<Packet>,
 }
@@ -31,6 +33,7 @@ impl Network {
             address,
             ports: BTreeSet::new(),
             connections: BTreeMap::new(),
+            time_waits: TimeWaits::default(),
             next_tag: xxhash_rust::xxh3::xxh3_64_with_seed(&address.octets(), seed),
             loopback: VecDeque::new(),
         }
@@ -98,17 +101,35 @@ impl Objects {
         had_any
     }
 
-    pub(super) fn bind_port(&mut self, id: ObjectId, mut address: SocketAddrV4) -> Result<()> {
+    /// What `bind` does. Unlike `connect`, it does not take a port from a connection in TIME-WAIT.
+    pub(super) fn bind_port(&mut self, id: ObjectId, address: SocketAddrV4) -> Result<()> {
+        let is_stream = self.socket(id)?.style == libc::SOCK_STREAM;
+        self.take_port(id, address, is_stream)
+    }
+
+    fn take_port(
+        &mut self,
+        id: ObjectId,
+        mut address: SocketAddrV4,
+        minds_time_wait: bool,
+    ) -> Result<()> {
         let ip = *address.ip();
         require(
             ip.is_unspecified() || self.network.is_own(ip),
             Errno::ADDRNOTAVAIL,
         )?;
         require(self.socket(id)?.bound_to() == UNBOUND, Errno::INVAL)?;
+        let draw = self.draw();
+        let options = &self.socket_ref(id).ok_or(Errno::NOTSOCK)?.options;
+        let is_held = |port: u16| {
+            let address = SocketAddrV4::new(ip, port);
+            minds_time_wait && self.network.time_waits.holds(address, options, self.now_ns)
+        };
         if address.port() == 0 {
             let Range { start, end } = EPHEMERAL_PORTS;
-            let first = start + (self.draw() % u64::from(end - start)) as u16;
-            let is_free = |port: &u16| self.network.users(*port).next().is_none();
+            let first = start + (draw % u64::from(end - start)) as u16;
+            let is_free =
+                |port: &u16| self.network.users(*port).next().is_none() && !is_held(*port);
             address.set_port(
                 (first..end)
                     .chain(start..first)
@@ -116,6 +137,7 @@ impl Objects {
                     .ok_or(Errno::ADDRINUSE)?,
             );
         }
+        require(!is_held(address.port()), Errno::ADDRINUSE)?;
         self.check_port(id, address)?;
         self.socket(id)?.local = Address::Inet(address);
         self.network.ports.insert((address.port(), id));
@@ -187,7 +209,8 @@ impl Objects {
             Errno::NETUNREACH,
         )?;
         if self.socket(id)?.bound_to() == UNBOUND {
-            self.bind_port(id, UNBOUND).or(Err(Errno::ADDRNOTAVAIL))?;
+            self.take_port(id, UNBOUND, false)
+                .or(Err(Errno::ADDRNOTAVAIL))?;
         }
         let mut from = self.socket(id)?.bound_to();
         require(is_own || !from.ip().is_loopback(), Errno::INVAL)?;
@@ -210,7 +233,12 @@ impl Objects {
                 tag: None,
             },
         );
-        *self.link(id)? = Link::Tcp(Connection::new(local, remote, Phase::Connecting));
+        *self.link(id)? = Link::Tcp(Connection::new(
+            local,
+            remote,
+            Phase::Connecting,
+            self.harshness,
+        ));
         self.drive(id);
         Ok(())
     }
@@ -234,6 +262,11 @@ impl Objects {
             .local
             .tag
             .filter(|_| connection.phase == Phase::Closed);
+        if mem::take(&mut connection.owes_time_wait) {
+            let ends = [connection.local.address, connection.remote.address];
+            let options = options.clone();
+            self.network.time_waits.add(ends, &options, now_ns);
+        }
         self.set_timer(id, timer_ns);
         self.wake(id, events);
         for packet in packets {
@@ -287,7 +320,12 @@ impl Objects {
             socket.options = self.socket_ref(server)?.options.clone();
             let id = self.open_child(server, socket);
             let local = self.network.register(to, id);
-            *self.link(id).ok()? = Link::Tcp(Connection::new(local, from, Phase::Accepting));
+            *self.link(id).ok()? = Link::Tcp(Connection::new(
+                local,
+                from,
+                Phase::Accepting,
+                self.harshness,
+            ));
             self.drive(id);
         }
         Some(())

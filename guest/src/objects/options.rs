@@ -16,7 +16,11 @@ const BUFFER_BYTES: i32 = 212_992;
 enum Values {
     Flag,
     Range(RangeInclusive<i32>),
-    BufferSize,
+    /// Linux doubles the value, and raises the result to this minimum.
+    BufferSize {
+        min: i32,
+    },
+    SegmentSize,
 }
 
 /// The default and the values of an option that is one `int`.
@@ -30,8 +34,9 @@ fn describe(level: i32, name: i32) -> Option<(i32, Values)> {
         (SOL_TCP, libc::TCP_KEEPCNT) => (9, Values::Range(1..=127)),
         (SOL_TCP, libc::TCP_SYNCNT) => (6, Values::Range(1..=127)),
         (SOL_TCP, libc::TCP_USER_TIMEOUT) => (0, Values::Range(0..=i32::MAX)),
+        (SOL_SOCKET, libc::SO_SNDBUF) => (BUFFER_BYTES, Values::BufferSize { min: 4608 }),
+        (SOL_SOCKET, libc::SO_RCVBUF) => (BUFFER_BYTES, Values::BufferSize { min: 2304 }),
         // The others tune what is not simulated. They can be read back, and have no effect.
-        (SOL_SOCKET, libc::SO_SNDBUF | libc::SO_RCVBUF) => (BUFFER_BYTES, Values::BufferSize),
         (SOL_SOCKET, libc::SO_BROADCAST | libc::SO_OOBINLINE)
         | (SOL_TCP, libc::TCP_NODELAY | libc::TCP_CORK)
         | (SOL_IP, libc::IP_BIND_ADDRESS_NO_PORT | libc::IP_PKTINFO | libc::IP_RECVERR) => {
@@ -41,7 +46,7 @@ fn describe(level: i32, name: i32) -> Option<(i32, Values)> {
         (SOL_SOCKET, libc::SO_PRIORITY)
         | (SOL_TCP, libc::TCP_DEFER_ACCEPT | libc::TCP_FASTOPEN | libc::TCP_NOTSENT_LOWAT)
         | (SOL_IP, libc::IP_TOS) => (0, Values::Range(i32::MIN..=i32::MAX)),
-        (SOL_TCP, libc::TCP_MAXSEG) => (1460, Values::Range(0..=32767)),
+        (SOL_TCP, libc::TCP_MAXSEG) => (1460, Values::SegmentSize),
         (SOL_IP, libc::IP_TTL) => (64, Values::Range(1..=255)),
         _ => return None,
     })
@@ -79,6 +84,12 @@ impl Options {
 
     pub fn tcp(&self, name: i32) -> u64 {
         self.number(SOL_TCP, name).expect("the option is described") as u64
+    }
+
+    /// The size of a buffer, if the program has set it.
+    pub fn buffer_bytes(&self, name: i32) -> Option<usize> {
+        let bytes = self.numbers.get(&(SOL_SOCKET, name))?;
+        Some(*bytes as usize)
     }
 
     pub fn timeout_ns(&self, direction: u32) -> Option<u64> {
@@ -126,8 +137,12 @@ impl Socket {
                 let value = match values {
                     Values::Flag => (value != 0).into(),
                     Values::Range(range) if range.contains(&value) => value,
-                    Values::Range(_) => return Err(Errno::INVAL),
-                    Values::BufferSize => 2 * value.clamp(2304, BUFFER_BYTES),
+                    Values::SegmentSize if matches!(value, 0 | 88..=32767) => value,
+                    Values::Range(_) | Values::SegmentSize => return Err(Errno::INVAL),
+                    Values::BufferSize { min } => {
+                        let wanted = if value < 0 { BUFFER_BYTES } else { value };
+                        (2 * wanted.min(BUFFER_BYTES)).max(min)
+                    }
                 };
                 options.numbers.insert((level, name), value);
             }

@@ -30,7 +30,7 @@ pub struct Packet {
     pub(super) from: Endpoint,
     pub(super) to: Endpoint,
     pub(super) kind: PacketKind,
-    /// Whether the packet demands an acknowledgement although it is empty.
+    /// Whether the packet demands an acknowledgement at once, even if it is empty.
     pub(super) is_probe: bool,
     pub(super) position: u64,
     pub(super) acknowledged: u64,

@@ -98,9 +98,11 @@ impl Objects {
             (libc::AF_INET, libc::SOCK_DGRAM, 0 | libc::IPPROTO_UDP) => Address::Inet(UNBOUND),
             // Libraries open such a socket to look for the system's log.
             (libc::AF_UNIX, libc::SOCK_DGRAM, 0) => Address::Unix(Vec::new()),
-            (libc::AF_NETLINK, libc::SOCK_RAW | libc::SOCK_DGRAM, libc::NETLINK_ROUTE) => {
-                Address::Netlink
-            }
+            (
+                libc::AF_NETLINK,
+                libc::SOCK_RAW | libc::SOCK_DGRAM,
+                libc::NETLINK_ROUTE | libc::NETLINK_SOCK_DIAG,
+            ) => Address::Netlink,
             // As in a kernel without IPv6, for which most programs probe.
             (libc::AF_INET6, ..) => return Err(Errno::AFNOSUPPORT),
             _ => {
@@ -111,7 +113,10 @@ impl Objects {
         };
         let mut socket = Socket::new(style, local, Link::None);
         if style != libc::SOCK_STREAM && family != libc::AF_UNIX {
-            socket.link = Link::Datagrams(Inbox::default());
+            socket.link = Link::Datagrams(Inbox {
+                protocol,
+                ..Inbox::default()
+            });
         }
         Ok(Reply::opens(self.open(Kind::Socket(socket), flags), flags))
     }
@@ -173,6 +178,7 @@ impl Objects {
     fn listen(&mut self, id: ObjectId, backlog: usize) -> Result<Reply> {
         let socket = self.socket(id)?;
         match (&mut socket.link, &socket.local) {
+            (Link::Datagrams(_), _) => return Err(Errno::OPNOTSUPP),
             (Link::Listener(listener), _) => {
                 listener.backlog = backlog;
                 return DONE;

@@ -2,7 +2,7 @@
 //!
 //! Calls and packets only change the state. [`Connection::transmit`] then sends what is due. Each
 //! packet is an event of the simulator, so segments are large and acknowledgements wait for data.
-//! There is no congestion control, no estimate of the round trip and no TIME-WAIT.
+//! There is no congestion control, and no estimate of the round trip.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -11,13 +11,17 @@ use rustix::io::{Errno, Result};
 
 use super::options::Options;
 use super::packet::{Endpoint, Packet, PacketKind};
+use super::segmenter::Segmenter;
 use super::transfer::Transfer;
 use super::{ANY, ERR, HUP, IN, MILLISECOND_NS, OUT, RDHUP, require, when};
+use crate::harshness::Harshness;
 use crate::memory::SECOND_NS;
 
 const SEGMENT_BYTES: u64 = 64 << 10;
 const WINDOW_BYTES: u64 = 256 << 10;
 const SEND_BUFFER_BYTES: usize = 1 << 20;
+/// Linux begins with one of these over Ethernet, and enlarges a buffer that limits the transfer.
+const FIRST_SEND_BUFFER_BYTES: [usize; 2] = [46_080, 87_040];
 const ACK_DELAY_NS: u64 = 40 * MILLISECOND_NS;
 const RETRY_NS_MIN: u64 = 200 * MILLISECOND_NS;
 const RETRY_NS_MAX: u64 = 120 * SECOND_NS;
@@ -44,6 +48,9 @@ struct Sender {
     /// The next position to send. A timeout moves it back.
     next: u64,
     window_end: u64,
+    capacity: usize,
+    /// Whether `SO_SNDBUF` has set the capacity.
+    is_capacity_fixed: bool,
     is_shut: bool,
 }
 
@@ -57,7 +64,7 @@ impl Sender {
     }
 
     fn has_room(&self) -> bool {
-        self.bytes.len() <= SEND_BUFFER_BYTES * 2 / 3
+        self.bytes.len() <= self.capacity * 2 / 3
     }
 }
 
@@ -71,6 +78,7 @@ struct Receiver {
     /// The position of the FIN.
     end: Option<u64>,
     announced_window_end: u64,
+    window_bytes: u64,
     is_shut: bool,
 }
 
@@ -80,7 +88,8 @@ impl Receiver {
     }
 
     fn window_end(&self) -> u64 {
-        self.received - self.bytes.len() as u64 + WINDOW_BYTES
+        // A smaller buffer does not take back what has been announced.
+        (self.received - self.bytes.len() as u64 + self.window_bytes).max(self.announced_window_end)
     }
 
     fn insert(&mut self, position: u64, payload: Vec<u8>) {
@@ -118,6 +127,11 @@ pub struct Connection {
     pub owes_outcome: bool,
     /// What has happened since waiters were last woken.
     pub events: u32,
+    /// Whether the connection has just ended in a way that leads to TIME-WAIT.
+    pub owes_time_wait: bool,
+    /// Whether its FIN has left before the peer's arrived.
+    has_closed_first: bool,
+    segmenter: Segmenter,
     sender: Sender,
     receiver: Receiver,
     retry: Option<Retry>,
@@ -132,7 +146,19 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub fn new(local: Endpoint, remote: Endpoint, phase: Phase) -> Box<Connection> {
+    pub fn new(
+        local: Endpoint,
+        remote: Endpoint,
+        phase: Phase,
+        harshness: Harshness,
+    ) -> Box<Connection> {
+        let seed = local.tag.expect("a local end has a tag");
+        let is_loopback = local.address.ip() == remote.address.ip();
+        let capacity = if harshness == Harshness::Gentle || is_loopback {
+            SEND_BUFFER_BYTES
+        } else {
+            FIRST_SEND_BUFFER_BYTES[seed as usize % FIRST_SEND_BUFFER_BYTES.len()]
+        };
         Box::new(Connection {
             local,
             remote,
@@ -140,8 +166,17 @@ impl Connection {
             error: None,
             owes_outcome: phase == Phase::Connecting,
             events: 0,
-            sender: Sender::default(),
-            receiver: Receiver::default(),
+            owes_time_wait: false,
+            has_closed_first: false,
+            segmenter: Segmenter::new(harshness, seed, is_loopback),
+            sender: Sender {
+                capacity,
+                ..Sender::default()
+            },
+            receiver: Receiver {
+                window_bytes: WINDOW_BYTES,
+                ..Receiver::default()
+            },
             retry: None,
             ack_due_ns: None,
             heard_ns: 0,
@@ -158,6 +193,22 @@ impl Connection {
 
     pub fn unacknowledged(&self) -> usize {
         self.sender.bytes.len()
+    }
+
+    /// The state as `/proc/net/tcp` numbers it.
+    pub fn state(&self) -> u8 {
+        let is_sent = self.sender.is_idle();
+        match (self.phase, self.sender.is_shut, self.receiver.has_ended()) {
+            (Phase::Open, false, false) => 1,            // ESTABLISHED
+            (Phase::Connecting, ..) => 2,                // SYN-SENT
+            (Phase::Accepting, ..) => 3,                 // SYN-RECV
+            (Phase::Open, true, false) if !is_sent => 4, // FIN-WAIT-1
+            (Phase::Open, true, false) => 5,             // FIN-WAIT-2
+            (Phase::Closed, ..) => 7,                    // CLOSE
+            (Phase::Open, false, true) => 8,             // CLOSE-WAIT
+            (Phase::Open, true, true) if !self.has_closed_first => 9, // LAST-ACK
+            (Phase::Open, true, true) => 11,             // CLOSING
+        }
     }
 
     pub fn readiness(&self) -> u32 {
@@ -184,7 +235,7 @@ impl Connection {
             require(receiver.bytes.len() >= to.len, Errno::AGAIN)?;
         }
         let count = to.drain(&mut receiver.bytes)?;
-        if receiver.window_end() - receiver.announced_window_end >= WINDOW_BYTES / 2
+        if receiver.window_end() - receiver.announced_window_end >= receiver.window_bytes / 2
             && !receiver.has_ended()
         {
             self.ack_due_ns = Some(0);
@@ -195,12 +246,15 @@ impl Connection {
     pub fn write(&mut self, from: &Transfer) -> Result<usize> {
         from.report(&mut self.error)?;
         require(!self.sender.is_shut, Errno::PIPE)?;
-        let room = SEND_BUFFER_BYTES - self.sender.bytes.len();
+        let room = self.sender.capacity.saturating_sub(self.sender.bytes.len());
         require(
             self.phase == Phase::Open && (room > 0 || from.len == 0),
             Errno::AGAIN,
         )?;
         let bytes = from.load(room)?;
+        if self.sender.bytes.is_empty() {
+            self.segmenter.burst_start = self.sender.written;
+        }
         self.sender.bytes.extend(&bytes);
         self.sender.written += bytes.len() as u64;
         Ok(bytes.len())
@@ -268,7 +322,7 @@ impl Connection {
         let receiver = &mut self.receiver;
         let (before, had_ended) = (receiver.received, receiver.has_ended());
         let is_in_order = packet.position == before && receiver.early.is_empty();
-        let can_wait = packet.kind == PacketKind::Data && is_in_order;
+        let can_wait = packet.kind == PacketKind::Data && is_in_order && !packet.is_probe;
         match packet.kind {
             PacketKind::Data => {
                 let is_new = packet.position + packet.payload.len() as u64 > before;
@@ -300,10 +354,26 @@ impl Connection {
             let had_room = sender.has_room();
             let count = packet.acknowledged.min(sender.written) - sender.acknowledged;
             sender.bytes.drain(..count as usize);
+            if !had_room && !sender.is_capacity_fixed {
+                sender.capacity = (sender.capacity + count as usize).min(SEND_BUFFER_BYTES);
+            }
             sender.acknowledged = packet.acknowledged;
             sender.next = sender.next.max(sender.acknowledged);
             self.events |= when(!had_room && sender.has_room(), OUT);
             self.retry = None;
+        }
+    }
+
+    fn resize_buffers(&mut self, options: &Options) {
+        if let Some(bytes) = options.buffer_bytes(libc::SO_SNDBUF) {
+            let had_room = self.sender.has_room();
+            self.sender.capacity = bytes;
+            self.sender.is_capacity_fixed = true;
+            self.events |= when(!had_room && self.sender.has_room(), OUT);
+        }
+        // Linux keeps half of the buffer for its bookkeeping.
+        if let Some(bytes) = options.buffer_bytes(libc::SO_RCVBUF) {
+            self.receiver.window_bytes = bytes as u64 / 2;
         }
     }
 
@@ -314,6 +384,7 @@ impl Connection {
         now_ns: u64,
         out: &mut Vec<Packet>,
     ) -> Option<u64> {
+        self.resize_buffers(options);
         if self.deadline_ns(options).is_some_and(|ns| ns <= now_ns) {
             match self.retry {
                 Some(retry) => self.retransmit(retry, options, now_ns, out),
@@ -325,7 +396,8 @@ impl Connection {
             Phase::Open => {
                 // After a timeout, only the timer sends until the peer answers.
                 while self.retry.is_none_or(|it| it.count == 0)
-                    && let Some(packet) = self.next_segment()
+                    && self.segmenter.resumes_ns <= now_ns
+                    && let Some(packet) = self.next_segment(now_ns)
                 {
                     out.push(packet);
                 }
@@ -335,6 +407,7 @@ impl Connection {
                 if !self.sender.is_idle() {
                     self.retry = self.retry.or(Some(self.backoff(now_ns, 0, now_ns)));
                 } else if self.sender.is_shut && self.receiver.has_ended() {
+                    self.owes_time_wait = self.has_closed_first;
                     self.end(None);
                 }
             }
@@ -347,10 +420,13 @@ impl Connection {
         if mem::take(&mut self.owes_reset) {
             out.push(self.packet(PacketKind::Reset));
         }
-        let ack_due_ns = self.ack_due_ns.filter(|_| self.phase == Phase::Open);
-        self.deadline_ns(options)
+        let resumes_ns = Some(self.segmenter.resumes_ns).filter(|ns| *ns > now_ns);
+        let is_open = self.phase == Phase::Open;
+        let sends_ns = when(is_open, [self.ack_due_ns, resumes_ns]);
+        sends_ns
             .into_iter()
-            .chain(ack_due_ns)
+            .flatten()
+            .chain(self.deadline_ns(options))
             .min()
     }
 
@@ -404,7 +480,9 @@ impl Connection {
         self.retry = Some(self.backoff(retry.since_ns, retry.count + 1, now_ns));
         self.sender.next = self.sender.acknowledged;
         out.push(match self.phase {
-            Phase::Open => self.next_segment().unwrap_or_else(|| self.probe(now_ns)),
+            Phase::Open => self
+                .next_segment(now_ns)
+                .unwrap_or_else(|| self.probe(now_ns)),
             _ => self.packet(PacketKind::Connect),
         });
     }
@@ -423,7 +501,7 @@ impl Connection {
         }
     }
 
-    fn next_segment(&mut self) -> Option<Packet> {
+    fn next_segment(&mut self, now_ns: u64) -> Option<Packet> {
         let Sender {
             next,
             written,
@@ -434,16 +512,20 @@ impl Connection {
         } = self.sender;
         let end = written.min(window_end).min(next + SEGMENT_BYTES);
         let (packet, end) = if next < end {
+            let end = self.segmenter.split(next..end, now_ns);
             let range = (next - acknowledged) as usize..(end - acknowledged) as usize;
             let payload = self.sender.bytes.make_contiguous()[range].to_vec();
             (
                 Packet {
                     payload,
+                    // Linux would acknowledge so much data at once, and the writer is waiting.
+                    is_probe: end == written && !self.sender.has_room(),
                     ..self.packet(PacketKind::Data)
                 },
                 end,
             )
         } else if is_shut && next == written {
+            self.has_closed_first |= !self.receiver.has_ended();
             (self.packet(PacketKind::Close), next + 1)
         } else {
             return None;

@@ -1,14 +1,14 @@
 //! The calls that read and write: their arguments, and when they block.
 
 use std::collections::VecDeque;
-use std::mem::offset_of;
+use std::mem::{self, offset_of};
 
 use afterimage_recorder::__private::Call;
 use rustix::io::{Errno, Result};
 
 use super::address::Address;
 use super::socket::Link;
-use super::{Context, IN, Kind, OUT, ObjectId, Objects, Reply, refuse, require, when};
+use super::{Context, IN, Kind, OUT, ObjectId, Objects, Passed, Reply, refuse, require, when};
 use crate::memory::{Buffer, Memory};
 
 /// The kernel's limit for one call.
@@ -26,6 +26,10 @@ pub struct Transfer {
     pub address: Option<Address>,
     /// `MSG_PEEK` and the like.
     flags: i32,
+    /// The descriptors that go with the first byte, or that have come with the data.
+    pub passed: Vec<Passed>,
+    /// Whether the call has a way to return descriptors.
+    pub takes_descriptors: bool,
     has_begun: bool,
     /// Whether a message was longer than the buffers.
     is_truncated: bool,
@@ -46,6 +50,8 @@ impl Transfer {
             len,
             flags,
             address: None,
+            passed: Vec::new(),
+            takes_descriptors: false,
             has_begun: false,
             is_truncated: false,
         };
@@ -178,6 +184,12 @@ impl Objects {
                 len as u32,
             )?);
         }
+        let is_unix_stream =
+            socket.style == libc::SOCK_STREAM && matches!(socket.link, Link::Unix(_));
+        require(
+            direction == IN || at == 0 || len as u32 == 0 || !is_unix_stream,
+            Errno::ISCONN,
+        )?;
         let reply = self.transfer(id, direction, transfer, cx)?;
         if direction == IN && at != 0 && matches!(reply, Reply::Done(_)) {
             match &transfer.address {
@@ -197,19 +209,23 @@ impl Objects {
         cx: &mut Context,
     ) -> Result<Reply> {
         let [_, at, flags, ..] = args;
-        let [address_at, len, buffers_at, count, _, control_len, _]: [u64; 7] =
-            cx.memory.get(at)?;
+        let [address_at, len, buffers_at, count]: [u64; 4] = cx.memory.get(at)?;
+        require(address_at == 0 || len as i32 >= 0, Errno::INVAL)?;
         require(count <= libc::UIO_MAXIOV as u64, Errno::MSGSIZE)?;
-        if direction == OUT && control_len > 0 {
-            return refuse("SCM_RIGHTS and other control messages", Errno::OPNOTSUPP);
-        }
         let mut transfer = Transfer::vectored(buffers_at, count, flags as i32, cx)?;
+        transfer.passed = mem::take(&mut cx.progress.passed);
+        transfer.takes_descriptors = true;
         let len_at = at + offset_of!(libc::msghdr, msg_namelen) as u64;
         let address = [address_at, if direction == IN { len_at } else { len }];
-        let reply = self.addressed_transfer(id, direction, &mut transfer, address, cx)?;
+        let reply = self.addressed_transfer(id, direction, &mut transfer, address, cx);
+        if direction == IN {
+            cx.progress.passed = mem::take(&mut transfer.passed);
+        }
+        let reply = reply?;
         if direction == IN && matches!(reply, Reply::Done(_)) {
             // The flags follow the length of the control messages.
-            let tail = [0, 0, when(transfer.is_truncated, libc::MSG_TRUNC)];
+            let echoed = transfer.flags & libc::MSG_CMSG_CLOEXEC;
+            let tail = [0, 0, echoed | when(transfer.is_truncated, libc::MSG_TRUNC)];
             cx.memory
                 .put(at + offset_of!(libc::msghdr, msg_controllen) as u64, tail)?;
         }
@@ -258,7 +274,7 @@ impl Objects {
                 Ok(count) => {
                     cx.progress.transferred += count as u64;
                     transfer.skip(count as u64);
-                    if repeats && count > 0 && transfer.len > 0 {
+                    if repeats && count > 0 && transfer.len > 0 && transfer.passed.is_empty() {
                         continue;
                     }
                     break;
@@ -311,7 +327,7 @@ impl Objects {
     }
 
     /// Writes what fits.
-    fn write(&mut self, id: ObjectId, from: &Transfer) -> Result<usize> {
+    fn write(&mut self, id: ObjectId, from: &mut Transfer) -> Result<usize> {
         match &mut self.object(id).kind {
             Kind::Output(output) => {
                 let bytes = from.load(PIECE_BYTES)?;

@@ -1,11 +1,13 @@
 //! Unix sockets. A listener is found by its file, or by its abstract name.
 
 use std::collections::VecDeque;
+use std::mem;
 
 use libc::{SOCK_DGRAM, SOCK_SEQPACKET, SOCK_STREAM};
 use rustix::io::{Errno, Result};
 
 use super::address::Address;
+use super::attachments::Attachments;
 use super::socket::{Link, Socket};
 use super::transfer::Transfer;
 use super::{
@@ -24,6 +26,7 @@ pub struct UnixEnd {
     bytes: VecDeque<u8>,
     /// The lengths of the messages in `bytes`. A stream has none.
     lengths: VecDeque<usize>,
+    pub attachments: Attachments,
     is_read_shut: bool,
     is_write_shut: bool,
     /// Whether a datagram has found the peer closed.
@@ -38,6 +41,7 @@ impl UnixEnd {
             error: None,
             bytes: VecDeque::new(),
             lengths: VecDeque::new(),
+            attachments: Attachments::default(),
             is_read_shut: false,
             is_write_shut: false,
             is_disconnected: false,
@@ -60,7 +64,7 @@ impl UnixEnd {
         self.bytes.len() <= CAPACITY / 4 && self.lengths.len() < MESSAGES_MAX
     }
 
-    fn read(&mut self, style: i32, to: &Transfer) -> Result<usize> {
+    fn read(&mut self, style: i32, to: &mut Transfer) -> Result<usize> {
         if style != SOCK_STREAM || self.is_empty() {
             to.report(&mut self.error)?;
         }
@@ -68,11 +72,18 @@ impl UnixEnd {
             let can_end = style != SOCK_DGRAM || !to.has(libc::MSG_DONTWAIT);
             return require(self.is_read_shut && can_end, Errno::AGAIN).and(Ok(0));
         }
-        let Some(&len) = self.lengths.front() else {
-            return to.drain(&mut self.bytes);
-        };
-        to.store(&self.bytes.make_contiguous()[..len])?;
-        if !to.has(libc::MSG_PEEK) {
+        let message_len = self.lengths.front().copied();
+        let stream_len = self.bytes.len().min(self.attachments.read_limit());
+        let len = message_len.unwrap_or(stream_len.min(to.len));
+        if self.bytes.as_slices().0.len() < len {
+            self.bytes.make_contiguous();
+        }
+        to.store(&self.bytes.as_slices().0[..len])?;
+        let end = if message_len.is_some() { 1 } else { len };
+        if to.has(libc::MSG_PEEK) {
+            to.passed = self.attachments.peek(end);
+        } else {
+            to.passed = self.attachments.take(end);
             self.lengths.pop_front();
             self.bytes.drain(..len);
         }
@@ -98,6 +109,11 @@ impl Objects {
             self.open(Kind::Socket(socket), flags);
         }
         Ok(Reply::opens_pair([first, second], flags, at))
+    }
+
+    pub fn is_unix(&self, id: ObjectId) -> bool {
+        let socket = self.socket_ref(id);
+        socket.is_some_and(|socket| socket.local.family() == libc::AF_UNIX)
     }
 
     pub(super) fn unix_bind(
@@ -158,16 +174,22 @@ impl Objects {
             | when(end.is_read_shut, IN | RDHUP | when(end.is_write_shut, HUP))
     }
 
-    pub(super) fn unix_read(&mut self, id: ObjectId, to: &Transfer) -> Result<usize> {
+    pub(super) fn unix_read(&mut self, id: ObjectId, to: &mut Transfer) -> Result<usize> {
         let (style, end) = self.unix_end(id)?;
         let had_room = end.has_room();
         let count = end.read(style, to)?;
         let (peer, events) = (end.peer, when(!had_room && end.has_room(), OUT));
         self.wake(peer, events);
+        if to.has(libc::MSG_PEEK) {
+            self.retain_passed(&to.passed);
+        }
+        if !to.takes_descriptors {
+            self.discard(mem::take(&mut to.passed));
+        }
         Ok(count)
     }
 
-    pub(super) fn unix_write(&mut self, id: ObjectId, from: &Transfer) -> Result<usize> {
+    pub(super) fn unix_write(&mut self, id: ObjectId, from: &mut Transfer) -> Result<usize> {
         let (style, end) = self.unix_end(id)?;
         let is_message = style != SOCK_STREAM;
         if is_message {
@@ -184,6 +206,8 @@ impl Objects {
             require(!end.is_disconnected, Errno::NOTCONN)?;
             end.is_disconnected = true;
             (end.bytes, end.lengths) = Default::default();
+            let passed = end.attachments.take_all();
+            self.discard(passed);
             return Err(Errno::CONNREFUSED);
         };
         require(!peer.is_read_shut, Errno::PIPE)?;
@@ -193,8 +217,16 @@ impl Objects {
         )?;
         // As in the kernel, the last write may overfill the buffer, so a small one is never split.
         let bytes = from.load(CAPACITY)?;
+        let data = if is_message {
+            peer.lengths.len()..peer.lengths.len() + 1
+        } else {
+            peer.bytes.len()..peer.bytes.len() + bytes.len()
+        };
+        let passed = mem::take(&mut from.passed);
+        peer.attachments.push(data, passed.clone());
         peer.bytes.extend(&bytes);
         peer.lengths.extend(is_message.then_some(bytes.len()));
+        self.retain_passed(&passed);
         self.wake(peer_id, IN);
         Ok(bytes.len())
     }
@@ -222,6 +254,7 @@ impl Objects {
         // Linux overlooks one empty message.
         let has_unread = !end.bytes.is_empty() || end.lengths.len() > 1;
         let (peer_id, resets) = (end.peer, is_unaccepted || has_unread);
+        let passed = end.attachments.take_all();
         let mut events = when(!end.has_room(), OUT);
         if let Ok((SOCK_STREAM | SOCK_SEQPACKET, peer)) = self.unix_end(peer_id) {
             (peer.is_read_shut, peer.is_write_shut) = (true, true);
@@ -229,6 +262,7 @@ impl Objects {
             events = ANY;
         }
         self.wake(peer_id, events);
+        self.discard(passed);
     }
 
     /// The type of a connected socket, and its end.

@@ -29,6 +29,11 @@ macro_rules! call {
 pub enum Step {
     /// Leaves the terminal, and the mounts of the host. It has the host name.
     Detach(String),
+    /// Uses up the process IDs up to `last`, which `text` has in decimal.
+    SkipIds {
+        last: u64,
+        text: String,
+    },
     MapIds(CString, String),
     Dir(CString),
     File(CString, String),
@@ -154,7 +159,7 @@ impl Step {
             | Step::Symlink { at, .. }
             | Step::Bind { to: at, .. } => (format!("create {at:?} for the machine"), false),
             Step::Hold(path) | Step::Enter(path) => (format!("enter {path:?}"), false),
-            Step::Fork => ("start a process".to_owned(), false),
+            Step::Fork | Step::SkipIds { .. } => ("start a process".to_owned(), false),
             Step::Execute { path, .. } => (format!("run {path:?}"), false),
         };
         if is_isolation {
@@ -196,6 +201,7 @@ impl Step {
                         0
                     )
                 }
+                Step::SkipIds { last, text } => skip_ids(*last, text),
                 Step::MapIds(path, content) | Step::File(path, content) => {
                     let flags = OFlags::WRONLY | OFlags::CREATE;
                     let file = rustix::fs::open(&**path, flags, Mode::from_raw_mode(0o644))?;
@@ -272,6 +278,31 @@ impl Step {
             }
         }
     }
+}
+
+/// Makes `last` the latest process ID of the namespace, whose only process is the caller.
+fn skip_ids(last: u64, text: &str) -> io::Result<()> {
+    let setting = rustix::fs::open(
+        c"/proc/sys/kernel/ns_last_pid",
+        OFlags::WRONLY,
+        Mode::empty(),
+    );
+    if setting
+        .and_then(|file| rustix::io::write(file, text.as_bytes()))
+        .is_ok()
+    {
+        return Ok(());
+    }
+    // A container hides that setting. A `clone` that fails at its last step also takes an ID.
+    let flags = libc::CLONE_VM | libc::CLONE_FS | libc::CLONE_FILES | libc::CLONE_PIDFD;
+    for _ in 1..last {
+        // SAFETY: the kernel can't store the pidfd at the null address, so it creates no process.
+        match unsafe { call!(SYS_clone, flags, 0, 0, 0, 0) } {
+            Err(error) if error.raw_os_error() == Some(libc::EFAULT) => {}
+            result => return result,
+        }
+    }
+    Ok(())
 }
 
 /// Resets what a program would inherit from the user's shell, or draw at random.

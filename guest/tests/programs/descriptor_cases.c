@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <ifaddrs.h>
+#include <netinet/tcp.h>
 #include <poll.h>
 #include <sched.h>
 #include <signal.h>
@@ -117,6 +118,57 @@ static void names(void) {
     assert(write(pair[0], "x", 1) == 1 && read(accept(server, 0, 0), received, 2) == 1);
     assert(!connect(pair[1], &name, len) && !close(server));
     FAILS(read(pair[1], received, 1), ECONNRESET);
+}
+
+static void time_wait(void) {
+    for (int option = 0; option <= SO_REUSEADDR; option += SO_REUSEADDR) {
+        for (int first = 0; first < 2; first++) {
+            int server = listener(option);
+            connect_pair(server);
+            assert(!close(server) && !close(pair[first]) && !read(pair[!first], received, 1));
+            // The end of a connection is not awaited by `close`, but the state of its socket shows it.
+            assert(!shutdown(pair[!first], SHUT_WR));
+            while (!shutdown(pair[!first], SHUT_WR)) sched_yield();
+            assert(!close(pair[!first]));
+            int is_held = first == 0;
+            assert(bind(server = tcp_socket(0), &address, sizeof address) == -is_held && !close(server));
+            assert(bind(tcp_socket(SO_REUSEADDR), &address, sizeof address) == -(is_held && !option));
+        }
+    }
+}
+
+static int resize(int fd, int option, int bytes) {
+    assert(!setsockopt(fd, SOL_SOCKET, option, &bytes, sizeof bytes));
+    assert(!getsockopt(fd, SOL_SOCKET, option, &bytes, &(socklen_t){sizeof bytes}));
+    return bytes;
+}
+
+static void buffers(void) {
+    assert(resize(tcp_socket(0), SO_SNDBUF, 1) == 4608 && resize(tcp_socket(0), SO_RCVBUF, 1) == 2304);
+    for (size_t i = 0; i < sizeof sent; i++) sent[i] = i % 251;
+    int server = listener(0);
+    assert(resize(server, SO_RCVBUF, 65536) == 131072);
+    connect_pair(server);
+    assert(resize(pair[1], SO_SNDBUF, 65536) == 131072);
+    long count = send(pair[1], sent, sizeof sent, MSG_DONTWAIT);
+    assert(count > 30000 && count < 300000 && recv(pair[0], received, count, MSG_WAITALL) == count);
+    pump(1);
+}
+
+static void socket_arguments(void) {
+    int udp = socket(AF_INET, SOCK_DGRAM, 0), epoll = epoll_create1(0);
+    struct sockaddr_un name = {AF_UNIX, "name"};
+    struct epoll_event exclusive = {EPOLLIN | EPOLLEXCLUSIVE}, once = {exclusive.events | EPOLLONESHOT};
+    address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+    assert(!socketpair(AF_UNIX, SOCK_STREAM, 0, pair));
+    FAILS(listen(udp, 1), EOPNOTSUPP);
+    FAILS(sendto(udp, "x", 1, 0, &address, sizeof address), EINVAL);
+    FAILS(sendto(pair[0], "x", 1, 0, &name, sizeof name), EISCONN);
+    FAILS(sendmsg(pair[0], &(struct msghdr){&name, -1}, 0), EINVAL);
+    FAILS(setsockopt(tcp_socket(0), SOL_TCP, TCP_MAXSEG, &(int){10}, sizeof(int)), EINVAL);
+    FAILS(epoll_ctl(epoll, EPOLL_CTL_ADD, udp, &once), EINVAL);
+    FAILS(epoll_ctl(epoll, EPOLL_CTL_ADD, epoll_create1(0), &exclusive), EINVAL);
+    assert(!epoll_ctl(epoll, EPOLL_CTL_ADD, udp, &exclusive));
 }
 
 static void fairness(void) {
@@ -282,6 +334,9 @@ int main(int argc, char **argv) {
 #define CASE(name) if (!strcmp(argv[1], #name)) name(), puts("ok")
     CASE(blocking);
     CASE(names);
+    CASE(time_wait);
+    CASE(buffers);
+    CASE(socket_arguments);
     CASE(fairness);
     CASE(arguments);
     CASE(timeouts);

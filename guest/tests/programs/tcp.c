@@ -1,5 +1,5 @@
 // tcp STEP[=NUMBER]...: one end of a connection to 10.0.0.1, for a simulated machine only.
-// Every call blocks. A step that fails prints its error, and `time` prints the seconds since the start.
+// Only `offer` does not block. A step that fails prints its error, and `time` prints the seconds since the start.
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <assert.h>
@@ -56,6 +56,13 @@ static long step(const char *name, long number) {
     }
     if (IS("send")) return put(number);
     if (IS("receive")) return (number = get(number)) < 0 ? -1 : printf("received %ld\n", number);
+    if (IS("reads")) {
+        // Prints what each read returns, up to the end of the stream.
+        while ((number = recv(fd, bytes, sizeof bytes, 0)) > 0) printf("%ld\n", number);
+        return number;
+    }
+    if (IS("offer")) return printf("%ld\n", send(fd, bytes, number, MSG_DONTWAIT));
+    if (IS("send-buffer")) return set(SOL_SOCKET, SO_SNDBUF, number);
     if (IS("pieces")) {
         for (long len; number > 0; number -= len) {
             len = 1 + rand() % (1 << rand() % 18) % number;

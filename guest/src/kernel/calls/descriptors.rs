@@ -173,7 +173,8 @@ impl Kernel<'_> {
             table: &self.system.processes[&thread.process].objects,
             is_open: &|descriptor| is_open(tracee, descriptor),
             now_ns: self.hardware.now_ns,
-            wall_offset_ns: self.wall_offset_ns,
+            wall_offset_ns: self.hardware.wall_offset_ns,
+            boot_ns: self.hardware.boot.at_ns,
             progress: &mut thread.progress,
         };
         Some(match self.hardware.objects.call(call, &mut context)? {

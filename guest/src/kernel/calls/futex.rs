@@ -5,9 +5,14 @@ use libc::*;
 use rustix::io::Errno;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Handled;
+use super::{Handled, SUCCESS};
 use crate::kernel::{Kernel, State, Wait};
 use crate::tracee::Tracee;
+
+/// On a harsh machine, one wait in this many returns although nobody has woken it.
+const SPURIOUS_EVERY: u64 = 64;
+/// There, one wake-up in this many does not prefer the threads that have waited longest.
+const UNFAIR_EVERY: u64 = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FutexKey {
@@ -27,6 +32,12 @@ impl Kernel<'_> {
             u32::MAX
         };
         match operation {
+            _ if flags & FUTEX_CLOCK_REALTIME != 0 && operation != FUTEX_WAIT_BITSET => {
+                Err(Errno::NOSYS.into())
+            }
+            FUTEX_REQUEUE | FUTEX_CMP_REQUEUE if (value | timeout as u32).cast_signed() < 0 => {
+                Err(Errno::INVAL.into())
+            }
             _ if bits == 0 || address % 4 != 0 => Err(Errno::INVAL.into()),
             FUTEX_WAIT | FUTEX_WAIT_BITSET => {
                 let until_ns = self
@@ -34,13 +45,13 @@ impl Kernel<'_> {
                     .duration_ns(timeout, 1)?
                     .map(|ns| match operation {
                         FUTEX_WAIT => ns.saturating_add(since_ns),
-                        _ if flags & FUTEX_CLOCK_REALTIME != 0 => {
-                            ns.saturating_sub(self.wall_offset_ns)
-                        }
-                        _ => ns,
+                        _ => self.await_time(ns, flags & FUTEX_CLOCK_REALTIME != 0),
                     });
                 if self.memory().get::<u32>(address)? != value {
                     return Err(Errno::AGAIN.into());
+                }
+                if self.strikes(SPURIOUS_EVERY) {
+                    return SUCCESS;
                 }
                 self.wait(
                     Wait::Futex {
@@ -98,8 +109,15 @@ impl Kernel<'_> {
         waiters.len() as i64
     }
 
-    /// The threads that have waited longest.
-    fn futex_waiters(&self, futex: FutexKey, wanted: u32, count_max: u32) -> Vec<usize> {
+    fn strikes(&mut self, every: u64) -> bool {
+        let hardware = &mut *self.hardware;
+        hardware
+            .harshness
+            .strikes(every, || hardware.rng.next_u64())
+    }
+
+    /// Usually the threads that have waited longest, although Linux promises no order.
+    fn futex_waiters(&mut self, futex: FutexKey, wanted: u32, count_max: u32) -> Vec<usize> {
         let mut waiters = Vec::new();
         for (index, thread) in self.system.threads.iter().enumerate() {
             if let State::Waits(Wait::Futex {
@@ -114,6 +132,9 @@ impl Kernel<'_> {
             }
         }
         waiters.sort_unstable();
+        if waiters.len() > count_max as usize && self.strikes(UNFAIR_EVERY) {
+            self.hardware.rng.shuffle(&mut waiters);
+        }
         waiters
             .into_iter()
             .take(count_max as usize)

@@ -68,7 +68,7 @@ impl Kernel<'_> {
             status.st_ino,
             status.st_nlink,
             status.st_size,
-        ) = (0, dir & 0xffff, 1, 0);
+        ) = (0, self.hardware.objects.inode(object), 1, 0);
         Ok(status)
     }
 

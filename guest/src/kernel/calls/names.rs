@@ -80,26 +80,25 @@ fn lookup_error(errno: Errno) -> CallError {
 impl Kernel<'_> {
     /// For a call that changes no file, and whose first argument is a path.
     pub(super) fn use_path(&mut self, call: Call) -> Handled {
-        self.path(call.args[0]).and(Ok(State::Continues))
+        self.look_up(AT_FDCWD as u64, call.args[0])
     }
 
     /// Like `use_path`, for a call whose path follows a directory.
     pub(super) fn use_path_at(&mut self, call: Call) -> Handled {
-        self.path(call.args[1]).and(Ok(State::Continues))
+        self.look_up(call.args[0], call.args[1])
     }
 
-    /// Reads a path that the current thread is about to use.
-    pub(super) fn path(&mut self, at: u64) -> Handled<PathBuf> {
-        let path = self.memory().path(at)?;
-        self.prepare(&path)?;
-        Ok(path)
-    }
-
-    fn prepare(&mut self, path: &Path) -> io::Result<()> {
-        let process = self.thread().process;
-        self.system
-            .sandbox
-            .prepare_path(path, self.tracee(), &self.system.processes[&process].auxv)
+    /// Lets the real kernel follow a path, once what it names in `/proc` is up to date.
+    fn look_up(&mut self, dir: u64, name_at: u64) -> Handled {
+        let mut path = self.memory().path(name_at)?;
+        // The real kernel reports a bad descriptor.
+        if path.is_relative()
+            && let Ok(dir) = fs::read_link(self.real_file(dir))
+        {
+            path = dir.join(path);
+        }
+        self.prepare_path(&path)?;
+        Ok(State::Continues)
     }
 
     /// `path` is in the data directory, and has no symbolic links.
@@ -126,19 +125,13 @@ impl Kernel<'_> {
         }
         for _ in 0..LINKS_MAX {
             let (parent, name) = split(&path);
-            if follows
-                && ["/proc/self/fd", "/dev/fd"]
-                    .map(Path::new)
-                    .contains(&parent)
-                && let Ok(descriptor) = name.to_string_lossy().parse()
-                && let object @ Some(_) = self.object(descriptor)
-            {
+            if follows && let object @ Some(_) = self.object_at(&path) {
                 return Ok(Place {
                     object,
                     ..Place::default()
                 });
             }
-            self.prepare(&path)?;
+            self.prepare_path(&path)?;
             let dir = self.system.sandbox.open_dir(parent).map_err(lookup_error)?;
             let status =
                 match retry_on_intr(|| rustix::fs::statat(&dir, name, AtFlags::SYMLINK_NOFOLLOW)) {

@@ -12,7 +12,11 @@ const RANDOM_BYTES_MAX: u64 = 1 << 25;
 
 impl Kernel<'_> {
     pub(super) fn random_bytes(&mut self, call: Call) -> Handled {
-        let [at, len, ..] = call.args;
+        let [at, len, flags, ..] = call.args;
+        let sources = flags as c_uint & !GRND_NONBLOCK;
+        if ![0, GRND_RANDOM, GRND_INSECURE].contains(&sources) {
+            return Err(Errno::INVAL.into());
+        }
         let len = len.min(RANDOM_BYTES_MAX);
         let words = Vec::from_iter((0..len.div_ceil(8)).map(|_| self.hardware.rng.next_u64()));
         self.memory()
@@ -38,7 +42,7 @@ impl Kernel<'_> {
     }
 
     pub(super) fn system_information(&mut self, call: Call) -> Handled {
-        let (uptime, total, free) = (self.now_ns() / SECOND_NS, 8 << 30, 4 << 30);
+        let (uptime, total, free) = (self.uptime_ns() / SECOND_NS, 8 << 30, 4 << 30);
         self.answer(
             call.args[0],
             [uptime, 0, 0, 0, total, free, 0, 0, 0, 0, 1, 0, 0, 1],

@@ -13,12 +13,33 @@ use crate::vdso::WALL_CLOCKS;
 /// Go's monitor does every 20 microseconds, because each poll costs a stop.
 const YIELD_NS: u64 = 50_000;
 const YIELD_DOUBLINGS_MAX: u32 = 5;
+const SLEEPLESS_CLOCKS: [c_int; 4] = [
+    CLOCK_THREAD_CPUTIME_ID,
+    CLOCK_MONOTONIC_RAW,
+    CLOCK_REALTIME_COARSE,
+    CLOCK_MONOTONIC_COARSE,
+];
+
+/// A negative ID names the CPU time of a process or a thread.
+fn is_clock(clock: u64) -> bool {
+    matches!(
+        clock as c_int,
+        c_int::MIN..=CLOCK_BOOTTIME_ALARM | CLOCK_TAI
+    )
+}
+
+fn is_wall_clock(clock: u64) -> bool {
+    let bits = WALL_CLOCKS.checked_shr(clock as u32);
+    bits.is_some_and(|bits| bits & 1 == 1)
+}
 
 impl Kernel<'_> {
     pub(super) fn nanosleep(&mut self, Call { number, args }: Call) -> Handled {
         let [a, b, c, d, ..] = args;
         match number {
             SYS_nanosleep => self.sleep(None, a, b),
+            _ if !is_clock(a) => Err(Errno::INVAL.into()),
+            _ if SLEEPLESS_CLOCKS.contains(&(a as c_int)) => Err(Errno::OPNOTSUPP.into()),
             _ if b as c_int & TIMER_ABSTIME != 0 => self.sleep(Some(a), c, 0),
             _ => self.sleep(None, c, d),
         }
@@ -30,6 +51,9 @@ impl Kernel<'_> {
     }
 
     pub(super) fn clock_resolution(&mut self, call: Call) -> Handled {
+        if !is_clock(call.args[0]) {
+            return Err(Errno::INVAL.into());
+        }
         self.memory().put_optional(call.args[1], time_words(1, 1))?;
         SUCCESS
     }
@@ -42,15 +66,18 @@ impl Kernel<'_> {
 
     pub(super) fn process_times(&mut self, call: Call) -> Handled {
         self.memory().put_optional(call.args[0], [0_u64; 4])?;
-        let ticks = self.now_ns() / (SECOND_NS / 100);
+        let ticks = self.uptime_ns() / (SECOND_NS / 100);
         Ok(State::Returns(ticks.cast_signed()))
     }
 
-    fn clock_offset_ns(&self, clock: u64) -> u64 {
-        let is_wall = WALL_CLOCKS
-            .checked_shr(clock as u32)
-            .is_some_and(|bits| bits & 1 == 1);
-        if is_wall { self.wall_offset_ns } else { 0 }
+    /// When the current thread's wait for this time of the wall clock or the monotonic clock ends.
+    pub(super) fn await_time(&mut self, time_ns: u64, is_date: bool) -> u64 {
+        if is_date {
+            self.thread().awaited_date_ns = Some(time_ns);
+            time_ns.saturating_sub(self.hardware.wall_offset_ns)
+        } else {
+            time_ns.saturating_add(self.hardware.boot.at_ns)
+        }
     }
 
     pub(super) fn read_clock(&mut self, Call { number, args }: Call) -> Handled {
@@ -59,9 +86,9 @@ impl Kernel<'_> {
         self.thread().due_ns = self.now_ns() + YIELD_NS;
         let (memory, [seconds, micros]) = (self.memory(), time_words(self.wall_ns(), 1000));
         match number {
-            SYS_clock_gettime => {
-                self.answer(b, time_words(self.now_ns() + self.clock_offset_ns(a), 1))
-            }
+            SYS_clock_gettime if !is_clock(a) => Err(Errno::INVAL.into()),
+            SYS_clock_gettime if is_wall_clock(a) => self.answer(b, time_words(self.wall_ns(), 1)),
+            SYS_clock_gettime => self.answer(b, time_words(self.uptime_ns(), 1)),
             SYS_gettimeofday => {
                 memory.put_optional(a, [seconds, micros])?;
                 memory.put_optional(b, 0_u64)?;
@@ -84,7 +111,7 @@ impl Kernel<'_> {
     fn sleep(&mut self, clock: Option<u64>, time_at: u64, remaining_at: u64) -> Handled {
         let ns = self.memory().duration_ns(time_at, 1)?.ok_or(Errno::FAULT)?;
         let until_ns = match clock {
-            Some(clock) => ns.saturating_sub(self.clock_offset_ns(clock)),
+            Some(clock) => self.await_time(ns, is_wall_clock(clock)),
             None => ns.saturating_add(self.now_ns()),
         };
         let until_ns = until_ns.max(self.end_of_yield_ns());
@@ -107,6 +134,9 @@ impl Kernel<'_> {
             SYS_getitimer => [args[0], 0, args[1]],
             _ => [args[0], args[1], args[2]],
         };
+        if !(ITIMER_REAL..=ITIMER_PROF).contains(&(which as c_int)) {
+            return Err(Errno::INVAL.into());
+        }
         // The other timers count CPU time, which stands still.
         let (memory, is_real) = (self.memory(), which as c_int == ITIMER_REAL);
         let old = if is_real { self.alarm_ns() } else { [0; 2] };
