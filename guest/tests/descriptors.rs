@@ -1,5 +1,6 @@
 //! Pipes, sockets, counters and the calls that wait for them answer as the real kernel does.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
@@ -84,6 +85,16 @@ fn small_buffers_shorten_a_send_and_still_carry_all_data() {
 #[test]
 fn epoll_takes_turns_among_ready_descriptors() {
     holds_on_both_kernels("fairness");
+}
+
+#[test]
+fn the_seed_chooses_the_order_of_the_events_of_one_wait() {
+    let order = program(&require!(compiled("descriptor_cases")), &["order"]);
+    let lines = BTreeSet::from_iter((0..16).flat_map(|seed| Node::new(1, seed).output(&order)));
+    assert_eq!(
+        Vec::from_iter(lines),
+        ["012", "021", "102", "120", "201", "210", "ok"]
+    );
 }
 
 #[test]

@@ -93,3 +93,13 @@ fn each_kind_of_endless_loop_is_counted_and_named() {
         assert!(node.machine.calls() >= 1500, "{case}");
     }
 }
+
+#[test]
+fn a_loop_over_calls_that_never_stop_is_given_up() {
+    let reads = program(&require!(compiled("scheduling")), &["reads_zeros"]);
+    let error = Node::new(1, 1).run(&reads).unwrap_err().to_string();
+    assert!(
+        error.starts_with("a thread (first) has computed"),
+        "{error}"
+    );
+}

@@ -15,6 +15,8 @@ const EXCLUSIVE: u32 = libc::EPOLLEXCLUSIVE as u32;
 /// The only events that can be combined with `EPOLLEXCLUSIVE`.
 const EXCLUSIVE_EVENTS: u32 =
     (libc::EPOLLIN | libc::EPOLLOUT | libc::EPOLLWAKEUP) as u32 | ERR | HUP | EDGE | EXCLUSIVE;
+/// A harsh machine reports the events of one wait in this many in another order than they came.
+const SHUFFLE_EVERY: u64 = 2;
 /// The longest chain of instances that watch each other.
 const CHAIN_MAX: usize = 5;
 const EVENTS_MAX: i32 = i32::MAX / size_of::<libc::epoll_event>() as i32;
@@ -192,6 +194,10 @@ impl Objects {
             if found.len() as i32 == limit as i32 {
                 break;
             }
+        }
+        let harshness = self.harshness;
+        if found.len() > 1 && harshness.strikes(SHUFFLE_EVERY, || self.draw()) {
+            found.sort_by_cached_key(|_| self.draw());
         }
         // Nothing has changed yet, so a bad address loses no event.
         cx.memory.write(at, bytemuck::cast_slice(&found))?;

@@ -42,6 +42,8 @@ fn describe(level: i32, name: i32) -> Option<(i32, Values)> {
         | (SOL_IP, libc::IP_BIND_ADDRESS_NO_PORT | libc::IP_PKTINFO | libc::IP_RECVERR) => {
             (0, Values::Flag)
         }
+        // Erlang copies these from a listener to each connection.
+        (SOL_IP, libc::IP_RECVTOS | libc::IP_RECVTTL) => (0, Values::Flag),
         (SOL_TCP, libc::TCP_QUICKACK) => (1, Values::Flag),
         (SOL_SOCKET, libc::SO_PRIORITY)
         | (SOL_TCP, libc::TCP_DEFER_ACCEPT | libc::TCP_FASTOPEN | libc::TCP_NOTSENT_LOWAT)

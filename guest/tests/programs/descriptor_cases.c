@@ -178,6 +178,16 @@ static void fairness(void) {
     for (int i = 0; i < 7; i++) assert(epoll_wait(epoll, &event, 1, 0) == 1 && event.data.fd == i % 3);
 }
 
+static void order(void) {
+    int epoll = epoll_create1(0);
+    struct epoll_event events[3], event = {.events = EPOLLIN};
+    for (; event.data.fd < 3; event.data.fd++) assert(!epoll_ctl(epoll, EPOLL_CTL_ADD, eventfd(1, 0), &event));
+    for (int i = 0; i < 30; i++) {
+        assert(epoll_wait(epoll, events, 3, 0) == 3);
+        printf("%d%d%d\n", events[0].data.fd, events[1].data.fd, events[2].data.fd);
+    }
+}
+
 static void arguments(void) {
     long huge[] = {(long)sent, -1}, message[7] = {0, 0, (long)huge, -1};
     int epoll = watch(eventfd(1, 0), EPOLLIN | EPOLLET), timer = timerfd_create(CLOCK_MONOTONIC, 0);
@@ -338,6 +348,7 @@ int main(int argc, char **argv) {
     CASE(buffers);
     CASE(socket_arguments);
     CASE(fairness);
+    CASE(order);
     CASE(arguments);
     CASE(timeouts);
     CASE(datagrams);

@@ -1,5 +1,6 @@
 // scheduling CASE: threads for a stall to hold, and loops that never end. For a simulated machine only.
 #define _GNU_SOURCE
+#include <fcntl.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdio.h>
@@ -61,6 +62,12 @@ static void reads_clock(void) {
     for (;;) clock_gettime(CLOCK_MONOTONIC, &(struct timespec){0});
 }
 
+// This call never stops at the simulator, and spends its time in the kernel.
+static void reads_zeros(void) {
+    static char bytes[16 << 20];
+    for (int zeros = open("/dev/zero", O_RDONLY); pread(zeros, bytes, sizeof bytes, 0) > 0;) {}
+}
+
 static void faults(void) {
     signal(SIGSEGV, ignore);
     *(volatile int *)(long)flag = 1;
@@ -80,6 +87,7 @@ int main(int argc, char **argv) {
     CASE(replaced);
     CASE(writes);
     CASE(reads_clock);
+    CASE(reads_zeros);
     CASE(faults);
     CASE(alarms);
     return 2;
