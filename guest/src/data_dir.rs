@@ -3,26 +3,35 @@
 //! Programs read and map the real files. The simulated disk gets each change first, and may fail it.
 //! The two are compared when the machine stops, so a missed call is an error and never a verdict.
 
+mod maps;
+mod store_watch;
+
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::ops::{ControlFlow, Range};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt as _, FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
+use afterimage_disk::__private::{cached_len, write_buffered};
 use afterimage_disk::disk::{Kind, OpenFile, Process, SimFs, is_injected};
-use afterimage_disk::fs::{File as _, FileExt as _};
+use afterimage_disk::fs::File as _;
 use afterimage_disk::recording::Rights;
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 
 use crate::interface::GuestError;
+pub use maps::{MappedFile, SMALL_MAPS_BYTES};
+pub use store_watch::MappedPage;
+use store_watch::StoreWatch;
 
-const PAGE: usize = 4096;
-/// Finding the stores into a map means comparing the whole file.
-const SMALL_MAPS_BYTES: u64 = 256 << 10;
+pub const PAGE: usize = 4096;
+/// The inode number of the root, as in ext4. The simulated disk counts from 0.
+const FIRST_INODE: u64 = 2;
 pub const WHOLE_FILE: Range<u64> = 0..u64::MAX;
 
 /// The pages of a file that are not all zeros, by offset.
@@ -35,6 +44,25 @@ pub struct FileAttributes {
     pub modified_ns: BTreeMap<u64, u64>,
 }
 
+/// An open file description of a file in the data directory.
+pub struct DataFile {
+    pub file: Rc<OpenFile>,
+    /// The real description never has `O_DIRECT`, because its file is in memory.
+    pub is_direct: Cell<bool>,
+    /// Requests in flight share one copy of the descriptor, so that the tracer does not run out.
+    pub copy: RefCell<Weak<File>>,
+}
+
+impl DataFile {
+    pub fn new(file: OpenFile, flags: i32) -> Rc<DataFile> {
+        Rc::new(DataFile {
+            file: Rc::new(file),
+            is_direct: Cell::new(flags & libc::O_DIRECT != 0),
+            copy: RefCell::default(),
+        })
+    }
+}
+
 pub struct DataDir {
     pub disk: SimFs,
     pub process: Process,
@@ -43,8 +71,9 @@ pub struct DataDir {
     root: PathBuf,
     /// The simulated disk's number for each real inode.
     pub ids: BTreeMap<u64, u64>,
-    /// The files that have had a writable shared map, by real inode.
-    pub mapped: BTreeMap<u64, (Rc<OpenFile>, File)>,
+    /// By real inode.
+    pub mapped: BTreeMap<u64, MappedFile>,
+    pub watch: StoreWatch,
 }
 
 impl DataDir {
@@ -64,7 +93,7 @@ impl DataDir {
             },
             &root,
         )?;
-        let mut ids = BTreeMap::new();
+        let mut ids = BTreeMap::from([(root.metadata()?.ino(), process.id(Path::new("."))?)]);
         for entry in entries {
             ids.insert(root.join(entry.path).symlink_metadata()?.ino(), entry.id);
         }
@@ -76,6 +105,7 @@ impl DataDir {
             root,
             ids,
             mapped: BTreeMap::new(),
+            watch: StoreWatch::default(),
         })
     }
 
@@ -92,78 +122,74 @@ impl DataDir {
         Ok(id)
     }
 
-    /// Writes what programs have stored into maps, of one file or of all, to the simulated disk.
-    pub fn write_back(&self, only: Option<u64>) -> io::Result<()> {
-        for (file, real) in self
-            .mapped
-            .values()
-            .filter(|it| only.is_none_or(|id| id == it.0.id()))
-        {
-            let len = real.metadata()?.len();
-            for (offset, page) in changes(&self.pages(file.id()), &real_pages(real)?) {
-                file.write_all_at(
-                    &page[..PAGE.min(len.saturating_sub(offset) as usize)],
-                    offset,
-                )?;
-            }
+    /// The simulated disk's number of the real file with this device and inode.
+    pub fn id(&self, device: u64, inode: u64) -> Option<u64> {
+        self.ids
+            .get(&inode)
+            .copied()
+            .filter(|_| device == self.device)
+    }
+
+    /// The inode number that programs see. The real files get new ones at each start.
+    pub fn shown_inode(&self, device: u64, inode: u64) -> u64 {
+        self.id(device, inode).map_or(inode, |id| FIRST_INODE + id)
+    }
+
+    /// Remembers the mode of a file that is about to lose a name, which a power cut may bring back.
+    pub fn keep_mode(&self, path: &Path, attributes: &mut FileAttributes) -> io::Result<()> {
+        if let Ok(id) = self.process.id(path) {
+            attributes
+                .modes
+                .insert(id, self.real(path).symlink_metadata()?.mode() & 0o777);
         }
         Ok(())
     }
 
-    /// Keeps the simulated disk up to date between syncs, while that is cheap. After a fault the
-    /// stores stay in the map, and the next write-back tries again.
-    pub fn write_back_small_maps(&self) -> io::Result<()> {
-        let sizes = self
-            .mapped
-            .values()
-            .map(|(_, real)| Ok(real.metadata()?.blocks() * 512));
-        if sizes.sum::<io::Result<u64>>()? > SMALL_MAPS_BYTES {
-            return Ok(());
+    /// Writes to the simulated disk, and then to the real file. The inner result is the disk's.
+    pub fn write(
+        &self,
+        file: &OpenFile,
+        real: &File,
+        bytes: &[u8],
+        offset: u64,
+        is_direct: bool,
+    ) -> io::Result<io::Result<usize>> {
+        let end = offset + bytes.len() as u64;
+        // Only a direct write can fail halfway, and Linux extends a file only after it has succeeded.
+        let may_tear = is_direct && cached_len(file).is_some_and(|len| end <= len);
+        let written = if may_tear {
+            file.write_at(bytes, offset)
+        } else {
+            write_buffered(file, bytes, offset)
+        };
+        match written {
+            Ok(count) => real.write_all_at(&bytes[..count], offset)?,
+            Err(_) if may_tear => self.refresh(file, &own_path(real), offset..end)?,
+            Err(_) => {}
         }
-        match self.write_back(None) {
-            Err(error) if is_injected(&error) || self.disk.crash_fired() => Ok(()),
-            result => result,
-        }
+        Ok(written)
     }
 
     /// Makes these bytes of the real file, and its length, what a fault has left on the simulated disk.
     pub fn refresh(&self, file: &OpenFile, real: &Path, bytes: Range<u64>) -> io::Result<()> {
         let real = open_whatever_the_mode(real)?;
+        let len = cached_len(file).ok_or_else(|| io::Error::other("the disk has closed a file"))?;
         if bytes.is_empty() {
-            return real.set_len(self.len(file)?);
+            return real.set_len(len);
         }
-        for (offset, page) in changes(&real_pages(&real)?, &self.pages(file.id())) {
+        let simulated = simulated_pages(&self.disk, file.id());
+        for (offset, page) in changes(&real_pages(&real)?, &simulated, &BTreeSet::new()) {
             let within = |at: u64| at.saturating_sub(offset).min(PAGE as u64) as usize;
             real.write_all_at(
                 &page[within(bytes.start)..within(bytes.end)],
                 offset.max(bytes.start),
             )?;
         }
-        real.set_len(self.len(file)?)
-    }
-
-    /// Asking the file is an operation that can meet a fault, so that is only for a file without a name.
-    fn len(&self, file: &OpenFile) -> io::Result<u64> {
-        let entry = self
-            .disk
-            .entries()
-            .into_iter()
-            .find(|it| it.id == file.id());
-        if let Some(Kind::File { len, .. }) = entry.map(|it| it.kind) {
-            return Ok(len);
-        }
-        loop {
-            match file.len() {
-                Err(error) if is_injected(&error) => {}
-                // No program will see the file again.
-                Err(_) if self.disk.crash_fired() => return Ok(0),
-                len => return len,
-            }
-        }
+        real.set_len(len)
     }
 
     /// Call this when no program runs any more.
-    pub fn close(&self, attributes: &mut FileAttributes) -> Result<(), GuestError> {
+    pub fn close(&mut self, attributes: &mut FileAttributes) -> Result<(), GuestError> {
         let mut real = BTreeMap::new();
         self.list(Path::new(""), &mut real)?;
         for metadata in real.values() {
@@ -180,14 +206,20 @@ impl DataDir {
             Err(error) if is_injected(&error) => true,
             result => result.map(|()| false)?,
         };
+        let has_stores = |inode| {
+            self.mapped
+                .get(&inode)
+                .is_some_and(|mapped| mapped.was_writable)
+        };
         for entry in self.disk.entries() {
             let path = self.root.join(&entry.path);
             let is_same = match (real.remove(Path::new(&entry.path)), entry.kind) {
-                (Some(real), _) if has_lost_stores && self.mapped.contains_key(&real.ino()) => true,
+                (Some(real), _) if has_lost_stores && has_stores(real.ino()) => true,
                 (Some(real), Kind::Dir) => real.is_dir(),
                 (Some(real), Kind::Socket) => real.file_type().is_socket(),
                 (Some(real), Kind::File { len, .. }) if real.is_file() && real.len() == len => {
-                    real_pages(&open_whatever_the_mode(&path)?)? == self.pages(entry.id)
+                    real_pages(&open_whatever_the_mode(&path)?)?
+                        == simulated_pages(&self.disk, entry.id)
                 }
                 (Some(_), Kind::Symlink { target }) => fs::read_link(path)? == Path::new(&target),
                 _ => false,
@@ -216,22 +248,26 @@ impl DataDir {
         }
         Ok(())
     }
+}
 
-    fn pages(&self, file: u64) -> Pages {
-        const SECTOR: usize = 512;
-        let mut pages = Pages::new();
-        let ControlFlow::<Infallible>::Continue(()) =
-            self.disk.extents(file, SECTOR, |offset, bytes| {
-                let within = offset as usize % PAGE;
-                let page = pages
-                    .entry(offset - within as u64)
-                    .or_insert_with(|| vec![0; PAGE]);
-                page[within..][..bytes.len()].copy_from_slice(bytes);
-                ControlFlow::Continue(())
-            });
-        pages.retain(|_, page| **page != [0; PAGE]);
-        pages
-    }
+fn simulated_pages(disk: &SimFs, file: u64) -> Pages {
+    const SECTOR: usize = 512;
+    let mut pages = Pages::new();
+    let ControlFlow::<Infallible>::Continue(()) = disk.extents(file, SECTOR, |offset, bytes| {
+        let within = offset as usize % PAGE;
+        let page = pages
+            .entry(offset - within as u64)
+            .or_insert_with(|| vec![0; PAGE]);
+        page[within..][..bytes.len()].copy_from_slice(bytes);
+        ControlFlow::Continue(())
+    });
+    pages.retain(|_, page| **page != [0; PAGE]);
+    pages
+}
+
+/// The path of a descriptor of the tracer.
+pub fn own_path(file: &impl AsRawFd) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 /// A program may write through a descriptor of a file that is read-only by now.
@@ -261,10 +297,12 @@ fn real_pages(file: &File) -> io::Result<Pages> {
     }
 }
 
-/// The writes that turn `old` into `new`.
-fn changes<'a>(old: &Pages, new: &'a Pages) -> Vec<(u64, &'a [u8])> {
-    let offsets = BTreeSet::from_iter(old.keys().chain(new.keys()).copied());
-    let changed = offsets.into_iter().filter(|at| old.get(at) != new.get(at));
+/// The writes that turn `old` into `new`, and those of the `dirty` pages.
+fn changes<'a>(old: &Pages, new: &'a Pages, dirty: &BTreeSet<u64>) -> Vec<(u64, &'a [u8])> {
+    let offsets = BTreeSet::from_iter(old.keys().chain(new.keys()).chain(dirty).copied());
+    let changed = offsets
+        .into_iter()
+        .filter(|at| dirty.contains(at) || old.get(at) != new.get(at));
     changed
         .map(|at| (at, new.get(&at).map_or(&[0; PAGE][..], Vec::as_slice)))
         .collect()

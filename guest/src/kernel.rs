@@ -12,9 +12,7 @@ use std::collections::BTreeMap;
 use std::process::ExitStatus;
 use std::rc::Rc;
 
-use afterimage_disk::disk::OpenFile;
-
-use crate::data_dir::DataDir;
+use crate::data_dir::{DataDir, DataFile};
 use crate::interface::GuestError;
 use crate::machine::Hardware;
 use crate::objects::{Progress, Table};
@@ -114,7 +112,7 @@ struct Process {
     /// The real kernel has an unused placeholder under each of these numbers.
     objects: Table,
     /// The open files of the data directory.
-    files: BTreeMap<i32, Rc<OpenFile>>,
+    files: BTreeMap<i32, Rc<DataFile>>,
     auxv: Vec<[u64; 2]>,
     has_shared_maps: bool,
     /// The `sigaction` of `SIGSEGV`: the handler, the flags, the restorer and the mask.
@@ -138,6 +136,8 @@ pub struct System {
     /// The host's devices in the order in which programs saw them. Their real numbers vary.
     devices: Vec<u64>,
     data: DataDir,
+    /// Decides the order of the entries of directories.
+    listing_salt: u64,
     clock: SharedClock,
     sandbox: Sandbox,
 }
@@ -224,7 +224,7 @@ impl Kernel<'_> {
             let events = self.hardware.objects.take_events();
             if !events.is_empty() {
                 self.hardware.events.extend(events);
-                self.system.data.write_back_small_maps()?;
+                self.write_back_small_maps()?;
                 break;
             }
         }

@@ -189,6 +189,21 @@ impl Tracee {
         unsafe { libc::syscall(libc::SYS_tkill, self.0, signal) };
     }
 
+    pub fn soft_limit(self, resource: c_int) -> io::Result<u64> {
+        let mut limits = [0_u64; 2];
+        // SAFETY: there is no new limit to read, and the kernel writes the two words of an `rlimit`.
+        checked(unsafe {
+            libc::syscall(
+                libc::SYS_prlimit64,
+                self.0,
+                resource,
+                0_u64,
+                &raw mut limits,
+            )
+        })?;
+        Ok(limits[0])
+    }
+
     /// Waits for the end of a thread that is dying. A process's first thread must come last.
     pub fn reap(self) {
         loop {

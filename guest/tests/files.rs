@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use afterimage_disk::disk::{
-    CrashPoint, CrashTrigger, FailTrigger, Fates, FaultKind, Profile, SimFs,
+    CrashPoint, CrashTrigger, Damage, DamageKind, FailTrigger, Fates, FaultKind, Profile, SimFs,
 };
 use afterimage_guest::__private::GuestError;
 use afterimage_prerequisites::require;
@@ -139,12 +139,28 @@ fn nothing_runs_after_an_armed_power_cut_and_modes_survive_it() {
     );
 }
 
+/// Changes `file` on the simulated disk alone, and stops the machine.
+fn stop_with_difference(node: &mut Node) -> GuestError {
+    let damage = Damage {
+        kind: DamageKind::Rot,
+        file: "file".into(),
+        sector: None,
+        bit: None,
+    };
+    node.disk.damage(&damage, 0).unwrap();
+    node.disk.evict();
+    node.machine.kill(node.now_us).unwrap_err()
+}
+
 #[test]
-fn a_change_that_the_disk_has_missed_is_an_error() {
-    let unseen = program(&require!(compiled("files")), &["/data", "unseen_store"]);
+fn a_difference_between_the_disk_and_the_directory_is_an_error() {
+    require!(machines());
+    let mut node = Node::new(1, 1);
+    node.run(&shell("echo old >/data/file; sync; read never"))
+        .unwrap();
     assert!(matches!(
-        Node::new(1, 1).run(&unseen),
-        Err(GuestError::Diverged(_))
+        stop_with_difference(&mut node),
+        GuestError::Diverged(_)
     ));
 }
 
@@ -213,6 +229,7 @@ fn a_failed_write_back_excuses_only_the_mapped_files() {
     let stores = program(&require!(compiled("files")), &["/data", "hole_store"]);
     let mut node = Node::new(1, 1);
     node.disk.limit_space(Some(16 << 10));
-    let error = node.run(&stores).unwrap_err().to_string();
+    node.run(&stores).unwrap();
+    let error = stop_with_difference(&mut node).to_string();
     assert!(error.contains("\"file\" was changed"), "{error}");
 }

@@ -4,11 +4,13 @@
 
 mod clocks;
 mod descriptors;
+mod file_calls;
 mod files;
 mod isolation;
 mod passing;
 mod processes;
 mod scheduling;
+mod stores;
 mod support;
 mod tcp;
 mod threads;

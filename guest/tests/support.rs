@@ -52,6 +52,38 @@ pub fn compiled(name: &'static str) -> Result<PathBuf, String> {
         .clone())
 }
 
+/// Fails unless the real files of the tests are on ext4, which a machine's disk claims to be.
+pub fn ext4() -> Result<(), &'static str> {
+    let filesystem = rustix::fs::statfs(env!("CARGO_TARGET_TMPDIR"))
+        .unwrap()
+        .f_type;
+    (filesystem == libc::EXT4_SUPER_MAGIC)
+        .then_some(())
+        .ok_or("a target directory on ext4")
+}
+
+/// Runs `BINARY DIRECTORY CASE` for real and in a machine, and compares what they print.
+pub fn assert_as_on_linux(binary: &Path, case: &str) {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let real = Command::new(binary)
+        .arg(dir.path())
+        .arg(case)
+        .output()
+        .unwrap();
+    assert!(real.status.success(), "{real:?}");
+    let real = String::from_utf8(real.stdout).unwrap();
+    let simulated = Node::new(1, 1).output(&program(binary, &["/data", case]));
+    let differences = real
+        .lines()
+        .zip(&simulated)
+        .filter(|(real, simulated)| real != simulated);
+    let differences =
+        differences.map(|(real, simulated)| format!("Linux: {real}\nhere:  {simulated}\n"));
+    let differences = String::from_iter(differences);
+    assert!(differences.is_empty(), "{differences}");
+    assert_eq!(real.lines().count(), simulated.len());
+}
+
 pub fn program(executable: &Path, args: &[&str]) -> Program {
     let name = executable.to_str().unwrap();
     Program {

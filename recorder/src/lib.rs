@@ -93,7 +93,7 @@ pub mod __private {
     pub use crate::sys::checked;
     pub use crate::test::runner::{Runner, Stage};
     pub use crate::tracee::ptrace::{RECORDING, seize};
-    pub use crate::tracee::{Call, Caller, in_modern_form};
+    pub use crate::tracee::{Call, Caller, Map, in_modern_form};
 }
 
 /// Takes a lock even after a panic in another thread: a mount must still answer, and be removed.

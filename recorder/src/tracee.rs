@@ -9,7 +9,7 @@ pub mod ptrace;
 
 use libc::c_long;
 
-pub use caller::{Caller, parse_map};
+pub use caller::{Caller, Map, parse_map};
 use filter::SYS_SETXATTRAT;
 
 pub const HERE: u64 = libc::AT_FDCWD as u64;

@@ -55,6 +55,7 @@ mod op;
 mod open_file;
 mod operate;
 mod ops;
+pub(crate) mod page_cache;
 mod paging;
 mod pending;
 mod process;

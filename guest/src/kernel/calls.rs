@@ -2,16 +2,25 @@
 //! or refused: none reaches the real kernel by default.
 #![allow(non_upper_case_globals)] // The names of the calls.
 
+mod copies;
 mod descriptors;
+mod disk;
 mod files;
 mod futex;
+mod listing;
+mod maps;
 mod messages;
 mod metadata;
 mod names;
+mod open;
+mod paths;
 mod processes;
 mod signals;
+mod sizes;
+mod syncs;
 mod system;
 mod time;
+mod transfers;
 
 use std::io;
 
@@ -19,13 +28,15 @@ use afterimage_recorder::__private::{Call, Only, filter_except, in_modern_form};
 use libc::*;
 use rustix::io::Errno;
 
-use self::Treatment::{Absent, PassedOn, Refused, Returns, Simulated};
+use self::Treatment::{Absent, PassedOn, Refused, Returns, Simulated, SimulatedIf};
 use super::{Kernel, NEVER, State, Wait};
 use crate::interface::{Event, GuestError};
 use crate::memory::Memory;
 use crate::tracee::{call_of, with_call};
-pub(super) use files::SyncedWrite;
 pub(super) use futex::FutexKey;
+pub(super) use syncs::SyncedWrite;
+
+type Handler = fn(&mut Kernel, Call) -> Handled;
 
 /// What becomes of a system call.
 #[derive(Clone, Copy)]
@@ -34,7 +45,13 @@ enum Treatment {
     /// changes nothing outside the machine, and gives the same result in each run.
     PassedOn,
     /// The handler answers the call, delays it, or lets the real kernel carry it out.
-    Simulated(fn(&mut Kernel, Call) -> Handled),
+    Simulated(Handler),
+    /// The call is simulated if the argument with this index has the flag, and otherwise passed on.
+    SimulatedIf {
+        argument: usize,
+        flag: c_int,
+        handler: Handler,
+    },
     /// The call returns this value, and has no effect.
     Returns(i64),
     /// The call fails as in a kernel without the feature. Programs probe for the feature and do
@@ -49,14 +66,22 @@ macro_rules! by {
     ($handler:ident) => {
         Simulated(|kernel, call| kernel.$handler(call))
     };
+    ($handler:ident if argument $argument:literal has $flag:expr) => {
+        SimulatedIf {
+            argument: $argument,
+            flag: $flag,
+            handler: |kernel, call| kernel.$handler(call),
+        }
+    };
 }
 
 /// Any other call is refused with `ENOSYS`. An old call such as `open` is looked up in its modern form.
 #[rustfmt::skip]
 const TABLE: &[(&[c_long], Treatment)] = &[
     // Memory.
-    (&[SYS_munmap, SYS_mprotect, SYS_mremap, SYS_madvise, SYS_brk, SYS_memfd_create, SYS_shmdt], PassedOn),
-    (&[SYS_mmap], by!(map_shared)),
+    (&[SYS_munmap, SYS_mremap, SYS_madvise, SYS_brk, SYS_memfd_create, SYS_shmdt], PassedOn),
+    (&[SYS_mmap], by!(map_shared if argument 3 has MAP_SHARED)),
+    (&[SYS_mprotect], by!(make_writable if argument 2 has PROT_WRITE)),
     (&[SYS_msync], by!(sync_memory)),
     (&[SYS_shmget, SYS_shmat], by!(attach_segment)),
     (&[SYS_shmctl], by!(control_segment)),
@@ -69,26 +94,31 @@ const TABLE: &[(&[c_long], Treatment)] = &[
     (&[SYS_dup, SYS_dup2, SYS_dup3], by!(duplicate)),
     (&[SYS_fcntl], by!(control_descriptor)),
     (&[SYS_ioctl], by!(control_device)),
-    (&[SYS_read, SYS_readv, SYS_preadv2, SYS_lseek], by!(read_or_seek)),
-    (&[SYS_pread64, SYS_preadv], PassedOn),
+    (&[SYS_read, SYS_readv, SYS_pread64, SYS_preadv, SYS_preadv2], by!(read)),
+    (&[SYS_lseek], by!(seek)),
     (&[SYS_write, SYS_writev, SYS_pwrite64, SYS_pwritev, SYS_pwritev2], by!(write)),
     (&[SYS_sendfile], by!(send_file)),
     // Go copies by itself only after this error.
     (&[SYS_splice], Refused(Errno::INVAL)),
-    (&[SYS_copy_file_range], Absent(Errno::NOSYS)),
+    (&[SYS_copy_file_range], by!(copy_range)),
 
     // Open files.
-    (&[SYS_ftruncate, SYS_fallocate], by!(resize)),
+    (&[SYS_ftruncate], by!(truncate_descriptor)),
+    (&[SYS_fallocate], by!(allocate)),
     (&[SYS_fsync, SYS_fdatasync], by!(sync_descriptor)),
     (&[SYS_sync, SYS_syncfs], by!(sync_filesystem)),
-    (&[SYS_sync_file_range, SYS_fadvise64, SYS_readahead], Returns(0)),
+    (&[SYS_sync_file_range], by!(start_write_back)),
+    (&[SYS_fadvise64], by!(advise)),
+    (&[SYS_readahead], by!(read_ahead)),
     (&[SYS_flock], by!(lock_file)),
-    (&[SYS_getdents, SYS_getdents64], PassedOn),
+    (&[SYS_getdents, SYS_getdents64], by!(list_dir)),
 
     // Paths.
     (&[SYS_openat], by!(open)),
-    (&[SYS_mkdirat, SYS_unlinkat, SYS_symlinkat], by!(change_one_name)),
-    (&[SYS_renameat2, SYS_linkat], by!(change_two_names)),
+    (&[SYS_openat2], by!(open_strictly)),
+    (&[SYS_mkdirat, SYS_mknodat, SYS_unlinkat, SYS_symlinkat], by!(change_one_name)),
+    (&[SYS_renameat2], by!(rename)),
+    (&[SYS_linkat], by!(link)),
     (&[SYS_truncate], by!(truncate)),
     (&[SYS_access, SYS_readlink, SYS_chdir, SYS_execve], by!(use_path)),
     (&[SYS_faccessat, SYS_faccessat2, SYS_readlinkat, SYS_execveat], by!(use_path_at)),
@@ -97,10 +127,10 @@ const TABLE: &[(&[c_long], Treatment)] = &[
     // The status of files.
     (&[SYS_stat, SYS_lstat, SYS_fstat, SYS_newfstatat, SYS_statx], by!(stat)),
     (&[SYS_statfs, SYS_fstatfs], by!(stat_filesystem)),
-    (&[SYS_utimensat], by!(set_times)),
+    (&[SYS_utimensat, SYS_futimesat], by!(set_times)),
     (&[SYS_fchmod, SYS_fchown, SYS_fchmodat, SYS_fchownat], by!(set_rights)),
-    (&[SYS_getxattr, SYS_lgetxattr, SYS_fgetxattr], Absent(Errno::NODATA)),
-    (&[SYS_listxattr, SYS_llistxattr, SYS_flistxattr], Returns(0)),
+    (&[SYS_getxattr, SYS_lgetxattr, SYS_fgetxattr], by!(get_attributes)),
+    (&[SYS_listxattr, SYS_llistxattr, SYS_flistxattr], by!(get_attributes)),
     (&[SYS_SETXATTRAT, SYS_fsetxattr], by!(set_attribute)),
 
     // Pipes, counters, timers, polling and sockets.
@@ -183,23 +213,15 @@ static TREATMENTS: [Option<Treatment>; 512] = {
 
 /// The seccomp filter, which stops a thread at each call that is not passed on.
 pub(super) fn filter() -> Vec<sock_filter> {
-    let passed_on = TABLE
-        .iter()
-        .filter(|(_, treatment)| matches!(treatment, PassedOn))
-        .flat_map(|(numbers, _)| numbers.iter().map(|number| (*number, Only::Always)));
-    // A private map changes no file, and allocators make many.
-    filter_except(passed_on.chain([(SYS_mmap, Only::NoneOf(3, MAP_SHARED))]))
-}
-
-/// Whether the timers of sockets fire before this call, unless its handler fires them.
-#[rustfmt::skip]
-fn fires_timers(number: c_long) -> bool {
-    ![
-        SYS_futex, SYS_nanosleep, SYS_clock_nanosleep, SYS_sched_yield, SYS_clock_gettime, SYS_gettimeofday,
-        SYS_time, SYS_clock_getres, SYS_alarm, SYS_getitimer, SYS_setitimer, SYS_read, SYS_readv, SYS_sendfile,
-        SYS_close, SYS_close_range, SYS_dup, SYS_dup2, SYS_dup3, SYS_fcntl, SYS_ioctl, SYS_bind, SYS_connect,
-    ]
-    .contains(&number)
+    let passed_on = TABLE.iter().filter_map(|(numbers, treatment)| {
+        let only = match *treatment {
+            PassedOn => Only::Always,
+            SimulatedIf { argument, flag, .. } => Only::NoneOf(argument, flag),
+            _ => return None,
+        };
+        Some(numbers.iter().map(move |number| (*number, only)))
+    });
+    filter_except(passed_on.flatten())
 }
 
 pub(super) fn name_of(number: i64) -> String {
@@ -235,6 +257,10 @@ type Handled<T = State> = Result<T, CallError>;
 
 const SUCCESS: Handled = Ok(State::Returns(0));
 
+fn require(condition: bool, otherwise: Errno) -> Result<(), Errno> {
+    condition.then_some(()).ok_or(otherwise)
+}
+
 impl Kernel<'_> {
     /// Looks at the call of the current thread.
     pub(super) fn dispatch(&mut self) -> Result<(), GuestError> {
@@ -262,13 +288,11 @@ impl Kernel<'_> {
         if let Some(write) = self.thread().synced_write.take() {
             return self.finish_write(write);
         }
-        if fires_timers(call.number) {
-            self.hardware.objects.advance(self.hardware.now_ns);
-        }
+        self.hardware.objects.advance(self.hardware.now_ns);
         let listed = TREATMENTS.get(call.number as usize).copied().flatten();
         match listed.unwrap_or(Refused(Errno::NOSYS)) {
             PassedOn => Ok(State::Continues),
-            Simulated(handler) => handler(self, call),
+            Simulated(handler) | SimulatedIf { handler, .. } => handler(self, call),
             Returns(result) => Ok(State::Returns(result)),
             Absent(errno) => Err(errno.into()),
             Refused(errno) => self.refuse(&name_of(call.number), errno),
@@ -281,10 +305,14 @@ impl Kernel<'_> {
     }
 
     fn refuse<T>(&mut self, what: &str, errno: Errno) -> Handled<T> {
+        self.report_refusal(what);
+        Err(errno.into())
+    }
+
+    fn report_refusal(&mut self, what: &str) {
         if self.hardware.refused.insert(what.to_owned()) {
             self.hardware.events.push(Event::Refused(what.to_owned()));
         }
-        Err(errno.into())
     }
 
     fn memory(&self) -> Memory {

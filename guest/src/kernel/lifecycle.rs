@@ -50,6 +50,7 @@ impl System {
                 sandbox.on_host(&sandbox.data_dir),
                 &hardware.attributes,
             )?,
+            listing_salt: hardware.rng.next_u64(),
             clock: SharedClock::new(&clock)?,
             sandbox,
         };
@@ -130,6 +131,7 @@ impl System {
     }
 
     fn remove_process(&mut self, id: Tracee, hardware: &mut Hardware) -> Process {
+        self.data.forget_process(id);
         self.kill_threads(id);
         let process = self.processes.remove(&id).unwrap_or_default();
         for object in process.objects.values() {
@@ -214,6 +216,7 @@ impl Kernel<'_> {
             self.hardware.objects.retain(*object);
         }
         self.system.processes.insert(child, process);
+        self.watch_unsaved_pages(None)?;
         Ok(child)
     }
 

@@ -6,10 +6,9 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
-use afterimage_disk::disk::OpenFile;
-
 use super::socket::Link;
 use super::{ObjectId, Objects};
+use crate::data_dir::DataFile;
 
 #[derive(Clone)]
 pub enum Passed {
@@ -22,7 +21,7 @@ pub struct PassedFile {
     /// The tracer's descriptor of the sender's open file, whose position and locks it shares.
     pub real: OwnedFd,
     /// For a file of the data directory.
-    pub on_disk: Option<Rc<OpenFile>>,
+    pub on_disk: Option<Rc<DataFile>>,
 }
 
 /// Positions count from the first unread byte of a stream, or from the first unread message.

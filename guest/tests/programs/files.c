@@ -75,6 +75,12 @@ static int renew(int file) {
     return file;
 }
 
+static void renew_directly(int file) {
+    static char sector[512] __attribute__((aligned(512))) = "new";
+    assert(fcntl(file, F_SETFL, O_DIRECT) == 0 && pwrite(file, sector, 512, 0) == 512);
+    assert(ftruncate(file, 3) == 0);
+}
+
 static void *store(int file) {
     return memcpy(mmap(0, 3, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0), "new", 3);
 }
@@ -87,7 +93,7 @@ static void syncs(void) {
     pwritev2(old("kept-flag", 0), &(struct iovec){"new", 3}, 1, 0, RWF_DSYNC);
     msync(store(old("kept-msync", 0)), 3, MS_SYNC);
     renew(old("lost-write", 0));
-    renew(old("lost-direct", O_DIRECT));
+    renew_directly(old("lost-direct", 0));
     sync_file_range(renew(old("lost-range", 0)), 0, 0, 7);
     msync(store(old("lost-map", 0)), 3, MS_ASYNC);
     syncfs(open("/tmp", O_RDONLY));
@@ -121,17 +127,12 @@ static void store_and_rename(void) {
     rename("file", "other");
 }
 
-static void unseen_store(void) {
-    char *map = mmap(0, 3, PROT_READ, MAP_SHARED, old("file", 0), 0);
-    mprotect(map, 3, PROT_READ | PROT_WRITE);
-    *map = 'x';
-}
-
 static void hole_store(void) {
-    unseen_store();
+    old("file", 0);
     int file = open("sparse", O_RDWR | O_CREAT, 0600);
     assert(ftruncate(file, 1 << 20) == 0);
     memset(mmap(0, 1 << 20, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0), 1, 1 << 20);
+    pause();
 }
 
 int main(int argc, char **argv) {
@@ -144,6 +145,5 @@ int main(int argc, char **argv) {
     CASE(during_synced_write);
     CASE(store_and_rename);
     CASE(hole_store);
-    CASE(unseen_store);
     return 2;
 }

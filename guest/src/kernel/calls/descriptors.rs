@@ -1,8 +1,5 @@
 //! Keeps the tables of descriptors in step with the real kernel, which hands out the numbers.
 
-use std::fs;
-use std::os::unix::fs::FileExt;
-
 use afterimage_recorder::__private::Call;
 use libc::*;
 use rustix::io::Errno;
@@ -12,8 +9,6 @@ use crate::kernel::{Kernel, State, Wait};
 use crate::memory::Memory;
 use crate::objects::{Context, ObjectId, Reply};
 use crate::tracee::Tracee;
-
-const SENDFILE_BYTES_MAX: u64 = 256 << 10;
 
 fn is_open(tracee: Tracee, descriptor: c_int) -> bool {
     descriptor >= 0 && tracee.caller().descriptor(descriptor as u64).is_symlink()
@@ -60,12 +55,17 @@ impl Kernel<'_> {
             .unwrap_or_else(|| self.file_ioctl(call))
     }
 
-    pub(super) fn read_or_seek(&mut self, call: Call) -> Handled {
+    pub(super) fn read(&mut self, call: Call) -> Handled {
         if matches!(call.number, SYS_read | SYS_readv)
             && let Some(state) = self.read_signals(call)?
         {
             return Ok(state);
         }
+        self.object_call(call)
+            .unwrap_or_else(|| self.read_file(call))
+    }
+
+    pub(super) fn seek(&mut self, call: Call) -> Handled {
         self.object_call(call).unwrap_or(Ok(State::Continues))
     }
 
@@ -123,43 +123,7 @@ impl Kernel<'_> {
         }
     }
 
-    /// Reads a piece of the file, and writes it from the tracer's own memory.
-    pub(super) fn send_file(&mut self, call: Call) -> Handled {
-        let [to, from, offset_at, len, ..] = call.args;
-        if self.object(to).is_none()
-            || self.object(from).is_some()
-            || !self.metadata(from)?.is_file()
-        {
-            return self.refuse(
-                "sendfile other than from a file to a socket or a pipe",
-                Errno::INVAL,
-            );
-        }
-        let offset = match offset_at {
-            0 => self.opened(from)?.1,
-            _ => self.memory().get(offset_at)?,
-        };
-        let mut bytes = vec![0; len.min(SENDFILE_BYTES_MAX) as usize];
-        let len = fs::File::open(self.real_file(from))?.read_at(&mut bytes, offset)?;
-        let (number, args) = (SYS_write, [to, bytes.as_ptr() as u64, len as u64, 0, 0, 0]);
-        let own = Memory(std::process::id().cast_signed());
-        let state = self
-            .ask_objects(Call { number, args }, own, None)
-            .expect("it is simulated")?;
-        let sent = match (state, self.thread().progress.transferred) {
-            (State::Returns(sent), _) => sent.cast_unsigned(),
-            (_, 0) => return Ok(state),
-            (_, sent) => sent,
-        };
-        self.thread().due_ns = 0;
-        self.memory().put_optional(offset_at, offset + sent)?;
-        if offset_at == 0 {
-            self.real(SYS_lseek, [from, sent, SEEK_CUR as u64, 0, 0, 0])?;
-        }
-        Ok(State::Returns(sent.cast_signed()))
-    }
-
-    fn ask_objects(
+    pub(super) fn ask_objects(
         &mut self,
         call: Call,
         memory: Memory,

@@ -1,0 +1,76 @@
+//! Finds what programs have stored into shared maps, and writes it to the simulated disk.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::rc::Rc;
+
+use afterimage_disk::disk::{OpenFile, is_injected};
+use afterimage_disk::fs::FileExt as _;
+
+use super::{DataDir, PAGE, changes, real_pages};
+use crate::tracee::Tracee;
+
+/// Finding the stores into a map means comparing the whole file.
+pub const SMALL_MAPS_BYTES: u64 = 256 << 10;
+
+/// A file that has had a shared map through a writable descriptor.
+pub struct MappedFile {
+    pub file: Rc<OpenFile>,
+    pub real: File,
+    /// Whether one of its maps has been writable. Until then there are no stores to find.
+    pub was_writable: bool,
+    /// The offsets of pages that are dirty even if their bytes have not changed.
+    pub dirty_pages: BTreeSet<u64>,
+}
+
+impl DataDir {
+    /// Writes the stores into the maps of one file, or of all, to the simulated disk.
+    pub fn write_back(&mut self, only: Option<u64>) -> io::Result<()> {
+        self.collect_watched_stores();
+        let is_chosen = |mapped: &MappedFile| only.is_none_or(|id| id == mapped.file.id());
+        for mapped in self.mapped.values_mut() {
+            if !mapped.was_writable || !is_chosen(mapped) {
+                continue;
+            }
+            let len = mapped.real.metadata()?.len();
+            let old = super::simulated_pages(&self.disk, mapped.file.id());
+            let new = real_pages(&mapped.real)?;
+            for (offset, page) in changes(&old, &new, &mapped.dirty_pages) {
+                let page_len = PAGE.min(len.saturating_sub(offset) as usize);
+                mapped.file.write_all_at(&page[..page_len], offset)?;
+                mapped.dirty_pages.remove(&offset);
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps the simulated disk up to date between syncs. Returns false if the maps are too large for
+    /// that. After a fault the stores stay in the map, and the next write-back tries again.
+    pub fn write_back_small_maps(&mut self) -> io::Result<bool> {
+        let writable = self.mapped.values().filter(|mapped| mapped.was_writable);
+        let sizes = writable.map(|mapped| Ok(mapped.real.metadata()?.blocks() * 512));
+        if sizes.sum::<io::Result<u64>>()? > SMALL_MAPS_BYTES {
+            return Ok(false);
+        }
+        match self.write_back(None) {
+            Err(error) if is_injected(&error) || self.disk.crash_fired() => Ok(true),
+            result => result.map(|()| true),
+        }
+    }
+
+    /// Call this while the process still has its memory.
+    pub fn forget_process(&mut self, process: Tracee) {
+        self.collect_watched_stores();
+        self.watch.forget(process);
+    }
+
+    pub fn collect_watched_stores(&mut self) {
+        for page in self.watch.take_stored() {
+            if let Some(mapped) = self.mapped.get_mut(&page.inode) {
+                mapped.dirty_pages.insert(page.offset);
+            }
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! What is durable after stores into maps, and after calls that have failed.
+
+use std::path::Path;
+
+use afterimage_disk::disk::{FailTrigger, FaultKind, Profile, SimFs};
+use afterimage_disk::fs::FileExt;
+use afterimage_prerequisites::require;
+
+use crate::support::{Node, compiled, program};
+
+/// Its disk has a durable `file` that holds `old`. The first operations of this kind fail.
+fn node_with_faults(operation: &str, faults: &[FaultKind]) -> Node {
+    let mut node = Node::new(1, 1);
+    node.disk = SimFs::with_profile(1, Profile::EXT4_ORDERED);
+    let file = node.disk.process().create_file(Path::new("file")).unwrap();
+    file.write_all_at(b"old", 0).unwrap();
+    node.disk.sync_all();
+    for (nth, &fault) in (1..).zip(faults) {
+        let pattern = operation.parse().unwrap();
+        node.disk.arm_fail(FailTrigger {
+            pattern,
+            nth,
+            fault,
+        });
+    }
+    node
+}
+
+fn healthy_node() -> Node {
+    node_with_faults("*", &[])
+}
+
+fn node_whose_sync_fails() -> Node {
+    node_with_faults("sync", &[FaultKind::Eio])
+}
+
+/// Runs the cases one after the other, each as a new start of the machine.
+fn durable_after(mut node: Node, binary: &Path, cases: &[&str]) -> String {
+    for case in cases {
+        node.output(&program(binary, &[case]));
+    }
+    assert_eq!(node.disk.disarm_fails(), 0, "a fault has not fired");
+    String::from_utf8(node.disk.durable_files().remove("file").unwrap()).unwrap()
+}
+
+/// Fails where the real kernel can't show a store that changes no byte.
+fn watched_stores() -> Result<(), &'static str> {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    let version = release
+        .split(['.', '-'])
+        .map_while(|number| number.parse::<u32>().ok());
+    let has_userfaultfd = Path::new("/proc/sys/vm/unprivileged_userfaultfd").exists();
+    (version.ge([6, 7]) && has_userfaultfd)
+        .then_some(())
+        .ok_or("`userfaultfd` of Linux 6.7")
+}
+
+#[test]
+fn a_map_is_synced_as_on_linux() {
+    let binary = require!(compiled("stores"));
+    for (case, durable) in [
+        ("rejected_syncs", "old"),
+        ("made_writable", "new"),
+        ("read_only_map", "new"),
+        ("read_only_descriptor", "old"),
+    ] {
+        assert_eq!(
+            durable_after(healthy_node(), &binary, &[case]),
+            durable,
+            "{case}"
+        );
+    }
+}
+
+#[test]
+fn a_failed_write_has_no_effect() {
+    let node = node_with_faults("write", &[FaultKind::Eio, FaultKind::EioDone].repeat(4));
+    assert_eq!(
+        durable_after(node, &require!(compiled("stores")), &["append_again"]),
+        "oldnew"
+    );
+}
+
+#[test]
+fn a_write_whose_sync_fails_leaves_the_position() {
+    let binary = require!(compiled("stores"));
+    assert_eq!(
+        durable_after(node_whose_sync_fails(), &binary, &["synced_write_again"]),
+        "new"
+    );
+}
+
+#[test]
+fn the_same_store_saves_a_page_after_a_failed_sync() {
+    let binary = require!(compiled("stores"));
+    for cases in [
+        &["store_again"][..],
+        &["store_again_in_child"],
+        &["only_fail_sync", "store_and_sync"],
+    ] {
+        assert_eq!(
+            durable_after(node_whose_sync_fails(), &binary, cases),
+            "new",
+            "{cases:?}"
+        );
+    }
+}
+
+#[test]
+fn another_sync_alone_does_not_save_that_page() {
+    let binary = require!(compiled("stores"));
+    require!(watched_stores());
+    for cases in [
+        &["only_sync_again"][..],
+        &["only_fail_sync", "read_and_sync"],
+    ] {
+        assert_eq!(
+            durable_after(node_whose_sync_fails(), &binary, cases),
+            "old",
+            "{cases:?}"
+        );
+    }
+}
+
+#[test]
+fn the_user_is_told_if_writable_maps_are_too_large_to_follow() {
+    let binary = require!(compiled("stores"));
+    for (case, is_told) in [("large_writable_map", true), ("large_read_only_map", false)] {
+        let mut node = healthy_node();
+        node.output(&program(&binary, &[case]));
+        assert_eq!(
+            node.refused.concat().contains("256 KiB of mapped data"),
+            is_told,
+            "{case}"
+        );
+    }
+}
+
+#[test]
+fn a_deleted_file_that_was_mapped_frees_its_space() {
+    let mut node = healthy_node();
+    node.disk.limit_space(Some(1 << 20));
+    node.output(&program(&require!(compiled("stores")), &["delete_mapped"]));
+}
