@@ -19,7 +19,7 @@ use crate::objects::{Progress, Table};
 use crate::sandbox::Sandbox;
 use crate::tracee::{Registers, Tracee};
 use crate::vdso::SharedClock;
-use calls::{FutexKey, SyncedWrite};
+use calls::{Aio, FutexKey, SyncedWrite};
 use stalls::Stall;
 use turns::Turn;
 pub use turns::Turns;
@@ -136,6 +136,7 @@ pub struct System {
     /// The host's devices in the order in which programs saw them. Their real numbers vary.
     devices: Vec<u64>,
     data: DataDir,
+    aio: Aio,
     /// Decides the order of the entries of directories.
     listing_salt: u64,
     clock: SharedClock,
@@ -204,6 +205,7 @@ impl System {
             .filter_map(|it| Some(it.alarm_ns?.0));
         threads
             .chain(alarms)
+            .chain(self.aio.next_due_ns())
             .min()
             .filter(|due_ns| *due_ns != NEVER)
     }
@@ -215,6 +217,7 @@ impl Kernel<'_> {
         let end_ns = self.now_ns() + SLICE_NS;
         self.system.has_used_disk = self.system.data.disk.crash_fired();
         self.ring_alarms();
+        self.advance_aio()?;
         while self.now_ns() < end_ns
             && !self.system.has_used_disk
             && self.system.exit.is_none()

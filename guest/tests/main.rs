@@ -2,6 +2,7 @@
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
+mod aio;
 mod clocks;
 mod descriptors;
 mod file_calls;

@@ -2,6 +2,7 @@
 //! or refused: none reaches the real kernel by default.
 #![allow(non_upper_case_globals)] // The names of the calls.
 
+mod aio;
 mod copies;
 mod descriptors;
 mod disk;
@@ -33,6 +34,7 @@ use super::{Kernel, NEVER, State, Wait};
 use crate::interface::{Event, GuestError};
 use crate::memory::Memory;
 use crate::tracee::{call_of, with_call};
+pub(super) use aio::Aio;
 pub(super) use futex::FutexKey;
 pub(super) use syncs::SyncedWrite;
 
@@ -112,6 +114,13 @@ const TABLE: &[(&[c_long], Treatment)] = &[
     (&[SYS_readahead], by!(read_ahead)),
     (&[SYS_flock], by!(lock_file)),
     (&[SYS_getdents, SYS_getdents64], by!(list_dir)),
+
+    // Linux AIO.
+    (&[SYS_io_setup], by!(set_up_aio)),
+    (&[SYS_io_submit], by!(submit_aio)),
+    (&[SYS_io_getevents, SYS_IO_PGETEVENTS], by!(reap_aio)),
+    (&[SYS_io_cancel], by!(cancel_aio)),
+    (&[SYS_io_destroy], by!(destroy_aio)),
 
     // Paths.
     (&[SYS_openat], by!(open)),
@@ -193,6 +202,7 @@ const TABLE: &[(&[c_long], Treatment)] = &[
     (&[SYS_getpriority], Returns(20)),
 ];
 
+const SYS_IO_PGETEVENTS: c_long = 333;
 const SYS_SETXATTRAT: c_long = 463;
 
 /// The table by the number of the call. A call that is listed twice does not compile.

@@ -50,6 +50,7 @@ impl System {
                 sandbox.on_host(&sandbox.data_dir),
                 &hardware.attributes,
             )?,
+            aio: calls::Aio::default(),
             listing_salt: hardware.rng.next_u64(),
             clock: SharedClock::new(&clock)?,
             sandbox,
@@ -78,6 +79,7 @@ impl System {
             self.remove_process(thread.process, hardware);
         }
         hardware.objects.discard_all_passed();
+        self.aio.finish_writes(&self.data)?;
         self.data.close(&mut hardware.attributes)
     }
 
@@ -132,6 +134,7 @@ impl System {
 
     fn remove_process(&mut self, id: Tracee, hardware: &mut Hardware) -> Process {
         self.data.forget_process(id);
+        self.aio.forget_process(id);
         self.kill_threads(id);
         let process = self.processes.remove(&id).unwrap_or_default();
         for object in process.objects.values() {
@@ -242,6 +245,7 @@ impl Kernel<'_> {
         }
         self.process().auxv = prepare_program(self.hardware, first)?;
         self.forget_closed_descriptors();
+        self.system.aio.forget_process(first);
         self.system.end_vfork(first);
         Ok(first)
     }

@@ -98,6 +98,18 @@ impl Objects {
         ))
     }
 
+    pub fn is_counter(&self, id: ObjectId) -> bool {
+        matches!(self.all[&id].kind, Kind::Counter(_))
+    }
+
+    /// Adds 1 to an `eventfd` as the kernel itself does, unless the program has closed it.
+    pub fn increment(&mut self, id: ObjectId) {
+        if let Some(Kind::Counter(counter)) = self.all.get_mut(&id).map(|object| &mut object.kind) {
+            counter.value = counter.value.saturating_add(1).min(u64::MAX - 1);
+            self.wake(id, super::IN);
+        }
+    }
+
     pub(super) fn open_timer(&mut self, clock: i32, flags: i32) -> Result<Reply> {
         let clocks = [
             libc::CLOCK_REALTIME,
