@@ -82,11 +82,3 @@ fn a_file_keeps_its_inode_device_and_mode_at_a_restart() {
     )));
     assert_eq!(before, after);
 }
-
-#[test]
-fn a_named_pipe_is_refused_by_name() {
-    require!(machines());
-    let mut node = Node::new(1, 1);
-    node.output(&shell("! mkfifo /data/pipe"));
-    assert_eq!(node.refused, ["named pipes"]);
-}

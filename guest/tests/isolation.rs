@@ -99,7 +99,7 @@ fn a_call_that_is_not_simulated_is_refused_by_name() {
     require!(machines());
     let mut node = Node::new(1, 1);
     node.output(&shell("! mkfifo /tmp/a && ! mkfifo /tmp/b"));
-    assert_eq!(node.refused, ["mknodat"]);
+    assert_eq!(node.refused, ["named pipes"]);
 }
 
 #[test]
