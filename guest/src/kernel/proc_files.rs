@@ -12,8 +12,10 @@ use crate::objects::ObjectId;
 /// The unit of the times in `/proc`.
 const TICK_NS: u64 = SECOND_NS / 100;
 
+type Content = fn(&Kernel) -> String;
+
 /// The files that describe the whole machine.
-const FILES: [(&str, fn(&Kernel) -> String); 13] = [
+const FILES: [(&str, Content); 13] = [
     ("cpuinfo", |kernel| {
         let describe = |cpu| format!("processor\t: {cpu}\ncpu MHz\t\t: 2000.000\n\n");
         (0..kernel.hardware.setup.cpus).map(describe).collect()

@@ -176,31 +176,7 @@ impl Step {
         // SAFETY: each pointer is to a C string, or to a value of the size that the call takes.
         unsafe {
             match self {
-                Step::Detach(name) => {
-                    call!(
-                        SYS_rt_sigprocmask,
-                        libc::SIG_SETMASK,
-                        ptr::from_ref(&u64::MAX),
-                        0,
-                        8
-                    )?;
-                    call!(SYS_setsid)?;
-                    call!(SYS_close_range, SOCKET + 1, u32::MAX, 0)?;
-                    for standard in 0..SOCKET {
-                        libc::close(standard);
-                        call!(SYS_eventfd2, 0, libc::EFD_NONBLOCK)?;
-                    }
-                    libc::umask(0o022);
-                    call!(SYS_sethostname, name.as_ptr(), name.len())?;
-                    call!(
-                        SYS_mount,
-                        0,
-                        c"/".as_ptr(),
-                        0,
-                        libc::MS_REC | libc::MS_PRIVATE,
-                        0
-                    )
-                }
+                Step::Detach(name) => detach(name),
                 Step::SkipIds { last, text } => skip_ids(*last, text),
                 Step::MapIds(path, content) | Step::File(path, content) => {
                     let flags = OFlags::WRONLY | OFlags::CREATE;
@@ -277,6 +253,38 @@ impl Step {
                 }
             }
         }
+    }
+}
+
+/// # Safety
+///
+/// As for [`Step::carry_out`].
+unsafe fn detach(name: &str) -> io::Result<()> {
+    // SAFETY: each pointer is to a C string, or to a value of the size that the call takes.
+    unsafe {
+        call!(
+            SYS_rt_sigprocmask,
+            libc::SIG_SETMASK,
+            ptr::from_ref(&u64::MAX),
+            0,
+            8
+        )?;
+        call!(SYS_setsid)?;
+        call!(SYS_close_range, SOCKET + 1, u32::MAX, 0)?;
+        for standard in 0..SOCKET {
+            libc::close(standard);
+            call!(SYS_eventfd2, 0, libc::EFD_NONBLOCK)?;
+        }
+        libc::umask(0o022);
+        call!(SYS_sethostname, name.as_ptr(), name.len())?;
+        call!(
+            SYS_mount,
+            0,
+            c"/".as_ptr(),
+            0,
+            libc::MS_REC | libc::MS_PRIVATE,
+            0
+        )
     }
 }
 
