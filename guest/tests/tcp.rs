@@ -211,8 +211,11 @@ fn a_small_send_buffer_waits_for_no_delayed_acknowledgement() {
 #[test]
 fn time_wait_lasts_a_minute_unless_the_power_is_cut() {
     let mut pair = require!(Pair::connected("", "receive=1"));
-    pair.start(SERVER, "sleep=58 listen sleep=2 listen time");
-    pair.ends_with(&["listen: Address already in use", "60 s"], &["received 0"]);
+    pair.start(SERVER, "sleep=58 listen time sleep=2 listen time");
+    pair.ends_with(
+        &["listen: Address already in use", "58 s", "60 s"],
+        &["received 0"],
+    );
 
     let mut pair = require!(Pair::connected("", "receive=1"));
     pair.cut_power(SERVER);
