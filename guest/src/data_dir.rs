@@ -93,7 +93,9 @@ impl DataDir {
             },
             &root,
         )?;
-        let mut ids = BTreeMap::from([(root.metadata()?.ino(), process.id(Path::new("."))?)]);
+        let root_id = process.id(Path::new("."))?;
+        fs::set_permissions(&root, Permissions::from_mode(mode(root_id)))?;
+        let mut ids = BTreeMap::from([(root.metadata()?.ino(), root_id)]);
         for entry in entries {
             ids.insert(root.join(entry.path).symlink_metadata()?.ino(), entry.id);
         }
@@ -135,7 +137,7 @@ impl DataDir {
         self.id(device, inode).map_or(inode, |id| FIRST_INODE + id)
     }
 
-    /// Remembers the mode of a file that is about to lose a name, which a power cut may bring back.
+    /// Remembers a mode for the next start. A power cut may bring back a file that has lost its name.
     pub fn keep_mode(&self, path: &Path, attributes: &mut FileAttributes) -> io::Result<()> {
         if let Ok(id) = self.process.id(path) {
             attributes
@@ -192,6 +194,7 @@ impl DataDir {
     pub fn close(&mut self, attributes: &mut FileAttributes) -> Result<(), GuestError> {
         let mut real = BTreeMap::new();
         self.list(Path::new(""), &mut real)?;
+        self.keep_mode(Path::new("."), attributes)?;
         for metadata in real.values() {
             attributes.modes.extend(
                 self.ids

@@ -74,7 +74,7 @@ fn a_file_keeps_its_inode_device_and_mode_at_a_restart() {
     let status = "stat -c '%n %d %i %a' . z a dir dir/b; ls -i";
     let mut node = Node::new(1, 1);
     let before = node.output(&shell(&format!(
-        "cd /data; : >gone; : >z; mkdir dir; : >dir/b; : >a; rm gone; chmod 640 z; sync; {status}; rm z"
+        "cd /data; : >gone; : >z; mkdir dir; : >dir/b; : >a; rm gone; chmod 640 z; chmod 750 .; sync; {status}; rm z"
     )));
     node.disk.power_cut(&Fates::Lose);
     let after = node.output(&shell(&format!(

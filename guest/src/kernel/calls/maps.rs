@@ -115,7 +115,7 @@ impl Kernel<'_> {
         if !self.system.data.write_back_small_maps()? {
             let limit_kib = SMALL_MAPS_BYTES >> 10;
             self.report_refusal(&format!(
-                "early write-back of more than {limit_kib} KiB of mapped data, so a power cut keeps no unsynced store"
+                "write-back between syncs for more than {limit_kib} KiB of mapped data"
             ));
         }
         Ok(())

@@ -57,7 +57,8 @@ impl Kernel<'_> {
     /// The real kernel reads the bytes. Only `O_DIRECT` and the flags of `preadv2` need a look.
     pub(super) fn read_file(&mut self, Call { number, mut args }: Call) -> Handled {
         let has_flags = number == SYS_preadv2 && args[5] as c_int != 0;
-        if !self.is_direct(args[0]) && !(has_flags && self.data_file(args[0]).is_some()) {
+        let needs_look = self.is_direct(args[0]) || has_flags && self.data_file(args[0]).is_some();
+        if !needs_look {
             return Ok(State::Continues);
         }
         let transfer = self.decode_transfer(Call { number, args }, Opened::is_readable)?;
