@@ -110,7 +110,7 @@ impl Drop for Map {
 pub type Program = (&'static str, bool, fn(&Path));
 
 #[rustfmt::skip]
-pub const PROGRAMS: [Program; 13] = [
+pub const PROGRAMS: [Program; 16] = [
     ("fdatasync", true, |f| written(f).sync_data().unwrap()),
     ("O_DSYNC", true, |f| _ = put(&open(f, O_RDWR | O_DSYNC), 0, 7)),
     ("RWF_DSYNC", true, |f| put_with_flags(&open(f, O_RDWR), 0, 7, RWF_DSYNC)),
@@ -119,6 +119,9 @@ pub const PROGRAMS: [Program; 13] = [
     ("msync elsewhere", false, |f| _ = Map::shared(f).store(0, 7).store(2, 1).sync(2, 1, MS_SYNC)),
     ("MS_ASYNC", false, |f| _ = Map::shared(f).store(0, 7).sync(0, 1, MS_ASYNC)),
     ("both flags", false, |f| assert!(!Map::shared(f).store(0, 7).sync(0, 1, MS_SYNC | MS_ASYNC))),
+    ("unaligned msync", false, msync_unaligned),
+    ("O_PATH", false, sync_through_path),
+    ("made writable", true, store_after_mprotect),
     ("munmap", false, |f| _ = Map::shared(f).store(0, 7)),
     ("private map", false, |f| write_and_msync(f, O_RDWR, RW, MAP_PRIVATE)),
     ("read-only descriptor", false, |f| write_and_msync(f, O_RDONLY, PROT_READ, MAP_SHARED)),
@@ -135,6 +138,29 @@ fn written(path: &Path) -> File {
 fn write_and_msync(path: &Path, mode: c_int, access: c_int, flags: c_int) {
     written(path);
     assert!(Map::new(&open(path, mode), access, flags).sync(0, PAGE, MS_SYNC));
+}
+
+fn msync_unaligned(path: &Path) {
+    let map = Map::shared(path);
+    // SAFETY: it changes no memory.
+    assert_eq!(
+        unsafe { msync(map.store(0, 7).start.wrapping_byte_add(4), 1, MS_SYNC) },
+        -1
+    );
+}
+
+fn sync_through_path(path: &Path) {
+    written(path);
+    open(path, O_PATH).sync_all().unwrap_err();
+}
+
+fn store_after_mprotect(path: &Path) {
+    let file = open(path, O_RDWR);
+    let map = Map::new(&file, PROT_READ, MAP_SHARED);
+    // SAFETY: it changes only our own map.
+    assert_eq!(unsafe { mprotect(map.start, map.len, RW) }, 0);
+    map.store(0, 7);
+    file.sync_data().unwrap();
 }
 
 fn msync_two_files(path: &Path) {

@@ -1,7 +1,13 @@
-//! The same programs get the same verdicts from this crate and from both recorders.
+//! The same programs get the same verdicts from this crate, both recorders and a simulated machine.
 #![allow(unsafe_code, clippy::disallowed_methods)]
 
+#[cfg(target_arch = "x86_64")]
+mod machine;
 mod pages;
+#[cfg(target_arch = "x86_64")]
+mod probes;
+#[cfg(target_arch = "x86_64")]
+mod support_page;
 
 use std::path::Path;
 use std::process::Command;
@@ -13,6 +19,7 @@ use afterimage_disk::explore::Explore;
 use afterimage_prerequisites::require;
 use afterimage_recorder::{Backend, Program, Test, record};
 use pages::{PROGRAMS, create};
+use tempfile::TempDir;
 
 const LOST: &str = "the record is lost";
 
@@ -45,22 +52,24 @@ fn in_the_mount() {
     }
 }
 
-/// Records the calling test, which then runs one of the programs.
-fn recorded_by(backend: Backend) {
-    if let Ok(name) = env::var("RECORDED_PROGRAM") {
-        let (.., program) = PROGRAMS.iter().find(|it| it.0 == name).unwrap();
-        create(Path::new("./f"));
-        program(Path::new("./f"));
-        return println!("saved");
-    }
-    require!(record(
-        &Program::new(["true"]).recorder(backend),
-        &AtomicBool::new(false)
-    ));
+/// Returns false unless this process was started to run one of the programs.
+fn run_chosen_program() -> bool {
+    let Ok(name) = env::var("RECORDED_PROGRAM") else {
+        return false;
+    };
+    let (.., program) = PROGRAMS.iter().find(|it| it.0 == name).unwrap();
+    create(Path::new("./f"));
+    program(Path::new("./f"));
+    println!("saved");
+    true
+}
+
+/// The command that runs the calling test, and the directory that holds its executable.
+fn calling_test() -> Result<(TempDir, [String; 4]), String> {
     // Looking up source lines would take most of the time.
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let (binary, test) = (dir.path().join("program"), thread::current());
-    let mut strip = Command::new(require!(afterimage_prerequisites::program("strip")));
+    let mut strip = Command::new(afterimage_prerequisites::program("strip")?);
     strip
         .arg("-o")
         .arg(&binary)
@@ -72,8 +81,21 @@ fn recorded_by(backend: Backend) {
         test.name().unwrap(),
         "--nocapture",
     ];
+    Ok((dir, command.map(String::from)))
+}
+
+/// Records the calling test, which then runs one of the programs.
+fn recorded_by(backend: Backend) {
+    if run_chosen_program() {
+        return;
+    }
+    require!(record(
+        &Program::new(["true"]).recorder(backend),
+        &AtomicBool::new(false)
+    ));
+    let (_dir, command) = require!(calling_test());
     for (name, is_durable, _) in PROGRAMS {
-        let test = Test::new(command)
+        let test = Test::new(&command)
             .recorder(backend)
             .env("RECORDED_PROGRAM", name)
             .jobs(1)
@@ -95,4 +117,17 @@ fn recorded_by_fuse() {
 #[test]
 fn recorded_by_ptrace() {
     recorded_by(Backend::Ptrace);
+}
+
+#[cfg(target_arch = "x86_64")]
+#[test]
+fn on_a_machine() {
+    if run_chosen_program() {
+        return;
+    }
+    for (name, is_durable, _) in PROGRAMS {
+        let disk = afterimage_disk::disk::SimFs::with_profile(1, Profile::EXT4_ORDERED);
+        require!(machine::run_on_machine(&disk, ("RECORDED_PROGRAM", name)));
+        assert_eq!(disk.durable_files()["f"][0] == 7, is_durable, "{name}");
+    }
 }
