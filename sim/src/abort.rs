@@ -51,7 +51,7 @@ fn advice(plan: &Plan, mutant: Option<&MutantInfo>) -> String {
     };
     let word = URL_SAFE_NO_PAD.encode(gzip(plan.to_string().as_bytes()));
     let mutant = mutant.map_or(String::new(), |it| format!(" --mutant {}", it.name));
-    let cluster = plan.programs.map_or("", |_| " --cluster FILE");
+    let cluster = (plan.cluster_file.as_ref()).map_or("", |_| " --cluster FILE");
     format!("To repeat it:\n{program} replay plan:{word}{mutant}{cluster}\n")
 }
 

@@ -4,10 +4,11 @@
 pub(crate) use crate::check::all::Checkers;
 pub use crate::outcome::{Finding, Outcome};
 pub use crate::plan::action::{Action, Side, Target};
-pub use crate::plan::definition::{Plan, Step};
+pub use crate::plan::definition::{ClusterSource, Plan, Step};
 pub use crate::plan::stored::StoredPlan;
 pub use crate::rule::RuleId;
 pub use crate::runner::execute::Runner;
 pub use crate::runner::explained::Explained;
 pub use crate::runner::seeds::{SeedRun, fingerprint};
-pub use crate::shrink::reduce::{Shrunk, Tried, shrink};
+pub use crate::runner::subject::Budgets;
+pub use crate::shrink::reduce::{Shrunk, Strategies, Tried, shrink};

@@ -2,22 +2,24 @@
 //! a *guest*, a simulated Linux machine that another crate implements. `world/programs` drives them.
 
 use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::panic::RefUnwindSafe;
 use std::process::ExitStatus;
+use std::sync::Arc;
 
 use serde::Deserialize;
 
 use crate::disk::SimFs;
 use crate::linear::live::DataModel;
+use crate::model::ClusterSource;
 
 #[derive(Debug)]
 pub struct ProgramCluster {
     /// The scenario of its plans.
     pub name: String,
-    pub source: ClusterSource,
+    pub source: Arc<ClusterSource>,
     pub model: DataModel,
     /// What generated plans may do.
     pub faults: Vec<FaultClass>,
@@ -30,31 +32,11 @@ pub struct ProgramCluster {
     pub factory: Box<dyn GuestFactory>,
 }
 
-/// What a cluster was made from.
-#[derive(Debug, PartialEq, Eq)]
-pub struct ClusterSource {
-    /// The cluster file, or the seed file that contains it.
-    pub path: PathBuf,
-    pub text: String,
-    /// The programs' working directory, without links.
-    pub dir: PathBuf,
-    /// Of the files that the commands name.
-    pub hashes: BTreeMap<String, String>,
-}
-
 impl ProgramCluster {
     pub fn nodes(&self) -> u32 {
         self.machines.iter().filter(|it| it.is_node()).count() as u32
     }
 }
-
-impl PartialEq for ProgramCluster {
-    fn eq(&self, other: &Self) -> bool {
-        self.source == other.source
-    }
-}
-
-impl Eq for ProgramCluster {}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -134,7 +116,8 @@ impl fmt::Display for GuestRole {
     }
 }
 
-pub trait GuestFactory: fmt::Debug + Send + Sync {
+/// The bounds are those of the released runner, which refers to it.
+pub trait GuestFactory: fmt::Debug + Send + Sync + RefUnwindSafe {
     /// The machine at `index` in [`ProgramCluster::machines`], powered on and without a process.
     fn create(&self, index: usize, seed: u64, cpus: u32, traces_calls: bool) -> Box<dyn Guest>;
 }

@@ -35,7 +35,6 @@ pub(crate) struct Recorder {
     /// Keeps the highest values, such as the longest log.
     watermarks: Watermarks,
     checkers: Checkers,
-    checks_records: bool,
     /// A violation that was seen outside the checkers, such as a panic or an endless run.
     own_violation: Option<Finding>,
     text: Option<String>,
@@ -64,7 +63,6 @@ impl Recorder {
             sometimes: Sometimes::new(),
             watermarks: Watermarks::default(),
             checkers,
-            checks_records: true,
             own_violation: None,
             text: options.trace.is_some().then(String::new),
             walkthrough: options.trace.map(|_| Walkthrough::new(usual_style.time)),
@@ -115,25 +113,19 @@ impl Recorder {
             && let Some(line) = line(record, &self.style)
         {
             // Real programs choose the names of their files. Only a power cut has more lines, which are indented.
-            if self.checks_records {
-                self.add_line(&line);
-            } else {
+            if (self.walkthrough.as_ref()).is_some_and(Walkthrough::is_of_programs) {
                 self.add_line(&Vec::from_iter(line.split("\n ").map(safe_line)).join("\n "));
+            } else {
+                self.add_line(&line);
             }
         }
         if let Some(history) = &mut self.history {
             history.record(record);
         }
-        let broken = self.checks_records && self.checkers.observe(Observation::Record(record));
+        let broken = self.checkers.observe(Observation::Record(record));
         if let Some(walkthrough) = &mut self.walkthrough {
             walkthrough.record(record, broken);
         }
-    }
-
-    /// For real programs, which show the checkers neither a log nor their clients' operations.
-    pub fn bypass_checkers(&mut self) {
-        self.checks_records = false;
-        self.history = None;
     }
 
     pub fn add_to_digest(&mut self, value: &impl std::hash::Hash) {

@@ -13,7 +13,6 @@ use crate::abort;
 use crate::ambient::Ambient;
 use crate::memory::TraceSink;
 use crate::model::{Finding, Outcome, Plan};
-use crate::outcome::Refusal;
 use crate::panics;
 use crate::run_options::RunOptions;
 use crate::verdict::{Invariant, Verdict};
@@ -131,13 +130,13 @@ impl Calls {
 }
 
 /// Carries out `plan` on a thread of its own. std draws the keys of its hash maps once per thread,
-/// so on a used thread a run would depend on the runs before it.
+/// so on a used thread a run would depend on the runs before it. The error says why the run was given up.
 pub(crate) fn run_fresh(
     run: impl FnOnce(&Plan, &RunOptions, &TraceSink) -> Outcome + Send + 'static,
     plan: &Plan,
     options: RunOptions,
     on_text: &mut dyn FnMut(&str),
-) -> Outcome {
+) -> Result<Outcome, String> {
     run_within(CALL_MAX, run, plan, options, on_text)
 }
 
@@ -147,7 +146,7 @@ fn run_within(
     plan: &Plan,
     options: RunOptions,
     on_text: &mut dyn FnMut(&str),
-) -> Outcome {
+) -> Result<Outcome, String> {
     // Here, so that the wait for another run does not look like a hang.
     let _run = afterimage_disk::__private::begin_run(|| plan.seed);
     let (sender, receiver) = mpsc::sync_channel(1);
@@ -172,7 +171,7 @@ fn run_within(
     let detail = loop {
         match receiver.recv_timeout(Duration::from_secs(1)) {
             Ok(FromRun::Ended(result)) => match *result {
-                Ok(report) => return report,
+                Ok(report) => return Ok(report),
                 Err(panic) => break format!("the run panicked: {panic}"),
             },
             // A run that is repeated with fewer checkers sends the same beginning again.
@@ -191,15 +190,11 @@ fn run_within(
             }
         }
     };
-    failed(plan, detail)
+    Err(detail)
 }
 
 /// The report for a run that panicked or hung.
-fn failed(plan: &Plan, detail: String) -> Outcome {
-    if plan.programs.is_some() {
-        let why = format!("the simulation was given up: {detail}");
-        return Outcome::refused(plan.clone(), Refusal::of_setup(why, Vec::new()));
-    }
+pub(crate) fn failed(plan: &Plan, detail: String) -> Outcome {
     let violation = Finding::new(Invariant::NoPanic, detail);
     Outcome {
         violation: Some(violation),
@@ -242,7 +237,6 @@ mod tests {
         let plan = "plan 1\nscenario raft-3".parse().expect("a plan");
         let options = RunOptions::default();
         let report = run_within(Duration::from_secs(1), hangs, &plan, options, &mut |_| {});
-        let detail = report.violation.map(|violation| violation.detail);
-        assert_eq!(detail.as_deref(), Some("n2: `handle` does not return"));
+        assert_eq!(report.unwrap_err(), "n2: `handle` does not return");
     }
 }

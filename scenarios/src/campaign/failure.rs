@@ -19,15 +19,6 @@ use crate::out::style::{RED, styled};
 use crate::seed;
 use crate::shrink;
 
-/// The maximum number of candidates when a failure is shrunk: for the first run of a scenario that
-/// breaks a rule, and for each later one. This is a count and not a time, so that a
-/// campaign's report is the same every time.
-const CANDIDATES_FIRST: u64 = 200;
-const CANDIDATES_LATER: u64 = 40;
-/// The same for real programs.
-const PROGRAM_CANDIDATES_FIRST: u64 = 30;
-const PROGRAM_CANDIDATES_LATER: u64 = 4;
-
 /// A run that broke an invariant, as the JSON report has it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Failure {
@@ -112,11 +103,10 @@ impl Failure {
         self.file = save(&path, &report).unwrap_or_default();
 
         if can_be_repeated && !args.no_shrink && !self.file.is_empty() {
-            let budget = match (campaign.cluster, first) {
-                (None, true) => CANDIDATES_FIRST,
-                (None, false) => CANDIDATES_LATER,
-                (Some(_), true) => PROGRAM_CANDIDATES_FIRST,
-                (Some(_), false) => PROGRAM_CANDIDATES_LATER,
+            let budget = if first {
+                runner.budgets().shrink_first
+            } else {
+                runner.budgets().shrink_later
             };
             report = runner.simplest(report, &[]);
             let smallest = runner.smallest(report, &[], budget, |steps| {

@@ -98,8 +98,8 @@ impl Campaign {
         searches: &Searches,
         mut take: impl FnMut(SeedRun) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
-        let runner = Runner::new(self.mutant).jobs(self.jobs);
-        let runner = runner.until(interrupt::requested);
+        let runner = Runner::new(self.mutant).for_programs(self.cluster);
+        let runner = runner.jobs(self.jobs).until(interrupt::requested);
         let source_of = |number| {
             let (turn, nth) = self.shares.turn(self.in_campaign(number));
             let (scenario, seed) = (self.scenarios[turn], self.first_seed.wrapping_add(nth));

@@ -243,7 +243,7 @@ impl Totals {
             sometimes: named(&report.sometimes),
             kinds: kinds.collect(),
             watermarks: named(&report.watermarks),
-            programs: report.resolved.programs.map(|_| ProgramTotals::of_run(run)),
+            programs: (report.resolved.cluster_file.is_some()).then(|| ProgramTotals::of_run(run)),
             ..Totals::default()
         }
     }

@@ -233,7 +233,7 @@ fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> Result<String, Error>
     } else {
         format!("{program} replay {seed:#x} --scenario {scenario}")
     };
-    if campaign.profile != seed::file::default_profile(campaign.cluster) {
+    if campaign.profile != seed::file::default_profile(campaign.cluster.is_some()) {
         command += &format!(" --profile {}", campaign.profile);
     }
     if campaign.unbounded {

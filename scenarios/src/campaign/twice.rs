@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use afterimage_sim::__private::{Plan, Runner, SeedRun, fingerprint};
@@ -57,10 +57,10 @@ fn second_process(
     options: &[&str],
 ) -> Result<(String, String), String> {
     let mut command = Command::new(CURRENT_EXE);
-    match plan.programs {
-        Some(cluster) => command
+    match &plan.cluster_file {
+        Some(file) => command
             .args(["again", "--cluster"])
-            .arg(Path::new(".").join(&cluster.source.path)),
+            .arg(Path::new(".").join(&file.path)),
         None => command.args(["again", "--scenario", &plan.scenario]),
     };
     command
@@ -101,16 +101,16 @@ fn second_process(
 pub fn again(args: &AgainArgs) -> Result<Status, Error> {
     let profile = args.profile.unwrap_or_default();
     let scenario = args.scenario.as_deref().unwrap_or_default();
-    let plan = match (&args.plan, &args.cluster) {
+    let load = |file: &PathBuf| cluster::load(file, Consent::Trusted);
+    let cluster = args.cluster.as_ref().map(load).transpose()?;
+    let plan = match (&args.plan, cluster) {
         (Some(whole), _) => load_plan(whole, None, None, &Default::default())?.plan,
-        (None, Some(file)) => {
-            cluster::load(file, Consent::Trusted)?.plan_of_seed(args.seed, profile)
-        }
+        (None, Some(cluster)) => cluster.plan_of_seed(args.seed, profile),
         (None, None) => draw(scenario, args.seed, profile, args.unbounded)?,
     };
     let mut options = RunOptions::with_mutant(args.mutant);
     options.trace = args.trace.then_some(Detail::Everything);
-    let runner = Runner::new(args.mutant);
+    let runner = Runner::new(args.mutant).for_programs(cluster);
     let report = runner.run_with(&plan, options);
     let mut out = Out::stdout();
     writeln!(out, "{}", fingerprint(&report))?;

@@ -145,10 +145,9 @@ pub struct ShrinkArgs {
     /// File or directory for the shrunk plan [default: target/afterimage/NAME-shrunk.toml]
     #[arg(short, long, value_name = "FILE|DIR/")]
     pub out: Option<PathBuf>,
-    /// Maximum number of candidate plans to try
-    #[arg(long, value_name = "N", default_value = "2000",
-          value_parser = clap::value_parser!(u64).range(1..))]
-    pub budget: u64,
+    /// Maximum number of candidate plans to try [default: 2000, or 100 for real programs]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub budget: Option<u64>,
     /// Number of candidate plans to run in parallel [default: one per core]
     #[arg(long, value_name = "J", value_parser = job_numbers())]
     pub jobs: Option<usize>,
@@ -181,10 +180,9 @@ pub struct KeepArgs {
         default_value = "seeds"
     )]
     pub dir: PathBuf,
-    /// Maximum number of candidate plans to try while shrinking
-    #[arg(long, value_name = "N", default_value = "2000",
-          value_parser = clap::value_parser!(u64).range(1..))]
-    pub budget: u64,
+    /// Maximum number of candidate plans to try while shrinking [default: 2000, or 100 for real programs]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub budget: Option<u64>,
     /// Number of candidate plans to run in parallel [default: one per core]
     #[arg(long, value_name = "J", value_parser = job_numbers())]
     pub jobs: Option<usize>,
@@ -215,10 +213,9 @@ pub struct RenewArgs {
     pub files: Vec<PathBuf>,
     #[command(flatten)]
     pub trust: TrustOption,
-    /// Maximum number of plans to try for each file
-    #[arg(long, value_name = "N", default_value = "5000",
-          value_parser = clap::value_parser!(u64).range(1..))]
-    pub budget: u64,
+    /// Maximum number of plans to try for each file [default: 5000, or 100 for real programs]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub budget: Option<u64>,
     /// Number of plans to run in parallel [default: one per core]
     #[arg(long, value_name = "J", value_parser = job_numbers())]
     pub jobs: Option<usize>,

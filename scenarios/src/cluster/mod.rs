@@ -24,6 +24,7 @@ mod guests {
 }
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use afterimage_disk::disk::Profile;
 use afterimage_sim::__private::atomic::parent_of;
@@ -102,7 +103,7 @@ pub fn load(path: &Path, consent: Consent) -> Result<&'static ProgramCluster, Er
         .map_err(|what| Error::in_file(path, what))
 }
 
-/// The cluster lives until the command ends, so that each plan can refer to it.
+/// The cluster lives until the command ends, like a protocol, so that runners can be copied.
 fn build(
     name: String,
     path: &Path,
@@ -131,12 +132,12 @@ fn build(
     let hashes = host_files::hashes(&parsed.commands, &dir);
     Ok(Box::leak(Box::new(ProgramCluster {
         name,
-        source: ClusterSource {
+        source: Arc::new(ClusterSource {
             path: path.to_owned(),
             text,
             dir,
             hashes,
-        },
+        }),
         model: parsed.model,
         faults: parsed.faults,
         machines: parsed.commands.iter().map(|it| it.role).collect(),

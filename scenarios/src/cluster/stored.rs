@@ -21,7 +21,7 @@ fn base_of(seed_file: &Path) -> PathBuf {
 
 /// The seed file as it is to be written to `path`.
 pub fn placed(mut file: StoredPlan, path: &Path) -> StoredPlan {
-    file.cluster = file.plan.programs.map(|ProgramCluster { source, .. }| {
+    file.cluster = file.plan.cluster_file.as_ref().map(|source| {
         let base = base_of(path);
         let shared = base
             .iter()
@@ -50,16 +50,16 @@ pub(super) fn description(text: &str, path: &Path) -> Option<(String, PathBuf)> 
     Some((stored.file, base_of(path).join(stored.dir)))
 }
 
-/// Gives the plan of the seed file at `path` its programs: those that are `named`, or else the file's own.
+/// Returns the programs for the plan of the seed file at `path`: those that are `named`, or else the file's own.
 pub fn attach(
     file: &mut StoredPlan,
     path: &Path,
     named: Option<&'static ProgramCluster>,
     consent: Consent,
-) -> Result<(), Error> {
+) -> Result<Option<&'static ProgramCluster>, Error> {
     let cluster = match (named, &file.cluster) {
         (Some(named), _) => named,
-        (None, None) => return Ok(()),
+        (None, None) => return Ok(None),
         (None, Some(stored)) => {
             let (name, dir) = (file.plan.scenario.clone(), base_of(path).join(&stored.dir));
             let built = super::build(name, path, stored.file.clone(), &dir, consent);
@@ -76,6 +76,6 @@ pub fn attach(
         )));
     }
     file.plan.scenario.clone_from(&cluster.name);
-    file.plan.programs = Some(cluster);
-    Ok(())
+    file.plan.cluster_file = Some(cluster.source.clone());
+    Ok(Some(cluster))
 }

@@ -67,7 +67,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     let mut options = RunOptions::with_mutant(mutant).traced(Detail::Story);
     options.history = history.is_some();
     let clock = Stopwatch::start();
-    let runner = Runner::new(mutant);
+    let runner = loaded.runner(mutant);
     let mut report = run_plan(runner, &loaded.plan, options, args, &mut out)?;
     let wall = clock.elapsed();
     if loaded.is_hand_written {
@@ -107,7 +107,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         if !is_unsaved {
             writeln!(out, "  replay    {}", run.replay)?;
         }
-        if is_unsaved || loaded.file.is_some() && has_failed && loaded.plan.programs.is_none() {
+        if is_unsaved || loaded.file.is_some() && has_failed && loaded.plan.cluster_file.is_none() {
             // The file is local, so also print a command that works on any machine.
             writeln!(out, "  portable  {}", packed_command(report, mutant)?)?;
         }
@@ -218,7 +218,7 @@ fn print_notes(
     }
     let nodes = loaded.plan.cluster.nodes;
     if loaded.is_hand_written
-        && loaded.plan.programs.is_none()
+        && loaded.plan.cluster_file.is_none()
         && let Some(size) = loaded.plan.size_in_name().filter(|size| *size != nodes)
     {
         let members = plural(nodes.into(), "member");
@@ -248,7 +248,7 @@ fn failing_mutant(expect: &[Expectation]) -> Option<&str> {
 /// Rebuilds the user's command line, without the options for output.
 fn same_command(args: &ReplayArgs, plan: &Plan) -> String {
     let what = match &args.seed_or_file {
-        SeedOrFile::Seed(_) if plan.programs.is_some() => format!("{:#x}", plan.seed),
+        SeedOrFile::Seed(_) if plan.cluster_file.is_some() => format!("{:#x}", plan.seed),
         SeedOrFile::Seed(_) => format!("{:#x} --scenario {}", plan.seed, plan.scenario),
         SeedOrFile::File(path) => cli::shell_path(&path.to_string_lossy()),
         SeedOrFile::Packed(word) => cli::shell_word(&format!("{PACKED_PREFIX}{word}")),

@@ -24,6 +24,8 @@ use crate::out::{Out, packed};
 /// A seed file or a bare plan, as read from a file.
 pub struct PlanFile {
     pub file: StoredPlan,
+    /// The real programs that are the plan's members.
+    pub cluster: Option<&'static ProgramCluster>,
     /// Whether a step without an effect makes its run vacuous.
     pub is_hand_written: bool,
 }
@@ -108,12 +110,13 @@ fn parse(
     let mut file = text
         .parse::<StoredPlan>()
         .map_err(|error| bad(error.to_string()))?;
-    cluster::stored::attach(&mut file, path, named, consent)?;
+    let cluster = cluster::stored::attach(&mut file, path, named, consent)?;
     let scenario = &file.plan.scenario;
-    if is_known(scenario) || file.plan.programs.is_some() {
+    if is_known(scenario) || cluster.is_some() {
         let is_hand_written = is_hand_written(text);
         Ok(PlanFile {
             file,
+            cluster,
             is_hand_written,
         })
     } else if scenario.starts_with(cluster::SCENARIO_PREFIX) {
@@ -140,15 +143,15 @@ pub fn of_failure(failed: &Outcome, mutant: Option<&MutantInfo>) -> StoredPlan {
 pub fn name(plan: &Plan, mutant: Option<&MutantInfo>) -> String {
     let Plan { scenario, seed, .. } = plan;
     let mut stem = format!("{scenario}-{seed:#x}");
-    if plan.disk.profile != default_profile(plan.programs) {
+    if plan.disk.profile != default_profile(plan.cluster_file.is_some()) {
         stem += &format!("-{}", plan.disk.profile);
     }
     if let Some(mutant) = mutant {
         stem += &format!("-{}", mutant.name);
     }
     // The cluster files of different systems often have the same name.
-    if let Some(cluster) = plan.programs {
-        stem += &format!("-{:06x}", xxh3_64(cluster.source.text.as_bytes()) >> 40);
+    if let Some(file) = &plan.cluster_file {
+        stem += &format!("-{:06x}", xxh3_64(file.text.as_bytes()) >> 40);
     }
     stem + ".toml"
 }
@@ -159,11 +162,15 @@ pub fn path_of_shrunk(original: &Path) -> PathBuf {
     original.with_file_name(format!("{stem}-shrunk.toml"))
 }
 
-pub fn default_profile(cluster: Option<&ProgramCluster>) -> Profile {
-    cluster.map_or(Profile::default(), |_| cluster::DEFAULT_PROFILE)
+pub fn default_profile(has_programs: bool) -> Profile {
+    if has_programs {
+        cluster::DEFAULT_PROFILE
+    } else {
+        Profile::default()
+    }
 }
 
 /// What the plan tests if no bug is seeded.
 pub fn subject(plan: &Plan) -> &'static str {
-    plan.programs.map_or("the engine", |_| "the programs")
+    (plan.cluster_file.as_ref()).map_or("the engine", |_| "the programs")
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use afterimage_disk::numbers::plural;
 use afterimage_sim::__private::atomic::Replacement;
-use afterimage_sim::__private::{Plan, Runner, StoredPlan, plans};
+use afterimage_sim::__private::{Plan, StoredPlan, plans};
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::RunOptions;
 use afterimage_sim::shrink::StopReason;
@@ -54,7 +54,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     let what = args.seed_or_file.parse().map_err(Error::Other)?;
     let loaded = load_plan(&what, args.scenario.as_deref(), args.profile, &args.cluster)?;
     let mutant = args.mutant;
-    let runner = Runner::new(mutant);
+    let runner = loaded.runner(mutant);
     let failed = runner.run_with(&loaded.plan, RunOptions::with_mutant(mutant));
     if let Some(refusal) = failed.refusal {
         return Err(Error::Refused(refusal));
@@ -81,7 +81,8 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     if passes_without_mutant {
         goal.others.push((None, Verdict::Pass));
     }
-    let smallest = smallest_with_progress(runner, &goal, failed, cli::jobs(args.jobs), args.budget);
+    let budget = args.budget.unwrap_or(runner.budgets().shrink_alone);
+    let smallest = smallest_with_progress(runner, &goal, failed, cli::jobs(args.jobs), budget);
 
     let detail = smallest.report.detail();
     let plan = &smallest.report.resolved;
@@ -166,9 +167,9 @@ fn find_duplicate(dir: &Path, file: &StoredPlan) -> Result<Option<PathBuf>, Erro
             }
         };
         other.plan.seed = file.plan.seed;
-        other.plan.programs = file.plan.programs;
+        other.plan.cluster_file.clone_from(&file.plan.cluster_file);
         let has_same_programs = other.cluster.as_ref().map(|it| &it.file)
-            == file.plan.programs.map(|it| &it.source.text);
+            == file.plan.cluster_file.as_ref().map(|it| &it.text);
         if other.plan == file.plan
             && has_same_programs
             && file.expect.iter().all(|e| other.expect.contains(e))

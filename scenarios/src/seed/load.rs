@@ -4,7 +4,8 @@
 use std::path::PathBuf;
 
 use afterimage_disk::disk::Profile;
-use afterimage_sim::__private::{Plan, Search, plan_of_seed};
+use afterimage_sim::__private::{Plan, ProgramCluster, Runner, Search, plan_of_seed};
+use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::SCENARIOS;
 
@@ -17,6 +18,7 @@ use crate::error::Error;
 /// A plan to run, and where it came from.
 pub struct LoadedPlan {
     pub plan: Plan,
+    cluster: Option<&'static ProgramCluster>,
     pub seed: Seed,
     pub file: Option<PathBuf>,
     /// The seed file's description, and the verdicts that it expects. Both are empty for a seed.
@@ -26,6 +28,13 @@ pub struct LoadedPlan {
     pub expect_on_own_profile: Vec<Expectation>,
     /// See [`PlanFile`].
     pub is_hand_written: bool,
+}
+
+impl LoadedPlan {
+    /// The runner with the plan's members.
+    pub fn runner(&self, mutant: Option<&'static MutantInfo>) -> Runner {
+        Runner::new(mutant).for_programs(self.cluster)
+    }
 }
 
 /// `scenario` and `profile` are `--scenario` and `--profile`. With a seed file, the scenario must
@@ -50,6 +59,7 @@ pub fn load_plan(
     let (
         PlanFile {
             mut file,
+            cluster,
             is_hand_written,
         },
         path,
@@ -58,12 +68,16 @@ pub fn load_plan(
         SeedOrFile::Packed(word) => (file::unpack(word, named, consent)?, None),
         SeedOrFile::Seed(seed) => {
             let scenario = scenario.unwrap_or(SCENARIOS[0].name);
-            let (profile, unbounded) = (profile.unwrap_or(file::default_profile(named)), false);
+            let (profile, unbounded) = (
+                profile.unwrap_or(file::default_profile(named.is_some())),
+                false,
+            );
             return Ok(LoadedPlan {
                 plan: match named {
                     Some(cluster) => cluster.plan_of_seed(seed.value(), profile),
                     None => draw(scenario, seed.value(), profile, unbounded)?,
                 },
+                cluster: named,
                 seed: seed.clone(),
                 file: None,
                 about: String::new(),
@@ -88,6 +102,7 @@ pub fn load_plan(
     Ok(LoadedPlan {
         seed: Seed::Number(file.plan.seed),
         plan: file.plan,
+        cluster,
         file: path,
         about: file.about,
         expect: file.expect,

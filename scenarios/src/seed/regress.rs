@@ -191,7 +191,7 @@ pub(super) fn verdict_of(
         if !matches!(expected, Verdict::Fail(_)) {
             options = options.traced(Detail::Story);
         }
-        let runner = Runner::new(mutant);
+        let runner = Runner::new(mutant).for_programs(file.cluster);
         let mut report = runner.run_bounded(plan, options, |_| {});
         if file.is_hand_written {
             require_effects(&mut report);
@@ -275,7 +275,7 @@ fn result_of_file(case: &Case, missed: &[Missed], idle: &[IdleStepOfFile]) -> St
         expect, reaches, ..
     } = &case.file.file;
     let is_proven = missed.is_empty()
-        && (!reaches.is_empty() && case.file.file.plan.programs.is_none()
+        && (!reaches.is_empty() && case.file.cluster.is_none()
             || expect
                 .iter()
                 .any(|it| matches!(it.verdict, Verdict::Fail(_))));

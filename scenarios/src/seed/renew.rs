@@ -29,7 +29,6 @@ use crate::status::Status;
 
 /// One plan in this many is a new one of the file's scenario, for a bug that has moved far away.
 const NEW_EVERY: u64 = 8;
-const SHRINK_RUNS_MAX: u64 = 500;
 
 pub fn renew(args: &RenewArgs) -> Result<Status, Error> {
     let (json, mut out) = args.json.open()?;
@@ -80,13 +79,13 @@ struct FileResult {
 }
 
 /// Says that no plan was found that does `what`.
-fn not_found(what: &str, args: &RenewArgs) -> String {
+fn not_found(what: &str, budget: u64) -> String {
     if interrupt::requested() {
         return "left as it is: the search was interrupted".to_owned();
     }
     format!(
         "left as it is: no plan {what} (budget: {})",
-        plural(args.budget, "plan")
+        plural(budget, "plan")
     )
 }
 
@@ -121,7 +120,7 @@ fn renew_file(
             }
             // A known bug of a real program is like a seeded bug.
             (None, Verdict::Fail(invariant))
-                if file.file.plan.programs.is_some() && !got.starts_with("fail") =>
+                if file.cluster.is_some() && !got.starts_with("fail") =>
             {
                 goal = Some((None, invariant));
             }
@@ -135,15 +134,18 @@ fn renew_file(
             }
         }
     }
-    let (old, reaches) = (&file.file.plan, &file.file.reaches);
+    let reaches = &file.file.reaches;
+    let budgets = Runner::new(None).for_programs(file.cluster).budgets();
+    let budget = args.budget.unwrap_or(budgets.renew);
+    let jobs = cli::jobs(args.jobs);
     if !reaches.is_empty() && (misses_points || goal.is_some()) {
         // The plan is not shrunk, which would keep the points and lose the rest of its situation.
         others.splice(
             0..0,
             goal.map(|(mutant, invariant)| (mutant, Verdict::Fail(invariant))),
         );
-        let Some((tried, run)) = find(old, &others, reaches, args) else {
-            return Ok(Err(not_found("reaches its coverage points", args)));
+        let Some((tried, run)) = find(file, &others, budget, jobs) else {
+            return Ok(Err(not_found("reaches its coverage points", budget)));
         };
         replace_plan(path, &run.resolved)?;
         return Ok(Ok(format!("renewed after {}", plural(tried, "plan"))));
@@ -154,18 +156,16 @@ fn renew_file(
         return Ok(Ok("it meets its expectations".to_owned()));
     };
     let all = [&[(mutant, Verdict::Fail(invariant))], &others[..]].concat();
-    let (goal, jobs) = (
-        Goal {
-            mutant,
-            invariant,
-            others,
-        },
-        cli::jobs(args.jobs),
-    );
-    let Some((tried, failed)) = find(old, &all, reaches, args) else {
-        return Ok(Err(not_found(&format!("fails with {invariant}"), args)));
+    let goal = Goal {
+        mutant,
+        invariant,
+        others,
     };
-    let shrunk = smallest_with_progress(Runner::new(mutant), &goal, failed, jobs, SHRINK_RUNS_MAX);
+    let Some((tried, failed)) = find(file, &all, budget, jobs) else {
+        return Ok(Err(not_found(&format!("fails with {invariant}"), budget)));
+    };
+    let runner = Runner::new(mutant).for_programs(file.cluster);
+    let shrunk = smallest_with_progress(runner, &goal, failed, jobs, budgets.shrink_renewed);
     let plan = shrunk.report.resolved.clone();
     replace_plan(path, &plan)?;
     let (tried, steps) = (
@@ -180,15 +180,16 @@ fn renew_file(
 
 /// The first plan that gives each verdict with its seeded bug, with the number of plans up to it.
 fn find(
-    old: &Plan,
+    file: &PlanFile,
     expected: &[(Option<&'static MutantInfo>, Verdict)],
-    reaches: &[String],
-    args: &RenewArgs,
+    budget: u64,
+    jobs: usize,
 ) -> Option<(u64, Outcome)> {
-    let (budget, jobs) = (args.budget, cli::jobs(args.jobs));
+    let old = &file.file.plan;
+    let reaches = &file.file.reaches;
     let try_plan = |number: u64| {
         let seed = number + 1;
-        let new = || match old.programs {
+        let new = || match file.cluster {
             Some(cluster) => Some(cluster.plan_of_seed(seed / NEW_EVERY, old.disk.profile)),
             None => draw(&old.scenario, seed / NEW_EVERY, old.disk.profile, false).ok(),
         };
@@ -197,7 +198,8 @@ fn find(
             .flatten();
         let plan = plan.unwrap_or_else(|| near(old, seed));
         let run = |plan: &Plan, &(mutant, verdict): &(_, Verdict)| {
-            let report = Runner::new(mutant).run_with(plan, RunOptions::with_mutant(mutant));
+            let runner = Runner::new(mutant).for_programs(file.cluster);
+            let report = runner.run_with(plan, RunOptions::with_mutant(mutant));
             let is_reached =
                 mutant.is_some() || regress::missed_points(reaches, &report).is_empty();
             (report.verdict == verdict && is_reached).then_some(report)

@@ -47,8 +47,9 @@ pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
 
     let clock = Stopwatch::start();
     let before = failed.resolved.clone();
-    let runner = Runner::new(goal.mutant);
-    let shrunk = smallest_with_progress(runner, &goal, failed, cli::jobs(args.jobs), args.budget);
+    let runner = loaded.runner(goal.mutant);
+    let budget = args.budget.unwrap_or(runner.budgets().shrink_alone);
+    let shrunk = smallest_with_progress(runner, &goal, failed, cli::jobs(args.jobs), budget);
     let wall = clock.elapsed();
 
     let file = placed(seed_file(&loaded, &goal, &shrunk.report), &path);
@@ -120,7 +121,7 @@ fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, Outcome), Er
             }
         }
     }
-    let runner = Runner::new(None);
+    let runner = loaded.runner(None);
     let mut how = String::new();
     for mutant in suspects {
         let report = runner.run_with(&loaded.plan, RunOptions::with_mutant(mutant));

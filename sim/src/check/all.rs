@@ -23,7 +23,8 @@ use crate::verdict::Particulars;
 /// further after that, because one broken rule breaks others.
 #[derive(Clone)]
 pub struct Checkers {
-    of_stores: StoreCheckers,
+    /// `None` if the members show no stores. No other checker of records applies then either.
+    of_stores: Option<StoreCheckers>,
     of_cluster: Option<Box<ClusterCheckers>>,
     availability: Option<Box<Availability>>,
     contract: Option<Box<Contract>>,
@@ -60,7 +61,15 @@ impl Checkers {
     /// Without the checkers that compare members of a cluster.
     pub fn of_a_store() -> Self {
         Checkers {
-            of_stores: StoreCheckers::default(),
+            of_stores: Some(StoreCheckers::default()),
+            ..Checkers::of_programs()
+        }
+    }
+
+    /// The records of real programs show neither logs nor operations. `programs/` checks such a run.
+    pub(crate) fn of_programs() -> Self {
+        Checkers {
+            of_stores: None,
             of_cluster: None,
             availability: None,
             contract: None,
@@ -84,7 +93,9 @@ impl Checkers {
             node.store.hash(&mut memory);
             node.disk_damage.hash(&mut memory);
         }
-        self.of_stores.hash_memory(&mut memory);
+        if let Some(of_stores) = &self.of_stores {
+            of_stores.hash_memory(&mut memory);
+        }
         if let Some(of_cluster) = &self.of_cluster {
             of_cluster.hash_memory(&mut memory);
         }
@@ -96,6 +107,9 @@ impl Checkers {
     /// not count.
     #[inline(always)] // Each caller has one kind of observation.
     pub(crate) fn observe(&mut self, seen: Observation) -> bool {
+        if self.of_stores.is_none() {
+            return false;
+        }
         // This checker goes on after a violation, to tell whether that is outside the fault model.
         if let Err(found) = self.repair.observe(seen, &self.model)
             && self.violation.is_none()
@@ -116,7 +130,10 @@ impl Checkers {
         let causes = (self.contract.observe(seen, model))
             .and(self.evidence.observe(seen, model))
             .and(self.damage_causes.observe(seen, model))
-            .and(self.of_stores.observe(seen, model))
+            .and(
+                (self.of_stores.as_mut())
+                    .map_or(Ok(()), |of_stores| of_stores.observe(seen, model)),
+            )
             .and(self.of_cluster.observe(seen, model));
         if let Err(found) = causes {
             self.observed.get_or_insert(found);
@@ -191,7 +208,9 @@ impl Checkers {
                 // A torn record that looks like damage has the same consequences.
                 node.disk_damage = node.disk_damage.max(DiskDamage::Detectable);
                 node.store.restart(contents);
-                self.of_stores.corruption_reported.forget(id);
+                if let Some(of_stores) = &mut self.of_stores {
+                    of_stores.corruption_reported.forget(id);
+                }
             }
             (Exemption::InDoubt(id), _) => {
                 self.model.nodes.entry(id).or_default().is_repaired = false;
@@ -251,7 +270,9 @@ impl Checkers {
     }
 
     fn ask_all(&mut self, ask: impl Fn(&mut dyn Checker, &ClusterModel) -> CheckResult) -> Checked {
-        self.of_stores.ask(|checker| ask(checker, &self.model))?;
+        if let Some(of_stores) = &mut self.of_stores {
+            of_stores.ask(|checker| ask(checker, &self.model))?;
+        }
         match &mut self.of_cluster {
             Some(of_cluster) => of_cluster.ask(|checker| ask(checker, &self.model)),
             None => Ok(()),

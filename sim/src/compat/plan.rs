@@ -73,7 +73,7 @@ impl From<model::Step> for Step {
 impl From<Plan> for model::Plan {
     fn from(it: Plan) -> Self {
         Self {
-            programs: None,
+            cluster_file: None,
             scenario: it.scenario,
             seed: it.seed,
             cluster: it.cluster,

@@ -50,5 +50,5 @@ pub fn shrink(failed: RunReport, budget: u64, run: &mut dyn FnMut(&[Plan]) -> Tr
             Tried::Stopped => model::Tried::Stopped,
         }
     };
-    model::shrink(failed.into(), budget, &mut run).into()
+    model::shrink(failed.into(), model::Strategies::All, budget, &mut run).into()
 }

@@ -1,11 +1,14 @@
 //! A plan and its steps.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
 use afterimage_engine::NodeId;
 
 use super::{Cluster, Disk, MEMBER_STORE, NODES_MAX, Net, NodeSetup, STORE, StoreOp, Workload};
 use crate::disk::{Fates, SimFs};
 use crate::model::Action;
-use crate::programs::ProgramCluster;
 use crate::rng::hash;
 
 /// A run, fully described: replaying it draws no fault from a random stream.
@@ -21,8 +24,20 @@ pub struct Plan {
     pub workload: Workload,
     /// Carried out in the order of their times; steps with the same time in the order of this list.
     pub steps: Vec<Step>,
-    /// The real programs that are its members. A seed file has them beside the plan's text.
-    pub programs: Option<&'static ProgramCluster>,
+    /// Describes the members if they are real programs. A seed file has it beside the plan's text.
+    pub cluster_file: Option<Arc<ClusterSource>>,
+}
+
+/// What a cluster of real programs was made from.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct ClusterSource {
+    /// The cluster file, or the seed file that contains it.
+    pub path: PathBuf,
+    pub text: String,
+    /// The programs' working directory, without links.
+    pub dir: PathBuf,
+    /// Of the files that the commands name.
+    pub hashes: BTreeMap<String, String>,
 }
 
 impl Plan {

@@ -1,18 +1,21 @@
 //! Carries out one plan, with the right kind of members.
 
+use super::subject::{Budgets, Subject};
 use crate::engine::ENGINE;
 use crate::memory::{RunMemory, TraceSink};
 use crate::model::{Outcome, Plan};
 use crate::mutants::MutantInfo;
+use crate::outcome::Refusal;
+use crate::programs::ProgramCluster;
 use crate::protocol::{self, Protocol};
 use crate::run_options::{Detail, RunOptions};
-use crate::watchdog::run_fresh;
+use crate::watchdog::{self, run_fresh};
 use crate::{single, world};
 
-/// Runs plans with the members of one protocol, and one seeded bug or none.
+/// Runs plans on one subject, with one seeded bug or none.
 #[derive(Debug, Clone, Copy)]
 pub struct Runner {
-    pub(super) protocol: &'static Protocol,
+    pub(super) subject: Subject,
     /// Within which a healthy majority of a user's members must answer.
     pub(super) deadline_us: Option<u64>,
     /// Whether an outcome has the abstract states that its run has reached.
@@ -27,7 +30,7 @@ impl Runner {
     /// For the protocol of this program: the engine, unless `run::set_protocol` was called.
     pub fn new(mutant: Option<&'static MutantInfo>) -> Self {
         Runner {
-            protocol: protocol::custom().unwrap_or(&ENGINE),
+            subject: Subject::Protocol(protocol::custom().unwrap_or(&ENGINE)),
             deadline_us: None,
             collects_states: false,
             mutant,
@@ -43,10 +46,20 @@ impl Runner {
         deadline_us: Option<u64>,
     ) -> Self {
         Runner {
-            protocol,
+            subject: Subject::Protocol(protocol),
             deadline_us,
             ..Runner::new(mutant)
         }
+    }
+
+    /// If there is a `cluster`, its programs take the place of the protocol.
+    pub fn for_programs(mut self, cluster: Option<&'static ProgramCluster>) -> Self {
+        self.subject = cluster.map_or(self.subject, Subject::Programs);
+        self
+    }
+
+    pub fn budgets(&self) -> &'static Budgets {
+        self.subject.budgets()
     }
 
     /// The number of threads. No result depends on it.
@@ -70,7 +83,7 @@ impl Runner {
         let runner = *self;
         let run =
             move |plan: &Plan, options: &RunOptions, _: &TraceSink| runner.run_here(plan, options);
-        run_fresh(run, plan, options, &mut |_| {})
+        run_fresh(run, plan, options, &mut |_| {}).unwrap_or_else(|why| self.given_up(plan, why))
     }
 
     /// Like [`Runner::run_with`], but the outcome of a long run has only the end of its trace.
@@ -85,7 +98,19 @@ impl Runner {
         let run = move |plan: &Plan, options: &RunOptions, sink: &TraceSink| {
             runner.execute(plan, options, Some(sink))
         };
-        run_fresh(run, plan, options, &mut on_text)
+        run_fresh(run, plan, options, &mut on_text).unwrap_or_else(|why| self.given_up(plan, why))
+    }
+
+    /// The outcome of a run that has panicked or hung. Real programs run in processes of their own, so
+    /// they can't be the cause.
+    fn given_up(&self, plan: &Plan, why: String) -> Outcome {
+        match self.subject {
+            Subject::Protocol(_) => watchdog::failed(plan, why),
+            Subject::Programs(_) => {
+                let why = format!("the simulation was given up: {why}");
+                Outcome::refused(plan.clone(), Refusal::of_setup(why, Vec::new()))
+            }
+        }
     }
 
     /// Repeats a `bounded` run that has dropped events, if all of them fit into the limit on memory. An
@@ -108,20 +133,25 @@ impl Runner {
     }
 
     fn execute(&self, plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>) -> Outcome {
-        if let Some(cluster) = plan.programs {
-            world::run_programs(cluster, plan, options, self.memory, sink)
-        } else if plan.is_for_a_store() && !self.protocol.is_foreign {
-            single::run_store(plan, options)
-        } else {
-            world::run_cluster(
-                self.protocol,
-                plan,
-                options,
-                self.deadline_us,
-                self.collects_states,
-                self.memory,
-                sink,
-            )
+        match self.subject {
+            Subject::Programs(cluster) => {
+                world::run_programs(cluster, plan, options, self.memory, sink)
+            }
+            Subject::Protocol(protocol) if plan.is_for_a_store() && !protocol.is_foreign => {
+                single::run_store(plan, options)
+            }
+            Subject::Protocol(protocol) => {
+                assert!(plan.cluster_file.is_none(), "the plan needs its programs");
+                world::run_cluster(
+                    protocol,
+                    plan,
+                    options,
+                    self.deadline_us,
+                    self.collects_states,
+                    self.memory,
+                    sink,
+                )
+            }
         }
     }
 

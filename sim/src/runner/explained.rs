@@ -5,15 +5,11 @@ use afterimage_disk::lines::wrapped;
 use serde_json::Value;
 
 use super::page;
+use super::subject::Subject;
 use crate::model::{Outcome, Plan, Runner};
 use crate::run_options::{Detail, RunOptions, Safeguard};
 use crate::verdict::Verdict;
 use crate::walkthrough::{PassingRun, Story, Tone};
-
-/// A cause is named only if the plan passes without its hazard with this many seeds.
-const TIMINGS: u64 = 8;
-/// The same for real programs, whose runs take seconds.
-const PROGRAM_TIMINGS: u64 = 3;
 
 /// A run with its trace and, if it failed, the explanation.
 #[derive(Debug, Clone)]
@@ -51,7 +47,7 @@ impl Runner {
         let walkthrough = report.walkthrough.as_ref();
         let mut story = walkthrough.and_then(|walkthrough| walkthrough.story_of(&report));
         let (mut hint, mut source_line) = (None, None);
-        if let (Some(_), Some(story)) = (report.resolved.programs, &mut story) {
+        if let (Subject::Programs(_), Some(story)) = (self.subject, &mut story) {
             self.blame_lost_writes(&report, story);
         } else if let (Some(walkthrough), Some(story)) = (walkthrough, &mut story) {
             let mut suspects = walkthrough.suspects(&report, story).into_iter();
@@ -92,7 +88,7 @@ impl Runner {
             .verdict
                 == Verdict::Pass
         };
-        if !trace.has_suspect_cut(story, violation) || !(0..PROGRAM_TIMINGS).all(passes) {
+        if !trace.has_suspect_cut(story, violation) || !(0..self.budgets().timings).all(passes) {
             return;
         }
         let mut cuts = Vec::from_iter(trace.power_cuts());
@@ -129,7 +125,7 @@ impl Runner {
             safeguard: Some(safeguard),
             ..self.options()
         };
-        (0..TIMINGS).all(|timing| {
+        (0..self.budgets().timings).all(|timing| {
             plan.seed = failed.resolved.seed.wrapping_add(timing);
             let run = self.run_with(&plan, options);
             run.refusal.is_none() && !matches!(run.verdict, Verdict::Fail(_))
@@ -181,7 +177,7 @@ impl Explained {
             "x marks the violation."
         };
         lines.push(String::new());
-        let legend = format!("{marks} {}", story.notation_in(&self.report.resolved));
+        let legend = format!("{marks} {}", story.notation_in(walkthrough));
         lines.extend(wrapped("", "", legend.trim_end()));
         if !walkthrough.programs.quoted.is_empty() {
             lines.push(String::new());
@@ -227,8 +223,8 @@ impl Explained {
         let mutant = self.runner.mutant;
         let nothing = Default::default();
         let walkthrough = self.report.walkthrough.as_ref().unwrap_or(&nothing);
-        let passing_run = match self.story {
-            Some(_) if self.report.resolved.programs.is_none() => {
+        let passing_run = match (&self.story, self.runner.subject) {
+            (Some(_), Subject::Protocol(_)) => {
                 PassingRun::nearest_by(self.runner, &self.report, mutant)
             }
             _ => None,

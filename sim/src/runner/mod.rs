@@ -7,6 +7,7 @@ pub mod page;
 pub mod pool;
 pub(crate) mod seeds;
 mod smallest;
+pub(crate) mod subject;
 
 pub use self::seeds::Difference;
 pub use crate::compat::runner::{Explained, Runner, SeedRun, fingerprint};

@@ -13,11 +13,6 @@ use crate::trace::first_difference;
 use crate::verdict::Verdict;
 use crate::watchdog::CALL_MAX;
 
-/// This many runs at the start of a campaign of a user's protocol are repeated.
-const REPEATED_RUNS: u64 = 2;
-/// Of real programs, the first run and then one in so many is repeated.
-const RUNS_PER_SAMPLE: u64 = 16;
-
 /// The run of one seed.
 #[derive(Debug)]
 pub struct SeedRun {
@@ -178,10 +173,7 @@ impl Runner {
 
     /// Repeats the run in this process if it failed, or is in the sample of a user's protocol or programs.
     pub fn spot_check(&self, plan: &Plan, run: &SeedRun) -> Option<Difference> {
-        let is_sample = match plan.programs {
-            Some(_) => run.number.is_multiple_of(RUNS_PER_SAMPLE) && run.report.refusal.is_none(),
-            None => self.protocol.is_foreign && run.number < REPEATED_RUNS,
-        };
+        let is_sample = self.subject.is_sample(run.number) && run.report.refusal.is_none();
         let has_failed = matches!(run.report.verdict, Verdict::Fail(_));
         if !(is_sample || has_failed) || !run.can_be_repeated() {
             return None;

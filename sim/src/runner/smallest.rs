@@ -57,7 +57,8 @@ impl Runner {
         let goal = kind_of_failure(&failed);
         // `shrink` asks for the first candidate of each batch that still fails. Results are taken in
         // order, so the number of rejected candidates is also the index of that one.
-        shrink(failed, budget, &mut |candidates| {
+        let strategies = self.budgets().strategies;
+        shrink(failed, strategies, budget, &mut |candidates| {
             let mut rejected = 0;
             let found = pool::in_order(
                 self.jobs,

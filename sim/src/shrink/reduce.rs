@@ -29,11 +29,24 @@ pub struct Shrunk {
     pub end: StopReason,
 }
 
+/// Which ways to make a plan smaller are worth their runs.
+#[derive(Debug, Clone, Copy)]
+pub enum Strategies {
+    All,
+    /// Only the ways that remove much at once, for runs that take seconds.
+    Coarse,
+}
+
 /// Shrinks the plan of a failed run, with at most `budget` candidates.
 ///
 /// `run` must run the candidates in the given order, up to the first that fails in the same way. It
 /// may run several in parallel, as long as it returns what a sequential run would.
-pub fn shrink(failed: Outcome, budget: u64, run: &mut dyn FnMut(&[Plan]) -> Tried) -> Shrunk {
+pub fn shrink(
+    failed: Outcome,
+    strategies: Strategies,
+    budget: u64,
+    run: &mut dyn FnMut(&[Plan]) -> Tried,
+) -> Shrunk {
     let mut search = Search {
         report: failed,
         rejected: BTreeSet::new(),
@@ -41,7 +54,10 @@ pub fn shrink(failed: Outcome, budget: u64, run: &mut dyn FnMut(&[Plan]) -> Trie
         budget,
         run,
     };
-    let end = search.shrink().break_value().unwrap_or(StopReason::Minimum);
+    let end = search
+        .shrink(strategies)
+        .break_value()
+        .unwrap_or(StopReason::Minimum);
     Shrunk {
         report: search.report,
         tried: search.tried,
@@ -79,8 +95,7 @@ const WAYS: &[Way] = &[
 /// Tried only when `WAYS` find nothing more: there are many candidates, and few of them fail.
 const LAST_WAYS: &[Way] = &[Way::Each(steps::ranges_and_pairs)];
 
-/// For real programs, in place of all others.
-const PROGRAM_WAYS: &[Way] = &[
+const COARSE_WAYS: &[Way] = &[
     Way::Each(episodes::first_only),
     Way::Each(episodes::last_only),
     Way::Each(episodes::nothing_kept),
@@ -100,11 +115,10 @@ struct Search<'a> {
 
 impl Search<'_> {
     /// Goes on until no way finds a smaller plan. Here and below, `Break` ends the search early.
-    fn shrink(&mut self) -> ControlFlow<StopReason> {
-        if self.report.resolved.programs.is_some() {
-            while self.follow_all(PROGRAM_WAYS)? {}
-        } else {
-            while self.follow_all(WAYS)? || self.follow_all(LAST_WAYS)? {}
+    fn shrink(&mut self, strategies: Strategies) -> ControlFlow<StopReason> {
+        match strategies {
+            Strategies::All => while self.follow_all(WAYS)? || self.follow_all(LAST_WAYS)? {},
+            Strategies::Coarse => while self.follow_all(COARSE_WAYS)? {},
         }
         ControlFlow::Continue(())
     }

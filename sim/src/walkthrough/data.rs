@@ -90,7 +90,7 @@ impl Walkthrough {
                 "end": story.map(|story| story.end),
                 "title": title,
                 "fix": story.map(|story| story.fix).filter(|fix| !fix.is_empty()),
-                "notation": story.map(|it| it.notation_in(&report.resolved)).filter(|it| !it.is_empty()),
+                "notation": story.map(|it| it.notation_in(self)).filter(|it| !it.is_empty()),
                 "beside": beside.map(PassingRun::data),
                 "story": notes.iter().map(note_json).collect::<Vec<_>>(),
                 "spans": spans(self, &report.resolved),
@@ -98,8 +98,8 @@ impl Walkthrough {
         });
         let facts = story.map(|story| self.facts(report, story));
         document["run"]["facts"] = json!(facts.unwrap_or_default());
-        if let Some(cluster) = report.resolved.programs {
-            self.merge_programs(cluster, &mut document["run"], &mut events);
+        if self.is_of_programs() {
+            self.merge_programs(&mut document["run"], &mut events);
         }
         // `json!` would copy them.
         document["events"] = Value::Array(events);

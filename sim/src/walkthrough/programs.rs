@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::Walkthrough;
 use crate::disk::VERB;
 use crate::linear::Done;
-use crate::programs::{GuestRole, ProgramCluster};
+use crate::programs::GuestRole;
 
 /// What a line takes here and in a report, without its text.
 const LINE_BYTES: u64 = 512;
@@ -63,6 +63,8 @@ impl fmt::Display for ProgramLine {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ProgramTrace {
+    /// The machines that are no nodes. Empty unless the members are real programs.
+    pub clients: Vec<GuestRole>,
     /// Each with the number of events before it.
     pub lines: Vec<(u64, ProgramLine)>,
     bytes: u64,
@@ -93,6 +95,10 @@ impl ProgramTrace {
 }
 
 impl Walkthrough {
+    pub(crate) fn is_of_programs(&self) -> bool {
+        !self.programs.clients.is_empty()
+    }
+
     pub(crate) fn add_program_line(&mut self, line: ProgramLine) {
         self.programs.bytes += line.bytes();
         self.programs
@@ -123,13 +129,8 @@ impl Walkthrough {
     }
 
     /// Puts the lines among the `events` of a document, and renumbers all that refers to an event.
-    pub(super) fn merge_programs(
-        &self,
-        cluster: &ProgramCluster,
-        run: &mut Value,
-        events: &mut Vec<Value>,
-    ) {
-        let clients = &cluster.machines[cluster.nodes() as usize..];
+    pub(super) fn merge_programs(&self, run: &mut Value, events: &mut Vec<Value>) {
+        let clients = &self.programs.clients;
         let history = self.history_lines();
         for (_, line) in &self.programs.lines {
             let mut event = match line.kind {

@@ -71,13 +71,16 @@ impl World {
         let mut outcome = CallResult::default();
         watched(node, command.function(), || {
             let call = || {
-                machine
-                    .process
-                    .call(&*self.factory, command, &mut self.out, &mut outcome);
+                machine.process.call(
+                    &*self.hosted.protocol().factory,
+                    command,
+                    &mut self.out,
+                    &mut outcome,
+                );
             };
             machine.scope.enter(call);
         });
-        if self.protocol.is_foreign {
+        if self.traits.is_foreign {
             self.assign_blame(node, &mut outcome);
         } else if self.states.is_some() {
             self.observe_branches(node);
@@ -92,7 +95,7 @@ impl World {
             self.recorder.fail(Some(node), format!("n{node}: {escape}"));
         }
         let text = match (&outcome.panic, &outcome.error) {
-            (Some(panic), _) if self.protocol.panics_on_io_error => panic_in_words(panic),
+            (Some(panic), _) if self.protocol().panics_on_io_error => panic_in_words(panic),
             (_, Some(error)) if INTERPOSER.get().is_some() => error.to_string(),
             _ => return,
         };
@@ -118,7 +121,7 @@ impl World {
     pub(super) fn after_call(&mut self, node: NodeId, outcome: CallResult, ran: Option<usize>) {
         let fs_ops = self.fs_ops;
         let mut took_us = self.take_records(node);
-        if !self.protocol.is_foreign {
+        if !self.traits.is_foreign {
             took_us = self.charge_machine(node, ran, took_us, self.fs_ops > fs_ops);
         }
         if self.machine(node).disk.crash_fired() {
@@ -137,7 +140,7 @@ impl World {
         }
         // A member with background tasks never waits for its
         // disk here. One without gets no further event until `busy_until_us`.
-        if self.protocol.tasks > 0 {
+        if self.protocol().tasks > 0 {
             self.send_outputs(node, outcome.outputs);
         } else {
             // The call took as long as its file operations.
@@ -152,7 +155,7 @@ impl World {
         self.update_status(node, status);
         self.judge_doubt(node);
         self.check_invariant(node);
-        for task in 0..self.protocol.tasks {
+        for task in 0..self.protocol().tasks {
             let machine = self.machine(node);
             if !outcome.has_work[task] || machine.task_queued[task] {
                 continue;
@@ -177,7 +180,10 @@ impl World {
         disk_us: u64,
         used_disk: bool,
     ) -> u64 {
-        let (machine_us, now_us) = (self.factory.take_machine_us(), self.now_us);
+        let (machine_us, now_us) = (
+            self.hosted.protocol().factory.take_machine_us(),
+            self.now_us,
+        );
         // The whole node waits for a state machine that it has not lent, and while it reads the
         // entries for one that it lends.
         let (disk_us, blocked_us) = match (ran, used_disk) {

@@ -112,9 +112,10 @@ impl World {
             }
         }
         self.record(None, TraceEvent::Healed { core });
-        if self.programs.is_some() {
-            return self.await_recovery();
-        }
+        self.members.await_recovery(self);
+    }
+
+    pub(super) fn await_convergence(&mut self) {
         self.write_once_more();
         self.queue_in(CHECK_EVERY_US, SimEvent::CheckConverged);
     }
@@ -298,8 +299,8 @@ impl World {
         if let Some(down) = members().find(|m| !m.is_up()) {
             return Err(format!("n{} is not up", down.id).into());
         }
-        let leader = self.leader().filter(|_| self.protocol.has_leader);
-        if self.protocol.has_leader && leader.is_none() {
+        let leader = self.leader().filter(|_| self.protocol().has_leader);
+        if self.protocol().has_leader && leader.is_none() {
             let explained = members().try_for_each(|member| self.is_repaired(member));
             explained.map_err(|why| format!("no member leads, and {why}"))?;
             return Err("no member leads (a protocol without a leader must set \
@@ -329,7 +330,7 @@ impl World {
             members().try_for_each(|member| follows(member, leader))?;
         }
         members().try_for_each(|member| self.is_repaired(member))?;
-        ask(members(), |up| self.factory.converged(up)).map_err(Unmet::from)
+        ask(members(), |up| self.hosted.protocol().factory.converged(up)).map_err(Unmet::from)
     }
 }
 

@@ -70,7 +70,7 @@ impl World {
             },
             is_reliable: rates.iter().all(|rate| rate.is_never())
                 && net.latency_us_min == net.latency_us_max,
-            is_engine: !self.protocol.is_foreign,
+            is_engine: !self.traits.is_foreign,
         };
         self.recorder.check_availability(resources);
         self.queue_in(timeout_us, SimEvent::CheckAvailable);
@@ -137,7 +137,7 @@ impl World {
         let (checked_ms, overdue) = (availability.checked_ms(), availability.overdue().cloned());
         self.recorder.raise(CHECKED, checked_ms);
         if let Some(overdue) = overdue.filter(|_| self.recorder.violation().is_none()) {
-            let leader = self.leader().filter(|_| self.protocol.has_leader);
+            let leader = self.leader().filter(|_| self.protocol().has_leader);
             for client in overdue.clients {
                 self.redirect(client, leader.unwrap_or(overdue.majority[0]));
             }

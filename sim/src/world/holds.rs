@@ -20,7 +20,7 @@ impl World {
         let held_us = Some(delay_us + hold.until_us.saturating_sub(self.now_us));
         match hold.kind.1 {
             // A connection delivers each message once.
-            Handling::HoldCopies if self.protocol.ordered => return,
+            Handling::HoldCopies if self.protocol().ordered => return,
             Handling::HoldCopies => fate.duplicate_us = held_us,
             _ => (fate.delay_us, fate.duplicate_us) = (held_us, None),
         }

@@ -5,6 +5,7 @@ use afterimage_engine::{Host, NodeId};
 
 use super::calls::{ProcessEvent, WAKE_US};
 use super::machine::{Duty, ProcessState};
+use super::members::Stop;
 use super::process::{CallResult, Command};
 use super::{SimEvent, World};
 use crate::blame::{self, Blame};
@@ -34,7 +35,7 @@ impl World {
 
     /// Starts the process: it begins to open its store. Each start is a new *incarnation*.
     pub(super) fn boot(&mut self, node: NodeId) {
-        let (protocol, mutant) = (self.protocol, self.options.mutant);
+        let (protocol, mutant) = (self.protocol(), self.options.mutant);
         let seed = self.plan.seed;
         let now_us = self.now_us;
         let honest_cache = self.options.safeguard == Some(Safeguard::HonestCache);
@@ -93,7 +94,8 @@ impl World {
             };
             let recover = |host: Host| {
                 let scope = Self::scope_of(protocol, &host);
-                let recovery = scope.enter(|| self.factory.recover(start_on(host)));
+                let recovery =
+                    scope.enter(|| self.hosted.protocol().factory.recover(start_on(host)));
                 scope.around(recovery)
             };
             let reopen = || probe.reopen(&mut self.recorder, recover);
@@ -171,7 +173,7 @@ impl World {
             self.died(node, &error);
             return;
         }
-        let (now_us, tasks) = (self.now_us, self.protocol.tasks);
+        let (now_us, tasks) = (self.now_us, self.protocol().tasks);
         let machine = self.machine(node);
         machine.state = ProcessState::Up;
         machine.failed_opens = 0;
@@ -234,20 +236,15 @@ impl World {
 
     /// Kills the process and drops all that it holds. The disk's cache survives.
     pub(super) fn stop_process(&mut self, node: NodeId) {
-        if self.programs.is_some() {
-            self.kill_guest(node);
-        }
+        self.members.stop(self, node, Stop::Kill);
+    }
+
+    /// From now on, nothing that the process does reaches the disk.
+    pub(super) fn mark_down(&mut self, node: NodeId) {
         let machine = self.machine(node);
         machine.state = ProcessState::Down;
         machine.status = Default::default();
         machine.busy_until_us = 0;
-        // Disconnect the disk first, so that the process's destructors can't write to it.
         machine.disk.kill();
-        machine.drop_process();
-        if self.protocol.ordered {
-            for peer in self.ids() {
-                self.disconnect((node, peer));
-            }
-        }
     }
 }

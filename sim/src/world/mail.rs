@@ -68,7 +68,7 @@ impl World {
         let mut fate = self.net.send(self.now_us, (from, to), message.bytes());
         let is_cut = self.net.is_cut(from, to);
         let is_lost = is_cut || self.net.loses(from, to, kind);
-        if self.protocol.ordered {
+        if self.protocol().ordered {
             fate = self.fate_in_connection((from, to), fate, is_lost);
         }
         if is_lost {
@@ -109,7 +109,7 @@ impl World {
                 to_incarnation,
                 word,
             };
-            if self.protocol.ordered {
+            if self.protocol().ordered {
                 self.send_in_order(delay, mail);
             } else {
                 self.queue_in(delay, SimEvent::Deliver(mail));

@@ -11,7 +11,7 @@ use afterimage_engine::NodeId;
 
 use super::capacity::Needs;
 use super::machine::Duty;
-use super::{SimEvent, World, programs};
+use super::{SimEvent, World};
 use crate::disk::{Damage, OpOutcome, OpRecord};
 use crate::model::{Action, Target};
 use crate::plan::generate::{DENSE, REPAIR};
@@ -49,9 +49,7 @@ impl World {
         self.choose_operation(step_index);
         let step = self.plan.steps[step_index].clone();
         let note = match step.action {
-            _ if self.programs.is_some() && !programs::can_take(&step.action) => {
-                Skipped("it has no meaning for programs".to_owned())
-            }
+            _ if let Some(why) = self.members.why_skipped(&step.action) => Skipped(why.to_owned()),
             Action::Partition {
                 side,
                 one_way,
@@ -106,9 +104,6 @@ impl World {
         match action {
             Action::Crash { nth, during, .. } => self.crash(step_index, node, nth, during),
             Action::Kill { down_ms, .. } => self.kill(node, down_ms),
-            Action::Reset { .. } | Action::KillAfter { .. } if self.programs.is_none() => {
-                Skipped("only for real programs".to_owned())
-            }
             Action::KillAfter { .. } => {
                 self.machine(node).armed_kill = Some(step_index);
                 Done(format!("n{node}: kill armed"))
@@ -119,7 +114,7 @@ impl World {
                 Done(format!("n{node}: a file operation will fail"))
             }
             Action::Full { bytes, for_ms, .. } => {
-                let (needs, is_foreign) = (Needs::of(&self.plan), self.protocol.is_foreign);
+                let (needs, is_foreign) = (Needs::of(&self.plan), self.traits.is_foreign);
                 let machine = self.machine(node);
                 machine.has_enough_space = !is_foreign && needs.are_met(&machine.disk, bytes);
                 machine.full_steps.insert(step_id);

@@ -14,7 +14,7 @@ use crate::panics;
 impl World {
     /// Called after each call of `node` that it has survived.
     pub(super) fn check_invariant(&mut self, node: NodeId) {
-        let Some(invariant) = &mut self.invariant else {
+        let Some(invariant) = &mut self.hosted.protocol_mut().invariant else {
             return;
         };
         if self.recorder.violation().is_some() {
@@ -22,7 +22,7 @@ impl World {
         }
         if let Err(why) = ask(self.machines.iter(), invariant) {
             let detail = format!("the protocol's own invariant: {why}");
-            let mut violation = Finding::new(RuleId::Own(self.protocol.invariant_name), detail);
+            let mut violation = Finding::new(RuleId::Own(self.protocol().invariant_name), detail);
             violation.about.node = Some(node);
             self.recorder.violate(violation);
         }

@@ -100,7 +100,7 @@ impl World {
         let step_id = self.plan.steps[step_index].id;
         let filter = Filter {
             kind,
-            naming: self.naming(),
+            naming: self.traits.naming,
             links: links.collect(),
             until_us: self.now_us + for_ms * 1000,
         };

@@ -7,6 +7,7 @@
 use afterimage_engine::{Event, NodeId};
 
 use super::World;
+use super::members::Stop;
 use crate::disk::{CrashTrigger, Fates};
 use crate::model::Action;
 use crate::plan::CountFrom;
@@ -121,10 +122,7 @@ impl World {
             self.credit_step(step_index);
         }
         let was_running = !self.machine(node).is_down();
-        if self.programs.is_some() {
-            self.power_off_guest(node);
-        }
-        self.stop_process(node);
+        self.members.stop(self, node, Stop::PowerCut);
         let machine = self.machine(node);
         let report = machine.disk.power_cut(&fates);
         machine
@@ -141,7 +139,7 @@ impl World {
         };
         // The recorder counts only a cut that finds unsynced writes. A user's protocol may never
         // have any between two calls, and still loses its memory.
-        if self.protocol.is_foreign && was_running && report.lost + report.kept == 0 {
+        if self.traits.is_foreign && was_running && report.lost + report.kept == 0 {
             self.recorder.fault("power-cut");
         }
         self.record(Some(node), TraceEvent::PowerCut(report));

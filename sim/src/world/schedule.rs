@@ -50,8 +50,7 @@ impl World {
 
     /// Queues the steps from index `from` up to and including the next `await`.
     pub(super) fn queue_steps(&mut self, from: usize) {
-        // How long real programs let a plan wait is unknown, so their duration does not include the waits.
-        let end_ms = self.plan.programs.map(|_| self.plan.cluster.duration_ms);
+        let end_ms = (self.traits.waits_extend_plan).then_some(self.plan.cluster.duration_ms);
         for (step_index, step) in self.plan.steps.iter().enumerate().skip(from) {
             let time_us = step.at_ms * 1000 + self.schedule.waited_us;
             if let Action::LoseData {

@@ -74,7 +74,7 @@ impl ProgramCluster {
         let mut plan = Plan {
             scenario: self.name.clone(),
             seed,
-            programs: Some(self),
+            cluster_file: Some(self.source.clone()),
             ..Plan::default()
         };
         (plan.cluster.nodes, plan.disk.profile) = (self.nodes(), profile);

@@ -102,7 +102,7 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     }
     steps.sort_by_key(|step| step.at_ms);
     Plan {
-        programs: None,
+        cluster_file: None,
         scenario: REPAIR.to_owned(),
         seed,
         cluster,

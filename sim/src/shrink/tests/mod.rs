@@ -12,11 +12,16 @@ const BROKEN: Verdict = Verdict::Fail(Invariant::AckedDurable);
 /// Shrinks the plan of `failed`, keeping its verdict. Tries up to `budget` candidates with `run`.
 fn shrunk(failed: Outcome, budget: u64, mut run: impl FnMut(&Plan) -> Outcome) -> Shrunk {
     let verdict = failed.verdict;
-    shrink(failed, budget, &mut |candidates| {
-        let mut reports = candidates.iter().map(&mut run).map(Box::new).enumerate();
-        let found = reports.find(|(_, report)| report.verdict == verdict);
-        found.map_or(Tried::Passed, |(at, report)| Tried::Failed { at, report })
-    })
+    shrink(
+        failed,
+        crate::model::Strategies::All,
+        budget,
+        &mut |candidates| {
+            let mut reports = candidates.iter().map(&mut run).map(Box::new).enumerate();
+            let found = reports.find(|(_, report)| report.verdict == verdict);
+            found.map_or(Tried::Passed, |(at, report)| Tried::Failed { at, report })
+        },
+    )
 }
 
 /// A fake report with this verdict, of a run that ended 1 ms after its last step began.

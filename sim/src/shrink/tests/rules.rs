@@ -217,7 +217,12 @@ fn a_budget_or_a_stop_ends_the_search_with_the_smallest_plan_so_far() {
     assert!(short.report.resolved.steps.len() < plan.steps.len());
     assert!(has_steps(&short.report.resolved, &[3]));
 
-    let stopped = shrink(report(&plan, BROKEN), 9, &mut |_| Tried::Stopped);
+    let stopped = shrink(
+        report(&plan, BROKEN),
+        crate::model::Strategies::All,
+        9,
+        &mut |_| Tried::Stopped,
+    );
     assert_eq!((stopped.end, stopped.tried), (StopReason::Stopped, 0));
     assert_eq!(stopped.report.resolved, plan);
 }

@@ -192,7 +192,7 @@ pub(super) fn io_error_note(
         && run
             .events_of(node, at..run.failed_at + 1)
             .take(EVENTS_UNTIL_DEATH)
-            .any(|(_, event)| matches!(event, TraceEvent::Died { excused, .. } if *excused || run.plan.programs.is_none()));
+            .any(|(_, event)| matches!(event, TraceEvent::Died { excused, .. } if *excused || run.plan.cluster_file.is_none()));
     text += if dies {
         ". The process then stops."
     } else {

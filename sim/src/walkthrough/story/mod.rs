@@ -66,9 +66,11 @@ impl Story {
     }
 
     /// A real program's values and files only look like the engine's.
-    pub(crate) fn notation_in(&self, plan: &Plan) -> String {
-        plan.programs
-            .map_or_else(|| self.notation(), |_| String::new())
+    pub(crate) fn notation_in(&self, trace: &Walkthrough) -> String {
+        if trace.is_of_programs() {
+            return String::new();
+        }
+        self.notation()
     }
 
     /// Explains the names of entries and segments in the story; empty if it has none.
@@ -114,7 +116,7 @@ pub(super) fn tell(
     violation: &Finding,
     plan: &Plan,
 ) -> Story {
-    if plan.programs.is_some() {
+    if walkthrough.is_of_programs() {
         return programs::tell(walkthrough, failed_at, violation, plan);
     }
     let run = &History::new(walkthrough, failed_at, plan);

@@ -108,7 +108,7 @@ impl World {
         }
     }
 
-    pub(in crate::world) fn kill_guest(&mut self, id: NodeId) {
+    pub(super) fn kill_guest(&mut self, id: NodeId) {
         let now_us = self.now_us;
         if self.guest(id).started_us.take().is_some() {
             let killed = self.guest(id).machine.kill(now_us);
@@ -117,7 +117,7 @@ impl World {
         }
     }
 
-    pub(in crate::world) fn power_off_guest(&mut self, id: NodeId) {
+    pub(super) fn power_off_guest(&mut self, id: NodeId) {
         let now_us = self.now_us;
         let guest = self.guest(id);
         guest.started_us = None;

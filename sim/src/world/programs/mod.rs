@@ -19,28 +19,23 @@ use afterimage_engine::NodeId;
 use self::guests::GuestState;
 use self::recovery::Stage;
 use self::unread::UnreadSinceStart;
+use super::members::{Hosted, Members, Stop, Traits, Woken};
 use super::net::SimNet;
 use super::{SimEvent, World};
 use crate::disk::Keep;
-use crate::engine::ENGINE;
 use crate::linear::live::LiveHistory;
 use crate::memory::{RunMemory, TraceSink};
-use crate::model::{Action, Outcome, Plan, RuleId};
+use crate::model::{Action, Checkers, Outcome, Plan, RuleId};
 use crate::outcome::Refusal;
-use crate::plan::{Net, NodeSetup};
+use crate::plan::{Naming, Net};
 use crate::programs::{GuestRole, ProgramCluster};
-use crate::protocol::Protocol;
+use crate::recorder::Recorder;
 use crate::rng::hash;
 use crate::run_options::{Detail, RunOptions};
+use crate::trace::Style;
 use crate::verdict::Verdict;
 use crate::watchdog;
 
-/// No member is opened, so the rest does not matter.
-const PROGRAMS: Protocol = Protocol {
-    has_leader: false,
-    is_foreign: true,
-    ..ENGINE
-};
 /// The keys of a plan's sections that have a meaning for programs.
 const SETTINGS: &[&str] = &[
     "nodes",
@@ -95,25 +90,11 @@ pub(crate) fn run_programs(
         return Outcome::refused(plan.clone(), Refusal::of_setup(why, Vec::new()));
     }
     let run = |plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>| {
-        let mut world = World::idle(
-            &PROGRAMS,
-            plan,
-            options,
-            NodeSetup::default(),
-            false,
-            memory,
-        );
-        if let Some(sink) = sink {
-            world
-                .recorder
-                .limit_trace(memory.trace_bytes_max(), sink.clone());
-        }
-        world.start_programs(cluster);
-        while !world.is_finished && world.refusal.is_none() && world.recorder.violation().is_none()
-        {
-            world.advance_programs();
-        }
-        world.report_programs()
+        let mut world = World::of_programs(cluster, plan, options, memory);
+        world.limit_trace(sink);
+        cluster.start(&mut world);
+        world.run();
+        world.report()
     };
     let mut outcome = run(plan, options, sink);
     // `keep=` names writes by their numbers, which change with the program.
@@ -172,24 +153,102 @@ fn only_latency(net: &Net) -> Net {
     }
 }
 
-/// A program's reads do not reach the simulated disk, and no check knows what it may do about damage.
-pub(super) fn can_take(action: &Action) -> bool {
-    match action {
-        Action::Fail { trigger, .. } => {
-            !trigger.fault.is_latent() && trigger.pattern.kind.is_none_or(|kind| kind.mutates())
+impl Members for ProgramCluster {
+    fn start(&self, world: &mut World) {
+        for id in world.guest_ids(|role| role != GuestRole::Final) {
+            world.boot_in(id, 0);
         }
-        Action::Evict { .. }
-        | Action::Damage { .. }
-        | Action::LoseData { .. }
-        | Action::Ask { .. }
-        | Action::LoseDisk { .. } => false,
-        _ => true,
+        world.queue_in(REVIEW_EVERY_US, SimEvent::CheckConverged);
+    }
+
+    fn handle(&self, world: &mut World, event: SimEvent) {
+        match event {
+            SimEvent::Deliver(mail) => return world.deliver_packet(&mail),
+            SimEvent::Boot(id) => world.start_guest(id),
+            SimEvent::CheckConverged => {
+                world.queue_in(REVIEW_EVERY_US, SimEvent::CheckConverged);
+                world.age_excuses(REVIEW_EVERY_US);
+                world.review_resources();
+                world.review_stage();
+            }
+            event => unreachable!("programs have no {event:?}"),
+        }
+        self.after_step(world);
+    }
+
+    /// An event goes first if it is due at the same time, so that a step after an `await` precedes the
+    /// node's next system call.
+    fn wake(&self, world: &mut World) -> Woken {
+        let guests = world.programs().guests.iter();
+        let next = guests.filter_map(|it| Some((it.wake_us?, it.id))).min();
+        let Some((wake_us, id)) = next.filter(|(us, _)| Some(*us) < world.queue.next_time_us())
+        else {
+            return Woken::Nobody;
+        };
+        world.now_us = wake_us;
+        world.run_guest(id);
+        Woken::Member
+    }
+
+    fn after_step(&self, world: &mut World) {
+        for id in world.guest_ids(|_| true) {
+            world.schedule_guest(id);
+        }
+    }
+
+    fn stop(&self, world: &mut World, node: NodeId, how: Stop) {
+        match how {
+            Stop::Kill => world.kill_guest(node),
+            Stop::PowerCut => world.power_off_guest(node),
+        }
+        world.mark_down(node);
+    }
+
+    fn await_recovery(&self, world: &mut World) {
+        world.await_service();
+    }
+
+    fn leader(&self, world: &World) -> Option<NodeId> {
+        world.hosted.programs().leader()
+    }
+
+    /// A program's reads do not reach the simulated disk, and no check knows what it may do about damage.
+    fn why_skipped(&self, action: &Action) -> Option<&'static str> {
+        let can_take = match action {
+            Action::Fail { trigger, .. } => {
+                !trigger.fault.is_latent() && trigger.pattern.kind.is_none_or(|kind| kind.mutates())
+            }
+            Action::Evict { .. }
+            | Action::Damage { .. }
+            | Action::LoseData { .. }
+            | Action::Ask { .. }
+            | Action::LoseDisk { .. } => false,
+            Action::Partition { .. }
+            | Action::Crash { .. }
+            | Action::Kill { .. }
+            | Action::Reset { .. }
+            | Action::KillAfter { .. }
+            | Action::Full { .. }
+            | Action::Slow { .. }
+            | Action::Lose { .. }
+            | Action::Mend { .. }
+            | Action::Await { .. }
+            | Action::Heal
+            | Action::Pause { .. }
+            | Action::Jump { .. }
+            | Action::Store(_) => true,
+        };
+        (!can_take).then_some("it has no meaning for programs")
+    }
+
+    fn report(&self, world: World) -> Outcome {
+        world.report_programs()
     }
 }
 
 impl World {
     fn programs(&mut self) -> &mut ProgramRun {
-        self.programs.as_mut().expect("this is a run of programs")
+        self.hosted.programs_mut()
     }
 
     fn guest(&mut self, id: NodeId) -> &mut GuestState {
@@ -204,10 +263,15 @@ impl World {
             .collect()
     }
 
-    fn start_programs(&mut self, cluster: &'static ProgramCluster) {
-        let seed = self.plan.seed;
+    fn of_programs(
+        cluster: &'static ProgramCluster,
+        plan: &Plan,
+        options: &RunOptions,
+        memory: RunMemory,
+    ) -> Self {
+        let seed = plan.seed;
         let cpus = 1 + (hash(&[seed]) % 2) as u32;
-        let traces_calls = self.options.trace == Some(Detail::Everything);
+        let traces_calls = options.trace == Some(Detail::Everything);
         let guests = cluster.machines.iter().enumerate().map(|(index, role)| {
             let id = NodeId(index as u64 + 1);
             GuestState::new(
@@ -218,10 +282,10 @@ impl World {
                     .create(index, hash(&[seed, id.0]), cpus, traces_calls),
             )
         });
-        self.programs = Some(Box::new(ProgramRun {
+        let hosted = Hosted::Programs(Box::new(ProgramRun {
             cluster,
             guests: guests.collect(),
-            client_net: SimNet::new(seed, only_latency(&self.plan.net)),
+            client_net: SimNet::new(seed, only_latency(&plan.net)),
             history: LiveHistory::new(cluster.model),
             stage: Stage::Starting,
             probed_leader: None,
@@ -234,38 +298,22 @@ impl World {
             is_trustworthy: true,
             unserved: None,
         }));
-        self.recorder.bypass_checkers();
-        for id in self.guest_ids(|role| role != GuestRole::Final) {
-            self.boot_in(id, 0);
+        let traits = Traits {
+            is_foreign: true,
+            naming: Naming::Packets,
+            // How long real programs let a plan wait is unknown.
+            waits_extend_plan: true,
+        };
+        // The history comes from the clients' lines, and not from the records.
+        let of_records = RunOptions {
+            history: false,
+            ..*options
+        };
+        let mut recorder = Recorder::new(&of_records, Style::CLUSTER, Checkers::of_programs());
+        if let Some(walkthrough) = recorder.walkthrough() {
+            walkthrough.programs.clients = cluster.machines[cluster.nodes() as usize..].to_vec();
         }
-        self.queue_in(REVIEW_EVERY_US, SimEvent::CheckConverged);
-    }
-
-    /// Runs the guest or handles the event that is due next. The event goes first if both are, so that a
-    /// step after an `await` precedes the node's next system call.
-    fn advance_programs(&mut self) {
-        let guests = self.programs().guests.iter();
-        let next = guests.filter_map(|it| Some((it.wake_us?, it.id))).min();
-        if let Some((wake_us, id)) = next.filter(|(us, _)| Some(*us) < self.queue.next_time_us()) {
-            self.now_us = wake_us;
-            return self.run_guest(id);
-        }
-        let (time_us, event) = self.queue.pop().expect("the next review is always queued");
-        self.now_us = time_us;
-        match event {
-            SimEvent::Deliver(mail) => return self.deliver_packet(&mail),
-            SimEvent::Boot(id) => self.start_guest(id),
-            SimEvent::CheckConverged => {
-                self.queue_in(REVIEW_EVERY_US, SimEvent::CheckConverged);
-                self.age_excuses(REVIEW_EVERY_US);
-                self.review_resources();
-                self.review_stage();
-            }
-            event => self.dispatch(event),
-        }
-        for id in self.guest_ids(|_| true) {
-            self.schedule_guest(id);
-        }
+        World::idle(cluster, traits, hosted, recorder, plan, options, memory)
     }
 
     fn review_resources(&mut self) {

@@ -37,7 +37,7 @@ pub(super) enum Stage {
 }
 
 impl World {
-    pub(in crate::world) fn await_recovery(&mut self) {
+    pub(super) fn await_service(&mut self) {
         let since_us = self.now_us;
         let run = self.programs();
         (run.stage, run.healed_line) = (Stage::Recovering { since_us }, Some(run.history.lines));

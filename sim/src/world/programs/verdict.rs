@@ -11,6 +11,7 @@ use crate::outcome::Refusal;
 use crate::programs::{GuestRole, ProgramFacts, excerpt};
 use crate::verdict::{Invariant, Verdict};
 use crate::world::World;
+use crate::world::members::Hosted;
 
 const DETAIL_CHARS_MAX: usize = 600;
 
@@ -112,10 +113,13 @@ impl World {
         for id in self.guest_ids(|_| true) {
             self.kill_guest(id);
         }
-        let run = *self.programs.take().expect("this is a run of programs");
+        let warnings = self.warnings(self.hosted.programs());
+        let Hosted::Programs(run) = self.hosted else {
+            unreachable!("this is a run of programs");
+        };
         let mut facts = ProgramFacts {
             has_written: run.has_written,
-            warnings: self.warnings(&run),
+            warnings,
             ..ProgramFacts::default()
         };
         for guest in run.guests {

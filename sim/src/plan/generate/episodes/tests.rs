@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::programs::{ClusterSource, Guest, GuestFactory, GuestRole};
+use crate::programs::{Guest, GuestFactory, GuestRole};
 
 impl GuestFactory for () {
     fn create(&self, _: usize, _: u64, _: u32, _: bool) -> Box<dyn Guest> {
@@ -10,15 +10,9 @@ impl GuestFactory for () {
 }
 
 fn cluster(nodes: u8, faults: &[FaultClass]) -> &'static ProgramCluster {
-    let (path, text, dir, hashes) = Default::default();
     Box::leak(Box::new(ProgramCluster {
         name: "cluster-a-3".to_owned(),
-        source: ClusterSource {
-            path,
-            text,
-            dir,
-            hashes,
-        },
+        source: Default::default(),
         model: "kv".parse().unwrap(),
         faults: faults.to_vec(),
         machines: (1..=nodes).map(GuestRole::Node).collect(),
@@ -30,8 +24,11 @@ fn cluster(nodes: u8, faults: &[FaultClass]) -> &'static ProgramCluster {
 
 #[test]
 fn a_panic_of_the_simulator_is_no_verdict_on_the_programs() {
-    let plan = cluster(1, &FaultClass::ALL).plan_of_seed(1, Profile::EXT4_ORDERED);
-    let outcome = crate::model::Runner::new(None).run(&plan);
+    let cluster = cluster(1, &FaultClass::ALL);
+    let plan = cluster.plan_of_seed(1, Profile::EXT4_ORDERED);
+    let outcome = crate::model::Runner::new(None)
+        .for_programs(Some(cluster))
+        .run(&plan);
     assert_eq!(outcome.verdict, crate::verdict::Verdict::Vacuous);
     assert!(outcome.refusal.unwrap().to_string().contains("no machine"));
 }
@@ -42,7 +39,7 @@ fn kinds(nodes: u8, faults: &[FaultClass]) -> String {
     let mut kinds = BTreeSet::new();
     for seed in 0..100 {
         let plan = Plan {
-            programs: None,
+            cluster_file: None,
             ..cluster.plan_of_seed(seed, Profile::EXT4_ORDERED)
         };
         assert!(
