@@ -205,10 +205,10 @@ impl Recorder {
 
     /// No protocol could have prevented the checkers' violation. `how` it came about is added to it.
     pub fn leave_fault_model(&mut self, cause: UnnoticedLoss, how: &str) {
-        self.own_violation = self.checkers.violation().map(|violation| Finding {
-            detail: format!("{}; {how}", violation.detail),
-            ..violation.clone()
-        });
+        self.own_violation = self.checkers.violation().cloned();
+        if let Some(violation) = &mut self.own_violation {
+            violation.detail += &format!("; {how}");
+        }
         self.report.outside_fault_model = Some(cause);
     }
 

@@ -7,7 +7,45 @@ use afterimage_engine::NodeId;
 
 use super::{CheckResult, Checker, ClusterModel, NodeState, broken};
 use crate::member::Status;
+use crate::model::{Finding, RuleId};
 use crate::trace::{Record, TraceEvent};
+use crate::verdict::Invariant;
+
+/// The first condition of convergence that is not met, in words.
+pub(crate) enum Unmet {
+    /// A member has taken a request and not answered it.
+    Unanswered(String),
+    Other(String),
+}
+
+impl From<String> for Unmet {
+    fn from(what: String) -> Self {
+        Unmet::Other(what)
+    }
+}
+
+impl Unmet {
+    /// [`Converges`] has `found` whether the cluster had to converge, but does not know what is missing.
+    /// A cluster that `repairs` itself, and does not wait for an operator, must always converge.
+    pub fn violation(
+        self,
+        found: Option<&Finding>,
+        repairs: bool,
+        limit_ms: u64,
+    ) -> Option<Finding> {
+        let demanded = repairs.then(|| Finding::new(Invariant::Converges, ""));
+        let violation = found.cloned().or(demanded)?;
+        let (rule, what) = match self {
+            Unmet::Unanswered(what) => (RuleId::RequestAnswered, what),
+            Unmet::Other(what) => (violation.rule, what),
+        };
+        Some(Finding {
+            detail: format!("the cluster did not converge within {limit_ms} ms: {what}"),
+            rule,
+            ..violation
+        })
+    }
+}
 
 /// Applies only to runs whose faults ended (`Healed`), and to the nodes that are members at the
 /// end. If the faults end only for some members, the *core*, then only those must converge.

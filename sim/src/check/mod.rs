@@ -3,12 +3,16 @@
 //!
 //! Each checker has a file or a directory here, and `all.rs` feeds them. What they know of the past
 //! is in one shared [`ClusterModel`], built from the records.
+//!
+//! Some rules need an action, such as opening a copy of a disk, or facts that no record has. The code
+//! that executes the plan then passes the result to a function here, which decides: see `one_store`,
+//! `programs` and `resources`.
 
 mod acked_durable;
 pub(crate) mod all;
 pub(crate) mod available;
 mod contract;
-mod converges;
+pub(crate) mod converges;
 mod corruption_reported;
 mod damage_causes;
 mod detail;
@@ -29,7 +33,10 @@ mod model;
 mod newer_term;
 mod no_resurrection;
 mod observation;
+pub(crate) mod one_store;
+pub(crate) mod own_invariant;
 mod persist_before_send;
+pub(crate) mod programs;
 mod recovery_available;
 mod recovery_idempotent;
 pub(crate) mod repair;

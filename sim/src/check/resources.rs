@@ -1,10 +1,52 @@
-//! Compares what a member of the engine keeps with what its options allow. `world/waste.rs` decides when.
+//! Compares what a member of the engine keeps with what its options allow. `world/waste.rs` measures it.
 
-use afterimage_engine::Index;
 use afterimage_engine::format::parse_segment_name;
+use afterimage_engine::{Index, NodeId};
 
 use crate::engine::file_sizes::FileSizes;
+use crate::model::{Finding, RuleId};
 use crate::plan::{Cluster, NodeSetup};
+
+/// At the end of a run, the members have this many election timeouts beyond the limit for converging.
+const REST_TIMEOUTS: u64 = 20;
+/// An idle member has this many election timeouts to remove a file.
+const TIMEOUTS_MAX: u32 = 3;
+
+/// What a member has wasted lately, and for how many election timeouts.
+#[derive(Default)]
+pub(crate) struct LastingWaste {
+    problem: Option<String>,
+    timeouts: u32,
+}
+
+impl LastingWaste {
+    /// After a failed operation, the member has its whole time again.
+    pub fn restart(&mut self) {
+        self.timeouts = 0;
+    }
+
+    /// Called once per election timeout, with what [`wasted`] has found.
+    pub fn check(&mut self, node: NodeId, problem: Option<String>) -> Option<Finding> {
+        self.timeouts = if problem == self.problem {
+            self.timeouts + 1
+        } else {
+            0
+        };
+        self.problem = problem;
+        let problem = self.problem.as_ref()?;
+        (self.timeouts >= TIMEOUTS_MAX).then(|| keeps(node, problem))
+    }
+}
+
+/// The member still has this `problem`, although the cluster has been idle for so many election timeouts.
+pub(crate) fn check_rest(node: NodeId, problem: &str, idle_timeouts: u64) -> Option<Finding> {
+    (idle_timeouts >= REST_TIMEOUTS).then(|| keeps(node, problem))
+}
+
+fn keeps(node: NodeId, problem: &str) -> Finding {
+    let detail = format!("n{node} is idle, and keeps {problem}");
+    Finding::of_node(node, RuleId::OptionsKept, detail)
+}
 
 pub(crate) struct IdleMember {
     pub files: FileSizes,

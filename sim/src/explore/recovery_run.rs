@@ -7,12 +7,13 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use afterimage_engine::fs::Fs;
-use afterimage_engine::store::{Batch, Options, Store, Ticket};
-use afterimage_engine::{Error, Host, Index, Step, Term};
+use afterimage_engine::store::{Batch, Options, Store};
+use afterimage_engine::{Host, Index, Step, Term};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::StoreUnderTest;
 use crate::blame::{self, Blame};
+use crate::check::one_store::{Ledger, probes};
 use crate::check::{Exemption, Observation};
 use crate::disk::{CrashReport, SimFs};
 use crate::driver::{Driver, Task};
@@ -23,7 +24,7 @@ use crate::mutants::wrap;
 use crate::panics;
 use crate::plan::{NODE, StoreEntry};
 use crate::rng::hash;
-use crate::single::{Ledger, STEPS_MAX, entry, open_store, term_to_enter};
+use crate::single::{STEPS_MAX, entry, open_store, term_to_enter};
 use crate::trace::{Contents, Record, TraceEvent};
 use crate::verdict::Invariant;
 
@@ -153,7 +154,8 @@ impl Run<'_> {
         let fs = wrap(self.disk.boot(), under_test.mutant);
         let (store, contents) = self.open(fs, under_test.options.clone(), crash_kind)?;
         self.append(&store, &contents)?;
-        let contents = Contents::read(&store).map_err(|e| failed("reading back", &e))?;
+        let contents =
+            Contents::read(&store).map_err(|e| probes::failed_without_fault("reading back", &e))?;
         self.record(TraceEvent::Read(contents))?;
         if let Some(promised) = self.promised() {
             let place = Place::end(APPEND + 1);
@@ -183,10 +185,11 @@ impl Run<'_> {
             Ok((store, _)) => store,
             Err(e) => {
                 self.record(blame::open_failed(&e, Blame::of(&e)))?;
-                return Err(failed("the open", &e));
+                return Err(probes::failed_without_fault("the open", &e));
             }
         };
-        let contents = Contents::read(&store).map_err(|e| failed("reading back", &e))?;
+        let contents =
+            Contents::read(&store).map_err(|e| probes::failed_without_fault("reading back", &e))?;
         // The open's events are dropped: the checkers judge it by `Up`, the contents that it found.
         self.env.take_events();
         // A crash during the open comes before `Up`, so its points need the checkers from before.
@@ -232,12 +235,12 @@ impl Run<'_> {
         };
         let ticket = store
             .submit(batch)
-            .map_err(|e| failed("appending to it", &e))?;
+            .map_err(|e| probes::failed_without_fault("appending to it", &e))?;
         let mut driver = Driver::new(store.clone());
         for _ in 0..STEPS_MAX {
             let step = driver
                 .step(Task::Writer)
-                .map_err(|e| failed("appending to it", &e))?;
+                .map_err(|e| probes::failed_without_fault("appending to it", &e))?;
             // A step's events precede its file operation, so they are promised at its crash point.
             let events = self.env.take_events();
             let has_events = !events.is_empty();
@@ -252,7 +255,7 @@ impl Run<'_> {
             }
             match step {
                 Step::Ran => {}
-                Step::Idle => return check_acknowledged(store, ticket, next.index),
+                Step::Idle => return probes::check_acknowledged(store, ticket, next.index),
                 Step::Stalled => {
                     return Err(hang("the writer waits for space on an empty disk"));
                 }
@@ -289,26 +292,6 @@ fn record_of(event: TraceEvent) -> Record {
         node: Some(NODE),
         event,
     }
-}
-
-/// The store must acknowledge the append. The checkers only compare what a store has with what it
-/// acknowledged, so they would accept one that acknowledges nothing.
-fn check_acknowledged(store: &Store, ticket: Ticket, index: Index) -> Checked {
-    let (persisted, durable) = (store.persisted(), store.durable_index());
-    if persisted == ticket && durable == index {
-        return Ok(());
-    }
-    let what = format!(
-        "the append of {index} came to its end, but batch {persisted} of {ticket} is persisted \
-         and {durable} durable"
-    );
-    Err(Finding::new(Invariant::RecoveryAvailable, what))
-}
-
-/// On a disk without faults a store has no reason to fail.
-fn failed(what: &str, error: &Error) -> Finding {
-    let detail = format!("{what} failed: {error}");
-    Finding::new(Invariant::RecoveryAvailable, detail)
 }
 
 /// A hang counts as a violation of the same invariant as a panic.

@@ -1,38 +1,15 @@
 //! Reads a running store in every way that it offers, and compares the results with its mirror. Some
 //! readers stay open across steps, so they meet purges, truncations and newer snapshots.
 
-use std::fmt::Display;
-
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{LogReader, LogScan, SnapshotReader, Store};
 use afterimage_engine::{Entry, EntryId, Error, Index};
 
 use super::data::{meta, snapshot};
-use super::mirror::Mirror;
+use crate::check::one_store::Mirror;
+use crate::check::one_store::probes::{Audited, demand};
 use crate::plan::HostSetup;
 use crate::rng::SimRng;
-
-pub(super) enum Mismatch {
-    /// A read has failed, which a fault may explain.
-    Failed(Error),
-    Wrong(String),
-}
-
-impl From<Error> for Mismatch {
-    fn from(error: Error) -> Self {
-        Mismatch::Failed(error)
-    }
-}
-
-pub(super) type Audited = Result<(), Mismatch>;
-
-pub(super) fn demand(holds: bool, otherwise: impl Display) -> Audited {
-    if holds {
-        Ok(())
-    } else {
-        Err(Mismatch::Wrong(otherwise.to_string()))
-    }
-}
 
 #[derive(Default)]
 pub(super) struct Readers {

@@ -14,12 +14,11 @@ use afterimage_engine::{Error, Event, HardState, Index, Op, Step};
 
 use super::data::meta;
 use super::{NODE, Single};
+use crate::check::one_store::files;
 use crate::check::{DiskDamage, StoreModel};
 use crate::disk::{FaultKind, OpOutcome, OpRecord, SimFs};
 use crate::driver::Task;
-use crate::engine::copies::names;
 use crate::engine::{DIR, stored};
-use crate::model::{Finding, RuleId};
 
 /// What must hold once the writer has carried out a batch or a truncation.
 #[derive(Default)]
@@ -82,22 +81,13 @@ impl Expected {
 }
 
 impl Single {
-    /// A torn write of the hard state is harmless only if it spares the current slot, and if that slot
-    /// tells it from bit rot.
     pub(super) fn expect_next_slot(&mut self, event: &Event) {
         if let (Event::HardStateDurable { .. }, Some(up)) = (event, &mut self.up)
             && self.recorder.model().node(NODE).disk_damage == DiskDamage::None
             && let Some(slot) = stored::newest_slot(&self.disk)
         {
-            let problem =
-                if std::mem::replace(&mut up.slot_sequence, slot.sequence) >= slot.sequence {
-                    "the hard state is written over its current slot"
-                } else if slot.has_wrong_link {
-                    "the hard state's new slot lacks the CRC of the other slot"
-                } else {
-                    return;
-                };
-            self.violate(Finding::new(RuleId::AlwaysRecoverable, problem.to_owned()));
+            let before = std::mem::replace(&mut up.slot_sequence, slot.sequence);
+            self.violate(files::check_next_slot(before, &slot));
         }
     }
 
@@ -270,18 +260,9 @@ impl Single {
         });
     }
 
-    /// An open that refuses must leave the evidence for a repair.
     pub(super) fn expect_unchanged(&mut self, before: &SimFs) {
-        let [before, after] = [before, &self.disk].map(|disk| {
-            let mut names = names(disk);
-            names.retain(|name| name != "LOCK" && !name.ends_with(".tmp"));
-            names
-        });
-        if before != after && self.checks_causes {
-            self.violate(Finding::new(
-                RuleId::BadFileReported,
-                "an open refuses, and has changed the directory",
-            ));
+        if self.checks_causes {
+            self.violate(files::check_refusal(before, &self.disk));
         }
     }
 

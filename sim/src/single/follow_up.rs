@@ -13,9 +13,9 @@ use afterimage_engine::{
 };
 
 use super::STEPS_MAX;
-use super::audit::{Audited, demand};
 use super::tamper::Tampering;
 use super::trial::Trial;
+use crate::check::one_store::probes::{Audited, demand};
 use crate::disk::{FailTrigger, Fates, FaultKind, OpKind, Pattern, SimFs};
 use crate::engine::DIR;
 use crate::engine::copies::{has_ambiguous_tail, names};

@@ -7,15 +7,15 @@ use afterimage_engine::host::CountingEnv;
 use afterimage_engine::store::{Install, Store};
 use afterimage_engine::{Error, Host, Index, Step, Term};
 
-use super::audit::{Audit, Audited, Mismatch};
+use super::audit::Audit;
 use super::data::{meta, snapshot};
 use super::open_store::{OpenStore, StalledInstall};
 use super::{Single, misuse, store_options};
 use crate::blame::Blame;
 use crate::check::DiskDamage;
+use crate::check::one_store::probes::{self, Audited};
 use crate::driver::Task;
 use crate::engine::DIR;
-use crate::model::{Finding, RuleId};
 use crate::plan::NODE;
 use crate::trace::TraceEvent;
 
@@ -32,12 +32,11 @@ impl Single {
     pub(super) fn audit_with(&mut self, read: fn(&mut Audit) -> Audited) {
         let Some(up) = &mut self.up else { return };
         let (store, node) = (&up.driver.store, self.recorder.model().node(NODE));
-        let mut result = match up.mirror.check(store, &node.store) {
-            Err(problem) if self.checks_causes => {
-                return self.violate(Finding::new(RuleId::StoreStatus, problem));
-            }
-            _ => Ok(()),
-        };
+        let found = up.mirror.check(store, &node.store);
+        if found.is_some() && self.checks_causes {
+            return self.violate(found);
+        }
+        let mut result = Ok(());
         let (host, rng) = (self.plan.node.host, &mut self.rng);
         if host.audits && rng.below(2) == 0 {
             result = read(&mut Audit {
@@ -50,16 +49,7 @@ impl Single {
         }
         let is_damaged = node.disk_damage != DiskDamage::None;
         self.take_records();
-        let problem = match result {
-            Ok(()) => return,
-            Err(Mismatch::Wrong(problem)) => problem,
-            Err(Mismatch::Failed(error)) => match Blame::of(&error) {
-                Blame::Fault => return,
-                Blame::Corruption if is_damaged => return,
-                _ => format!("a read fails: {error}"),
-            },
-        };
-        self.violate(Finding::new(RuleId::StoreReads, problem));
+        self.violate(probes::check_read(result, is_damaged));
     }
 
     /// Opens the directory a second time.

@@ -8,20 +8,18 @@ use afterimage_engine::job::yield_now;
 use afterimage_engine::{Error, Host, Job};
 
 use super::linux_fs::LinuxFs;
-use super::mirror::Mirror;
 use super::open_store::OpenStore;
 use super::{STEPS_MAX, Single, open_store, store_options};
 use crate::blame::{self, Blame};
+use crate::check::one_store::{Mirror, probes};
 use crate::check::{DiskDamage, Fact};
 use crate::disk::{OpRecord, Pattern};
 use crate::engine::stored;
-use crate::model::Finding;
 use crate::plan::NODE;
 use crate::recovery_probe::RecoveryProbe;
 use crate::rng::hash;
 use crate::run_options::Detail;
 use crate::trace::{Contents, TraceEvent};
-use crate::verdict::Invariant;
 
 /// A kill that comes after a certain file operation.
 pub(super) struct ArmedKill {
@@ -109,9 +107,8 @@ impl Single {
                 if ledger.is_none() && Blame::of(&e) == Blame::Corruption {
                     self.expect_unchanged(&probe.disk);
                 }
-                if ledger.is_some() && Blame::of(&e) == Blame::Corruption {
-                    let detail = format!("a member refuses its directory: {e}");
-                    self.violate(Finding::new(Invariant::RecoveryAvailable, detail));
+                if ledger.is_some() {
+                    self.violate(probes::check_failed_member_open(&e));
                 }
                 self.disk.kill();
                 return;

@@ -1,5 +1,5 @@
 //! What the scenario `member-store` adds: the store is opened as a cluster's member opens it, saves
-//! the file `member`, and salvages a damaged directory. `ledger.rs` checks the result.
+//! the file `member`, and salvages a damaged directory. `check/one_store/ledger.rs` checks the result.
 
 use std::io::Cursor;
 use std::path::Path;
@@ -81,13 +81,16 @@ impl Single {
                 .recorder
                 .exempt(Exemption::StoreRestarts(NODE, contents)),
             Ok(false) => {}
-            Err(violation) => self.violate(violation),
+            Err(violation) => self.violate(Some(violation)),
         }
     }
 
-    pub(super) fn violate(&mut self, mut violation: Finding) {
-        violation.about.node = Some(NODE);
-        self.recorder.violate(violation);
+    /// Ends the run if a check has found a violation.
+    pub(super) fn violate(&mut self, found: Option<Finding>) {
+        if let Some(mut violation) = found {
+            violation.about.node = Some(NODE);
+            self.recorder.violate(violation);
+        }
     }
 
     /// A member's store in which no task waits, so that all it was given is durable.

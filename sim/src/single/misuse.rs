@@ -5,8 +5,9 @@ use std::io;
 use afterimage_engine::store::{Batch, Store};
 use afterimage_engine::{Entry, Error, Index, Term};
 
-use super::audit::{Audit, Audited, demand};
+use super::audit::Audit;
 use super::data::meta;
+use crate::check::one_store::probes::{Audited, demand};
 use crate::plan::HostSetup;
 
 impl Audit<'_> {

@@ -10,7 +10,7 @@ use afterimage_engine::{Index, Result, Step};
 
 use super::audit::Readers;
 use super::linux_fs::Descriptors;
-use super::mirror::Mirror;
+use crate::check::one_store::Mirror;
 use crate::driver::{Driver, Task};
 
 pub(super) struct OpenStore {

@@ -7,16 +7,12 @@ use afterimage_engine::{Error, Index};
 
 use super::{Single, store_options};
 use crate::check::DiskDamage;
+use crate::check::one_store::options::{IdleTask, check_idle, check_roll};
 use crate::disk::{OpKind, OpRecord};
 use crate::driver::Task;
 use crate::engine::copies::names;
 use crate::engine::{DIR, stored};
-use crate::model::{Finding, RuleId};
 use crate::plan::NODE;
-
-/// Besides the pool and the tasks: the hard state, the hint, the reserve, `member`, the last and the next
-/// segment, the snapshot, and two files of the audit's readers.
-const OTHER_FILES: usize = 9;
 
 impl Single {
     /// When the cleaner is done, no obsolete segment may be left: none that is no longer part of
@@ -99,14 +95,8 @@ impl Single {
         let Some(up) = self.up.as_mut().filter(|_| is_append) else {
             return;
         };
-        if std::mem::take(&mut up.begins_append)
-            && op.offset >= self.plan.cluster.segment_bytes
-            && self.checks_causes
-        {
-            self.exceeds_options(format!(
-                "a full segment gets further entries, at offset {}",
-                op.offset
-            ));
+        if std::mem::take(&mut up.begins_append) && self.checks_causes {
+            self.violate(check_roll(op.offset, self.plan.cluster.segment_bytes));
         }
     }
 
@@ -116,53 +106,31 @@ impl Single {
             return;
         };
         let (status, options) = (up.store().status(), store_options(&self.plan));
-        let is_drained = status.durable_index == status.last_index && !up.is_stalled();
-        let trail = Index((status.snapshot_index.0 + 1).saturating_sub(options.trailing_entries));
-        let unsynced: u64 = up
-            .entry_bytes
-            .range(status.durable_index.next()..)
-            .filter(|(at, _)| **at <= status.last_index)
-            .map(|(_, bytes)| bytes)
-            .sum();
-        let tasks_with_a_file = up.unfinished_snapshots() + usize::from(up.driver.reader.is_some());
-        let files_max = options.open_files.max(1) + OTHER_FILES + tasks_with_a_file;
-        let problem = match task {
-            Task::Writer
-                if unsynced > options.unsynced_bytes
-                    && up.store().persisted() < up.store().written()
-                    && !self.had_io_error =>
-            {
-                format!("{unsynced} bytes stay unsynced")
-            }
-            Task::Writer if is_drained && status.cached_bytes > options.cache_bytes => {
-                format!("the cache keeps {} bytes", status.cached_bytes)
-            }
-            // A member shortens its trail on a full disk.
-            Task::Cleaner
-                if status.first_index > trail.max(up.mirror.start) && self.ledger.is_none() =>
-            {
-                format!(
-                    "the log begins at {}, and should trail from {trail}",
-                    status.first_index
-                )
-            }
-            Task::Cleaner if is_drained && up.descriptors.count() > files_max as u64 => {
-                format!("{} files are open", up.descriptors.count())
-            }
-            Task::CommitHintWriter
-                if options.commit_hint_every > 0
-                    && self.recorder.model().node(NODE).disk_damage == DiskDamage::None
-                    && stored::hint(&self.disk) + options.commit_hint_every
-                        <= up.hinted.min(status.durable_index) =>
-            {
-                "the commit hint that is due is not written".to_owned()
+        let is_undamaged = self.recorder.model().node(NODE).disk_damage == DiskDamage::None;
+        let idle = match task {
+            Task::Writer => IdleTask::Writer {
+                unsynced_bytes: (up.entry_bytes.range(status.durable_index.next()..))
+                    .filter(|(at, _)| **at <= status.last_index)
+                    .map(|(_, bytes)| bytes)
+                    .sum(),
+                has_put_off_sync: up.store().persisted() < up.store().written()
+                    && !self.had_io_error,
+            },
+            Task::Cleaner => IdleTask::Cleaner {
+                log_start: up.mirror.start,
+                is_member: self.ledger.is_some(),
+                open_files: up.descriptors.count(),
+                tasks_with_a_file: up.unfinished_snapshots()
+                    + usize::from(up.driver.reader.is_some()),
+            },
+            Task::CommitHintWriter if options.commit_hint_every > 0 && is_undamaged => {
+                IdleTask::HintWriter {
+                    stored: stored::hint(&self.disk),
+                    told: up.hinted,
+                }
             }
             _ => return,
         };
-        self.exceeds_options(problem);
-    }
-
-    fn exceeds_options(&mut self, problem: String) {
-        self.violate(Finding::new(RuleId::OptionsKept, problem));
+        self.violate(check_idle(&idle, &status, up.is_stalled(), &options));
     }
 }

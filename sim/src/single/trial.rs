@@ -11,17 +11,17 @@ use afterimage_engine::repair::{Doubt, Position};
 use afterimage_engine::store::{Options, Report, Store};
 use afterimage_engine::{Error, Host, Index, Job, NodeId};
 
-use super::audit::{Audit, Audited, Mismatch, Readers, demand};
+use super::audit::{Audit, Readers};
 use super::follow_up::scrub;
-use super::mirror::Mirror;
 use super::tamper::{self, Tampering};
 use super::{Single, store_options};
+use crate::check::one_store::Mirror;
+use crate::check::one_store::probes::{self, Audited, CopyFault, Mismatch, demand};
 use crate::check::{DiskDamage, check_copy};
 use crate::disk::{Fates, OpKind, OpRecord, SimFs};
 use crate::engine::copies::{EntryCopy, copies, has_ambiguous_tail};
 use crate::engine::{DIR, stored};
 use crate::env::SimEnv;
-use crate::model::{Finding, RuleId};
 use crate::plan::{NODE, NodeSetup};
 use crate::rng::SimRng;
 use crate::trace::Contents;
@@ -77,29 +77,14 @@ impl Single {
         let is_idle = !up.is_stalled() && up.driver.save.is_none() && up.driver.install.is_none();
         let chosen = (is_idle && !loses_all && trial.rng.below(2) == 0)
             .then(|| tamper::choose(&trial.copy, self.ledger.is_some(), &mut trial.rng));
-        let (rule, fault, result) = if let Some((name, way)) = chosen.flatten() {
+        let (fault, result) = if let Some((name, way)) = chosen.flatten() {
             let what = trial.tamper(&name, way);
-            (
-                RuleId::BadFileReported,
-                format!("{name} {what}"),
-                trial.with_bad_file(&name, way, &up.mirror),
-            )
+            let result = trial.with_bad_file(&name, way, &up.mirror);
+            (CopyFault::BadFile { name, what }, result)
         } else {
-            (
-                RuleId::AlwaysRecoverable,
-                "the power is cut now".to_owned(),
-                trial.after_power_cut(loses_all),
-            )
+            (CopyFault::PowerCut, trial.after_power_cut(loses_all))
         };
-        let problem = match result {
-            Ok(()) => return,
-            Err(Mismatch::Failed(error)) => error.to_string(),
-            Err(Mismatch::Wrong(problem)) => problem,
-        };
-        self.violate(Finding::new(
-            rule,
-            format!("on a copy of the disk, {fault}: {problem}"),
-        ));
+        self.violate(probes::check_trial(fault, result));
     }
 }
 

@@ -21,29 +21,15 @@ use super::own_rules::ask;
 use super::process::Command;
 use super::{SimEvent, World};
 use crate::check::Exemption;
+use crate::check::converges::Unmet;
 use crate::disk::Fates;
 use crate::fault_model::WaitCause;
 use crate::member::Status;
-use crate::model::{Finding, RuleId};
 use crate::plan::Heal;
 use crate::rng::hash;
 use crate::trace::TraceEvent;
-use crate::verdict::Invariant;
 
 const CHECK_EVERY_US: u64 = 20_000;
-
-/// A condition of convergence that is not met.
-struct Unmet {
-    /// `None` unless the condition is a rule of its own.
-    rule: Option<RuleId>,
-    what: String,
-}
-
-impl From<String> for Unmet {
-    fn from(what: String) -> Self {
-        Unmet { rule: None, what }
-    }
-}
 
 /// The pieces of snapshots that a member was sent after the faults, at the limit `piece_bytes`.
 #[derive(Default)]
@@ -168,19 +154,10 @@ impl World {
             return self.queue_in(CHECK_EVERY_US, SimEvent::CheckConverged);
         }
         self.record(None, TraceEvent::Converged { within_us });
-        // The checker decides whether the cluster had to converge, but does not know what is missing.
-        let demanded = self
-            .repair()
-            .map(|_| Finding::new(Invariant::Converges, ""));
-        if let (Some(Unmet { rule, what }), Some(violation)) =
-            (unmet, self.recorder.violation().cloned().or(demanded))
-        {
-            let ms = self.extended_converge_us() / 1000;
-            self.recorder.violate(Finding {
-                detail: format!("the cluster did not converge within {ms} ms: {what}"),
-                rule: rule.unwrap_or(violation.rule),
-                ..violation
-            });
+        let (found, repairs) = (self.recorder.violation(), self.repair().is_some());
+        let limit_ms = self.extended_converge_us() / 1000;
+        if let Some(violation) = unmet.and_then(|unmet| unmet.violation(found, repairs, limit_ms)) {
+            self.recorder.violate(violation);
         }
         for id in self.ids() {
             if !self.machine(id).is_up() {
@@ -314,10 +291,7 @@ impl World {
         }
         members()
             .try_for_each(|member| self.recorder.checkers().has_answered(member.id))
-            .map_err(|what| Unmet {
-                rule: Some(RuleId::RequestAnswered),
-                what,
-            })?;
+            .map_err(Unmet::Unanswered)?;
         if let Some(leader) = leader {
             let newest_membership = model.members.as_ref().map(|(_, membership)| membership);
             let leaders_membership = model.node(leader).membership.as_ref().map(|(_, m)| m);

@@ -7,12 +7,13 @@ use afterimage_engine::NodeId;
 use afterimage_engine::repair::{Envelope, RepairEvent};
 
 use super::World;
+use super::machine::{Duty, Machine};
 use super::repair::engine;
+use crate::check::repair::aftermath::{ForkView, MetPeer};
 use crate::check::repair::{Act, RepairFact};
 use crate::engine::Engine;
-use crate::fault_model::UnnoticedLoss;
 use crate::member::erased::AnyMessage;
-use crate::model::{Finding, RuleId};
+use crate::model::Finding;
 
 impl World {
     /// Shows the checker whom the member has just begun to ignore, and whether it stops for good.
@@ -68,16 +69,7 @@ impl World {
             offence = self.run_until_offence();
         }
         if let Some((id, does)) = offence {
-            let (rule, since) = if (id, act.cause) == (act.member, UnnoticedLoss::FounderAlone) {
-                (
-                    RuleId::LoneFounderStops,
-                    "has led alone after its disk went back, and ",
-                )
-            } else {
-                (RuleId::ForksStayApart, "")
-            };
-            let detail = format!("n{id} {since}{does}; {}", act.what);
-            self.recorder.overrule(Finding::of_node(id, rule, detail));
+            self.recorder.overrule(act.offence(id, &does));
         }
         !self.recorder.is_overruled()
     }
@@ -120,7 +112,6 @@ impl World {
         })
     }
 
-    /// A member must name exactly the peers of another history, and must stop if those outnumber it.
     fn ignored_fork(&self, id: NodeId) -> Option<String> {
         let member = |id: NodeId| engine(&self.machines[id.0 as usize - 1]);
         let own = member(id)?;
@@ -130,22 +121,16 @@ impl World {
                 && self.is_in_reach(id, peer)
                 && self.is_in_reach(peer, id)
         };
-        let others = Vec::from_iter(
-            self.active()
-                .filter(|it| meets(*it) && check.forks.have_forked(id, *it)),
-        );
-        if let Some(peer) = others.iter().find(|it| !own.forked().contains(it)) {
-            return Some(format!("has not noticed that n{peer} has another history"));
-        }
-        let is_friend = |peer: &NodeId| {
-            meets(*peer) && check.is_well_known(*peer) && !self.is_opponent(id, *peer)
+        let met = self.machines.iter().filter(|peer| meets(peer.id));
+        let describe = |peer: &Machine| MetPeer {
+            incarnation: peer.incarnation,
+            is_active: peer.duty == Duty::Active,
         };
-        if let Some(peer) = own.forked().into_iter().find(is_friend) {
-            return Some(format!(
-                "still ignores n{peer}, which has no other history now"
-            ));
-        }
-        (2 * others.len() > own.voters())
-            .then(|| format!("still runs, although {others:?} have another history"))
+        check.ignored_fork(&ForkView {
+            id,
+            voters: own.voters(),
+            named: own.forked(),
+            met: met.map(|peer| (peer.id, describe(peer))).collect(),
+        })
     }
 }

@@ -7,8 +7,8 @@ use super::World;
 use super::calls::panic_in_words;
 use super::machine::Machine;
 use super::process::Process;
+use crate::check::own_invariant;
 use crate::member::erased::AnyMembers;
-use crate::model::{Finding, RuleId};
 use crate::panics;
 
 impl World {
@@ -20,10 +20,9 @@ impl World {
         if self.recorder.violation().is_some() {
             return;
         }
-        if let Err(why) = ask(self.machines.iter(), invariant) {
-            let detail = format!("the protocol's own invariant: {why}");
-            let mut violation = Finding::new(RuleId::Own(self.protocol().invariant_name), detail);
-            violation.about.node = Some(node);
+        let answer = ask(self.machines.iter(), invariant);
+        if let Some(violation) = own_invariant::check(self.protocol().invariant_name, node, answer)
+        {
             self.recorder.violate(violation);
         }
     }

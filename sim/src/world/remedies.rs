@@ -11,11 +11,11 @@ use super::machine::Duty;
 use super::repair::engine;
 use super::{SimEvent, World, timeout_us};
 use crate::blame::Blame;
+use crate::check::repair::aftermath::check_consent;
 use crate::check::{DISK_WIPED, Exemption};
 use crate::disk::Fates;
 use crate::engine::{DIR, Engine};
 use crate::member::Error;
-use crate::model::{Finding, RuleId};
 use crate::rng::hash;
 use crate::trace::{Complaint, TraceEvent};
 
@@ -93,10 +93,8 @@ impl World {
             let accepted = Inspector::open_to_repair(machine.disk.boot(), Path::new(DIR))
                 .and_then(|inspector| inspector.accept_loss(&*machine.env));
             self.take_records(id);
-            if let Err(error) = accepted {
-                let detail = format!("n{id} does not accept the loss: {error}");
-                self.recorder
-                    .violate(Finding::new(RuleId::LossAccepted, detail));
+            if let Some(violation) = check_consent(id, accepted) {
+                self.recorder.violate(violation);
             }
         }
         self.record(

@@ -6,21 +6,14 @@ use afterimage_engine::NodeId;
 use super::repair::engine;
 use super::{World, timeout_us};
 use crate::check::DiskDamage;
-use crate::check::resources::{IdleMember, wasted, wasted_at_rest};
+use crate::check::resources::{IdleMember, LastingWaste, check_rest, wasted, wasted_at_rest};
 use crate::disk::{FaultKind, OpOutcome};
 use crate::engine::file_sizes::FileSizes;
 use crate::engine::stored;
-use crate::model::{Finding, RuleId};
-
-/// At the end of a run, the members have this many election timeouts beyond the limit for converging.
-const REST_TIMEOUTS: u64 = 20;
-/// An idle member has this many election timeouts to remove a file.
-const TIMEOUTS_MAX: u32 = 3;
 
 #[derive(Default)]
 pub(super) struct Waste {
-    problem: Option<String>,
-    timeouts: u32,
+    lasting: LastingWaste,
     /// An operation has failed, and may have left a file behind.
     has_failed: bool,
     /// After a lack of space, a member may pause its snapshots for long.
@@ -29,7 +22,7 @@ pub(super) struct Waste {
 
 impl Waste {
     pub fn restart_after_failure(&mut self, outcome: OpOutcome) {
-        self.timeouts = 0;
+        self.lasting.restart();
         self.has_failed = true;
         self.may_pause_saves |= outcome == OpOutcome::Injected(FaultKind::Enospc);
     }
@@ -52,15 +45,8 @@ impl World {
         let is_idle = !machine.task_queued.contains(&true);
         let member = is_idle.then(|| self.idle_member(node)).flatten();
         let problem = member.and_then(|member| wasted(&member, &setup));
-        let waste = &mut self.machine(node).waste;
-        waste.timeouts = if problem == waste.problem {
-            waste.timeouts + 1
-        } else {
-            0
-        };
-        waste.problem.clone_from(&problem);
-        if let Some(problem) = problem.filter(|_| waste.timeouts >= TIMEOUTS_MAX) {
-            self.report_waste(node, &problem);
+        if let Some(violation) = self.machine(node).waste.lasting.check(node, problem) {
+            self.recorder.violate(violation);
         }
     }
 
@@ -82,16 +68,10 @@ impl World {
         let Some((node, problem)) = found else {
             return true;
         };
-        if idle_us >= REST_TIMEOUTS * timeout_us(&self.plan) {
-            self.report_waste(node, &problem);
+        if let Some(violation) = check_rest(node, &problem, idle_us / timeout_us(&self.plan)) {
+            self.recorder.violate(violation);
         }
         false
-    }
-
-    fn report_waste(&mut self, node: NodeId, problem: &str) {
-        let detail = format!("n{node} is idle, and keeps {problem}");
-        self.recorder
-            .violate(Finding::of_node(node, RuleId::OptionsKept, detail));
     }
 
     fn idle_member(&self, node: NodeId) -> Option<IdleMember> {

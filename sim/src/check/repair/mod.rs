@@ -10,7 +10,9 @@
 //! - `survivors`: whether enough is left for the cluster to recover.
 //! - `forks`: what must hold even outside the fault model.
 //! - `opponents`: when a member may ignore a peer, or stop for good.
+//! - `aftermath`: the end of a run with a fork, and the consent to a loss.
 
+pub(crate) mod aftermath;
 mod facts;
 mod forks;
 mod opponents;

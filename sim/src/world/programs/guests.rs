@@ -1,8 +1,7 @@
-//! Starts, runs and stops the programs, and decides what it means when a program exits.
+//! Starts, runs and stops the programs.
 
 use std::collections::BTreeSet;
 use std::mem;
-use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
 use afterimage_engine::NodeId;
@@ -10,8 +9,8 @@ use afterimage_engine::NodeId;
 use super::log::LogTail;
 use super::recovery::Stage;
 use super::workload::ClientState;
-use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord, SimFs};
-use crate::model::{Finding, RuleId};
+use crate::check::programs::exits::{Excuse, ExitVerdict, NodeExit};
+use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
 use crate::programs::{Guest, GuestEvent, GuestResult, GuestRole, excerpt};
 use crate::rng::hash;
 use crate::trace::TraceEvent;
@@ -21,8 +20,6 @@ use crate::world::machine::ProcessState;
 
 /// The time until a program that may exit is started again. It grows with each start.
 pub(super) const RESTART_US: u64 = 300_000;
-/// An injected error excuses an exit until the node has run for this long at full speed.
-const EXCUSE_US: u64 = 10_000_000;
 const LINE_CHARS_MAX: usize = 600;
 
 pub(super) struct GuestState {
@@ -37,8 +34,7 @@ pub(super) struct GuestState {
     pub has_sent_data: bool,
     /// When another machine last tried to connect to it.
     pub asked_us: Option<u64>,
-    /// What the present process has left of [`EXCUSE_US`].
-    excuse_us: u64,
+    excuse: Excuse,
     /// The files that were written since their last sync. `None` stands for renames.
     pub unsynced: BTreeSet<Option<u64>>,
     disk_draws: u64,
@@ -57,7 +53,7 @@ impl GuestState {
             starts: 0,
             has_sent_data: false,
             asked_us: None,
-            excuse_us: 0,
+            excuse: Excuse::default(),
             unsynced: BTreeSet::new(),
             disk_draws: 0,
             log: LogTail::default(),
@@ -67,10 +63,8 @@ impl GuestState {
 
     /// `unsynced` only aims faults, so it need not know the rules of the filesystem.
     fn follow(&mut self, op: &OpRecord) {
+        self.excuse.follow(op.outcome);
         match (op.outcome, op.kind) {
-            (OpOutcome::Injected(fault), _) if fault != FaultKind::Short => {
-                self.excuse_us = EXCUSE_US;
-            }
             (OpOutcome::Ok, OpKind::Write) => _ = self.unsynced.insert(op.file),
             (OpOutcome::Ok, OpKind::Rename) => _ = self.unsynced.insert(None),
             (OpOutcome::Ok, OpKind::Sync | OpKind::Unlink) => _ = self.unsynced.remove(&op.file),
@@ -88,7 +82,8 @@ impl World {
         if guest.started_us.is_some() {
             return;
         }
-        (guest.started_us, guest.excuse_us) = (Some(now_us), 0);
+        guest.started_us = Some(now_us);
+        guest.excuse = Excuse::default();
         guest.starts += 1;
         let (incarnation, is_node) = (guest.starts, guest.role.is_node());
         let disk = if is_node {
@@ -281,56 +276,46 @@ impl World {
             if self.now_us >= self.machine(id).paused_until_us
                 && self.machine(id).slow_factor() == 1
             {
-                let guest = self.guest(id);
-                guest.excuse_us = guest.excuse_us.saturating_sub(by_us);
+                self.guest(id).excuse.age(by_us);
             }
         }
     }
 
     fn node_exited(&mut self, node: NodeId, status: ExitStatus) {
-        let is_starting = !self.has_survived_start(node);
-        // A shell reports the signal of its child as an exit code.
-        let signal = status.signal().or(status.code().map(|code| code - 128));
-        // A program may also learn of a full disk from `statfs`, without any error.
-        let is_full = !self.machine(node).full_steps.is_empty();
-        let excused = signal != Some(libc::SIGSEGV)
-            && (self.guest(node).excuse_us > 0
-                || is_full
-                || self.machine(node).disk.is_read_only());
-        let error = status.to_string().into();
-        self.end_process(
+        let starts = self.guest(node).starts;
+        let exit = NodeExit {
             node,
-            TraceEvent::Died {
-                error,
-                excused,
-                corrupt: false,
-            },
-        );
-        let (starts, has_sent_data) = (self.guest(node).starts, self.guest(node).has_sent_data);
-        if excused {
-            self.boot_in(node, RESTART_US * starts.min(5));
-        } else if self.programs().stage == Stage::Starting || !has_sent_data {
-            let hint = if status.success() {
-                "; it must stay in the foreground"
-            } else {
-                ""
-            };
-            let why = format!("n{node} does not start ({status}){hint}");
-            if starts == 1 {
-                self.refuse_setup(why, &[node]);
-            } else {
-                self.give_up(why, &[node]);
+            status,
+            excuse: self.guest(node).excuse,
+            cannot_write: !self.machine(node).full_steps.is_empty()
+                || self.machine(node).disk.is_read_only(),
+            has_ever_worked: self.programs().stage != Stage::Starting
+                && self.guest(node).has_sent_data,
+            is_restarting: starts > 1 && !self.has_survived_start(node),
+        };
+        let verdict = exit.check();
+        let died = TraceEvent::Died {
+            error: status.to_string().into(),
+            excused: matches!(verdict, ExitVerdict::Excused),
+            corrupt: false,
+        };
+        self.end_process(node, died);
+        match verdict {
+            ExitVerdict::Excused => self.boot_in(node, RESTART_US * starts.min(5)),
+            ExitVerdict::Broken(violation) => self.violate_quoting(violation, &[node]),
+            ExitVerdict::NeverWorked => {
+                let hint = if status.success() {
+                    "; it must stay in the foreground"
+                } else {
+                    ""
+                };
+                let why = format!("n{node} does not start ({status}){hint}");
+                if starts == 1 {
+                    self.refuse_setup(why, &[node]);
+                } else {
+                    self.give_up(why, &[node]);
+                }
             }
-        } else {
-            let (rule, what) = if is_starting && starts > 1 {
-                (RuleId::NodeRestarts, "does not start again")
-            } else {
-                (RuleId::NodeStaysUp, "has exited by itself")
-            };
-            self.violate_quoting(
-                Finding::of_node(node, rule, format!("n{node} {what} ({status})")),
-                &[node],
-            );
         }
     }
 }

@@ -7,7 +7,6 @@ mod guests;
 mod log;
 mod packets;
 mod recovery;
-mod unread;
 mod verdict;
 mod workload;
 
@@ -18,10 +17,11 @@ use afterimage_engine::NodeId;
 
 use self::guests::GuestState;
 use self::recovery::Stage;
-use self::unread::UnreadSinceStart;
 use super::members::{Hosted, Members, Stop, Traits, Woken};
 use super::net::SimNet;
 use super::{SimEvent, World};
+use crate::check::programs::UnreadSinceStart;
+use crate::check::programs::service::{Service, Unserved};
 use crate::disk::Keep;
 use crate::linear::live::LiveHistory;
 use crate::memory::{RunMemory, TraceSink};
@@ -75,8 +75,9 @@ pub(super) struct ProgramRun {
     has_written: bool,
     /// False once the simulation or the history has gone wrong, so that a violation would prove nothing.
     is_trustworthy: bool,
-    /// A client that was not served in time, and what it lacked.
-    unserved: Option<(NodeId, String)>,
+    service: Service,
+    /// Who was not served in time.
+    unserved: Option<Unserved>,
 }
 
 pub(crate) fn run_programs(
@@ -296,6 +297,7 @@ impl World {
             served_us: None,
             has_written: false,
             is_trustworthy: true,
+            service: Service::new((1..).map(NodeId).zip(cluster.machines.iter().copied())),
             unserved: None,
         }));
         let traits = Traits {

@@ -5,8 +5,8 @@ use std::process::ExitStatus;
 use afterimage_engine::NodeId;
 
 use super::guests::RESTART_US;
-use super::workload::SinceHealing::{Succeeded, Tried};
-use crate::model::{Finding, RuleId};
+use crate::check::programs::exits::stays_silent;
+use crate::check::programs::service::Unserved;
 use crate::programs::GuestRole;
 use crate::trace::TraceEvent;
 use crate::world::World;
@@ -75,7 +75,7 @@ impl World {
                     .ids()
                     .into_iter()
                     .find(|id| !self.guest(*id).has_sent_data);
-                match (self.unserved(last_reader.is_some()), silent) {
+                match (self.programs().service.unserved(), silent) {
                     (Some(unserved), _) if is_overdue(since_us) => {
                         self.programs().unserved = Some(unserved);
                         // The reason may be that data is lost, so the last reads get one attempt.
@@ -95,13 +95,7 @@ impl World {
                             return;
                         }
                         self.record(None, TraceEvent::Converged { within_us: None });
-                        let detail = format!(
-                            "n{node} has sent no data since its restart, although others keep trying to connect"
-                        );
-                        self.violate_quoting(
-                            Finding::of_node(node, RuleId::NodeRestarts, detail),
-                            &[node],
-                        );
+                        self.violate_quoting(stays_silent(node), &[node]);
                     }
                     (None, None) => {
                         let run = self.programs();
@@ -117,10 +111,10 @@ impl World {
                 }
             }
             Stage::LastReads { since_us } if is_overdue(since_us) => {
-                let unserved = (
-                    last_reader.expect("it was started"),
-                    "[final] has not succeeded".to_owned(),
-                );
+                let unserved = Unserved {
+                    machine: last_reader.expect("it was started"),
+                    what: "[final] has not succeeded".to_owned(),
+                };
                 self.programs().unserved.get_or_insert(unserved);
                 self.does_not_serve();
             }
@@ -142,47 +136,23 @@ impl World {
         })
     }
 
-    /// A client that is not served yet, and what it lacks.
-    fn unserved(&mut self, has_final: bool) -> Option<(NodeId, String)> {
-        let guests = &self.programs().guests;
-        let clients = || guests.iter().filter(|it| it.role.is_client());
-        for guest in clients() {
-            let what = match (guest.client.writes, guest.client.reads) {
-                (Tried, _) => "write",
-                (_, Tried) => "read",
-                (Succeeded, _) | (_, Succeeded) => continue,
-                _ => "operation",
-            };
-            return Some((
-                guest.id,
-                format!("no {what} of {} has succeeded", guest.role),
-            ));
-        }
-        let what = if clients().all(|it| it.client.writes != Succeeded) {
-            "write"
-        } else if !has_final && clients().all(|it| it.client.reads != Succeeded) {
-            "read"
-        } else {
-            return None;
-        };
-        Some((clients().next()?.id, format!("no {what} has succeeded")))
-    }
-
     fn does_not_serve(&mut self) {
-        let (client, what) = self
+        let unserved = self
             .programs()
             .unserved
             .take()
             .expect("the caller has set it");
         self.record(None, TraceEvent::Converged { within_us: None });
         let limit = self.programs().cluster.recovery_limit_ms;
-        let quoted = [vec![client], self.ids()].concat();
+        let quoted = [vec![unserved.machine], self.ids()].concat();
         if self.recorder.has_faults() {
-            let detail = format!("the faults have ended, but {what} within {limit} ms");
-            self.violate_quoting(Finding::new(RuleId::ServesAgain, detail), &quoted);
+            self.violate_quoting(unserved.violation(limit), &quoted);
         } else {
             self.refuse_setup(
-                format!("even without faults, {what} in the last {limit} ms"),
+                format!(
+                    "even without faults, {} in the last {limit} ms",
+                    unserved.what
+                ),
                 &quoted,
             );
         }
@@ -206,8 +176,9 @@ impl World {
         if self.programs().unserved.is_some() {
             return self.does_not_serve();
         }
+        let has_read = self.programs().service.has_read(id);
         let guest = self.guest(id);
-        if status.success() && guest.client.reads == Succeeded {
+        if status.success() && has_read {
             self.programs().stage = Stage::Ending;
         } else {
             let lack = if status.success() {

@@ -1,66 +1,16 @@
-//! Checks the history at the end of a run of programs, and makes the outcome.
+//! Makes the outcome of a run of programs.
 
 use afterimage_engine::NodeId;
 
 use super::ProgramRun;
-use crate::linear::collection::CollectionVerdict;
+use crate::check::programs::history::check;
 use crate::linear::live::Operations;
-use crate::linear::{Judgement, Semantics, check_with};
-use crate::model::{Finding, Outcome, RuleId};
+use crate::model::{Finding, Outcome};
 use crate::outcome::Refusal;
-use crate::programs::{GuestRole, ProgramFacts, excerpt};
-use crate::verdict::{Invariant, Verdict};
+use crate::programs::{GuestRole, ProgramFacts};
+use crate::verdict::Verdict;
 use crate::world::World;
 use crate::world::members::Hosted;
-
-const DETAIL_CHARS_MAX: usize = 600;
-
-/// A violation, and the lines that end the operations in conflict. The last of them shows it.
-type Conflict = (Finding, Vec<usize>);
-
-/// The error says why the history decides nothing.
-fn check(operations: Operations, lines: usize) -> Result<Option<Conflict>, String> {
-    let (rule, detail, mut ends) = match operations {
-        Operations::Linear(reader) => match check_with(&reader.finish(lines), &Semantics::jepsen())
-        {
-            Judgement::Linearizable => return Ok(None),
-            Judgement::Undecided { configurations } => {
-                return Err(format!(
-                    "linearizability is undecided after {configurations} configurations; write unique \
-                     values, use more keys, or report `fail` for a request that was never sent"
-                ));
-            }
-            Judgement::Fails(found) => {
-                let ends = found.stuck.iter().filter_map(|it| Some(it.ended?.0));
-                (
-                    Invariant::Linearizable.into(),
-                    found.to_string(),
-                    ends.collect(),
-                )
-            }
-        },
-        Operations::Collection(history) => match &history.with_marked_reads_only().check() {
-            CollectionVerdict::Intact => return Ok(None),
-            CollectionVerdict::Inconclusive(why) => return Err((*why).to_owned()),
-            found @ CollectionVerdict::Unexpected(elements) => (
-                RuleId::ElementsAdded,
-                found.to_string(),
-                vec![elements[0].0],
-            ),
-            found @ CollectionVerdict::Lost { elements, read, .. } => (
-                RuleId::ElementsKept,
-                found.to_string(),
-                vec![elements[0].0, elements[elements.len() - 1].0, *read],
-            ),
-        },
-    };
-    ends.sort_unstable();
-    ends.dedup();
-    Ok(Some((
-        Finding::new(rule, excerpt(&detail, DETAIL_CHARS_MAX)),
-        ends,
-    )))
-}
 
 impl World {
     /// The latest record shows the violation, and its explanation quotes the logs of these machines.

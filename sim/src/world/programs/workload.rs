@@ -18,17 +18,6 @@ pub(super) struct ClientState {
     pub heard_at_line: usize,
     /// The node whose data arrived last.
     pub answered_by: Option<NodeId>,
-    pub reads: SinceHealing,
-    pub writes: SinceHealing,
-}
-
-/// How far the operations have got that began after the faults had ended.
-#[derive(Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum SinceHealing {
-    #[default]
-    Untried,
-    Tried,
-    Succeeded,
 }
 
 impl ProgramRun {
@@ -69,12 +58,11 @@ impl World {
             self.programs().history.lines,
             self.guest(id).client.answered_by,
         );
-        let (verb, progress) = match entry.done {
-            None if entry.is_conditional => ("invoke", SinceHealing::Untried),
-            None => ("invoke", SinceHealing::Tried),
-            Some(Done::Ok) => ("ok", SinceHealing::Succeeded),
-            Some(Done::Fail) => ("fail", SinceHealing::Untried),
-            Some(Done::Info) => ("info", SinceHealing::Untried),
+        let verb = match entry.done {
+            None => "invoke",
+            Some(Done::Ok) => "ok",
+            Some(Done::Fail) => "fail",
+            Some(Done::Info) => "info",
         };
         let kind = LineKind::History {
             line,
@@ -85,13 +73,7 @@ impl World {
         let healed_line = self.programs().healed_line;
         let is_after_faults = healed_line.is_some_and(|healed| entry.invoked > healed);
         if is_after_faults {
-            let client = &mut self.guest(id).client;
-            let known = if entry.is_write {
-                &mut client.writes
-            } else {
-                &mut client.reads
-            };
-            *known = progress.max(*known);
+            self.programs().service.follow(id, &entry);
         }
         self.programs().unread_since_start.follow(&entry);
         if entry.done != Some(Done::Ok) {

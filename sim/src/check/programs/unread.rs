@@ -7,7 +7,7 @@ use crate::linear::Done;
 use crate::linear::live::LiveEntry;
 
 #[derive(Default)]
-pub(super) struct UnreadSinceStart {
+pub(crate) struct UnreadSinceStart {
     /// The written keys that no client has read since the latest start of a node.
     keys: BTreeSet<String>,
     /// The length of the history at that start.

@@ -7,12 +7,13 @@ use afterimage_engine::store::{Store, Ticket};
 use afterimage_engine::{Entry, EntryId, Event, HardState, Index, Term};
 
 use crate::check::StoreModel;
+use crate::model::{Finding, RuleId};
 use crate::trace::Contents;
 
 /// Unlike the checkers' model, this keeps the entries that a snapshot covers, and is exact during an
 /// install.
 #[derive(Default)]
-pub(super) struct Mirror {
+pub(crate) struct Mirror {
     pub log: BTreeMap<Index, EntryId>,
     /// Where the log began at the open, or after the last install that discarded it.
     pub start: Index,
@@ -101,7 +102,12 @@ impl Mirror {
 
     /// The checkers follow the store's events, and a host follows its methods. So the methods must
     /// promise no more than the events.
-    pub fn check(&mut self, store: &Store, acked: &StoreModel) -> Result<(), String> {
+    pub fn check(&mut self, store: &Store, acked: &StoreModel) -> Option<Finding> {
+        let problem = self.compare(store, acked).err()?;
+        Some(Finding::new(RuleId::StoreStatus, problem))
+    }
+
+    fn compare(&mut self, store: &Store, acked: &StoreModel) -> Result<(), String> {
         let (status, persisted) = (store.status(), store.persisted());
         while let Some((ticket, last, hard_state)) =
             self.batches.pop_front_if(|it| it.0 <= persisted)

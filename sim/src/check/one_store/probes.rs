@@ -1,0 +1,97 @@
+//! Checks the results of what a host does to a store besides its plan: reads, and opens of a copy of
+//! the disk.
+
+use std::fmt::Display;
+
+use afterimage_engine::store::{Store, Ticket};
+use afterimage_engine::{Error, Index};
+
+use crate::blame::Blame;
+use crate::model::{Finding, RuleId};
+use crate::verdict::Invariant;
+
+pub(crate) enum Mismatch {
+    /// A read has failed, which a fault may explain.
+    Failed(Error),
+    Wrong(String),
+}
+
+impl From<Error> for Mismatch {
+    fn from(error: Error) -> Self {
+        Mismatch::Failed(error)
+    }
+}
+
+pub(crate) type Audited = Result<(), Mismatch>;
+
+pub(crate) fn demand(holds: bool, otherwise: impl Display) -> Audited {
+    if holds {
+        Ok(())
+    } else {
+        Err(Mismatch::Wrong(otherwise.to_string()))
+    }
+}
+
+/// A read of a running store may fail only after a fault, or at the damage of its disk.
+pub(crate) fn check_read(result: Audited, is_damaged: bool) -> Option<Finding> {
+    let problem = match result.err()? {
+        Mismatch::Wrong(problem) => problem,
+        Mismatch::Failed(error) => match Blame::of(&error) {
+            Blame::Fault => return None,
+            Blame::Corruption if is_damaged => return None,
+            _ => format!("a read fails: {error}"),
+        },
+    };
+    Some(Finding::new(RuleId::StoreReads, problem))
+}
+
+/// What has happened to a copy of an undamaged disk.
+pub(crate) enum CopyFault {
+    PowerCut,
+    BadFile { name: String, what: &'static str },
+}
+
+/// A copy has no other fault, so nothing excuses an error.
+pub(crate) fn check_trial(fault: CopyFault, result: Audited) -> Option<Finding> {
+    let problem = match result.err()? {
+        Mismatch::Failed(error) => error.to_string(),
+        Mismatch::Wrong(problem) => problem,
+    };
+    let (rule, fault) = match fault {
+        CopyFault::PowerCut => (RuleId::AlwaysRecoverable, "the power is cut now".to_owned()),
+        CopyFault::BadFile { name, what } => (RuleId::BadFileReported, format!("{name} {what}")),
+    };
+    let detail = format!("on a copy of the disk, {fault}: {problem}");
+    Some(Finding::new(rule, detail))
+}
+
+/// A member salvages a damaged directory, and so must never refuse one as corrupt.
+pub(crate) fn check_failed_member_open(error: &Error) -> Option<Finding> {
+    let detail = format!("a member refuses its directory: {error}");
+    (Blame::of(error) == Blame::Corruption)
+        .then(|| Finding::new(Invariant::RecoveryAvailable, detail))
+}
+
+/// The store must acknowledge the append. The checkers only compare what a store has with what it
+/// acknowledged, so they would accept one that acknowledges nothing.
+pub(crate) fn check_acknowledged(
+    store: &Store,
+    ticket: Ticket,
+    index: Index,
+) -> Result<(), Finding> {
+    let (persisted, durable) = (store.persisted(), store.durable_index());
+    if persisted == ticket && durable == index {
+        return Ok(());
+    }
+    let what = format!(
+        "the append of {index} came to its end, but batch {persisted} of {ticket} is persisted \
+         and {durable} durable"
+    );
+    Err(Finding::new(Invariant::RecoveryAvailable, what))
+}
+
+/// On a disk without faults a store has no reason to fail.
+pub(crate) fn failed_without_fault(what: &str, error: &Error) -> Finding {
+    let detail = format!("{what} failed: {error}");
+    Finding::new(Invariant::RecoveryAvailable, detail)
+}

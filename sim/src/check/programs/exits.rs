@@ -1,0 +1,79 @@
+//! Decides what it means when a node's program exits, or stays silent after a restart.
+
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+
+use afterimage_engine::NodeId;
+
+use crate::disk::{FaultKind, OpOutcome};
+use crate::model::{Finding, RuleId};
+
+/// An injected error excuses an exit until the node has run for this long at full speed.
+const EXCUSE_US: u64 = 10_000_000;
+
+/// What a process has left of [`EXCUSE_US`]. A new process has no excuse.
+#[derive(Default, Clone, Copy)]
+pub(crate) struct Excuse {
+    left_us: u64,
+}
+
+impl Excuse {
+    pub fn follow(&mut self, outcome: OpOutcome) {
+        if matches!(outcome, OpOutcome::Injected(fault) if fault != FaultKind::Short) {
+            self.left_us = EXCUSE_US;
+        }
+    }
+
+    /// The node has run for so long, neither paused nor on a slow disk.
+    pub fn age(&mut self, by_us: u64) {
+        self.left_us = self.left_us.saturating_sub(by_us);
+    }
+}
+
+pub(crate) struct NodeExit {
+    pub node: NodeId,
+    pub status: ExitStatus,
+    pub excuse: Excuse,
+    /// Its disk is full or read-only. A program may learn that from `statfs`, without any error.
+    pub cannot_write: bool,
+    /// The cluster has served, and a process of this node has sent data.
+    pub has_ever_worked: bool,
+    /// This process is a later one, and has not survived its start.
+    pub is_restarting: bool,
+}
+
+pub(crate) enum ExitVerdict {
+    Excused,
+    /// The setup is wrong, so the run proves nothing.
+    NeverWorked,
+    Broken(Finding),
+}
+
+impl NodeExit {
+    pub fn check(&self) -> ExitVerdict {
+        let NodeExit { node, status, .. } = *self;
+        // A shell reports the signal of its child as an exit code.
+        let signal = status.signal().or(status.code().map(|code| code - 128));
+        if signal != Some(libc::SIGSEGV) && (self.excuse.left_us > 0 || self.cannot_write) {
+            return ExitVerdict::Excused;
+        }
+        if !self.has_ever_worked {
+            return ExitVerdict::NeverWorked;
+        }
+        let (rule, what) = if self.is_restarting {
+            (RuleId::NodeRestarts, "does not start again")
+        } else {
+            (RuleId::NodeStaysUp, "has exited by itself")
+        };
+        let detail = format!("n{node} {what} ({status})");
+        ExitVerdict::Broken(Finding::of_node(node, rule, detail))
+    }
+}
+
+/// The node is still being asked, and has sent nothing in all the time that it had for its recovery.
+pub(crate) fn stays_silent(node: NodeId) -> Finding {
+    let detail = format!(
+        "n{node} has sent no data since its restart, although others keep trying to connect"
+    );
+    Finding::of_node(node, RuleId::NodeRestarts, detail)
+}

@@ -1,0 +1,57 @@
+//! Checks the clients' history against its model, at the end of a run.
+
+use crate::linear::collection::CollectionVerdict;
+use crate::linear::live::Operations;
+use crate::linear::{Judgement, Semantics, check_with};
+use crate::model::{Finding, RuleId};
+use crate::programs::excerpt;
+use crate::verdict::Invariant;
+
+const DETAIL_CHARS_MAX: usize = 600;
+
+/// A violation, and the lines that end the operations in conflict. The last of them shows it.
+type Conflict = (Finding, Vec<usize>);
+
+/// The error says why the history decides nothing.
+pub(crate) fn check(operations: Operations, lines: usize) -> Result<Option<Conflict>, String> {
+    let (rule, detail, mut ends) = match operations {
+        Operations::Linear(reader) => match check_with(&reader.finish(lines), &Semantics::jepsen())
+        {
+            Judgement::Linearizable => return Ok(None),
+            Judgement::Undecided { configurations } => {
+                return Err(format!(
+                    "linearizability is undecided after {configurations} configurations; write unique \
+                     values, use more keys, or report `fail` for a request that was never sent"
+                ));
+            }
+            Judgement::Fails(found) => {
+                let ends = found.stuck.iter().filter_map(|it| Some(it.ended?.0));
+                (
+                    Invariant::Linearizable.into(),
+                    found.to_string(),
+                    ends.collect(),
+                )
+            }
+        },
+        Operations::Collection(history) => match &history.with_marked_reads_only().check() {
+            CollectionVerdict::Intact => return Ok(None),
+            CollectionVerdict::Inconclusive(why) => return Err((*why).to_owned()),
+            found @ CollectionVerdict::Unexpected(elements) => (
+                RuleId::ElementsAdded,
+                found.to_string(),
+                vec![elements[0].0],
+            ),
+            found @ CollectionVerdict::Lost { elements, read, .. } => (
+                RuleId::ElementsKept,
+                found.to_string(),
+                vec![elements[0].0, elements[elements.len() - 1].0, *read],
+            ),
+        },
+    };
+    ends.sort_unstable();
+    ends.dedup();
+    Ok(Some((
+        Finding::new(rule, excerpt(&detail, DETAIL_CHARS_MAX)),
+        ends,
+    )))
+}

@@ -1,0 +1,9 @@
+//! The rules for real programs, of which a run sees only what their clients print, their packets and
+//! their exits. `world/programs` passes those on, and acts on the answers.
+
+pub(crate) mod exits;
+pub(crate) mod history;
+pub(crate) mod service;
+mod unread;
+
+pub(crate) use self::unread::UnreadSinceStart;
