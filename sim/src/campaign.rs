@@ -5,6 +5,8 @@ pub(crate) mod chance;
 mod outcome;
 mod progress;
 mod report_file;
+pub(crate) mod scenario;
+pub(crate) mod seeds;
 
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -19,17 +21,19 @@ use self::chance::ShareLimit;
 pub use self::outcome::{Campaigned, Failure};
 use self::outcome::{REPLAY, replay_command};
 use self::progress::Progress;
+use crate::campaign::seeds::Source;
 use crate::check::available::CHECKED;
 use crate::disk::Profile;
-use crate::idle_steps::{idle_steps, is_hand_written, require_effects};
-use crate::member::{Member, interned};
-use crate::model::{Explained, Plan, Runner, SeedRun};
-use crate::plan::NodeSetup;
-use crate::plan::generate::{Fault, Vocabulary, add_lasting_faults, generate_with};
-use crate::protocol::Protocol;
-use crate::runner::seeds::Source;
+use crate::execute::{Runner, SeedRun};
+use crate::explain::Explained;
+use crate::generate::{Fault, Vocabulary, add_lasting_faults, generate_with};
+use crate::model::Plan;
+use crate::model::idle_steps::{idle_steps, is_hand_written, require_effects};
+use crate::model::member::{Member, interned};
+use crate::model::plan::NodeSetup;
+use crate::model::protocol::Protocol;
+use crate::model::verdict::Verdict;
 use crate::search::Search;
-use crate::verdict::Verdict;
 
 /// The number of seeds, unless a number or a time is given.
 const SEEDS_DEFAULT: u64 = 100;
@@ -99,7 +103,7 @@ impl Campaign {
     /// With more than seven members: the plan of a failure could not be replayed from its text.
     #[track_caller]
     pub fn members(mut self, members: u32) -> Self {
-        let most = crate::plan::NODES_MAX;
+        let most = crate::model::plan::NODES_MAX;
         assert!(
             u64::from(members) <= most,
             "a cluster has at most {most} members"
@@ -165,7 +169,7 @@ impl Campaign {
 
     /// Runs short plans with many faults, and learns from them: a plan that has reached a rare state
     /// is run again with other faults from that moment on. A state is made of the members'
-    /// [`Status`](crate::member::Status), the kinds of their messages, and their
+    /// [`Status`](crate::model::member::Status), the kinds of their messages, and their
     /// [`fingerprint`](Member::fingerprint). A run is much shorter than usual, so the default
     /// number of seeds is 2,000.
     pub fn search(mut self) -> Self {

@@ -1,66 +1,43 @@
 #![doc = include_str!("../README.md")]
 
-#[doc(hidden)]
-pub mod __private;
-mod abort;
-mod ambient;
-mod blame;
-mod campaign;
-#[doc(hidden)]
-pub mod check;
-mod compat;
-mod contents;
-mod deprecated;
-#[doc(hidden)]
-pub mod driver;
-mod engine;
-mod env;
-#[doc(hidden)]
-pub mod explore;
-pub mod fault_model;
-mod idle_steps;
-pub mod kv;
+// The stages of a run. Each imports only those above it: see `tests/structure.rs`.
 #[doc(hidden)]
 pub mod linear;
-pub mod member;
-mod memory;
+
 mod model;
-pub mod mutants;
-mod outcome;
-pub mod plan;
-mod programs;
-mod protocol;
-mod recorder;
-mod recovery_probe;
+
+mod generate;
+
 #[doc(hidden)]
-pub mod report;
-mod rule;
-#[doc(hidden)]
-pub mod run;
-mod run_options;
-#[doc(hidden)]
-pub mod runner;
-mod scenario;
-mod scope;
-mod search;
+pub mod check;
+
+mod execute;
+
+mod explain;
+
 #[doc(hidden)]
 pub mod shrink;
+
+mod search;
+
+mod campaign;
+
+mod compat;
+
 #[doc(hidden)]
-pub mod single;
-mod step_note;
-pub mod trace;
-mod user_files;
-pub mod verdict;
-#[doc(hidden)]
-pub mod walkthrough;
-mod watchdog;
-#[doc(hidden)]
-pub mod world;
+pub mod __private;
 
 pub use afterimage_disk::{disk, fs, rng};
-use afterimage_disk::{explain, numbers, panics, recording};
+use afterimage_disk::{numbers, panics, recording};
 pub use campaign::{Campaign, Campaigned, Failure};
 #[doc(hidden)]
 #[allow(deprecated)]
-pub use deprecated::litmus;
-pub use plan::generate::Fault;
+pub use compat::deprecated::litmus;
+#[doc(hidden)]
+pub use compat::modules::{run, runner, walkthrough};
+#[doc(hidden)]
+pub use execute::{driver, explore, single, world};
+pub use generate::Fault;
+#[doc(hidden)]
+pub use model::report;
+pub use model::{fault_model, kv, member, mutants, plan, trace, verdict};

@@ -18,4 +18,5 @@ mod simulated_interface;
 mod steps;
 mod store_faults;
 mod stories;
+mod structure;
 mod traces;

@@ -59,9 +59,15 @@ fn each_public_call_of_a_store_and_a_node_is_made() {
     let engine = source("engine/src");
     let methods =
         blocks(&engine, "impl Store {") + &blocks(&engine, "impl<S: StateMachine> Node<S> {");
-    let hosts = ["single", "engine", "driver.rs", "contents.rs"]
-        .map(|it| source(&format!("sim/src/{it}")))
-        .concat();
+    let hosts = [
+        "execute/single",
+        "execute/engine",
+        "execute/driver.rs",
+        "model/contents.rs",
+        "check/one_store",
+    ]
+    .map(|it| source(&format!("sim/src/{it}")))
+    .concat();
     let mut unused = names(&methods, "pub fn ");
     unused.retain(|name| !hosts.contains(&format!(".{name}(")));
     assert_eq!(unused, trivial.split(' ').collect());

@@ -6,9 +6,10 @@ use std::{fmt, thread};
 use afterimage_disk::lines::safe_for_logs;
 
 pub use crate::compat::report::Failure;
-use crate::model::{Explained, Outcome, Plan, RuleId};
+use crate::explain::Explained;
+use crate::model::verdict::Verdict;
+use crate::model::{Outcome, Plan, RuleId};
 use crate::numbers::plural;
-use crate::verdict::Verdict;
 
 /// The environment variable with a single seed to run. The whole trace of that seed is printed.
 pub(super) const REPLAY: &str = "AFTERIMAGE_REPLAY";

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use super::Campaign;
 use super::outcome::test_name;
-use crate::model::Explained;
-use crate::user_files::atomic::Replacement;
+use crate::explain::Explained;
+use crate::model::user_files::atomic::Replacement;
 
 /// Returns the file's path, or why it could not be written.
 pub(super) fn write(campaign: &Campaign, run: &Explained) -> Result<PathBuf, String> {

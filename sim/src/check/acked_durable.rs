@@ -4,7 +4,7 @@
 use afterimage_engine::{Event, Index, NodeId, SnapshotMeta};
 
 use super::{CheckResult, Checker, ClusterModel, DiskDamage, StoreModel, ViolationDetail, broken};
-use crate::trace::{Contents, TraceEvent};
+use crate::model::trace::{Contents, TraceEvent};
 
 /// A store acknowledges an entry with its `Durable` event. From then on the entry must exist, until
 /// a truncation is requested or a durable snapshot covers it. The hard state and the snapshot must
@@ -173,7 +173,7 @@ fn extent(contents: &Contents) -> String {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use crate::verdict::Invariant::AckedDurable as RULE;
+    use crate::model::verdict::Invariant::AckedDurable as RULE;
 
     /// Node 1 appends entries 1 to 3 of term 1, acknowledges two, and reboots. `up` then gives the
     /// contents that it recovers. `testing.rs` explains the notation.

@@ -15,9 +15,9 @@ use super::{
     Observation, StoreCheckers, converges,
 };
 use crate::model::Finding;
-use crate::trace::names::short;
-use crate::trace::{Record, TraceEvent};
-use crate::verdict::Particulars;
+use crate::model::trace::names::short;
+use crate::model::trace::{Record, TraceEvent};
+use crate::model::verdict::Particulars;
 
 /// All checkers and their shared model. Only the first violation is kept: a run is not judged any
 /// further after that, because one broken rule breaks others.

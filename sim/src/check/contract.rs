@@ -10,9 +10,9 @@ use afterimage_engine::node::Reply;
 use afterimage_engine::{Index, NodeId, Term};
 
 use super::{Checked, Checker, ClusterModel, Fact, Observation};
-use crate::kv::{Operation, answered_value};
+use crate::model::kv::{Operation, answered_value};
+use crate::model::trace::{Record, TraceEvent};
 use crate::model::{Finding, RuleId};
-use crate::trace::{Record, TraceEvent};
 
 /// The client and the sequence number.
 type RequestId = (u64, u64);

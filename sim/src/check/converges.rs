@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use afterimage_engine::NodeId;
 
 use super::{CheckResult, Checker, ClusterModel, NodeState, broken};
-use crate::member::Status;
+use crate::model::member::Status;
+use crate::model::trace::{Record, TraceEvent};
+use crate::model::verdict::Invariant;
 use crate::model::{Finding, RuleId};
-use crate::trace::{Record, TraceEvent};
-use crate::verdict::Invariant;
 
 /// The first condition of convergence that is not met, in words.
 pub(crate) enum Unmet {
@@ -201,7 +201,7 @@ mod tests {
     use afterimage_engine::Role::{Follower, Leader};
 
     use super::super::testing::*;
-    use crate::verdict::Invariant::Converges as RULE;
+    use crate::model::verdict::Invariant::Converges as RULE;
 
     fn two_healed() -> Stream {
         new_store().up(2, empty()).healed()

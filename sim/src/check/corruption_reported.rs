@@ -9,7 +9,7 @@ use super::{
     CheckResult, Checker, ClusterModel, DiskDamage, NodeModel, NodeState, StoreModel,
     acked_durable, broken, no_resurrection,
 };
-use crate::trace::{Contents, TraceEvent};
+use crate::model::trace::{Contents, TraceEvent};
 
 /// For a store whose disk has gone bad, this replaces `acked-durable` and `recovery-available`.
 /// Such a store may
@@ -192,9 +192,9 @@ mod tests {
     // The first argument of a `Stream` method is the node.
     use super::super::testing::Warning::{BadSlot, CutTail};
     use super::super::testing::*;
-    use crate::trace::Contents;
-    use crate::verdict::Invariant;
-    use crate::verdict::Invariant::CorruptionReported as RULE;
+    use crate::model::trace::Contents;
+    use crate::model::verdict::Invariant;
+    use crate::model::verdict::Invariant::CorruptionReported as RULE;
 
     /// Entries 1 to 3 of term 1 and a vote were acknowledged. Then a bit on the disk flipped.
     fn rotten() -> Stream {

@@ -9,8 +9,8 @@ use afterimage_engine::repair::Doubt;
 use super::repair::RepairFact;
 use super::{Checked, Checker, ClusterModel, DiskDamage, Fact, Observation};
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
+use crate::model::trace::TraceEvent;
 use crate::model::{Finding, RuleId};
-use crate::trace::TraceEvent;
 
 #[derive(Clone, Default)]
 pub(super) struct DamageCauses {

@@ -2,7 +2,7 @@
 
 use afterimage_engine::NodeId;
 
-use crate::trace::names::EntryName;
+use crate::model::trace::names::EntryName;
 
 /// The result of a check.
 pub type CheckResult = Result<(), ViolationDetail>;

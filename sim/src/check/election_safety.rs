@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use afterimage_engine::{NodeId, Term};
 
 use super::{CheckResult, Checker, ClusterModel, broken};
-use crate::member::Claim;
-use crate::trace::{Record, TraceEvent};
+use crate::model::member::Claim;
+use crate::model::trace::{Record, TraceEvent};
 
 /// A node counts as a leader if it reports that role or sends messages as a leader.
 #[derive(Default, Clone)]
@@ -54,7 +54,7 @@ mod tests {
     use afterimage_engine::Role::{Candidate, Leader};
 
     use super::super::testing::*;
-    use crate::verdict::Invariant::ElectionSafety as RULE;
+    use crate::model::verdict::Invariant::ElectionSafety as RULE;
 
     #[test]
     fn a_term_has_at_most_one_leader() {

@@ -11,7 +11,7 @@ use super::intact::Intact;
 use super::repair::RepairFact;
 use super::testing::*;
 use super::{DISK_ROLLED_BACK, Exemption, Fact, Observation};
-use crate::trace::{Contents, TraceEvent};
+use crate::model::trace::{Contents, TraceEvent};
 
 fn at(index: u64) -> Position {
     Position::new(Term(1), Index(index))

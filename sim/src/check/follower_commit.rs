@@ -10,8 +10,8 @@ use afterimage_engine::raft::Body;
 use afterimage_engine::{Event, Index, NodeId, Role, Term};
 
 use super::{CheckResult, Checked, Checker, ClusterModel, Fact, Observation, broken};
-use crate::member::Claim;
-use crate::trace::{Record, TraceEvent};
+use crate::model::member::Claim;
+use crate::model::trace::{Record, TraceEvent};
 
 #[derive(Default, Clone)]
 pub struct FollowerCommit {
@@ -93,7 +93,7 @@ mod tests {
     use afterimage_engine::{Index, NodeId, SnapshotMeta, Term};
 
     use super::super::testing::*;
-    use crate::verdict::Invariant::StateMachineSafety as RULE;
+    use crate::model::verdict::Invariant::StateMachineSafety as RULE;
 
     #[test]
     fn a_follower_commits_what_it_was_shown() {

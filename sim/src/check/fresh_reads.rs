@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use afterimage_engine::node::Reply;
 
 use super::{CheckResult, Checker, ClusterModel, broken};
-use crate::kv::{Answer, Operation, UNVERSIONED};
-use crate::trace::{Record, TraceEvent};
+use crate::model::kv::{Answer, Operation, UNVERSIONED};
+use crate::model::trace::{Record, TraceEvent};
 
 /// Each answer contains the version of the value: the log index of its put. So the order of the
 /// puts is known, and no search for a linearization is needed.
@@ -147,7 +147,7 @@ impl FreshReads {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use crate::verdict::Invariant::FreshReads as RULE;
+    use crate::model::verdict::Invariant::FreshReads as RULE;
 
     // The first two arguments are the client and its sequence number. Requests: `put(.., key,
     // value)`, `get(.., key)`. Answers: `wrote(.., version)`, `read(.., version, value)`.

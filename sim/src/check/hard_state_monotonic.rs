@@ -8,7 +8,7 @@ use afterimage_engine::{Event, HardState, NodeId, Role, Term};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{CheckResult, Checker, ClusterModel, broken};
-use crate::trace::TraceEvent;
+use crate::model::trace::TraceEvent;
 
 /// This holds on the disk over the whole run, and in memory within an incarnation: from the start
 /// of a process to its end. (`acked-durable` judges what a crash does to the hard state.)
@@ -90,7 +90,7 @@ mod tests {
     // The tests build traces by hand. The first two arguments of `hard_state`, `submitted`,
     // `voted` and `role` are the node and the term.
     use super::super::testing::*;
-    use crate::verdict::Invariant::HardStateMonotonic as RULE;
+    use crate::model::verdict::Invariant::HardStateMonotonic as RULE;
 
     #[test]
     fn on_disk() {

@@ -5,7 +5,7 @@ use afterimage_engine::repair::Position;
 
 use super::StoreModel;
 use crate::disk::{FaultKind, OpOutcome};
-use crate::trace::{Contents, TraceEvent};
+use crate::model::trace::{Contents, TraceEvent};
 
 /// What the damage had spared when the latest open began. Further damage empties it.
 #[derive(Debug, Clone, Default)]

@@ -4,7 +4,7 @@
 use afterimage_engine::{Event, Index, NodeId, Role, Term};
 
 use super::{CheckResult, Checker, ClusterModel, NodeModel, ViolationDetail};
-use crate::trace::TraceEvent;
+use crate::model::trace::TraceEvent;
 
 /// This is checked when a node becomes leader. The leader may lack an entry that was committed in a
 /// later term than its own, because it won with votes that were given before that.
@@ -68,7 +68,7 @@ mod tests {
     use afterimage_engine::Role::Leader;
 
     use super::super::testing::*;
-    use crate::verdict::Invariant::LeaderCompleteness as RULE;
+    use crate::model::verdict::Invariant::LeaderCompleteness as RULE;
 
     /// Node 1 has committed entries 1 and 2 in term 1. Entries are written `term/index`; the calls
     /// are `committed(node, index, term)` and `role(node, term, role)`. See `testing.rs`.

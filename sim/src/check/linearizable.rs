@@ -2,7 +2,7 @@
 //! between its request and its reply. The search for such an order is in `linear`.
 
 use crate::linear::{self, Judgement};
-use crate::trace::{History, Record};
+use crate::model::trace::{History, Record};
 
 use super::{CheckResult, Checker, ClusterModel, broken};
 
@@ -41,7 +41,7 @@ mod tests {
     // All calls begin with (client, sequence). Requests: `put(.., key, value)`, `get(.., key)`.
     // Replies: `wrote(.., version)`, `read(.., version, value)`.
     use super::super::testing::*;
-    use crate::verdict::Invariant::Linearizable as RULE;
+    use crate::model::verdict::Invariant::Linearizable as RULE;
 
     #[test]
     fn what_clients_saw_has_an_order() {

@@ -4,7 +4,7 @@
 use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
 
 use super::{CheckResult, Checker, ClusterModel, StoreModel, broken};
-use crate::trace::{Contents, TraceEvent};
+use crate::model::trace::{Contents, TraceEvent};
 
 /// Checks appends, the log that a node recovers (`Up`), and the log when it is read back (`Read`).
 #[derive(Default, Clone)]
@@ -89,7 +89,7 @@ fn check_consecutive(before: Option<Term>, first: Index, entries: &[EntryId]) ->
 mod tests {
     // In `append(1, "2/3")`, node 1 appends the entry of term 2 at index 3.
     use super::super::testing::*;
-    use crate::verdict::Invariant::LogContiguous as RULE;
+    use crate::model::verdict::Invariant::LogContiguous as RULE;
 
     #[test]
     fn appends_continue_the_log() {
@@ -121,7 +121,7 @@ mod tests {
         short.unreadable = Some("bad record".to_owned().into());
         start
             .up(1, short)
-            .breaks(crate::verdict::Invariant::SnapshotCoversLog);
+            .breaks(crate::model::verdict::Invariant::SnapshotCoversLog);
         let mut shifted = whole;
         shifted.first_index = afterimage_engine::Index(2);
         start.up(1, shifted).breaks(RULE);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
 
 use super::{CheckResult, Checker, ClusterModel, StoreModel, ViolationDetail};
-use crate::trace::TraceEvent;
+use crate::model::trace::TraceEvent;
 
 /// By induction it is enough that an entry's index and term determine its content and the term of
 /// the entry before it. (Recovered entries were appended before, or they break `no-resurrection`.)
@@ -73,7 +73,7 @@ impl LogMatching {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use crate::verdict::Invariant::LogMatching as RULE;
+    use crate::model::verdict::Invariant::LogMatching as RULE;
 
     /// Node 1 has entries 1 and 2 of term 1, and entry 3 of term 3: names are `term/index`.
     fn start() -> Stream {

@@ -13,8 +13,8 @@ use afterimage_engine::{
 
 use super::model::is_majority;
 use super::{CheckResult, Checker, ClusterModel, NodeModel, NodeState, broken};
-use crate::trace::TraceEvent;
-use crate::trace::names::node_names;
+use crate::model::trace::TraceEvent;
+use crate::model::trace::names::node_names;
 
 /// This checks each decision, not its consequences: two disjoint quorums hardly ever get to
 /// contradict each other in a random run. `model` and `node` are the state *before* the event.
@@ -277,7 +277,7 @@ mod tests {
 
     use super::super::testing::*;
     use super::quorums_overlap;
-    use crate::verdict::Invariant::MembershipSafety as RULE;
+    use crate::model::verdict::Invariant::MembershipSafety as RULE;
 
     #[test]
     fn quorums_overlap_if_the_sets_differ_by_one_server() {

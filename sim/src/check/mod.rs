@@ -33,6 +33,7 @@ mod model;
 mod newer_term;
 mod no_resurrection;
 mod observation;
+pub(crate) mod on_disk;
 pub(crate) mod one_store;
 pub(crate) mod own_invariant;
 mod persist_before_send;
@@ -51,8 +52,8 @@ mod stored;
 pub(crate) mod testing;
 
 pub use crate::compat::checkers::Checkers;
+pub(crate) use crate::model::plan::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
 pub use model::{ClusterModel, Committed, DISK_LOST, DiskDamage, NodeModel, NodeState};
-pub(crate) use model::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
 pub(crate) use observation::{Exemption, Fact, Observation};
 pub use span::Span;
 pub use store_model::{Snapshot, StoreModel};
@@ -61,9 +62,9 @@ use afterimage_engine::NodeId;
 use xxhash_rust::xxh3::Xxh3;
 
 use self::detail::{CheckResult, ViolationDetail, broken};
+use crate::model::trace::{Contents, Record, TraceEvent};
+use crate::model::verdict::Invariant;
 use crate::model::{Finding, RuleId};
-use crate::trace::{Contents, Record, TraceEvent};
-use crate::verdict::Invariant;
 
 type Checked = Result<(), Box<Finding>>;
 

@@ -8,7 +8,8 @@ use super::intact::{Intact, SilentLosses};
 use super::span::Span;
 use super::store_model::StoreModel;
 use crate::disk::{DamageKind, OpOutcome};
-use crate::trace::{Record, TraceEvent};
+use crate::model::plan::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
+use crate::model::trace::{Record, TraceEvent};
 
 /// The cluster as its events describe it. A checker sees it as it was *before* the record at hand:
 /// `check/mod.rs` calls `apply` afterwards.
@@ -71,9 +72,6 @@ pub enum DiskDamage {
 
 /// The kind of fault that reports a lost disk.
 pub const DISK_LOST: &str = "disk-lost";
-pub(crate) const DISK_WIPED: &str = "disk-wiped";
-pub(crate) const DISK_ROLLED_BACK: &str = "disk-rolled-back";
-pub(crate) const FILE_DELETED: &str = "file-deleted";
 
 impl DiskDamage {
     /// The damage that the record reports for the disk of its node.

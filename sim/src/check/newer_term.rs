@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use afterimage_engine::{NodeId, Term};
 
 use super::{CheckResult, Checker, ClusterModel, broken};
-use crate::member::Claim;
-use crate::trace::{Record, TraceEvent};
+use crate::model::member::Claim;
+use crate::model::trace::{Record, TraceEvent};
 
 #[derive(Default, Clone)]
 pub struct NewerTerm {
@@ -68,7 +68,7 @@ mod tests {
     use afterimage_engine::Role::Leader;
 
     use super::super::testing::*;
-    use crate::verdict::Invariant::HardStateMonotonic as RULE;
+    use crate::model::verdict::Invariant::HardStateMonotonic as RULE;
 
     #[test]
     fn a_leader_heeds_a_newer_term_in_an_answer() {

@@ -5,8 +5,8 @@
 use afterimage_engine::{EntryId, Event, NodeId, SnapshotMeta};
 
 use super::{CheckResult, Checker, ClusterModel, Span, StoreModel, ViolationDetail, broken};
-use crate::trace::names::EntryName;
-use crate::trace::{Contents, TraceEvent};
+use crate::model::trace::names::EntryName;
+use crate::model::trace::{Contents, TraceEvent};
 
 /// Recovery must find a prefix of a log that this store had at some moment since its last durable
 /// truncation, never a mixture of two logs.
@@ -134,8 +134,8 @@ fn check_kept_suffix(store: &StoreModel, meta: &SnapshotMeta) -> CheckResult {
 mod tests {
     // The first argument of a `Stream` method is the node. The last one of `snapshot` is a CRC.
     use super::super::testing::*;
-    use crate::verdict::Invariant;
-    use crate::verdict::Invariant::NoResurrection as RULE;
+    use crate::model::verdict::Invariant;
+    use crate::model::verdict::Invariant::NoResurrection as RULE;
 
     /// Node 1 has 1/1..4 (term/indexes) durable. Then 2/3..4 replace the end, and 3/4 replaces it
     /// again. Neither replacement is durable.

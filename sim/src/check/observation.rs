@@ -7,8 +7,8 @@ use afterimage_engine::{Index, NodeId};
 use super::available::Condition;
 use super::intact::Intact;
 use super::repair::RepairFact;
-use crate::engine::stored::StoredSnapshot;
-use crate::trace::{Contents, Record};
+use crate::check::on_disk::stored::StoredSnapshot;
+use crate::model::trace::{Contents, Record};
 
 #[derive(Clone, Copy)]
 pub(crate) enum Observation<'a> {

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use afterimage_engine::{Event, Index, NodeId, Term};
 
 use super::{CheckResult, Checker, ClusterModel, StoreModel, broken};
-use crate::member::Claim;
-use crate::trace::{Record, TraceEvent};
+use crate::model::member::Claim;
+use crate::model::trace::{Record, TraceEvent};
 
 /// Raft, figure 2: "updated on stable storage before responding to RPCs".
 #[derive(Default, Clone)]
@@ -79,7 +79,7 @@ mod tests {
     use afterimage_engine::{Index, Term};
 
     use super::super::testing::*;
-    use crate::verdict::Invariant::PersistBeforeSend as RULE;
+    use crate::model::verdict::Invariant::PersistBeforeSend as RULE;
 
     /// Node 1 sends a message in `term`. Durable on its disk are term 2, a vote for node 3, and
     /// entry 1; entry 2 is not. Entries are written `term/index` (see `testing.rs`).

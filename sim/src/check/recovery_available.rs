@@ -3,7 +3,7 @@
 use afterimage_engine::NodeId;
 
 use super::{CheckResult, Checker, ClusterModel, broken};
-use crate::trace::TraceEvent;
+use crate::model::trace::TraceEvent;
 
 /// An open may fail, or a node stop with an error, only if an injected fault caused it (`excused`).
 /// (`converges` checks that a node comes up at the end, once the faults are over.)
@@ -29,7 +29,7 @@ impl Checker for RecoveryAvailable {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use crate::verdict::Invariant::RecoveryAvailable as RULE;
+    use crate::model::verdict::Invariant::RecoveryAvailable as RULE;
 
     #[test]
     fn only_an_injected_fault_excuses_a_failed_open() {

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::{
     CheckResult, Checker, ClusterModel, DiskDamage, StoreModel, acked_durable, no_resurrection,
 };
-use crate::trace::{Complaint, Contents, TraceEvent};
+use crate::model::trace::{Complaint, Contents, TraceEvent};
 
 /// After a power cut there is no unsynced data, so all opens must agree exactly until the node runs
 /// again. After a kill the cache may hold unsynced data, which a later power cut may lose. Then the
@@ -127,7 +127,7 @@ fn difference(one: &Contents, other: &Contents) -> String {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use crate::verdict::Invariant::RecoveryIdempotent as RULE;
+    use crate::model::verdict::Invariant::RecoveryIdempotent as RULE;
 
     /// Node 1 has appended the entries 1/1 and 1/2 (term/index). Only the first is durable.
     fn ran() -> Stream {
@@ -137,10 +137,10 @@ mod tests {
             .append(1, "1/1..2")
             .durable(1, 1)
     }
-    fn short() -> crate::trace::Contents {
+    fn short() -> crate::model::trace::Contents {
         log("1/1")
     }
-    fn long() -> crate::trace::Contents {
+    fn long() -> crate::model::trace::Contents {
         log("1/1..2")
     }
 

@@ -3,9 +3,9 @@
 use afterimage_engine::format::parse_segment_name;
 use afterimage_engine::{Index, NodeId};
 
-use crate::engine::file_sizes::FileSizes;
+use crate::check::on_disk::file_sizes::FileSizes;
+use crate::model::plan::{Cluster, NodeSetup};
 use crate::model::{Finding, RuleId};
-use crate::plan::{Cluster, NodeSetup};
 
 /// At the end of a run, the members have this many election timeouts beyond the limit for converging.
 const REST_TIMEOUTS: u64 = 20;

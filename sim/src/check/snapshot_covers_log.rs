@@ -4,7 +4,7 @@
 use afterimage_engine::NodeId;
 
 use super::{CheckResult, Checker, ClusterModel, broken};
-use crate::trace::{Contents, TraceEvent};
+use crate::model::trace::{Contents, TraceEvent};
 
 #[derive(Default, Clone)]
 pub struct SnapshotCoversLog;
@@ -47,7 +47,7 @@ pub(super) fn check(contents: &Contents) -> CheckResult {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use crate::verdict::Invariant::SnapshotCoversLog as RULE;
+    use crate::model::verdict::Invariant::SnapshotCoversLog as RULE;
 
     /// Node 1 restarts with entries 1 to 4 (written `term/index`). `up` then gives the contents
     /// that it recovers, built with `snapshot(log, last covered entry, crc)`.

@@ -7,10 +7,10 @@ use afterimage_engine::node::StateMachine;
 use afterimage_engine::{EntryId, Event, Index, NodeId};
 
 use super::{Checked, Checker, ClusterModel, Exemption, Fact, Observation};
-use crate::engine::stored::{StoredSnapshot, number};
-use crate::kv::{self, Kv, Operation};
+use crate::check::on_disk::stored::{StoredSnapshot, number};
+use crate::model::kv::{self, Kv, Operation};
+use crate::model::trace::{Record, TraceEvent};
 use crate::model::{Finding, RuleId};
-use crate::trace::{Record, TraceEvent};
 
 #[derive(Default, Clone)]
 pub struct SnapshotState {

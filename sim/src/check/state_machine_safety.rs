@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
 
 use super::{CheckResult, Checker, ClusterModel, NodeModel, ViolationDetail, broken};
-use crate::trace::{Contents, TraceEvent};
+use crate::model::trace::{Contents, TraceEvent};
 
 /// Nodes must also agree on committed entries and on snapshots, apply entries in order without a
 /// gap, and never truncate a committed entry.
@@ -170,7 +170,7 @@ fn name_beside(other: EntryId, entry: EntryId) -> String {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use crate::verdict::Invariant::StateMachineSafety as RULE;
+    use crate::model::verdict::Invariant::StateMachineSafety as RULE;
 
     /// Nodes 1 and 2 differ at index 2 (entries are written `term/index`), and node 1 has committed
     /// its entry: `committed(node, index, term)`. See `testing.rs`.

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use afterimage_engine::{EntryId, Event, HardState, Index, SnapshotMeta, Term};
 
 use super::span::Span;
-use crate::trace::Contents;
+use crate::model::trace::Contents;
 
 /// What one store has promised. Batches reach the disk in the order in which they were submitted.
 /// So recovery may find a prefix of the current log, or of the log as it was before a truncation

@@ -5,7 +5,7 @@ use afterimage_engine::Index;
 use afterimage_engine::repair::Position;
 
 use super::{Checked, Checker, ClusterModel, DiskDamage, Fact, NodeModel, Observation};
-use crate::engine::stored::StoredSnapshot;
+use crate::check::on_disk::stored::StoredSnapshot;
 use crate::model::{Finding, RuleId};
 
 #[derive(Default, Clone)]
@@ -94,7 +94,12 @@ mod tests {
                 end: at(index),
                 data: data.into(),
             });
-            wrong_snapshot(at(2), left.as_ref(), run.model().node(crate::plan::NODE)).is_some()
+            wrong_snapshot(
+                at(2),
+                left.as_ref(),
+                run.model().node(crate::model::plan::NODE),
+            )
+            .is_some()
         };
         assert!(!is_wrong(&given, Some((2, "a"))) && !is_wrong(&given.rotten(1), None));
         assert!(is_wrong(&given, None) && is_wrong(&given, Some((2, "b"))));

@@ -14,12 +14,12 @@ use afterimage_engine::{
 
 use super::repair::RepairCheck;
 use super::{ClusterModel, Fact, Observation};
+use crate::check::all::Checkers;
 use crate::disk::{CrashReport, DamageKind, FaultKind, OpKind, OpOutcome, OpRecord};
-use crate::kv::Operation;
-use crate::member::{Claim, Sent, Status};
-use crate::model::Checkers;
-use crate::trace::{Contents, Record, TraceEvent};
-use crate::verdict::Invariant;
+use crate::model::kv::Operation;
+use crate::model::member::{Claim, Sent, Status};
+use crate::model::trace::{Contents, Record, TraceEvent};
+use crate::model::verdict::Invariant;
 
 /// A run, written down record by record. Each method returns a longer copy, so that one
 /// beginning can be continued in several ways.

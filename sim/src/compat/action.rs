@@ -5,7 +5,7 @@
 use super::target::{Side, Target};
 use crate::disk::{CrashPoint, Damage, DamageKind, FailTrigger, Keep, Pattern};
 use crate::model;
-use crate::plan::{Ask, CountFrom, MessageKind, Milestone, StoreOp};
+use crate::model::plan::{Ask, CountFrom, MessageKind, Milestone, StoreOp};
 
 /// A fault, a request of an operator, or a wait. `for_ms` is how long it lasts, and `down_ms` the
 /// time until the target starts again.

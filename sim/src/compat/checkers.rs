@@ -2,21 +2,20 @@
 
 use super::report::Violation;
 use crate::check::ClusterModel;
-use crate::model;
-use crate::trace::Record;
+use crate::model::trace::Record;
 
 /// All checkers and their shared model. Only the first violation is kept.
 #[derive(Clone)]
-pub struct Checkers(model::Checkers, Option<Violation>);
+pub struct Checkers(crate::check::all::Checkers, Option<Violation>);
 
 impl Checkers {
     pub fn of_a_cluster() -> Self {
-        Checkers(model::Checkers::of_a_cluster(), None)
+        Checkers(crate::check::all::Checkers::of_a_cluster(), None)
     }
 
     /// Without the checkers that compare members of a cluster.
     pub fn of_a_store() -> Self {
-        Checkers(model::Checkers::of_a_store(), None)
+        Checkers(crate::check::all::Checkers::of_a_store(), None)
     }
 
     /// A hash of the state that verdicts on a single store with an undamaged disk depend on.

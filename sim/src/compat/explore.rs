@@ -4,13 +4,13 @@ use std::io;
 
 use super::plan::Plan;
 use super::report::Violation;
-use crate::explain::Explained;
-use crate::explore::{
+use crate::execute::explore::{
     Bounds, Counts, CrashKind, Explored, Level, Place, explain_workload, explore_store,
 };
-use crate::mutants::MutantInfo;
+use crate::model::mutants::MutantInfo;
+use crate::model::verdict::Verdict;
 use crate::recording::Recording;
-use crate::verdict::Verdict;
+use afterimage_disk::explain::Explained;
 
 /// A broken rule, and the plan that shows it.
 #[derive(Debug)]

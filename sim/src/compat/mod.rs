@@ -3,7 +3,9 @@
 
 pub mod action;
 pub mod checkers;
+pub mod deprecated;
 pub mod explore;
+pub mod modules;
 pub mod plan;
 pub mod report;
 pub mod run;

@@ -5,9 +5,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::action::Action;
+use crate::generate::{Fault, UnknownScenario, generate_with, plan_of_seed};
 use crate::model;
-use crate::plan::generate::{Fault, UnknownScenario, generate_with, plan_of_seed};
-use crate::plan::{Cluster, Disk, NamedPlan, Net, NodeSetup, PlanError, STORE, Workload};
+use crate::model::plan::{Cluster, Disk, NamedPlan, Net, NodeSetup, PlanError, STORE, Workload};
 
 /// A run, fully described unless it is the base of a [`FullPlan`]: replaying it draws no fault from
 /// a random stream.

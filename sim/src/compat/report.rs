@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::plan::Plan;
-use crate::fault_model::{UnnoticedLoss, WaitCause};
+use crate::execute::Runner;
+use crate::explain::{PassingRun, Story, Walkthrough};
 use crate::linear::History;
-use crate::model::{Finding, Outcome, RuleId, Runner};
-use crate::mutants::MutantInfo;
-use crate::report::Activity;
-use crate::rule::OWN_INVARIANT;
-use crate::search::states::Reached;
-use crate::verdict::{Invariant, Particulars, Verdict};
-use crate::walkthrough::{PassingRun, Story, Walkthrough};
+use crate::model::fault_model::{UnnoticedLoss, WaitCause};
+use crate::model::mutants::MutantInfo;
+use crate::model::reached::Reached;
+use crate::model::report::Activity;
+use crate::model::rule::OWN_INVARIANT;
+use crate::model::verdict::{Invariant, Particulars, Verdict};
+use crate::model::{Finding, Outcome, RuleId};
 
 #[derive(Debug, Clone)]
 pub struct RunReport {
@@ -85,7 +86,7 @@ impl RunReport {
     }
 
     /// `Some` if the run has a `violation` that no protocol could have prevented. It has then proven
-    /// nothing, so its `verdict` is [`Vacuous`](crate::verdict::Verdict::Vacuous).
+    /// nothing, so its `verdict` is [`Vacuous`](crate::model::verdict::Verdict::Vacuous).
     pub fn outside_fault_model(&self) -> Option<UnnoticedLoss> {
         let mut all = UnnoticedLoss::ALL.iter().copied();
         all.find(|cause| self.faults.contains_key(cause.name()))

@@ -2,10 +2,10 @@
 
 use super::plan::Plan;
 use super::report::RunReport;
-use crate::member::Member;
-use crate::model::Runner;
-use crate::protocol::Protocol;
-use crate::run_options::RunOptions;
+use crate::execute::Runner;
+use crate::model::member::Member;
+use crate::model::protocol::Protocol;
+use crate::model::run_options::RunOptions;
 
 /// Carries out `plan` on this thread. The run is reproducible only on a new thread, because std
 /// seeds its hash maps once per thread: see [`run_fresh`].
@@ -22,7 +22,7 @@ pub fn run_fresh(plan: &Plan, options: RunOptions) -> RunReport {
 
 /// Carries out a plan for one store.
 pub fn run_store(plan: &Plan, options: &RunOptions) -> RunReport {
-    crate::single::run_store(&plan.clone().into(), options).into()
+    crate::execute::single::run_store(&plan.clone().into(), options).into()
 }
 
 /// Carries out `plan` with members of this kind, on this thread.

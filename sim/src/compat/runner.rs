@@ -8,23 +8,24 @@ use serde_json::Value;
 use super::plan::{FullPlan, Plan};
 use super::report::RunReport;
 use super::shrink::Shrunk;
-use crate::fault_model::UnnoticedLoss;
+use crate::campaign::seeds::Source;
+use crate::execute::Difference;
+use crate::execute::watchdog::CALL_MAX;
+use crate::model::fault_model::UnnoticedLoss;
+use crate::model::mutants::MutantInfo;
+use crate::model::plan::NodeSetup;
+use crate::model::run_options::{Detail, RunOptions};
+use crate::model::verdict::Verdict;
 use crate::model::{self, Outcome};
-use crate::mutants::MutantInfo;
-use crate::plan::NodeSetup;
-use crate::run_options::{Detail, RunOptions};
-use crate::runner::seeds::{Difference, Source};
-use crate::verdict::Verdict;
-use crate::watchdog::CALL_MAX;
 
 /// Runs plans with the members of one protocol, and one seeded bug or none.
 #[derive(Debug, Clone, Copy)]
-pub struct Runner(model::Runner, NodeSetup);
+pub struct Runner(crate::execute::Runner, NodeSetup);
 
 impl Runner {
     /// For the protocol of this program: the engine, unless `run::set_protocol` was called.
     pub fn new(mutant: Option<&'static MutantInfo>) -> Self {
-        Runner(model::Runner::new(mutant), NodeSetup::default())
+        Runner(crate::execute::Runner::new(mutant), NodeSetup::default())
     }
 
     /// The number of threads. No result depends on it.
@@ -164,7 +165,7 @@ fn outcome(report: RunReport, node: NodeSetup) -> Outcome {
 
 /// The values in which two runs of a seed must agree.
 pub fn fingerprint(report: &RunReport) -> String {
-    model::fingerprint(&report.clone().into())
+    crate::execute::fingerprint(&report.clone().into())
 }
 
 /// The run of one seed.
@@ -207,8 +208,8 @@ impl SeedRun {
     }
 }
 
-impl From<&model::SeedRun> for SeedRun {
-    fn from(it: &model::SeedRun) -> Self {
+impl From<&crate::execute::SeedRun> for SeedRun {
+    fn from(it: &crate::execute::SeedRun) -> Self {
         Self {
             number: it.number,
             scenario: it.scenario,
@@ -222,7 +223,7 @@ impl From<&model::SeedRun> for SeedRun {
     }
 }
 
-impl From<&SeedRun> for model::SeedRun {
+impl From<&SeedRun> for crate::execute::SeedRun {
     fn from(it: &SeedRun) -> Self {
         Self {
             number: it.number,
@@ -251,11 +252,11 @@ pub struct Explained {
     pub report: RunReport,
     /// The command that repeats the run.
     pub replay: String,
-    original: model::Explained,
+    original: crate::explain::Explained,
 }
 
-impl From<model::Explained> for Explained {
-    fn from(it: model::Explained) -> Self {
+impl From<crate::explain::Explained> for Explained {
+    fn from(it: crate::explain::Explained) -> Self {
         Self {
             report: it.report.clone().into(),
             replay: it.replay.clone(),
@@ -281,7 +282,7 @@ impl Explained {
     }
 
     /// The caller may have changed the public fields.
-    fn current(&self) -> model::Explained {
+    fn current(&self) -> crate::explain::Explained {
         let mut current = self.original.clone();
         current.report = outcome(self.report.clone(), current.report.resolved.node);
         current.replay.clone_from(&self.replay);

@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use super::plan::{FullPlan, Plan};
 use crate::model::StoredPlan;
-use crate::plan::seed_file::{Expectation, SeedFileError};
-use crate::plan::stored::read;
+use crate::model::plan::seed_file::{Expectation, SeedFileError};
+use crate::model::plan::stored::read;
 
 /// A seed file without its key `reaches`. Use [`FullSeedFile`] to rewrite a file.
 #[derive(Debug, Clone, PartialEq, Eq)]

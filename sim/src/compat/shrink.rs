@@ -26,8 +26,8 @@ pub struct Shrunk {
     pub end: StopReason,
 }
 
-impl From<model::Shrunk> for Shrunk {
-    fn from(it: model::Shrunk) -> Self {
+impl From<crate::shrink::reduce::Shrunk> for Shrunk {
+    fn from(it: crate::shrink::reduce::Shrunk) -> Self {
         Self {
             report: it.report.into(),
             tried: it.tried,
@@ -42,13 +42,19 @@ pub fn shrink(failed: RunReport, budget: u64, run: &mut dyn FnMut(&[Plan]) -> Tr
     let mut run = |plans: &[model::Plan]| {
         let plans = Vec::from_iter(plans.iter().cloned().map(Plan::from));
         match run(&plans) {
-            Tried::Failed { at, report } => model::Tried::Failed {
+            Tried::Failed { at, report } => crate::shrink::reduce::Tried::Failed {
                 at,
                 report: Box::new((*report).into()),
             },
-            Tried::Passed => model::Tried::Passed,
-            Tried::Stopped => model::Tried::Stopped,
+            Tried::Passed => crate::shrink::reduce::Tried::Passed,
+            Tried::Stopped => crate::shrink::reduce::Tried::Stopped,
         }
     };
-    model::shrink(failed.into(), model::Strategies::All, budget, &mut run).into()
+    crate::shrink::reduce::shrink(
+        failed.into(),
+        crate::execute::Strategies::All,
+        budget,
+        &mut run,
+    )
+    .into()
 }

@@ -8,8 +8,8 @@ use afterimage_engine::NodeId;
 
 use super::action::Action;
 use super::plan::FullPlan;
+use crate::generate::plan_of_seed;
 use crate::model;
-use crate::plan::generate::plan_of_seed;
 
 #[test]
 fn a_plan_loses_nothing_on_its_way_through_the_released_types() {
@@ -73,7 +73,7 @@ fn uses_of_released_types(source: &str, is_in_plan: bool) -> Vec<String> {
     let is_offence = |statement: &&str| {
         let words = Vec::from_iter(statement.split(|c: char| !c.is_alphanumeric()));
         let has = |names: &[&str]| names.iter().any(|name| words.contains(name));
-        let is_from_plan = statement.contains("use crate::plan::")
+        let is_from_plan = statement.contains("use crate::model::plan::")
             || (is_in_plan && statement.contains("use super::"));
         !statement.contains("pub use ")
             && (["compat::", "plan::Plan", "plan::Action"]
@@ -91,7 +91,7 @@ fn uses_of_released_types(source: &str, is_in_plan: bool) -> Vec<String> {
 #[test]
 fn only_compat_names_the_released_plan_and_action() {
     assert_eq!(
-        uses_of_released_types("use crate::plan::{Net, Action};", false).len(),
+        uses_of_released_types("use crate::model::plan::{Net, Action};", false).len(),
         1
     );
     let files = sources(Path::new("../src"));

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::states::{BRANCHES, Moment, State};
 use crate::model::Plan;
+use crate::model::reached::{BRANCHES, Moment, State};
 use crate::rng::SimRng;
 
 /// A state that takes longer to reach is not worth going on from.

@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::generate::Vocabulary;
+use crate::model::plan::Heal;
+use crate::model::user_files::atomic::{Replacement, prepare_dir, sync_dir};
+use crate::model::user_files::{FileError, plans};
 use crate::model::{Plan, StoredPlan};
-use crate::plan::Heal;
-use crate::plan::generate::Vocabulary;
-use crate::user_files::atomic::{Replacement, prepare_dir, sync_dir};
-use crate::user_files::{FileError, plans};
 
 /// With the version, the first line of each file that a search writes.
 const HEADER: &str = "# corpus ";

@@ -8,7 +8,6 @@ mod corpus;
 mod directory;
 mod mutate;
 mod starts;
-pub(crate) mod states;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -21,14 +20,16 @@ use self::corpus::{Corpus, Entry};
 use self::directory::{Directory, Role, Stored};
 pub use self::mutate::near;
 use crate::disk::Profile;
-use crate::model::{Plan, SeedRun};
+use crate::execute::SeedRun;
+use crate::generate::Fault;
+use crate::generate::Vocabulary;
+use crate::model::Plan;
+use crate::model::plan::{MessageKind, NamedPlan, STORIES};
+use crate::model::protocol;
+use crate::model::user_files::FileError;
+use crate::model::verdict::Verdict;
 use crate::numbers::{grouped, plural};
-use crate::plan::generate::Vocabulary;
-use crate::plan::{MessageKind, NamedPlan, STORIES};
 use crate::rng::{SimRng, hash};
-use crate::user_files::FileError;
-use crate::verdict::Verdict;
-use crate::{Fault, protocol};
 
 /// The name of the engine's search, and the end of that of a protocol's.
 pub const SEARCH: &str = "search";

@@ -3,8 +3,8 @@
 use afterimage_engine::NodeId;
 
 use super::corpus::Way;
+use crate::generate::Vocabulary;
 use crate::model::{Action, Plan, Step};
-use crate::plan::generate::Vocabulary;
 use crate::rng::SimRng;
 
 /// The most faults that extend a plan.

@@ -4,9 +4,9 @@
 use afterimage_engine::NodeId;
 
 use super::near;
+use crate::generate::DENSE;
+use crate::model::plan::{Cluster, Heal, NodeKind, NodeSetup};
 use crate::model::{Action, Plan, Step, Target};
-use crate::plan::generate::DENSE;
-use crate::plan::{Cluster, Heal, NodeKind, NodeSetup};
 use crate::rng::SimRng;
 
 /// A longer plan costs more than ten others. The scenarios with long runs draw such plans themselves.
@@ -59,7 +59,7 @@ pub(super) fn varied(start: &Plan, mut rng: SimRng) -> Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{STORIES, WORKLOADS};
+    use crate::model::plan::{STORIES, WORKLOADS};
 
     #[test]
     fn each_scripted_scenario_of_a_cluster_is_a_start_that_can_be_stored() {

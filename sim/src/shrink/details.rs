@@ -3,8 +3,8 @@
 
 use super::candidate::{edited, lower_values};
 use crate::disk::CrashPoint;
+use crate::model::plan::StoreOp;
 use crate::model::{Action, Outcome, Plan};
-use crate::plan::StoreOp;
 
 /// Candidates in which one detail of one step is lower. A flag is a quantity, too: 1 if it is set.
 pub(super) fn lower(failed: &Outcome) -> Vec<Plan> {

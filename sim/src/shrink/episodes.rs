@@ -2,8 +2,8 @@
 
 use super::candidate::edited;
 use crate::disk::Keep;
+use crate::generate::episodes::IDS_PER_EPISODE;
 use crate::model::{Outcome, Plan, Step};
-use crate::plan::generate::episodes::IDS_PER_EPISODE;
 
 /// The index of each episode's first step.
 fn beginnings(plan: &Plan) -> Vec<usize> {

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use afterimage_engine::{Index, Term};
 
 use super::candidate::lower_values;
+use crate::model::plan::{StoreEntry, StoreOp};
 use crate::model::{Action, Outcome, Plan, Step};
-use crate::plan::{StoreEntry, StoreOp};
 
 /// Candidates without one append or install, with two appends joined, and without one entry.
 pub(super) fn shorter(failed: &Outcome) -> Vec<Plan> {

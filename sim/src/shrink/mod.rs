@@ -18,6 +18,7 @@ mod members;
 pub(crate) mod reduce;
 mod settings;
 mod size;
+mod smallest;
 mod steps;
 mod time;
 

@@ -5,8 +5,9 @@ use std::ops::ControlFlow;
 
 use super::size::Size;
 use super::{StopReason, details, episodes, fates, log, members, settings, steps, time};
+use crate::execute::Strategies;
+use crate::model::plan::NodeSetup;
 use crate::model::{Outcome, Plan};
-use crate::plan::NodeSetup;
 
 /// The result of running candidates one after the other.
 #[derive(Debug)]
@@ -27,14 +28,6 @@ pub struct Shrunk {
     /// The number of candidates that were run.
     pub tried: u64,
     pub end: StopReason,
-}
-
-/// Which ways to make a plan smaller are worth their runs.
-#[derive(Debug, Clone, Copy)]
-pub enum Strategies {
-    All,
-    /// Only the ways that remove much at once, for runs that take seconds.
-    Coarse,
 }
 
 /// Shrinks the plan of a failed run, with at most `budget` candidates.

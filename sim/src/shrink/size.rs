@@ -1,7 +1,7 @@
 //! The size of a plan. The shrinker accepts only strictly smaller plans, so it always terminates.
 
+use crate::model::plan::{StoreEntry, StoreOp};
 use crate::model::{Action, Plan};
-use crate::plan::{StoreEntry, StoreOp};
 
 /// Sizes are compared field by field, in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,8 +1,8 @@
 //! Proposes smaller versions of a failing plan by leaving out steps. `reduce.rs` runs these
 //! *candidates*, and continues with the first that breaks the same invariant.
 
+use crate::model::plan::StoreOp;
 use crate::model::{Action, Outcome, Plan};
-use crate::plan::StoreOp;
 
 /// Splits the steps into chunks of this size, and makes one candidate without each chunk. It begins
 /// with the last chunk, because later steps depend on earlier ones.

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use afterimage_engine::{Index, NodeId, Term};
 
 use super::{Checked, Link, Scene, unavailable};
-use crate::member::{Claim, Sent};
 use crate::model::RuleId;
+use crate::model::member::{Claim, Sent};
 
 /// A member that has what was committed this many election timeouts ago has caught up.
 const LAG_TIMEOUTS: u64 = 2;

@@ -9,7 +9,7 @@ use afterimage_engine::NodeId;
 
 use super::{Link, Resources, Scene};
 use crate::disk::{FaultKind, OpOutcome};
-use crate::trace::TraceEvent;
+use crate::model::trace::TraceEvent;
 
 #[derive(Clone)]
 pub(super) struct Health {

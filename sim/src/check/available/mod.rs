@@ -24,9 +24,9 @@ use self::catch_up::CatchUp;
 use self::changes::Changes;
 use self::health::Health;
 use super::{Checked, Checker, ClusterModel, Observation};
-use crate::member::{Claim, Sent};
+use crate::model::member::{Claim, Sent};
+use crate::model::trace::{Record, TraceEvent};
 use crate::model::{Finding, RuleId};
-use crate::trace::{Record, TraceEvent};
 
 pub(crate) use self::calls::Overdue;
 

@@ -7,7 +7,7 @@ use afterimage_engine::Event;
 use afterimage_engine::node::{Reply, Request, RequestKind};
 
 use super::Judged;
-use crate::rule::RuleId::RefusalEvidence;
+use crate::model::rule::RuleId::RefusalEvidence;
 
 /// By client and sequence number.
 #[derive(Default, Clone)]

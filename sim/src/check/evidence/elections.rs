@@ -7,7 +7,7 @@ use afterimage_engine::repair::Position;
 use afterimage_engine::{Event, NodeId, Role, Term};
 
 use super::{Context, Judged};
-use crate::rule::RuleId::{ElectionEvidence, VoteEvidence};
+use crate::model::rule::RuleId::{ElectionEvidence, VoteEvidence};
 
 #[derive(Default, Clone)]
 pub(super) struct Elections {

@@ -25,8 +25,8 @@ use self::replication::Replication;
 use self::transfers::Transfers;
 use super::repair::RepairFact;
 use super::{Checked, Checker, ClusterModel, Exemption, Fact, NodeModel, Observation};
+use crate::model::trace::{Record, TraceEvent};
 use crate::model::{Finding, RuleId};
-use crate::trace::{Record, TraceEvent};
 
 /// The error is the rule at stake, and what the member does.
 type Judged = Result<(), (RuleId, String)>;

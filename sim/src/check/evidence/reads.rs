@@ -8,7 +8,7 @@ use afterimage_engine::{Event, Index, Membership, NodeId, Term};
 
 use super::{Context, Judged};
 use crate::check::model::is_majority;
-use crate::rule::RuleId::ReadEvidence;
+use crate::model::rule::RuleId::ReadEvidence;
 
 #[derive(Default, Clone)]
 pub(super) struct Reads {

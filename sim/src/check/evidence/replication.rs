@@ -8,7 +8,7 @@ use afterimage_engine::{EntryId, Event, Index, NodeId, Role, Term};
 
 use super::{Context, Judged};
 use crate::check::NodeState;
-use crate::rule::RuleId::{AppendEvidence, CommitEvidence, ElectionEvidence};
+use crate::model::rule::RuleId::{AppendEvidence, CommitEvidence, ElectionEvidence};
 
 /// An index that counts only in its term.
 #[derive(Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,7 +7,7 @@ use afterimage_engine::raft::{Body, Message};
 use afterimage_engine::{Event, Index, NodeId, Phase};
 
 use super::Judged;
-use crate::rule::RuleId::SnapshotEvidence;
+use crate::model::rule::RuleId::SnapshotEvidence;
 
 #[derive(Default, Clone)]
 pub(super) struct Transfers {

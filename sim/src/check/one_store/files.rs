@@ -1,8 +1,8 @@
 //! Checks how a single store treats its files, from their names and bytes.
 
+use crate::check::on_disk::copies::names;
+use crate::check::on_disk::stored::StoredSlot;
 use crate::disk::SimFs;
-use crate::engine::copies::names;
-use crate::engine::stored::StoredSlot;
 use crate::model::{Finding, RuleId};
 
 /// A torn write of the hard state is harmless only if it spares the current slot, and if that slot

@@ -14,10 +14,10 @@ use afterimage_engine::store::Store;
 use afterimage_engine::{EntryId, Index};
 
 use crate::check::StoreModel;
+use crate::check::on_disk::copies::{EntryCopy, copies, has_ambiguous_tail, names};
 use crate::disk::SimFs;
-use crate::engine::copies::{EntryCopy, copies, has_ambiguous_tail, names};
+use crate::model::trace::Contents;
 use crate::model::{Finding, RuleId};
-use crate::trace::Contents;
 
 /// What the damage to a member's disk has taken, and what it has left.
 #[derive(Debug, Clone, Default, Hash)]

@@ -7,8 +7,8 @@ use afterimage_engine::store::{Store, Ticket};
 use afterimage_engine::{Entry, EntryId, Event, HardState, Index, Term};
 
 use crate::check::StoreModel;
+use crate::model::trace::Contents;
 use crate::model::{Finding, RuleId};
-use crate::trace::Contents;
 
 /// Unlike the checkers' model, this keeps the entries that a snapshot covers, and is exact during an
 /// install.

@@ -6,9 +6,9 @@ use std::fmt::Display;
 use afterimage_engine::store::{Store, Ticket};
 use afterimage_engine::{Error, Index};
 
-use crate::blame::Blame;
+use crate::model::blame::Blame;
+use crate::model::verdict::Invariant;
 use crate::model::{Finding, RuleId};
-use crate::verdict::Invariant;
 
 pub(crate) enum Mismatch {
     /// A read has failed, which a fault may explain.

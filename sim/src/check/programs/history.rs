@@ -3,9 +3,9 @@
 use crate::linear::collection::CollectionVerdict;
 use crate::linear::live::Operations;
 use crate::linear::{Judgement, Semantics, check_with};
+use crate::model::programs::excerpt;
+use crate::model::verdict::Invariant;
 use crate::model::{Finding, RuleId};
-use crate::programs::excerpt;
-use crate::verdict::Invariant;
 
 const DETAIL_CHARS_MAX: usize = 600;
 

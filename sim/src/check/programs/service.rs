@@ -7,8 +7,8 @@ use afterimage_engine::NodeId;
 use self::SinceHealing::{Succeeded, Tried, Untried};
 use crate::linear::Done;
 use crate::linear::live::LiveEntry;
+use crate::model::programs::GuestRole;
 use crate::model::{Finding, RuleId};
-use crate::programs::GuestRole;
 
 /// How far the operations have got that began after the faults had ended.
 #[derive(Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

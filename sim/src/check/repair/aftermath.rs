@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use afterimage_engine::{Error, NodeId};
 
 use super::{Act, RepairCheck};
-use crate::fault_model::UnnoticedLoss;
+use crate::model::fault_model::UnnoticedLoss;
 use crate::model::{Finding, RuleId};
 
 /// What a running member says of forks at the end of a run, and whom it can meet.

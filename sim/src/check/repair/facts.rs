@@ -5,8 +5,8 @@ use afterimage_engine::{Index, NodeId};
 
 use super::{Held, Judged, RepairCheck, Word};
 use crate::check::{Checked, Checker, ClusterModel, Exemption, Observation};
+use crate::model::trace::Contents;
 use crate::model::{Finding, RuleId};
-use crate::trace::Contents;
 
 #[derive(Clone, Copy)]
 pub(crate) enum RepairFact<'a> {

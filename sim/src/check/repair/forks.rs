@@ -10,7 +10,7 @@ use afterimage_engine::repair::Position;
 use afterimage_engine::{EntryId, Event, Index, NodeId, SnapshotMeta, Term};
 
 use super::witness::SAVES_UNTIL_DURABLE;
-use crate::trace::Contents;
+use crate::model::trace::Contents;
 
 /// An entry's position and fingerprint.
 pub(super) type Key = (Position, u32);

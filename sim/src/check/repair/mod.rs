@@ -38,9 +38,9 @@ use self::witness::Witnesses;
 pub(crate) use self::witness::Word;
 use super::{ClusterModel, DiskDamage, StoreModel, acked_durable};
 use crate::disk::{OpKind, OpOutcome, OpRecord};
-use crate::member::Claim;
+use crate::model::member::Claim;
+use crate::model::trace::{Contents, Record, TraceEvent};
 use crate::model::{Finding, RuleId};
-use crate::trace::{Contents, Record, TraceEvent};
 
 /// A leader that answers each rejection with the same append would flood the run with messages.
 const REJECTIONS_MAX: u32 = 2000;

@@ -10,9 +10,9 @@ use afterimage_engine::{NodeId, Term};
 use super::witness::Word;
 use super::{Judged, RepairCheck, breaks, last_position};
 use crate::check::ClusterModel;
-use crate::fault_model::UnnoticedLoss;
+use crate::model::fault_model::UnnoticedLoss;
+use crate::model::verdict::Invariant;
 use crate::model::{Finding, RuleId};
-use crate::verdict::Invariant;
 
 /// A witness must be heeded for this many starts of the member after its loss.
 const STARTS_REMEMBERED: u64 = 8;

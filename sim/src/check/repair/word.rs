@@ -7,8 +7,8 @@ use afterimage_engine::{Index, NodeId, Term};
 use super::{Judged, RepairCheck, breaks, durable_position, last_position};
 use crate::check::ClusterModel;
 use crate::check::model::is_majority;
-use crate::member::Claim;
 use crate::model::RuleId;
+use crate::model::member::Claim;
 
 impl RepairCheck {
     /// Forgets a loss of entries that is made good. Call this before the loss is used.

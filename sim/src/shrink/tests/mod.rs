@@ -4,8 +4,9 @@
 mod rules;
 mod store;
 
-use crate::model::{Outcome, Plan, Shrunk, Tried, shrink};
-use crate::verdict::{Invariant, Verdict};
+use crate::model::verdict::{Invariant, Verdict};
+use crate::model::{Outcome, Plan};
+use crate::shrink::reduce::{Shrunk, Tried, shrink};
 
 const BROKEN: Verdict = Verdict::Fail(Invariant::AckedDurable);
 
@@ -14,7 +15,7 @@ fn shrunk(failed: Outcome, budget: u64, mut run: impl FnMut(&Plan) -> Outcome) -
     let verdict = failed.verdict;
     shrink(
         failed,
-        crate::model::Strategies::All,
+        crate::execute::Strategies::All,
         budget,
         &mut |candidates| {
             let mut reports = candidates.iter().map(&mut run).map(Box::new).enumerate();

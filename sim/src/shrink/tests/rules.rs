@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::{BROKEN, report, shrunk};
-use crate::model::{Plan, Tried, shrink};
-use crate::plan::{Loss, StoreOp};
+use crate::model::Plan;
+use crate::model::plan::{Loss, StoreOp};
+use crate::model::verdict::Verdict;
 use crate::shrink::StopReason;
-use crate::verdict::Verdict;
+use crate::shrink::reduce::{Tried, shrink};
 
 /// Asserts that `plan` shrinks to the text `expected`, if `fails` decides which plans fail.
 #[track_caller]
@@ -219,7 +220,7 @@ fn a_budget_or_a_stop_ends_the_search_with_the_smallest_plan_so_far() {
 
     let stopped = shrink(
         report(&plan, BROKEN),
-        crate::model::Strategies::All,
+        crate::execute::Strategies::All,
         9,
         &mut |_| Tried::Stopped,
     );

@@ -1,18 +1,19 @@
 //! Tests the shrinker on real failures: generated plans, run on a store with a planted bug.
 
 use super::shrunk;
-use crate::model::{Outcome, Plan, Shrunk};
-use crate::mutants::{self, MutantInfo};
+use crate::compat::modules::run::{Detail, RunOptions};
+use crate::model::mutants::{self, MutantInfo};
+use crate::model::verdict::Verdict;
+use crate::model::{Outcome, Plan};
 use crate::plan::generate;
-use crate::run::{Detail, RunOptions};
 use crate::shrink::StopReason;
-use crate::verdict::Verdict;
+use crate::shrink::reduce::Shrunk;
 
 /// The number of candidate plans that the shrinker may try.
 const BUDGET: u64 = 2000;
 
 fn run(plan: &Plan, mutant: &'static MutantInfo) -> Outcome {
-    crate::single::run_store(plan, &RunOptions::with_mutant(Some(mutant)))
+    crate::execute::single::run_store(plan, &RunOptions::with_mutant(Some(mutant)))
 }
 
 /// The run of the first seed that fails with this bug.
@@ -84,6 +85,8 @@ fn the_smallest_plan_tells_the_story() {
     let mutant = mutants::find("ack-before-sync").unwrap();
     let plan = smallest(mutant).report.resolved;
     let options = RunOptions::with_mutant(Some(mutant)).traced(Detail::Story);
-    let trace = crate::single::run_store(&plan, &options).trace.unwrap();
+    let trace = crate::execute::single::run_store(&plan, &options)
+        .trace
+        .unwrap();
     insta::assert_snapshot!(format!("{plan}\n{trace}"));
 }

@@ -1,0 +1,396 @@
+//! Adapts the engine's Raft `Node`, with a key-value state machine, to the trait `AnyMember`, through
+//! which the simulated cluster drives any protocol.
+
+mod checkpoints;
+mod detached;
+mod factory;
+mod machine;
+mod message;
+#[cfg(test)]
+mod tests;
+
+use std::path::Path;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use afterimage_engine::job::yield_now;
+use afterimage_engine::node::{self, InstallLoan, Loan, Node, ReadLoan, Task};
+use afterimage_engine::raft::Change;
+use afterimage_engine::repair::{Doubt, Envelope};
+use afterimage_engine::store::{self, Options, Store};
+use afterimage_engine::{Host, Job, NodeId, Step};
+
+use self::checkpoints::Checkpoints;
+use self::detached::{Detached, LOCAL_CLIENT};
+use self::factory::EngineFactory;
+use self::machine::TimedKv;
+use crate::model::member::erased::{AnyMember, AnyMessage, AnyOut, TASKS_MAX};
+use crate::model::member::{Answer, Error, Input, Operate, Status};
+pub(crate) use crate::model::plan::DIR;
+use crate::model::plan::{Cluster, Limits, NodeSetup};
+use crate::model::protocol::Protocol;
+use crate::model::trace::{Complaint, Contents};
+
+/// The task after those of the node, which runs a lent state machine.
+pub(crate) const MACHINE_TASK: usize = Task::ALL.len();
+pub(crate) const READ_TASK: usize = MACHINE_TASK + 1;
+/// A detached host writes the commit hint here, and runs only the upkeep as `Task::Hint`.
+const HINT_TASK: usize = READ_TASK + 1;
+/// A loan is given back after this many steps at the latest.
+const LOAN_STEPS_MAX: u32 = 4;
+
+pub(crate) const ENGINE: Protocol = Protocol {
+    name: "raft",
+    has_leader: true,
+    mutants: &[],
+    invariant_name: crate::model::rule::OWN_INVARIANT,
+    tasks: HINT_TASK + 1,
+    deduplicates: true,
+    ordered: false,
+    panics_on_io_error: false,
+    keeps_client_contract: false,
+    is_foreign: false,
+    factory: |setup| Box::new(EngineFactory::new(setup)),
+};
+
+pub struct Engine {
+    setup: NodeSetup,
+    node: Node<TimedKv>,
+    machine: TimedKv,
+    /// With the number of steps that it may still take.
+    loan: Option<(Loan<TimedKv>, u32)>,
+    /// Its file operation has been run, and the time for that is passing.
+    install_loan: Option<InstallLoan>,
+    /// With whether it has been run.
+    read_loan: Option<(ReadLoan, bool)>,
+    detached: Option<Detached>,
+    checkpoints: Checkpoints,
+    /// What the open has read back, on a node that repairs itself.
+    contents: Option<Contents>,
+    /// The node has met this damage, and ends with it once the job is done.
+    closing: Option<(Job<afterimage_engine::Result<()>>, afterimage_engine::Error)>,
+}
+
+impl Engine {
+    pub(crate) fn doubt(&self) -> Option<Doubt> {
+        self.node.doubt()
+    }
+
+    pub(crate) fn store_status(&self) -> store::Status {
+        self.node.store().status()
+    }
+
+    pub(crate) fn unheard(&self) -> Vec<NodeId> {
+        self.node.repair_status().unheard
+    }
+
+    pub(crate) fn forked(&self) -> Vec<NodeId> {
+        self.node.repair_status().forked
+    }
+
+    pub(crate) fn voters(&self) -> usize {
+        self.node.membership().voters.len()
+    }
+
+    pub(crate) fn lists(&self, id: NodeId) -> bool {
+        let members = self.node.membership();
+        members.voters.contains(&id) || members.learners.contains(&id)
+    }
+
+    pub(crate) fn refuses(&self, envelope: &Envelope) -> bool {
+        self.closing.is_none() && matches!(self.node.check_envelope(envelope), Ok(Err(_)))
+    }
+
+    pub(crate) fn knows_sender(&self, envelope: &Envelope) -> bool {
+        self.closing.is_none() && self.node.knows_sender(envelope)
+    }
+
+    /// The checkers need all that the store has. Damage found this way is met as any other.
+    async fn read_back(&mut self) -> Result<(), Error> {
+        match Contents::read_unless_damaged(self.node.store()) {
+            Ok(contents) => self.contents = Some(contents),
+            Err(error) => {
+                if error.is_damage() {
+                    self.node.prepare_repair(&error, None).await?;
+                }
+                return Err(error.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends a call. `None`: the node has met damage, and is closing.
+    fn finish<T>(
+        &mut self,
+        result: afterimage_engine::Result<T>,
+        out: &mut AnyOut,
+    ) -> Result<Option<T>, Error> {
+        let value = match result {
+            Err(error) if error.is_damage() && self.contents.is_some() => {
+                let loan = self.loan.take().map(|(loan, _)| loan);
+                (self.install_loan, self.read_loan, self.detached) = (None, None, None);
+                self.closing = Some((self.node.prepare_repair(&error, loan), error));
+                None
+            }
+            result => Some(result?),
+        };
+        self.pass_on_outputs(out);
+        Ok(value)
+    }
+
+    fn step_closing(&mut self) -> Result<Step, Error> {
+        let Some(prepared) = self.closing.as_mut().and_then(|(job, _)| job.step()) else {
+            return Ok(Step::Ran);
+        };
+        let (_, damage) = self.closing.take().expect("its job has ended");
+        Err(prepared.err().unwrap_or(damage).into())
+    }
+
+    /// The step's time passes after it, so a finished loan is given back only in the next one.
+    fn step_machine(&mut self) -> afterimage_engine::Result<Step> {
+        if let Some((loan, _)) = self.loan.take_if(|(_, steps)| *steps == 0) {
+            self.checkpoints.store_if_due(&loan, &self.machine);
+            self.node.take_machine_back(loan)?;
+            return Ok(Step::Ran);
+        }
+        if self.loan.is_none() {
+            self.loan = self.node.lend_machine()?.map(|loan| (loan, LOAN_STEPS_MAX));
+        }
+        let Some((loan, steps)) = &mut self.loan else {
+            return Ok(Step::Idle);
+        };
+        *steps = if loan.step() { *steps - 1 } else { 0 };
+        Ok(Step::Ran)
+    }
+
+    /// Like the state machine's loan, that of an install is given back only in the next step.
+    fn step_install(&mut self) -> afterimage_engine::Result<Step> {
+        if let Some(loan) = self.install_loan.take() {
+            self.node.take_install_back(loan)?;
+        } else if let Some(loan) = self.node.lend_install() {
+            let before = self.store_status().snapshot_index;
+            self.install_loan.insert(loan).run();
+            // On a real host, the node's thread reads the log at the same time.
+            assert!(
+                self.store_status().snapshot_index == before,
+                "a lent install changes the log under its node"
+            );
+        } else {
+            return self.node.step(Task::Install);
+        }
+        Ok(Step::Ran)
+    }
+
+    fn step_read(&mut self) -> afterimage_engine::Result<Step> {
+        if let Some((loan, _)) = self.read_loan.take_if(|(_, has_run)| *has_run) {
+            self.node.take_read_back(loan)?;
+            return Ok(Step::Ran);
+        }
+        let was_lent = self.read_loan.is_some();
+        if !was_lent {
+            self.read_loan = self.node.lend_read().map(|loan| (loan, false));
+        }
+        let Some((loan, has_run)) = &mut self.read_loan else {
+            return Ok(Step::Idle);
+        };
+        if was_lent || self.setup.read_us_max == 0 {
+            loan.run();
+            *has_run = true;
+        }
+        Ok(Step::Ran)
+    }
+
+    /// The server would drop a message that the node refuses. Here no peer sends a bad one.
+    fn check_and_handle(&mut self, envelope: Envelope) -> afterimage_engine::Result<()> {
+        if let Err(why) = self.node.check_envelope(&envelope)? {
+            let (name, from) = (envelope.name(), envelope.sender());
+            panic!("it refuses the {name} of n{from}: {why}");
+        }
+        self.node.handle_envelope(envelope)
+    }
+
+    fn pass_on_outputs(&mut self, out: &mut AnyOut) {
+        for envelope in self.node.drain_envelopes() {
+            message::check_encoding(&envelope);
+            out.send(envelope.receiver(), Arc::new(envelope));
+        }
+        for output in self.node.drain_outputs() {
+            match output {
+                node::Output::Send(message) => {
+                    out.send(message.to, Arc::new(Envelope::from(message)));
+                }
+                node::Output::Reply {
+                    client: LOCAL_CLIENT,
+                    reply,
+                    ..
+                } => {
+                    if let Some(host) = &mut self.detached {
+                        host.take_answer(&reply);
+                    }
+                }
+                node::Output::Reply {
+                    client,
+                    sequence,
+                    reply,
+                } => out.reply(client, sequence, reply),
+            }
+        }
+    }
+}
+
+impl AnyMember for Engine {
+    fn handle(&mut self, input: Input<AnyMessage>, out: &mut AnyOut) -> Result<(), Error> {
+        let handled = match input.downcast() {
+            _ if self.closing.is_some() => Ok(()),
+            Input::Tick if let Some(host) = &mut self.detached => self
+                .node
+                .handle(node::Input::Tick)
+                .and_then(|()| host.tick(&mut self.node)),
+            Input::Request(request) if self.setup.detached => self.node.handle_requests([request]),
+            Input::Tick => self.node.handle(node::Input::Tick),
+            Input::Message { message, .. } if self.setup.is_server() => {
+                self.check_and_handle(message)
+            }
+            Input::Message { message, .. } => self.node.handle_envelope(message),
+            Input::Request(request) => self.node.handle(node::Input::Request(request)),
+        };
+        self.finish(handled, out).map(drop)
+    }
+
+    fn status(&self) -> Status {
+        Status {
+            leader: self.node.is_leader(),
+            term: self.node.term(),
+            commit: self.node.commit_index(),
+            applied: self.node.applied_index(),
+        }
+    }
+
+    fn digest(&self) -> u64 {
+        self.machine.kv().digest()
+    }
+
+    fn fingerprint(&self) -> u64 {
+        let doubt = match self.doubt() {
+            None => 0,
+            Some(Doubt::Votes) => 1,
+            Some(_) => 2,
+        };
+        doubt << 1 | u64::from(self.node.is_disk_stalled())
+    }
+
+    fn pending_tasks(&self) -> [bool; TASKS_MAX] {
+        std::array::from_fn(|task| match Task::ALL.get(task) {
+            _ if self.closing.is_some() => task == 0,
+            Some(Task::Install) if self.install_loan.is_some() => true,
+            Some(Task::Writer) if let Some(host) = &self.detached => host.is_writing(),
+            Some(Task::Save) if self.detached.as_ref().is_some_and(Detached::is_saving) => true,
+            Some(Task::Hint) if let Some(host) = &self.detached => host.upkeep.has_work(),
+            Some(task) => self.node.has_work(*task),
+            None if task == READ_TASK => self.read_loan.is_some() || self.node.has_read_work(),
+            None if task == MACHINE_TASK => self.loan.is_some() || self.node.has_machine_work(),
+            None => self
+                .detached
+                .as_ref()
+                .is_some_and(|host| host.hint_writer.has_work()),
+        })
+    }
+
+    fn step(&mut self, task: usize, out: &mut AnyOut) -> Result<Step, Error> {
+        let step = match Task::ALL.get(task) {
+            _ if self.closing.is_some() && task == 0 => return self.step_closing(),
+            _ if self.closing.is_some() => Ok(Step::Idle),
+            Some(Task::Install) if self.setup.is_server() => self.step_install(),
+            Some(Task::Writer) if let Some(host) = &mut self.detached => {
+                host.step_writer(&mut self.node)
+            }
+            Some(Task::Save) if let Some(host) = &mut self.detached => {
+                host.step_save(&mut self.node)
+            }
+            Some(Task::Hint) if let Some(host) = &mut self.detached => host.upkeep.step(),
+            Some(task) => self.node.step(*task),
+            None if task == HINT_TASK
+                && let Some(host) = &mut self.detached =>
+            {
+                host.hint_writer.step()
+            }
+            None if task == READ_TASK => self.step_read(),
+            None => self.step_machine(),
+        };
+        Ok(self.finish(step, out)?.unwrap_or(Step::Ran))
+    }
+
+    fn contents(&self) -> Result<Option<Contents>, Error> {
+        match &self.contents {
+            Some(contents) => Ok(Some(contents.clone())),
+            None => Ok(Some(Contents::read(self.node.store())?)),
+        }
+    }
+
+    fn operate(&mut self, ask: Operate, out: &mut AnyOut) -> Result<Option<Answer>, Error> {
+        // `Refused` has no variant for this. Without an answer, the operator asks again.
+        if let Operate::Change(Change::Remove(id)) = ask
+            && !self.setup.plain
+            && self.node.check_removal(id).is_err()
+        {
+            return Ok(None);
+        }
+        let answer = match ask {
+            _ if self.closing.is_some() => return Ok(None),
+            Operate::Change(change) => self.node.change_membership(change).map(|it| it.map(Some)),
+            Operate::Transfer(to) => self
+                .node
+                .transfer_leadership(to)
+                .map(|it| it.map(|()| None)),
+        };
+        self.finish(answer, out)
+    }
+}
+
+/// Why the log, the snapshot or the hard state can't be read completely, if that is so.
+pub(crate) fn unreadable_file(host: Host, options: Options) -> Option<Complaint> {
+    let mut reading = pin!(recover(host, options));
+    let complaint = loop {
+        match reading
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+        {
+            Poll::Ready(Ok(contents)) => break contents.unreadable?,
+            Poll::Ready(Err(error)) => break Complaint::of(&*error),
+            Poll::Pending => {}
+        }
+    };
+    let path = &complaint.blamed.as_ref()?.path;
+    let files = ["/log-", "/snapshot", "/hardstate"];
+    files
+        .iter()
+        .any(|file| path.contains(file))
+        .then_some(complaint)
+}
+
+/// Opens only the store, without a node, and reads back everything in it.
+pub(crate) async fn recover(host: Host, options: Options) -> Result<Contents, Error> {
+    let (store, _) = Store::open(host, Path::new(DIR), options).await?;
+    // The caller can cut the power here, after the recovery and before everything is read.
+    yield_now().await;
+    Ok(Contents::read(&store)?)
+}
+
+/// The options of the engine's store, as a plan sets them. All are listed, so that a new one does not
+/// compile until it is simulated.
+pub(crate) fn store_options(cluster: &Cluster, limits: &Limits) -> Options {
+    Options {
+        segment_bytes: cluster.segment_bytes,
+        cache_bytes: cluster.cache_bytes as usize,
+        chunk_bytes: cluster.chunk_bytes as usize,
+        trailing_entries: cluster.trailing_entries,
+        commit_hint_every: cluster.commit_hint_every,
+        unsynced_bytes: cluster.unsynced_bytes,
+        reserve_bytes: cluster.reserve_bytes,
+        open_files: limits
+            .open_files
+            .map_or(Options::default().open_files, |it| it as usize),
+        accept_bad_slot: false,
+    }
+}

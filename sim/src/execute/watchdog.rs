@@ -1,0 +1,242 @@
+//! Runs a plan on a thread of its own, and watches that thread: a panic or an endless loop becomes
+//! a verdict.
+
+use std::cell::RefCell;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::Duration;
+
+use afterimage_engine::NodeId;
+
+use crate::execute::abort;
+use crate::execute::ambient::Ambient;
+use crate::model::memory::TraceSink;
+use crate::model::run_options::RunOptions;
+use crate::model::verdict::{Invariant, Verdict};
+use crate::model::{Finding, Outcome, Plan};
+use crate::panics;
+
+/// A run that makes no progress for this long in real time must be in an endless loop.
+pub const RUN_MAX: Duration = Duration::from_mins(2);
+/// The same limit for a single call of a member.
+pub(crate) const CALL_MAX: Duration = Duration::from_secs(20);
+
+thread_local! {
+    /// The calls of the run on this thread.
+    static CALLS: RefCell<Arc<Calls>> = RefCell::default();
+}
+
+/// Shared with the watching thread, so that it can name the member's function that hangs.
+#[derive(Debug, Default)]
+struct Calls {
+    /// Incremented at the beginning and at the end of each call, so it is odd during a call.
+    count: AtomicU64,
+    /// The latest call, packed as `node_id * NAMES.len() + function`.
+    latest: AtomicU64,
+    /// See [`report_progress`].
+    progress: AtomicU64,
+}
+
+/// The run on this thread is not hung as long as `position` keeps changing.
+pub(crate) fn report_progress(position: u64) {
+    CALLS.with_borrow(|calls| calls.progress.store(position, Ordering::Relaxed));
+}
+
+enum FromRun {
+    /// See [`TraceSink`].
+    Text(usize, String),
+    Ended(Box<Result<Outcome, String>>),
+}
+
+/// What the watching thread has seen. It counts its timeouts instead of reading a clock, so that a
+/// suspended process does not look hung.
+#[derive(Default)]
+struct Watcher {
+    second: u64,
+    call: Option<(u64, String)>,
+    call_since: u64,
+    progress: u64,
+    progress_since: u64,
+}
+
+impl Watcher {
+    /// Another second has passed. Returns why the run must be given up.
+    fn tick(&mut self, calls: &Calls, call_max: Duration) -> Option<String> {
+        self.second += 1;
+        let (call, progress) = (calls.current(), calls.progress.load(Ordering::Relaxed));
+        if call != self.call {
+            (self.call, self.call_since) = (call, self.second);
+        } else if let Some((_, name)) = call
+            && self.second - self.call_since >= call_max.as_secs()
+        {
+            return Some(format!("{name} does not return"));
+        }
+        if progress != self.progress {
+            (self.progress, self.progress_since) = (progress, self.second);
+        }
+        // The checks at the end of a run take time in proportion to its length.
+        let seconds = RUN_MAX.as_secs();
+        (self.second - self.progress_since >= seconds.max(self.progress_since))
+            .then(|| format!("no end after {seconds} s of real time without progress"))
+    }
+}
+
+/// A function of a member that may fail to return.
+pub(crate) enum Function {
+    Open,
+    Handle,
+    Step,
+    Operate,
+    Contents,
+    Status,
+    Connection,
+}
+
+/// In the order of [`Function`].
+const NAMES: [&str; 7] = [
+    "open",
+    "handle",
+    "step",
+    "operate",
+    "contents",
+    "status",
+    "connection",
+];
+
+/// Calls a function of a member, so that the watching thread can name it.
+pub(crate) fn watched<T>(node: NodeId, function: Function, call: impl FnOnce() -> T) -> T {
+    CALLS.with_borrow(|calls| {
+        let latest = node.0 * NAMES.len() as u64 + function as u64;
+        calls.latest.store(latest, Ordering::Relaxed);
+        // Only this thread writes the count, so it needs no atomic addition.
+        let count = calls.count.load(Ordering::Relaxed);
+        calls.count.store(count + 1, Ordering::Relaxed);
+        let result = call();
+        calls.count.store(count + 2, Ordering::Relaxed);
+        result
+    })
+}
+
+impl Calls {
+    /// The `count` and the name of the current call, if there is one.
+    fn current(&self) -> Option<(u64, String)> {
+        let count = self.count.load(Ordering::Relaxed);
+        let latest = self.latest.load(Ordering::Relaxed) as usize;
+        let (node, name) = (latest / NAMES.len(), NAMES[latest % NAMES.len()]);
+        let is_in_call = count % 2 == 1;
+        is_in_call.then(|| (count, format!("n{node}: `{name}`")))
+    }
+}
+
+/// Carries out `plan` on a thread of its own. std draws the keys of its hash maps once per thread,
+/// so on a used thread a run would depend on the runs before it. The error says why the run was given up.
+pub(crate) fn run_fresh(
+    run: impl FnOnce(&Plan, &RunOptions, &TraceSink) -> Outcome + Send + 'static,
+    plan: &Plan,
+    options: RunOptions,
+    on_text: &mut dyn FnMut(&str),
+) -> Result<Outcome, String> {
+    run_within(CALL_MAX, run, plan, options, on_text)
+}
+
+fn run_within(
+    call_max: Duration,
+    run: impl FnOnce(&Plan, &RunOptions, &TraceSink) -> Outcome + Send + 'static,
+    plan: &Plan,
+    options: RunOptions,
+    on_text: &mut dyn FnMut(&str),
+) -> Result<Outcome, String> {
+    // Here, so that the wait for another run does not look like a hang.
+    let _run = afterimage_disk::__private::begin_run(|| plan.seed);
+    let (sender, receiver) = mpsc::sync_channel(1);
+    let calls = Arc::new(Calls::default());
+    let (own_plan, own_calls) = (plan.clone(), calls.clone());
+    let body = move || {
+        CALLS.set(own_calls);
+        let _ambient = Ambient::of_run(own_plan.seed);
+        // Sending fails if the run was given up meanwhile.
+        let text_sender = sender.clone();
+        let sink: TraceSink =
+            Arc::new(move |offset, text| _ = text_sender.send(FromRun::Text(offset, text)));
+        let work = || panics::caught(|| run(&own_plan, &options, &sink));
+        let result = abort::naming_plan(&own_plan, options.mutant, work);
+        let _ = sender.send(FromRun::Ended(Box::new(result)));
+    };
+    let name = format!("seed-{:#x}", plan.seed);
+    if let Err(e) = thread::Builder::new().name(name).spawn(body) {
+        afterimage_disk::__private::ThreadRefused(e).raise();
+    }
+    let (mut watcher, mut text_len) = (Watcher::default(), 0);
+    let detail = loop {
+        match receiver.recv_timeout(Duration::from_secs(1)) {
+            Ok(FromRun::Ended(result)) => match *result {
+                Ok(report) => return Ok(report),
+                Err(panic) => break format!("the run panicked: {panic}"),
+            },
+            // A run that is repeated with fewer checkers sends the same beginning again.
+            Ok(FromRun::Text(offset, _)) if offset < text_len => {}
+            Ok(FromRun::Text(_, text)) => {
+                text_len += text.len();
+                on_text(&text);
+            }
+            Err(mpsc::RecvTimeoutError::Timeout) => {
+                if let Some(detail) = watcher.tick(&calls, call_max) {
+                    break detail;
+                }
+            }
+            Err(mpsc::RecvTimeoutError::Disconnected) => {
+                break "the run's thread vanished".to_owned();
+            }
+        }
+    };
+    Err(detail)
+}
+
+/// The report for a run that panicked or hung.
+pub(crate) fn failed(plan: &Plan, detail: String) -> Outcome {
+    let violation = Finding::new(Invariant::NoPanic, detail);
+    Outcome {
+        violation: Some(violation),
+        ..Outcome::empty(plan.clone(), Verdict::Fail(Invariant::NoPanic))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_run_without_progress_is_given_up() {
+        for (busy_s, given_up_at) in [(0, 120), (10, 130), (5000, 10_000)] {
+            let mut watcher = Watcher::default();
+            let is_given_up = |second: &u64| {
+                report_progress(busy_s.min(*second));
+                CALLS.with_borrow(|calls| watcher.tick(calls, CALL_MAX).is_some())
+            };
+            assert_eq!((1..20_000).find(is_given_up), Some(given_up_at));
+        }
+    }
+
+    #[test]
+    fn clusters_and_stores_report_their_progress() {
+        for text in ["raft-3\ncluster duration_ms=600", "store\ns1 sync"] {
+            report_progress(0);
+            let plan = format!("plan 4\nscenario {text}").parse().unwrap();
+            crate::execute::Runner::new(None).run_here(&plan, &RunOptions::default());
+            assert!(CALLS.with_borrow(|calls| calls.progress.load(Ordering::Relaxed)) > 0);
+        }
+    }
+
+    #[test]
+    fn a_call_that_never_returns_is_named() {
+        fn hangs(_: &Plan, _: &RunOptions, _: &TraceSink) -> Outcome {
+            let (_sender, receiver) = mpsc::channel::<Outcome>();
+            watched(NodeId(2), Function::Handle, || receiver.recv().unwrap())
+        }
+        let plan = "plan 1\nscenario raft-3".parse().expect("a plan");
+        let options = RunOptions::default();
+        let report = run_within(Duration::from_secs(1), hangs, &plan, options, &mut |_| {});
+        assert_eq!(report.unwrap_err(), "n2: `handle` does not return");
+    }
+}

@@ -1,0 +1,321 @@
+//! Starts, runs and stops the programs.
+
+use std::collections::BTreeSet;
+use std::mem;
+use std::process::ExitStatus;
+
+use afterimage_engine::NodeId;
+
+use super::log::LogTail;
+use super::recovery::Stage;
+use super::workload::ClientState;
+use crate::check::programs::exits::{Excuse, ExitVerdict, NodeExit};
+use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
+use crate::execute::world::World;
+use crate::execute::world::machine::ProcessState;
+use crate::model::programs::{Guest, GuestEvent, GuestResult, GuestRole, excerpt};
+use crate::model::trace::TraceEvent;
+use crate::model::walkthrough::programs::{LineKind, ProgramLine};
+use crate::rng::hash;
+
+/// The time until a program that may exit is started again. It grows with each start.
+pub(super) const RESTART_US: u64 = 300_000;
+const LINE_CHARS_MAX: usize = 600;
+
+pub(super) struct GuestState {
+    pub id: NodeId,
+    pub role: GuestRole,
+    pub machine: Box<dyn Guest>,
+    pub wake_us: Option<u64>,
+    /// When its program was started, if that is running.
+    pub started_us: Option<u64>,
+    pub starts: u64,
+    /// In any of its processes.
+    pub has_sent_data: bool,
+    /// When another machine last tried to connect to it.
+    pub asked_us: Option<u64>,
+    excuse: Excuse,
+    /// The files that were written since their last sync. `None` stands for renames.
+    pub unsynced: BTreeSet<Option<u64>>,
+    disk_draws: u64,
+    pub log: LogTail,
+    pub client: ClientState,
+}
+
+impl GuestState {
+    pub fn new(id: NodeId, role: GuestRole, machine: Box<dyn Guest>) -> Self {
+        GuestState {
+            id,
+            role,
+            machine,
+            wake_us: None,
+            started_us: None,
+            starts: 0,
+            has_sent_data: false,
+            asked_us: None,
+            excuse: Excuse::default(),
+            unsynced: BTreeSet::new(),
+            disk_draws: 0,
+            log: LogTail::default(),
+            client: ClientState::default(),
+        }
+    }
+
+    /// `unsynced` only aims faults, so it need not know the rules of the filesystem.
+    fn follow(&mut self, op: &OpRecord) {
+        self.excuse.follow(op.outcome);
+        match (op.outcome, op.kind) {
+            (OpOutcome::Ok, OpKind::Write) => _ = self.unsynced.insert(op.file),
+            (OpOutcome::Ok, OpKind::Rename) => _ = self.unsynced.insert(None),
+            (OpOutcome::Ok, OpKind::Sync | OpKind::Unlink) => _ = self.unsynced.remove(&op.file),
+            (OpOutcome::Ok, OpKind::SyncDir) => _ = self.unsynced.remove(&None),
+            (OpOutcome::Ok, OpKind::SyncAll) => self.unsynced.clear(),
+            _ => {}
+        }
+    }
+}
+
+impl World {
+    pub(super) fn start_guest(&mut self, id: NodeId) {
+        let now_us = self.now_us;
+        let guest = self.guest(id);
+        if guest.started_us.is_some() {
+            return;
+        }
+        guest.started_us = Some(now_us);
+        guest.excuse = Excuse::default();
+        guest.starts += 1;
+        let (incarnation, is_node) = (guest.starts, guest.role.is_node());
+        let disk = if is_node {
+            guest.log.clear();
+            let run = self.programs();
+            (run.unread_since_start).start(&run.unread_keys, run.history.lines);
+            self.machine(id).state = ProcessState::Booting;
+            self.record(Some(id), TraceEvent::Boot { incarnation });
+            self.machine(id).disk.clone()
+        } else {
+            SimFs::new(0)
+        };
+        let started = self.guest(id).machine.start(now_us, &disk);
+        self.unless_broken(id, started);
+        if is_node && let Some(step_index) = self.machine(id).recovery_crashes.pop_front() {
+            self.arm_crash(id, step_index);
+        }
+    }
+
+    pub(super) fn kill_guest(&mut self, id: NodeId) {
+        let now_us = self.now_us;
+        if self.guest(id).started_us.take().is_some() {
+            let killed = self.guest(id).machine.kill(now_us);
+            self.unless_broken(id, killed);
+            self.take_file_operations(id);
+        }
+    }
+
+    pub(super) fn power_off_guest(&mut self, id: NodeId) {
+        let now_us = self.now_us;
+        let guest = self.guest(id);
+        guest.started_us = None;
+        let cut = guest.machine.cut_power(now_us);
+        self.unless_broken(id, cut);
+        self.take_file_operations(id);
+        self.guest(id).unsynced.clear();
+    }
+
+    pub(in crate::execute::world) fn reset_guest(&mut self, id: NodeId) -> bool {
+        let now_us = self.now_us;
+        self.guest(id).machine.reset_connections(now_us)
+    }
+
+    fn unless_broken<T>(&mut self, id: NodeId, result: GuestResult<T>) -> Option<T> {
+        self.programs().is_trustworthy &= result.is_ok();
+        let role = self.guest(id).role;
+        let why = |error| {
+            excerpt(
+                &format!("{role} can't be simulated: {error}"),
+                2 * LINE_CHARS_MAX,
+            )
+        };
+        result.map_err(|error| self.give_up(why(error), &[id])).ok()
+    }
+
+    pub(super) fn schedule_guest(&mut self, id: NodeId) {
+        let now_us = self.now_us;
+        let resumes_us = self
+            .machines
+            .get(id.0 as usize - 1)
+            .map_or(0, |it| it.paused_until_us);
+        let mut wake_us = self.guest(id).machine.next_wake_us(false);
+        if resumes_us > now_us {
+            let paused_us = self
+                .guest(id)
+                .machine
+                .next_wake_us(true)
+                .unwrap_or(u64::MAX)
+                .min(resumes_us);
+            if wake_us.is_some_and(|us| us < paused_us)
+                && !mem::replace(&mut self.machine(id).pause_recorded, true)
+            {
+                self.record(Some(id), TraceEvent::Fault { kind: "pause" });
+            }
+            wake_us = Some(paused_us);
+        }
+        self.guest(id).wake_us = wake_us.map(|us| us.max(now_us));
+    }
+
+    pub(super) fn run_guest(&mut self, id: NodeId) {
+        let (now_us, seed, timing) = (self.now_us, self.plan.seed, self.plan.disk.clone());
+        let (is_paused, ahead_ms, factor) = match self.machines.get(id.0 as usize - 1) {
+            Some(node) => (
+                node.paused_until_us > now_us,
+                node.clock_ahead_ms,
+                node.slow_factor(),
+            ),
+            None => (false, 0, 1),
+        };
+        let guest = self.guest(id);
+        // Other changes only reach the page cache, so a slow disk does not hold them up.
+        let mut disk_us = |is_sync| {
+            let (low, high) = if is_sync {
+                (timing.sync_us_min * factor, timing.sync_us_max * factor)
+            } else {
+                (timing.op_us_min, timing.op_us_max)
+            };
+            guest.disk_draws += 1;
+            low + hash(&[seed, id.0, guest.disk_draws]) % (high.saturating_sub(low) + 1)
+        };
+        let ran = guest.machine.run(now_us, is_paused, ahead_ms, &mut disk_us);
+        let ops = self.take_file_operations(id);
+        let has_lost_power = !ops.is_empty() && self.machine(id).disk.crash_fired();
+        for event in self.unless_broken(id, ran).unwrap_or_default() {
+            if !(has_lost_power && matches!(event, GuestEvent::Sent(_) | GuestEvent::Exited(_))) {
+                self.handle_guest_event(id, event);
+            }
+        }
+        if has_lost_power {
+            let step_index = self.machine(id).armed_crash.take();
+            self.cut_power(id, step_index);
+        } else if !ops.is_empty() {
+            self.kill_if_armed(id, &ops);
+        }
+        self.schedule_guest(id);
+    }
+
+    /// Records the latest operations of a node's disk. Stopping a machine writes its maps back.
+    fn take_file_operations(&mut self, node: NodeId) -> Vec<OpRecord> {
+        let machine = self.machines.get(node.0 as usize - 1);
+        let ops = machine.map(|it| it.disk.take_ops()).unwrap_or_default();
+        for op in ops.iter().cloned() {
+            let is_opening =
+                !self.machine(node).is_up() || self.programs().stage == Stage::Starting;
+            self.op_stats.count(is_opening, &op);
+            self.fs_ops += 1;
+            self.programs().has_written |= op.kind == OpKind::Write;
+            self.guest(node).follow(&op);
+            self.record(Some(node), TraceEvent::Disk(op));
+        }
+        ops
+    }
+
+    fn handle_guest_event(&mut self, id: NodeId, event: GuestEvent) {
+        // The last line of a killed client may be incomplete, so it goes to the log.
+        let is_running = self.guest(id).started_us.is_some();
+        match (event, self.guest(id).role) {
+            (GuestEvent::Sent(packet), _) => self.send_packet(id, packet),
+            (GuestEvent::Stdout(line) | GuestEvent::Stderr(line), _) if line.trim().is_empty() => {}
+            (GuestEvent::Stdout(line), GuestRole::Client(_) | GuestRole::Final) if is_running => {
+                self.add_to_history(id, &line);
+            }
+            (GuestEvent::Stdout(line), GuestRole::Probe) => self.name_leader(id, &line),
+            (GuestEvent::Stdout(line) | GuestEvent::Stderr(line), _) => {
+                self.recorder.add_to_digest(&line);
+                let line = excerpt(&line, LINE_CHARS_MAX);
+                self.trace_program(id, LineKind::Log, "log", || line.clone());
+                self.guest(id).log.push(line);
+            }
+            (GuestEvent::Refused(name), _) => {
+                let name = excerpt(&name, LINE_CHARS_MAX);
+                self.trace_program(id, LineKind::Log, "refused", || name.clone());
+                self.guest(id).log.refused_calls.insert(name);
+            }
+            (GuestEvent::Call(call), _) => {
+                self.trace_program(id, LineKind::Log, "call", || excerpt(&call, LINE_CHARS_MAX));
+            }
+            (GuestEvent::Exited(status), GuestRole::Node(_)) => self.node_exited(id, status),
+            (GuestEvent::Exited(status), GuestRole::Final) => self.final_exited(id, status),
+            (GuestEvent::Exited(status), role) => {
+                self.give_up(
+                    format!("{role} has ended ({status}), but it must retry and keep running"),
+                    &[id],
+                );
+            }
+        }
+    }
+
+    pub(super) fn trace_program(
+        &mut self,
+        id: NodeId,
+        kind: LineKind,
+        verb: &'static str,
+        text: impl FnOnce() -> String,
+    ) {
+        if self.recorder.has_walkthrough() {
+            let (time_us, role) = (self.now_us, self.guest(id).role);
+            self.recorder.add_program_line(ProgramLine {
+                time_us,
+                role,
+                kind,
+                verb,
+                text: text(),
+            });
+        }
+    }
+
+    pub(super) fn age_excuses(&mut self, by_us: u64) {
+        for id in self.ids() {
+            if self.now_us >= self.machine(id).paused_until_us
+                && self.machine(id).slow_factor() == 1
+            {
+                self.guest(id).excuse.age(by_us);
+            }
+        }
+    }
+
+    fn node_exited(&mut self, node: NodeId, status: ExitStatus) {
+        let starts = self.guest(node).starts;
+        let exit = NodeExit {
+            node,
+            status,
+            excuse: self.guest(node).excuse,
+            cannot_write: !self.machine(node).full_steps.is_empty()
+                || self.machine(node).disk.is_read_only(),
+            has_ever_worked: self.programs().stage != Stage::Starting
+                && self.guest(node).has_sent_data,
+            is_restarting: starts > 1 && !self.has_survived_start(node),
+        };
+        let verdict = exit.check();
+        let died = TraceEvent::Died {
+            error: status.to_string().into(),
+            excused: matches!(verdict, ExitVerdict::Excused),
+            corrupt: false,
+        };
+        self.end_process(node, died);
+        match verdict {
+            ExitVerdict::Excused => self.boot_in(node, RESTART_US * starts.min(5)),
+            ExitVerdict::Broken(violation) => self.violate_quoting(violation, &[node]),
+            ExitVerdict::NeverWorked => {
+                let hint = if status.success() {
+                    "; it must stay in the foreground"
+                } else {
+                    ""
+                };
+                let why = format!("n{node} does not start ({status}){hint}");
+                if starts == 1 {
+                    self.refuse_setup(why, &[node]);
+                } else {
+                    self.give_up(why, &[node]);
+                }
+            }
+        }
+    }
+}

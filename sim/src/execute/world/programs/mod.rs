@@ -1,0 +1,367 @@
+//! Runs real programs as the members and the clients of the world.
+//!
+//! The network, the disks and the steps of the plan are the world's own. The plan's time begins when the
+//! first operation succeeds. Every machine has a `NodeId`, and those of the clients follow the nodes'.
+
+mod guests;
+mod log;
+mod packets;
+mod recovery;
+mod verdict;
+mod workload;
+
+use std::collections::BTreeSet;
+
+use afterimage_disk::__private::allocated_bytes;
+use afterimage_engine::NodeId;
+
+use self::guests::GuestState;
+use self::recovery::Stage;
+use super::members::{Hosted, Members, Stop, Traits, Woken};
+use super::net::SimNet;
+use super::{SimEvent, World};
+use crate::check::all::Checkers;
+use crate::check::programs::UnreadSinceStart;
+use crate::check::programs::service::{Service, Unserved};
+use crate::disk::Keep;
+use crate::execute::recorder::Recorder;
+use crate::execute::watchdog;
+use crate::linear::live::LiveHistory;
+use crate::model::memory::{RunMemory, TraceSink};
+use crate::model::outcome::Refusal;
+use crate::model::plan::{Naming, Net};
+use crate::model::programs::{GuestRole, ProgramCluster};
+use crate::model::run_options::{Detail, RunOptions};
+use crate::model::trace::Style;
+use crate::model::verdict::Verdict;
+use crate::model::{Action, Outcome, Plan, RuleId};
+use crate::rng::hash;
+
+/// The keys of a plan's sections that have a meaning for programs.
+const SETTINGS: &[&str] = &[
+    "nodes",
+    "duration_ms",
+    "latency_us",
+    "loss",
+    "duplicate",
+    "reorder",
+    "reorder_us_max",
+    "corrupt",
+    "uneven",
+    "bandwidth",
+    "op_us",
+    "sync_us",
+    "profile",
+];
+const REVIEW_EVERY_US: u64 = 20_000;
+
+pub(super) struct ProgramRun {
+    cluster: &'static ProgramCluster,
+    guests: Vec<GuestState>,
+    /// The links to and from clients, which have only latency.
+    client_net: SimNet,
+    history: LiveHistory,
+    stage: Stage,
+    /// The node that the probe has named last.
+    probed_leader: Option<NodeId>,
+    /// The node that has acknowledged the latest write.
+    last_writer: Option<NodeId>,
+    /// The length of the history when the faults ended.
+    healed_line: Option<usize>,
+    /// The keys with an acknowledged write from before that, which no client has read since.
+    unread_keys: BTreeSet<String>,
+    unread_since_start: UnreadSinceStart,
+    /// When all clients had been served again.
+    served_us: Option<u64>,
+    has_written: bool,
+    /// False once the simulation or the history has gone wrong, so that a violation would prove nothing.
+    is_trustworthy: bool,
+    service: Service,
+    /// Who was not served in time.
+    unserved: Option<Unserved>,
+}
+
+pub(crate) fn run_programs(
+    cluster: &'static ProgramCluster,
+    plan: &Plan,
+    options: &RunOptions,
+    memory: RunMemory,
+    sink: Option<&TraceSink>,
+) -> Outcome {
+    if let Some(why) = misfit(cluster, plan, options) {
+        return Outcome::refused(plan.clone(), Refusal::of_setup(why, Vec::new()));
+    }
+    let run = |plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>| {
+        let mut world = World::of_programs(cluster, plan, options, memory);
+        world.limit_trace(sink);
+        cluster.start(&mut world);
+        world.run();
+        world.report()
+    };
+    let mut outcome = run(plan, options, sink);
+    // `keep=` names writes by their numbers, which change with the program.
+    let tearing = |plan: &Plan| {
+        let steps = plan.steps.iter().filter(|it| {
+            it.action
+                .keep()
+                .is_some_and(|keep| *keep != Keep::default())
+        });
+        BTreeSet::from_iter(steps.map(|it| it.id))
+    };
+    if !tearing(plan).is_subset(&tearing(&outcome.resolved)) {
+        let warning = "a power cut found none of the writes that its `keep=` names";
+        outcome.programs.warnings.push(warning);
+    }
+    // A client with a mistake looks like a cluster that does not serve, but it does so without faults too.
+    if outcome.rule() == Some(RuleId::ServesAgain) {
+        let calm = Plan {
+            steps: Vec::new(),
+            net: only_latency(&plan.net),
+            ..plan.clone()
+        };
+        outcome.refusal = run(&calm, &RunOptions::default(), None).refusal;
+        if outcome.refusal.is_some() {
+            (outcome.verdict, outcome.violation) = (Verdict::Vacuous, None);
+        }
+    }
+    outcome
+}
+
+fn misfit(cluster: &ProgramCluster, plan: &Plan, options: &RunOptions) -> Option<String> {
+    let nodes = cluster.nodes();
+    if plan.cluster.nodes != nodes {
+        Some(format!(
+            "the plan needs `cluster nodes={nodes}` for this cluster"
+        ))
+    } else if options.mutant.is_some() || plan.node != plan.node.defaults() {
+        Some(
+            "seeded bugs and the sections `node` and `limits` have no meaning for programs"
+                .to_owned(),
+        )
+    } else {
+        let setting = plan.settings(SETTINGS).into_iter().next()?;
+        Some(format!(
+            "the plan's `{}` has no meaning for programs",
+            setting.field
+        ))
+    }
+}
+
+fn only_latency(net: &Net) -> Net {
+    Net {
+        latency_us_min: net.latency_us_min,
+        latency_us_max: net.latency_us_max,
+        ..Net::default()
+    }
+}
+
+impl Members for ProgramCluster {
+    fn start(&self, world: &mut World) {
+        for id in world.guest_ids(|role| role != GuestRole::Final) {
+            world.boot_in(id, 0);
+        }
+        world.queue_in(REVIEW_EVERY_US, SimEvent::CheckConverged);
+    }
+
+    fn handle(&self, world: &mut World, event: SimEvent) {
+        match event {
+            SimEvent::Deliver(mail) => return world.deliver_packet(&mail),
+            SimEvent::Boot(id) => world.start_guest(id),
+            SimEvent::CheckConverged => {
+                world.queue_in(REVIEW_EVERY_US, SimEvent::CheckConverged);
+                world.age_excuses(REVIEW_EVERY_US);
+                world.review_resources();
+                world.review_stage();
+            }
+            event => unreachable!("programs have no {event:?}"),
+        }
+        self.after_step(world);
+    }
+
+    /// An event goes first if it is due at the same time, so that a step after an `await` precedes the
+    /// node's next system call.
+    fn wake(&self, world: &mut World) -> Woken {
+        let guests = world.programs().guests.iter();
+        let next = guests.filter_map(|it| Some((it.wake_us?, it.id))).min();
+        let Some((wake_us, id)) = next.filter(|(us, _)| Some(*us) < world.queue.next_time_us())
+        else {
+            return Woken::Nobody;
+        };
+        world.now_us = wake_us;
+        world.run_guest(id);
+        Woken::Member
+    }
+
+    fn after_step(&self, world: &mut World) {
+        for id in world.guest_ids(|_| true) {
+            world.schedule_guest(id);
+        }
+    }
+
+    fn stop(&self, world: &mut World, node: NodeId, how: Stop) {
+        match how {
+            Stop::Kill => world.kill_guest(node),
+            Stop::PowerCut => world.power_off_guest(node),
+        }
+        world.mark_down(node);
+    }
+
+    fn await_recovery(&self, world: &mut World) {
+        world.await_service();
+    }
+
+    fn leader(&self, world: &World) -> Option<NodeId> {
+        world.hosted.programs().leader()
+    }
+
+    /// A program's reads do not reach the simulated disk, and no check knows what it may do about damage.
+    fn why_skipped(&self, action: &Action) -> Option<&'static str> {
+        let can_take = match action {
+            Action::Fail { trigger, .. } => {
+                !trigger.fault.is_latent() && trigger.pattern.kind.is_none_or(|kind| kind.mutates())
+            }
+            Action::Evict { .. }
+            | Action::Damage { .. }
+            | Action::LoseData { .. }
+            | Action::Ask { .. }
+            | Action::LoseDisk { .. } => false,
+            Action::Partition { .. }
+            | Action::Crash { .. }
+            | Action::Kill { .. }
+            | Action::Reset { .. }
+            | Action::KillAfter { .. }
+            | Action::Full { .. }
+            | Action::Slow { .. }
+            | Action::Lose { .. }
+            | Action::Mend { .. }
+            | Action::Await { .. }
+            | Action::Heal
+            | Action::Pause { .. }
+            | Action::Jump { .. }
+            | Action::Store(_) => true,
+        };
+        (!can_take).then_some("it has no meaning for programs")
+    }
+
+    fn report(&self, world: World) -> Outcome {
+        world.report_programs()
+    }
+}
+
+impl World {
+    fn programs(&mut self) -> &mut ProgramRun {
+        self.hosted.programs_mut()
+    }
+
+    fn guest(&mut self, id: NodeId) -> &mut GuestState {
+        &mut self.programs().guests[id.0 as usize - 1]
+    }
+
+    fn guest_ids(&mut self, wanted: impl Fn(GuestRole) -> bool) -> Vec<NodeId> {
+        let guests = self.programs().guests.iter();
+        guests
+            .filter(|it| wanted(it.role))
+            .map(|it| it.id)
+            .collect()
+    }
+
+    fn of_programs(
+        cluster: &'static ProgramCluster,
+        plan: &Plan,
+        options: &RunOptions,
+        memory: RunMemory,
+    ) -> Self {
+        let seed = plan.seed;
+        let cpus = 1 + (hash(&[seed]) % 2) as u32;
+        let traces_calls = options.trace == Some(Detail::Everything);
+        let guests = cluster.machines.iter().enumerate().map(|(index, role)| {
+            let id = NodeId(index as u64 + 1);
+            GuestState::new(
+                id,
+                *role,
+                cluster
+                    .factory
+                    .create(index, hash(&[seed, id.0]), cpus, traces_calls),
+            )
+        });
+        let hosted = Hosted::Programs(Box::new(ProgramRun {
+            cluster,
+            guests: guests.collect(),
+            client_net: SimNet::new(seed, only_latency(&plan.net)),
+            history: LiveHistory::new(cluster.model),
+            stage: Stage::Starting,
+            probed_leader: None,
+            last_writer: None,
+            healed_line: None,
+            unread_keys: BTreeSet::new(),
+            unread_since_start: UnreadSinceStart::default(),
+            served_us: None,
+            has_written: false,
+            is_trustworthy: true,
+            service: Service::new((1..).map(NodeId).zip(cluster.machines.iter().copied())),
+            unserved: None,
+        }));
+        let traits = Traits {
+            is_foreign: true,
+            naming: Naming::Packets,
+            // How long real programs let a plan wait is unknown.
+            waits_extend_plan: true,
+        };
+        // The history comes from the clients' lines, and not from the records.
+        let of_records = RunOptions {
+            history: false,
+            ..*options
+        };
+        let mut recorder = Recorder::new(&of_records, Style::CLUSTER, Checkers::of_programs());
+        if let Some(walkthrough) = recorder.walkthrough() {
+            walkthrough.programs.clients = cluster.machines[cluster.nodes() as usize..].to_vec();
+        }
+        World::idle(cluster, traits, hosted, recorder, plan, options, memory)
+    }
+
+    fn review_resources(&mut self) {
+        watchdog::report_progress(self.now_us);
+        self.recorder.trim_trace();
+        let disk_bytes: u64 = self
+            .machines
+            .iter()
+            .map(|it| allocated_bytes(&it.disk))
+            .sum();
+        let history = &self.programs().history;
+        let (operations, bytes) = (
+            history.lines as u64 / 2,
+            history.text.len() as u64 + disk_bytes,
+        );
+        if self
+            .memory
+            .check(operations, bytes, self.now_us, self.now_us)
+            .is_err()
+        {
+            let why = "the history and the nodes' files take too much memory: let the clients pause \
+                       between operations, or raise AFTERIMAGE_RUN_MEMORY_MIB";
+            self.give_up(why.to_owned(), &[]);
+        }
+    }
+
+    /// Ends the run without a verdict, and quotes the logs of these machines. If no fault can be the
+    /// reason, other seeds would end in the same way.
+    fn give_up(&mut self, why: String, machines: &[NodeId]) {
+        let (log, is_setup) = (self.quote(machines), self.schedule.begun == 0);
+        self.refusal
+            .get_or_insert(Refusal::Programs { why, log, is_setup });
+    }
+
+    /// Like [`World::give_up`], for a mistake that no fault excuses.
+    fn refuse_setup(&mut self, why: String, machines: &[NodeId]) {
+        let log = self.quote(machines);
+        self.refusal.get_or_insert(Refusal::of_setup(why, log));
+    }
+
+    fn quote(&mut self, machines: &[NodeId]) -> Vec<String> {
+        let quote = |id: &NodeId| {
+            let guest = self.guest(*id);
+            guest.log.quote(guest.role, machines.len())
+        };
+        machines.iter().flat_map(quote).collect()
+    }
+}

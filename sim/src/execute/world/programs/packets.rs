@@ -1,0 +1,205 @@
+//! Carries TCP segments between the programs, and gives each a kind at which a plan can aim.
+
+use std::any::Any;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use afterimage_engine::NodeId;
+
+use crate::execute::world::machine::ProcessState;
+use crate::execute::world::mail::Mail;
+use crate::execute::world::{SimEvent, World};
+use crate::model::member::{Claim, Sent, Wire};
+use crate::model::plan::{Milestone, Naming};
+use crate::model::programs::{GuestPacket, GuestRole, SegmentKind};
+use crate::model::trace::{Contents, TraceEvent};
+use crate::model::walkthrough::events::About;
+use crate::model::walkthrough::programs::LineKind;
+
+const HEADER_BYTES: u64 = 40;
+const SHOWN_BYTES: usize = 48;
+
+#[derive(Debug)]
+struct Segment {
+    packet: Box<dyn GuestPacket>,
+    kind: &'static str,
+}
+
+impl Wire for Segment {
+    fn kind(&self) -> &'static str {
+        self.kind
+    }
+
+    fn bytes(&self) -> u64 {
+        HEADER_BYTES + self.packet.payload().len() as u64
+    }
+
+    fn digest(&self, mut digest: &mut dyn Hasher) {
+        (self.kind, self.packet.payload()).hash(&mut digest);
+    }
+
+    fn show(&self, f: &mut dyn fmt::Write) -> fmt::Result {
+        write!(f, "{self}")
+    }
+}
+
+impl fmt::Display for Segment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let payload = self.packet.payload();
+        if payload.is_empty() {
+            return f.write_str(self.kind);
+        }
+        // With `#`, a payload could be a command for a CI.
+        let shown = |&byte: &u8| {
+            if (b' '..=b'~').contains(&byte) && byte != b'#' {
+                byte.into()
+            } else {
+                '.'
+            }
+        };
+        let text: String = payload.iter().take(SHOWN_BYTES).map(shown).collect();
+        write!(f, "{} {} B: {text}", self.kind, payload.len())
+    }
+}
+
+fn kind_of(kind: SegmentKind, from: GuestRole, to: GuestRole, is_unsynced: bool) -> &'static str {
+    match (kind, to) {
+        (SegmentKind::Connect, _) => "connect",
+        (SegmentKind::Close, _) => "close",
+        (SegmentKind::Reset, _) => "reset",
+        (SegmentKind::Ack, _) => "ack",
+        (SegmentKind::Data, _) if !from.is_node() => "request",
+        (SegmentKind::Data, GuestRole::Node(_)) if is_unsynced => "data-unsynced",
+        (SegmentKind::Data, GuestRole::Node(_)) => "data",
+        (SegmentKind::Data, _) if is_unsynced => "reply-unsynced",
+        (SegmentKind::Data, _) => "reply",
+    }
+}
+
+impl World {
+    /// A bare acknowledgement meets the same faults as any packet, but leaves no record.
+    pub(super) fn send_packet(&mut self, from: NodeId, packet: Box<dyn GuestPacket>) {
+        let mut guests = self.programs().guests.iter();
+        let Some((to, receiver)) = guests
+            .find(|it| it.role.address() == packet.to())
+            .map(|it| (it.id, it.role))
+        else {
+            return; // No machine has this address.
+        };
+        let (now_us, link, is_ack) = (self.now_us, (from, to), packet.kind() == SegmentKind::Ack);
+        let sender = self.guest(from).role;
+        let kind = kind_of(
+            packet.kind(),
+            sender,
+            receiver,
+            !self.guest(from).unsynced.is_empty(),
+        );
+        if sender.is_node()
+            && packet.kind() == SegmentKind::Data
+            && self.machine(from).state == ProcessState::Booting
+        {
+            self.guest(from).has_sent_data = true;
+            self.machine(from).state = ProcessState::Up;
+            self.record(Some(from), TraceEvent::Up(Contents::default()));
+        }
+        let segment = Arc::new(Segment { packet, kind });
+        let number = self.recorder.next_message_number();
+        let fate = if sender.is_node() && receiver.is_node() {
+            let mut fate = self.net.send(now_us, link, segment.bytes());
+            if self.net.is_cut(from, to) {
+                fate.dropped = Some("partition");
+            } else if self.net.loses(from, to, kind) {
+                fate.dropped = Some("loss");
+            }
+            if !is_ack {
+                self.recorder.annotate(About::Message(number));
+                let sent = Sent {
+                    from,
+                    to,
+                    message: segment.clone(),
+                    claim: Claim::Nothing,
+                };
+                self.record(Some(from), TraceEvent::Sent(sent));
+            }
+            match fate.dropped {
+                Some(_) if is_ack => return,
+                Some(why) => return self.record_drop(number, link, kind, why),
+                None => self.count_random_faults(&fate),
+            }
+            self.hold(link, kind, &mut fate);
+            fate
+        } else {
+            if sender.is_node() && receiver != GuestRole::Probe && !is_ack {
+                self.trace_program(from, LineKind::Packet, "send", || {
+                    format!("{receiver} {segment}")
+                });
+                self.reach_milestone(
+                    Some(from),
+                    |it| matches!(it, Milestone::Sends(it) if it.covers(Naming::Packets, kind)),
+                );
+            }
+            self.programs()
+                .client_net
+                .send(now_us, link, segment.bytes())
+        };
+        for delay_us in [fate.delay_us, fate.duplicate_us].into_iter().flatten() {
+            self.queue_in(
+                delay_us,
+                SimEvent::Deliver(Mail::plain(link, segment.clone(), number)),
+            );
+        }
+    }
+
+    /// A machine takes packets also while its program is paused or dead.
+    pub(super) fn deliver_packet(&mut self, mail: &Mail) {
+        let segment: &Segment = (&*mail.message as &dyn Any)
+            .downcast_ref()
+            .expect("programs send segments");
+        let (now_us, from, to, kind) = (self.now_us, mail.from, mail.to, segment.kind);
+        let (sender, receiver) = (self.guest(from).role, self.guest(to).role);
+        let is_cut = self.net.is_cut(from, to);
+        match (sender, receiver) {
+            _ if segment.packet.kind() == SegmentKind::Ack => {}
+            _ if is_cut => self.record_drop(mail.number, (from, to), kind, "partition"),
+            (GuestRole::Node(_), GuestRole::Node(_)) if self.machine(to).is_down() => {
+                self.record_drop(mail.number, (from, to), kind, "down");
+            }
+            (GuestRole::Node(_), GuestRole::Node(_)) => {
+                self.recorder.annotate(About::Message(mail.number));
+                self.record(
+                    Some(to),
+                    TraceEvent::Delivered {
+                        from,
+                        kind,
+                        claim: Claim::Nothing,
+                    },
+                );
+            }
+            (GuestRole::Probe, _) => {}
+            (_, GuestRole::Node(_)) if self.machine(to).is_down() => {}
+            (_, GuestRole::Node(_)) => {
+                self.trace_program(to, LineKind::Packet, "receive", || {
+                    format!("{sender} {segment}")
+                });
+                self.reach_milestone(
+                    Some(to),
+                    |it| matches!(it, Milestone::Receives(it) if it.covers(Naming::Packets, kind)),
+                );
+            }
+            _ => {
+                self.guest(to).client.heard_at_line = self.programs().history.lines;
+                if sender.is_node() && segment.packet.kind() == SegmentKind::Data {
+                    self.guest(to).client.answered_by = Some(from);
+                }
+            }
+        }
+        if !is_cut {
+            if segment.packet.kind() == SegmentKind::Connect {
+                self.guest(to).asked_us = Some(now_us);
+            }
+            self.guest(to).machine.receive(now_us, &*segment.packet);
+            self.schedule_guest(to);
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! Waits for the cluster to serve: at its start, and again after the faults.
+
+use std::process::ExitStatus;
+
+use afterimage_engine::NodeId;
+
+use super::guests::RESTART_US;
+use crate::check::programs::exits::stays_silent;
+use crate::check::programs::service::Unserved;
+use crate::execute::world::World;
+use crate::model::programs::GuestRole;
+use crate::model::trace::TraceEvent;
+
+/// A node has survived its start once it has run for this long, and has sent data.
+const START_US: u64 = 1_000_000;
+/// The same for a node that sends nothing, perhaps because nobody asks it.
+const SILENT_START_US: u64 = 10_000_000;
+/// The clients go on for at least this long after the faults. The last reads begin this long after them.
+const SETTLE_US: u64 = 500_000;
+/// Once they are served, the clients have this long to read each key that they have written.
+const READ_BACK_US: u64 = 4_000_000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// No operation has succeeded yet.
+    Starting,
+    Faults,
+    Recovering {
+        since_us: u64,
+    },
+    /// The clients are stopped, and `[final]` runs.
+    LastReads {
+        since_us: u64,
+    },
+    /// Only nodes that have just been restarted are waited for.
+    Ending,
+}
+
+impl World {
+    pub(super) fn await_service(&mut self) {
+        let since_us = self.now_us;
+        let run = self.programs();
+        (run.stage, run.healed_line) = (Stage::Recovering { since_us }, Some(run.history.lines));
+    }
+
+    pub(super) fn has_survived_start(&mut self, node: NodeId) -> bool {
+        let needed_us = if self.machine(node).is_up() {
+            START_US
+        } else {
+            SILENT_START_US
+        };
+        let started_us = self.guest(node).started_us;
+        started_us.is_some_and(|us| self.now_us >= us + needed_us)
+    }
+
+    pub(super) fn review_stage(&mut self) {
+        let (now_us, cluster) = (self.now_us, self.programs().cluster);
+        let is_overdue = |since_us| now_us >= since_us + cluster.recovery_limit_ms * 1000;
+        let have_started = self
+            .ids()
+            .into_iter()
+            .all(|node| self.has_survived_start(node));
+        let last_reader = self.guest_ids(|role| role == GuestRole::Final).pop();
+        match self.programs().stage {
+            Stage::Starting if now_us >= cluster.start_limit_ms * 1000 => {
+                let limit = cluster.start_limit_ms;
+                let all = self.guest_ids(|role| role.is_node() || role.is_client());
+                self.give_up(
+                    format!("no operation has succeeded within {limit} ms of the start"),
+                    &all,
+                );
+            }
+            Stage::Recovering { since_us } => {
+                let silent = self
+                    .ids()
+                    .into_iter()
+                    .find(|id| !self.guest(*id).has_sent_data);
+                match (self.programs().service.unserved(), silent) {
+                    (Some(unserved), _) if is_overdue(since_us) => {
+                        self.programs().unserved = Some(unserved);
+                        // The reason may be that data is lost, so the last reads get one attempt.
+                        match last_reader {
+                            Some(_) => self.end_workload(last_reader),
+                            None => self.does_not_serve(),
+                        }
+                    }
+                    (None, Some(node)) if is_overdue(since_us) => {
+                        self.refuse_setup(
+                            format!("n{node} does not start: it has never sent any data"),
+                            &[node],
+                        );
+                    }
+                    (None, None) if let Some((node, started_us)) = self.hanging_node() => {
+                        if !is_overdue(since_us.max(started_us)) {
+                            return;
+                        }
+                        self.record(None, TraceEvent::Converged { within_us: None });
+                        self.violate_quoting(stays_silent(node), &[node]);
+                    }
+                    (None, None) => {
+                        let run = self.programs();
+                        let served_us = *run.served_us.get_or_insert(now_us);
+                        let awaits_reads = !run.unread_keys.is_empty()
+                            && last_reader.is_none()
+                            && now_us < served_us + READ_BACK_US;
+                        if have_started && !awaits_reads && now_us >= since_us + SETTLE_US {
+                            self.end_workload(last_reader);
+                        }
+                    }
+                    _ => {}
+                }
+            }
+            Stage::LastReads { since_us } if is_overdue(since_us) => {
+                let unserved = Unserved {
+                    machine: last_reader.expect("it was started"),
+                    what: "[final] has not succeeded".to_owned(),
+                };
+                self.programs().unserved.get_or_insert(unserved);
+                self.does_not_serve();
+            }
+            Stage::Ending if have_started => {
+                let within_us = self.healed_us.map(|us| now_us - us);
+                self.record(None, TraceEvent::Converged { within_us });
+                self.is_finished = true;
+            }
+            _ => {}
+        }
+    }
+
+    /// A node that stays silent although it is still being asked, and when it was started.
+    fn hanging_node(&mut self) -> Option<(NodeId, u64)> {
+        self.ids().into_iter().find_map(|node| {
+            let is_silent = !self.machine(node).is_up() && self.has_survived_start(node);
+            let is_asked = self.guest(node).asked_us? + SILENT_START_US / 2 > self.now_us;
+            (is_silent && is_asked).then_some((node, self.guest(node).started_us?))
+        })
+    }
+
+    fn does_not_serve(&mut self) {
+        let unserved = self
+            .programs()
+            .unserved
+            .take()
+            .expect("the caller has set it");
+        self.record(None, TraceEvent::Converged { within_us: None });
+        let limit = self.programs().cluster.recovery_limit_ms;
+        let quoted = [vec![unserved.machine], self.ids()].concat();
+        if self.recorder.has_faults() {
+            self.violate_quoting(unserved.violation(limit), &quoted);
+        } else {
+            self.refuse_setup(
+                format!(
+                    "even without faults, {} in the last {limit} ms",
+                    unserved.what
+                ),
+                &quoted,
+            );
+        }
+    }
+
+    fn end_workload(&mut self, last_reader: Option<NodeId>) {
+        self.programs().stage = Stage::Ending;
+        if let Some(id) = last_reader {
+            for client in self.guest_ids(GuestRole::is_client) {
+                self.kill_guest(client);
+            }
+            self.programs().stage = Stage::LastReads {
+                since_us: self.now_us + SETTLE_US,
+            };
+            self.boot_in(id, SETTLE_US);
+        }
+    }
+
+    pub(super) fn final_exited(&mut self, id: NodeId, status: ExitStatus) {
+        self.kill_guest(id);
+        if self.programs().unserved.is_some() {
+            return self.does_not_serve();
+        }
+        let has_read = self.programs().service.has_read(id);
+        let guest = self.guest(id);
+        if status.success() && has_read {
+            self.programs().stage = Stage::Ending;
+        } else {
+            let lack = if status.success() {
+                ", without a successful read"
+            } else {
+                ""
+            };
+            guest.log.push(format!("({status}{lack})"));
+            let wait_us = RESTART_US << guest.starts.min(4);
+            self.boot_in(id, wait_us);
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Makes the outcome of a run of programs.
+
+use afterimage_engine::NodeId;
+
+use super::ProgramRun;
+use crate::check::programs::history::check;
+use crate::execute::world::World;
+use crate::execute::world::members::Hosted;
+use crate::linear::live::Operations;
+use crate::model::outcome::Refusal;
+use crate::model::programs::{GuestRole, ProgramFacts};
+use crate::model::verdict::Verdict;
+use crate::model::{Finding, Outcome};
+
+impl World {
+    /// The latest record shows the violation, and its explanation quotes the logs of these machines.
+    pub(super) fn violate_quoting(&mut self, violation: Finding, machines: &[NodeId]) {
+        let quoted = self.quote(machines);
+        if let Some(walkthrough) = self.recorder.walkthrough() {
+            walkthrough.programs.quoted = quoted;
+        }
+        self.recorder.overrule(violation);
+    }
+
+    fn warnings(&self, run: &ProgramRun) -> Vec<&'static str> {
+        let mut all = vec![(
+            !run.has_written && self.refusal.is_none(),
+            "no node wrote to its data directory, so no disk was tested",
+        )];
+        if self.is_finished {
+            let has_probe = run.cluster.machines.contains(&GuestRole::Probe);
+            let has_unseen = matches!(&run.history.operations, Operations::Collection(it) if it.has_unseen_elements());
+            all.extend([
+                (
+                    run.unread_since_start.has_overwritten,
+                    "after a restart, some keys were overwritten before they were read",
+                ),
+                (
+                    !run.unread_keys.is_empty(),
+                    "some written keys were not read after the faults",
+                ),
+                (
+                    self.machines.iter().any(|node| !node.is_up()),
+                    "a node has sent nothing since its last restart",
+                ),
+                (
+                    has_probe && run.probed_leader.is_none(),
+                    "[leader] never named a node",
+                ),
+                (
+                    has_unseen,
+                    "dequeues with an unknown outcome may hide a loss",
+                ),
+            ]);
+        }
+        all.into_iter()
+            .filter_map(|(applies, text)| applies.then_some(text))
+            .collect()
+    }
+
+    pub(super) fn report_programs(mut self) -> Outcome {
+        // A kill also compares the node's real files with its simulated disk.
+        for id in self.guest_ids(|_| true) {
+            self.kill_guest(id);
+        }
+        let warnings = self.warnings(self.hosted.programs());
+        let Hosted::Programs(run) = self.hosted else {
+            unreachable!("this is a run of programs");
+        };
+        let mut facts = ProgramFacts {
+            has_written: run.has_written,
+            warnings,
+            ..ProgramFacts::default()
+        };
+        for guest in run.guests {
+            self.recorder.add_to_digest(&guest.machine.digest());
+            facts.refused_calls.extend(guest.log.refused_calls);
+        }
+        facts.history = self.options.history.then_some(run.history.text);
+        let mut violation = self
+            .recorder
+            .violation()
+            .filter(|_| run.is_trustworthy)
+            .cloned();
+        if run.is_trustworthy {
+            match check(run.history.operations, run.history.lines) {
+                // A wrong answer came before whatever has ended the run.
+                Ok(Some((found, ends))) => {
+                    violation = Some(found);
+                    if let Some(walkthrough) = self.recorder.walkthrough() {
+                        (walkthrough.programs.conflict, walkthrough.programs.quoted) =
+                            (ends, Vec::new());
+                    }
+                }
+                Err(why) if violation.is_none() && self.refusal.is_none() => {
+                    self.refusal = Some(Refusal::Programs {
+                        why,
+                        log: Vec::new(),
+                        is_setup: false,
+                    });
+                }
+                Ok(None) | Err(_) => {}
+            }
+        }
+        let mut outcome = self
+            .recorder
+            .into_report(self.plan, self.fs_ops, self.now_us);
+        let refusal = self.refusal.filter(|_| violation.is_none());
+        outcome.verdict = match &violation {
+            Some(found) => Verdict::Fail(found.rule.invariant()),
+            None if refusal.is_some() => Verdict::Vacuous,
+            None => outcome.verdict,
+        };
+        // These describe the engine.
+        outcome.sometimes.clear();
+        outcome.watermarks.clear();
+        Outcome {
+            violation,
+            refusal,
+            programs: facts,
+            ..outcome
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Follows what the clients and the probe print.
+
+use afterimage_engine::NodeId;
+
+use super::ProgramRun;
+use super::recovery::Stage;
+use crate::execute::world::World;
+use crate::linear::Done;
+use crate::model::plan::Milestone;
+use crate::model::programs::{GuestRole, excerpt};
+use crate::model::walkthrough::programs::LineKind;
+
+const SHOWN_CHARS: usize = 100;
+
+#[derive(Default)]
+pub(super) struct ClientState {
+    /// The length of the history when the latest packet arrived.
+    pub heard_at_line: usize,
+    /// The node whose data arrived last.
+    pub answered_by: Option<NodeId>,
+}
+
+impl ProgramRun {
+    /// The best guess among the nodes that run.
+    pub fn leader(&self) -> Option<NodeId> {
+        let nodes = (1..=self.cluster.nodes().into()).map(NodeId);
+        let mut guesses = self
+            .probed_leader
+            .into_iter()
+            .chain(self.last_writer)
+            .chain(nodes);
+        guesses.find(|id| self.guests[id.0 as usize - 1].started_us.is_some())
+    }
+}
+
+impl World {
+    pub(super) fn add_to_history(&mut self, id: NodeId, text: &str) {
+        self.recorder.add_to_digest(&text);
+        let role = self.guest(id).role;
+        // An earlier process may have left an operation open.
+        let name = match self.guest(id).starts {
+            1 => role.to_string(),
+            starts => format!("{role}{starts}"),
+        };
+        let entry = match self
+            .programs()
+            .history
+            .add(&name, role == GuestRole::Final, text)
+        {
+            Ok(entry) => entry,
+            Err(wrong) => {
+                let why = format!("{role} has printed a bad history ({wrong}): {text}");
+                self.programs().is_trustworthy = false;
+                return self.refuse_setup(excerpt(&why, 4 * SHOWN_CHARS), &[id]);
+            }
+        };
+        let (line, by) = (
+            self.programs().history.lines,
+            self.guest(id).client.answered_by,
+        );
+        let verb = match entry.done {
+            None => "invoke",
+            Some(Done::Ok) => "ok",
+            Some(Done::Fail) => "fail",
+            Some(Done::Info) => "info",
+        };
+        let kind = LineKind::History {
+            line,
+            invoked: entry.invoked,
+            done: entry.done,
+        };
+        self.trace_program(id, kind, verb, || excerpt(&entry.description, SHOWN_CHARS));
+        let healed_line = self.programs().healed_line;
+        let is_after_faults = healed_line.is_some_and(|healed| entry.invoked > healed);
+        if is_after_faults {
+            self.programs().service.follow(id, &entry);
+        }
+        self.programs().unread_since_start.follow(&entry);
+        if entry.done != Some(Done::Ok) {
+            return;
+        }
+        self.recorder.count_client_operation();
+        match entry.key {
+            Some(key) if entry.is_write && healed_line.is_none() => {
+                _ = self.programs().unread_keys.insert(key);
+            }
+            Some(key) if is_after_faults && (!entry.is_write || entry.is_conditional) => {
+                _ = self.programs().unread_keys.remove(&key);
+            }
+            _ => {}
+        }
+        if entry.is_write {
+            // An invocation that is printed late would make a correct system look wrong.
+            if self.guest(id).client.heard_at_line < entry.invoked {
+                let why = format!(
+                    "{role} reports a successful write, but has received nothing since its invocation; \
+                     a client must print and flush the invocation before it sends the request"
+                );
+                self.programs().is_trustworthy = false;
+                return self.refuse_setup(why, &[id]);
+            }
+            self.programs().last_writer = by;
+            self.reach_milestone(by, |it| it == Milestone::Commits);
+        }
+        if self.programs().stage == Stage::Starting {
+            self.programs().stage = Stage::Faults;
+            self.begin_plan_now();
+        }
+    }
+
+    /// A line that names no node, with or without a port, says that the probe knows of no leader.
+    pub(super) fn name_leader(&mut self, probe: NodeId, line: &str) {
+        let host = line.trim().split(':').next().unwrap_or_default();
+        let is_named = |it: GuestRole| {
+            it.is_node() && (it.to_string() == host || it.address().to_string() == host)
+        };
+        let Some(leader) = self.guest_ids(is_named).pop() else {
+            return self.trace_program(probe, LineKind::Log, "log", || excerpt(line, SHOWN_CHARS));
+        };
+        self.programs().probed_leader = Some(leader);
+        if !self.machine(leader).status.leader && !self.machine(leader).is_down() {
+            for machine in &mut self.machines {
+                machine.status.leader = machine.id == leader;
+            }
+            self.trace_program(leader, LineKind::Log, "leads", || {
+                "according to the probe".to_owned()
+            });
+            self.reach_milestone(Some(leader), |it| it == Milestone::Leads);
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! What the simulated operator does when members can't repair themselves (`docs/operating.md`).
+//! It replaces the disk of a member that has stopped, and accepts a loss for a cluster that waits.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use afterimage_engine::inspect::Inspector;
+use afterimage_engine::{Error as EngineError, NodeId};
+
+use super::machine::Duty;
+use super::repair::engine;
+use super::{SimEvent, World, timeout_us};
+use crate::check::repair::aftermath::check_consent;
+use crate::check::{DISK_WIPED, Exemption};
+use crate::disk::Fates;
+use crate::execute::engine::{DIR, Engine};
+use crate::model::blame::Blame;
+use crate::model::member::Error;
+use crate::model::trace::{Complaint, TraceEvent};
+use crate::rng::hash;
+
+const REPLACE_US: u64 = 200_000;
+/// The time between two starts after an accepted loss is enough for an election, or far too short.
+const START_GAP_TIMEOUTS_MAX: u64 = 8;
+
+impl World {
+    /// Starts a member again as a joiner with an empty disk, if it has rightly stopped for good.
+    /// Returns whether it has.
+    pub(super) fn replace_member(&mut self, node: NodeId, error: &Error) -> bool {
+        let Some(check) = self.repair() else {
+            return false;
+        };
+        let has_diverged = error.downcast_ref().is_some_and(EngineError::is_divergence);
+        let machine = &self.machines[node.0 as usize - 1];
+        // A read that has failed once may work at the next start.
+        let is_damaged = Blame::of(&**error) == Blame::Corruption
+            || (machine.failed_opens > 0
+                && error.downcast_ref().is_some_and(EngineError::is_damage));
+        let is_sole_founder = self.plan.cluster.nodes == 1 && node == NodeId(1);
+        // It refuses damage on a copy from before it had a peer.
+        let has_outgrown_disk = is_damaged
+            && !machine.is_up()
+            && is_sole_founder
+            && check.is_on_older_disk(node)
+            && !self.recorder.model().is_quorum(|id| id == node);
+        if !(has_diverged && check.has_rightly_stopped(node) || has_outgrown_disk) {
+            return false;
+        }
+        let stopped = TraceEvent::Died {
+            error: Complaint::of(&**error),
+            excused: true,
+            corrupt: false,
+        };
+        self.end_process(node, stopped);
+        self.recorder.fault(if is_sole_founder {
+            "founder-replaced"
+        } else {
+            "forked-member-replaced"
+        });
+        self.replace_disk(node, (self.plan.new_disk(node), 0), DISK_WIPED);
+        self.machine(node).joins = true;
+        self.boot_in(node, REPLACE_US);
+        true
+    }
+
+    /// Stops all members, accepts the loss on each, and starts them one by one. The cluster must then
+    /// converge, with each committed entry before the first that has no copy. Returns false if the
+    /// remedy does not apply.
+    pub(super) fn accept_loss(&mut self) -> bool {
+        let (Some(check), None) = (self.repair(), &self.core) else {
+            return false;
+        };
+        let model = self.recorder.model();
+        // A server that was removed, or whose addition is not committed, offers its data too.
+        let mut held = self.held_by(check, |_| true);
+        let covered = self
+            .active()
+            .map(|id| model.node(id).store.snapshot_index());
+        held.covered.index = covered.fold(held.covered.index, Ord::max);
+        let first_lost = check.first_lost(held, model);
+        // The checkers can't take a committed change of the membership back.
+        let changed_at = model.members.as_ref().map(|(index, _)| *index);
+        if first_lost.is_some() && first_lost <= changed_at {
+            return false;
+        }
+        let mut members = Vec::from_iter(self.active());
+        for &id in &members {
+            if !self.machine(id).is_down() {
+                self.end_process(id, TraceEvent::Killed);
+            }
+            let machine = self.machine(id);
+            machine.disk.power_cut(&Fates::KeepAll);
+            let accepted = Inspector::open_to_repair(machine.disk.boot(), Path::new(DIR))
+                .and_then(|inspector| inspector.accept_loss(&*machine.env));
+            self.take_records(id);
+            if let Some(violation) = check_consent(id, accepted) {
+                self.recorder.violate(violation);
+            }
+        }
+        self.record(
+            None,
+            TraceEvent::Fault {
+                kind: "loss-accepted",
+            },
+        );
+        self.recorder.exempt(Exemption::LossAccepted { first_lost });
+        let seed = self.plan.seed;
+        let draw =
+            |id: NodeId, nth: u64| hash(&[seed, id.0, u64::from_le_bytes(*b"consent\0"), nth]);
+        members.sort_by_key(|id| draw(*id, 0));
+        let mut after_us = 0;
+        for id in members {
+            after_us += draw(id, 1) % (START_GAP_TIMEOUTS_MAX * timeout_us(&self.plan));
+            self.boot_in(id, after_us);
+        }
+        self.healed_us = Some(self.now_us + after_us);
+        self.write_once_more();
+        self.queue_in(after_us, SimEvent::CheckConverged);
+        true
+    }
+
+    /// Starts the removed servers that a member names as unheard after an accepted loss, each with
+    /// an empty disk. Returns whether there were any.
+    pub(super) fn start_unheard(&mut self) -> bool {
+        if !self.repair().is_some_and(|it| it.is_loss_accepted) {
+            return false;
+        }
+        let members = self.machines.iter().filter_map(engine);
+        let mut unheard = BTreeSet::from_iter(members.flat_map(Engine::unheard));
+        unheard.retain(|id| self.machines[id.0 as usize - 1].duty != Duty::Active);
+        if unheard.is_empty() {
+            return false;
+        }
+        for id in unheard {
+            self.replace_disk(id, (self.plan.new_disk(id), 0), DISK_WIPED);
+            let machine = self.machine(id);
+            machine.end_faults();
+            (machine.duty, machine.joins) = (Duty::Active, true);
+            self.boot_in(id, 0);
+        }
+        self.healed_us = Some(self.now_us);
+        self.queue_in(0, SimEvent::CheckConverged);
+        true
+    }
+}

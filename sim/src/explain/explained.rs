@@ -1,0 +1,260 @@
+//! Presents a simulated run to the user: as a *story* (the few events that explain a failure) for
+//! the terminal, and as a JSON document with all events for the HTML page and other tools.
+
+use afterimage_disk::lines::wrapped;
+use serde_json::Value;
+
+use super::page;
+use crate::execute::Runner;
+use crate::execute::subject::Subject;
+use crate::explain::{PassingRun, Story, Tone};
+use crate::model::run_options::{Detail, RunOptions, Safeguard};
+use crate::model::verdict::Verdict;
+use crate::model::{Outcome, Plan};
+
+/// A run with its trace and, if it failed, the explanation.
+#[derive(Debug, Clone)]
+pub struct Explained {
+    pub report: Outcome,
+    /// The command that repeats the run.
+    pub replay: String,
+    /// `None` if the run did not fail.
+    story: Option<Story>,
+    pub(crate) hint: Option<&'static str>,
+    source_line: Option<String>,
+    runner: Runner,
+}
+
+impl Runner {
+    /// Runs the plan with its trace, and explains the run.
+    pub fn explain(&self, plan: &Plan, replay: String) -> Explained {
+        let options = self.options().traced(Detail::Story);
+        let mut report = self.run_bounded(plan, options, |_| {});
+        if report.violation.is_some() {
+            report = self
+                .with_all_events(plan, options, &report)
+                .unwrap_or(report);
+        }
+        if report.omitted_events() > 0
+            && let Some(trace) = &mut report.trace
+        {
+            trace.insert_str(0, "(the beginning of this long trace is left out)\n");
+        }
+        self.explain_report(report, replay)
+    }
+
+    /// `report` must include the trace.
+    pub fn explain_report(&self, report: Outcome, replay: String) -> Explained {
+        let walkthrough = report.walkthrough.as_ref();
+        let mut story = walkthrough.and_then(|walkthrough| walkthrough.story_of(&report));
+        let (mut hint, mut source_line) = (None, None);
+        if let (Subject::Programs(_), Some(story)) = (self.subject, &mut story) {
+            self.blame_lost_writes(&report, story);
+        } else if let (Some(walkthrough), Some(story)) = (walkthrough, &mut story) {
+            let mut suspects = walkthrough.suspects(&report, story).into_iter();
+            if let Some(cause) = suspects.find(|it| self.depends_on(&report, it.safeguard)) {
+                hint = Some(cause.hint);
+                source_line = cause.source_line(&walkthrough.callers);
+                cause.blame(story);
+            }
+        }
+        Explained {
+            report,
+            replay,
+            story,
+            hint,
+            source_line,
+            runner: *self,
+        }
+    }
+
+    /// Names the losses of the power cuts as the cause of a failure of programs, if it goes away without them.
+    fn blame_lost_writes(&self, failed: &Outcome, story: &mut Story) {
+        let (Some(trace), Some(violation)) = (&failed.walkthrough, &failed.violation) else {
+            return;
+        };
+        let options = RunOptions {
+            safeguard: Some(Safeguard::NothingLost),
+            ..self.options()
+        };
+        let passes = |timing| {
+            let seed = failed.resolved.seed.wrapping_add(timing);
+            self.run_with(
+                &Plan {
+                    seed,
+                    ..failed.resolved.clone()
+                },
+                options,
+            )
+            .verdict
+                == Verdict::Pass
+        };
+        if !trace.has_suspect_cut(story, violation) || !(0..self.budgets().timings).all(passes) {
+            return;
+        }
+        let mut cuts = Vec::from_iter(trace.power_cuts());
+        cuts.retain(|(at, cut)| cut.lost > 0 && trace.moment(*at) < trace.moment(story.end));
+        let is_torn = cuts.iter().any(|(_, cut)| cut.kept > 0)
+            && self.run(&failed.resolved.with_nothing_kept()).verdict == Verdict::Pass;
+        let cause = if is_torn {
+            cuts.retain(|(_, cut)| cut.kept > 0);
+            "Only a part of the unsynced writes survived: the plan passes if its power cuts keep all of them, or none."
+        } else {
+            "Unsynced writes were lost: the plan passes if its power cuts keep them."
+        };
+        // Of several power cuts, the reruns do not tell which is to blame.
+        if let [(only, _)] = cuts[..]
+            && let Some(note) = story.notes.iter_mut().find(|it| it.at == only)
+        {
+            note.tone = Tone::Mistake;
+        }
+        story.reason = format!("{cause} {}", story.reason).trim_end().to_owned();
+    }
+
+    /// Whether the failure needs the hazard that `safeguard` removes.
+    fn depends_on(&self, failed: &Outcome, safeguard: Safeguard) -> bool {
+        let mut plan = failed.resolved.clone();
+        // If it needs a write that is only partly lost, the mistake may be in the recovery.
+        if safeguard == Safeguard::NothingLost
+            && self.run(&plan.with_nothing_kept()).verdict != failed.verdict
+        {
+            return false;
+        }
+        // Any change can shift the timing so that a run misses a bug. With several timings, a bug
+        // that has another cause is likely to show again.
+        let options = RunOptions {
+            safeguard: Some(safeguard),
+            ..self.options()
+        };
+        (0..self.budgets().timings).all(|timing| {
+            plan.seed = failed.resolved.seed.wrapping_add(timing);
+            let run = self.run_with(&plan, options);
+            run.refusal.is_none() && !matches!(run.verdict, Verdict::Fail(_))
+        })
+    }
+}
+
+impl Explained {
+    /// What the document of a long run lacks.
+    pub fn omission(&self) -> Option<String> {
+        self.report.walkthrough.as_ref()?.omission()
+    }
+
+    /// What broke, and why.
+    fn finding(&self) -> Option<String> {
+        let story = self.story.as_ref()?;
+        Some(without_backticks(&format!(
+            "{} {}",
+            story.finding, story.reason
+        )))
+    }
+
+    /// The story, and the fix or the facts, as lines for a terminal. Events are numbered as on the HTML
+    /// page. `!` marks the cause, `x` the event at which the violation was detected.
+    fn story(&self) -> Vec<String> {
+        let (Some(story), Some(walkthrough)) = (&self.story, &self.report.walkthrough) else {
+            return Vec::new();
+        };
+        let mut lines = Vec::new();
+        for (number, note) in (1..).zip(&story.notes) {
+            let (time_us, _) = walkthrough.moment(note.at);
+            let mark = match note.tone {
+                Tone::Mistake => '!',
+                Tone::Symptom => 'x',
+                _ => ' ',
+            };
+            let mut first = format!("{mark}{number:>2}  ");
+            if walkthrough.timed {
+                first += &format!("{:>6}.{:03} ms  ", time_us / 1000, time_us % 1000);
+            }
+            let indent = " ".repeat(first.len());
+            lines.extend(wrapped(&first, &indent, &without_backticks(&note.text)));
+        }
+        let marks = if story.marks_a_cause() {
+            "! marks the cause, x the violation."
+        } else if story.reason.is_empty() {
+            "x marks the violation. No cause was identified."
+        } else {
+            "x marks the violation."
+        };
+        lines.push(String::new());
+        let legend = format!("{marks} {}", story.notation_in(walkthrough));
+        lines.extend(wrapped("", "", legend.trim_end()));
+        if !walkthrough.programs.quoted.is_empty() {
+            lines.push(String::new());
+            lines.extend(
+                walkthrough
+                    .programs
+                    .quoted
+                    .iter()
+                    .map(|line| format!("    {line}")),
+            );
+        }
+        for group in walkthrough.facts(&self.report, story) {
+            lines.extend([String::new(), format!("{}:", group.title)]);
+            lines.extend(
+                group
+                    .lines
+                    .iter()
+                    .flat_map(|line| wrapped("    ", "        ", line)),
+            );
+        }
+        if !story.fix.is_empty() {
+            lines.push(String::new());
+            lines.extend(wrapped("Fix: ", "     ", story.fix));
+        }
+        lines
+    }
+
+    /// The finding and its story, with an empty line after each; empty for a pass.
+    pub fn text(&self) -> Vec<String> {
+        let Some(finding) = self.finding() else {
+            return Vec::new();
+        };
+        let mut lines = wrapped("", "", &finding);
+        lines.extend(self.source_line.clone());
+        lines.push(String::new());
+        lines.extend(self.story());
+        lines.push(String::new());
+        lines
+    }
+
+    /// The document that `docs/events.md` describes.
+    pub fn document(&self) -> Value {
+        let mutant = self.runner.mutant;
+        let nothing = Default::default();
+        let walkthrough = self.report.walkthrough.as_ref().unwrap_or(&nothing);
+        let passing_run = match (&self.story, self.runner.subject) {
+            (Some(_), Subject::Protocol(_)) => {
+                PassingRun::nearest_by(self.runner, &self.report, mutant)
+            }
+            _ => None,
+        };
+        let planted = mutant.map(|mutant| mutant.name);
+        walkthrough.document(
+            &self.report,
+            self.story.as_ref(),
+            passing_run.as_ref(),
+            &self.replay,
+            planted,
+        )
+    }
+
+    /// The HTML report. `run.js` draws it from `document`, the result of [`Explained::document`].
+    pub fn html(&self, document: &Value) -> String {
+        let Plan { scenario, seed, .. } = &self.report.resolved;
+        let title = format!("{scenario} {seed:#x}: {}", self.report.headline());
+        let finding = self.finding().unwrap_or_default();
+        let text = format!(
+            "{finding}\n\n{}\n\n{}",
+            self.story().join("\n"),
+            self.replay
+        );
+        page::RUN.render(&title, &text, document)
+    }
+}
+
+/// Removes the backticks around code, which a terminal does not interpret.
+fn without_backticks(text: &str) -> String {
+    text.replace('`', "").trim_end().to_owned()
+}

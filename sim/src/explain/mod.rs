@@ -1,0 +1,51 @@
+//! Picks the few events of a run that explain its failure, its *story*, and makes the HTML
+//! report. This happens only if a trace is asked for, not in the ordinary runs of a campaign.
+
+mod data;
+pub(crate) mod explained;
+mod fate;
+pub mod page;
+mod passing_run;
+mod spans;
+mod story;
+
+pub use self::explained::Explained;
+pub use crate::model::walkthrough::events::{About, TraceLine, Walkthrough};
+pub use passing_run::PassingRun;
+pub(crate) use story::{FactGroup, Suspect};
+pub use story::{Note, Story, Tone};
+
+use crate::model::Outcome;
+use crate::model::trace::TraceEvent;
+
+impl Walkthrough {
+    /// The events that explain the failure of this run; `None` if it did not fail.
+    pub(crate) fn story_of(&self, report: &Outcome) -> Option<Story> {
+        let violation = report.violation.as_ref()?;
+        let last = self.events.len().checked_sub(1)?;
+        let end = self.broken_at.unwrap_or(last);
+        Some(story::tell(self, end, violation, &report.resolved))
+    }
+
+    /// What is shown in place of a cause. Members that report no decisions have only their story.
+    pub(crate) fn facts(&self, report: &Outcome, story: &Story) -> Vec<FactGroup> {
+        let is_decision = |line: &TraceLine| matches!(line.record.event, TraceEvent::Engine(_));
+        let is_opaque = self.is_foreign && !self.events.iter().any(is_decision);
+        // The library's caller can pass the story of another run.
+        let is_of_this_run = story.end < self.events.len();
+        match &report.violation {
+            Some(violation) if is_of_this_run && !is_opaque && !story.marks_a_cause() => {
+                story::facts(self, story, violation, &report.resolved)
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// The mistakes of a user's protocol that the records show, if `story` names no cause yet.
+    pub(crate) fn suspects(&self, report: &Outcome, story: &Story) -> Vec<Suspect> {
+        if !self.is_foreign || story.marks_a_cause() || self.omitted > 0 {
+            return Vec::new();
+        }
+        story::suspects(self, story, &report.resolved)
+    }
+}

@@ -1,0 +1,152 @@
+//! Finds an election in the trace of a failed run, and describes it. Most explanations begin with
+//! how a node became leader.
+
+use std::collections::BTreeMap;
+
+use afterimage_engine::{Event, NodeId, Role, Term, Why};
+
+use super::history::{EventIndex, Events, History};
+use super::note::{Note, Tone};
+use super::words::names;
+use crate::model::trace::TraceEvent;
+use crate::model::trace::names::EntryName;
+
+/// If a former leader learns of its successor within this time, the story omits the overlap.
+const SOON_MS: u64 = 50;
+
+/// How `node` won its last election before the event `before`. Empty if it won none.
+pub(super) fn election_notes(run: &History, node: NodeId, before: EventIndex) -> Vec<Note> {
+    Election::last_won_by(run, node, before).map_or(Vec::new(), |election| election.notes(run))
+}
+
+pub(super) struct Election {
+    pub winner: NodeId,
+    pub term: Term,
+    /// When the winner became a candidate. Equal to `won_at` in a protocol without candidates.
+    began_at: EventIndex,
+    won_at: EventIndex,
+    /// When each voter's vote reached the winner.
+    votes: BTreeMap<NodeId, EventIndex>,
+}
+
+impl Election {
+    pub fn last_won_by(run: &History, winner: NodeId, before: EventIndex) -> Option<Election> {
+        let (won_at, term) = run.elected(winner, before)?;
+        let is_candidacy = |event: &TraceEvent| match event {
+            TraceEvent::Engine(Event::RoleChanged { role, term: t, .. }) => {
+                *role == Role::Candidate && *t == term
+            }
+            _ => false,
+        };
+        let candidacy = run.events_of(winner, 0..won_at).last_that(is_candidacy);
+        let began_at = candidacy.unwrap_or(won_at);
+        let votes = run.votes_for(winner, term, began_at..won_at);
+        Some(Election {
+            winner,
+            term,
+            began_at,
+            won_at,
+            votes: votes.map(|(at, voter)| (voter, at)).collect(),
+        })
+    }
+
+    pub fn notes(&self, run: &History) -> Vec<Note> {
+        // A node that is alone always leads.
+        if run.nodes().count() == 1 {
+            return Vec::new();
+        }
+        let mut notes = Vec::new();
+        let mut text = format!("n{} becomes leader of term {}", self.winner, self.term);
+        if !self.votes.is_empty() {
+            text += &format!(" with the vote of {}", names(self.votes.keys()));
+        }
+        text += ".";
+        // The records do not show when a member without a log steps down.
+        let shows_roles = matches!(run.event(self.won_at), TraceEvent::Engine(_));
+        if let Some(previous) = self.previous(run).filter(|_| shows_roles) {
+            match run.leadership_end(previous.winner, previous.won_at + 1..usize::MAX) {
+                Some(at) if at < self.won_at => notes.extend(previous.resignation(run, at)),
+                Some(at) if run.ms_between(self.won_at, at) <= SOON_MS => {}
+                _ => {
+                    text += &format!(
+                        " n{} has not stepped down as the leader of term {}.",
+                        previous.winner, previous.term
+                    );
+                }
+            }
+        }
+        let votes = self.votes.values().copied();
+        notes.push(Note::new(self.won_at, Tone::Plain, text).related_to(votes));
+        notes
+    }
+
+    pub fn candidacy(&self, run: &History) -> Note {
+        let Election { winner, term, .. } = *self;
+        let last = run.log(winner, self.began_at).last();
+        let text = format!("n{winner} asks for votes in term {term}. Its log ends at {last}.");
+        Note::new(self.began_at, Tone::Plain, text)
+    }
+
+    /// The votes that Raft forbids, from voters that have `entry` in a log that is more up to date
+    /// than the winner's.
+    pub fn forbidden_votes(&self, run: &History, entry: EntryName) -> Vec<Note> {
+        let winner = self.winner;
+        let winners_last = run.log(winner, self.began_at).last();
+        let is_vote = |event: &TraceEvent| match event {
+            TraceEvent::Engine(Event::Voted { term, candidate }) => {
+                *term == self.term && *candidate == winner
+            }
+            _ => false,
+        };
+        let if_forbidden = |(&voter, &arrived_at): (&NodeId, &EventIndex)| {
+            let voted_at = run
+                .events_of(voter, self.began_at..arrived_at)
+                .last_that(is_vote)?;
+            let log = run.log(voter, voted_at);
+            let voters_last = log.last();
+            // Entries compare by term first, as in Raft's rule.
+            if voters_last <= winners_last || !log.has(entry) {
+                return None;
+            }
+            // The vote request: a message is handled at the simulated instant of its arrival.
+            let request = run
+                .received(voter, 0..voted_at)
+                .last_that(|message| message.from == winner)
+                .filter(|at| run.time_us(*at) == run.time_us(voted_at));
+            // The request is quoted because the winner may have misstated its log.
+            let asked = run.message_text(run.sent_at(request?)?)?;
+            let text = format!(
+                "n{voter} grants `{asked}`. Its own log reaches {voters_last}, n{winner}'s only \
+                 {winners_last}: Raft forbids this vote."
+            );
+            let messages = request.into_iter().chain([arrived_at]);
+            Some(Note::new(voted_at, Tone::Mistake, text).related_to(messages))
+        };
+        let mut notes: Vec<Note> = self.votes.iter().filter_map(if_forbidden).collect();
+        notes.sort_by_key(|note| note.at);
+        notes
+    }
+
+    /// The last election before this one that another node won.
+    fn previous(&self, run: &History) -> Option<Election> {
+        let elections = run.events(0..self.won_at).pick(TraceEvent::leads);
+        let mut winners = elections.filter_map(|(at, _)| run.node(at));
+        let other = winners.rfind(|winner| *winner != self.winner)?;
+        Election::last_won_by(run, other, self.won_at)
+    }
+
+    /// The winner's leadership ended at `at`. Describes that if it stepped down within its own term.
+    fn resignation(&self, run: &History, at: EventIndex) -> Option<Note> {
+        let TraceEvent::Engine(Event::RoleChanged { term, why, .. }) = run.event(at) else {
+            return None;
+        };
+        let why = match why {
+            Some(Why::QuorumLost) => "no longer hears a majority, and ",
+            Some(Why::Removed) => "is no member any more, and ",
+            _ => "",
+        };
+        let leader = self.winner;
+        let text = format!("n{leader} {why}steps down as the leader of term {term}.");
+        (*term == self.term).then(|| Note::new(at, Tone::Plain, text))
+    }
+}

@@ -1,0 +1,196 @@
+//! Selects the few events of a failed run that explain the failure, and gives each a sentence: the
+//! *story* that the user reads.
+//!
+//! By default a story only states facts (`context.rs`, `facts.rs`). `explain` lists the few rules that
+//! have an explanation of their own, which names a cause only if the records prove it. Then the
+//! injected faults are added, and `selection.rs` cuts the story down.
+
+mod actions;
+mod background;
+mod commits;
+mod context;
+mod election;
+mod explanation;
+mod facts;
+mod faults;
+mod history;
+mod leaders;
+mod log;
+mod messages;
+mod note;
+mod outside;
+mod programs;
+mod reads;
+mod recovery;
+mod selection;
+mod store;
+mod stuck;
+mod suspects;
+mod unsynced;
+mod words;
+
+pub(crate) use self::facts::FactGroup;
+pub use self::note::{Note, Tone};
+pub(crate) use self::suspects::Suspect;
+
+use self::explanation::Explanation;
+use self::history::{EventIndex, History};
+use self::words::{capital, ordinal};
+use super::Walkthrough;
+use crate::model::trace::names::EntryName;
+use crate::model::verdict::Invariant;
+use crate::model::{Finding, Plan, RuleId};
+
+/// Why a run failed, for human readers. File names and similar words are in backticks.
+#[derive(Debug, Clone)]
+pub struct Story {
+    /// What broke.
+    pub finding: String,
+    /// Why, in another sentence; empty unless a cause is proved.
+    pub reason: String,
+    /// What to do about it; empty unless a cause is proved.
+    pub fix: &'static str,
+    /// The events in their order.
+    pub notes: Vec<Note>,
+    /// The entry that the failure is about.
+    pub entry: Option<EntryName>,
+    /// The failure is about the contents of a disk, not about what the logs say.
+    pub on_disk: bool,
+    /// The event that broke the rule.
+    pub end: usize,
+}
+
+impl Story {
+    pub(crate) fn marks_a_cause(&self) -> bool {
+        self.notes.iter().any(|note| note.tone == Tone::Mistake)
+    }
+
+    /// A real program's values and files only look like the engine's.
+    pub(crate) fn notation_in(&self, trace: &Walkthrough) -> String {
+        if trace.is_of_programs() {
+            return String::new();
+        }
+        self.notation()
+    }
+
+    /// Explains the names of entries and segments in the story; empty if it has none.
+    pub fn notation(&self) -> String {
+        // Only the first name of each kind is explained, so the main sentences are searched first.
+        let is_main = |note: &&Note| matches!(note.tone, Tone::Mistake | Tone::Symptom);
+        let (main, others): (Vec<&Note>, Vec<&Note>) = self.notes.iter().partition(is_main);
+        let words: Vec<&str> = [&self.finding, &self.reason]
+            .into_iter()
+            .chain(main.iter().chain(&others).map(|note| &note.text))
+            .flat_map(|text| text.split(|c: char| c.is_whitespace() || "`,:;".contains(c)))
+            .map(|word| word.trim_end_matches('.'))
+            .collect();
+        let two_numbers = |word: &str, separator| {
+            let (one, other) = word.split_once(separator)?;
+            Some((one.parse::<u64>().ok()?, other.parse::<u64>().ok()?))
+        };
+        let entry = words.iter().find_map(|word| two_numbers(word, '/'));
+        let segment = words
+            .iter()
+            .find_map(|word| two_numbers(word.strip_prefix("log-")?, '.'));
+        let mut sentences = Vec::new();
+        if let Some((term, index)) = entry {
+            sentences.push(format!(
+                "{term}/{index} is entry {index} of the log, written in term {term}."
+            ));
+        }
+        if let Some((base, generation)) = segment {
+            sentences.push(format!(
+                "log-{base}.{generation} is the segment that begins with entry {base}, the {} \
+                 file of the log.",
+                ordinal(generation)
+            ));
+        }
+        sentences.join(" ")
+    }
+}
+
+/// Explains the failure that the event `failed_at` shows.
+pub(super) fn tell(
+    walkthrough: &Walkthrough,
+    failed_at: EventIndex,
+    violation: &Finding,
+    plan: &Plan,
+) -> Story {
+    if walkthrough.is_of_programs() {
+        return programs::tell(walkthrough, failed_at, violation, plan);
+    }
+    let run = &History::new(walkthrough, failed_at, plan);
+    if let Some(omission) = walkthrough.omission() {
+        return context::tell_the_end(run, violation, &omission);
+    }
+    let explanation = explain(run, violation).unwrap_or_else(|| context::explain(run, violation));
+    let mut story = Story {
+        finding: explanation.finding,
+        reason: String::new(),
+        fix: "",
+        notes: Vec::new(),
+        entry: explanation.entry,
+        on_disk: run.fails_on_disk(),
+        end: failed_at,
+    };
+    // The background comes first, so that a note about the same event replaces it.
+    let mut notes = if run.is_foreign {
+        outside::background(run)
+    } else {
+        Vec::new()
+    };
+    notes.extend(explanation.notes);
+    if let Some(cause) = explanation.cause {
+        story.reason = cause.reason;
+        // The fixes are rules of our engine. Nothing shows that they apply to another protocol.
+        story.fix = if run.is_foreign { "" } else { cause.fix };
+        notes.extend(cause.notes);
+    }
+    let mut faults = if plan.is_for_a_store() {
+        store::step_notes(run)
+    } else {
+        faults::step_notes(run)
+    };
+    faults.extend(faults::power_cut_on_copy(run));
+    story.notes = selection::select(run, faults, &notes, context::subject(run, violation));
+    story
+}
+
+pub(super) fn facts(
+    walkthrough: &Walkthrough,
+    story: &Story,
+    violation: &Finding,
+    plan: &Plan,
+) -> Vec<FactGroup> {
+    let run = History::new(walkthrough, story.end, plan);
+    facts::collect(&run, violation, walkthrough.omitted == 0)
+}
+
+pub(super) fn suspects(walkthrough: &Walkthrough, story: &Story, plan: &Plan) -> Vec<Suspect> {
+    let run = History::new(walkthrough, story.end, plan);
+    suspects::find(&run, &walkthrough.calls, story)
+}
+
+/// Chooses by the exact rule. Another rule under the same invariant checks something else, even if it
+/// fails at the same kind of event.
+fn explain(run: &History, violation: &Finding) -> Option<Explanation> {
+    let RuleId::Invariant(invariant) = violation.rule else {
+        return None;
+    };
+    let node = run.node(run.failed_at);
+    let won_term = run.event(run.failed_at).leads();
+    match invariant {
+        Invariant::FreshReads | Invariant::Linearizable if run.is_foreign => {
+            outside::explain_answers(run, violation)
+        }
+        Invariant::FreshReads => reads::explain_stale_read(run),
+        Invariant::ElectionSafety => leaders::explain_two_leaders(run, node?, won_term?),
+        Invariant::LeaderCompleteness if won_term.is_some() => {
+            leaders::explain_incomplete_leader(run, node?, violation.about.entry?)
+        }
+        Invariant::AckedDurable | Invariant::RecoveryAvailable | Invariant::RecoveryIdempotent => {
+            recovery::explain(run, violation)
+        }
+        _ => None,
+    }
+}

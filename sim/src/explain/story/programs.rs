@@ -1,0 +1,136 @@
+//! The explanation of a failure of real programs: the faults, and the operations in conflict.
+
+use afterimage_disk::__private::safe_line;
+
+use super::history::{Events, History, power_cut};
+use super::{Note, Story, Tone, faults};
+use crate::disk::CrashReport;
+use crate::explain::Walkthrough;
+use crate::explain::fate::Fate;
+use crate::model::verdict::Invariant;
+use crate::model::walkthrough::programs::LineKind;
+use crate::model::{Finding, Plan};
+
+const FAULTS_MAX: usize = 12;
+const OPERATIONS_MAX: usize = 8;
+
+pub(super) fn tell(
+    trace: &Walkthrough,
+    last_event: usize,
+    violation: &Finding,
+    plan: &Plan,
+) -> Story {
+    let finding = match violation.rule.invariant() {
+        Invariant::Linearizable => "The clients' operations have no valid order.".to_owned(),
+        _ if violation.about.node.is_some() => format!("{}.", violation.detail),
+        _ => format!("{}.", super::capital(violation.detail.clone())),
+    };
+    let history = trace.history_lines();
+    let mut notes = Vec::new();
+    for line in trace.programs.conflict.iter().rev().take(OPERATIONS_MAX) {
+        let (at, entry) = history[line];
+        let LineKind::History { invoked, .. } = entry.kind else {
+            unreachable!("it is a line of the history");
+        };
+        let (invoked_at, invocation) = history[&invoked];
+        let took_ms = (entry.time_us - invocation.time_us).div_ceil(1000);
+        let text = format!(
+            "{}: `{}` ends with `{}` after {took_ms} ms.",
+            entry.role, entry.text, entry.verb
+        );
+        let tone = if notes.is_empty() {
+            Tone::Symptom
+        } else {
+            Tone::Promise
+        };
+        notes.push(Note::new(at, tone, text).related_to([invoked_at]));
+    }
+    if notes.is_empty() {
+        notes.push(Note::new(last_event, Tone::Symptom, &finding));
+    }
+    let (end, (first_us, _)) = (notes[0].at, trace.moment(notes[notes.len() - 1].at));
+    let run = History::new(trace, last_event, plan);
+    let mut faults = faults::step_notes(&run);
+    // Several steps may wait to cut the power of one node, so only the trace tells which cuts happened.
+    faults.retain(|note| power_cut(run.event(note.at)).is_none());
+    faults.extend(
+        run.events(0..last_event + 1)
+            .pick(power_cut)
+            .filter_map(|(at, cut)| {
+                let text = format!(
+                    "The power of n{} is cut. {}{}",
+                    run.node(at)?,
+                    faults::losses(cut),
+                    tear(cut).unwrap_or_default()
+                );
+                Some(Note::new(at, Tone::Fault, text))
+            }),
+    );
+    faults.retain(|note| trace.moment(note.at) < trace.moment(end));
+    // Of many faults, those nearest to the first operation in conflict are shown.
+    faults.sort_by_key(|note| (trace.moment(note.at).0.abs_diff(first_us), note.at));
+    faults.dedup_by_key(|note| note.at);
+    // The programs choose the names of their files.
+    for note in &mut faults {
+        note.text = safe_line(&note.text);
+    }
+    notes.extend(faults.into_iter().take(FAULTS_MAX));
+    notes.sort_by_key(|note| trace.moment(note.at));
+    Story {
+        finding,
+        reason: trace.omission().unwrap_or_default(),
+        fix: "",
+        notes,
+        entry: None,
+        on_disk: false,
+        end,
+    }
+}
+
+/// Names a file of which the power cut has lost some data, and kept other data or the length.
+fn tear(cut: &CrashReport) -> Option<String> {
+    let fates = Fate::all(cut);
+    let (kept, lost): (Vec<_>, Vec<_>) = fates.partition(|it| it.kept);
+    let torn = kept.iter().find(|kept| {
+        (kept.span.is_some() || kept.what == "size")
+            && lost
+                .iter()
+                .any(|it| it.span.is_some() && it.file == kept.file)
+    })?;
+    let part = torn.span.map_or("its new length", |_| "a part of the data");
+    Some(format!(
+        " `{}` is torn: {part} has reached the disk.",
+        torn.file
+    ))
+}
+
+impl Walkthrough {
+    pub(crate) fn power_cuts(&self) -> impl Iterator<Item = (usize, &CrashReport)> {
+        let events = self.events.iter().enumerate();
+        events.filter_map(|(at, line)| Some((at, power_cut(&line.record.event)?)))
+    }
+
+    /// Whether the losses of a power cut could explain the violation: the cut follows the invocation of
+    /// an operation in conflict, or hits the node that fails.
+    pub(crate) fn has_suspect_cut(&self, story: &Story, violation: &Finding) -> bool {
+        let operations = story
+            .notes
+            .iter()
+            .filter(|note| note.at >= self.events.len());
+        let from = operations
+            .flat_map(|note| &note.related)
+            .map(|at| self.moment(*at))
+            .min();
+        let is_suspect = |note: &Note| {
+            self.events.get(note.at).is_some_and(|line| {
+                power_cut(&line.record.event).is_some_and(|cut| cut.lost > 0)
+                    && Some(self.moment(note.at)) > from
+                    && violation
+                        .about
+                        .node
+                        .is_none_or(|node| line.record.node == Some(node))
+            })
+        };
+        story.notes.iter().any(is_suspect)
+    }
+}

@@ -1,0 +1,394 @@
+//! Generates the plans for real programs, of which a campaign can afford only hundreds.
+//!
+//! A plan is a few *episodes*. Each aims its faults at one kind of mistake, then waits until writes succeed
+//! again, and leaves the clients time to read what has survived. Nothing here knows the program.
+
+mod script;
+#[cfg(test)]
+mod tests;
+
+use self::script::{Script, sends};
+use super::ratio;
+use crate::disk::{CrashPoint, FailTrigger, FaultKind, Keep, Profile};
+use crate::model::plan::{CountFrom, Handling, MessageKind, Milestone};
+use crate::model::programs::{FaultClass, ProgramCluster};
+use crate::model::{Action, Plan, Side, Target};
+use crate::rng::SimRng;
+
+/// The steps of the second episode are s201, s202 and so on, so that a reader and the shrinker see them as one.
+pub(crate) const IDS_PER_EPISODE: u32 = 100;
+const EPISODES_MAX: u32 = 6;
+/// No episode begins later than this after the first.
+const SPAN_MS: u64 = 9000;
+/// Longer than the usual failover.
+const OUTAGE_MS_MAX: u64 = 15_000;
+
+/// Adds its steps, and returns for how long their faults last.
+type Episode = fn(&mut Script) -> u64;
+
+/// Consecutive seeds take these in turn as their main episode, so a short campaign has each of them. An
+/// episode that is listed several times comes that much more often.
+const EPISODES: [(FaultClass, Episode); 23] = [
+    (FaultClass::Kill, Script::kill),
+    (FaultClass::PowerCut, Script::blackout),
+    (FaultClass::Partition, Script::isolate_leader),
+    (FaultClass::PowerCut, Script::cut_at_file_operation),
+    (FaultClass::Pause, Script::pause),
+    (FaultClass::PowerCut, Script::cut_after_send),
+    (FaultClass::IoError, Script::fail_operation),
+    (FaultClass::Partition, Script::isolate_leader),
+    (FaultClass::PowerCut, Script::blackout),
+    (FaultClass::PowerCut, Script::cut_last_copy),
+    (FaultClass::Delay, Script::hold),
+    (FaultClass::PowerCut, Script::cut_in_recovery),
+    (FaultClass::Kill, Script::kill_at_file_operation),
+    (FaultClass::FullDisk, Script::fill_disk),
+    (FaultClass::Partition, Script::split),
+    (FaultClass::PowerCut, Script::cut_at_rename),
+    (FaultClass::Kill, Script::kill_last_copy),
+    (FaultClass::Reset, Script::reset),
+    (FaultClass::Partition, Script::isolate_leader),
+    (FaultClass::PowerCut, Script::cut_in_election),
+    (FaultClass::Clock, Script::jump),
+    (FaultClass::PowerCut, Script::cut_last_copy),
+    (FaultClass::SlowDisk, Script::slow_disk),
+];
+
+impl ProgramCluster {
+    pub fn plan_of_seed(&'static self, seed: u64, profile: Profile) -> Plan {
+        let mut script = Script {
+            cluster: self,
+            rng: SimRng::new(seed, "plan/episodes"),
+            steps: Vec::new(),
+            last_id: 0,
+            at_ms: 0,
+        };
+        let allowed = Vec::from_iter(EPISODES.into_iter().filter(|(class, _)| script.may(*class)));
+        let (class, main) = allowed[(seed % allowed.len() as u64) as usize];
+        let mix = [
+            main,
+            main,
+            script.rng.pick(&allowed).1,
+            script.rng.pick(&allowed).1,
+        ];
+        let mut plan = Plan {
+            scenario: self.name.clone(),
+            seed,
+            cluster_file: Some(self.source.clone()),
+            ..Plan::default()
+        };
+        (plan.cluster.nodes, plan.disk.profile) = (self.nodes(), profile);
+        // On a rotating disk, an answer that does not wait for its sync arrives well before the sync ends.
+        if script.one_in(4) != (class == FaultClass::PowerCut) {
+            (plan.disk.sync_us_min, plan.disk.sync_us_max) = (4000, 30_000);
+        }
+        if script.may(FaultClass::Delay) && script.one_in(6) {
+            (plan.net.reorder, plan.net.reorder_us_max) = (ratio(1, 20), 100_000);
+        }
+        // Some clusters serve long before their replicas are ready to take over.
+        let is_late = self.nodes() > 1
+            && script.one_in(if class == FaultClass::Partition {
+                3
+            } else {
+                10
+            });
+        script.at_ms = if is_late {
+            script.rng.between(5000, OUTAGE_MS_MAX)
+        } else {
+            script.spread(200, 2000)
+        };
+        let end_ms = script.at_ms + SPAN_MS;
+        for number in 1..=EPISODES_MAX {
+            script.last_id = number * IDS_PER_EPISODE;
+            let episode = if number == 1 {
+                main
+            } else {
+                *script.rng.pick(&mix)
+            };
+            let lasts_ms = episode(&mut script);
+            if number == EPISODES_MAX || script.at_ms + lasts_ms >= end_ms {
+                script.at_ms += lasts_ms;
+                break;
+            }
+            script.calm_down(lasts_ms);
+        }
+        (plan.cluster.duration_ms, plan.steps) = (script.at_ms + 1, script.steps);
+        plan
+    }
+}
+
+/// The episodes.
+impl Script {
+    fn blackout(&mut self) -> u64 {
+        let milestone = if self.one_in(4) {
+            sends("reply-unsynced")
+        } else {
+            Milestone::Commits
+        };
+        self.cut_after(milestone, self.cluster.nodes())
+    }
+
+    fn cut_after_send(&mut self) -> u64 {
+        let nodes = self.cluster.nodes();
+        let kind = if nodes > 1 && self.one_in(2) {
+            "data-unsynced"
+        } else {
+            "reply-unsynced"
+        };
+        let count = *self.rng.pick(&[0, nodes / 2, nodes / 2 + 1]);
+        self.cut_after(sends(kind), count)
+    }
+
+    fn cut_at_file_operation(&mut self) -> u64 {
+        for target in self.one_or_all() {
+            let (pattern, point) = (
+                *self.rng.pick(&["*:?", "sync:?"]),
+                *self.rng.pick(&CrashPoint::ALL),
+            );
+            self.arm_cut(target, pattern, 8, point, None);
+        }
+        self.wait_for(Milestone::Dies, 1, 1500);
+        300
+    }
+
+    /// Renames are rare, so every node waits for one. A sync of the directory or the removal of an older
+    /// file follows a rename, and relies on it.
+    fn cut_at_rename(&mut self) -> u64 {
+        let pattern = *self.rng.pick(&["rename", "rename", "sync_dir", "unlink"]);
+        let point = if self.one_in(5) {
+            CrashPoint::Before
+        } else {
+            CrashPoint::After
+        };
+        for target in self.all_nodes() {
+            self.arm_cut(target, pattern, 2, point, None);
+        }
+        self.wait_for(Milestone::Dies, 1, 3000);
+        300
+    }
+
+    /// After a kill, the recovery finds unsynced data in the page cache, and may take it for durable.
+    fn cut_in_recovery(&mut self) -> u64 {
+        let (target, down_ms) = (Target::Node(self.some_nodes(1)[0]), self.absence_ms());
+        if self.may(FaultClass::Kill) && self.one_in(2) {
+            self.push(Action::Kill { target, down_ms });
+        } else {
+            self.arm_cut(target, "sync", 2, CrashPoint::Mid, None);
+        }
+        let (nth_max, point) = (self.spread(2, 32), *self.rng.pick(&CrashPoint::ALL));
+        self.arm_cut(target, "*", nth_max, point, Some(CountFrom::Recovery));
+        down_ms + 600
+    }
+
+    /// Without a leader, the next thing that a node writes and sends is likely to be a vote.
+    fn cut_in_election(&mut self) -> u64 {
+        if self.cluster.nodes() == 1 {
+            return self.blackout();
+        }
+        let (down_ms, keep) = (self.spread(20, 3000), self.keep());
+        self.cut_now(Target::Leader, down_ms, keep);
+        self.at_ms += 50;
+        let nth = self.rng.between(1, 4);
+        self.wait_for(sends("data-unsynced"), nth, 3000);
+        self.cut_now(Target::Any, 1, Some(Keep::default()));
+        if self.may(FaultClass::Partition) {
+            let (side, for_ms) = (Side::Nodes(self.some_nodes(1)), self.spread(1000, 6000));
+            self.at_ms += self.spread(2, 200);
+            return self.partition(side, for_ms, 0);
+        }
+        down_ms
+    }
+
+    /// The clients still reach the leader, while the others may replace it.
+    fn isolate_leader(&mut self) -> u64 {
+        self.wait_for(Milestone::Commits, 1, 1000);
+        let side = if self.one_in(5) {
+            Side::LeaderMinority
+        } else {
+            Side::Leader
+        };
+        let low_ms = *self.rng.pick(&[400, 3000]);
+        let for_ms = self.spread(low_ms, OUTAGE_MS_MAX);
+        self.partition(side, for_ms, 0)
+    }
+
+    fn split(&mut self) -> u64 {
+        let nodes = self.cluster.nodes();
+        let count = self.rng.between(1, (nodes / 2).into()) as u32;
+        let side = match self.rng.below(4) {
+            0 if nodes > 2 => Side::Bridge(self.some_nodes(1)[0]),
+            1 if nodes > 3 => Side::Ring,
+            _ => Side::Nodes(self.some_nodes(count)),
+        };
+        let for_ms = self.spread(400, OUTAGE_MS_MAX);
+        let flap_ms = if self.one_in(4) { for_ms / 5 } else { 0 };
+        self.partition(side, for_ms, flap_ms)
+    }
+
+    fn hold(&mut self) -> u64 {
+        let (from, to) = match self.rng.below(3) {
+            0 => (Side::Leader, None),
+            1 => (Side::Nodes(self.some_nodes(1)), None),
+            _ => (Side::Nodes(self.some_nodes(u32::MAX)), Some(Side::Leader)),
+        };
+        let (kind, for_ms) = (
+            MessageKind::ANY.handled(Handling::Hold),
+            self.spread(200, 8000),
+        );
+        self.push(Action::Lose {
+            from,
+            to,
+            kind,
+            for_ms,
+        });
+        for_ms
+    }
+
+    /// A request that has lost its connection may be repeated, and take effect twice.
+    fn reset(&mut self) -> u64 {
+        for _ in 0..self.rng.between(1, 3) {
+            self.wait_for(Milestone::Receives(MessageKind::new("request")), 1, 1000);
+            self.at_ms += self.rng.below(3);
+            let target = if self.one_in(3) {
+                self.target()
+            } else {
+                Target::Any
+            };
+            self.push(Action::Reset { target });
+            self.at_ms += self.spread(20, 300);
+        }
+        0
+    }
+
+    fn kill(&mut self) -> u64 {
+        self.wait_for(Milestone::Commits, 1, 1000);
+        let targets = self.one_or_all();
+        let down_ms = if targets.len() > 1 {
+            self.spread(20, 300)
+        } else {
+            self.absence_ms()
+        };
+        for target in targets {
+            self.push(Action::Kill { target, down_ms });
+        }
+        down_ms
+    }
+
+    /// An update of several files is not atomic, even if nothing unsynced is lost.
+    fn kill_at_file_operation(&mut self) -> u64 {
+        let pattern = *self.rng.pick(&["rename", "rename:?", "rename:?", "*:?"]);
+        for target in self.all_nodes() {
+            let (pattern, down_ms) = (pattern.parse().expect("a literal"), self.spread(20, 300));
+            self.push(Action::KillAfter {
+                target,
+                pattern,
+                down_ms,
+            });
+        }
+        self.wait_for(Milestone::Dies, 1, 3000);
+        300
+    }
+
+    fn kill_last_copy(&mut self) -> u64 {
+        let kill = |it: &mut Self, target, down_ms| it.push(Action::Kill { target, down_ms });
+        self.last_copy(kill, Self::kill_at_file_operation)
+    }
+
+    fn cut_last_copy(&mut self) -> u64 {
+        let after_commit: Episode = |it| {
+            let (target, keep) = (
+                if it.one_in(2) {
+                    Target::Leader
+                } else {
+                    Target::Follower(it.cluster.nodes() / 2)
+                },
+                it.keep(),
+            );
+            it.wait_for(Milestone::Commits, 1, 1000);
+            it.cut_now(target, 100, keep);
+            100
+        };
+        let strike = *self
+            .rng
+            .pick(&[after_commit, after_commit, Self::cut_at_rename]);
+        self.last_copy(
+            |it, target, down_ms| it.cut_now(target, down_ms, None),
+            strike,
+        )
+    }
+
+    /// A leader that wakes up finds requests, and may answer them before it hears of its successor.
+    fn pause(&mut self) -> u64 {
+        let high_ms = if self.cluster.nodes() > 1 {
+            OUTAGE_MS_MAX
+        } else {
+            3000
+        };
+        let (target, for_ms) = (self.target(), self.spread(400, high_ms));
+        self.push(Action::Pause { target, for_ms });
+        for_ms
+    }
+
+    /// A wrong clock does most harm to the lease of a leader that is cut off.
+    fn jump(&mut self) -> u64 {
+        let (target, by_ms, back) = (self.target(), self.spread(200, 30_000), self.one_in(2));
+        self.push(Action::Jump {
+            target,
+            by_ms,
+            back,
+        });
+        if self.may(FaultClass::Partition) && self.one_in(2) {
+            self.isolate_leader()
+        } else {
+            300
+        }
+    }
+
+    fn slow_disk(&mut self) -> u64 {
+        let (target, factor, for_ms) =
+            (self.target(), self.spread(20, 400), self.spread(500, 4000));
+        self.push(Action::Slow {
+            target,
+            factor,
+            for_ms,
+        });
+        for_ms
+    }
+
+    /// An error that the program has ignored shows only once the page cache is gone.
+    fn fail_operation(&mut self) -> u64 {
+        let pattern = *self.rng.pick(&["sync:?", "sync:?", "write:?", "*:?"]);
+        let fault = *self
+            .rng
+            .pick(&[FaultKind::Eio, FaultKind::Eio, FaultKind::Enospc]);
+        for target in self.one_or_all() {
+            let (pattern, nth) = (pattern.parse().expect("a literal"), self.rng.between(1, 3));
+            self.push(Action::Fail {
+                target,
+                trigger: FailTrigger {
+                    pattern,
+                    nth,
+                    fault,
+                },
+            });
+        }
+        self.at_ms += self.spread(100, 1500);
+        if self.may(FaultClass::PowerCut) && self.one_in(2) {
+            self.blackout()
+        } else {
+            300
+        }
+    }
+
+    fn fill_disk(&mut self) -> u64 {
+        let (bytes, for_ms) = (*self.rng.pick(&[0, 0, 512, 4096]), self.spread(500, 3000));
+        for target in self.one_or_all() {
+            self.push(Action::Full {
+                target,
+                bytes,
+                for_ms,
+            });
+        }
+        for_ms
+    }
+}

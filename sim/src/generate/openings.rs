@@ -1,0 +1,358 @@
+//! An *opening* is a few steps that bring a cluster into a rare situation, in which the random faults
+//! of a dense plan then strike. By chance alone, few plans get there and have a fault left.
+
+use afterimage_engine::NodeId;
+
+use super::aims::aim;
+use super::ratio;
+use super::strikes::{self, Striker};
+use crate::disk::{FaultKind, OpKind};
+use crate::model::plan::{Loss, MessageKind, Milestone};
+use crate::model::{Action, Plan, Side, Target};
+
+/// Adds its steps from this time on, and changes the settings that it depends on. Returns the time at
+/// which the cluster is in the situation, and `any` the member that it is about.
+pub(super) type Opening = fn(&mut Striker, &mut Plan, u64) -> u64;
+
+/// One that is listed several times is drawn more often.
+pub(super) const OPENINGS: [Opening; 14] = [
+    behind_a_snapshot,
+    behind_a_snapshot,
+    behind_a_snapshot,
+    dead_tail,
+    dead_tail,
+    rival_leaders,
+    changing_members,
+    last_copies,
+    late_witness,
+    short_of_space,
+    scattered_damage,
+    hole_in_the_log,
+    last_snapshot,
+    damage_in_another_situation,
+];
+
+const IT: Target = Target::Any;
+const SNAPSHOT: MessageKind = MessageKind::new("snapshot");
+
+/// A member receives or restores a snapshot, perhaps while the leader changes.
+fn behind_a_snapshot(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+    purge_often(it, plan);
+    let (side, for_ms) = (it.member(), it.timeouts(1, 3));
+    it.generator.cut_off(at_ms, side, false, for_ms);
+    at_ms += for_ms;
+    let receives = Milestone::Receives(SNAPSHOT);
+    let until = *it.rng().pick(&[receives, receives, Milestone::Installs]);
+    it.wait(at_ms, IT, until);
+    if it.rng().chance(ratio(1, 2)) {
+        strikes::slow(it, at_ms, IT);
+    }
+    if it.rng().chance(ratio(1, 2)) {
+        strikes::transfer(it, at_ms, Target::Leader);
+    }
+    at_ms
+}
+
+/// A deposed leader returns with entries that nobody else has. The last may be a change of members.
+fn dead_tail(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+    // Each attempt of a client adds to the tail.
+    (plan.workload.clients, plan.workload.timeout_ms) = (3, 30);
+    if it.rng().chance(ratio(2, 3)) {
+        purge_often(it, plan);
+    }
+    plan.workload.think_ms_max = 100;
+    let for_ms = it.timeouts(1, 3);
+    it.lose_all(at_ms, Side::Leader, MessageKind::APPEND, for_ms);
+    at_ms += for_ms - 1;
+    if it.rng().chance(ratio(1, 2)) {
+        let target = it.generator.target();
+        strikes::CHANGE(it, at_ms, target);
+    }
+    let for_ms = it.timeouts(2, 4);
+    it.generator.cut_off(at_ms, Side::Leader, false, for_ms);
+    at_ms += for_ms;
+    let until = *it.rng().pick(&[
+        Milestone::Sends(MessageKind::new("append-rejected")),
+        Milestone::Truncates,
+        Milestone::Receives(SNAPSHOT),
+    ]);
+    it.wait(at_ms, IT, until);
+    at_ms
+}
+
+/// Each new leader is cut off before, or just after, its first entry has left.
+fn rival_leaders(it: &mut Striker, _: &mut Plan, mut at_ms: u64) -> u64 {
+    for _ in 0..it.rng().between(1, 3) {
+        let for_ms = it.timeouts(2, 3);
+        it.generator.cut_off(at_ms, Side::Leader, false, for_ms);
+        it.wait(at_ms, IT, Milestone::Leads);
+        at_ms += *it.rng().pick(&[0, 0, 2, 10]);
+    }
+    at_ms
+}
+
+/// One change of members is under way, after another.
+fn changing_members(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+    if it.rng().chance(ratio(1, 2)) {
+        purge_often(it, plan);
+    }
+    for _ in 0..2 {
+        at_ms += it.timeouts(0, 1);
+        let target = it.generator.target();
+        strikes::CHANGE(it, at_ms, target);
+    }
+    it.wait(at_ms, IT, Milestone::Appends);
+    at_ms
+}
+
+/// A member loses data that only a bare majority had, and the rest of that majority goes away.
+fn last_copies(it: &mut Striker, _: &mut Plan, mut at_ms: u64) -> u64 {
+    let mut members = Vec::from_iter((1..=it.generator.nodes).map(NodeId));
+    it.rng().shuffle(&mut members);
+    let victim = Target::Node(members.remove(0));
+    let (informed, behind) = members.split_at(members.len().div_ceil(2));
+    let (behind_ms, away_ms) = (it.timeouts(2, 4), it.timeouts(3, 7));
+    for (ids, from_ms, for_ms) in [(behind, 0, behind_ms), (informed, behind_ms, away_ms)] {
+        let mut ids = ids.to_vec();
+        ids.sort();
+        (it.generator).cut_off(at_ms + from_ms, Side::Nodes(ids), false, for_ms);
+    }
+    at_ms += behind_ms;
+    at_ms += it.generator.harm(at_ms, victim);
+    it.wait(at_ms, victim, Milestone::Up);
+    at_ms + it.timeouts(0, 3)
+}
+
+/// A member goes back in time, and then loses more. The peer that knew most of it returns last.
+fn late_witness(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+    at_ms += it.timeouts(1, 2);
+    it.wait(
+        at_ms,
+        IT,
+        Milestone::Sends(MessageKind::new("append-accepted")),
+    );
+    at_ms += plan.net.latency_us_max.div_ceil(1000);
+    let (away_ms, by_ms) = (it.timeouts(3, 7), it.rng().between(10, 40));
+    it.generator.cut_off(at_ms, Side::Leader, false, away_ms);
+    let down_ms = it.timeouts(0, 1);
+    (it.generator).push(at_ms, Loss::RollBack { by_ms }.action(IT, down_ms));
+    let soon_ms = at_ms + it.gap_ms();
+    strikes::DAMAGE(it, soon_ms, IT);
+    // So its first repair is still under way.
+    let (all, for_ms) = (it.everybody(), it.timeouts(0, 8));
+    it.lose_all(at_ms, all, MessageKind::APPEND, 1 + for_ms);
+    at_ms + away_ms
+}
+
+/// A bare majority commits alone. A part of it goes back in time, and commits other entries with the
+/// members that were behind. Then the rest returns. This leaves the fault model, so it is not in [`OPENINGS`].
+pub(super) fn two_histories(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+    if it.rng().chance(ratio(1, 2)) {
+        purge_often(it, plan);
+    }
+    let mut members = Vec::from_iter((1..=it.generator.nodes).map(NodeId));
+    it.rng().shuffle(&mut members);
+    let minority = (members.len() - 1) / 2;
+    let (behind, majority) = members.split_at_mut(minority);
+    let (witnesses, forgetful) =
+        majority.split_at_mut(it.rng().between(1, minority as u64) as usize);
+    behind.sort();
+    witnesses.sort();
+    let by_ms = it.timeouts(3, 5);
+    (it.generator).cut_off(at_ms, Side::Nodes(behind.to_vec()), false, by_ms);
+    // With a new leader on each side, a term is used twice.
+    if it.rng().chance(ratio(1, 2)) {
+        strikes::transfer(it, at_ms + by_ms / 2, Target::Node(forgetful[0]));
+    }
+    at_ms += by_ms;
+    let away_ms = it.timeouts(3, 7);
+    (it.generator).cut_off(at_ms, Side::Nodes(witnesses.to_vec()), false, away_ms);
+    for id in forgetful {
+        (it.generator).push(at_ms, Loss::RollBack { by_ms }.action(Target::Node(*id), 0));
+    }
+    at_ms += away_ms - 1;
+    match it.rng().below(4) {
+        0 => it.generator.cut_power(at_ms, Target::Node(witnesses[0]), 0),
+        1 => strikes::DAMAGE(it, at_ms, Target::Node(witnesses[0])),
+        2 => return scatter(it, at_ms),
+        _ => {}
+    }
+    at_ms
+}
+
+/// Another situation, which a member meets with little free space but for its reserve.
+fn short_of_space(it: &mut Striker, plan: &mut Plan, at_ms: u64) -> u64 {
+    plan.cluster.reserve_bytes = 1 << 15;
+    let opening: Opening = *it
+        .rng()
+        .pick(&[behind_a_snapshot, dead_tail, scattered_damage]);
+    let at_ms = opening(it, plan, at_ms);
+    strikes::fill(it, at_ms, IT);
+    at_ms
+}
+
+/// Each member loses another entry, so they must fetch from each other before any can lead.
+fn scattered_damage(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+    plan.cluster.snapshot_every = plan.cluster.snapshot_every.max(20);
+    at_ms += it.timeouts(1, 2);
+    scatter(it, at_ms)
+}
+
+fn scatter(it: &mut Striker, at_ms: u64) -> u64 {
+    let mut places = [0, 1, 2, 3, 4, 5];
+    it.rng().shuffle(&mut places);
+    for (id, place) in (1..=it.generator.nodes).zip(places) {
+        let (mask, headers) = (1 << place, true);
+        let (target, down_ms) = (Target::Node(NodeId(id)), it.timeouts(0, 1));
+        let loses = Loss::RotEntries { mask, headers }.action(target, down_ms);
+        it.generator.push(at_ms, loses);
+    }
+    disturb_one_of(it, &["holdings", "fetch", "fetched", "clearance"], at_ms)
+}
+
+/// Waits for a message of the repair, which may be lost.
+fn disturb_one_of(it: &mut Striker, kinds: &[&'static str], at_ms: u64) -> u64 {
+    let kind = MessageKind::new(it.rng().pick::<&str>(kinds));
+    if it.rng().chance(ratio(1, 2)) {
+        let (all, for_ms) = (it.everybody(), it.timeouts(2, 4));
+        it.lose_all(at_ms, all, kind, for_ms);
+    }
+    it.wait(at_ms, IT, Milestone::Sends(kind));
+    at_ms
+}
+
+/// The only snapshot is that of a member which can't be elected, so the others must fetch it.
+fn last_snapshot(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+    purge_often(it, plan);
+    at_ms += it.timeouts(1, 2);
+    let holder = it.rng().between(1, plan.cluster.nodes.into());
+    for id in 1..=it.generator.nodes {
+        let file = if id == holder {
+            "hardstate"
+        } else {
+            "snapshot"
+        };
+        let down_ms = it.timeouts(0, 1);
+        it.generator.push(
+            at_ms,
+            Loss::Delete { file }.action(Target::Node(NodeId(id)), down_ms),
+        );
+    }
+    disturb_one_of(it, &["fetch-piece", "fetched-piece"], at_ms)
+}
+
+/// All members are damaged while their logs differ.
+fn damage_in_another_situation(it: &mut Striker, plan: &mut Plan, at_ms: u64) -> u64 {
+    let opening: Opening = *it
+        .rng()
+        .pick(&[dead_tail, dead_tail, rival_leaders, changing_members]);
+    let at_ms = opening(it, plan, at_ms);
+    scatter(it, at_ms)
+}
+
+/// A member starts with whole sectors missing from the middle of a segment.
+fn hole_in_the_log(it: &mut Striker, plan: &mut Plan, at_ms: u64) -> u64 {
+    (plan.cluster.segment_bytes, plan.workload.value_bytes_max) = (16_384, 2000);
+    let target = Target::Node(NodeId(it.rng().between(1, plan.cluster.nodes.into())));
+    let trigger = aim(OpKind::Sync, "log-*", 1).failure(1, FaultKind::Lost);
+    it.generator.push(at_ms, Action::Fail { target, trigger });
+    for _ in 0..it.rng().between(2, 4) {
+        it.wait(at_ms, target, Milestone::Durable);
+    }
+    let down_ms = it.timeouts(0, 1);
+    it.generator.cut_power(at_ms, target, down_ms);
+    at_ms + down_ms
+}
+
+fn purge_often(it: &mut Striker, plan: &mut Plan) {
+    let Plan {
+        cluster, workload, ..
+    } = plan;
+    (cluster.snapshot_every, cluster.trailing_entries) = (it.rng().between(2, 6), 0);
+    (cluster.segment_bytes, workload.value_bytes_max) = (1024, 600);
+    workload.think_ms_max = workload.think_ms_max.min(30);
+}
+
+impl Striker<'_> {
+    /// A time between so many election timeouts, in milliseconds.
+    fn timeouts(&mut self, least: u64, most: u64) -> u64 {
+        let timeout_ms = self.timeout_ms;
+        self.rng().between(least * timeout_ms, most * timeout_ms)
+    }
+
+    pub fn wait(&mut self, at_ms: u64, target: Target, until: Milestone) {
+        let (nth, within_ms) = (1, 3 * self.timeout_ms);
+        self.generator.push(
+            at_ms,
+            Action::Await {
+                target,
+                until,
+                nth,
+                within_ms,
+            },
+        );
+    }
+
+    fn lose_all(&mut self, at_ms: u64, from: Side, kind: MessageKind, for_ms: u64) {
+        self.generator.push(
+            at_ms,
+            Action::Lose {
+                from,
+                to: None,
+                kind,
+                for_ms,
+            },
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::compat::modules::run::{Detail, RunOptions};
+    use crate::execute::Runner;
+    use crate::generate::Vocabulary;
+    use crate::rng::SimRng;
+
+    const RUNS: usize = 12;
+
+    fn traces(opening: Opening) -> Vec<String> {
+        let vocabulary = Vocabulary::of_engine(false);
+        let plans = (1..).map(|seed| vocabulary.draw(seed));
+        let plans = plans.filter(|plan| plan.cluster.nodes >= 3);
+        Vec::from_iter(plans.take(RUNS).map(|mut plan| {
+            let rng = SimRng::new(plan.seed, "test");
+            vocabulary.begin_with_one_of(&[opening], &mut plan, rng);
+            let options = RunOptions::default().traced(Detail::Story);
+            let report = Runner::new(None).run_with(&plan, options);
+            Vec::from_iter(report.trace.unwrap().split_whitespace()).join(" ")
+        }))
+    }
+
+    #[test]
+    fn each_opening_leads_to_its_situation_more_often_than_chance() {
+        let by_chance = traces(|_, _, at_ms| at_ms);
+        let signs: [(Opening, &str); 10] = [
+            (two_histories, "has another history"),
+            (behind_a_snapshot, "snapshot-wanted"),
+            (dead_tail, "truncate"),
+            (rival_leaders, "role leader term=3"),
+            (changing_members, "proposes it as"),
+            (last_copies, "repairs itself"),
+            (late_witness, "remembers more of it"),
+            (short_of_space, "enospc"),
+            (scattered_damage, "took the entries"),
+            (hole_in_the_log, "is damaged, and is kept"),
+        ];
+        let counts = signs.map(|(opening, sign)| {
+            let count = |traces: &[String]| traces.iter().filter(|it| it.contains(sign)).count();
+            (sign, count(&traces(opening)), count(&by_chance))
+        });
+        assert!(
+            counts
+                .iter()
+                .all(|(_, with, without)| *with >= without + RUNS / 4),
+            "{counts:?}"
+        );
+    }
+}

@@ -1,0 +1,104 @@
+//! Hardships of the scenario `serving` in which the members' own logs fill their disks. Counting
+//! entries would come too late: snapshots are rare, or the trail is long.
+
+use afterimage_engine::NodeId;
+
+use super::generator::FaultGenerator;
+use super::kind::Kind;
+use super::ratio;
+use crate::generate::capacity::Needs;
+use crate::model::plan::Workload;
+use crate::model::plan::words::HOUR_MS;
+use crate::model::{Action, Plan, Target};
+use crate::rng::Ratio;
+
+/// The load writes several times what a disk holds. The state takes up to a quarter of a disk.
+pub(super) fn filling(plan: &mut Plan, generator: &mut FaultGenerator) {
+    large_commands(plan, generator);
+    let rng = &mut generator.rng;
+    plan.workload.keys = *rng.pick(&[1, 4, 32]);
+    plan.cluster.snapshot_every = *rng.pick(&[50, 100_000]);
+    let needs = Needs::of(plan);
+    for target in members(plan) {
+        let bytes = needs.disk_bytes() * generator.rng.between(4, 6) / 4;
+        generator.push(0, left(target, bytes));
+    }
+    let kinds = [Kind::Kill, Kind::Crash, Kind::Handover];
+    for kind in kinds.into_iter().take(generator.rng.between(1, 3) as usize) {
+        let at_ms = generator.rng.below(plan.cluster.duration_ms);
+        generator.plan_fault(kind, at_ms);
+    }
+    // The others might all have no effect, and there may be no leader yet.
+    let target = Target::Node(NodeId(generator.rng.between(1, generator.nodes)));
+    let down_ms = generator.down_ms();
+    generator.push(200, Action::Kill { target, down_ms });
+}
+
+/// The logs have grown on large disks. Then no byte is left on any, and all members restart, so
+/// none knows what is committed. One may stay down.
+pub(super) fn filled(plan: &mut Plan, generator: &mut FaultGenerator) {
+    large_commands(plan, generator);
+    plan.workload.keys = 4;
+    plan.cluster.snapshot_every = 100_000;
+    // An open frees the preallocated segment, and copies the last entries. If the segment is the
+    // smaller, not even the reserve fits afterwards.
+    if generator.rng.chance(ratio(3, 4)) {
+        plan.cluster.segment_bytes = u64::from(plan.workload.value_bytes_max / 2).max(1024);
+    }
+    let at_ms = generator.rng.between(2000, 3000);
+    let dead = generator.rng.between(1, 2 * generator.nodes);
+    for (n, target) in (1..).zip(members(plan)) {
+        generator.push(at_ms, left(target, 0));
+        let down_ms = generator.rng.between(50, 300);
+        let down_ms = if n == dead { HOUR_MS } else { down_ms };
+        if generator.rng.chance(ratio(1, 2)) {
+            generator.push(at_ms, Action::Kill { target, down_ms });
+        } else {
+            generator.cut_power(at_ms, target, down_ms);
+        }
+    }
+    // While they make room.
+    for _ in 0..generator.rng.below(4) {
+        let at_ms = at_ms + generator.rng.between(200, 700);
+        generator.plan_fault(Kind::Crash, at_ms);
+    }
+}
+
+fn large_commands(plan: &mut Plan, generator: &mut FaultGenerator) {
+    let rng = &mut generator.rng;
+    let value_bytes_max = *rng.pick(&[1000, 2000, 4000]);
+    plan.workload = Workload {
+        clients: rng.between(2, 4) as u32,
+        readers: 0,
+        reads: Ratio::NEVER,
+        value_bytes_max,
+        think_ms_max: 20,
+        ..plan.workload
+    };
+    // Faults of single messages stop the clock of the deadline.
+    (plan.net.loss, plan.net.reorder) = (Ratio::NEVER, Ratio::NEVER);
+    plan.net.latency_us_max = plan.net.latency_us_min + 1000;
+    plan.disk.stall = Ratio::NEVER;
+    plan.disk.sync_us_max = plan.disk.sync_us_min + 1000;
+    let cluster = &mut plan.cluster;
+    cluster.duration_ms = 8000;
+    cluster.spares = 0;
+    cluster.trailing_entries = 5000;
+    cluster.append_bytes_max = u64::from(value_bytes_max);
+    cluster.chunk_bytes = 2048;
+    cluster.segment_bytes = *rng.pick(&[8 << 10, 64 << 10, 256 << 10]);
+    plan.cluster.reserve_bytes = Needs::of(plan).reserve_bytes;
+    generator.machines = generator.nodes;
+}
+
+fn members(plan: &Plan) -> impl Iterator<Item = Target> + use<> {
+    (1..=plan.cluster.nodes).map(|n| Target::Node(NodeId(n.into())))
+}
+
+fn left(target: Target, bytes: u64) -> Action {
+    Action::Full {
+        target,
+        bytes,
+        for_ms: HOUR_MS,
+    }
+}

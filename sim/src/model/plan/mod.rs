@@ -1,0 +1,83 @@
+//! A plan describes a run completely: the configuration, the workload and the faults. It is plain
+//! data, with one text form for found failures and plans written by hand.
+//!
+//! `text.rs` has the grammar. `generate/` draws a plan from a seed.
+//!
+//! A step may leave a choice open, such as which member is "the leader". A run writes its choices
+//! back into the plan, which is then called *resolved*.
+
+#[doc(hidden)]
+pub mod seed_file;
+pub mod text;
+
+pub(crate) mod action;
+mod action_text;
+pub(crate) mod definition;
+pub(crate) mod disk_fault_text;
+mod edit;
+pub(crate) mod fault_names;
+mod fields;
+mod host;
+mod kinds;
+mod limits;
+mod loss;
+mod milestone;
+mod named;
+mod node;
+mod problem;
+mod sections;
+mod store_op;
+mod store_op_text;
+pub(crate) mod stored;
+pub(crate) mod words;
+
+#[cfg(test)]
+mod tests;
+
+pub(crate) use action::NET_HOLD;
+pub use action::{Ask, CountFrom};
+pub(crate) use definition::timeout_us;
+pub(crate) use host::HostSetup;
+pub(crate) use limits::{Limits, LimitsGuard};
+pub(crate) use loss::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED, Loss};
+pub(crate) use milestone::{Handling, Naming};
+pub use milestone::{MessageKind, Milestone};
+#[doc(hidden)]
+pub use named::{NamedPlan, STORIES, WORKLOADS};
+pub(crate) use node::NodeKind;
+pub use node::NodeSetup;
+pub use problem::{PlanError, Problem};
+pub use sections::{Cluster, Disk, Heal, Net, Workload};
+#[doc(hidden)]
+pub use seed_file::SeedFile;
+pub use store_op::{StoreEntry, StoreOp};
+pub(crate) use words::NODES_MAX;
+
+use afterimage_engine::NodeId;
+
+pub use crate::compat::action::Action;
+#[doc(hidden)]
+pub use crate::compat::modules::generate;
+#[doc(hidden)]
+pub use crate::compat::modules::generate::{UnknownScenario, generate};
+pub use crate::compat::plan::{FullPlan, Plan, Step};
+pub use crate::compat::target::{Side, Target};
+
+/// The newest version of the text form. A plan is written in the oldest one that can say it.
+const VERSION: u32 = 4;
+
+/// The scenario whose steps drive one store directly: all of them are
+/// store operations, and no cluster has such steps.
+#[doc(hidden)]
+pub const STORE: &str = "store";
+/// Like [`STORE`], but the store is opened as that of a cluster's member that repairs itself.
+#[doc(hidden)]
+pub const MEMBER_STORE: &str = "member-store";
+/// The node to which the events of that scenario belong.
+pub(crate) const NODE: NodeId = NodeId(1);
+/// The scenario whose plans may damage any number of members.
+pub(crate) const REPAIR: &str = "repair";
+/// The scenario whose plans each have one long hardship.
+pub(crate) const SERVING: &str = "serving";
+/// Where a node keeps its files.
+pub(crate) const DIR: &str = "/raft";

@@ -1,0 +1,103 @@
+//! The two rules for the layout of the crate, which ARCHITECTURE.md states.
+#![allow(clippy::disallowed_methods)] // The crate's own sources.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// In the order of a run.
+const STAGES: [&str; 11] = [
+    "linear",
+    "model",
+    "generate",
+    "check",
+    "execute",
+    "explain",
+    "shrink",
+    "search",
+    "campaign",
+    "compat",
+    "__private",
+];
+/// What the root of the crate takes from `afterimage-disk`.
+const OF_THE_DISK: [&str; 6] = ["disk", "fs", "rng", "numbers", "panics", "recording"];
+
+fn files(path: &Path) -> Vec<PathBuf> {
+    let name = path.file_stem().unwrap().to_str().unwrap();
+    if ["tests", "testing", "verify_tests"].contains(&name) {
+        return Vec::new();
+    }
+    match path.read_dir() {
+        Ok(entries) => entries.flat_map(|it| files(&it.unwrap().path())).collect(),
+        Err(_) if path.extension().unwrap() == "rs" => vec![path.to_owned()],
+        Err(_) => Vec::new(),
+    }
+}
+
+/// The path below `src` and the statements of each file, without tests and comments.
+fn sources() -> Vec<(PathBuf, Vec<String>)> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../src");
+    let read = |path: PathBuf| {
+        let text = fs::read_to_string(&path).unwrap();
+        let lines = text.split("mod tests {").next().unwrap().lines();
+        let code = String::from_iter(lines.filter(|line| !line.trim().starts_with("//")));
+        let statements = code.split(';').map(str::to_owned).collect();
+        (path.strip_prefix(&root).unwrap().to_owned(), statements)
+    };
+    let sources = Vec::from_iter(files(&root).into_iter().map(read));
+    assert!(sources.len() > 200);
+    sources
+}
+
+fn stage_of(path: &Path) -> &str {
+    let first = path.iter().next().unwrap().to_str().unwrap();
+    first.trim_end_matches(".rs")
+}
+
+/// The names after `crate::` that are no stage up to this one. A public module may export a released
+/// type, and `compat/tests.rs` checks that nothing imports it from there.
+fn later_imports(stage: &str, statement: &str) -> Vec<String> {
+    let own = STAGES.iter().position(|it| *it == stage);
+    let earlier = &STAGES[..=own.unwrap_or_else(|| panic!("{stage} is no stage"))];
+    let statement = statement.replace("pub use crate::compat::", "");
+    let names = statement.split("crate::").skip(1).map(|path| {
+        let mut words = path.split(|c: char| !c.is_alphanumeric() && c != '_');
+        words.next().unwrap().to_owned()
+    });
+    names
+        .filter(|name| !earlier.contains(&&**name) && !OF_THE_DISK.contains(&&**name))
+        .collect()
+}
+
+#[test]
+fn each_stage_imports_only_earlier_stages() {
+    let example = "use crate::execute::Runner; use crate::model::Plan; crate::plan::Net";
+    assert_eq!(later_imports("check", example), ["execute", "plan"]);
+    for (path, statements) in sources() {
+        for statement in statements.iter().filter(|_| stage_of(&path) != "lib") {
+            let later = later_imports(stage_of(&path), statement);
+            assert!(later.is_empty(), "{}: {later:?}", path.display());
+        }
+    }
+}
+
+#[test]
+fn only_the_checkers_raise_a_rule() {
+    // A panic or a hang needs no decision, and `store-obeys` is about the steps of the plan itself.
+    let exceptions = ["Invariant::NoPanic", "RuleId::StoreObeys"];
+    let raises = |statement: &&String| {
+        let statement = statement.replace("-> Finding {", "");
+        ["Finding::new", "Finding::of_node", "Finding {"]
+            .iter()
+            .any(|it| statement.contains(it))
+            && !exceptions.iter().any(|it| statement.contains(it))
+    };
+    let sources = sources().into_iter();
+    let raising = sources.filter(|(_, statements)| statements.iter().any(|it| raises(&it)));
+    let (checkers, mut others): (Vec<_>, Vec<_>) =
+        (raising.map(|(path, _)| path)).partition(|path| stage_of(path) == "check");
+    // `compat` converts a released violation, and raises none.
+    others.retain(|path| stage_of(path) != "compat");
+    assert!(checkers.len() > 10);
+    // This file defines the type.
+    assert_eq!(others, [Path::new("model/outcome.rs")]);
+}
