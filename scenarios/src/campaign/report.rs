@@ -2,6 +2,7 @@
 //! [`Totals::add`] sums both single runs and *shards*, the parts that different machines ran.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::shard::Shard;
@@ -112,7 +113,7 @@ pub struct Totals {
     pub programs: Option<ProgramTotals>,
 }
 
-/// What only a campaign of real programs reports. Each number counts runs.
+/// What only a campaign of real programs reports. Each number counts runs, except in `served`.
 #[derive(Default, Serialize, Deserialize)]
 pub struct ProgramTotals {
     /// The runs among `vacuous` that only lacked a fault with an effect.
@@ -123,6 +124,9 @@ pub struct ProgramTotals {
     pub with_writes: u64,
     pub refused_calls: Counts,
     pub warnings: Counts,
+    /// The successful operations, by the node that answered them.
+    #[serde(default)]
+    pub served: Counts,
 }
 
 impl ProgramTotals {
@@ -142,7 +146,12 @@ impl ProgramTotals {
                 .iter()
                 .map(|it| (it.clone().into(), 1))
                 .collect(),
-            warnings: facts.warnings.iter().map(|&it| (it.into(), 1)).collect(),
+            warnings: (facts.warnings.iter().cloned())
+                .map(|it| (it.into(), 1))
+                .collect(),
+            served: (facts.served.iter())
+                .map(|(node, count)| (node.clone().into(), *count))
+                .collect(),
         }
     }
 
@@ -152,6 +161,7 @@ impl ProgramTotals {
         add_counts(&mut self.untested, other.untested);
         add_counts(&mut self.refused_calls, other.refused_calls);
         add_counts(&mut self.warnings, other.warnings);
+        add_counts(&mut self.served, other.served);
     }
 }
 
@@ -172,7 +182,7 @@ impl Totals {
         let Some(programs) = &self.programs else {
             return Vec::new();
         };
-        let mut rows = Vec::new();
+        let mut rows = Vec::from_iter(served_in_words(&programs.served).map(|it| ("served", it)));
         let mut add =
             |name, what: &str, runs| rows.push((name, format!("{what} ({})", plural(runs, "run"))));
         if programs.without_effect > 0 {
@@ -197,6 +207,14 @@ impl Totals {
         rows.extend(self.gap_of_programs().map(|it| ("unproven", it.to_owned())));
         rows
     }
+}
+
+/// Such as `n1 120, n2 0`. `None` if no operation has succeeded.
+pub fn served_in_words(served: &BTreeMap<impl fmt::Display, u64>) -> Option<String> {
+    let counts = served
+        .iter()
+        .map(|(node, count)| format!("{node} {}", grouped(*count)));
+    (served.values().any(|count| *count > 0)).then(|| Vec::from_iter(counts).join(", "))
 }
 
 fn add_counts(sum: &mut Counts, more: Counts) {

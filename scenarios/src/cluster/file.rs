@@ -8,19 +8,29 @@ use afterimage_sim::__private::{DataModel, FaultClass, GuestRole, line_of};
 use serde::Deserialize;
 use toml::Spanned;
 
+use super::placeholders;
+
 const VERSION: i64 = 1;
 const NODES_MAX: usize = 7;
 const CLIENTS_MAX: usize = 32;
 /// Long enough for the backoff of TCP and of a client library.
 const LIMIT_MS: u64 = 60_000;
 const LIMIT_MS_MAX: u64 = 3_600_000;
+/// Several times what the start of a JVM takes, and a loop gets there in well under a minute.
+const CALL_LIMIT: u64 = 1_000_000;
+const CALL_LIMIT_MIN: u64 = 1000;
 
 pub struct ClusterFile {
     pub model: DataModel,
     pub faults: Vec<FaultClass>,
     pub start_limit_ms: u64,
     pub recovery_limit_ms: u64,
+    pub call_limit: u64,
+    /// The nodes that need not serve.
+    pub exempt_nodes: Vec<GuestRole>,
     pub commands: Vec<MachineCommand>,
+    /// What may be a mistake, each with its line.
+    pub warnings: Vec<String>,
 }
 
 /// What one machine runs, with its placeholders filled in.
@@ -48,10 +58,12 @@ struct RawFile {
     faults: Option<Spanned<Vec<FaultClass>>>,
     start_limit: Option<Spanned<String>>,
     recovery_limit: Option<Spanned<String>>,
+    call_limit: Option<Spanned<u64>>,
     node: Spanned<Vec<RawProgram>>,
     client: Spanned<Vec<RawProgram>>,
     r#final: Option<RawProgram>,
     leader: Option<RawProgram>,
+    ready: Option<RawProgram>,
 }
 
 #[derive(Deserialize)]
@@ -62,6 +74,16 @@ struct RawProgram {
     #[serde(default)]
     env: BTreeMap<String, Spanned<Word>>,
     data: Option<Spanned<String>>,
+    serves: Option<Spanned<Serves>>,
+}
+
+/// When a node takes clients.
+#[derive(Deserialize, PartialEq)]
+#[serde(rename_all = "kebab-case")]
+enum Serves {
+    Always,
+    AsLeader,
+    Never,
 }
 
 #[derive(Deserialize)]
@@ -137,6 +159,7 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
     let clients = repeated(&raw.client, CLIENTS_MAX, "clients")?;
     let faults = match &raw.faults {
         None => FaultClass::ALL.into(),
+        Some(list) if list.get_ref().is_empty() => Vec::new(),
         Some(list) if list.get_ref().iter().any(|it| it.fits(nodes.len() as u32)) => {
             list.get_ref().clone()
         }
@@ -158,6 +181,7 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
     let single = [
         (GuestRole::Final, &raw.r#final),
         (GuestRole::Probe, &raw.leader),
+        (GuestRole::Ready, &raw.ready),
     ];
     for (id, (role, program)) in (clients.len() as u8 + 1..).zip(single) {
         let Some(program) = program else { continue };
@@ -166,7 +190,15 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
         }
         commands.push(program.for_machine(text, role, id, &names)?);
     }
+    let exempt = (1..).zip(&nodes).filter(|(_, node)| node.is_exempt());
+    let tables = (raw.node.get_ref().iter().chain(raw.client.get_ref()))
+        .chain(single.into_iter().flat_map(|(_, program)| program));
     Ok(ClusterFile {
+        call_limit: raw.call_limit.as_ref().map_or(Ok(CALL_LIMIT), call_limit)?,
+        exempt_nodes: exempt.map(|(id, _)| GuestRole::Node(id)).collect(),
+        warnings: (tables.flat_map(RawProgram::spans))
+            .flat_map(|span| placeholders::warnings(text, span))
+            .collect(),
         model,
         faults,
         start_limit_ms: raw.start_limit.as_ref().map_or(Ok(LIMIT_MS), limit_ms)?,
@@ -179,6 +211,13 @@ fn limit_ms(text: &Spanned<String>) -> Result<u64, Mistake> {
     match humantime::parse_duration(text.get_ref()).map(|time| u64::try_from(time.as_millis())) {
         Ok(Ok(ms @ 1000..=LIMIT_MS_MAX)) => Ok(ms),
         _ => mistake(text, r#"a limit is a duration from "1s" to "1h""#),
+    }
+}
+
+fn call_limit(count: &Spanned<u64>) -> Result<u64, Mistake> {
+    match *count.get_ref() {
+        calls @ CALL_LIMIT_MIN.. => Ok(calls),
+        _ => mistake(count, format!("`call_limit` is at least {CALL_LIMIT_MIN}")),
     }
 }
 
@@ -214,6 +253,17 @@ fn is_data_dir(path: &str) -> bool {
 }
 
 impl RawProgram {
+    fn is_exempt(&self) -> bool {
+        (self.serves.as_ref()).is_some_and(|serves| *serves.get_ref() != Serves::Always)
+    }
+
+    /// The parts of the file in which placeholders are filled in.
+    fn spans(&self) -> impl Iterator<Item = Range<usize>> {
+        let values = self.env.values().map(Spanned::span);
+        let data = self.data.as_ref().map(Spanned::span);
+        [self.command.span()].into_iter().chain(values).chain(data)
+    }
+
     fn for_machine(
         &self,
         text: &str,
@@ -221,6 +271,9 @@ impl RawProgram {
         id: u8,
         nodes: &str,
     ) -> Result<MachineCommand, Mistake> {
+        if let Some(serves) = self.serves.as_ref().filter(|_| !role.is_node()) {
+            return mistake(serves, "only nodes have `serves`");
+        }
         let fill_names = |word: &str| {
             word.replace("{name}", &role.to_string())
                 .replace("{id}", &id.to_string())

@@ -139,6 +139,26 @@ impl Guest for LinuxGuest {
         self.machine.reset_connections(now_us)
     }
 
+    fn stall_thread(&mut self, now_us: u64, choice: u64, for_us: u64) {
+        self.machine.stall_thread(now_us, choice, for_us);
+    }
+
+    fn end_stalls(&mut self) {
+        self.machine.end_stalls();
+    }
+
+    fn take_stalled(&mut self) -> Option<String> {
+        self.machine.take_stalled()
+    }
+
+    fn calls(&self) -> u64 {
+        self.machine.calls()
+    }
+
+    fn describe_loop(&self) -> String {
+        self.machine.describe_loop()
+    }
+
     fn digest(&self) -> u64 {
         self.machine.digest()
     }

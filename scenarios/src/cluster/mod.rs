@@ -9,6 +9,7 @@ mod file;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod guests;
 mod host_files;
+mod placeholders;
 pub mod stored;
 
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
@@ -26,6 +27,7 @@ mod guests {
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use afterimage_disk::__private::safe_line;
 use afterimage_disk::disk::Profile;
 use afterimage_sim::__private::atomic::parent_of;
 use afterimage_sim::__private::{ClusterSource, ProgramCluster};
@@ -34,7 +36,7 @@ use crate::cli::{ClusterArgs, MutantOption, RunArgs};
 use crate::error::Error;
 use crate::program::trust;
 use crate::status::Status;
-use crate::{campaign, files};
+use crate::{campaign, files, out};
 
 pub const DEFAULT_PROFILE: Profile = Profile::EXT4_ORDERED;
 pub const SCENARIO_PREFIX: &str = "cluster-";
@@ -128,6 +130,12 @@ fn build(
     let factory = guests::factory(&parsed.commands, &dir)?;
     if consent == Consent::Named {
         trust::remember_cluster(&dir, &text);
+        for warning in &parsed.warnings {
+            out::note(&safe_line(&format!(
+                "warning: {}: {warning}",
+                path.display()
+            )));
+        }
     }
     let hashes = host_files::hashes(&parsed.commands, &dir);
     Ok(Box::leak(Box::new(ProgramCluster {
@@ -141,6 +149,8 @@ fn build(
         model: parsed.model,
         faults: parsed.faults,
         machines: parsed.commands.iter().map(|it| it.role).collect(),
+        exempt_nodes: parsed.exempt_nodes,
+        call_limit: parsed.call_limit,
         start_limit_ms: parsed.start_limit_ms,
         recovery_limit_ms: parsed.recovery_limit_ms,
         factory,

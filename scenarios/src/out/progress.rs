@@ -1,6 +1,7 @@
 //! Shows the progress of long commands on stderr: a bar on a terminal, otherwise periodic lines.
 
 use std::io::IsTerminal;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -11,6 +12,8 @@ use crate::out;
 /// The time until the first line in a log file. Shorter work needs no line.
 const LINE_FIRST: Duration = Duration::from_secs(1);
 const LINE_EVERY: Duration = Duration::from_secs(5);
+/// One item may take minutes. After this long without a line, a log says that the work goes on.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// How often the bar is drawn, so that its clock moves even while a seed takes long.
 const TICK: Duration = Duration::from_millis(250);
 
@@ -24,7 +27,11 @@ pub struct Progress {
 
 enum Show {
     Bar(ProgressBar),
-    Lines { due: Duration },
+    Lines {
+        due: Duration,
+        /// Tells [`break_silence`] of each line.
+        printed: mpsc::Sender<()>,
+    },
 }
 
 impl Progress {
@@ -33,7 +40,10 @@ impl Progress {
         let show = if std::io::stderr().is_terminal() {
             Show::Bar(bar(what, total))
         } else {
-            Show::Lines { due: LINE_FIRST }
+            Show::Lines {
+                due: LINE_FIRST,
+                printed: break_silence(what),
+            }
         };
         Progress {
             what,
@@ -62,7 +72,9 @@ impl Progress {
                 bar.set_position(self.done);
                 bar.set_message(note());
             }
-            Show::Lines { due } if now >= *due => {
+            Show::Lines { due, printed } if now >= *due => {
+                // Without its thread, the log only lacks the reminders.
+                _ = printed.send(());
                 *due = now + LINE_EVERY;
                 let of = self.total.map_or(String::new(), |n| format!(" of {n}"));
                 let (done, what, s) = (self.done, self.what, now.as_secs());
@@ -87,6 +99,27 @@ impl Drop for Progress {
             bar.finish_and_clear();
         }
     }
+}
+
+/// Starts a thread that prints a line after each long silence, until the result is dropped.
+fn break_silence(what: &'static str) -> mpsc::Sender<()> {
+    let (sender, lines) = mpsc::channel();
+    let clock = Stopwatch::start();
+    let watch = move || {
+        loop {
+            match lines.recv_timeout(SILENCE_MAX) {
+                Ok(()) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+                Err(RecvTimeoutError::Timeout) => {
+                    let s = clock.elapsed().as_secs();
+                    out::note(&format!("{s:>5} s  still running {what}"));
+                }
+            }
+        }
+    };
+    // If the machine has no thread left, the work itself reports that.
+    _ = std::thread::Builder::new().spawn(watch);
+    sender
 }
 
 fn bar(what: &str, total: Option<u64>) -> ProgressBar {

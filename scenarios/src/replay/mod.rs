@@ -19,6 +19,7 @@ use afterimage_sim::verdict::{Invariant, Verdict};
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::campaign::report::served_in_words;
 use crate::cli::{self, ReplayArgs};
 use crate::clock::Stopwatch;
 use crate::cluster::stored::placed;
@@ -210,6 +211,9 @@ fn print_notes(
     mutant: Option<&MutantInfo>,
     report: &Outcome,
 ) -> Result<(), Error> {
+    if let Some(served) = served_in_words(&report.programs.served) {
+        writeln!(out, "  served    {served}")?;
+    }
     for name in &report.programs.refused_calls {
         writeln!(out, "  refused   {name}")?;
     }

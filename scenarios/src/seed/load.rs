@@ -33,7 +33,8 @@ pub struct LoadedPlan {
 impl LoadedPlan {
     /// The runner with the plan's members.
     pub fn runner(&self, mutant: Option<&'static MutantInfo>) -> Runner {
-        Runner::new(mutant).for_programs(self.cluster)
+        let runner = Runner::new(mutant).for_programs(self.cluster);
+        runner.until(crate::interrupt::requested)
     }
 }
 

@@ -177,7 +177,7 @@ pub(super) struct Replayed {
     pub missed: Vec<String>,
     pub is_refused: bool,
     idle: Vec<IdleStep>,
-    warnings: Vec<&'static str>,
+    warnings: Vec<String>,
 }
 
 pub(super) fn verdict_of(

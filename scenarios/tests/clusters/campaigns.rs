@@ -75,9 +75,9 @@ fn a_correct_server_passes_each_kind_of_episode() {
         "toy.toml",
         &cluster_file("set", 2, "").replace("'5s'", "'60s'"),
     );
-    let report = shell.json("cluster toy.toml --seeds 23", 0);
+    let report = shell.json("cluster toy.toml --seeds 24", 0);
     for fault in
-        "partition net-hold reset kill pause clock-jump power-cut disk-slow disk-eio disk-full"
+        "partition net-hold reset kill pause stall clock-jump power-cut disk-slow disk-eio disk-full"
             .split(' ')
     {
         assert!(

@@ -328,10 +328,10 @@ fn an_error_excuses_neither_a_late_exit_nor_a_segmentation_fault() {
     for (bug, more, status) in [
         ("aborts", "", 0),
         ("segfaults", "", 1),
-        ("lingers', FOR = '9", "", 0),
-        ("lingers', FOR = '11", "", 1),
+        ("', FOR = '9", "", 0),
+        ("', FOR = '11", "", 1),
         (
-            "lingers', FOR = '11",
+            "', FOR = '11",
             "s2 @500 pause n1 for=12000\ns3 @500 await n1 until=dies within=13000",
             0,
         ),
@@ -345,6 +345,16 @@ fn an_error_excuses_neither_a_late_exit_nor_a_segmentation_fault() {
         );
         assert_eq!(text.contains("fail(node-stays-up)"), status == 1, "{text}");
         assert!(!text.contains("then stops"), "{text}");
+    }
+}
+
+#[test]
+fn a_node_has_time_to_shut_down_after_its_disk_was_full() {
+    let shell = require!(toy());
+    for (seconds, status, expected) in [(9, 0, ": pass"), (11, 1, "fail(node-stays-up)")] {
+        let file = cluster_file("set", 1, &format!("checks-space', FOR = '{seconds}"));
+        let steps = "s1 @100 full n1 for=300";
+        shell.replays(&file.replace("'5s'", "'20s'"), steps, status, &[expected]);
     }
 }
 

@@ -43,6 +43,28 @@ fn no_process_or_temporary_file_outlives_the_command() {
 }
 
 #[test]
+fn a_signal_ends_a_run_that_would_not_end_for_hours() {
+    let shell = require!(toy());
+    let marker = &shell.path("looping").display().to_string();
+    let node = format!("[[node]]\ncommand = 'while :; do test -e {marker}; done'");
+    let file = cluster_file("register", 1, "").replace("'2s'", "'1h'") + &node;
+    let never_ready = "\n[ready]\ncommand = 'sleep 9999'";
+    shell.put_cluster(
+        &format!("call_limit = 9999999999\n{file}{never_ready}"),
+        KILL,
+    );
+    for line in [REPLAY, "cluster toy.toml", "shrink 1 --cluster toy.toml"] {
+        let mut child = shell.command(line).spawn().unwrap();
+        while !has_process(marker) {
+            assert_eq!(child.try_wait().unwrap(), None, "it ended by itself");
+        }
+        shell.sh(&format!("kill {}", child.id()), 0);
+        assert!(!child.wait().unwrap().success(), "{line}");
+        assert!((0..20_000).any(|_| !has_process(marker)), "{line}");
+    }
+}
+
+#[test]
 fn a_low_soft_limit_of_descriptors_is_raised() {
     let shell = require!(toy());
     shell.put_cluster(&cluster_file("register", 1, ""), KILL);

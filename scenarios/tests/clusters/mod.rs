@@ -7,6 +7,7 @@ mod campaigns;
 mod checks;
 mod files;
 mod host;
+mod passes;
 mod tutorial;
 
 use std::fs;
@@ -51,6 +52,9 @@ fn cluster_file(model: &str, nodes: u32, bug: &str) -> String {
         text += &table("[[node]]", "server 10.0.0.2");
     }
     text += &table("[[node]]", "server");
+    if nodes == 2 {
+        text += "serves = 'never'\n";
+    }
     let (write, read) = match model {
         "set" => ("add", "read"),
         "queue" => ("enqueue", "drain"),

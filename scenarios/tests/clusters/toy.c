@@ -1,7 +1,8 @@
 // A server that keeps a list of numbers, and its clients. $BUG seeds a mistake in either.
 //
 //   toy server [BACKUP]        acknowledges a number once it is on its disk, and on that of BACKUP
-//   toy client write|add|enqueue
+//   toy client write|add|enqueue [PROXY]
+//   toy proxy ADDRESS          passes each request on
 //   toy final read|drain ADDRESS
 #include <arpa/inet.h>
 #include <fcntl.h>
@@ -10,11 +11,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/statfs.h>
 #include <unistd.h>
 
 enum { NUMBERS_MAX = 8000, LIST = 0, LAST = -1 };
-static int numbers[NUMBERS_MAX], count, is_read_only, key, timeout_ms = 400;
+static int numbers[NUMBERS_MAX], count, is_read_only, key, timeout_ms = 400, *applied, to_apply[2];
 static char answer[8 * NUMBERS_MAX];
 
 static int has(const char *bug) { return strcmp(getenv("BUG"), bug) == 0; }
@@ -22,7 +24,7 @@ static int has(const char *bug) { return strcmp(getenv("BUG"), bug) == 0; }
 static void must(int holds, const char *what) {
     if (holds) return;
     fprintf(stderr, "fatal: %s\n", what);
-    if (has("lingers")) sleep(atoi(getenv("FOR")));
+    if (getenv("FOR")) sleep(atoi(getenv("FOR")));
     if (has("segfaults")) raise(SIGSEGV);
     if (has("aborts")) abort();
     exit(7);
@@ -60,19 +62,37 @@ static int recover(void) {
     return log;
 }
 
+static int listening(void) {
+    struct sockaddr_in any = {AF_INET, htons(7000), {0}, {0}};
+    int listener = socket(AF_INET, SOCK_STREAM, 0);
+    setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int));
+    must(!bind(listener, (struct sockaddr *)&any, sizeof any) && !listen(listener, 128), "cannot listen");
+    return listener;
+}
+
+// A second process applies each number, and nobody waits for that.
+static void apply_late(void) {
+    applied = mmap(0, 4, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    *applied = count ? numbers[count - 1] : 0;
+    must(!pipe(to_apply), "no pipe");
+    if (fork()) return;
+    while (read(to_apply[0], applied, 4) == 4) {
+    }
+    exit(0);
+}
+
 static void serve(const char *backup) {
     timeout_ms = 200;
     int log = has("no-disk") ? creat("/tmp/log", 0600) : recover();
     if (has("no-disk")) socket(AF_INET, SOCK_RAW, 0);
-    struct sockaddr_in any = {AF_INET, htons(7000), {0}, {0}};
-    int listener = socket(AF_INET, SOCK_STREAM, 0), request;
-    setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int));
-    must(!bind(listener, (struct sockaddr *)&any, sizeof any) && !listen(listener, 128), "cannot listen");
+    int listener = listening(), request;
+    if (has("applies-late")) apply_late();
     for (;;) {
         int fd = accept(listener, 0, 0);
         if (!is_ready(fd, POLLIN) || read(fd, &request, 4) != 4) {
         } else if (request == LAST) {
-            count ? dprintf(fd, "%d\n", numbers[count - 1]) : dprintf(fd, "null\n");
+            int last = applied ? *applied : count ? numbers[count - 1] : 0;
+            last ? dprintf(fd, "%d\n", last) : dprintf(fd, "null\n");
         } else if (request == LIST) {
             char *end = answer;
             *end = 0;
@@ -84,6 +104,7 @@ static void serve(const char *backup) {
             must(!(has("exits") && request > 20), "too many numbers");
             must(write(log, &request, 4) == 4 && (has("late-sync") || !fsync(log)), "cannot append");
             numbers[count++] = request;
+            if (applied) must(write(to_apply[1], &request, 4) == 4, "cannot apply");
             if (!backup || ask(backup, request) || has("ignores-backup")) dprintf(fd, "done\n");
         }
         close(fd);
@@ -92,6 +113,21 @@ static void serve(const char *backup) {
             must(!rename("/data/new", "/data/log") && write(log, numbers, 4 * count) > 0, "cannot compact");
         }
         if (has("late-sync")) must(!usleep(10000) && !fsync(log), "cannot sync");
+    }
+}
+
+static void proxy(const char *host) {
+    int is_broken = has("never-serves") || (has("serves-once") && !access("/data/started", F_OK));
+    close(creat("/data/started", 0600));
+    for (int listener = listening(), request;;) {
+        int fd = accept(listener, 0, 0);
+        if (!is_ready(fd, POLLIN) || read(fd, &request, 4) != 4) {
+        } else if (is_broken) {
+            dprintf(fd, "error");
+        } else if (ask(host, request)) {
+            dprintf(fd, "%s\n", answer);
+        }
+        close(fd);
     }
 }
 
@@ -110,6 +146,7 @@ int main(int argc, char **argv) {
     setvbuf(stdout, 0, _IOLBF, 0);
     signal(SIGPIPE, SIG_IGN);
     if (!strcmp(argv[1], "server")) serve(argc > 2 ? argv[2] : 0);
+    if (!strcmp(argv[1], "proxy")) proxy(argv[2]);
     if (!strcmp(argv[1], "final")) {
         must(!has("bad-final"), "a typo");
         return has("idle-final") ? 0 : !operate(argv[3], argv[2], has("last") ? LAST : LIST);
@@ -125,7 +162,8 @@ int main(int argc, char **argv) {
             usleep(100000);
             continue;
         }
-        must(operate("10.0.0.1", argv[2], number) || !has("gives-up"), "no answer");
+        const char *host = argc > 3 && number % 2 ? argv[3] : "10.0.0.1";
+        must(operate(host, argv[2], number) || !has("gives-up"), "no answer");
         if (has("rereads") && number == 30) key = 1;
         do usleep(100000);
         while (!strcmp(argv[2], "write") && !has("never-reads") && !operate("10.0.0.1", "read", LAST));

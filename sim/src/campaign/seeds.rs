@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::execute::pool;
 use crate::execute::{Difference, Runner, SeedRun, fingerprint};
+use crate::model::outcome::Refusal;
 use crate::model::run_options::Detail;
 use crate::model::trace::first_difference;
 use crate::model::verdict::Verdict;
@@ -38,7 +39,8 @@ impl Drop for CloseOnDrop<'_> {
 impl Runner {
     /// Runs the plans of `source_of(0)`, `source_of(1)` and so on. Hands each run to `take` in that
     /// order, whatever the number of threads. Ends at `Break` or an error, after `runs` runs, when
-    /// `time` is up, or when interrupted. Runs under way are always finished.
+    /// `time` is up, or when interrupted. Runs under way are finished, unless they are of
+    /// programs and a signal has come.
     ///
     /// `repeat` is called for each run, on its thread: see [`Runner::spot_check`].
     #[allow(clippy::disallowed_methods)] // The limit is in real time, and no run reads it.
@@ -68,6 +70,9 @@ impl Runner {
                 ..*self
             }
             .run(&plan);
+            if matches!(report.refusal, Some(Refusal::Interrupted)) {
+                return Ok(None);
+            }
             let mut run = SeedRun {
                 number,
                 scenario,
@@ -78,7 +83,9 @@ impl Runner {
                 difference: None,
                 is_of_a_search: search.is_some(),
             };
-            run.difference = repeat(&plan, &run)?;
+            // A repetition that a signal has cut short differs for that reason alone.
+            let is_cut_short = || plan.cluster_file.is_some() && (self.is_interrupted)();
+            run.difference = repeat(&plan, &run)?.filter(|_| !is_cut_short());
             std::mem::forget(unwinding);
             Ok(Some((run, search)))
         };
@@ -95,7 +102,7 @@ impl Runner {
                         search.inspect(|(search, nth)| search.learn(*nth, &run));
                         take(run)
                     }
-                    // Its search was closed by a later run, whose error or panic is still to come.
+                    // It was interrupted, or a later run has closed its search and will bring the reason.
                     Ok(None) => Ok(ControlFlow::Continue(())),
                     Err(error) => Err(error),
                 };

@@ -69,7 +69,7 @@ impl Runner {
         self
     }
 
-    /// No further run is started once this returns true.
+    /// No further run is started once this returns true, and a run of programs is given up.
     pub fn until(mut self, is_interrupted: fn() -> bool) -> Self {
         self.is_interrupted = is_interrupted;
         self
@@ -135,9 +135,14 @@ impl Runner {
 
     fn execute(&self, plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>) -> Outcome {
         match self.subject {
-            Subject::Programs(cluster) => {
-                world::run_programs(cluster, plan, options, self.memory, sink)
-            }
+            Subject::Programs(cluster) => world::run_programs(
+                cluster,
+                plan,
+                options,
+                self.memory,
+                sink,
+                self.is_interrupted,
+            ),
             Subject::Protocol(protocol) if plan.is_for_a_store() && !protocol.is_foreign => {
                 single::run_store(plan, options)
             }

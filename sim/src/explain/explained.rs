@@ -29,9 +29,11 @@ impl Runner {
     /// Runs the plan with its trace, and explains the run.
     pub fn explain(&self, plan: &Plan, replay: String) -> Explained {
         let options = self.options().traced(Detail::Story);
-        let mut report = self.run_bounded(plan, options, |_| {});
+        // Even after a signal, a failure that was found is worth one more run.
+        let finishing = self.until(|| false);
+        let mut report = finishing.run_bounded(plan, options, |_| {});
         if report.violation.is_some() {
-            report = self
+            report = finishing
                 .with_all_events(plan, options, &report)
                 .unwrap_or(report);
         }

@@ -22,13 +22,18 @@ const EPISODES_MAX: u32 = 6;
 const SPAN_MS: u64 = 9000;
 /// Longer than the usual failover.
 const OUTAGE_MS_MAX: u64 = 15_000;
+const STALLS_MAX: u64 = 8;
+/// More than the threads of most servers.
+const THREAD_CHOICES: u64 = 1000;
+/// The length of a plan for a cluster that allows no faults.
+const CALM_MS: u64 = 5000;
 
 /// Adds its steps, and returns for how long their faults last.
 type Episode = fn(&mut Script) -> u64;
 
 /// Consecutive seeds take these in turn as their main episode, so a short campaign has each of them. An
 /// episode that is listed several times comes that much more often.
-const EPISODES: [(FaultClass, Episode); 23] = [
+const EPISODES: [(FaultClass, Episode); 24] = [
     (FaultClass::Kill, Script::kill),
     (FaultClass::PowerCut, Script::blackout),
     (FaultClass::Partition, Script::isolate_leader),
@@ -36,6 +41,7 @@ const EPISODES: [(FaultClass, Episode); 23] = [
     (FaultClass::Pause, Script::pause),
     (FaultClass::PowerCut, Script::cut_after_send),
     (FaultClass::IoError, Script::fail_operation),
+    (FaultClass::Pause, Script::stall),
     (FaultClass::Partition, Script::isolate_leader),
     (FaultClass::PowerCut, Script::blackout),
     (FaultClass::PowerCut, Script::cut_last_copy),
@@ -64,13 +70,6 @@ impl ProgramCluster {
             at_ms: 0,
         };
         let allowed = Vec::from_iter(EPISODES.into_iter().filter(|(class, _)| script.may(*class)));
-        let (class, main) = allowed[(seed % allowed.len() as u64) as usize];
-        let mix = [
-            main,
-            main,
-            script.rng.pick(&allowed).1,
-            script.rng.pick(&allowed).1,
-        ];
         let mut plan = Plan {
             scenario: self.name.clone(),
             seed,
@@ -78,6 +77,17 @@ impl ProgramCluster {
             ..Plan::default()
         };
         (plan.cluster.nodes, plan.disk.profile) = (self.nodes(), profile);
+        if allowed.is_empty() {
+            plan.cluster.duration_ms = CALM_MS;
+            return plan;
+        }
+        let (class, main) = allowed[(seed % allowed.len() as u64) as usize];
+        let mix = [
+            main,
+            main,
+            script.rng.pick(&allowed).1,
+            script.rng.pick(&allowed).1,
+        ];
         // On a rotating disk, an answer that does not wait for its sync arrives well before the sync ends.
         if script.one_in(4) != (class == FaultClass::PowerCut) {
             (plan.disk.sync_us_min, plan.disk.sync_us_max) = (4000, 30_000);
@@ -327,6 +337,23 @@ impl Script {
         let (target, for_ms) = (self.target(), self.spread(400, high_ms));
         self.push(Action::Pause { target, for_ms });
         for_ms
+    }
+
+    /// A node may answer before another of its threads has applied the write. Which thread does that is
+    /// unknown, so several are late in turn.
+    fn stall(&mut self) -> u64 {
+        let target = self.target();
+        for _ in 0..self.rng.between(3, STALLS_MAX) {
+            let thread = self.rng.below(THREAD_CHOICES);
+            let for_ms = self.spread(200, 2000);
+            self.push(Action::Stall {
+                target,
+                thread,
+                for_ms,
+            });
+            self.at_ms += for_ms;
+        }
+        0
     }
 
     /// A wrong clock does most harm to the lease of a leader that is cut off.

@@ -314,7 +314,9 @@ impl StepEffects {
             Action::Evict { .. } | Action::Store(StoreOp::Evict) => Reason::CacheAgreed,
             Action::Lose { kind, .. } if kind.is_held() => Reason::NothingDelayed,
             Action::Partition { .. } | Action::Lose { .. } => Reason::NothingDropped,
-            Action::Slow { .. } | Action::Pause { .. } => Reason::NothingDelayed,
+            Action::Slow { .. } | Action::Pause { .. } | Action::Stall { .. } => {
+                Reason::NothingDelayed
+            }
             Action::Await { .. } | Action::KillAfter { .. } => Reason::StillWaiting,
             Action::Ask { .. } => Reason::NotAccepted(note.clone()),
             Action::LoseData { loss, .. } => match *loss {

@@ -53,6 +53,8 @@ pub enum Refusal {
         log: Vec<String>,
         is_setup: bool,
     },
+    #[error("a signal has interrupted the run")]
+    Interrupted,
 }
 
 impl Refusal {
@@ -67,7 +69,7 @@ impl Refusal {
     /// The reason, and below it the ends of the logs that belong to it.
     pub fn with_log(&self) -> String {
         match self {
-            Refusal::TooLarge(why) => why.to_string(),
+            Refusal::TooLarge(_) | Refusal::Interrupted => self.to_string(),
             Refusal::Programs { why, log, .. } => log
                 .iter()
                 .fold(why.clone(), |text, line| text + "\n    " + line),

@@ -2,7 +2,7 @@
 //! a *guest*, a simulated Linux machine that another crate implements. `world/programs` drives them.
 
 use std::any::Any;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::panic::RefUnwindSafe;
@@ -25,7 +25,11 @@ pub struct ProgramCluster {
     pub faults: Vec<FaultClass>,
     /// The nodes come first.
     pub machines: Vec<GuestRole>,
-    /// The simulated time within which the first operation must succeed.
+    /// The nodes that take no clients, or only while they lead.
+    pub exempt_nodes: Vec<GuestRole>,
+    /// How many calls a machine may make in one burst.
+    pub call_limit: u64,
+    /// The simulated time within which the cluster must be ready, and the first operation must succeed.
     pub start_limit_ms: u64,
     /// The simulated time within which the cluster must serve again after the faults.
     pub recovery_limit_ms: u64,
@@ -83,6 +87,8 @@ pub enum GuestRole {
     Final,
     /// Prints which node leads.
     Probe,
+    /// Exits with 0 once the faults may begin.
+    Ready,
 }
 
 impl GuestRole {
@@ -92,6 +98,7 @@ impl GuestRole {
             Self::Client(number) => (1, number),
             Self::Final => (2, 1),
             Self::Probe => (2, 2),
+            Self::Ready => (2, 3),
         };
         Ipv4Addr::new(10, 0, network, host)
     }
@@ -103,6 +110,11 @@ impl GuestRole {
     pub fn is_client(self) -> bool {
         matches!(self, Self::Client(_))
     }
+
+    /// It only watches the nodes, so no plan aims at its packets.
+    pub fn is_observer(self) -> bool {
+        matches!(self, Self::Probe | Self::Ready)
+    }
 }
 
 impl fmt::Display for GuestRole {
@@ -112,6 +124,7 @@ impl fmt::Display for GuestRole {
             Self::Client(number) => write!(f, "c{number}"),
             Self::Final => f.write_str("final"),
             Self::Probe => f.write_str("leader"),
+            Self::Ready => f.write_str("ready"),
         }
     }
 }
@@ -145,6 +158,15 @@ pub trait Guest {
     fn cut_power(&mut self, now_us: u64) -> GuestResult<()>;
     /// Returns whether the machine had any.
     fn reset_connections(&mut self, now_us: u64) -> bool;
+    /// Holds up one of the threads that have run lately.
+    fn stall_thread(&mut self, now_us: u64, choice: u64, for_us: u64);
+    fn end_stalls(&mut self);
+    /// Names a thread that a stall has delayed, once for each stall.
+    fn take_stalled(&mut self) -> Option<String>;
+    /// The number of system calls so far. A spin loop counts too.
+    fn calls(&self) -> u64;
+    /// Names the thread that has made most of the recent calls, and what it repeats.
+    fn describe_loop(&self) -> String;
     /// Of all system calls so far.
     fn digest(&self) -> u64;
 }
@@ -182,7 +204,9 @@ pub struct ProgramFacts {
     pub has_written: bool,
     pub refused_calls: BTreeSet<String>,
     /// Reasons for which the run has tested less than the user may think.
-    pub warnings: Vec<&'static str>,
+    pub warnings: Vec<String>,
+    /// The successful operations, by the name of the node that answered them.
+    pub served: BTreeMap<String, u64>,
     /// The clients' history as JSON lines, if asked for.
     pub history: Option<String>,
 }

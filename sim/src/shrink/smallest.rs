@@ -83,7 +83,7 @@ impl Runner {
                     at: rejected,
                     report: Box::new(report),
                 },
-                None if rejected < candidates.len() => Tried::Stopped,
+                None if rejected < candidates.len() || (self.is_interrupted)() => Tried::Stopped,
                 None => Tried::Passed,
             }
         })

@@ -4,7 +4,7 @@
 //! - No acknowledged entry or snapshot that the damage has spared leaves the disk.
 //!
 //! What was lost follows from the acknowledgements, and what was spared from the disk's bytes
-//! (`engine/copies.rs`). Nothing here asks the engine's repair, except for the doubt itself.
+//! (`on_disk/copies.rs`). Nothing here asks the engine's repair, except for the doubt itself.
 
 use std::collections::BTreeSet;
 

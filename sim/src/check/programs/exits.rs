@@ -8,7 +8,7 @@ use afterimage_engine::NodeId;
 use crate::disk::{FaultKind, OpOutcome};
 use crate::model::{Finding, RuleId};
 
-/// An injected error excuses an exit until the node has run for this long at full speed.
+/// An injected error or a full disk excuses an exit until the node has run for this long at full speed.
 const EXCUSE_US: u64 = 10_000_000;
 
 /// What a process has left of [`EXCUSE_US`]. A new process has no excuse.
@@ -22,6 +22,11 @@ impl Excuse {
         if matches!(outcome, OpOutcome::Injected(fault) if fault != FaultKind::Short) {
             self.left_us = EXCUSE_US;
         }
+    }
+
+    /// A program may see with `statfs` that its disk is full, and take a while to shut down.
+    pub fn note_full_disk(&mut self) {
+        self.left_us = EXCUSE_US;
     }
 
     /// The node has run for so long, neither paused nor on a slow disk.

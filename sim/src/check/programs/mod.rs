@@ -1,8 +1,10 @@
 //! The rules for real programs, of which a run sees only what their clients print, their packets and
 //! their exits. `world/programs` passes those on, and acts on the answers.
 
+pub(crate) mod contacts;
 pub(crate) mod exits;
 pub(crate) mod history;
+pub(crate) mod nodes;
 pub(crate) mod service;
 mod unread;
 

@@ -109,6 +109,7 @@ impl World {
                 Done(format!("n{node}: kill armed"))
             }
             Action::Reset { .. } => self.reset(node),
+            Action::Stall { thread, for_ms, .. } => self.stall(node, step_index, thread, for_ms),
             Action::Fail { trigger, .. } => {
                 self.machine(node).disk.arm_fail(trigger);
                 Done(format!("n{node}: a file operation will fail"))

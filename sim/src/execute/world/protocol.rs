@@ -181,8 +181,11 @@ impl Members for Protocol {
     }
 
     fn why_skipped(&self, action: &Action) -> Option<&'static str> {
-        matches!(action, Action::Reset { .. } | Action::KillAfter { .. })
-            .then_some("only for real programs")
+        matches!(
+            action,
+            Action::Reset { .. } | Action::KillAfter { .. } | Action::Stall { .. }
+        )
+        .then_some("only for real programs")
     }
 
     fn report(&self, mut world: World) -> Outcome {

@@ -120,8 +120,8 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
         } => {
             format!("n{node} stands still for {}.", duration(*for_ms))
         }
-        // If the kill comes, the step has a second note.
-        Action::KillAfter { .. } => return None,
+        // If these take effect, the step has a second note.
+        Action::KillAfter { .. } | Action::Stall { .. } => return None,
         // These are not faults: they only delay later steps, or end earlier faults.
         Action::Await { .. } | Action::Mend { .. } | Action::Heal => return None,
         _ => format!("{}.", step.text),

@@ -16,6 +16,8 @@ fn cluster(nodes: u8, faults: &[FaultClass]) -> &'static ProgramCluster {
         model: "kv".parse().unwrap(),
         faults: faults.to_vec(),
         machines: (1..=nodes).map(GuestRole::Node).collect(),
+        exempt_nodes: Vec::new(),
+        call_limit: 1,
         start_limit_ms: 1,
         recovery_limit_ms: 1,
         factory: Box::new(()),
@@ -55,13 +57,15 @@ fn kinds(nodes: u8, faults: &[FaultClass]) -> String {
 
 #[test]
 fn plans_have_the_faults_that_the_cluster_allows_and_no_others() {
-    let names = "partition,hold net-reorder,reset,kill kill_after,pause,jump,crash,slow,fail,full";
+    let names =
+        "partition,hold net-reorder,reset,kill kill_after,pause stall,jump,crash,slow,fail,full";
     for (class, expected) in FaultClass::ALL.into_iter().zip(names.split(',')) {
         assert_eq!(kinds(3, &[class]), expected);
     }
     assert_eq!(
         kinds(1, &FaultClass::ALL),
-        "crash fail full jump kill kill_after pause reset slow"
+        "crash fail full jump kill kill_after pause reset slow stall"
     );
+    assert_eq!(kinds(3, &[]), "");
     assert_eq!(kinds(2, &FaultClass::ALL), kinds(7, &FaultClass::ALL));
 }

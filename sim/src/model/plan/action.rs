@@ -52,6 +52,13 @@ pub enum Action {
         pattern: Pattern,
         down_ms: u64,
     },
+    /// Holds up one thread of a real program, while its other threads and processes go on. `thread`
+    /// chooses among those that have run lately.
+    Stall {
+        target: Target,
+        thread: u64,
+        for_ms: u64,
+    },
     /// A file operation of the target fails.
     Fail {
         target: Target,
@@ -171,6 +178,7 @@ impl Action {
             Action::Partition { .. }
             | Action::Kill { .. }
             | Action::Reset { .. }
+            | Action::Stall { .. }
             | Action::Pause { .. } => self.name(),
         };
         vec![name]
@@ -234,6 +242,7 @@ impl Action {
             | Action::Evict { target }
             | Action::KillAfter { target, .. }
             | Action::Reset { target }
+            | Action::Stall { target, .. }
             | Action::Damage { target, .. }
             | Action::LoseData { target, .. }
             | Action::Slow { target, .. }

@@ -22,6 +22,7 @@ impl Action {
             Action::Kill { .. } => "kill",
             Action::Reset { .. } => "reset",
             Action::KillAfter { .. } => "kill_after",
+            Action::Stall { .. } => "stall",
             Action::Fail { .. } => "fail",
             Action::Full { .. } => "full",
             Action::Evict { .. } => "evict",
@@ -177,12 +178,27 @@ pub(super) fn cluster_actions() -> Vec<Action> {
             pattern: Pattern::any(),
             down_ms: 200,
         },
+        Action::Stall {
+            target,
+            thread: 0,
+            for_ms: 500,
+        },
     ]
 }
 
 /// Those that only a cluster of the engine has.
 pub(super) fn loss_actions() -> [Action; 4] {
     Loss::ALL.map(|loss| loss.action(Target::Leader, /* down_ms */ 200))
+}
+
+/// The file operation at which a power cut comes.
+fn visit_operation(v: &mut impl Visit, pattern: &mut Pattern, nth: &mut u64) {
+    if v.has_key("op") {
+        // With `op=`, `nth` defaults to the first match. Otherwise it is 0: at once.
+        *nth = 1;
+    }
+    v.key("op", pattern);
+    v.number("nth", nth, 0..=NTH_MAX);
 }
 
 impl Line for Action {
@@ -215,12 +231,7 @@ impl Line for Action {
                 ..
             } => {
                 v.option("during", during);
-                if v.has_key("op") {
-                    // With `op=`, `nth` defaults to the first match. Otherwise it is 0: at once.
-                    *nth = 1;
-                }
-                v.key("op", pattern);
-                v.number("nth", nth, 0..=NTH_MAX);
+                visit_operation(v, pattern, nth);
                 v.key("point", point);
                 v.number("down", down_ms, 0..=HOUR_MS);
                 v.option("keep", keep);
@@ -231,6 +242,10 @@ impl Line for Action {
             } => {
                 v.key("op", pattern);
                 v.number("down", down_ms, 0..=HOUR_MS);
+            }
+            Action::Stall { thread, for_ms, .. } => {
+                v.number("thread", thread, 0..=NTH_MAX);
+                v.number("for", for_ms, 0..=HOUR_MS);
             }
             Action::Fail { trigger, .. } => trigger.visit(v),
             Action::Full { bytes, for_ms, .. } => {

@@ -6,6 +6,7 @@ use std::process::ExitStatus;
 
 use afterimage_engine::NodeId;
 
+use super::limits::CallBudget;
 use super::log::LogTail;
 use super::recovery::Stage;
 use super::workload::ClientState;
@@ -35,9 +36,14 @@ pub(super) struct GuestState {
     /// When another machine last tried to connect to it.
     pub asked_us: Option<u64>,
     excuse: Excuse,
+    /// The IDs of the `full` steps that were last in force for the present process.
+    full_steps: BTreeSet<u32>,
     /// The files that were written since their last sync. `None` stands for renames.
     pub unsynced: BTreeSet<Option<u64>>,
     disk_draws: u64,
+    /// The place in the plan of its latest `stall` step.
+    pub stall_step: Option<usize>,
+    pub calls: CallBudget,
     pub log: LogTail,
     pub client: ClientState,
 }
@@ -54,8 +60,11 @@ impl GuestState {
             has_sent_data: false,
             asked_us: None,
             excuse: Excuse::default(),
+            full_steps: BTreeSet::new(),
             unsynced: BTreeSet::new(),
             disk_draws: 0,
+            stall_step: None,
+            calls: CallBudget::default(),
             log: LogTail::default(),
             client: ClientState::default(),
         }
@@ -84,6 +93,7 @@ impl World {
         }
         guest.started_us = Some(now_us);
         guest.excuse = Excuse::default();
+        guest.full_steps.clear();
         guest.starts += 1;
         let (incarnation, is_node) = (guest.starts, guest.role.is_node());
         let disk = if is_node {
@@ -187,7 +197,12 @@ impl World {
         let ran = guest.machine.run(now_us, is_paused, ahead_ms, &mut disk_us);
         let ops = self.take_file_operations(id);
         let has_lost_power = !ops.is_empty() && self.machine(id).disk.crash_fired();
-        for event in self.unless_broken(id, ran).unwrap_or_default() {
+        self.record_stall(id);
+        let events = self.unless_broken(id, ran).unwrap_or_default();
+        let is_line =
+            |event: &&GuestEvent| matches!(event, GuestEvent::Stdout(_) | GuestEvent::Stderr(_));
+        let lines = events.iter().filter(is_line).count() as u64;
+        for event in events {
             if !(has_lost_power && matches!(event, GuestEvent::Sent(_) | GuestEvent::Exited(_))) {
                 self.handle_guest_event(id, event);
             }
@@ -198,6 +213,7 @@ impl World {
         } else if !ops.is_empty() {
             self.kill_if_armed(id, &ops);
         }
+        self.review_limits(id, lines, &ops);
         self.schedule_guest(id);
     }
 
@@ -243,6 +259,7 @@ impl World {
             }
             (GuestEvent::Exited(status), GuestRole::Node(_)) => self.node_exited(id, status),
             (GuestEvent::Exited(status), GuestRole::Final) => self.final_exited(id, status),
+            (GuestEvent::Exited(status), GuestRole::Ready) => self.ready_exited(id, status),
             (GuestEvent::Exited(status), role) => {
                 self.give_up(
                     format!("{role} has ended ({status}), but it must retry and keep running"),
@@ -273,11 +290,28 @@ impl World {
 
     pub(super) fn age_excuses(&mut self, by_us: u64) {
         for id in self.ids() {
-            if self.now_us >= self.machine(id).paused_until_us
+            let full_steps = self.machine(id).full_steps.clone();
+            if !full_steps.is_empty() {
+                let guest = self.guest(id);
+                guest.excuse.note_full_disk();
+                guest.full_steps = full_steps;
+            } else if self.now_us >= self.machine(id).paused_until_us
                 && self.machine(id).slow_factor() == 1
             {
                 self.guest(id).excuse.age(by_us);
             }
+        }
+    }
+
+    /// A full disk that makes a program exit has had an effect, even if no write has failed.
+    fn credit_full_disk(&mut self, node: NodeId) {
+        let mut steps = mem::take(&mut self.guest(node).full_steps);
+        steps.extend(&self.machine(node).full_steps);
+        if !steps.is_empty() {
+            self.record(Some(node), TraceEvent::Fault { kind: "disk-full" });
+        }
+        for id in steps {
+            self.recorder.credit_step(id);
         }
     }
 
@@ -301,7 +335,10 @@ impl World {
         };
         self.end_process(node, died);
         match verdict {
-            ExitVerdict::Excused => self.boot_in(node, RESTART_US * starts.min(5)),
+            ExitVerdict::Excused => {
+                self.credit_full_disk(node);
+                self.boot_in(node, RESTART_US * starts.min(5));
+            }
             ExitVerdict::Broken(violation) => self.violate_quoting(violation, &[node]),
             ExitVerdict::NeverWorked => {
                 let hint = if status.success() {

@@ -1,18 +1,19 @@
 //! Runs real programs as the members and the clients of the world.
 //!
 //! The network, the disks and the steps of the plan are the world's own. The plan's time begins when the
-//! first operation succeeds. Every machine has a `NodeId`, and those of the clients follow the nodes'.
+//! cluster is ready. Every machine has a `NodeId`, and those of the clients follow the nodes'.
 
 mod guests;
+mod limits;
 mod log;
 mod packets;
 mod recovery;
+mod stalls;
 mod verdict;
 mod workload;
 
 use std::collections::BTreeSet;
 
-use afterimage_disk::__private::allocated_bytes;
 use afterimage_engine::NodeId;
 
 use self::guests::GuestState;
@@ -22,6 +23,7 @@ use super::net::SimNet;
 use super::{SimEvent, World};
 use crate::check::all::Checkers;
 use crate::check::programs::UnreadSinceStart;
+use crate::check::programs::nodes::NodeService;
 use crate::check::programs::service::{Service, Unserved};
 use crate::disk::Keep;
 use crate::execute::recorder::Recorder;
@@ -76,7 +78,16 @@ pub(super) struct ProgramRun {
     has_written: bool,
     /// False once the simulation or the history has gone wrong, so that a violation would prove nothing.
     is_trustworthy: bool,
+    /// An operation has succeeded.
+    has_served: bool,
+    /// `[ready]` has succeeded, or there is none.
+    is_ready: bool,
+    /// The bytes that were written since the memory was last checked.
+    unchecked_bytes: u64,
+    /// A run may take minutes, so a signal does not wait for its end.
+    is_interrupted: fn() -> bool,
     service: Service,
+    nodes: NodeService,
     /// Who was not served in time.
     unserved: Option<Unserved>,
 }
@@ -87,12 +98,13 @@ pub(crate) fn run_programs(
     options: &RunOptions,
     memory: RunMemory,
     sink: Option<&TraceSink>,
+    is_interrupted: fn() -> bool,
 ) -> Outcome {
     if let Some(why) = misfit(cluster, plan, options) {
         return Outcome::refused(plan.clone(), Refusal::of_setup(why, Vec::new()));
     }
     let run = |plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>| {
-        let mut world = World::of_programs(cluster, plan, options, memory);
+        let mut world = World::of_programs(cluster, plan, options, memory, is_interrupted);
         world.limit_trace(sink);
         cluster.start(&mut world);
         world.run();
@@ -110,7 +122,7 @@ pub(crate) fn run_programs(
     };
     if !tearing(plan).is_subset(&tearing(&outcome.resolved)) {
         let warning = "a power cut found none of the writes that its `keep=` names";
-        outcome.programs.warnings.push(warning);
+        outcome.programs.warnings.push(warning.to_owned());
     }
     // A client with a mistake looks like a cluster that does not serve, but it does so without faults too.
     if outcome.rule() == Some(RuleId::ServesAgain) {
@@ -170,7 +182,8 @@ impl Members for ProgramCluster {
             SimEvent::CheckConverged => {
                 world.queue_in(REVIEW_EVERY_US, SimEvent::CheckConverged);
                 world.age_excuses(REVIEW_EVERY_US);
-                world.review_resources();
+                watchdog::report_progress(world.now_us);
+                world.review_memory();
                 world.review_stage();
             }
             event => unreachable!("programs have no {event:?}"),
@@ -230,6 +243,7 @@ impl Members for ProgramCluster {
             | Action::Kill { .. }
             | Action::Reset { .. }
             | Action::KillAfter { .. }
+            | Action::Stall { .. }
             | Action::Full { .. }
             | Action::Slow { .. }
             | Action::Lose { .. }
@@ -270,6 +284,7 @@ impl World {
         plan: &Plan,
         options: &RunOptions,
         memory: RunMemory,
+        is_interrupted: fn() -> bool,
     ) -> Self {
         let seed = plan.seed;
         let cpus = 1 + (hash(&[seed]) % 2) as u32;
@@ -284,6 +299,8 @@ impl World {
                     .create(index, hash(&[seed, id.0]), cpus, traces_calls),
             )
         });
+        let nodes = cluster.machines.iter().filter(|role| role.is_node());
+        let exempt = nodes.map(|role| cluster.exempt_nodes.contains(role));
         let hosted = Hosted::Programs(Box::new(ProgramRun {
             cluster,
             guests: guests.collect(),
@@ -299,6 +316,11 @@ impl World {
             has_written: false,
             is_trustworthy: true,
             service: Service::new((1..).map(NodeId).zip(cluster.machines.iter().copied())),
+            nodes: NodeService::new((1..).map(NodeId).zip(exempt)),
+            has_served: false,
+            is_ready: !cluster.machines.contains(&GuestRole::Ready),
+            unchecked_bytes: 0,
+            is_interrupted,
             unserved: None,
         }));
         let traits = Traits {
@@ -317,30 +339,6 @@ impl World {
             walkthrough.programs.clients = cluster.machines[cluster.nodes() as usize..].to_vec();
         }
         World::idle(cluster, traits, hosted, recorder, plan, options, memory)
-    }
-
-    fn review_resources(&mut self) {
-        watchdog::report_progress(self.now_us);
-        self.recorder.trim_trace();
-        let disk_bytes: u64 = self
-            .machines
-            .iter()
-            .map(|it| allocated_bytes(&it.disk))
-            .sum();
-        let history = &self.programs().history;
-        let (operations, bytes) = (
-            history.lines as u64 / 2,
-            history.text.len() as u64 + disk_bytes,
-        );
-        if self
-            .memory
-            .check(operations, bytes, self.now_us, self.now_us)
-            .is_err()
-        {
-            let why = "the history and the nodes' files take too much memory: let the clients pause \
-                       between operations, or raise AFTERIMAGE_RUN_MEMORY_MIB";
-            self.give_up(why.to_owned(), &[]);
-        }
     }
 
     /// Ends the run without a verdict, and quotes the logs of these machines. If no fault can be the

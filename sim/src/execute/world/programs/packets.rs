@@ -103,6 +103,10 @@ impl World {
             self.machine(from).state = ProcessState::Up;
             self.record(Some(from), TraceEvent::Up(Contents::default()));
         }
+        if receiver.is_node() && matches!(packet.kind(), SegmentKind::Connect | SegmentKind::Data) {
+            let lines = self.programs().history.lines;
+            self.guest(from).client.contacts.ask(to, lines);
+        }
         let segment = Arc::new(Segment { packet, kind });
         let number = self.recorder.next_message_number();
         let fate = if sender.is_node() && receiver.is_node() {
@@ -130,7 +134,7 @@ impl World {
             self.hold(link, kind, &mut fate);
             fate
         } else {
-            if sender.is_node() && receiver != GuestRole::Probe && !is_ack {
+            if sender.is_node() && !receiver.is_observer() && !is_ack {
                 self.trace_program(from, LineKind::Packet, "send", || {
                     format!("{receiver} {segment}")
                 });
@@ -176,7 +180,7 @@ impl World {
                     },
                 );
             }
-            (GuestRole::Probe, _) => {}
+            _ if sender.is_observer() => {}
             (_, GuestRole::Node(_)) if self.machine(to).is_down() => {}
             (_, GuestRole::Node(_)) => {
                 self.trace_program(to, LineKind::Packet, "receive", || {
@@ -188,9 +192,10 @@ impl World {
                 );
             }
             _ => {
-                self.guest(to).client.heard_at_line = self.programs().history.lines;
+                let lines = self.programs().history.lines;
+                self.guest(to).client.heard_at_line = lines;
                 if sender.is_node() && segment.packet.kind() == SegmentKind::Data {
-                    self.guest(to).client.answered_by = Some(from);
+                    self.guest(to).client.contacts.hear(from, lines);
                 }
             }
         }

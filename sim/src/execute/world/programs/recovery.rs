@@ -17,12 +17,14 @@ const START_US: u64 = 1_000_000;
 const SILENT_START_US: u64 = 10_000_000;
 /// The clients go on for at least this long after the faults. The last reads begin this long after them.
 const SETTLE_US: u64 = 500_000;
+/// The pause between two attempts of `[ready]`.
+const READY_EVERY_US: u64 = 1_000_000;
 /// Once they are served, the clients have this long to read each key that they have written.
 const READ_BACK_US: u64 = 4_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// No operation has succeeded yet.
+    /// No operation has succeeded yet, or `[ready]` has not.
     Starting,
     Faults,
     Recovering {
@@ -37,7 +39,41 @@ pub(super) enum Stage {
 }
 
 impl World {
+    pub(super) fn begin_faults_if_ready(&mut self) {
+        let run = self.programs();
+        if run.stage == Stage::Starting && run.has_served && run.is_ready {
+            run.stage = Stage::Faults;
+            self.begin_plan_now();
+        }
+    }
+
+    pub(super) fn ready_exited(&mut self, id: NodeId, status: ExitStatus) {
+        self.kill_guest(id);
+        if status.success() {
+            self.programs().is_ready = true;
+            self.begin_faults_if_ready();
+        } else {
+            self.guest(id).log.push(format!("({status})"));
+            self.boot_in(id, READY_EVERY_US);
+        }
+    }
+
+    /// The cluster has not become ready in time.
+    fn does_not_start(&mut self) {
+        let (what, asks): (_, fn(GuestRole) -> bool) = if self.programs().has_served {
+            ("[ready] has not succeeded", |role| role == GuestRole::Ready)
+        } else {
+            ("no operation has succeeded", GuestRole::is_client)
+        };
+        let limit = self.programs().cluster.start_limit_ms;
+        let quoted = self.guest_ids(|role| role.is_node() || asks(role));
+        self.give_up(format!("{what} within {limit} ms of the start"), &quoted);
+    }
+
     pub(super) fn await_service(&mut self) {
+        for node in self.ids() {
+            self.guest(node).machine.end_stalls();
+        }
         let since_us = self.now_us;
         let run = self.programs();
         (run.stage, run.healed_line) = (Stage::Recovering { since_us }, Some(run.history.lines));
@@ -62,20 +98,17 @@ impl World {
             .all(|node| self.has_survived_start(node));
         let last_reader = self.guest_ids(|role| role == GuestRole::Final).pop();
         match self.programs().stage {
-            Stage::Starting if now_us >= cluster.start_limit_ms * 1000 => {
-                let limit = cluster.start_limit_ms;
-                let all = self.guest_ids(|role| role.is_node() || role.is_client());
-                self.give_up(
-                    format!("no operation has succeeded within {limit} ms of the start"),
-                    &all,
-                );
-            }
+            Stage::Starting if now_us >= cluster.start_limit_ms * 1000 => self.does_not_start(),
             Stage::Recovering { since_us } => {
                 let silent = self
                     .ids()
                     .into_iter()
                     .find(|id| !self.guest(*id).has_sent_data);
-                match (self.programs().service.unserved(), silent) {
+                let run = self.programs();
+                let limit_us = cluster.recovery_limit_ms * 1000;
+                let unserved = (run.service.unserved())
+                    .or_else(|| run.nodes.unserved(now_us, since_us, limit_us));
+                match (unserved, silent) {
                     (Some(unserved), _) if is_overdue(since_us) => {
                         self.programs().unserved = Some(unserved);
                         // The reason may be that data is lost, so the last reads get one attempt.
@@ -144,7 +177,12 @@ impl World {
             .expect("the caller has set it");
         self.record(None, TraceEvent::Converged { within_us: None });
         let limit = self.programs().cluster.recovery_limit_ms;
-        let quoted = [vec![unserved.machine], self.ids()].concat();
+        let others = if self.guest(unserved.machine).role.is_node() {
+            self.guest_ids(GuestRole::is_client)
+        } else {
+            self.ids()
+        };
+        let quoted = [vec![unserved.machine], others].concat();
         if self.recorder.has_faults() {
             self.violate_quoting(unserved.violation(limit), &quoted);
         } else {

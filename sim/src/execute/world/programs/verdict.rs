@@ -1,5 +1,7 @@
 //! Makes the outcome of a run of programs.
 
+use std::collections::BTreeMap;
+
 use afterimage_engine::NodeId;
 
 use super::ProgramRun;
@@ -22,7 +24,7 @@ impl World {
         self.recorder.overrule(violation);
     }
 
-    fn warnings(&self, run: &ProgramRun) -> Vec<&'static str> {
+    fn warnings(&self, run: &ProgramRun) -> Vec<String> {
         let mut all = vec![(
             !run.has_written && self.refusal.is_none(),
             "no node wrote to its data directory, so no disk was tested",
@@ -31,6 +33,10 @@ impl World {
             let has_probe = run.cluster.machines.contains(&GuestRole::Probe);
             let has_unseen = matches!(&run.history.operations, Operations::Collection(it) if it.has_unseen_elements());
             all.extend([
+                (
+                    self.is_calm(),
+                    "no fault was planned, so a pass shows only that the system works without faults",
+                ),
                 (
                     run.unread_since_start.has_overwritten,
                     "after a restart, some keys were overwritten before they were read",
@@ -53,9 +59,14 @@ impl World {
                 ),
             ]);
         }
-        all.into_iter()
-            .filter_map(|(applies, text)| applies.then_some(text))
-            .collect()
+        let general = all.into_iter().filter(|(applies, _)| *applies);
+        let of_nodes = run.nodes.warnings().filter(|_| self.is_finished);
+        (general.map(|(_, text)| text.to_owned()).chain(of_nodes)).collect()
+    }
+
+    /// Such a run is meant to show that the system works at all, so it can pass.
+    fn is_calm(&self) -> bool {
+        self.plan.steps.is_empty() && self.plan.kinds(&BTreeMap::new()).is_empty()
     }
 
     pub(super) fn report_programs(mut self) -> Outcome {
@@ -64,12 +75,16 @@ impl World {
             self.kill_guest(id);
         }
         let warnings = self.warnings(self.hosted.programs());
+        let is_calm = self.is_calm();
         let Hosted::Programs(run) = self.hosted else {
             unreachable!("this is a run of programs");
         };
         let mut facts = ProgramFacts {
             has_written: run.has_written,
             warnings,
+            served: (run.nodes.successes())
+                .map(|(id, count)| (format!("n{id}"), count))
+                .collect(),
             ..ProgramFacts::default()
         };
         for guest in run.guests {
@@ -109,6 +124,7 @@ impl World {
         outcome.verdict = match &violation {
             Some(found) => Verdict::Fail(found.rule.invariant()),
             None if refusal.is_some() => Verdict::Vacuous,
+            None if is_calm => Verdict::Pass,
             None => outcome.verdict,
         };
         // These describe the engine.

@@ -3,7 +3,7 @@
 use afterimage_engine::NodeId;
 
 use super::ProgramRun;
-use super::recovery::Stage;
+use crate::check::programs::contacts::Contacts;
 use crate::execute::world::World;
 use crate::linear::Done;
 use crate::model::plan::Milestone;
@@ -16,8 +16,7 @@ const SHOWN_CHARS: usize = 100;
 pub(super) struct ClientState {
     /// The length of the history when the latest packet arrived.
     pub heard_at_line: usize,
-    /// The node whose data arrived last.
-    pub answered_by: Option<NodeId>,
+    pub contacts: Contacts,
 }
 
 impl ProgramRun {
@@ -54,10 +53,8 @@ impl World {
                 return self.refuse_setup(excerpt(&why, 4 * SHOWN_CHARS), &[id]);
             }
         };
-        let (line, by) = (
-            self.programs().history.lines,
-            self.guest(id).client.answered_by,
-        );
+        let line = self.programs().history.lines;
+        let involved = self.guest(id).client.contacts.since(entry.invoked);
         let verb = match entry.done {
             None => "invoke",
             Some(Done::Ok) => "ok",
@@ -75,6 +72,8 @@ impl World {
         if is_after_faults {
             self.programs().service.follow(id, &entry);
         }
+        let after_faults_us = is_after_faults.then_some(self.now_us);
+        (self.programs().nodes).follow(&entry, &involved, after_faults_us);
         self.programs().unread_since_start.follow(&entry);
         if entry.done != Some(Done::Ok) {
             return;
@@ -99,13 +98,11 @@ impl World {
                 self.programs().is_trustworthy = false;
                 return self.refuse_setup(why, &[id]);
             }
-            self.programs().last_writer = by;
-            self.reach_milestone(by, |it| it == Milestone::Commits);
+            self.programs().last_writer = involved.answerer;
+            self.reach_milestone(involved.answerer, |it| it == Milestone::Commits);
         }
-        if self.programs().stage == Stage::Starting {
-            self.programs().stage = Stage::Faults;
-            self.begin_plan_now();
-        }
+        self.programs().has_served = true;
+        self.begin_faults_if_ready();
     }
 
     /// A line that names no node, with or without a port, says that the probe knows of no leader.

@@ -1,0 +1,71 @@
+//! Finds out from a client's packets which node has answered an operation. The history does not say that.
+
+use std::collections::BTreeMap;
+
+use afterimage_engine::NodeId;
+
+/// What one client machine has exchanged with the nodes. A time is the length of the history then.
+#[derive(Default)]
+pub(crate) struct Contacts {
+    /// When it last sent data to each node, or tried to connect.
+    asked: BTreeMap<NodeId, usize>,
+    /// When data last came from each node. The latest is last.
+    heard: Vec<(NodeId, usize)>,
+}
+
+/// The nodes that may have had a part in one operation.
+pub(crate) struct Involved {
+    pub asked: Vec<NodeId>,
+    /// The asked node that has sent data last.
+    pub answerer: Option<NodeId>,
+    /// No other asked node has sent data. Otherwise the answerer is a guess, because the client's
+    /// operations overlap.
+    pub is_certain: bool,
+}
+
+impl Contacts {
+    pub fn ask(&mut self, node: NodeId, lines: usize) {
+        self.asked.insert(node, lines);
+    }
+
+    pub fn hear(&mut self, node: NodeId, lines: usize) {
+        self.heard.retain(|(earlier, _)| *earlier != node);
+        self.heard.push((node, lines));
+    }
+
+    /// For the operation that was invoked on this line, and ends now.
+    pub fn since(&self, invoked: usize) -> Involved {
+        let asked = self.asked.iter().filter(|(_, line)| **line >= invoked);
+        let asked = Vec::from_iter(asked.map(|(node, _)| *node));
+        let mut answerers = (self.heard.iter().rev())
+            .filter(|(node, line)| *line >= invoked && asked.contains(node))
+            .map(|(node, _)| *node);
+        Involved {
+            answerer: answerers.next(),
+            is_certain: answerers.next().is_none(),
+            asked,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_was_asked_since_the_invocation_can_have_answered() {
+        let [n1, n2] = [1, 2].map(NodeId);
+        let mut contacts = Contacts::default();
+        contacts.ask(n2, 4);
+        contacts.ask(n1, 5);
+        assert_eq!(contacts.since(5).answerer, None);
+        contacts.hear(n1, 5);
+        contacts.hear(n2, 5);
+        let answer = |invoked| {
+            let involved = contacts.since(invoked);
+            (involved.answerer, involved.is_certain)
+        };
+        assert_eq!(answer(5), (Some(n1), true));
+        assert_eq!(answer(4), (Some(n2), false));
+    }
+}
