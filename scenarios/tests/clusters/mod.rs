@@ -8,6 +8,7 @@ mod checks;
 mod files;
 mod host;
 mod passes;
+mod runtimes;
 mod tutorial;
 
 use std::fs;
