@@ -1,13 +1,15 @@
 //! Disks lose data while no witness is in reach. Histories may then fork, but no server may join
 //! two of them, give one up in silence, or begin one from a membership of the past.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Cursor, Read};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use afterimage_madsim::{Crash, NodeDisk};
 use afterimage_server::engine::__private::LaterRule;
+use afterimage_server::engine::host::CountingEnv;
+use afterimage_server::engine::inspect::Inspector;
 use afterimage_server::{Client, Config, DiskMachine, Error, Freshness, Index, NodeId, Server};
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
@@ -76,6 +78,8 @@ struct Servers {
     volumes: BTreeMap<u64, Data>,
     running: BTreeMap<u64, Server>,
     stopped: BTreeMap<u64, Error>,
+    /// Before the next start of these servers, the operator accepts the loss.
+    consents: BTreeSet<u64>,
 }
 
 impl Cluster {
@@ -92,6 +96,11 @@ impl Cluster {
 
     async fn serve(self, id: u64) {
         let config = self.get().configs[&id].clone();
+        if self.get().consents.remove(&id) {
+            let inspector = Inspector::open_to_repair(afterimage_madsim::disk().await, &config.dir);
+            let accepted = inspector.unwrap().accept_loss(&CountingEnv::default());
+            accepted.unwrap();
+        }
         let data = self.get().volumes.get(&id).cloned().unwrap_or_default();
         let cluster = self.clone();
         let server = Server::start_durable(config, Database { id, data, cluster }).await;
@@ -241,6 +250,12 @@ async fn add_the_founder_again(cluster: Cluster) -> Met {
     let written = timeout(LONG, cluster.server(1).propose("x")).await;
     assert!(!matches!(written, Ok(Ok(_))), "an empty server leads alone");
 
+    if met.contains(&"a past membership") && pick(&[true, false]) {
+        met.push("an accepted loss");
+        lose_the_only_voter(&cluster).await;
+        return met;
+    }
+
     // Once it has caught up, it must be able to lead.
     NetSim::current().unclog_node(cluster.machine(1));
     operator.promote(NodeId(1)).await.unwrap();
@@ -248,6 +263,27 @@ async fn add_the_founder_again(cluster: Cluster) -> Met {
     write(&mut client(&[1]), "-", 1).await;
     assert!(cluster.get().stopped.is_empty());
     met
+}
+
+/// The beginning of the log that server 1 has received is then the only copy, and names it as the
+/// only voter. It must lead once the operator has accepted the loss.
+async fn lose_the_only_voter(cluster: &Cluster) {
+    cluster.kill(&[3]);
+    for id in [2, 3] {
+        cluster.disk(id).wipe();
+        cluster.get().volumes.remove(&id);
+    }
+    NetSim::current().unclog_node(cluster.machine(1));
+    cluster.restart(&[2, 3]);
+    sleep(10 * ELECTION_TIMEOUT).await;
+    assert_eq!(cluster.server(1).status().await.unwrap().leader, None);
+
+    cluster.kill(&[1, 2, 3]);
+    cluster.get().consents.extend([1, 2, 3]);
+    cluster.restart(&[1, 2, 3]);
+    let written = client(&[1]).propose("x").await;
+    assert!(written.is_ok(), "no leader after the loss: {written:?}");
+    assert!(cluster.get().stopped.is_empty());
 }
 
 async fn run<F: Future<Output = Met> + Send + 'static>(episode: fn(Cluster) -> F) -> Met {
@@ -268,8 +304,12 @@ fn a_late_witness_is_noticed_after_any_number_of_terms() {
 
 #[test]
 fn a_server_that_began_empty_does_not_lead_alone() {
-    let required = ["a past membership", "a restart while joining"];
-    small::campaign(4, &required, || run(add_the_founder_again));
+    let required = [
+        "a past membership",
+        "a restart while joining",
+        "an accepted loss",
+    ];
+    small::campaign(8, &required, || run(add_the_founder_again));
 }
 
 #[test]
