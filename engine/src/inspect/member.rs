@@ -29,6 +29,8 @@ pub struct Member {
     pub outlook: Option<Outlook>,
     /// [`Inspector::accept_loss`] was called, and the member has yet to hear all others.
     pub accepts_loss: bool,
+    /// [`Inspector::accept_loss`] would change it: it is in doubt, or it began empty and has not caught up.
+    pub lacks_consent: bool,
     /// It opens no more: see [`Error::is_divergence`].
     pub is_diverged: bool,
 }
@@ -48,6 +50,7 @@ impl Inspector {
             committed: memory.as_ref().map_or(Index(0), Memory::committed_anywhere),
             outlook: memory.as_ref().and_then(|memory| memory.outlook),
             accepts_loss: memory.as_ref().is_some_and(Memory::accepts_loss),
+            lacks_consent: memory.as_ref().is_none_or(Memory::lacks_consent),
             is_diverged: memory.as_ref().is_some_and(|memory| memory.is_diverged),
             has_peers: memory.is_none_or(|memory| !memory.peers.is_empty()),
         }))
@@ -138,8 +141,7 @@ impl Inspector {
         if memory.is_diverged {
             return Err(Error::divergence(self.dir.path()));
         }
-        let shown = memory.outlook.map_or(Index(0), |outlook| outlook.kept);
-        memory.agreed_index = memory.doubt.map(|_| shown);
+        memory.consent();
         run_now(file.write(&self.dir, &memory))
     }
 }

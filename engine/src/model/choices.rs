@@ -59,7 +59,7 @@ impl Choices<'_> {
                 );
             }
         }
-        if member.saved().doubt.is_some() && !member.saved().accepts_loss() {
+        if member.saved().lacks_consent() {
             inputs.push(Input::AcceptLoss);
         }
         if self.is_victim(id) && self.left.allows(Some(Cost::Damages)) {

@@ -101,7 +101,7 @@ impl<'a> Continuation<'a> {
     fn help(&mut self) -> Result<(), Violation> {
         for id in self.cluster.all.ids() {
             let member = self.cluster.member(id, self.table);
-            let lacks_consent = member.saved().doubt.is_some() && !member.saved().accepts_loss();
+            let lacks_consent = member.saved().lacks_consent();
             if member.is_diverged() {
                 self.step(Trigger::Input((id, Input::Rejoin)))?;
             } else if self.cluster.history.is_loss_accepted && lacks_consent {

@@ -430,3 +430,26 @@ pub(super) const REUSED_ID: Bounds = Bounds {
     more: &[(Stalls, 1)],
     ..THREE
 };
+
+/// Member 2 of that cluster has begun to catch up, and an operator accepts a loss on it, although
+/// member 4 has lost nothing.
+pub(super) const JOINER_CONSENTS: Bounds = Bounds {
+    more_steps: 1,
+    opening: &[
+        "1 campaigns [1]",
+        "1 adds 2 [1 2]",
+        "1 promotes 2 [1 2]",
+        "1 removes 1 [1 2]",
+        "2 adds 3 [2 3]",
+        "2 promotes 3 [2 3]",
+        "2 removes 2 [2 3]",
+        "3 adds 4 [3 4]",
+        "3 promotes 4 [3 4]",
+        "3 removes 3 [3 4]",
+        "2 is wiped [2]",
+        "4 adds 2 [2 4], cut before append-accepted 2>4",
+    ],
+    limits: &[(Cuts, 1), (Consents, 1), (Elections, 1)],
+    more: &[],
+    ..REUSED_ID
+};

@@ -57,6 +57,7 @@ searches! {
     removed_witness: REMOVED_WITNESS,
     added_by_stranger: ADDED_BY_STRANGER,
     reused_id: REUSED_ID,
+    joiner_consents: JOINER_CONSENTS,
 }
 
 #[cfg(feature = "mutants")]

@@ -184,6 +184,23 @@ impl Memory {
         promised
     }
 
+    /// Whether the member would wait for ever if the entries that it lacks had no copy.
+    pub fn lacks_consent(&self) -> bool {
+        (self.doubt.is_some() || self.join_index > Index(0)) && !self.accepts_loss()
+    }
+
+    /// An operator agrees to the loss. A member below its join index knows that it lacks committed
+    /// entries, like a member that has lost them, so it gives them up in the same way.
+    pub fn consent(&mut self) {
+        if self.join_index > Index(0) {
+            let newest = self.terms.first().map_or(Term(0), |start| start.term);
+            let lacked = Position::new(self.promised.term.max(newest), self.join_index);
+            self.doubt.get_or_insert(Doubt::Entries(lacked));
+        }
+        let shown = self.outlook.map_or(Index(0), |outlook| outlook.kept);
+        self.agreed_index = self.doubt.map(|_| shown);
+    }
+
     /// Whether an operator has agreed to the loss, as far as that is known.
     pub fn accepts_loss(&self) -> bool {
         let is_within = |agreed| self.outlook.is_none_or(|outlook| outlook.kept >= agreed);

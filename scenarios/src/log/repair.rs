@@ -36,7 +36,7 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
     let repair = inspector.propose()?;
     let ends_doubt = args.accept_loss
         && !verified.is_diverged()
-        && (verified.doubt().is_some() || (verified.has_peers() && !repair.actions.is_empty()));
+        && (verified.lacks_consent() || (verified.has_peers() && !repair.actions.is_empty()));
     let needed = !repair.actions.is_empty() || ends_doubt;
     let is_carried_out = args.yes && needed && repair.is_possible();
     verify::print(&mut out, inspector.dir(), &verified)?;
@@ -45,7 +45,7 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
             out,
             "  this command cannot repair that; see the remedies above"
         )?;
-    } else if !repair.actions.is_empty() || verified.doubt().is_none() {
+    } else if !repair.actions.is_empty() || verified.doubt().is_none() && !ends_doubt {
         print(&mut out, &repair, is_carried_out)?;
     }
     print_for_member(&mut out, &verified, ends_doubt)?;

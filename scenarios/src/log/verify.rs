@@ -95,6 +95,10 @@ impl Findings {
         self.member.as_ref()?.doubt
     }
 
+    pub fn lacks_consent(&self) -> bool {
+        self.member.as_ref().is_some_and(|it| it.lacks_consent)
+    }
+
     pub fn outlook(&self) -> Option<Outlook> {
         self.member.as_ref()?.outlook
     }

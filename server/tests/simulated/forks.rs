@@ -212,7 +212,9 @@ async fn return_late(cluster: Cluster) -> Met {
 /// server with the founder's ID is added, and is cut off when it has the founder's membership.
 async fn add_the_founder_again(cluster: Cluster) -> Met {
     let config = |id, joins| {
-        let mut config = small::config(id, &[id]);
+        // After a loss, a joiner must be able to reach the servers that its log does not name yet.
+        let known = if joins { &[1, 2, 3][..] } else { &[id] };
+        let mut config = small::config(id, known);
         (config.joins, config.snapshot_every, config.append_bytes_max) = (joins, 1000, 1);
         config
     };

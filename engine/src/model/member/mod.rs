@@ -311,9 +311,7 @@ impl Member {
                 Some(Damage::Wipe)
             }
             Input::AcceptLoss => {
-                let memory = files.memory.as_mut().expect("an open writes it");
-                let shown = memory.outlook.map_or(Index(0), |outlook| outlook.kept);
-                memory.agreed_index = memory.doubt.map(|_| shown);
+                files.memory.as_mut().expect("an open writes it").consent();
                 None
             }
             _ => None,

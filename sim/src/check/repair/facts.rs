@@ -68,7 +68,7 @@ impl Checker for RepairCheck {
                 return Ok(());
             }
             Observation::Exemption(Exemption::LossAccepted { .. }) => {
-                self.accept_loss();
+                self.accept_loss(model);
                 return Ok(());
             }
             _ => return Ok(()),

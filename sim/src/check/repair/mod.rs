@@ -232,9 +232,12 @@ impl RepairCheck {
         self.survivors.first_missing(self.committed, &held)
     }
 
-    fn accept_loss(&mut self) {
+    fn accept_loss(&mut self, model: &ClusterModel) {
         self.is_loss_accepted = true;
-        for member in self.members.values_mut() {
+        for (id, member) in &mut self.members {
+            // The consent explains the doubt of a member that has yet to receive committed entries.
+            let is_behind = model.node(*id).store.durable_index() < self.committed.index;
+            member.faults = member.faults.max(member.repairs + u32::from(is_behind));
             (member.lost, member.barred) = (None, None);
             member.gaps.clear();
         }
