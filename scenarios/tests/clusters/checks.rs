@@ -215,6 +215,16 @@ fn each_fault_reaches_the_programs_or_is_refused() {
 }
 
 #[test]
+fn a_jump_of_the_clock_wakes_an_idle_node_that_waits_for_a_date() {
+    let shell = require!(toy());
+    let file = cluster_file("set", 1, "") + "[[node]]\ncommand = ['./toy', 'alarm']";
+    for (by_ms, expected) in [(61_000, "n2 | awake"), (1000, "n2 has logged nothing")] {
+        let jump = format!("s1 @100 jump n2 by={by_ms}");
+        shell.replays(&file, &jump, 3, &[expected]);
+    }
+}
+
+#[test]
 fn the_events_have_the_logs_as_text_and_in_order() {
     let shell = require!(toy());
     shell.put_cluster(&cluster_file("register", 2, "late-sync"), CUT);

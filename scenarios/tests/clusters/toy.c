@@ -2,6 +2,7 @@
 //
 //   toy server [BACKUP]        acknowledges a number once it is on its disk, and on that of BACKUP
 //   toy client write|add|enqueue [PROXY]
+//   toy alarm                  sleeps until the date is a minute later
 //   toy proxy ADDRESS          passes each request on
 //   toy final read|drain ADDRESS
 #include <arpa/inet.h>
@@ -13,6 +14,7 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/statfs.h>
+#include <time.h>
 #include <unistd.h>
 
 enum { NUMBERS_MAX = 8000, LIST = 0, LAST = -1 };
@@ -146,6 +148,10 @@ int main(int argc, char **argv) {
     setvbuf(stdout, 0, _IOLBF, 0);
     signal(SIGPIPE, SIG_IGN);
     if (!strcmp(argv[1], "server")) serve(argc > 2 ? argv[2] : 0);
+    if (!strcmp(argv[1], "alarm")) {
+        clock_nanosleep(CLOCK_REALTIME, TIMER_ABSTIME, &(struct timespec){time(0) + 60, 0}, 0);
+        return puts("awake"), pause();
+    }
     if (!strcmp(argv[1], "proxy")) proxy(argv[2]);
     if (!strcmp(argv[1], "final")) {
         must(!has("bad-final"), "a typo");

@@ -41,6 +41,8 @@ pub(super) struct GuestState {
     /// The files that were written since their last sync. `None` stands for renames.
     pub unsynced: BTreeSet<Option<u64>>,
     disk_draws: u64,
+    /// The skew of the wall clock with which it ran last.
+    clock_ahead_ms: i64,
     /// The place in the plan of its latest `stall` step.
     pub stall_step: Option<usize>,
     pub calls: CallBudget,
@@ -63,6 +65,7 @@ impl GuestState {
             full_steps: BTreeSet::new(),
             unsynced: BTreeSet::new(),
             disk_draws: 0,
+            clock_ahead_ms: 0,
             stall_step: None,
             calls: CallBudget::default(),
             log: LogTail::default(),
@@ -170,6 +173,11 @@ impl World {
             }
             wake_us = Some(paused_us);
         }
+        // A jump of the clock may end a wait for a date at once.
+        let ahead_ms = (self.machines.get(id.0 as usize - 1)).map_or(0, |node| node.clock_ahead_ms);
+        if ahead_ms != self.guest(id).clock_ahead_ms {
+            wake_us = Some(now_us);
+        }
         self.guest(id).wake_us = wake_us.map(|us| us.max(now_us));
     }
 
@@ -184,6 +192,7 @@ impl World {
             None => (false, 0, 1),
         };
         let guest = self.guest(id);
+        guest.clock_ahead_ms = ahead_ms;
         // Other changes only reach the page cache, so a slow disk does not hold them up.
         let mut disk_us = |is_sync| {
             let (low, high) = if is_sync {
