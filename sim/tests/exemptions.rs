@@ -61,3 +61,29 @@ fn an_empty_member_may_refuse_the_second_leader_of_a_term() {
         s12 @6178 roll_back n1 down=53 by=5850\ns5 @7200 add_learner n3 for=0";
     assert_eq!(verdict(&text.parse().unwrap(), None), "outside-fault-model");
 }
+
+/// The faults of a run that passes with these of the seed file's steps left out.
+fn faults_without(seed_file: &str, steps: &[u32]) -> Vec<&'static str> {
+    let mut plan = seed_file.parse::<StoredPlan>().unwrap().plan;
+    plan.steps.retain(|step| !steps.contains(&step.id));
+    let run = Runner::new(None).run_with(&plan, RunOptions::default());
+    assert_eq!(run.headline(), "pass", "without {steps:?}");
+    run.faults.into_keys().collect()
+}
+
+#[test]
+fn only_a_founder_on_an_older_disk_is_replaced_for_its_damage() {
+    let file = include_str!("../../seeds/founder-damaged-before-its-first-open.toml");
+    assert!(faults_without(file, &[]).contains(&"founder-replaced"));
+    // Without the wipe and the rollback, the founder must repair the damage itself.
+    assert!(!faults_without(file, &[28, 30]).contains(&"founder-replaced"));
+}
+
+#[test]
+fn wiped_joiners_may_wait_only_if_no_voter_has_kept_its_log() {
+    let file = include_str!("../../seeds/all-voters-wiped.toml");
+    assert!(faults_without(file, &[]).contains(&"member-gone"));
+    for spared in [21, 22] {
+        assert!(!faults_without(file, &[spared]).contains(&"member-gone"));
+    }
+}
