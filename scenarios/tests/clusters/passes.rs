@@ -102,7 +102,7 @@ fn a_node_that_fills_its_disk_ends_the_run_at_the_limit_of_memory() {
     shell.put_cluster(&file, KILL);
     let line = format!("AFTERIMAGE_RUN_MEMORY_MIB=30 afterimage {REPLAY}");
     let text = shell.sh(&line, 3);
-    assert!(text.contains("and 10 MiB on n2"), "{text}");
+    assert!(text.contains("and 6 MiB on n2"), "{text}");
 }
 
 #[test]

@@ -13,9 +13,10 @@ use crate::model::programs::excerpt;
 
 /// A machine regains its whole limit of calls in this much simulated time.
 const REFILL_US: u64 = 50_000_000;
-/// A byte of a node's files is in the simulated page cache, in an unsynced write, and in the real
-/// file that the program reads.
-const COPIES: u64 = 3;
+/// A byte of a node's files is on the simulated disk, and in the real file that the program reads.
+const COPIES: u64 = 2;
+/// Until its sync, each write takes this many times its size besides.
+const UNSYNCED_COPIES: u64 = 3;
 /// The memory is checked again after this many bytes of writes, whatever the time.
 const UNCHECKED_BYTES_MAX: u64 = 1 << 20;
 const LOOP_CHARS_MAX: usize = 200;
@@ -84,7 +85,10 @@ impl World {
         let run = self.programs();
         run.unchecked_bytes = 0;
         let operations = run.history.lines as u64 / 2;
-        let bytes = run.history.text.len() as u64 + COPIES * disk_bytes;
+        let unsynced = run.guests.iter().flat_map(|guest| guest.unsynced.values());
+        let bytes = run.history.text.len() as u64
+            + COPIES * disk_bytes
+            + UNSYNCED_COPIES * unsynced.sum::<u64>();
         if (self
             .memory
             .check(operations, bytes, self.now_us, self.now_us))
