@@ -87,3 +87,25 @@ fn wiped_joiners_may_wait_only_if_no_voter_has_kept_its_log() {
         assert!(!faults_without(file, &[spared]).contains(&"member-gone"));
     }
 }
+
+#[test]
+fn the_consent_to_a_loss_explains_the_doubt_of_a_joiner() {
+    // n4 gets its join index late, and entry 17 before that index is lost everywhere.
+    let text = "plan 4\nscenario repair\nseed 1\n\
+        cluster nodes=3 spares=1 duration_ms=3000 append_bytes_max=256 inflight_max=1 snapshot_every=100000\n\
+        workload clients=1 reads=0/1 think_ms_max=20\n\
+        s1 @500 partition n4 for=800\ns2 @500 add_learner n4\n\
+        s3 @1300 await n4 until=receives:append nth=6\n\
+        s4 @1300 lose n1,n2,n3 to=n4 kind=append for=5000\n\
+        s5 @1400 wipe n1 down=100\ns6 @1400 wipe n2 down=100\ns7 @1400 rot_entries n3 mask=1024 down=100";
+    let options = RunOptions::default().traced(Detail::Story);
+    let run = Runner::new(None).run_with(&text.parse().unwrap(), options);
+    assert_eq!(run.headline(), "pass");
+    let trace = run.trace.unwrap();
+    let (before, after) = trace.split_once("loss-accepted").unwrap();
+    let doubts = "n4       decide     this member may have lost entries";
+    assert!(
+        !before.contains(doubts) && after.contains(doubts),
+        "{trace}"
+    );
+}
