@@ -44,3 +44,10 @@ fn released_command_lines_are_accepted() {
     });
     assert!(lines.is_empty(), "no longer true: {lines:#?}");
 }
+
+/// The default of `--budget` depends on the plan's members, so the parser does not know it.
+#[test]
+fn plans_of_a_protocol_keep_their_released_budgets() {
+    let budgets = afterimage_sim::__private::Runner::new(None).budgets();
+    assert_eq!((budgets.shrink_alone, budgets.renew), (2000, 5000));
+}
