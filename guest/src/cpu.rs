@@ -113,7 +113,7 @@ pub fn next_stop(tracee: Tracee) -> Result<Stop, GuestError> {
                 let [user, system] = tracee.ticks()?;
                 let [first_user, first_system] = *first_ticks.get_or_insert([user, system]);
                 let used = user - first_user;
-                // A loop over calls that never stop, such as `pread`, spends its time in the kernel.
+                // A loop over calls that never stop, such as `munmap`, spends its time in the kernel.
                 if used + (system - first_system) > COMPUTE_TICKS_MAX {
                     return Err(GuestError::Unsupported(format!(
                         "a thread ({}) has computed for {} s without a system call that is \

@@ -96,8 +96,8 @@ fn each_kind_of_endless_loop_is_counted_and_named() {
 
 #[test]
 fn a_loop_over_calls_that_never_stop_is_given_up() {
-    let reads = program(&require!(compiled("scheduling")), &["reads_zeros"]);
-    let error = Node::new(1, 1).run(&reads).unwrap_err().to_string();
+    let maps = program(&require!(compiled("scheduling")), &["maps_pages"]);
+    let error = Node::new(1, 1).run(&maps).unwrap_err().to_string();
     assert!(
         error.starts_with("a thread (first) has computed"),
         "{error}"

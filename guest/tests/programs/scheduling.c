@@ -5,6 +5,7 @@
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/time.h>
 #include <time.h>
@@ -62,10 +63,10 @@ static void reads_clock(void) {
     for (;;) clock_gettime(CLOCK_MONOTONIC, &(struct timespec){0});
 }
 
-// This call never stops at the simulator, and spends its time in the kernel.
-static void reads_zeros(void) {
-    static char bytes[16 << 20];
-    for (int zeros = open("/dev/zero", O_RDONLY); pread(zeros, bytes, sizeof bytes, 0) > 0;) {}
+// These calls never stop at the simulator, and spend their time in the kernel.
+static void maps_pages(void) {
+    enum { BYTES = 16 << 20 };
+    for (;;) munmap(mmap(0, BYTES, PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_POPULATE, -1, 0), BYTES);
 }
 
 static void faults(void) {
@@ -87,7 +88,7 @@ int main(int argc, char **argv) {
     CASE(replaced);
     CASE(writes);
     CASE(reads_clock);
-    CASE(reads_zeros);
+    CASE(maps_pages);
     CASE(faults);
     CASE(alarms);
     return 2;
