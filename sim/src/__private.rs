@@ -9,7 +9,10 @@ pub use crate::execute::{Budgets, Runner, SeedRun, fingerprint};
 pub use crate::explain::Explained;
 use crate::generate::{self, UnknownScenario};
 pub use crate::linear::collection::{Collection, CollectionHistory, CollectionVerdict};
-pub use crate::linear::live::DataModel;
+pub use crate::linear::live::{DataModel, ModelName};
+pub use crate::linear::transactions::{
+    Anomaly, AnomalyKind, Isolation, IsolationVerdict, TransactionHistory,
+};
 pub use crate::model::idle_steps::{IdleStep, idle_steps, is_hand_written, require_effects};
 pub use crate::model::memory::{RunMemory, TooLarge};
 pub use crate::model::mutants::masked::why_masked;

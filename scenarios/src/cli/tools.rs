@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use afterimage_disk::disk::Profile;
-use afterimage_sim::__private::DataModel;
+use afterimage_sim::__private::{Isolation, ModelName};
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::options::{JsonOption, JunitOption, profile_names};
@@ -30,9 +30,12 @@ pub struct MergeArgs {
 pub struct CheckArgs {
     /// History in JSON, in EDN or as Jepsen's text log (`-` for standard input)
     pub file: PathBuf,
-    /// Data model of the operations: register, kv, set or queue
+    /// Data model of the operations: register, kv, set, queue or list-append
     #[arg(long, value_name = "M")]
-    pub model: DataModel,
+    pub model: ModelName,
+    /// Level that list-append is checked for: read-committed, snapshot-isolation, serializable or strict-serializable
+    #[arg(long, value_name = "LEVEL")]
+    pub isolation: Option<Isolation>,
     /// Take a failed cas as proof that the register held another value than the expected one
     #[arg(long)]
     pub strict_cas: bool,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 
-use afterimage_sim::__private::{DataModel, FaultClass, GuestRole, line_of};
+use afterimage_sim::__private::{DataModel, FaultClass, GuestRole, ModelName, line_of};
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -55,6 +55,7 @@ struct RawFile {
     #[serde(rename = "version")]
     _version: i64,
     model: Spanned<String>,
+    isolation: Option<Spanned<String>>,
     faults: Option<Spanned<Vec<FaultClass>>>,
     start_limit: Option<Spanned<String>>,
     recovery_limit: Option<Spanned<String>>,
@@ -144,11 +145,7 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
         );
     }
     let raw: RawFile = toml::from_str(text)?;
-    let model = raw
-        .model
-        .get_ref()
-        .parse()
-        .or_else(|why: String| mistake(&raw.model, why))?;
+    let model = data_model(&raw)?;
     if matches!(model, DataModel::Collection(_)) && raw.r#final.is_none() {
         return mistake(
             &raw.model,
@@ -205,6 +202,14 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
         recovery_limit_ms: raw.recovery_limit.as_ref().map_or(Ok(LIMIT_MS), limit_ms)?,
         commands,
     })
+}
+
+fn data_model(raw: &RawFile) -> Result<DataModel, Mistake> {
+    let name: ModelName = (raw.model.get_ref().parse()).or_else(|why| mistake(&raw.model, why))?;
+    let level = (raw.isolation.as_ref())
+        .map(|level| level.get_ref().parse().or_else(|why| mistake(level, why)));
+    name.with(level.transpose()?, "`isolation`")
+        .or_else(|why| mistake(raw.isolation.as_ref().unwrap_or(&raw.model), why))
 }
 
 fn limit_ms(text: &Spanned<String>) -> Result<u64, Mistake> {

@@ -9,7 +9,8 @@ use super::collection::{Collection, CollectionHistory};
 use super::numbers::Numbers;
 use super::parse::{Reader, name_of, outcome, process};
 use super::read::Syntax;
-use super::{Call, Done, Model, Wrong};
+use super::transactions::{Isolation, TransactionHistory};
+use super::{Call, Done, Model, Unit, Wrong};
 use crate::numbers::plural;
 
 /// What a history can be checked against.
@@ -17,21 +18,46 @@ use crate::numbers::plural;
 pub enum DataModel {
     Linear(Model),
     Collection(Collection),
+    ListAppend(Isolation),
 }
 
-impl FromStr for DataModel {
+/// A model as the user names it. The isolation level is a setting of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ModelName {
+    Linear(Model),
+    Collection(Collection),
+    ListAppend,
+}
+
+impl ModelName {
+    /// An error calls the isolation level by the name of its `setting`.
+    pub fn with(self, isolation: Option<Isolation>, setting: &str) -> Result<DataModel, String> {
+        match (self, isolation) {
+            (Self::Linear(model), None) => Ok(DataModel::Linear(model)),
+            (Self::Collection(kind), None) => Ok(DataModel::Collection(kind)),
+            (Self::ListAppend, Some(level)) => Ok(DataModel::ListAppend(level)),
+            (Self::ListAppend, None) => Err(format!(
+                "the model list-append needs {setting}: {}",
+                Isolation::NAMES
+            )),
+            (_, Some(_)) => Err(format!("{setting} is for the model list-append")),
+        }
+    }
+}
+
+impl FromStr for ModelName {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
         match name.to_lowercase().as_str() {
             "set" => Ok(Self::Collection(Collection::Set)),
             "queue" => Ok(Self::Collection(Collection::Queue)),
+            "list-append" => Ok(Self::ListAppend),
             // Knossos's name for it.
             "cas-register" => Ok(Self::Linear(Model::Register)),
-            name => name
-                .parse()
-                .map(Self::Linear)
-                .map_err(|error| format!("{error}; the models are register and kv, set and queue")),
+            name => name.parse().map(Self::Linear).map_err(|error| {
+                format!("{error}; the models are register and kv, set and queue, and list-append")
+            }),
         }
     }
 }
@@ -39,6 +65,7 @@ impl FromStr for DataModel {
 pub(crate) enum Operations {
     Linear(Reader),
     Collection(CollectionHistory),
+    Transactions(TransactionHistory, Isolation),
 }
 
 pub(crate) struct LiveHistory {
@@ -56,10 +83,11 @@ pub(crate) struct LiveEntry {
     pub done: Option<Done>,
     /// The line of the invocation.
     pub invoked: usize,
-    /// `None` in a set or a queue. A single register has the empty key.
+    /// `None` in a set, a queue or a transaction. A single register has the empty key.
     pub key: Option<String>,
     /// What a write stores, a read has seen, or a `cas` expects.
     pub value: Option<String>,
+    /// A transaction is a write if it has an append.
     pub is_write: bool,
     /// It replaces the value without looking at it.
     pub overwrites: bool,
@@ -78,6 +106,9 @@ impl LiveHistory {
                 DataModel::Collection(kind) => {
                     Operations::Collection(CollectionHistory::new(kind, numbers))
                 }
+                DataModel::ListAppend(level) => {
+                    Operations::Transactions(TransactionHistory::new(numbers, Unit::Line), level)
+                }
             },
             text: String::new(),
             lines: 0,
@@ -91,6 +122,7 @@ impl LiveHistory {
         let numbers = match &mut self.operations {
             Operations::Linear(reader) => &mut reader.numbers,
             Operations::Collection(history) => &mut history.numbers,
+            Operations::Transactions(history, _) => &mut history.numbers,
         };
         let parsed = serde_json::from_str(&numbers.extract(line, Syntax::Json));
         let Value::Object(mut fields) = parsed.map_err(|it| Wrong::NotJson(it.to_string()))? else {
@@ -103,7 +135,7 @@ impl LiveHistory {
         }
         let done = outcome(&fields)?;
         let f = name_of(&fields, "f", "the name of an operation")?;
-        let is_write = !matches!(f, "read" | "get" | "dequeue" | "drain");
+        let mut is_write = !matches!(f, "read" | "get" | "dequeue" | "drain");
         let overwrites = matches!(f, "write" | "put");
         let is_conditional = matches!(f, "cas" | "dequeue");
         let shown = |field: &str| fields.get(field).map(|it| numbers.restore(&it.to_string()));
@@ -146,6 +178,11 @@ impl LiveHistory {
             }
             Operations::Collection(history) => {
                 history.entry(self.lines, entry)?;
+                (None, None)
+            }
+            Operations::Transactions(history, _) => {
+                history.entry(self.lines, &entry)?;
+                (is_write, description) = history.summary_at(invoked);
                 (None, None)
             }
         };

@@ -26,6 +26,7 @@ mod read;
 mod search;
 mod semantics;
 mod space;
+pub(crate) mod transactions;
 mod trie;
 mod unwritten;
 

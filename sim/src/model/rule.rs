@@ -161,6 +161,8 @@ rules! {
         "No acknowledged element of a set or a queue is lost.",
     ElementsAdded = "elements-added" under NoResurrection, Other:
         "A set or a queue returns only elements that a client may have added.",
+    Isolated = "isolated" under Linearizable, Other:
+        "Transactions show no anomaly that their isolation level forbids.",
     NodeStaysUp = "node-stays-up" under NoPanic, Other:
         "A node's program exits only after an injected I/O error or a full disk.",
     NodeRestarts = "node-restarts" under RecoveryAvailable, Other:

@@ -2,6 +2,7 @@
 
 use crate::linear::collection::CollectionVerdict;
 use crate::linear::live::Operations;
+use crate::linear::transactions::IsolationVerdict;
 use crate::linear::{Judgement, Semantics, check_with};
 use crate::model::programs::excerpt;
 use crate::model::verdict::Invariant;
@@ -47,6 +48,15 @@ pub(crate) fn check(operations: Operations, lines: usize) -> Result<Option<Confl
                 vec![elements[0].0, elements[elements.len() - 1].0, *read],
             ),
         },
+        Operations::Transactions(history, level) => {
+            let verdict = history.check(level);
+            let IsolationVerdict::Violated(anomalies) = &verdict else {
+                return (verdict.why_inconclusive()).map_or(Ok(None), |why| Err(why.to_owned()));
+            };
+            let transactions = anomalies[0].transactions.iter();
+            let ends = transactions.filter_map(|transaction| transaction.ended);
+            (RuleId::Isolated, anomalies[0].to_string(), ends.collect())
+        }
     };
     ends.sort_unstable();
     ends.dedup();

@@ -1,12 +1,16 @@
 //! `afterimage check`: reads a history of client operations, and reports whether it is
 //! linearizable. The algorithm is in `afterimage_sim::linear`, the format in `docs/histories.md`.
 
+mod transactions;
+
 use std::io::{self, Read, Write};
 use std::path::Path;
 
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::{plural, seconds};
-use afterimage_sim::__private::{Collection, CollectionHistory, CollectionVerdict, DataModel};
+use afterimage_sim::__private::{
+    Collection, CollectionHistory, CollectionVerdict, DataModel, ModelName,
+};
 use afterimage_sim::linear::{
     self, Call, Done, Explanation, HistoryFile, Judgement, Model, Operation, Semantics,
 };
@@ -23,9 +27,18 @@ use crate::status::Status;
 
 pub fn check(args: &CheckArgs) -> Result<Status, Error> {
     let semantics = semantics(args)?;
-    let model = match args.model {
+    let model = args.model.with(args.isolation, "--isolation");
+    let model = match model.map_err(Error::Other)? {
         DataModel::Linear(model) => model,
+        _ if args.strict_cas => {
+            return Err(Error::Other(
+                "--strict-cas is for --model register".to_owned(),
+            ));
+        }
         DataModel::Collection(kind) => return check_collection(args, kind),
+        DataModel::ListAppend(level) => {
+            return transactions::check(args, &read(&args.file)?, level);
+        }
     };
     let input = HistoryFile::read(&read(&args.file)?, model);
     let input = input.map_err(|error| Error::in_file(&args.file, error))?;
@@ -87,11 +100,6 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
 }
 
 fn check_collection(args: &CheckArgs, kind: Collection) -> Result<Status, Error> {
-    if args.strict_cas {
-        return Err(Error::Other(
-            "--strict-cas is for --model register".to_owned(),
-        ));
-    }
     let input = CollectionHistory::read(&read(&args.file)?, kind);
     let (history, unit) = input.map_err(|error| Error::in_file(&args.file, error))?;
     let (json, mut out) = args.json.open()?;
@@ -174,7 +182,7 @@ fn semantics(args: &CheckArgs) -> Result<Semantics, Error> {
     let Some(initial) = &args.initial else {
         return Ok(semantics);
     };
-    if args.model != DataModel::Linear(Model::Register) {
+    if args.model != ModelName::Linear(Model::Register) {
         return Err(Error::Other("--initial is for --model register".to_owned()));
     }
     semantics.with_initial_register(initial).ok_or_else(|| {

@@ -1,0 +1,101 @@
+//! `afterimage check --model list-append`: reports whether transactions keep an isolation level. The
+//! format and the anomalies are in `docs/transactions.md`.
+
+use std::io::Write;
+
+use afterimage_disk::__private::safe_line;
+use afterimage_disk::numbers::{plural, seconds};
+use afterimage_sim::__private::{Anomaly, Isolation, IsolationVerdict, TransactionHistory};
+use afterimage_sim::linear::Unit;
+
+use crate::cli::CheckArgs;
+use crate::clock::Stopwatch;
+use crate::error::Error;
+use crate::json;
+use crate::out::Out;
+use crate::out::style::{GREEN, RED, YELLOW, styled};
+use crate::status::Status;
+
+/// The terminal shows this many transactions and dependencies of an anomaly.
+const SHOWN_MAX: usize = 20;
+
+pub fn check(args: &CheckArgs, text: &str, level: Isolation) -> Result<Status, Error> {
+    let clock = Stopwatch::start();
+    let history =
+        TransactionHistory::read(text).map_err(|error| Error::in_file(&args.file, error))?;
+    let (json, mut out) = args.json.open()?;
+    let verdict = history.check(level);
+    let wall = clock.elapsed();
+    let (status, result, anomalies) = match &verdict {
+        IsolationVerdict::Holds => (
+            Status::Ok,
+            styled(GREEN, &format!("{level} holds")),
+            &[][..],
+        ),
+        IsolationVerdict::Violated(anomalies) => {
+            let result = styled(RED, &format!("{level} is violated"));
+            (Status::Broken, result, &anomalies[..])
+        }
+        _ => (Status::Unproven, styled(YELLOW, "nothing proved"), &[][..]),
+    };
+    let count = plural(history.invocations() as u64, "transaction");
+    writeln!(
+        out,
+        "{}: {result}, {count}, {} acknowledged, {}",
+        args.file.display(),
+        history.acknowledged(),
+        seconds(wall)
+    )?;
+    if let Some(why) = verdict.why_inconclusive() {
+        writeln!(out, "  note      {why}")?;
+    }
+    if let Some((shortest, others)) = anomalies.split_first() {
+        print(&mut out, shortest, history.unit)?;
+        if !others.is_empty() {
+            let names = Vec::from_iter(others.iter().map(|other| other.kind.name()));
+            writeln!(out, "  also      {}", names.join(", "))?;
+        }
+    }
+    out.flush()?;
+    let report = serde_json::json!({
+        "valid": status != Status::Broken,
+        "conclusive": status != Status::Unproven,
+        "operations": history.invocations(),
+        "acknowledged": history.acknowledged(),
+        "wall_s": json::seconds(wall),
+        "model": "list-append",
+        "isolation": level.name(),
+        "positions": history.unit.plural(),
+        "anomalies": anomalies,
+    });
+    json::write(json, &report);
+    Ok(status)
+}
+
+fn print(out: &mut Out, anomaly: &Anomaly, unit: Unit) -> Result<(), Error> {
+    let name = anomaly.kind.name();
+    writeln!(out, "  anomaly   {name}: {}", safe_line(&anomaly.summary))?;
+    for (number, transaction) in (1..).zip(&anomaly.transactions).take(SHOWN_MAX) {
+        let invoked = transaction.invoked;
+        let span = match transaction.ended {
+            Some(ended) => format!("{} {invoked} to {ended}", unit.plural()),
+            None => format!("from {unit} {invoked}"),
+        };
+        let line = format!(
+            "process {}, {span}, {}: {}",
+            transaction.process,
+            transaction.outcome,
+            transaction.steps.join(", ")
+        );
+        writeln!(out, "  T{number:<9}{}", safe_line(&line))?;
+    }
+    for dependency in anomaly.dependencies.iter().take(SHOWN_MAX) {
+        let order = format!("T{} < T{}", dependency.from + 1, dependency.to + 1);
+        let reason = safe_line(&dependency.reason);
+        writeln!(out, "  {order:<9} {}: {reason}", dependency.relation)?;
+    }
+    if anomaly.dependencies.len() > SHOWN_MAX {
+        writeln!(out, "  note      --json has the rest of the cycle")?;
+    }
+    Ok(())
+}
