@@ -22,8 +22,33 @@ fn each_node_must_serve_again() {
     assert!(!shell.replays(&exempt, kill, 0, &[]).contains("warning"));
     // So early, n2 may have been a leader that n1 has replaced.
     let early = "s1 @150 kill n2 down=10";
-    let warning = "warning n2 has not served a client since the faults";
+    let warning = "warning n2 has not served a write since the faults";
     shell.replays(&with_proxy("serves-once", ""), early, 0, &[warning]);
+}
+
+#[test]
+fn a_node_that_stops_serving_without_a_fault_is_no_mistake_of_the_setup() {
+    let shell = require!(toy());
+    let file = with_proxy("wears-out", "");
+    let expected = ["fail(serves-again)", "no write through n2 has succeeded"];
+    for steps in ["s1 @950 kill n2 down=900", ""] {
+        shell.put_cluster(&file, steps);
+        shell.sh("sed -i s/duration_ms=1000/duration_ms=2000/ a.plan", 0);
+        shell.prints(REPLAY, 1, &expected);
+    }
+}
+
+#[test]
+fn a_node_at_which_an_operation_hangs_does_not_serve() {
+    let shell = require!(toy());
+    // The second process of the client gets on, so only the check of each node can see the first hang.
+    let plain = r#"["./toy", "client", 'add', '10.0.0.2']"#;
+    let both = "'BUG=patient ./toy client add 10.0.0.2 & sleep 2; BUG=later ./toy client add'";
+    let file = |bug| with_proxy(bug, "").replace(plain, both);
+    let kill = "s1 @950 kill n2 down=10";
+    shell.replays(&file(""), kill, 0, &[]);
+    let expected = ["fail(serves-again)", "no write through n2 has succeeded"];
+    shell.replays(&file("holds-later"), kill, 1, &expected);
 }
 
 #[test]

@@ -119,12 +119,14 @@ static void serve(const char *backup) {
 }
 
 static void proxy(const char *host) {
-    int is_broken = has("never-serves") || (has("serves-once") && !access("/data/started", F_OK));
+    int is_later = !access("/data/started", F_OK), is_broken = has("never-serves") || (has("serves-once") && is_later);
     close(creat("/data/started", 0600));
     for (int listener = listening(), request;;) {
         int fd = accept(listener, 0, 0);
         if (!is_ready(fd, POLLIN) || read(fd, &request, 4) != 4) {
-        } else if (is_broken) {
+        } else if (has("holds-later") && is_later) {
+            continue;
+        } else if (is_broken || (has("wears-out") && request > 14)) {
             dprintf(fd, "error");
         } else if (ask(host, request)) {
             dprintf(fd, "%s\n", answer);
@@ -134,13 +136,14 @@ static void proxy(const char *host) {
 }
 
 static int operate(const char *host, const char *f, int request) {
-    const char *entry = "{\"process\":0,\"type\":\"%s\",\"f\":\"%s\",\"value\":%s,\"key\":%s}\n";
+    const char *entry = "{\"process\":%d,\"type\":\"%s\",\"f\":\"%s\",\"value\":%s,\"key\":%s}\n";
     char value[16] = "null", *name = key == 0 ? "null" : key == 1 ? "1" : "2";
     if (request > 0) sprintf(value, "%d", request);
-    if (!has("late-invoke")) printf(entry, "invoke", f, value, name);
+    int process = has("later");
+    if (!has("late-invoke")) printf(entry, process, "invoke", f, value, name);
     int is_ok = ask(host, request);
-    if (has("late-invoke")) printf(entry, "invoke", f, value, name);
-    printf(entry, is_ok ? "ok" : request > 0 ? "info" : "fail", f, is_ok && request <= 0 ? answer : value, name);
+    if (has("late-invoke")) printf(entry, process, "invoke", f, value, name);
+    printf(entry, process, is_ok ? "ok" : request > 0 ? "info" : "fail", f, is_ok && request <= 0 ? answer : value, name);
     return is_ok;
 }
 
@@ -158,8 +161,9 @@ int main(int argc, char **argv) {
         return has("idle-final") ? 0 : !operate(argv[3], argv[2], has("last") ? LAST : LIST);
     }
     if (has("chatter")) puts("connecting");
+    if (has("patient")) timeout_ms = -1;
     usleep(200000);
-    for (int number = 1;; number++) {
+    for (int number = has("later") ? 5000 : 1;; number++) {
         while (has("half-line") && number == 15) printf("{"), fflush(stdout), pause();
         // The server has one register, so the late read of the first key gets a wrong answer.
         if (has("moves-on") || has("rereads")) key = number == 1 ? 1 : 2;
