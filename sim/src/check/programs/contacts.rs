@@ -1,6 +1,6 @@
 //! Finds out from a client's packets which node has answered an operation. The history does not say that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_engine::NodeId;
 
@@ -11,6 +11,8 @@ pub(crate) struct Contacts {
     asked: BTreeMap<NodeId, usize>,
     /// When data last came from each node. The latest is last.
     heard: Vec<(NodeId, usize)>,
+    /// The nodes that have sent no data since they were last asked.
+    silent: BTreeSet<NodeId>,
 }
 
 /// The nodes that may have had a part in one operation.
@@ -26,11 +28,19 @@ pub(crate) struct Involved {
 impl Contacts {
     pub fn ask(&mut self, node: NodeId, lines: usize) {
         self.asked.insert(node, lines);
+        self.silent.insert(node);
     }
 
     pub fn hear(&mut self, node: NodeId, lines: usize) {
         self.heard.retain(|(earlier, _)| *earlier != node);
         self.heard.push((node, lines));
+        self.silent.remove(&node);
+    }
+
+    /// The nodes for which the open operation from this line may be waiting.
+    pub fn awaited(&self, invoked: usize) -> impl Iterator<Item = NodeId> {
+        let silent = self.silent.iter().copied();
+        silent.filter(move |node| self.asked[node] >= invoked)
     }
 
     /// For the operation that was invoked on this line, and ends now.
@@ -60,6 +70,8 @@ mod tests {
         contacts.ask(n1, 5);
         assert_eq!(contacts.since(5).answerer, None);
         contacts.hear(n1, 5);
+        let awaited = |invoked| Vec::from_iter(contacts.awaited(invoked));
+        assert_eq!([awaited(4), awaited(5)], [vec![n2], vec![]]);
         contacts.hear(n2, 5);
         let answer = |invoked| {
             let involved = contacts.since(invoked);

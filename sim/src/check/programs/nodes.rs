@@ -20,6 +20,8 @@ const RETURNS: u32 = 3;
 const GUESSES: u32 = 3;
 /// A node that no client has asked for this long is no longer waited for.
 const ASKED_US: u64 = 10_000_000;
+/// The names of a node's duties.
+const KINDS: [&str; 2] = ["read", "write"];
 
 /// The reads or the writes of one node.
 #[derive(Default, Clone, Copy)]
@@ -30,7 +32,7 @@ struct Duty {
     has_served: bool,
     is_side_by_side: bool,
     has_served_again: bool,
-    /// Of an operation that began after the faults.
+    /// When an operation that began after the faults last failed there, or was still waiting.
     last_failure_us: Option<u64>,
 }
 
@@ -93,6 +95,12 @@ impl NodeService {
         }
     }
 
+    /// An operation that began after the faults still waits for this node, which is as bad as a failure.
+    pub fn note_wait(&mut self, id: NodeId, is_write: bool, now_us: u64) {
+        let node = self.nodes.get_mut(&id).expect("only nodes are asked");
+        node.duties[usize::from(is_write)].last_failure_us = Some(now_us);
+    }
+
     /// A node that must still serve again, if the clients have asked it lately or may yet begin to.
     /// The faults ended at `healed_us`, and the nodes have `limit_us` from then on.
     pub fn unserved(&self, now_us: u64, healed_us: u64, limit_us: u64) -> Option<Unserved> {
@@ -103,7 +111,7 @@ impl NodeService {
                 && now_us < asked_us + ASKED_US.min(limit_us / 2)
         };
         self.checked().find_map(|(id, node)| {
-            let kind = ["read", "write"][node.duties.iter().position(is_awaited)?];
+            let kind = KINDS[node.duties.iter().position(is_awaited)?];
             Some(Unserved {
                 machine: id,
                 what: format!("no {kind} through n{id} has succeeded"),
@@ -114,14 +122,22 @@ impl NodeService {
     /// For a run that has come to its end.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         self.checked().filter_map(|(id, Node { duties, .. })| {
-            let lack = if !duties.iter().any(|duty| duty.has_served) {
-                "has never served a client"
-            } else if !duties.iter().any(|duty| duty.has_served_again) {
-                "has not served a client since the faults"
-            } else {
-                return None;
+            let has_stopped = |kind: &usize| {
+                let duty = duties[*kind];
+                duty.has_served && !duty.has_served_again
             };
-            Some(format!("n{id} {lack}; if that is right, set its `serves`"))
+            let stopped = Vec::from_iter((0..2).filter(has_stopped).map(|kind| KINDS[kind]));
+            let lack = match stopped[..] {
+                _ if !duties.iter().any(|duty| duty.has_served) => {
+                    "never served a client".to_owned()
+                }
+                [] => return None,
+                [kind] => format!("not served a {kind} since the faults"),
+                _ => "not served a client since the faults".to_owned(),
+            };
+            Some(format!(
+                "n{id} has {lack}; if that is right, set its `serves`"
+            ))
         })
     }
 
@@ -141,8 +157,9 @@ mod tests {
 
     const SECOND_US: u64 = 1_000_000;
 
-    /// One write per second: `+2` succeeds at n2, `?2` seems to, and `-2` fails there. The faults end at
-    /// `|`. Returns the node that is awaited after the last write, and the warnings.
+    /// One write per second: `+2` succeeds at n2, `?2` seems to, and `-2` fails there. `r2` is a
+    /// successful read. The faults end at `|`.
+    /// Returns the node that is awaited after the last write, and the warnings.
     fn after(writes: &str) -> (Option<u64>, String) {
         let mut service = NodeService::new([1, 2].map(|id| (NodeId(id), false)).into_iter());
         let (mut now_us, mut healed_us) = (0, None);
@@ -158,7 +175,7 @@ mod tests {
                 invoked: 0,
                 key: None,
                 value: None,
-                is_write: true,
+                is_write: outcome != "r",
                 overwrites: false,
                 is_conditional: false,
                 description: String::new(),
@@ -199,6 +216,10 @@ mod tests {
                 "n2 has not served",
             ),
             ("+1 -2 +1 -2 | +1 -2".to_owned(), "n2 has never served"),
+            (
+                format!("{SIDE_BY_SIDE} r2 | r2 +1 +1 +1"),
+                "n2 has not served a write",
+            ),
         ] {
             let (awaited, warnings) = after(&writes);
             assert!(

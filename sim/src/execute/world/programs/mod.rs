@@ -90,6 +90,8 @@ pub(super) struct ProgramRun {
     nodes: NodeService,
     /// Who was not served in time.
     unserved: Option<Unserved>,
+    /// The run has ended because a client was not served.
+    may_blame_client: bool,
 }
 
 pub(crate) fn run_programs(
@@ -108,9 +110,10 @@ pub(crate) fn run_programs(
         world.limit_trace(sink);
         cluster.start(&mut world);
         world.run();
-        world.report()
+        let may_blame_client = world.programs().may_blame_client;
+        (world.report(), may_blame_client)
     };
-    let mut outcome = run(plan, options, sink);
+    let (mut outcome, may_blame_client) = run(plan, options, sink);
     // `keep=` names writes by their numbers, which change with the program.
     let tearing = |plan: &Plan| {
         let steps = plan.steps.iter().filter(|it| {
@@ -125,15 +128,22 @@ pub(crate) fn run_programs(
         outcome.programs.warnings.push(warning.to_owned());
     }
     // A client with a mistake looks like a cluster that does not serve, but it does so without faults too.
-    if outcome.rule() == Some(RuleId::ServesAgain) {
+    if may_blame_client && outcome.rule() == Some(RuleId::ServesAgain) {
         let calm = Plan {
             steps: Vec::new(),
             net: only_latency(&plan.net),
             ..plan.clone()
         };
-        outcome.refusal = run(&calm, &RunOptions::default(), None).refusal;
-        if outcome.refusal.is_some() {
-            (outcome.verdict, outcome.violation) = (Verdict::Vacuous, None);
+        let (calm, is_unserved) = run(&calm, &RunOptions::default(), None);
+        match calm.refusal {
+            Some(refusal) if is_unserved => {
+                outcome.refusal = Some(refusal);
+                (outcome.verdict, outcome.violation) = (Verdict::Vacuous, None);
+            }
+            Some(other) => outcome.programs.warnings.push(format!(
+                "a run without faults did not show whether the clients work: {other}"
+            )),
+            None => {}
         }
     }
     outcome
@@ -322,6 +332,7 @@ impl World {
             unchecked_bytes: 0,
             is_interrupted,
             unserved: None,
+            may_blame_client: false,
         }));
         let traits = Traits {
             is_foreign: true,

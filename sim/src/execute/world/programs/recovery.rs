@@ -106,6 +106,7 @@ impl World {
                     .find(|id| !self.guest(*id).has_sent_data);
                 let run = self.programs();
                 let limit_us = cluster.recovery_limit_ms * 1000;
+                run.review_waits(now_us);
                 let unserved = (run.service.unserved())
                     .or_else(|| run.nodes.unserved(now_us, since_us, limit_us));
                 match (unserved, silent) {
@@ -177,13 +178,16 @@ impl World {
             .expect("the caller has set it");
         self.record(None, TraceEvent::Converged { within_us: None });
         let limit = self.programs().cluster.recovery_limit_ms;
-        let others = if self.guest(unserved.machine).role.is_node() {
+        // A node has served before, so no mistake of a client explains that it has stopped.
+        let is_node = self.guest(unserved.machine).role.is_node();
+        self.programs().may_blame_client = !is_node;
+        let others = if is_node {
             self.guest_ids(GuestRole::is_client)
         } else {
             self.ids()
         };
         let quoted = [vec![unserved.machine], others].concat();
-        if self.recorder.has_faults() {
+        if is_node || self.recorder.has_faults() {
             self.violate_quoting(unserved.violation(limit), &quoted);
         } else {
             self.refuse_setup(

@@ -1,5 +1,7 @@
 //! Follows what the clients and the probe print.
 
+use std::collections::BTreeMap;
+
 use afterimage_engine::NodeId;
 
 use super::ProgramRun;
@@ -17,9 +19,22 @@ pub(super) struct ClientState {
     /// The length of the history when the latest packet arrived.
     pub heard_at_line: usize,
     pub contacts: Contacts,
+    /// The open operations that began after the faults, by their lines, and whether each is a write.
+    open: BTreeMap<usize, bool>,
 }
 
 impl ProgramRun {
+    /// Tells the check of each node where operations hang.
+    pub fn review_waits(&mut self, now_us: u64) {
+        for ClientState { open, contacts, .. } in self.guests.iter().map(|it| &it.client) {
+            for (invoked, is_write) in open {
+                for node in contacts.awaited(*invoked) {
+                    self.nodes.note_wait(node, *is_write, now_us);
+                }
+            }
+        }
+    }
+
     /// The best guess among the nodes that run.
     pub fn leader(&self) -> Option<NodeId> {
         let nodes = (1..=self.cluster.nodes().into()).map(NodeId);
@@ -71,6 +86,11 @@ impl World {
         let is_after_faults = healed_line.is_some_and(|healed| entry.invoked > healed);
         if is_after_faults {
             self.programs().service.follow(id, &entry);
+            let open = &mut self.guest(id).client.open;
+            match entry.done {
+                None => open.insert(entry.invoked, entry.is_write),
+                Some(_) => open.remove(&entry.invoked),
+            };
         }
         let after_faults_us = is_after_faults.then_some(self.now_us);
         (self.programs().nodes).follow(&entry, &involved, after_faults_us);
