@@ -11,27 +11,33 @@ use crate::model::{Finding, RuleId};
 /// An injected error or a full disk excuses an exit until the node has run for this long at full speed.
 const EXCUSE_US: u64 = 10_000_000;
 
-/// What a process has left of [`EXCUSE_US`]. A new process has no excuse.
+/// What a process has left of [`EXCUSE_US`], for each cause. A new process has no excuse.
 #[derive(Default, Clone, Copy)]
 pub(crate) struct Excuse {
-    left_us: u64,
+    error_us: u64,
+    full_disk_us: u64,
 }
 
 impl Excuse {
     pub fn follow(&mut self, outcome: OpOutcome) {
         if matches!(outcome, OpOutcome::Injected(fault) if fault != FaultKind::Short) {
-            self.left_us = EXCUSE_US;
+            self.error_us = EXCUSE_US;
         }
     }
 
     /// A program may see with `statfs` that its disk is full, and take a while to shut down.
     pub fn note_full_disk(&mut self) {
-        self.left_us = EXCUSE_US;
+        self.full_disk_us = EXCUSE_US;
+    }
+
+    pub fn has_full_disk(self) -> bool {
+        self.full_disk_us > 0
     }
 
     /// The node has run for so long, neither paused nor on a slow disk.
     pub fn age(&mut self, by_us: u64) {
-        self.left_us = self.left_us.saturating_sub(by_us);
+        self.error_us = self.error_us.saturating_sub(by_us);
+        self.full_disk_us = self.full_disk_us.saturating_sub(by_us);
     }
 }
 
@@ -59,7 +65,9 @@ impl NodeExit {
         let NodeExit { node, status, .. } = *self;
         // A shell reports the signal of its child as an exit code.
         let signal = status.signal().or(status.code().map(|code| code - 128));
-        if signal != Some(libc::SIGSEGV) && (self.excuse.left_us > 0 || self.cannot_write) {
+        let has_cause =
+            self.excuse.error_us > 0 || self.excuse.has_full_disk() || self.cannot_write;
+        if signal != Some(libc::SIGSEGV) && has_cause {
             return ExitVerdict::Excused;
         }
         if !self.has_ever_worked {

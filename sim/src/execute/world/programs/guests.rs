@@ -36,7 +36,7 @@ pub(super) struct GuestState {
     /// When another machine last tried to connect to it.
     pub asked_us: Option<u64>,
     excuse: Excuse,
-    /// The IDs of the `full` steps that were last in force for the present process.
+    /// The IDs of the `full` steps that excuse an exit of the present process.
     full_steps: BTreeSet<u32>,
     /// The bytes that were written to each file since its last sync. `None` stands for renames.
     pub unsynced: BTreeMap<Option<u64>, u64>,
@@ -307,7 +307,11 @@ impl World {
             } else if self.now_us >= self.machine(id).paused_until_us
                 && self.machine(id).slow_factor() == 1
             {
-                self.guest(id).excuse.age(by_us);
+                let guest = self.guest(id);
+                guest.excuse.age(by_us);
+                if !guest.excuse.has_full_disk() {
+                    guest.full_steps.clear();
+                }
             }
         }
     }
