@@ -16,7 +16,7 @@ const CLIENTS_MAX: usize = 32;
 /// Long enough for the backoff of TCP and of a client library.
 const LIMIT_MS: u64 = 60_000;
 const LIMIT_MS_MAX: u64 = 3_600_000;
-/// Several times what the start of a JVM takes, and a loop gets there in well under a minute.
+/// The start of a JVM or of RabbitMQ must fit, and a loop must not go on for long.
 const CALL_LIMIT: u64 = 1_000_000;
 const CALL_LIMIT_MIN: u64 = 1000;
 
@@ -279,16 +279,11 @@ impl RawProgram {
         if let Some(serves) = self.serves.as_ref().filter(|_| !role.is_node()) {
             return mistake(serves, "only nodes have `serves`");
         }
-        let fill_names = |word: &str| {
-            word.replace("{name}", &role.to_string())
-                .replace("{id}", &id.to_string())
-                .replace("{address}", &role.address().to_string())
-                .replace("{nodes}", nodes)
-        };
+        let fill_with = |word: &str, data: &str| placeholders::fill(word, role, id, data, nodes);
         let data = match &self.data {
             None => "/data".to_owned(),
             Some(data) if !role.is_node() => return mistake(data, "only nodes have `data`"),
-            Some(data) if is_data_dir(data.get_ref()) => fill_names(data.get_ref()),
+            Some(data) if is_data_dir(data.get_ref()) => fill_with(data.get_ref(), "{data}"),
             Some(data) => {
                 return mistake(
                     data,
@@ -296,7 +291,7 @@ impl RawProgram {
                 );
             }
         };
-        let fill = |word: &String| fill_names(word).replace("{data}", &data);
+        let fill = |word: &String| fill_with(word, &data);
         let args = match self.command.get_ref() {
             RawCommand::Shell(line) if line.trim().is_empty() => Vec::new(),
             RawCommand::Shell(line) => vec!["/bin/sh".to_owned(), "-c".to_owned(), fill(line)],

@@ -1,12 +1,20 @@
-//! Finds misspelt placeholders in a cluster file. They can't be refused, because a command may have
-//! braces of its own.
+//! Fills in the placeholders of a cluster file, and finds misspelt ones. Those can't be refused,
+//! because a command may have braces of its own.
 
 use std::ops::Range;
 
-use afterimage_sim::__private::line_of;
+use afterimage_sim::__private::{GuestRole, line_of};
 
 const KNOWN: [&str; 5] = ["name", "id", "address", "data", "nodes"];
 const WORD_BYTES_MAX: usize = 30;
+
+pub fn fill(word: &str, role: GuestRole, id: u8, data: &str, nodes: &str) -> String {
+    let (name, id, address) = (role.to_string(), id.to_string(), role.address().to_string());
+    let values: [&str; KNOWN.len()] = [&name, &id, &address, data, nodes];
+    (KNOWN.iter().zip(values)).fold(word.to_owned(), |word, (name, value)| {
+        word.replace(&format!("{{{name}}}"), value)
+    })
+}
 
 /// A warning for each single word in braces within this part of the file, unless it is a placeholder,
 /// a variable of the shell or a part of a template.

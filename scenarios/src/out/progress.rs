@@ -117,8 +117,9 @@ fn break_silence(what: &'static str) -> mpsc::Sender<()> {
             }
         }
     };
-    // If the machine has no thread left, the work itself reports that.
-    _ = std::thread::Builder::new().spawn(watch);
+    if let Err(error) = std::thread::Builder::new().spawn(watch) {
+        out::note(&format!("warning: cannot show the progress: {error}"));
+    }
     sender
 }
 
