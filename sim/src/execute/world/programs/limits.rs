@@ -32,6 +32,11 @@ pub(super) struct CallBudget {
 }
 
 impl CallBudget {
+    /// The start of a program is a burst of its own, however soon it follows the last one.
+    pub fn refill(&mut self) {
+        self.spent = 0;
+    }
+
     /// Returns whether the machine is within its `limit`. One call can print many lines, and each
     /// costs the simulator about as much as a call.
     fn spend(&mut self, now_us: u64, calls: u64, lines: u64, limit: u64) -> bool {
