@@ -19,6 +19,8 @@ pub struct Setup {
     /// Absolute paths of the host that stay readable, although they may be below `/tmp` or another
     /// private directory. The rest of the host is readable anyway.
     pub visible: Vec<PathBuf>,
+    /// The paths and the contents of read-only files below `/run`.
+    pub files: Vec<(PathBuf, &'static str)>,
     /// The number of processors that programs see, from 1 to 64.
     pub cpus: u32,
     pub seed: u64,
@@ -51,7 +53,12 @@ pub struct Conditions<'a> {
 pub enum Stream {
     Stdout,
     Stderr,
+    /// What any process writes to [`ASSERTIONS_PATH`].
+    Assertions,
 }
+
+/// Each `open` of this file begins a stream of its own, so that the lines of processes do not mix.
+pub const ASSERTIONS_PATH: &str = "/run/afterimage/assertions.jsonl";
 
 #[derive(Debug)]
 pub enum Event {

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use crate::data_dir::{DataDir, DataFile};
 use crate::interface::GuestError;
 use crate::machine::Hardware;
-use crate::objects::{Progress, Table};
+use crate::objects::{ObjectId, Progress, Table};
 use crate::sandbox::Sandbox;
 use crate::tracee::{Registers, Tracee};
 use crate::vdso::SharedClock;
@@ -132,6 +132,8 @@ pub struct System {
     /// The index of the thread that has its turn.
     current: usize,
     exit: Option<ExitStatus>,
+    /// The standard input of the first process.
+    pub input: Option<ObjectId>,
     has_used_disk: bool,
     /// The host's devices in the order in which programs saw them. Their real numbers vary.
     devices: Vec<u64>,

@@ -20,7 +20,9 @@ mod vdso;
 /// What the command line needs. It is outside of the promise of compatibility.
 #[doc(hidden)]
 pub mod __private {
-    pub use crate::interface::{Conditions, Event, GuestError, Program, Setup, Stream};
+    pub use crate::interface::{
+        ASSERTIONS_PATH, Conditions, Event, GuestError, Program, Setup, Stream,
+    };
     pub use crate::machine::Machine;
     pub use crate::objects::{Packet, PacketKind};
 }

@@ -170,6 +170,14 @@ impl Machine {
         }
     }
 
+    /// Adds to the standard input of the program that runs.
+    pub fn write_input(&mut self, now_us: u64, text: &str) {
+        self.advance(now_us);
+        if let Some(input) = self.system.as_ref().and_then(|it| it.input) {
+            self.hardware.objects.write_input(input, text);
+        }
+    }
+
     /// Breaks the connections to other machines. Returns whether there were any.
     pub fn reset_connections(&mut self, now_us: u64) -> bool {
         let now_ns = self.advance(now_us);

@@ -22,7 +22,7 @@ mod time_wait;
 mod transfer;
 mod unix;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::net::Ipv4Addr;
 
@@ -162,13 +162,19 @@ impl Context<'_> {
 
 enum Kind {
     Output(Output),
-    Input,
+    /// What the simulator has written, and the program has not read yet.
+    Input(VecDeque<u8>),
     Random,
     PipeReader(Pipe),
-    PipeWriter { reader: ObjectId },
+    PipeWriter {
+        reader: ObjectId,
+    },
     Counter(Counter),
     Timer(Timer),
-    Signals { mask: u64, is_ready: bool },
+    Signals {
+        mask: u64,
+        is_ready: bool,
+    },
     Epoll(Epoll),
     Socket(Box<Socket>),
 }
@@ -223,18 +229,13 @@ impl Objects {
         self.open(Kind::Output(Output::new(stream)), 0)
     }
 
-    /// A pipe that stays open and silent.
-    pub fn open_input(&mut self) -> ObjectId {
-        self.open(Kind::Input, 0)
-    }
-
     pub fn open_random(&mut self) -> ObjectId {
         self.open(Kind::Random, 0)
     }
 
     /// Creates a `signalfd`, or changes the mask of the `old` one.
     pub fn open_signals(&mut self, old: Option<ObjectId>, mask: u64, flags: i32) -> ObjectId {
-        let (id, is_ready) = (old.unwrap_or_else(|| self.open(Kind::Input, flags)), false);
+        let (id, is_ready) = (old.unwrap_or_else(|| self.open(Kind::Random, flags)), false);
         self.object(id).kind = Kind::Signals { mask, is_ready };
         id
     }
@@ -383,6 +384,7 @@ impl Objects {
             | libc::SYS_pwrite64
             | libc::SYS_pwritev
             | libc::SYS_pwritev2 => self.file_transfer(id, OUT, call, cx),
+            libc::SYS_lseek if self.acts_as_file(id) => DONE,
             libc::SYS_lseek if matches!(self.mode(id), 0 | libc::S_IFCHR) => DONE,
             libc::SYS_lseek => Err(Errno::SPIPE),
             libc::SYS_ioctl => self.ioctl(id, b as u32, c, cx.memory),
@@ -401,7 +403,8 @@ impl Objects {
             libc::FIONREAD => {
                 let count = match &self.all[&id].kind {
                     Kind::Socket(socket) => socket.unread()?,
-                    Kind::Input | Kind::Output(_) => 0,
+                    Kind::Input(bytes) => bytes.len(),
+                    Kind::Output(_) => 0,
                     Kind::PipeReader(_) | Kind::PipeWriter { .. } => {
                         self.pipe(id).map_or(0, |pipe| pipe.bytes.len())
                     }
@@ -425,7 +428,7 @@ impl Objects {
         match command {
             libc::F_GETFL => {
                 let access = match object.kind {
-                    Kind::Input | Kind::PipeReader(_) => libc::O_RDONLY,
+                    Kind::Input(_) | Kind::PipeReader(_) => libc::O_RDONLY,
                     Kind::Output(_) | Kind::PipeWriter { .. } => libc::O_WRONLY,
                     _ => libc::O_RDWR,
                 };
@@ -482,7 +485,7 @@ impl Objects {
     fn readiness(&self, id: ObjectId) -> u32 {
         match &self.all[&id].kind {
             Kind::Output(_) => OUT,
-            Kind::Input => 0,
+            Kind::Input(bytes) => when(!bytes.is_empty(), IN),
             Kind::Signals { is_ready, .. } => when(*is_ready, libc::EPOLLIN as u32),
             Kind::Random => IN | OUT,
             Kind::PipeReader(pipe) => {

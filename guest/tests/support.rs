@@ -111,6 +111,7 @@ pub fn setup(number: u8, seed: u64) -> Setup {
         hosts: (1..=3).map(host).collect(),
         data_dir: "/data".into(),
         visible: Vec::new(),
+        files: Vec::new(),
         cpus: 2,
         seed,
         traces_calls: false,

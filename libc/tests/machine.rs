@@ -15,6 +15,7 @@ pub fn run_on_machine(disk: &SimFs, (name, value): (&str, &str)) -> Result<Vec<E
         hosts: Vec::new(),
         data_dir: "/data".into(),
         visible: vec![env::current_exe().unwrap()],
+        files: Vec::new(),
         cpus: 1,
         seed: 1,
         traces_calls: false,

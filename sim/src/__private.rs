@@ -13,6 +13,7 @@ pub use crate::linear::live::{DataModel, ModelName};
 pub use crate::linear::transactions::{
     Anomaly, AnomalyKind, Isolation, IsolationVerdict, TransactionHistory,
 };
+pub use crate::model::adapters::AdapterSetup;
 pub use crate::model::idle_steps::{IdleStep, idle_steps, is_hand_written, require_effects};
 pub use crate::model::memory::{RunMemory, TooLarge};
 pub use crate::model::mutants::masked::why_masked;

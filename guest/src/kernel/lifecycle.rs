@@ -43,6 +43,7 @@ impl System {
             processes: BTreeMap::new(),
             current: 0,
             exit: None,
+            input: None,
             has_used_disk: false,
             devices: Vec::new(),
             data: DataDir::new(
@@ -58,7 +59,7 @@ impl System {
         let first = system.sandbox.launch()?;
         system.add_thread(first, first, 0, hardware)?;
         let objects = Table::from([
-            (0, hardware.objects.open_input()),
+            (0, *system.input.insert(hardware.objects.open_input())),
             (1, hardware.objects.open_output(Stream::Stdout)),
             (2, hardware.objects.open_output(Stream::Stderr)),
         ]);

@@ -60,7 +60,7 @@ impl Objects {
             Kind::Timer(_) => "anon_inode:[timerfd]".to_owned(),
             Kind::Signals { .. } => "anon_inode:[signalfd]".to_owned(),
             Kind::Epoll(_) => "anon_inode:[eventpoll]".to_owned(),
-            Kind::Output(_) | Kind::Input | Kind::PipeReader(_) | Kind::PipeWriter { .. } => {
+            Kind::Output(_) | Kind::Input(_) | Kind::PipeReader(_) | Kind::PipeWriter { .. } => {
                 format!("pipe:[{}]", self.inode(id))
             }
         }

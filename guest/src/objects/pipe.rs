@@ -67,6 +67,24 @@ impl Pipe {
 }
 
 impl Objects {
+    /// A pipe that stays open, and to which only the simulator writes.
+    pub fn open_input(&mut self) -> ObjectId {
+        self.open(Kind::Input(VecDeque::new()), 0)
+    }
+
+    /// The text is lost if the program has closed its input.
+    pub fn write_input(&mut self, id: ObjectId, text: &str) {
+        if let Some(Kind::Input(bytes)) = self.all.get_mut(&id).map(|it| &mut it.kind) {
+            bytes.extend(text.as_bytes());
+            self.wake(id, IN);
+        }
+    }
+
+    /// Some SDKs give up the file for their assertions unless they can truncate it, or seek in it.
+    pub fn acts_as_file(&self, id: ObjectId) -> bool {
+        matches!(&self.all[&id].kind, Kind::Output(it) if it.stream == Stream::Assertions)
+    }
+
     pub(super) fn open_pipe(&mut self, at: u64, flags: i32, cx: &Context) -> Result<Reply> {
         if flags & libc::O_DIRECT != 0 {
             return refuse("pipes in packet mode", Errno::INVAL);

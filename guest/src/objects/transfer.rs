@@ -132,7 +132,7 @@ impl Objects {
         };
         require(!seeks || self.mode(id) == libc::S_IFCHR, Errno::SPIPE)?;
         match (&self.all[&id].kind, direction) {
-            (Kind::Input | Kind::PipeReader(_), OUT)
+            (Kind::Input(_) | Kind::PipeReader(_), OUT)
             | (Kind::Output(_) | Kind::PipeWriter { .. }, IN) => return Err(Errno::BADF),
             (Kind::Epoll(_), _) | (Kind::Timer(_), OUT) => return Err(Errno::INVAL),
             _ => {}
@@ -306,7 +306,8 @@ impl Objects {
     /// Reads what is there. The result for a message is its full length.
     fn read(&mut self, id: ObjectId, to: &mut Transfer) -> Result<usize> {
         match &mut self.object(id).kind {
-            Kind::Input | Kind::Signals { .. } => Err(Errno::AGAIN),
+            Kind::Input(bytes) if !bytes.is_empty() => to.drain(bytes),
+            Kind::Input(_) | Kind::Signals { .. } => Err(Errno::AGAIN),
             Kind::Random => {
                 let count = to.len.min(PIECE_BYTES).div_ceil(8);
                 let words: Vec<u64> = (0..count).map(|_| self.draw()).collect();

@@ -8,7 +8,7 @@ use std::{fs, io};
 use rustix::process::{getegid, geteuid};
 
 use super::child::{Step, text};
-use crate::interface::{GuestError, Program, Setup};
+use crate::interface::{ASSERTIONS_PATH, GuestError, Program, Setup};
 use crate::vdso;
 
 /// The host's directories that a machine does not see.
@@ -175,6 +175,10 @@ impl RootPlan {
         }
         for path in DEVICES.into_iter().chain([vdso::PATH]) {
             self.file(Path::new(path), "")?;
+        }
+        self.file(Path::new(ASSERTIONS_PATH), "")?;
+        for (path, content) in &setup.files {
+            self.file(path, content)?;
         }
         for (at, target) in LINKS {
             self.0.push(Step::Symlink {

@@ -127,6 +127,9 @@ pub struct ProgramTotals {
     /// The successful operations, by the node that answered them.
     #[serde(default)]
     pub served: Counts,
+    /// The programs' own assertions that are meant to be reached, and in how many runs each was.
+    #[serde(default, skip_serializing_if = "Counts::is_empty")]
+    pub assertions: Counts,
 }
 
 impl ProgramTotals {
@@ -152,6 +155,9 @@ impl ProgramTotals {
             served: (facts.served.iter())
                 .map(|(node, count)| (node.clone().into(), *count))
                 .collect(),
+            assertions: (facts.assertions.iter())
+                .map(|(name, is_reached)| (name.clone().into(), (*is_reached).into()))
+                .collect(),
         }
     }
 
@@ -162,6 +168,7 @@ impl ProgramTotals {
         add_counts(&mut self.refused_calls, other.refused_calls);
         add_counts(&mut self.warnings, other.warnings);
         add_counts(&mut self.served, other.served);
+        add_counts(&mut self.assertions, other.assertions);
     }
 }
 
@@ -183,6 +190,7 @@ impl Totals {
             return Vec::new();
         };
         let mut rows = Vec::from_iter(served_in_words(&programs.served).map(|it| ("served", it)));
+        rows.extend(assertion_rows(&programs.assertions));
         let mut add =
             |name, what: &str, runs| rows.push((name, format!("{what} ({})", plural(runs, "run"))));
         if programs.without_effect > 0 {
@@ -207,6 +215,19 @@ impl Totals {
         rows.extend(self.gap_of_programs().map(|it| ("unproven", it.to_owned())));
         rows
     }
+}
+
+/// How many of the programs' own assertions were reached, and the names of the first few others.
+pub fn assertion_rows(
+    runs: &BTreeMap<impl fmt::Display, impl Copy + Into<u64>>,
+) -> Vec<(&'static str, String)> {
+    const NAMES_MAX: usize = 20;
+    let missed = runs.iter().filter(|(_, runs)| (**runs).into() == 0);
+    let reached = runs.len() - missed.clone().count();
+    let all = plural(runs.len() as u64, "assertion");
+    let sum = (!runs.is_empty()).then(|| ("reached", format!("{reached} of the programs' {all}")));
+    let names = missed.map(|(name, _)| ("unreached", name.to_string()));
+    sum.into_iter().chain(names.take(NAMES_MAX)).collect()
 }
 
 /// Such as `n1 120, n2 0`. `None` if no operation has succeeded.

@@ -4,15 +4,20 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 
-use afterimage_sim::__private::{DataModel, FaultClass, GuestRole, ModelName, line_of};
+use afterimage_sim::__private::{
+    AdapterSetup, DataModel, FaultClass, GuestRole, ModelName, line_of,
+};
 use serde::Deserialize;
 use toml::Spanned;
 
 use super::placeholders;
+use super::workload::RawWorkload;
 
 const VERSION: i64 = 1;
 const NODES_MAX: usize = 7;
 const CLIENTS_MAX: usize = 32;
+/// The default `count` of adapters, unless more nodes take clients.
+const ADAPTERS: usize = 3;
 /// Long enough for the backoff of TCP and of a client library.
 const LIMIT_MS: u64 = 60_000;
 const LIMIT_MS_MAX: u64 = 3_600_000;
@@ -21,7 +26,8 @@ const CALL_LIMIT: u64 = 1_000_000;
 const CALL_LIMIT_MIN: u64 = 1000;
 
 pub struct ClusterFile {
-    pub model: DataModel,
+    pub model: Option<DataModel>,
+    pub adapters: Option<AdapterSetup>,
     pub faults: Vec<FaultClass>,
     pub start_limit_ms: u64,
     pub recovery_limit_ms: u64,
@@ -41,6 +47,7 @@ pub struct MachineCommand {
     pub args: Vec<String>,
     pub env: BTreeMap<String, String>,
     pub data_dir: PathBuf,
+    pub is_adapter: bool,
 }
 
 /// Read first, because a newer file may have any other keys.
@@ -54,14 +61,16 @@ struct Header {
 struct RawFile {
     #[serde(rename = "version")]
     _version: i64,
-    model: Spanned<String>,
+    model: Option<Spanned<String>>,
     isolation: Option<Spanned<String>>,
     faults: Option<Spanned<Vec<FaultClass>>>,
     start_limit: Option<Spanned<String>>,
     recovery_limit: Option<Spanned<String>>,
     call_limit: Option<Spanned<u64>>,
     node: Spanned<Vec<RawProgram>>,
-    client: Spanned<Vec<RawProgram>>,
+    client: Option<Spanned<Vec<RawProgram>>>,
+    adapter: Option<Spanned<Vec<RawProgram>>>,
+    workload: Option<Spanned<RawWorkload>>,
     r#final: Option<RawProgram>,
     leader: Option<RawProgram>,
     ready: Option<RawProgram>,
@@ -117,9 +126,9 @@ impl Word {
 }
 
 /// What is wrong, and with which bytes of the file.
-struct Mistake(Range<usize>, String);
+pub(super) struct Mistake(Range<usize>, String);
 
-fn mistake<T, U>(at: &Spanned<T>, what: impl Into<String>) -> Result<U, Mistake> {
+pub(super) fn mistake<T, U>(at: &Spanned<T>, what: impl Into<String>) -> Result<U, Mistake> {
     Err(Mistake(at.span(), what.into()))
 }
 
@@ -146,14 +155,8 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
     }
     let raw: RawFile = toml::from_str(text)?;
     let model = data_model(&raw)?;
-    if matches!(model, DataModel::Collection(_)) && raw.r#final.is_none() {
-        return mistake(
-            &raw.model,
-            "this model needs [final], a command that reads all elements",
-        );
-    }
-    let nodes = repeated(&raw.node, NODES_MAX, "nodes")?;
-    let clients = repeated(&raw.client, CLIENTS_MAX, "clients")?;
+    let nodes = repeated(&raw.node, 1, NODES_MAX, "nodes")?;
+    let (clients, adapters) = clients(&raw, model, &nodes)?;
     let faults = match &raw.faults {
         None => FaultClass::ALL.into(),
         Some(list) if list.get_ref().is_empty() => Vec::new(),
@@ -173,7 +176,10 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
         commands.push(program.for_machine(text, GuestRole::Node(id), id, &names)?);
     }
     for (id, program) in (1..).zip(&clients) {
-        commands.push(program.for_machine(text, GuestRole::Client(id), id, &names)?);
+        commands.push(MachineCommand {
+            is_adapter: adapters.is_some(),
+            ..program.for_machine(text, GuestRole::Client(id), id, &names)?
+        });
     }
     let single = [
         (GuestRole::Final, &raw.r#final),
@@ -188,7 +194,8 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
         commands.push(program.for_machine(text, role, id, &names)?);
     }
     let exempt = (1..).zip(&nodes).filter(|(_, node)| node.is_exempt());
-    let tables = (raw.node.get_ref().iter().chain(raw.client.get_ref()))
+    let clients = (raw.client.iter().chain(&raw.adapter)).flat_map(Spanned::get_ref);
+    let tables = (raw.node.get_ref().iter().chain(clients))
         .chain(single.into_iter().flat_map(|(_, program)| program));
     Ok(ClusterFile {
         call_limit: raw.call_limit.as_ref().map_or(Ok(CALL_LIMIT), call_limit)?,
@@ -197,6 +204,7 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
             .flat_map(|span| placeholders::warnings(text, span))
             .collect(),
         model,
+        adapters,
         faults,
         start_limit_ms: raw.start_limit.as_ref().map_or(Ok(LIMIT_MS), limit_ms)?,
         recovery_limit_ms: raw.recovery_limit.as_ref().map_or(Ok(LIMIT_MS), limit_ms)?,
@@ -204,18 +212,86 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
     })
 }
 
-fn data_model(raw: &RawFile) -> Result<DataModel, Mistake> {
-    let name: ModelName = (raw.model.get_ref().parse()).or_else(|why| mistake(&raw.model, why))?;
+/// The clients or the adapters, each as often as its `count` says.
+fn clients<'a>(
+    raw: &'a RawFile,
+    model: Option<DataModel>,
+    nodes: &[&RawProgram],
+) -> Result<(Vec<&'a RawProgram>, Option<AdapterSetup>), Mistake> {
+    let Some(adapters) = &raw.adapter else {
+        let clients = (raw.client.as_ref()).map(|it| repeated(it, 1, CLIENTS_MAX, "clients"));
+        return match (&raw.workload, &raw.model) {
+            (Some(workload), _) => mistake(workload, "[workload] is for [[adapter]]"),
+            (_, Some(name)) if clients.is_none() => {
+                mistake(name, "a model needs an [[adapter]] or a [[client]]")
+            }
+            (_, Some(name))
+                if matches!(model, Some(DataModel::Collection(_))) && raw.r#final.is_none() =>
+            {
+                mistake(
+                    name,
+                    "this model needs [final], a command that reads all elements",
+                )
+            }
+            _ => Ok((clients.transpose()?.unwrap_or_default(), None)),
+        };
+    };
+    let Some(model) = model else {
+        return mistake(adapters, "an [[adapter]] needs a `model`");
+    };
+    if raw.client.is_some() || raw.r#final.is_some() {
+        return mistake(
+            adapters,
+            "an [[adapter]] takes the place of [[client]] and [final]",
+        );
+    }
+    let takes_clients =
+        |node: &RawProgram| node.serves.as_ref().map(Spanned::get_ref) != Some(&Serves::Never);
+    let targets = (1..)
+        .zip(nodes)
+        .filter_map(|(id, node)| takes_clients(node).then_some(id));
+    let targets = Vec::from_iter(targets);
+    if targets.is_empty() {
+        return mistake(
+            adapters,
+            r#"each node has `serves = "never"`, so an adapter has none to ask"#,
+        );
+    }
+    let count = if adapters.get_ref().len() == 1 {
+        ADAPTERS.max(targets.len())
+    } else {
+        1
+    };
+    let default = RawWorkload::default();
+    let workload = raw.workload.as_ref().map_or(&default, Spanned::get_ref);
+    let all = repeated(adapters, count, CLIENTS_MAX, "adapters")?;
+    Ok((all, Some(workload.setup(model, targets)?)))
+}
+
+fn data_model(raw: &RawFile) -> Result<Option<DataModel>, Mistake> {
+    let Some(model) = &raw.model else {
+        let stray = |level| mistake(level, "`isolation` is for the model list-append");
+        return raw.isolation.as_ref().map_or(Ok(None), stray);
+    };
+    let name: ModelName = (model.get_ref().parse()).or_else(|why| mistake(model, why))?;
     let level = (raw.isolation.as_ref())
         .map(|level| level.get_ref().parse().or_else(|why| mistake(level, why)));
     name.with(level.transpose()?, "`isolation`")
-        .or_else(|why| mistake(raw.isolation.as_ref().unwrap_or(&raw.model), why))
+        .map(Some)
+        .or_else(|why| mistake(raw.isolation.as_ref().unwrap_or(model), why))
 }
 
 fn limit_ms(text: &Spanned<String>) -> Result<u64, Mistake> {
+    duration_ms(text, 1000).or_else(|_| mistake(text, r#"a limit is a duration from "1s" to "1h""#))
+}
+
+pub(super) fn duration_ms(text: &Spanned<String>, least_ms: u64) -> Result<u64, Mistake> {
     match humantime::parse_duration(text.get_ref()).map(|time| u64::try_from(time.as_millis())) {
-        Ok(Ok(ms @ 1000..=LIMIT_MS_MAX)) => Ok(ms),
-        _ => mistake(text, r#"a limit is a duration from "1s" to "1h""#),
+        Ok(Ok(ms)) if (least_ms..=LIMIT_MS_MAX).contains(&ms) => Ok(ms),
+        _ => mistake(
+            text,
+            format!(r#"this is a duration from "{least_ms}ms" to "1h""#),
+        ),
     }
 }
 
@@ -229,6 +305,7 @@ fn call_limit(count: &Spanned<u64>) -> Result<u64, Mistake> {
 /// Each program as often as its `count` says.
 fn repeated<'a>(
     tables: &'a Spanned<Vec<RawProgram>>,
+    default_count: usize,
     max: usize,
     what: &str,
 ) -> Result<Vec<&'a RawProgram>, Mistake> {
@@ -236,7 +313,9 @@ fn repeated<'a>(
     let mut all = Vec::new();
     for program in tables.get_ref() {
         let (span, count) = (program.count.as_ref())
-            .map_or((program.command.span(), 1), |it| (it.span(), *it.get_ref()));
+            .map_or((program.command.span(), default_count), |it| {
+                (it.span(), *it.get_ref())
+            });
         if !(1..=max - all.len()).contains(&count) {
             return Err(Mistake(span, allowed));
         }
@@ -317,6 +396,7 @@ impl RawProgram {
             args,
             env,
             data_dir: data.into(),
+            is_adapter: false,
         })
     }
 }

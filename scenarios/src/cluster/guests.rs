@@ -7,7 +7,7 @@ use std::path::Path;
 
 use afterimage_disk::disk::SimFs;
 use afterimage_guest::__private::{
-    Conditions, Event, Machine, Packet, PacketKind, Program, Setup, Stream,
+    ASSERTIONS_PATH, Conditions, Event, Machine, Packet, PacketKind, Program, Setup, Stream,
 };
 use afterimage_sim::__private::{
     Guest, GuestEvent, GuestFactory, GuestPacket, GuestResult, SegmentKind,
@@ -15,6 +15,9 @@ use afterimage_sim::__private::{
 
 use super::file::MachineCommand;
 use super::host_files::search_path;
+
+/// Where adapters find the Python module.
+const MODULE_DIR: &str = "/run/afterimage/python";
 
 pub fn factory(commands: &[MachineCommand], dir: &Path) -> Result<Box<dyn GuestFactory>, String> {
     let hosts = Vec::from_iter(
@@ -36,9 +39,20 @@ pub fn factory(commands: &[MachineCommand], dir: &Path) -> Result<Box<dyn GuestF
             ("PATH", &*search_path()),
             ("HOME", "/tmp"),
             ("PYTHONUNBUFFERED", "1"),
+            ("ANTITHESIS_SDK_LOCAL_OUTPUT", ASSERTIONS_PATH),
         ]
         .map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let env = BTreeMap::from_iter(defaults.into_iter().chain(command.env.clone()));
+        let mut env = BTreeMap::from_iter(defaults.into_iter().chain(command.env.clone()));
+        let mut files = Vec::new();
+        if command.is_adapter {
+            let own = env.remove("PYTHONPATH").map(|path| path + ":");
+            env.insert(
+                "PYTHONPATH".to_owned(),
+                own.unwrap_or_default() + MODULE_DIR,
+            );
+            let path = Path::new(MODULE_DIR).join("afterimage_adapter.py");
+            files.push((path, include_str!("afterimage_adapter.py")));
+        }
         let program = Program {
             executable: command
                 .executable(name, dir)
@@ -53,6 +67,7 @@ pub fn factory(commands: &[MachineCommand], dir: &Path) -> Result<Box<dyn GuestF
             hosts: hosts.clone(),
             data_dir: command.data_dir.clone(),
             visible: command.visible_paths(dir),
+            files,
             cpus: 1,
             seed: 0,
             traces_calls: false,
@@ -109,6 +124,7 @@ impl Guest for LinuxGuest {
             Event::Sent(packet) => GuestEvent::Sent(Box::new(TcpPacket(packet))),
             Event::Line(Stream::Stdout, line) => GuestEvent::Stdout(line),
             Event::Line(Stream::Stderr, line) => GuestEvent::Stderr(line),
+            Event::Line(Stream::Assertions, line) => GuestEvent::Assertion(line),
             Event::Exited(status) => GuestEvent::Exited(status),
             Event::Refused(name) => GuestEvent::Refused(name),
             Event::Call(call) => GuestEvent::Call(call),
@@ -125,6 +141,10 @@ impl Guest for LinuxGuest {
             .downcast_ref()
             .expect("another of these machines has sent it");
         self.machine.receive(now_us, packet.clone());
+    }
+
+    fn write_input(&mut self, now_us: u64, text: &str) {
+        self.machine.write_input(now_us, text);
     }
 
     fn kill(&mut self, now_us: u64) -> GuestResult<()> {

@@ -11,6 +11,7 @@ mod guests;
 mod host_files;
 mod placeholders;
 pub mod stored;
+mod workload;
 
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
 mod guests {
@@ -147,6 +148,7 @@ fn build(
             hashes,
         }),
         model: parsed.model,
+        adapters: parsed.adapters,
         faults: parsed.faults,
         machines: parsed.commands.iter().map(|it| it.role).collect(),
         exempt_nodes: parsed.exempt_nodes,

@@ -19,7 +19,7 @@ use afterimage_sim::verdict::{Invariant, Verdict};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::campaign::report::served_in_words;
+use crate::campaign::report::{assertion_rows, served_in_words};
 use crate::cli::{self, ReplayArgs};
 use crate::clock::Stopwatch;
 use crate::cluster::stored::placed;
@@ -213,6 +213,9 @@ fn print_notes(
 ) -> Result<(), Error> {
     if let Some(served) = served_in_words(&report.programs.served) {
         writeln!(out, "  served    {served}")?;
+    }
+    for (name, text) in assertion_rows(&report.programs.assertions) {
+        writeln!(out, "  {name:<9} {text}")?;
     }
     for name in &report.programs.refused_calls {
         writeln!(out, "  refused   {name}")?;

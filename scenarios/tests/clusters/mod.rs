@@ -3,6 +3,8 @@
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
+mod adapters;
+mod assertions;
 mod campaigns;
 mod checks;
 mod files;

@@ -96,6 +96,7 @@ static void serve(const char *backup) {
             int last = applied ? *applied : count ? numbers[count - 1] : 0;
             last ? dprintf(fd, "%d\n", last) : dprintf(fd, "null\n");
         } else if (request == LIST) {
+            if (has("no-list")) continue;
             char *end = answer;
             *end = 0;
             for (int i = 0; i < count; i++) end += sprintf(end, i ? ",%d" : "%d", numbers[i]);

@@ -20,7 +20,7 @@ fn the_tutorial_prints_what_it_shows() {
     let page = read("docs/real-clusters.md");
     for path in [
         "examples/redis/redis.toml",
-        "examples/redis/workload.py",
+        "examples/redis/adapter.py",
         "programs/clusters/etcd/three.toml",
     ] {
         let text = read(path);

@@ -18,7 +18,8 @@ use crate::shell::Shell;
 /// The sets of golden files, oldest first.
 const SETS: [&str; 5] = ["v1", "v2", "v3", "v4", "v5"];
 /// Objects whose keys depend on what a run happened to do.
-const MAPS: [&str; 9] = [
+const MAPS: [&str; 10] = [
+    "assertions",
     "faults",
     "kinds",
     "reached",

@@ -77,6 +77,12 @@ impl ProgramCluster {
             ..Plan::default()
         };
         (plan.cluster.nodes, plan.disk.profile) = (self.nodes(), profile);
+        if self.adapters.is_some() {
+            let clients = self.machines.iter().filter(|role| role.is_client());
+            plan.workload.clients = clients.count() as u32;
+            // Few keys make operations conflict, and more keys keep more writes to lose.
+            plan.workload.keys = *SimRng::new(seed, "plan/keys").pick(&[2, 3, 4, 4, 8]);
+        }
         if allowed.is_empty() {
             plan.cluster.duration_ms = CALM_MS;
             return plan;

@@ -23,6 +23,7 @@ mod openings;
 mod partitions;
 mod protocol;
 mod repair;
+pub(crate) mod requests;
 mod rivals;
 mod serving;
 mod settings;

@@ -3,6 +3,7 @@
 //! The types that this file lists are not part of the API, so they can change. The public modules
 //! export released types of the same names, from `compat`.
 
+pub(crate) mod adapters;
 pub(crate) mod blame;
 mod contents;
 pub mod fault_model;

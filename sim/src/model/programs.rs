@@ -14,13 +14,17 @@ use serde::Deserialize;
 use crate::disk::SimFs;
 use crate::linear::live::DataModel;
 use crate::model::ClusterSource;
+use crate::model::adapters::AdapterSetup;
 
 #[derive(Debug)]
 pub struct ProgramCluster {
     /// The scenario of its plans.
     pub name: String,
     pub source: Arc<ClusterSource>,
-    pub model: DataModel,
+    /// Without a model, only the programs' own assertions check their data.
+    pub model: Option<DataModel>,
+    /// Present if the clients are adapters.
+    pub adapters: Option<AdapterSetup>,
     /// What generated plans may do.
     pub faults: Vec<FaultClass>,
     /// The nodes come first.
@@ -153,6 +157,8 @@ pub trait Guest {
     /// When `run` has something to do. Each other method may change it.
     fn next_wake_us(&self, is_paused: bool) -> Option<u64>;
     fn receive(&mut self, now_us: u64, packet: &dyn GuestPacket);
+    /// Adds to the program's standard input.
+    fn write_input(&mut self, now_us: u64, text: &str);
     /// This and `cut_power` must come before the same happens to the disk.
     fn kill(&mut self, now_us: u64) -> GuestResult<()>;
     fn cut_power(&mut self, now_us: u64) -> GuestResult<()>;
@@ -175,6 +181,8 @@ pub enum GuestEvent {
     Sent(Box<dyn GuestPacket>),
     Stdout(String),
     Stderr(String),
+    /// A line of an Antithesis SDK.
+    Assertion(String),
     Exited(ExitStatus),
     /// The named call or feature is not simulated, and the program got an error.
     Refused(String),
@@ -207,6 +215,10 @@ pub struct ProgramFacts {
     pub warnings: Vec<String>,
     /// The successful operations, by the name of the node that answered them.
     pub served: BTreeMap<String, u64>,
+    /// What the programs' own assertions expect to be reached, and whether it was.
+    pub assertions: BTreeMap<String, bool>,
+    /// The number of adapters that have run.
+    pub adapters: u32,
     /// The clients' history as JSON lines, if asked for.
     pub history: Option<String>,
 }

@@ -47,6 +47,12 @@ pub(super) fn last_only(failed: &Outcome) -> Vec<Plan> {
     candidates
 }
 
+/// Candidates with one adapter, and with two.
+pub(super) fn fewer_adapters(failed: &Outcome) -> Vec<Plan> {
+    let with = |count| edited(&failed.resolved, |plan| plan.workload.clients = count);
+    (1..failed.programs.adapters.min(3)).map(with).collect()
+}
+
 pub(super) fn nothing_kept(failed: &Outcome) -> Vec<Plan> {
     vec![failed.resolved.with_nothing_kept()]
 }

@@ -92,6 +92,7 @@ const COARSE_WAYS: &[Way] = &[
     Way::Each(episodes::first_only),
     Way::Each(episodes::last_only),
     Way::Each(episodes::nothing_kept),
+    Way::Each(episodes::fewer_adapters),
     Way::Chunks(steps::fewer),
     Way::Each(settings::default_settings),
 ];

@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use super::paths::Place;
 use super::{Handled, require};
 use crate::data_dir::{DataFile, PAGE};
+use crate::interface::Stream;
 use crate::kernel::{Kernel, State};
 
 const RANDOM_DEVICES: [dev_t; 2] = [makedev(1, 8), makedev(1, 9)];
@@ -86,6 +87,13 @@ impl Kernel<'_> {
             (Some(S_IFIFO), _) => return self.refuse("named pipes", Errno::ACCESS),
             (Some(S_IFCHR), _) if RANDOM_DEVICES.contains(&special) => {
                 let object = self.hardware.objects.open_random();
+                return self.install(object, has(O_CLOEXEC));
+            }
+            _ if place.is_for_assertions
+                && flags & O_ACCMODE != O_RDONLY
+                && !has(O_CREAT | O_EXCL) =>
+            {
+                let object = self.hardware.objects.open_output(Stream::Assertions);
                 return self.install(object, has(O_CLOEXEC));
             }
             (Some(S_IFREG), Some(path)) if !has(O_CREAT | O_EXCL) && !has(O_DIRECTORY) => {

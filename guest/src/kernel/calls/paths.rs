@@ -14,6 +14,7 @@ use rustix::io::{Errno, retry_on_intr};
 use super::files::Opened;
 use super::{CallError, Handled, require};
 use crate::data_dir::own_path;
+use crate::interface::ASSERTIONS_PATH;
 use crate::kernel::{Kernel, State};
 use crate::objects::ObjectId;
 
@@ -42,6 +43,7 @@ pub(super) struct Place {
     pub object: Option<ObjectId>,
     /// For a path like `/proc/self/fd/3`, if that is a file of the data directory without a name.
     pub nameless: Option<Opened>,
+    pub is_for_assertions: bool,
 }
 
 impl Place {
@@ -182,6 +184,7 @@ impl Kernel<'_> {
             let mut place = Place {
                 status,
                 needs_dir: ends_with_slash,
+                is_for_assertions: path == Path::new(ASSERTIONS_PATH),
                 ..Place::default()
             };
             let needs_dir = ends_with_slash && last_link != LastLink::Kept;

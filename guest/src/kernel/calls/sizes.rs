@@ -27,6 +27,9 @@ impl Kernel<'_> {
 
     pub(super) fn truncate_descriptor(&mut self, call: Call) -> Handled {
         let [descriptor, len, ..] = call.args;
+        if (self.object(descriptor)).is_some_and(|it| self.hardware.objects.acts_as_file(it)) {
+            return SUCCESS;
+        }
         let Some(data) = self.data_file(descriptor) else {
             return Ok(State::Continues);
         };

@@ -1,6 +1,8 @@
-//! The rules for real programs, of which a run sees only what their clients print, their packets and
-//! their exits. `world/programs` passes those on, and acts on the answers.
+//! The rules for real programs, of which a run sees only what their clients print, their own
+//! assertions, their packets and their exits.
+//! `world/programs` passes those on, and acts on the answers.
 
+pub(crate) mod assertions;
 pub(crate) mod contacts;
 pub(crate) mod exits;
 pub(crate) mod history;

@@ -26,7 +26,11 @@ struct ClientService {
 }
 
 /// The progress of the clients and of `[final]`.
-pub(crate) struct Service(BTreeMap<NodeId, ClientService>);
+pub(crate) struct Service {
+    clients: BTreeMap<NodeId, ClientService>,
+    /// An adapter keeps to one node, which need not serve. So all adapters count as this client.
+    first_adapter: Option<NodeId>,
+}
 
 /// A machine that is not served, or does not serve.
 pub(crate) struct Unserved {
@@ -42,7 +46,17 @@ impl Service {
             reads: Untried,
             writes: Untried,
         };
-        Service(machines.map(|(id, role)| (id, untried(role))).collect())
+        Service {
+            clients: machines.map(|(id, role)| (id, untried(role))).collect(),
+            first_adapter: None,
+        }
+    }
+
+    pub fn of_adapters(first: NodeId) -> Self {
+        Service {
+            first_adapter: Some(first),
+            ..Service::new([(first, GuestRole::Client(1))].into_iter())
+        }
     }
 
     /// The entry's operation was invoked after the faults.
@@ -52,7 +66,8 @@ impl Service {
             Some(Done::Ok) => Succeeded,
             _ => Untried,
         };
-        let client = self.0.get_mut(&client).expect("it is a machine");
+        let client = self.first_adapter.unwrap_or(client);
+        let client = self.clients.get_mut(&client).expect("it is a machine");
         let known = if entry.is_write {
             &mut client.writes
         } else {
@@ -62,12 +77,12 @@ impl Service {
     }
 
     pub fn has_read(&self, client: NodeId) -> bool {
-        self.0[&client].reads == Succeeded
+        self.clients[&client].reads == Succeeded
     }
 
     /// A client that is not served yet.
     pub fn unserved(&self) -> Option<Unserved> {
-        let clients = || self.0.iter().filter(|(_, it)| it.role.is_client());
+        let clients = || self.clients.iter().filter(|(_, it)| it.role.is_client());
         for (id, client) in clients() {
             let what = match (client.writes, client.reads) {
                 (Tried, _) => "write",
@@ -75,12 +90,17 @@ impl Service {
                 (Succeeded, _) | (_, Succeeded) => continue,
                 _ => "operation",
             };
+            let whose = match self.first_adapter {
+                Some(_) => String::new(),
+                None => format!(" of {}", client.role),
+            };
             return Some(Unserved {
                 machine: *id,
-                what: format!("no {what} of {} has succeeded", client.role),
+                what: format!("no {what}{whose} has succeeded"),
             });
         }
-        let has_final = self.0.values().any(|it| it.role == GuestRole::Final);
+        let has_final = self.first_adapter.is_some()
+            || self.clients.values().any(|it| it.role == GuestRole::Final);
         let what = if clients().all(|(_, it)| it.writes != Succeeded) {
             "write"
         } else if !has_final && clients().all(|(_, it)| it.reads != Succeeded) {

@@ -13,7 +13,8 @@ fn cluster(nodes: u8, faults: &[FaultClass]) -> &'static ProgramCluster {
     Box::leak(Box::new(ProgramCluster {
         name: "cluster-a-3".to_owned(),
         source: Default::default(),
-        model: "kv".parse().unwrap(),
+        model: Some("kv".parse().unwrap()),
+        adapters: None,
         faults: faults.to_vec(),
         machines: (1..=nodes).map(GuestRole::Node).collect(),
         exempt_nodes: Vec::new(),

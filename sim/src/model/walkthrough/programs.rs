@@ -63,7 +63,9 @@ impl fmt::Display for ProgramLine {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ProgramTrace {
-    /// The machines that are no nodes. Empty unless the members are real programs.
+    /// The members are real programs.
+    pub is_used: bool,
+    /// The machines that are no nodes.
     pub clients: Vec<GuestRole>,
     /// Each with the number of events before it.
     pub lines: Vec<(u64, ProgramLine)>,
@@ -96,7 +98,7 @@ impl ProgramTrace {
 
 impl Walkthrough {
     pub(crate) fn is_of_programs(&self) -> bool {
-        !self.programs.clients.is_empty()
+        self.programs.is_used
     }
 
     pub(crate) fn add_program_line(&mut self, line: ProgramLine) {

@@ -98,11 +98,13 @@ impl World {
         guest.excuse = Excuse::default();
         guest.full_steps.clear();
         guest.starts += 1;
+        guest.calls.refill();
         let (incarnation, is_node) = (guest.starts, guest.role.is_node());
         let disk = if is_node {
             guest.log.clear();
             let run = self.programs();
             (run.unread_since_start).start(&run.unread_keys, run.history.lines);
+            self.note_restart();
             self.machine(id).state = ProcessState::Booting;
             self.record(Some(id), TraceEvent::Boot { incarnation });
             self.machine(id).disk.clone()
@@ -178,10 +180,15 @@ impl World {
         if ahead_ms != self.guest(id).clock_ahead_ms {
             wake_us = Some(now_us);
         }
+        if self.guest(id).started_us.is_some() {
+            let due_us = self.programs().adapter_due_us(id);
+            wake_us = wake_us.into_iter().chain(due_us).min();
+        }
         self.guest(id).wake_us = wake_us.map(|us| us.max(now_us));
     }
 
     pub(super) fn run_guest(&mut self, id: NodeId) {
+        self.drive_adapter(id);
         let (now_us, seed, timing) = (self.now_us, self.plan.seed, self.plan.disk.clone());
         let (is_paused, ahead_ms, factor) = match self.machines.get(id.0 as usize - 1) {
             Some(node) => (
@@ -208,8 +215,12 @@ impl World {
         let has_lost_power = !ops.is_empty() && self.machine(id).disk.crash_fired();
         self.record_stall(id);
         let events = self.unless_broken(id, ran).unwrap_or_default();
-        let is_line =
-            |event: &&GuestEvent| matches!(event, GuestEvent::Stdout(_) | GuestEvent::Stderr(_));
+        let is_line = |event: &&GuestEvent| {
+            matches!(
+                event,
+                GuestEvent::Stdout(_) | GuestEvent::Stderr(_) | GuestEvent::Assertion(_)
+            )
+        };
         let lines = events.iter().filter(is_line).count() as u64;
         for event in events {
             if !(has_lost_power && matches!(event, GuestEvent::Sent(_) | GuestEvent::Exited(_))) {
@@ -247,10 +258,16 @@ impl World {
         let is_running = self.guest(id).started_us.is_some();
         match (event, self.guest(id).role) {
             (GuestEvent::Sent(packet), _) => self.send_packet(id, packet),
-            (GuestEvent::Stdout(line) | GuestEvent::Stderr(line), _) if line.trim().is_empty() => {}
-            (GuestEvent::Stdout(line), GuestRole::Client(_) | GuestRole::Final) if is_running => {
-                self.add_to_history(id, &line);
+            (
+                GuestEvent::Stdout(line) | GuestEvent::Stderr(line) | GuestEvent::Assertion(line),
+                _,
+            ) if line.trim().is_empty() => {}
+            (GuestEvent::Stdout(line), GuestRole::Client(_) | GuestRole::Final)
+                if is_running && self.programs().is_for_history(id, &line) =>
+            {
+                self.take_client_line(id, &line);
             }
+            (GuestEvent::Assertion(line), _) => self.take_assertion(id, &line),
             (GuestEvent::Stdout(line), GuestRole::Probe) => self.name_leader(id, &line),
             (GuestEvent::Stdout(line) | GuestEvent::Stderr(line), _) => {
                 self.recorder.add_to_digest(&line);
@@ -269,6 +286,9 @@ impl World {
             (GuestEvent::Exited(status), GuestRole::Node(_)) => self.node_exited(id, status),
             (GuestEvent::Exited(status), GuestRole::Final) => self.final_exited(id, status),
             (GuestEvent::Exited(status), GuestRole::Ready) => self.ready_exited(id, status),
+            (GuestEvent::Exited(status), _) if self.programs().is_adapter(id) => {
+                self.adapter_exited(id, status);
+            }
             (GuestEvent::Exited(status), role) => {
                 self.give_up(
                     format!("{role} has ended ({status}), but it must retry and keep running"),

@@ -3,6 +3,9 @@
 //! The network, the disks and the steps of the plan are the world's own. The plan's time begins when the
 //! cluster is ready. Every machine has a `NodeId`, and those of the clients follow the nodes'.
 
+mod adapter_lines;
+mod adapters;
+mod assertions;
 mod guests;
 mod limits;
 mod log;
@@ -16,6 +19,7 @@ use std::collections::BTreeSet;
 
 use afterimage_engine::NodeId;
 
+use self::adapters::Adapters;
 use self::guests::GuestState;
 use self::recovery::Stage;
 use super::members::{Hosted, Members, Stop, Traits, Woken};
@@ -23,12 +27,14 @@ use super::net::SimNet;
 use super::{SimEvent, World};
 use crate::check::all::Checkers;
 use crate::check::programs::UnreadSinceStart;
+use crate::check::programs::assertions::Assertions;
 use crate::check::programs::nodes::NodeService;
 use crate::check::programs::service::{Service, Unserved};
 use crate::disk::Keep;
 use crate::execute::recorder::Recorder;
 use crate::execute::watchdog;
-use crate::linear::live::LiveHistory;
+use crate::linear::Model;
+use crate::linear::live::{DataModel, LiveHistory};
 use crate::model::memory::{RunMemory, TraceSink};
 use crate::model::outcome::Refusal;
 use crate::model::plan::{Naming, Net};
@@ -55,6 +61,8 @@ const SETTINGS: &[&str] = &[
     "sync_us",
     "profile",
 ];
+/// Those that have a meaning for adapters too.
+const ADAPTER_SETTINGS: &[&str] = &["clients", "keys", "reads"];
 const REVIEW_EVERY_US: u64 = 20_000;
 
 pub(super) struct ProgramRun {
@@ -62,7 +70,10 @@ pub(super) struct ProgramRun {
     guests: Vec<GuestState>,
     /// The links to and from clients, which have only latency.
     client_net: SimNet,
+    /// It stays empty without a model.
     history: LiveHistory,
+    adapters: Option<Adapters>,
+    assertions: Assertions,
     stage: Stage,
     /// The node that the probe has named last.
     probed_leader: Option<NodeId>,
@@ -78,7 +89,8 @@ pub(super) struct ProgramRun {
     has_written: bool,
     /// False once the simulation or the history has gone wrong, so that a violation would prove nothing.
     is_trustworthy: bool,
-    /// An operation has succeeded.
+    /// An operation has succeeded, which for adapters is a write. Without a model, an assertion was
+    /// evaluated.
     has_served: bool,
     /// `[ready]` has succeeded, or there is none.
     is_ready: bool,
@@ -160,8 +172,12 @@ fn misfit(cluster: &ProgramCluster, plan: &Plan, options: &RunOptions) -> Option
             "seeded bugs and the sections `node` and `limits` have no meaning for programs"
                 .to_owned(),
         )
+    } else if cluster.adapters.is_some() && plan.workload.clients == 0 {
+        Some("the plan needs an adapter, but has `workload clients=0`".to_owned())
     } else {
-        let setting = plan.settings(SETTINGS).into_iter().next()?;
+        let of_adapters = cluster.adapters.as_ref().map(|_| ADAPTER_SETTINGS);
+        let known = [SETTINGS, of_adapters.unwrap_or_default()].concat();
+        let setting = plan.settings(&known).into_iter().next()?;
         Some(format!(
             "the plan's `{}` has no meaning for programs",
             setting.field
@@ -180,7 +196,10 @@ fn only_latency(net: &Net) -> Net {
 impl Members for ProgramCluster {
     fn start(&self, world: &mut World) {
         for id in world.guest_ids(|role| role != GuestRole::Final) {
-            world.boot_in(id, 0);
+            let is_adapter = self.adapters.is_some() && world.guest(id).role.is_client();
+            if !is_adapter || world.programs().is_adapter(id) {
+                world.boot_in(id, 0);
+            }
         }
         world.queue_in(REVIEW_EVERY_US, SimEvent::CheckConverged);
     }
@@ -216,6 +235,10 @@ impl Members for ProgramCluster {
     }
 
     fn after_step(&self, world: &mut World) {
+        let (steps_begun, now_us) = (world.schedule.begun, world.now_us);
+        if let Some(adapters) = &mut world.programs().adapters {
+            adapters.hurry(steps_begun, now_us);
+        }
         for id in world.guest_ids(|_| true) {
             world.schedule_guest(id);
         }
@@ -227,6 +250,7 @@ impl Members for ProgramCluster {
             Stop::PowerCut => world.power_off_guest(node),
         }
         world.mark_down(node);
+        world.note_restart();
     }
 
     fn await_recovery(&self, world: &mut World) {
@@ -310,12 +334,21 @@ impl World {
             )
         });
         let nodes = cluster.machines.iter().filter(|role| role.is_node());
-        let exempt = nodes.map(|role| cluster.exempt_nodes.contains(role));
+        let exempt =
+            nodes.map(|role| cluster.model.is_none() || cluster.exempt_nodes.contains(role));
+        let adapters = Adapters::new(cluster, plan);
+        let machines = (1..).map(NodeId).zip(cluster.machines.iter().copied());
+        let service = match adapters.as_ref().and_then(|it| it.ids().next()) {
+            Some(first) => Service::of_adapters(first),
+            None => Service::new(machines.filter(|_| cluster.model.is_some())),
+        };
         let hosted = Hosted::Programs(Box::new(ProgramRun {
             cluster,
             guests: guests.collect(),
             client_net: SimNet::new(seed, only_latency(&plan.net)),
-            history: LiveHistory::new(cluster.model),
+            history: LiveHistory::new(cluster.model.unwrap_or(DataModel::Linear(Model::Register))),
+            adapters,
+            assertions: Assertions::default(),
             stage: Stage::Starting,
             probed_leader: None,
             last_writer: None,
@@ -325,7 +358,7 @@ impl World {
             served_us: None,
             has_written: false,
             is_trustworthy: true,
-            service: Service::new((1..).map(NodeId).zip(cluster.machines.iter().copied())),
+            service,
             nodes: NodeService::new((1..).map(NodeId).zip(exempt)),
             has_served: false,
             is_ready: !cluster.machines.contains(&GuestRole::Ready),
@@ -347,6 +380,7 @@ impl World {
         };
         let mut recorder = Recorder::new(&of_records, Style::CLUSTER, Checkers::of_programs());
         if let Some(walkthrough) = recorder.walkthrough() {
+            walkthrough.programs.is_used = true;
             walkthrough.programs.clients = cluster.machines[cluster.nodes() as usize..].to_vec();
         }
         World::idle(cluster, traits, hosted, recorder, plan, options, memory)

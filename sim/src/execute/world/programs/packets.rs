@@ -78,6 +78,15 @@ fn kind_of(kind: SegmentKind, from: GuestRole, to: GuestRole, is_unsynced: bool)
 }
 
 impl World {
+    /// The machine has shown that its program works.
+    pub(super) fn mark_up(&mut self, id: NodeId) {
+        if self.guest(id).role.is_node() && self.machine(id).state == ProcessState::Booting {
+            self.guest(id).has_sent_data = true;
+            self.machine(id).state = ProcessState::Up;
+            self.record(Some(id), TraceEvent::Up(Contents::default()));
+        }
+    }
+
     /// A bare acknowledgement meets the same faults as any packet, but leaves no record.
     pub(super) fn send_packet(&mut self, from: NodeId, packet: Box<dyn GuestPacket>) {
         let mut guests = self.programs().guests.iter();
@@ -95,13 +104,8 @@ impl World {
             receiver,
             !self.guest(from).unsynced.is_empty(),
         );
-        if sender.is_node()
-            && packet.kind() == SegmentKind::Data
-            && self.machine(from).state == ProcessState::Booting
-        {
-            self.guest(from).has_sent_data = true;
-            self.machine(from).state = ProcessState::Up;
-            self.record(Some(from), TraceEvent::Up(Contents::default()));
+        if packet.kind() == SegmentKind::Data {
+            self.mark_up(from);
         }
         if receiver.is_node() && matches!(packet.kind(), SegmentKind::Connect | SegmentKind::Data) {
             let lines = self.programs().history.lines;
@@ -142,6 +146,10 @@ impl World {
                     Some(from),
                     |it| matches!(it, Milestone::Sends(it) if it.covers(Naming::Packets, kind)),
                 );
+                // Without a history, any reply may be an acknowledgement.
+                if self.programs().cluster.model.is_none() && kind.starts_with("reply") {
+                    self.reach_milestone(Some(from), |it| it == Milestone::Commits);
+                }
             }
             self.programs()
                 .client_net
@@ -162,9 +170,16 @@ impl World {
             .expect("programs send segments");
         let (now_us, from, to, kind) = (self.now_us, mail.from, mail.to, segment.kind);
         let (sender, receiver) = (self.guest(from).role, self.guest(to).role);
-        let is_cut = self.net.is_cut(from, to);
+        let sides = (self.programs().side_of(from), self.programs().side_of(to));
+        let is_cut = self.net.is_cut(sides.0, sides.1);
         match (sender, receiver) {
             _ if segment.packet.kind() == SegmentKind::Ack => {}
+            _ if is_cut && sides != (from, to) => {
+                self.record(None, TraceEvent::Fault { kind: "partition" });
+                self.trace_program(from, LineKind::Packet, "drop", || {
+                    format!("{receiver} {segment}")
+                });
+            }
             _ if is_cut => self.record_drop(mail.number, (from, to), kind, "partition"),
             (GuestRole::Node(_), GuestRole::Node(_)) if self.machine(to).is_down() => {
                 self.record_drop(mail.number, (from, to), kind, "down");

@@ -16,10 +16,11 @@ const START_US: u64 = 1_000_000;
 /// The same for a node that sends nothing, perhaps because nobody asks it.
 const SILENT_START_US: u64 = 10_000_000;
 /// The clients go on for at least this long after the faults. The last reads begin this long after them.
-const SETTLE_US: u64 = 500_000;
+pub(super) const SETTLE_US: u64 = 500_000;
 /// The pause between two attempts of `[ready]`.
 const READY_EVERY_US: u64 = 1_000_000;
 /// Once they are served, the clients have this long to read each key that they have written.
+/// Without a model, they always get that time.
 const READ_BACK_US: u64 = 4_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,7 +31,7 @@ pub(super) enum Stage {
     Recovering {
         since_us: u64,
     },
-    /// The clients are stopped, and `[final]` runs.
+    /// The clients are stopped, and `[final]` runs. Adapters make those reads themselves.
     LastReads {
         since_us: u64,
     },
@@ -60,8 +61,16 @@ impl World {
 
     /// The cluster has not become ready in time.
     fn does_not_start(&mut self) {
-        let (what, asks): (_, fn(GuestRole) -> bool) = if self.programs().has_served {
+        let run = self.programs();
+        let (what, asks): (_, fn(GuestRole) -> bool) = if run.has_served {
             ("[ready] has not succeeded", |role| role == GuestRole::Ready)
+        } else if run.cluster.model.is_none() {
+            (
+                "the file has no `model`, and no assertion was evaluated",
+                GuestRole::is_client,
+            )
+        } else if run.adapters.is_some() {
+            ("no write has succeeded", GuestRole::is_client)
         } else {
             ("no operation has succeeded", GuestRole::is_client)
         };
@@ -96,7 +105,9 @@ impl World {
             .ids()
             .into_iter()
             .all(|node| self.has_survived_start(node));
+        let first_adapter = (self.programs().adapters.as_ref()).and_then(|it| it.ids().next());
         let last_reader = self.guest_ids(|role| role == GuestRole::Final).pop();
+        let last_reader = last_reader.or(first_adapter);
         match self.programs().stage {
             Stage::Starting if now_us >= cluster.start_limit_ms * 1000 => self.does_not_start(),
             Stage::Recovering { since_us } => {
@@ -134,8 +145,8 @@ impl World {
                     (None, None) => {
                         let run = self.programs();
                         let served_us = *run.served_us.get_or_insert(now_us);
-                        let awaits_reads = !run.unread_keys.is_empty()
-                            && last_reader.is_none()
+                        let has_unread_keys = !run.unread_keys.is_empty() && last_reader.is_none();
+                        let awaits_reads = (has_unread_keys || cluster.model.is_none())
                             && now_us < served_us + READ_BACK_US;
                         if have_started && !awaits_reads && now_us >= since_us + SETTLE_US {
                             self.end_workload(last_reader);
@@ -145,17 +156,33 @@ impl World {
                 }
             }
             Stage::LastReads { since_us } if is_overdue(since_us) => {
+                let what = first_adapter.map_or("[final] has", |_| "the final reads have");
                 let unserved = Unserved {
                     machine: last_reader.expect("it was started"),
-                    what: "[final] has not succeeded".to_owned(),
+                    what: format!("{what} not succeeded"),
                 };
                 self.programs().unserved.get_or_insert(unserved);
                 self.does_not_serve();
             }
+            Stage::LastReads { .. } => self.review_reads_of_adapters(),
             Stage::Ending if have_started => {
                 let within_us = self.healed_us.map(|us| now_us - us);
                 self.record(None, TraceEvent::Converged { within_us });
                 self.is_finished = true;
+            }
+            _ => {}
+        }
+    }
+
+    fn review_reads_of_adapters(&mut self) {
+        let run = self.programs();
+        let Some(adapters) = &run.adapters else {
+            return;
+        };
+        match (&run.unserved, adapters.have_read_all()) {
+            (None, true) => run.stage = Stage::Ending,
+            (Some(_), is_done) if is_done || adapters.have_all_failed_to_read() => {
+                self.does_not_serve();
             }
             _ => {}
         }
@@ -202,15 +229,17 @@ impl World {
 
     fn end_workload(&mut self, last_reader: Option<NodeId>) {
         self.programs().stage = Stage::Ending;
-        if let Some(id) = last_reader {
-            for client in self.guest_ids(GuestRole::is_client) {
-                self.kill_guest(client);
-            }
-            self.programs().stage = Stage::LastReads {
-                since_us: self.now_us + SETTLE_US,
-            };
-            self.boot_in(id, SETTLE_US);
+        let Some(id) = last_reader else { return };
+        self.programs().stage = Stage::LastReads {
+            since_us: self.now_us + SETTLE_US,
+        };
+        if let Some(adapters) = &mut self.programs().adapters {
+            return adapters.begin_last_reads();
         }
+        for client in self.guest_ids(GuestRole::is_client) {
+            self.kill_guest(client);
+        }
+        self.boot_in(id, SETTLE_US);
     }
 
     pub(super) fn final_exited(&mut self, id: NodeId, status: ExitStatus) {
@@ -218,7 +247,8 @@ impl World {
         if self.programs().unserved.is_some() {
             return self.does_not_serve();
         }
-        let has_read = self.programs().service.has_read(id);
+        let run = self.programs();
+        let has_read = run.cluster.model.is_none() || run.service.has_read(id);
         let guest = self.guest(id);
         if status.success() && has_read {
             self.programs().stage = Stage::Ending;

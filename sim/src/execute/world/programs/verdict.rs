@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use afterimage_engine::NodeId;
 
 use super::ProgramRun;
+use super::adapters::Adapters;
 use crate::check::programs::history::check;
 use crate::execute::world::World;
 use crate::execute::world::members::Hosted;
@@ -54,14 +55,23 @@ impl World {
                     "[leader] never named a node",
                 ),
                 (
+                    run.cluster.model.is_none() && !run.assertions.can_fail,
+                    "the file has no `model`, and no assertion that can fail was evaluated",
+                ),
+                (
+                    run.assertions.has_dropped_points,
+                    "the assertions have too many names, so some are not counted",
+                ),
+                (
                     has_unseen,
                     "dequeues with an unknown outcome may hide a loss",
                 ),
             ]);
         }
         let general = all.into_iter().filter(|(applies, _)| *applies);
-        let of_nodes = run.nodes.warnings().filter(|_| self.is_finished);
-        (general.map(|(_, text)| text.to_owned()).chain(of_nodes)).collect()
+        let of_adapters = run.adapters.iter().flat_map(Adapters::warnings);
+        let of_machines = (run.nodes.warnings().chain(of_adapters)).filter(|_| self.is_finished);
+        (general.map(|(_, text)| text.to_owned()).chain(of_machines)).collect()
     }
 
     /// Such a run is meant to show that the system works at all, so it can pass.
@@ -82,6 +92,8 @@ impl World {
         let mut facts = ProgramFacts {
             has_written: run.has_written,
             warnings,
+            assertions: run.assertions.points,
+            adapters: run.adapters.iter().flat_map(Adapters::ids).count() as u32,
             served: (run.nodes.successes())
                 .map(|(id, count)| (format!("n{id}"), count))
                 .collect(),

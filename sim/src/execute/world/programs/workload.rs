@@ -13,6 +13,8 @@ use crate::model::programs::{GuestRole, excerpt};
 use crate::model::walkthrough::programs::LineKind;
 
 const SHOWN_CHARS: usize = 100;
+/// Antithesis's SDK for Python prints this when it is imported.
+const SDK_GREETING: &str = "Assertion output will be sent to: ";
 
 #[derive(Default)]
 pub(super) struct ClientState {
@@ -23,7 +25,22 @@ pub(super) struct ClientState {
     open: BTreeMap<usize, bool>,
 }
 
+/// What the simulator knows about a line of the history.
+pub(super) struct Origin {
+    pub is_final: bool,
+    /// The node that an adapter was told to ask.
+    pub node: Option<GuestRole>,
+}
+
 impl ProgramRun {
+    /// Whether this line of a client's standard output is more than a message for its log.
+    pub fn is_for_history(&self, id: NodeId, line: &str) -> bool {
+        if self.is_adapter(id) {
+            return line.trim_start().starts_with('{');
+        }
+        self.cluster.model.is_some() && !line.starts_with(SDK_GREETING)
+    }
+
     /// Tells the check of each node where operations hang.
     pub fn review_waits(&mut self, now_us: u64) {
         for ClientState { open, contacts, .. } in self.guests.iter().map(|it| &it.client) {
@@ -48,19 +65,37 @@ impl ProgramRun {
 }
 
 impl World {
-    pub(super) fn add_to_history(&mut self, id: NodeId, text: &str) {
+    pub(super) fn take_client_line(&mut self, id: NodeId, line: &str) {
+        if self.programs().is_adapter(id) {
+            return self.take_answer(id, line);
+        }
+        let is_final = self.guest(id).role == GuestRole::Final;
+        self.add_to_history(
+            id,
+            line,
+            Origin {
+                is_final,
+                node: None,
+            },
+        );
+    }
+
+    /// A node has stopped or started.
+    pub(super) fn note_restart(&mut self) {
+        if let Some(adapters) = &mut self.programs().adapters {
+            adapters.note_restart();
+        }
+    }
+
+    pub(super) fn add_to_history(&mut self, id: NodeId, text: &str, origin: Origin) {
         self.recorder.add_to_digest(&text);
         let role = self.guest(id).role;
         // An earlier process may have left an operation open.
         let name = match self.guest(id).starts {
-            1 => role.to_string(),
-            starts => format!("{role}{starts}"),
+            starts @ 2.. if role == GuestRole::Final => format!("{role}{starts}"),
+            _ => role.to_string(),
         };
-        let entry = match self
-            .programs()
-            .history
-            .add(&name, role == GuestRole::Final, text)
-        {
+        let entry = match self.programs().history.add(&name, origin.is_final, text) {
             Ok(entry) => entry,
             Err(wrong) => {
                 let why = format!("{role} has printed a bad history ({wrong}): {text}");
@@ -81,7 +116,10 @@ impl World {
             invoked: entry.invoked,
             done: entry.done,
         };
-        self.trace_program(id, kind, verb, || excerpt(&entry.description, SHOWN_CHARS));
+        self.trace_program(id, kind, verb, || {
+            let place = origin.node.map(|node| format!(" at {node}"));
+            excerpt(&entry.description, SHOWN_CHARS) + &place.unwrap_or_default()
+        });
         let healed_line = self.programs().healed_line;
         let is_after_faults = healed_line.is_some_and(|healed| entry.invoked > healed);
         if is_after_faults {
@@ -111,9 +149,14 @@ impl World {
         if entry.is_write {
             // An invocation that is printed late would make a correct system look wrong.
             if self.guest(id).client.heard_at_line < entry.invoked {
+                let rule = match origin.node {
+                    Some(_) => "an adapter must wait for the node's answer",
+                    None => {
+                        "a client must print and flush the invocation before it sends the request"
+                    }
+                };
                 let why = format!(
-                    "{role} reports a successful write, but has received nothing since its invocation; \
-                     a client must print and flush the invocation before it sends the request"
+                    "{role} reports a successful write, but has received nothing since its invocation; {rule}"
                 );
                 self.programs().is_trustworthy = false;
                 return self.refuse_setup(why, &[id]);
@@ -121,7 +164,7 @@ impl World {
             self.programs().last_writer = involved.answerer;
             self.reach_milestone(involved.answerer, |it| it == Milestone::Commits);
         }
-        self.programs().has_served = true;
+        self.programs().has_served |= entry.is_write || origin.node.is_none();
         self.begin_faults_if_ready();
     }
 

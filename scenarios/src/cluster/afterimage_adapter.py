@@ -1,0 +1,85 @@
+"""Turns a class into an adapter for `afterimage cluster`.
+
+The simulator makes this module available to each adapter. The class takes the name of a node, and has
+one method for each operation of the cluster file's model:
+
+    register     read(key), write(key, value), cas(key, old, new) -> bool
+    kv           get(key), put(key, value), append(key, value)
+    set          add(value), read() -> all elements
+    queue        enqueue(value), dequeue() -> an element or None, drain() -> all elements
+    list-append  txn(parts) -> the parts, with the list of each read filled in
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Iterable
+
+__all__ = ["Fail", "serve"]
+
+_READS = ("read", "get")
+_WITH_RESULT = (*_READS, "dequeue", "drain", "txn")
+
+
+class Fail(Exception):
+    """Raise this if the operation certainly had no effect, and never will."""
+
+
+def serve(connect: Callable[[str], object]) -> None:
+    """Performs the simulator's requests, on one object per node that `connect` makes.
+
+    After an exception, the object is closed if it has `close`, and the next request makes a new one.
+    An exception means that the outcome is unknown, unless it is a `Fail`, or comes from `connect` or
+    from a read.
+    """
+    answers, sys.stdout = sys.stdout, sys.stderr
+    clients: dict[str, object] = {}
+    for line in sys.stdin:
+        request = json.loads(line)
+        node, f = request["node"], request["f"]
+        arguments = [request[name] for name in ("key", "value") if name in request]
+        if f == "cas":
+            arguments += arguments.pop()
+        try:
+            if node not in clients:
+                clients[node] = connect(node)
+            answer = _perform(clients[node], f, arguments)
+        except Exception as error:  # noqa: BLE001 - a library may raise anything
+            print(f"{f} at {node}: {type(error).__name__}: {error}")
+            is_certain = isinstance(error, Fail) or f in _READS or node not in clients
+            answer = {"type": "fail" if is_certain else "info"}
+            _close(clients.pop(node, None))
+        answers.write(json.dumps(answer, default=_plain) + "\n")
+        answers.flush()
+
+
+def _perform(client: object, f: str, arguments: list[object]) -> dict[str, object]:
+    """An answer without a type stops the simulator, which shows it to the user."""
+    if not hasattr(client, f):
+        return {"error": f"{type(client).__name__} has no method {f}"}
+    result = getattr(client, f)(*arguments)
+    if f == "cas":
+        if not isinstance(result, bool):
+            return {"error": f"cas must return True or False, not {result!r}"}
+        return {"type": "ok" if result else "fail"}
+    if f not in _WITH_RESULT:
+        return {"type": "ok"}
+    # A generator does its work here, where an exception still counts for the operation.
+    is_lazy = isinstance(result, Iterable) and not isinstance(result, (str, bytes, bytearray))
+    return {"type": "ok", "value": list(result) if is_lazy else result}
+
+
+def _plain(value: object) -> object:
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return bytes(value).decode(errors="backslashreplace")
+    return list(value) if isinstance(value, Iterable) else str(value)
+
+
+def _close(client: object) -> None:
+    close = getattr(client, "close", None)
+    try:
+        if close is not None:
+            close()
+    except Exception as error:  # noqa: BLE001 - the connection is broken already
+        print(f"close: {type(error).__name__}: {error}")

@@ -1,0 +1,121 @@
+//! The programs' own assertions, in the format of the Antithesis SDKs.
+
+use afterimage_prerequisites::require;
+
+use super::{KILL, cluster_file, toy};
+use crate::shell::root;
+
+const CUT: &str = "s1 @300 crash n1 keep=none down=50";
+
+fn without_model(command: &str) -> String {
+    format!("version = 1\nstart_limit = '2s'\n[[node]]\ncommand = '''{command}'''\n")
+}
+
+/// A shell command that reports an `always`.
+fn always(condition: bool) -> String {
+    let fields = r#""assert_type":"always","hit":true,"must_hit":true,"message":"it\u001b holds""#;
+    let place = r#""location":{"file":"a.c","begin_line":7}"#;
+    let line = format!(r#"{{"antithesis_assert":{{{fields},"condition":{condition},{place}}}}}"#);
+    format!("printf '%s\\n' '{line}' > $ANTITHESIS_SDK_LOCAL_OUTPUT")
+}
+
+#[test]
+fn the_sdk_for_python_checks_a_file_without_a_model() {
+    let shell = require!(toy());
+    let sdk = root().join("target/clusters/antithesis");
+    let hint = "run programs/clusters/install antithesis";
+    require!(sdk.exists().then_some(()).ok_or(hint));
+    shell.put("counter.py", include_str!("counter.py"));
+    let file = |bug| {
+        let env = format!(
+            "env = {{ BUG = '{bug}', PYTHONPATH = '{}' }}",
+            sdk.display()
+        );
+        without_model("exec /usr/bin/python3 counter.py") + &env
+    };
+    let points = [
+        "reached 2 of the programs' 3 assertions",
+        "unreached a gets long",
+    ];
+    shell.replays(&file(""), KILL, 0, &points);
+    let expected = [
+        "fail(a is not behind b)",
+        "n1 has failed its assertion at",
+        "counter.py:11",
+        "sizes",
+    ];
+    shell.replays(&file("no-sync"), CUT, 1, &expected);
+
+    shell.put("toy.toml", &format!("faults = ['kill']\n{}", file("")));
+    shell.prints("cluster toy.toml --seeds 2 --json r", 0, &points);
+    let report: serde_json::Value = shell.read("r").parse().unwrap();
+    let runs = &report["programs"]["assertions"];
+    assert_eq!(
+        [&runs["a restart finds data"], &runs["a gets long"]],
+        [2, 0]
+    );
+    shell.put(
+        "toy.toml",
+        &format!("faults = ['power-cut']\n{}", file("no-sync")),
+    );
+    shell.prints(
+        "cluster toy.toml --seeds 2 --no-shrink --out o",
+        1,
+        &expected[1..],
+    );
+    shell.sh("grep -q 'a is not behind b' o/*.html", 0);
+}
+
+#[test]
+fn an_assertion_of_a_client_counts_beside_the_model() {
+    let shell = require!(toy());
+    let file = |before: String| {
+        let client = format!("'''{before}; exec ./toy client add'''");
+        cluster_file("set", 1, "").replace(r#"["./toy", "client", "add"]"#, &client)
+    };
+    let greeting = "echo 'Assertion output will be sent to: \"x\"'";
+    shell.replays(
+        &file(format!("{greeting}; {}", always(true))),
+        KILL,
+        0,
+        &["reached 1 of"],
+    );
+    let text = shell.replays(
+        &file(always(false)),
+        KILL,
+        1,
+        &["c1 has failed its assertion at a.c:7"],
+    );
+    assert!(!text.contains('\u{1b}'), "{text}");
+    let torn = "echo '{\"antithesis_assert\"' > $ANTITHESIS_SDK_LOCAL_OUTPUT".to_owned();
+    shell.replays(&file(torn), KILL, 3, &["c1 has written a bad assertion"]);
+    let elsewhere = format!("ANTITHESIS_SDK_LOCAL_OUTPUT=/dev/null; {}", always(false));
+    shell.replays(&file(elsewhere), KILL, 0, &[]);
+}
+
+#[test]
+fn a_file_without_a_model_proves_nothing_without_assertions() {
+    let shell = require!(toy());
+    let expected = "the file has no `model`, and no assertion was evaluated within 2000 ms";
+    shell.replays(
+        &without_model("BUG= exec ./toy server"),
+        KILL,
+        3,
+        &[expected],
+    );
+    let warning = "no assertion that can fail was evaluated";
+    for (kind, warns) in [("always", false), ("sometimes", true)] {
+        let command = always(true).replace("always", kind) + "; sleep 100";
+        let text = shell.replays(&without_model(&command), KILL, 0, &[]);
+        assert_eq!(text.contains(warning), warns, "{text}");
+    }
+}
+
+/// The SDKs for Go and Java do that, and write nothing if it fails.
+#[test]
+fn the_file_for_assertions_can_be_truncated() {
+    let shell = require!(toy());
+    let truncate = "dd if=/dev/null of=$ANTITHESIS_SDK_LOCAL_OUTPUT seek=1 && truncate -s 0 $ANTITHESIS_SDK_LOCAL_OUTPUT";
+    let command = format!("{truncate} && {}; sleep 100", always(true));
+    shell.replays(&without_model(&command), KILL, 0, &[]);
+}

@@ -1,0 +1,66 @@
+//! What a cluster file says about its *adapters*: client programs that perform one operation at a
+//! time, which the simulator chooses.
+
+use crate::linear::Model;
+use crate::linear::collection::Collection;
+use crate::linear::live::DataModel;
+
+#[derive(Debug, Clone)]
+pub struct AdapterSetup {
+    /// The operations before the final reads.
+    pub operations: Vec<&'static str>,
+    /// An adapter that takes longer for an answer is killed.
+    pub timeout_ms: u64,
+    /// The mean time between two operations of one adapter.
+    pub pause_ms: u64,
+    /// The numbers of the nodes that take clients.
+    pub targets: Vec<u8>,
+    /// Each adapter reaches only the nodes that its own node reaches.
+    pub is_beside_nodes: bool,
+}
+
+impl AdapterSetup {
+    /// The nodes to which the adapter at `index`, of `count`, sends its operations. An adapter keeps to
+    /// its nodes, so that a node that hangs holds up no other, and one that is cut off is still asked.
+    pub(crate) fn nodes_of(&self, index: usize, count: usize) -> Vec<u8> {
+        let first = index % self.targets.len();
+        self.targets[first..]
+            .iter()
+            .step_by(count)
+            .copied()
+            .collect()
+    }
+}
+
+impl DataModel {
+    /// The operations that a file may choose. The first is a write, and `usize` of them are the default.
+    pub fn operations(self) -> (&'static [&'static str], usize) {
+        match self {
+            DataModel::Linear(Model::Register) => (&["write", "read", "cas"], 2),
+            DataModel::Linear(Model::Kv) => (&["put", "get", "append"], 2),
+            DataModel::Collection(Collection::Set) => (&["add", "read"], 1),
+            DataModel::Collection(Collection::Queue) => (&["enqueue", "dequeue"], 2),
+            DataModel::ListAppend(_) => (&["txn"], 1),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_node_has_an_adapter() {
+        let setup = AdapterSetup {
+            operations: Vec::new(),
+            timeout_ms: 1,
+            pause_ms: 1,
+            targets: vec![1, 2, 4],
+            is_beside_nodes: false,
+        };
+        let shares = |count| Vec::from_iter((0..count).map(|index| setup.nodes_of(index, count)));
+        assert_eq!(shares(1), [[1, 2, 4]]);
+        assert_eq!(shares(2), [&[1, 4][..], &[2]]);
+        assert_eq!(shares(4), [[1], [2], [4], [1]]);
+    }
+}
