@@ -103,7 +103,7 @@ fn dispatch(command: Command) -> Result<Status, Error> {
         Command::Test(args) => program::test(&args),
         Command::Record(args) => program::record(&args),
         Command::Kill(args) => program::kill(&args),
-        Command::Run(args) => campaign::run::run(&args, None),
+        Command::Run(args) => campaign::run::run(&args, None, Vec::new()),
         Command::Cluster(args) => cluster::cluster(args),
         Command::Merge(args) => merge::merge(&args),
         Command::Replay(args) => replay::replay(&args),

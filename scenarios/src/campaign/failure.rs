@@ -1,5 +1,5 @@
 //! Handles a failed run of `afterimage run`: saves its plan as a seed file, and shrinks it. The
-//! first failure of each *kind* (scenario and rule) is also explained, in text and in HTML.
+//! first failure of each *kind* (scenario, rule and signature) is also explained, in text and in HTML.
 
 use std::path::Path;
 
@@ -9,6 +9,7 @@ use afterimage_sim::shrink::StopReason;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::signature::Signature;
 use super::{Campaign, SeedRun};
 use crate::cli::{self, RunArgs};
 use crate::cluster::stored::placed;
@@ -37,6 +38,9 @@ pub struct Failure {
     page: Option<String>,
     /// The checker's message for the run that `file` replays.
     pub detail: String,
+    /// Only for real programs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub signature: Option<Signature>,
     /// `null` with `--no-shrink`, or if the run was too slow to be repeated.
     shrunk: Option<ShrunkFrom>,
     /// The explanation for the terminal; empty if there is no `page`.
@@ -65,6 +69,8 @@ impl Failure {
             portable: Some(portable),
             page: None,
             detail: run.report.detail().to_owned(),
+            signature: (run.report.resolved.cluster_file.as_ref())
+                .and_then(|_| Signature::of(&run.report)),
             shrunk: None,
             story: Vec::new(),
         }
@@ -119,6 +125,12 @@ impl Failure {
             if let Some(file) = save(&shrunk_path, &smallest.report) {
                 (report, path) = (smallest.report, shrunk_path);
                 report.detail().clone_into(&mut self.detail);
+                // Shrinking keeps only the rule, and the signature must still match the seed's own run.
+                if let Some(own) = &mut self.signature
+                    && let Some(smaller) = Signature::of(&report).filter(|it| it.covers(own))
+                {
+                    *own = smaller;
+                }
                 self.shrunk = Some(ShrunkFrom {
                     steps_before: run.report.resolved.steps.len(),
                     steps: report.resolved.steps.len(),
@@ -135,6 +147,14 @@ impl Failure {
             self.story = explained.text();
             self.page = files::attach(&page, &explained.html(&explained.document()));
         }
+    }
+
+    /// Whether a `later` failure seems to be the same bug.
+    pub fn is_like(&self, later: &Failure) -> bool {
+        let signatures = self.signature.as_ref().zip(later.signature.as_ref());
+        self.scenario == later.scenario
+            && self.rule() == later.rule()
+            && signatures.is_none_or(|(own, later)| own.covers(later))
     }
 
     pub fn headline(&self) -> String {

@@ -5,6 +5,7 @@ use afterimage_sim::verdict::Verdict;
 use quick_junit::{NonSuccessKind, TestCaseStatus};
 
 use super::SeedRun;
+use super::known::KnownRun;
 use super::report::{CampaignReport, Totals};
 use crate::junit::{Junit, failure, passed, skipped};
 
@@ -46,6 +47,12 @@ pub fn add_run(junit: &mut Junit, run: &SeedRun, shown: &str) {
     junit.add(run.scenario, &name, status).set_time(run.wall);
 }
 
+pub fn add_known(junit: &mut Junit, run: &KnownRun) {
+    let name = format!("{} {:#x}", run.scenario, run.seed.0);
+    let why = format!("suppressed as known: {}", run.known);
+    (junit.add(&run.scenario, &name, skipped(&why))).set_system_out(&run.detail);
+}
+
 /// For `merge`. The reports of shards name only the seeds with a violation, so one case stands for all passes.
 pub fn add_totals(junit: &mut Junit, totals: &Totals) {
     if totals.passed > 0 {
@@ -59,6 +66,9 @@ pub fn add_totals(junit: &mut Junit, totals: &Totals) {
         let replay = run.portable.as_ref().unwrap_or(&run.file);
         let name = format!("{} {:#x}", run.scenario, run.seed.0);
         junit.add(&run.scenario, &name, failure(&verdict, &run.detail, replay));
+    }
+    for run in &totals.known_failures {
+        add_known(junit, run);
     }
     for run in &totals.outside_fault_model {
         let name = format!("{} {:#x}", run.scenario, run.seed.0);

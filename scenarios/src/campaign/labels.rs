@@ -112,6 +112,7 @@ mod tests {
             unbounded: false,
             shard: Shard::ALL,
             cluster: None,
+            known: Vec::new(),
         }
     }
 

@@ -7,18 +7,21 @@ pub mod excess;
 mod failure;
 mod github;
 pub mod junit;
+pub mod known;
 pub mod labels;
 pub mod outside;
 mod regressions;
 pub mod report;
 pub mod run;
 mod setup;
+mod signature;
 mod summary;
 pub mod turns;
 pub mod twice;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
@@ -29,6 +32,7 @@ use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::NamedPlan;
 use afterimage_sim::verdict::Verdict;
 
+use self::known::{KnownText, Triage};
 use self::turns::Shares;
 use crate::error::Error;
 use crate::interrupt;
@@ -56,6 +60,8 @@ pub struct Campaign {
     pub shard: Shard,
     /// The real programs of its only scenario.
     pub cluster: Option<&'static ProgramCluster>,
+    /// The failures that do not count.
+    pub known: Vec<KnownText>,
 }
 
 impl Campaign {
@@ -96,7 +102,7 @@ impl Campaign {
     pub fn run(
         &self,
         searches: &Searches,
-        mut take: impl FnMut(SeedRun) -> Result<ControlFlow<()>, Error>,
+        mut take: impl FnMut(SeedRun, Triage) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
         let runner = Runner::new(self.mutant).for_programs(self.cluster);
         let runner = runner.jobs(self.jobs).until(interrupt::requested);
@@ -121,12 +127,21 @@ impl Campaign {
             };
             Ok((scenario, source))
         };
+        // A triage may take further runs, so it is made on the run's own thread.
+        let triages = Mutex::new(BTreeMap::new());
+        let triages = || triages.lock().expect("no thread panics with the lock");
         let repeat = |plan: &Plan, run: &SeedRun| {
-            if self.twice && !is_setup_wrong(run) {
-                twice::compare(plan, self.mutant, run)
+            let difference = if self.twice && !is_setup_wrong(run) {
+                twice::compare(plan, self.mutant, run)?
             } else {
-                Ok(runner.spot_check(plan, run))
+                runner.spot_check(plan, run)
+            };
+            // A run that does not repeat is a finding of its own.
+            if !self.known.is_empty() && difference.is_none() {
+                let triage = known::triage(&self.known, run);
+                triages().insert(run.number, triage);
             }
+            Ok(difference)
         };
         let searches = Vec::from_iter(searches.values());
         runner.campaign_with_searches(
@@ -136,8 +151,9 @@ impl Campaign {
             source_of,
             repeat,
             |mut run| {
+                let triage = triages().remove(&run.number).unwrap_or_default();
                 run.number = self.in_campaign(run.number);
-                take(run)
+                take(run, triage)
             },
         )
     }

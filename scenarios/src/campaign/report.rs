@@ -12,6 +12,7 @@ use afterimage_sim::verdict::Verdict;
 use serde::{Deserialize, Serialize};
 
 use super::failure::Failure;
+use super::known::KnownRun;
 use super::labels::{Name, Reached, Unreached};
 use super::outside::OutsideRun;
 use super::turns::Shares;
@@ -53,6 +54,9 @@ pub struct CampaignReport {
     /// The files of the corpus that were not read as its plans.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<String>,
+    /// The known texts that no failure has matched.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmatched_known: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard: Option<ShardRuns>,
 }
@@ -80,10 +84,15 @@ pub struct Budget {
 #[derive(Default, Serialize, Deserialize)]
 pub struct Totals {
     /// The runs of all scenarios: `passed` + the number of `failures` + `vacuous` +
-    /// `nondeterministic` + the number `outside_fault_model`.
+    /// `nondeterministic` + the number `outside_fault_model` + `set_aside`.
     pub seeds: u64,
     pub passed: u64,
     pub failures: Vec<Failure>,
+    /// The number of `known_failures`, under the name that it has in the report of `test`.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub set_aside: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub known_failures: Vec<KnownRun>,
     /// Runs in which no planned fault had an effect.
     pub vacuous: u64,
     /// By scenario, the runs among `vacuous` whose generated faults missed by chance.
@@ -111,6 +120,10 @@ pub struct Totals {
     pub watermarks: Counts,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub programs: Option<ProgramTotals>,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// What only a campaign of real programs reports. Each number counts runs, except in `served`.
@@ -295,6 +308,8 @@ impl Totals {
         self.seeds += other.seeds;
         self.passed += other.passed;
         self.failures.extend(other.failures);
+        self.set_aside += other.set_aside;
+        self.known_failures.extend(other.known_failures);
         self.vacuous += other.vacuous;
         add_counts(&mut self.without_effect, other.without_effect);
         self.nondeterministic += other.nondeterministic;
@@ -324,7 +339,7 @@ impl Totals {
     /// Whether the counts of the verdicts add up to `seeds`.
     pub fn is_consistent(&self) -> bool {
         let unproven = self.vacuous + self.nondeterministic + self.outside_fault_model.len() as u64;
-        self.passed + unproven + self.failures.len() as u64 == self.seeds
+        self.passed + unproven + self.failures.len() as u64 + self.set_aside == self.seeds
     }
 
     /// The number of runs of which each makes the campaign inconclusive.

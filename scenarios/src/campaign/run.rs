@@ -6,12 +6,13 @@ use std::ops::ControlFlow;
 
 use afterimage_disk::__private::ThreadRefused;
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{ProgramCluster, Refusal, RuleId, note_failure};
+use afterimage_sim::__private::{ProgramCluster, Refusal, note_failure};
 use afterimage_sim::verdict::Verdict;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::digest::CampaignDigest;
 use super::failure::Failure;
+use super::known::{self, KnownText, Ruling, Triage};
 use super::labels::{self, Reached};
 use super::report::{Budget, CampaignReport, ShardRuns, Totals};
 use super::{Campaign, SeedRun, github, junit, outside, setup, summary};
@@ -31,7 +32,15 @@ use crate::status::Status;
 /// At most this many failures are reported in full: the first of each kind.
 const SHOWN_MAX: usize = 5;
 
-type FailureKind = (Verdict, Option<RuleId>);
+/// What makes two runs that did not pass alike.
+#[derive(PartialEq)]
+enum FailureKind {
+    /// The first failure that is like this one has this index.
+    Failed {
+        first: usize,
+    },
+    Unproven(Verdict),
+}
 
 /// What the runs so far have given.
 #[derive(Default)]
@@ -46,10 +55,15 @@ struct Tally {
     digest: CampaignDigest,
     reached: Reached,
     junit: Option<Junit>,
+    unmatched_known: Vec<String>,
 }
 
-pub fn run(args: &RunArgs, cluster: Option<&'static ProgramCluster>) -> Result<Status, Error> {
-    let mut campaign = setup::campaign_of(args, cluster);
+pub fn run(
+    args: &RunArgs,
+    cluster: Option<&'static ProgramCluster>,
+    known: Vec<KnownText>,
+) -> Result<Status, Error> {
+    let mut campaign = setup::campaign_of(args, cluster, known);
     let budget = Budget {
         rounds: campaign.rounds.map(Number),
         time_ms: args
@@ -67,14 +81,15 @@ pub fn run(args: &RunArgs, cluster: Option<&'static ProgramCluster>) -> Result<S
 
     let mut tally = Tally {
         junit: junit.map(Junit::new),
+        unmatched_known: campaign.known.iter().map(|it| it.text.clone()).collect(),
         ..Tally::default()
     };
     let clock = Stopwatch::start();
     let mut progress = Progress::new("seeds", campaign.total());
     // An error ends the campaign, but the runs before it keep their verdicts.
     let ended = ThreadRefused::caught(|| {
-        campaign.run(&searches, |run| {
-            tally.take(&campaign, args, run, &mut progress, &mut out)
+        campaign.run(&searches, |run, triage| {
+            tally.take(&campaign, args, run, triage, &mut progress, &mut out)
         })
     });
     drop(progress);
@@ -105,6 +120,7 @@ pub fn run(args: &RunArgs, cluster: Option<&'static ProgramCluster>) -> Result<S
         error,
         inconclusive: Vec::new(),
         skipped,
+        unmatched_known: tally.unmatched_known,
         shard: args.shard.map(|shard| ShardRuns {
             shard,
             runs: tally.run_digests,
@@ -129,6 +145,7 @@ pub fn run(args: &RunArgs, cluster: Option<&'static ProgramCluster>) -> Result<S
         writeln!(out, "\nThe first vacuous run:\n  replay    {replay}")?;
     }
     print_failures(&mut out, &tally.not_passed)?;
+    known::print_signatures(&mut out, &report)?;
     let texts = tally.not_passed.iter().map(|(.., text)| text.clone());
     let gaps = report
         .inconclusive
@@ -153,11 +170,11 @@ impl Tally {
         &mut self,
         campaign: &Campaign,
         args: &RunArgs,
-        run: SeedRun,
+        mut run: SeedRun,
+        triage: Triage,
         progress: &mut Progress,
         out: &mut Out,
     ) -> Result<ControlFlow<()>, Error> {
-        let text = record_run(campaign, args, &run, &mut self.totals, progress, out)?;
         self.totals.add(Totals::of_run(&run));
         let labels = run.report.sometimes.iter().filter(|(_, count)| **count > 0);
         let of_scenario = self.reached.entry(run.scenario.into()).or_default();
@@ -166,6 +183,33 @@ impl Tally {
         if args.shard.is_some() {
             self.run_digests.push((run.number, hex(run.report.digest)));
         }
+        (self.unmatched_known).retain(|text| !triage.matched.contains(text));
+        let mut command = None;
+        match triage.ruling {
+            Ruling::Stands => {}
+            Ruling::Uncovered(failed) => {
+                run.report = *failed;
+                command = Some(command_for_plan(campaign, &run)?);
+            }
+            Ruling::Suppressed(known) => {
+                if let Some(junit) = &mut self.junit {
+                    junit::add_known(junit, &known);
+                }
+                self.totals.set_aside += 1;
+                self.totals.known_failures.push(known);
+                progress.advance(|| failures_so_far(&self.totals));
+                return Ok(ControlFlow::Continue(()));
+            }
+        }
+        let text = record_run(
+            campaign,
+            args,
+            &run,
+            command,
+            &mut self.totals,
+            progress,
+            out,
+        )?;
         if let Some(junit) = &mut self.junit {
             junit::add_run(junit, &run, &text);
         }
@@ -175,8 +219,14 @@ impl Tally {
             if !has_failed {
                 progress.suspend(|| writeln!(out, "{first}"))?;
             }
-            self.not_passed
-                .push((run.scenario, (run.verdict(), run.report.rule()), text));
+            let failures = &self.totals.failures;
+            let kind = match failures.last().filter(|_| has_failed) {
+                Some(last) => FailureKind::Failed {
+                    first: (failures.iter().position(|it| it.is_like(last))).expect("itself"),
+                },
+                None => FailureKind::Unproven(run.verdict()),
+            };
+            self.not_passed.push((run.scenario, kind, text));
         }
         progress.advance(|| failures_so_far(&self.totals));
         if self.first_vacuous.is_none() && super::has_missed(&run) {
@@ -210,14 +260,27 @@ fn print_failures(out: &mut Out, not_passed: &[(&str, FailureKind, String)]) -> 
     Ok(())
 }
 
+/// The command that repeats a run whose plan is not that of its seed.
+fn command_for_plan(campaign: &Campaign, run: &SeedRun) -> Result<String, Error> {
+    let plan = seed::file::pack(&run.report.resolved)?;
+    let mutant = cli::option("mutant", campaign.mutant.map(|mutant| mutant.name));
+    let file = campaign.cluster.map(|it| it.source.path.to_string_lossy());
+    let cluster = file.map_or(String::new(), |it| {
+        format!(" --cluster {}", cli::shell_path(&it))
+    });
+    Ok(format!(
+        "{} replay {plan}{cluster}{mutant}",
+        cli::base_name()
+    ))
+}
+
 /// The command that repeats a run on any machine, from its seed alone. It has the whole plan
 /// instead if `replay` can't draw that from the seed.
 fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> Result<String, Error> {
     let mutant = cli::option("mutant", campaign.mutant.map(|mutant| mutant.name));
     let twice = run.verdict() == Verdict::Nondeterministic;
     if run.is_of_a_search || campaign.unbounded && !twice {
-        let plan = seed::file::pack(&run.report.resolved)?;
-        return Ok(format!("{} replay {plan}{mutant}", cli::base_name()));
+        return command_for_plan(campaign, run);
     }
     let (program, scenario, seed) = (cli::base_name(), run.scenario, run.seed);
     // `replay` has no `--twice`.
@@ -243,18 +306,19 @@ fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> Result<String, Error>
 }
 
 /// Keeps the plan of a failing run. Returns the text to print, which is empty for
-/// a pass, and for a run that proves nothing by chance.
+/// a pass, and for a run that proves nothing by chance. `command` repeats the run, if its seed does not.
 fn record_run(
     campaign: &Campaign,
     args: &RunArgs,
     run: &SeedRun,
+    command: Option<String>,
     totals: &mut Totals,
     progress: &mut Progress,
     out: &mut Out,
 ) -> Result<String, Error> {
     let (scenario, seed, verdict) = (run.scenario, run.seed, run.verdict());
     let mutant = campaign.mutant.map(|mutant| mutant.name);
-    let command = || command_for_seed(campaign, run);
+    let command = || command.map_or_else(|| command_for_seed(campaign, run), Ok);
     let mut text = match verdict {
         Verdict::Pass => return Ok(String::new()),
         _ if run.outside_fault_model().is_some() || super::has_missed(run) => {
@@ -262,10 +326,8 @@ fn record_run(
         }
         Verdict::Fail(invariant) => {
             let rule = run.report.rule().unwrap_or(invariant.into());
-            let same_kind =
-                |other: &Failure| other.scenario == scenario && other.rule() == rule.name();
-            let first = !totals.failures.iter().any(same_kind);
             let mut failure = Failure::new(run, rule, command()?);
+            let first = !totals.failures.iter().any(|it| it.is_like(&failure));
             // Shrinking takes a while, and the job may be killed meanwhile.
             progress.suspend(|| writeln!(out, "{}", failure.headline()))?;
             note_failure();
@@ -302,6 +364,7 @@ fn record_run(
 fn failures_so_far(totals: &Totals) -> String {
     let unproven = totals.inconclusive_runs();
     let mut note = format!(", {}", plural(totals.failures.len() as u64, "failure"));
+    note += &known::count(totals.set_aside);
     if unproven > 0 {
         note += &format!(", {unproven} inconclusive");
     }

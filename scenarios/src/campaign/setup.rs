@@ -6,6 +6,7 @@ use afterimage_disk::shard::Shard;
 use afterimage_sim::__private::{FileError, ProgramCluster, SEARCH, SHARES};
 use afterimage_sim::run::SCENARIOS;
 
+use super::known::KnownText;
 use super::turns::Shares;
 use super::{Campaign, Searches};
 use crate::cli::{self, RunArgs};
@@ -84,7 +85,11 @@ pub fn load_corpus(
     Ok(skipped)
 }
 
-pub fn campaign_of(args: &RunArgs, cluster: Option<&'static ProgramCluster>) -> Campaign {
+pub fn campaign_of(
+    args: &RunArgs,
+    cluster: Option<&'static ProgramCluster>,
+    known: Vec<KnownText>,
+) -> Campaign {
     let (scenarios, shares, default_rounds) = match cluster {
         Some(cluster) => (
             vec![cluster.name.as_str()],
@@ -106,5 +111,6 @@ pub fn campaign_of(args: &RunArgs, cluster: Option<&'static ProgramCluster>) -> 
         unbounded: args.unbounded,
         shard: args.shard.unwrap_or(Shard::ALL),
         cluster,
+        known,
     }
 }

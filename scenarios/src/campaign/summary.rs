@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::Duration;
 
+use afterimage_disk::__private::safe_line;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::lines::WIDTH;
 use afterimage_disk::numbers::{grouped, plural, seconds};
@@ -11,7 +12,7 @@ use anstyle::Style;
 
 use super::labels::Name;
 use super::report::{CampaignReport, Counts, Planned, Totals};
-use super::{Campaign, excess, outside};
+use super::{Campaign, excess, known, outside};
 use crate::out::style::{RED, YELLOW, styled};
 
 /// The width of the column with the names of the rows.
@@ -94,8 +95,8 @@ pub fn print(
             row("corpus", &corpus)?;
         }
     }
-    for (name, text) in totals.rows_of_programs() {
-        row(name, &text)?;
+    for (name, text) in [totals.rows_of_programs(), known::rows(report)].concat() {
+        row(name, &safe_line(&text))?;
     }
     if stats {
         print_stats(&mut row, totals)?;
@@ -147,12 +148,13 @@ fn verdicts(totals: &Totals) -> String {
         n => styled(style, &format!("{} {what}", grouped(n))),
     };
     format!(
-        "{} passed, {}, {}, {}{}",
+        "{} passed, {}, {}, {}{}{}",
         grouped(totals.passed),
         bad(totals.failures.len() as u64, RED, "failed"),
         bad(totals.vacuous, YELLOW, "vacuous"),
         bad(totals.nondeterministic, YELLOW, "nondeterministic"),
         outside::count(&totals.outside_fault_model),
+        known::count(totals.set_aside),
     )
 }
 

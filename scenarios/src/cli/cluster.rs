@@ -8,6 +8,7 @@ use afterimage_disk::shard::Shard;
 use clap::Args;
 
 use super::options::{JsonOption, JunitOption, duration, job_numbers, profile_names};
+use crate::campaign::known::KnownText;
 use crate::cluster::Consent;
 use crate::seed::Seed;
 
@@ -33,6 +34,9 @@ pub struct ClusterArgs {
     /// Continue after a failure
     #[arg(long)]
     pub keep_going: bool,
+    /// Suppress failures whose message or signature contains TEXT; may be repeated
+    #[arg(long, value_name = "TEXT", value_parser = |text: &str| KnownText::try_from(text.to_owned()))]
+    pub known: Vec<KnownText>,
     /// Do not shrink failures
     #[arg(long)]
     pub no_shrink: bool,

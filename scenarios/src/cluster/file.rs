@@ -12,6 +12,7 @@ use toml::Spanned;
 
 use super::placeholders;
 use super::workload::RawWorkload;
+use crate::campaign::known::KnownText;
 
 const VERSION: i64 = 1;
 const NODES_MAX: usize = 7;
@@ -32,6 +33,7 @@ pub struct ClusterFile {
     pub start_limit_ms: u64,
     pub recovery_limit_ms: u64,
     pub call_limit: u64,
+    pub known: Vec<KnownText>,
     /// The nodes that need not serve.
     pub exempt_nodes: Vec<GuestRole>,
     pub commands: Vec<MachineCommand>,
@@ -67,6 +69,8 @@ struct RawFile {
     start_limit: Option<Spanned<String>>,
     recovery_limit: Option<Spanned<String>>,
     call_limit: Option<Spanned<u64>>,
+    #[serde(default)]
+    known: Vec<KnownText>,
     node: Spanned<Vec<RawProgram>>,
     client: Option<Spanned<Vec<RawProgram>>>,
     adapter: Option<Spanned<Vec<RawProgram>>>,
@@ -199,6 +203,7 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
         .chain(single.into_iter().flat_map(|(_, program)| program));
     Ok(ClusterFile {
         call_limit: raw.call_limit.as_ref().map_or(Ok(CALL_LIMIT), call_limit)?,
+        known: raw.known.clone(),
         exempt_nodes: exempt.map(|(id, _)| GuestRole::Node(id)).collect(),
         warnings: (tables.flat_map(RawProgram::spans))
             .flat_map(|span| placeholders::warnings(text, span))

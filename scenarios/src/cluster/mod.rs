@@ -55,6 +55,8 @@ pub enum Consent {
 
 pub fn cluster(args: ClusterArgs) -> Result<Status, Error> {
     let cluster = load(&args.file, Consent::Named)?;
+    let parsed = file::parse(&cluster.source.text).map_err(|it| Error::in_file(&args.file, it))?;
+    let known = [parsed.known, args.known].concat();
     let args = RunArgs {
         scenario: Vec::new(),
         seeds: args.seeds,
@@ -75,7 +77,7 @@ pub fn cluster(args: ClusterArgs) -> Result<Status, Error> {
         json: args.json,
         junit: args.junit,
     };
-    campaign::run::run(&args, Some(cluster))
+    campaign::run::run(&args, Some(cluster), known)
 }
 
 fn text_of(path: &Path) -> Result<String, Error> {

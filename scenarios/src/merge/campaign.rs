@@ -14,7 +14,7 @@ use crate::campaign::digest::CampaignDigest;
 use crate::campaign::labels::unreached;
 use crate::campaign::report::CampaignReport;
 use crate::campaign::turns::Shares;
-use crate::campaign::{excess, junit, outside};
+use crate::campaign::{excess, junit, known, outside};
 use crate::cli::MergeArgs;
 use crate::error::Error;
 use crate::json::{Number, hex};
@@ -73,6 +73,7 @@ impl Report for CampaignReport {
         self.error = self.error.take().or(other.error);
         let counts = self.not_run.zip(other.not_run);
         self.not_run = counts.map(|(own, other)| Number(own.0.saturating_add(other.0)));
+        (self.unmatched_known).retain(|text| other.unmatched_known.contains(text));
         self.skipped.extend(other.skipped);
         self.skipped.sort();
         self.skipped.dedup();
@@ -114,6 +115,7 @@ impl Report for CampaignReport {
                 nth,
             )
         });
+        (self.totals.known_failures).sort_by_key(|run| run.seed.0.wrapping_sub(first_seed));
         self.inconclusive = self.gaps();
         if let Some(absent) = shards.absent() {
             self.inconclusive.push(format!("absent shards: {absent}"));
@@ -141,14 +143,15 @@ fn print(report: &CampaignReport, shards: &Shards, out: &mut Out) -> Result<(), 
     let totals = &report.totals;
     writeln!(
         out,
-        "{}: {}, {} passed, {} failed, {} vacuous, {} nondeterministic{}",
+        "{}: {}, {} passed, {} failed, {} vacuous, {} nondeterministic{}{}",
         plural(shards.given.len() as u64, "shard"),
         plural(totals.seeds, "seed"),
         grouped(totals.passed),
         grouped(totals.failures.len() as u64),
         grouped(totals.vacuous),
         grouped(totals.nondeterministic),
-        outside::count(&totals.outside_fault_model)
+        outside::count(&totals.outside_fault_model),
+        known::count(totals.set_aside),
     )?;
     if let Some(waited) = totals.waited_in_words() {
         writeln!(out, "  waited    {waited}")?;
@@ -156,7 +159,7 @@ fn print(report: &CampaignReport, shards: &Shards, out: &mut Out) -> Result<(), 
     for excess in excess::of_scenarios(report) {
         writeln!(out, "  too many  {excess}")?;
     }
-    for (name, text) in totals.rows_of_programs() {
+    for (name, text) in [totals.rows_of_programs(), known::rows(report)].concat() {
         writeln!(out, "  {name:<10}{}", safe_line(&text))?;
     }
     writeln!(out, "  digest    {}", report.digest)?;
@@ -191,5 +194,5 @@ fn print(report: &CampaignReport, shards: &Shards, out: &mut Out) -> Result<(), 
             writeln!(out, "  portable  {}", safe_line(command))?;
         }
     }
-    Ok(())
+    Ok(known::print_signatures(out, report)?)
 }

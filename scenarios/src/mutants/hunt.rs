@@ -116,9 +116,10 @@ pub fn by_running(args: &MutantsArgs, mutant: &'static MutantInfo) -> Result<Hun
         unbounded: false,
         shard: Shard::ALL,
         cluster: None,
+        known: Vec::new(),
     };
     let mut hunt = Hunt::default();
-    campaign.run(&campaign.searches(), |run| {
+    campaign.run(&campaign.searches(), |run, _| {
         hunt.tried += 1;
         if let Verdict::Fail(invariant) = run.verdict()
             && is_caught(mutant, &run.report)

@@ -9,6 +9,7 @@ mod campaigns;
 mod checks;
 mod files;
 mod host;
+mod known;
 mod passes;
 mod runtimes;
 mod tutorial;

@@ -219,6 +219,8 @@ pub struct ProgramFacts {
     pub assertions: BTreeMap<String, bool>,
     /// The number of adapters that have run.
     pub adapters: u32,
+    /// The lines of each machine's log that best say why it has ended.
+    pub last_words: BTreeMap<afterimage_engine::NodeId, Vec<String>>,
     /// The clients' history as JSON lines, if asked for.
     pub history: Option<String>,
 }

@@ -27,6 +27,29 @@ impl LogTail {
         self.lines.clear();
     }
 
+    /// The last line that reports a fatal error, and the last line of all, apart from stack frames.
+    pub fn last_words(&self) -> Vec<String> {
+        let is_frame = |line: &str| {
+            line.starts_with([' ', '\t'])
+                || ["(0x", "({0x", "(...)"].iter().any(|it| line.contains(it))
+        };
+        let is_fatal = |line: &&String| {
+            let line = line.to_lowercase();
+            ["panic", "fatal", "exception"]
+                .iter()
+                .any(|it| line.contains(it))
+        };
+        let lines = self.lines.iter();
+        let lines = Vec::from_iter(lines.filter(|line| !line.is_empty() && !is_frame(line)));
+        let mut chosen = BTreeSet::from_iter(lines.len().checked_sub(1));
+        if let Some(at) = lines.iter().rposition(is_fatal) {
+            chosen.insert(at);
+            // A panic of Rust has its message on the next line.
+            chosen.extend((lines[at].ends_with(':') && at + 1 < lines.len()).then_some(at + 1));
+        }
+        chosen.into_iter().map(|at| lines[at].clone()).collect()
+    }
+
     /// The last lines, after the message of a fatal error that a stack trace has pushed out of them.
     pub fn quote(&self, role: GuestRole, logs: usize) -> Vec<String> {
         let from = self
@@ -53,5 +76,36 @@ impl LogTail {
             quoted.push(format!("{role} was refused: {}", names.join("; ")));
         }
         quoted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_words_have_the_cause_and_no_stack_frame() {
+        for (log, expected) in [
+            ("", ""),
+            ("started|bad file|", "bad file"),
+            (
+                "panic: no log||zap.Panic(0xc0)|\tpanic.go:7|main.main()|\tmain.go:3",
+                "panic: no log|main.main()",
+            ),
+            (
+                "thread panicked at a.rs:1:2:|no log|more|note: backtrace",
+                "thread panicked at a.rs:1:2:|no log|note: backtrace",
+            ),
+            (
+                "OldException|IOException: no log|\tat Main|Exiting",
+                "IOException: no log|Exiting",
+            ),
+        ] {
+            let mut tail = LogTail::default();
+            for line in log.split('|') {
+                tail.push(line.to_owned());
+            }
+            assert_eq!(tail.last_words().join("|"), expected);
+        }
     }
 }

@@ -101,6 +101,7 @@ impl World {
         };
         for guest in run.guests {
             self.recorder.add_to_digest(&guest.machine.digest());
+            facts.last_words.insert(guest.id, guest.log.last_words());
             facts.refused_calls.extend(guest.log.refused_calls);
         }
         facts.history = self.options.history.then_some(run.history.text);
