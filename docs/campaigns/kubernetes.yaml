@@ -3,6 +3,8 @@
 # The last pod merges the reports, and the Job fails unless the campaign passes. To start one now:
 #   kubectl create job --from=cronjob/afterimage afterimage-now
 #   kubectl logs -l job-name=afterimage-now --tail=-1
+# For a cluster of your own servers, set CLUSTER below. The image then needs those servers, and the
+# pods must be allowed ptrace and user namespaces.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -39,10 +41,13 @@ spec:
               env:
                 - name: NIGHT
                   valueFrom: { fieldRef: { fieldPath: "metadata.labels['controller-uid']" } }
+                - { name: CLUSTER, value: "" } # the path of a cluster file
               command: ["/bin/sh", "-c"]
               args:
                 - |
-                  afterimage run --full --corpus corpus --time 1h --keep-going \
+                  set -- run --full --corpus corpus
+                  [ -z "$CLUSTER" ] || set -- cluster "$CLUSTER"
+                  afterimage "$@" --time 1h --keep-going \
                       --shard "$JOB_COMPLETION_INDEX/8" --first-seed "night-$NIGHT" \
                       --out "night-$NIGHT" --json "night-$NIGHT/part-$JOB_COMPLETION_INDEX.json" &
                   # Kubernetes signals only this shell.

@@ -8,12 +8,33 @@ use serde_json::Value;
 use crate::shell::{Shell, root};
 
 /// A night is one round, on two shards.
-fn template(name: &str) -> String {
+pub fn template(name: &str) -> String {
     let text = fs::read_to_string(root().join("docs/campaigns").join(name)).unwrap();
     assert!(text.contains("--time 1h"));
     text.replace("--time 1h", "--seeds 1")
         .replace("/8", "/2")
         .replace("-lt 8", "-lt 2")
+}
+
+pub fn pod_script() -> String {
+    let template = template("kubernetes.yaml");
+    let (_, pod) = template.split_once("- |\n").unwrap();
+    pod.split_once("resources:").unwrap().0.to_owned()
+}
+
+/// The commands of the jobs `shard` and `merge`, each on a line.
+pub fn github_steps(name: &str) -> [String; 2] {
+    let unfolded = template(name)
+        .replace(">-\n", "")
+        .replace("\n          --", " --")
+        .replace("cargo sim", "afterimage");
+    let (shard, merge) = unfolded.split_once("\n  merge:").unwrap();
+    [shard, merge].map(|job| {
+        let steps = job
+            .lines()
+            .filter_map(|it| Some(it.split_once(" run: ")?.1));
+        Vec::from_iter(steps).join("\n")
+    })
 }
 
 fn report(shell: &Shell, name: &str) -> Value {
@@ -54,10 +75,9 @@ fn slurm_carries_the_corpus_and_runs_one_shard_again() {
 
 #[test]
 fn kubernetes_carries_the_corpus_and_its_last_pod_merges() {
-    let (shell, template) = (Shell::new(), template("kubernetes.yaml"));
-    let (_, pod) = template.split_once("- |\n").unwrap();
-    let (pod, _) = pod.split_once("resources:").unwrap();
-    shell.put("pod.sh", pod);
+    let shell = Shell::new();
+    let pod = pod_script();
+    shell.put("pod.sh", &pod);
     let run = |night: &str, index: u32, status| {
         shell.sh(
             &format!("NIGHT={night} JOB_COMPLETION_INDEX={index} sh pod.sh"),
@@ -80,22 +100,11 @@ fn kubernetes_carries_the_corpus_and_its_last_pod_merges() {
 
 #[test]
 fn github_merges_the_corpora_of_its_shards() {
-    let (shell, template) = (Shell::new(), template("github.yml"));
-    let unfolded = template
-        .replace(">-\n", "")
-        .replace("\n          --", " --")
-        .replace("cargo sim", "afterimage");
-    let steps = |job: &str| {
-        Vec::from_iter(
-            job.lines()
-                .filter_map(|it| Some(it.split_once(" run: ")?.1)),
-        )
-        .join("\n")
-    };
-    let (shard, merge) = unfolded.split_once("\n  merge:").unwrap();
+    let shell = Shell::new();
+    let [shard, merge] = github_steps("github.yml");
     // Copies stand in for the actions that move caches and artifacts.
     let run = |night: u32, number: &str| {
-        let steps = steps(shard).replace("${{ matrix.shard }}", number);
+        let steps = shard.replace("${{ matrix.shard }}", number);
         let script = format!(
             "mkdir {night}{number}; cd {night}{number}; [ ! -e ../corpus ] || cp -r ../corpus .
              GITHUB_RUN_ID={night}; {steps}
@@ -105,11 +114,11 @@ fn github_merges_the_corpora_of_its_shards() {
         report(&shell, &format!("part-{number}.json"))
     };
     let first = [run(1, "0"), run(1, "1")];
-    shell.sh(&steps(merge), 0);
+    shell.sh(&merge, 0);
     check(&report(&shell, "campaign.json"), &first, &run(2, "0"));
     // Whether one night supersedes a plan depends on its seeds.
     for next_night in 3..10 {
-        shell.sh(&steps(merge).replace("afterimage merge", ":"), 0);
+        shell.sh(&merge.replace("afterimage merge", ":"), 0);
         if !shell.read("removed-0.txt").is_empty() {
             break;
         }

@@ -10,6 +10,7 @@ mod checks;
 mod files;
 mod host;
 mod known;
+mod nightly;
 mod passes;
 mod runtimes;
 mod tutorial;
