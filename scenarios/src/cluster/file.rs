@@ -1,15 +1,18 @@
 //! Reads a cluster file, which names the programs of the nodes and the clients.
 
+mod runbook;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 
 use afterimage_sim::__private::{
-    AdapterSetup, DataModel, FaultClass, GuestRole, ModelName, line_of,
+    AdapterSetup, DataModel, FaultClass, GuestRole, ModelName, Runbook, line_of,
 };
 use serde::Deserialize;
 use toml::Spanned;
 
+use self::runbook::{RawAction, RunbookReader};
 use super::placeholders;
 use super::workload::RawWorkload;
 use crate::campaign::known::KnownText;
@@ -37,12 +40,23 @@ pub struct ClusterFile {
     /// The nodes that need not serve.
     pub exempt_nodes: Vec<GuestRole>,
     pub commands: Vec<MachineCommand>,
+    pub runbook: Runbook,
+    /// What machines run for the runbook, in the order of its numbers.
+    pub runbook_commands: Vec<MachineCommand>,
     /// What may be a mistake, each with its line.
     pub warnings: Vec<String>,
 }
 
+impl ClusterFile {
+    /// Every command that a run may start.
+    pub fn all_commands(&self) -> Vec<MachineCommand> {
+        let own = (self.commands.iter()).filter(|it| it.role != GuestRole::Operator);
+        own.chain(&self.runbook_commands).cloned().collect()
+    }
+}
+
 /// What one machine runs, with its placeholders filled in.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct MachineCommand {
     pub role: GuestRole,
     pub line: usize,
@@ -78,9 +92,11 @@ struct RawFile {
     r#final: Option<RawProgram>,
     leader: Option<RawProgram>,
     ready: Option<RawProgram>,
+    #[serde(default)]
+    action: Vec<RawAction>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Clone)]
 #[serde(deny_unknown_fields, expecting = "a table with a `command`")]
 struct RawProgram {
     count: Option<Spanned<usize>>,
@@ -89,10 +105,12 @@ struct RawProgram {
     env: BTreeMap<String, Spanned<Word>>,
     data: Option<Spanned<String>>,
     serves: Option<Spanned<Serves>>,
+    upgrade: Option<Spanned<RawCommand>>,
+    spare: Option<Spanned<bool>>,
 }
 
 /// When a node takes clients.
-#[derive(Deserialize, PartialEq)]
+#[derive(Deserialize, Clone, PartialEq)]
 #[serde(rename_all = "kebab-case")]
 enum Serves {
     Always,
@@ -100,7 +118,7 @@ enum Serves {
     Never,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Clone)]
 #[serde(
     untagged,
     expecting = "`command` must be a string or an array of strings"
@@ -111,7 +129,7 @@ enum RawCommand {
 }
 
 /// A fraction is refused, because `3.10` would become `3.1`.
-#[derive(Deserialize)]
+#[derive(Deserialize, Clone)]
 #[serde(untagged, expecting = "this value needs quotes")]
 enum Word {
     Text(String),
@@ -161,6 +179,9 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
     let model = data_model(&raw)?;
     let nodes = repeated(&raw.node, 1, NODES_MAX, "nodes")?;
     let (clients, adapters) = clients(&raw, model, &nodes)?;
+    if let Some(list) = &raw.faults {
+        runbook::check_damage(list, nodes.iter().filter(|it| !it.is_spare()).count())?;
+    }
     let faults = match &raw.faults {
         None => FaultClass::ALL.into(),
         Some(list) if list.get_ref().is_empty() => Vec::new(),
@@ -197,6 +218,9 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
         }
         commands.push(program.for_machine(text, role, id, &names)?);
     }
+    let (runbook, runbook_commands) = RunbookReader::read(text, &nodes, &names, &raw.action)?;
+    let mut operators = runbook_commands.iter().filter(|it| !it.role.is_node());
+    commands.extend(operators.next().cloned());
     let exempt = (1..).zip(&nodes).filter(|(_, node)| node.is_exempt());
     let clients = (raw.client.iter().chain(&raw.adapter)).flat_map(Spanned::get_ref);
     let tables = (raw.node.get_ref().iter().chain(clients))
@@ -206,6 +230,7 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
         known: raw.known.clone(),
         exempt_nodes: exempt.map(|(id, _)| GuestRole::Node(id)).collect(),
         warnings: (tables.flat_map(RawProgram::spans))
+            .chain(raw.action.iter().flat_map(RawAction::spans))
             .flat_map(|span| placeholders::warnings(text, span))
             .collect(),
         model,
@@ -214,6 +239,8 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
         start_limit_ms: raw.start_limit.as_ref().map_or(Ok(LIMIT_MS), limit_ms)?,
         recovery_limit_ms: raw.recovery_limit.as_ref().map_or(Ok(LIMIT_MS), limit_ms)?,
         commands,
+        runbook,
+        runbook_commands,
     })
 }
 
@@ -346,11 +373,16 @@ impl RawProgram {
         (self.serves.as_ref()).is_some_and(|serves| *serves.get_ref() != Serves::Always)
     }
 
+    fn is_spare(&self) -> bool {
+        self.spare.as_ref().is_some_and(|spare| *spare.get_ref())
+    }
+
     /// The parts of the file in which placeholders are filled in.
     fn spans(&self) -> impl Iterator<Item = Range<usize>> {
         let values = self.env.values().map(Spanned::span);
         let data = self.data.as_ref().map(Spanned::span);
-        [self.command.span()].into_iter().chain(values).chain(data)
+        let commands = [&self.command].into_iter().chain(&self.upgrade);
+        commands.map(Spanned::span).chain(values).chain(data)
     }
 
     fn for_machine(
@@ -362,6 +394,12 @@ impl RawProgram {
     ) -> Result<MachineCommand, Mistake> {
         if let Some(serves) = self.serves.as_ref().filter(|_| !role.is_node()) {
             return mistake(serves, "only nodes have `serves`");
+        }
+        if let Some(upgrade) = self.upgrade.as_ref().filter(|_| !role.is_node()) {
+            return mistake(upgrade, "only nodes have `upgrade`");
+        }
+        if let Some(spare) = self.spare.as_ref().filter(|_| !role.is_node()) {
+            return mistake(spare, "only nodes have `spare`");
         }
         let fill_with = |word: &str, data: &str| placeholders::fill(word, role, id, data, nodes);
         let data = match &self.data {

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::Path;
+use std::sync::Arc;
 
 use afterimage_disk::disk::SimFs;
 use afterimage_guest::__private::{
@@ -19,7 +20,45 @@ use super::host_files::search_path;
 /// Where adapters find the Python module.
 const MODULE_DIR: &str = "/run/afterimage/python";
 
-pub fn factory(commands: &[MachineCommand], dir: &Path) -> Result<Box<dyn GuestFactory>, String> {
+fn program(command: &MachineCommand, dir: &Path) -> Result<Program, String> {
+    let (line, name) = (command.line, &command.args[0]);
+    let place = if name.contains('/') {
+        format!("from {}", dir.display())
+    } else if let Some(path) = command.env.get("PATH") {
+        format!("on the PATH of `env`, {path:?}")
+    } else {
+        "on the PATH".to_owned()
+    };
+    let defaults = [
+        ("PATH", &*search_path()),
+        ("HOME", "/tmp"),
+        ("PYTHONUNBUFFERED", "1"),
+        ("ANTITHESIS_SDK_LOCAL_OUTPUT", ASSERTIONS_PATH),
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let mut env = BTreeMap::from_iter(defaults.into_iter().chain(command.env.clone()));
+    if command.is_adapter {
+        let own = env.remove("PYTHONPATH").map(|path| path + ":");
+        env.insert(
+            "PYTHONPATH".to_owned(),
+            own.unwrap_or_default() + MODULE_DIR,
+        );
+    }
+    Ok(Program {
+        executable: command
+            .executable(name, dir)
+            .ok_or_else(|| format!("line {line}: no executable `{name}` is found {place}"))?,
+        args: command.args.clone(),
+        env: env.into_iter().collect(),
+        working_dir: dir.to_owned(),
+    })
+}
+
+pub fn factory(
+    commands: &[MachineCommand],
+    runbook: &[MachineCommand],
+    dir: &Path,
+) -> Result<Box<dyn GuestFactory>, String> {
     let hosts = Vec::from_iter(
         commands
             .iter()
@@ -27,62 +66,46 @@ pub fn factory(commands: &[MachineCommand], dir: &Path) -> Result<Box<dyn GuestF
     );
     let mut machines = Vec::new();
     for command in commands {
-        let (line, name) = (command.line, &command.args[0]);
-        let place = if name.contains('/') {
-            format!("from {}", dir.display())
-        } else if let Some(path) = command.env.get("PATH") {
-            format!("on the PATH of `env`, {path:?}")
-        } else {
-            "on the PATH".to_owned()
-        };
-        let defaults = [
-            ("PATH", &*search_path()),
-            ("HOME", "/tmp"),
-            ("PYTHONUNBUFFERED", "1"),
-            ("ANTITHESIS_SDK_LOCAL_OUTPUT", ASSERTIONS_PATH),
-        ]
-        .map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let mut env = BTreeMap::from_iter(defaults.into_iter().chain(command.env.clone()));
         let mut files = Vec::new();
         if command.is_adapter {
-            let own = env.remove("PYTHONPATH").map(|path| path + ":");
-            env.insert(
-                "PYTHONPATH".to_owned(),
-                own.unwrap_or_default() + MODULE_DIR,
-            );
             let path = Path::new(MODULE_DIR).join("afterimage_adapter.py");
             files.push((path, include_str!("afterimage_adapter.py")));
         }
-        let program = Program {
-            executable: command
-                .executable(name, dir)
-                .ok_or_else(|| format!("line {line}: no executable `{name}` is found {place}"))?,
-            args: command.args.clone(),
-            env: env.into_iter().collect(),
-            working_dir: dir.to_owned(),
-        };
+        let mut visible = command.visible_paths(dir);
+        for other in runbook.iter().filter(|it| it.role == command.role) {
+            visible.extend(other.visible_paths(dir));
+        }
+        visible.sort();
+        visible.dedup();
         let setup = Setup {
             host_name: command.role.to_string(),
             address: command.role.address(),
             hosts: hosts.clone(),
             data_dir: command.data_dir.clone(),
-            visible: command.visible_paths(dir),
+            visible,
             files,
             cpus: 1,
             seed: 0,
             traces_calls: false,
         };
-        machines.push((setup, program));
+        machines.push((setup, program(command, dir)?));
     }
-    Ok(Box::new(Machines(machines)))
+    let runbook = runbook.iter().map(|command| program(command, dir));
+    Ok(Box::new(Machines {
+        machines,
+        runbook: runbook.collect::<Result<_, _>>()?,
+    }))
 }
 
 #[derive(Debug)]
-struct Machines(Vec<(Setup, Program)>);
+struct Machines {
+    machines: Vec<(Setup, Program)>,
+    runbook: Arc<[Program]>,
+}
 
 impl GuestFactory for Machines {
     fn create(&self, index: usize, seed: u64, cpus: u32, traces_calls: bool) -> Box<dyn Guest> {
-        let (setup, program) = self.0[index].clone();
+        let (setup, program) = self.machines[index].clone();
         Box::new(LinuxGuest {
             machine: Machine::new(Setup {
                 cpus,
@@ -91,6 +114,8 @@ impl GuestFactory for Machines {
                 ..setup
             }),
             program,
+            runbook: self.runbook.clone(),
+            chosen: None,
         })
     }
 }
@@ -98,11 +123,18 @@ impl GuestFactory for Machines {
 struct LinuxGuest {
     machine: Machine,
     program: Program,
+    runbook: Arc<[Program]>,
+    chosen: Option<usize>,
 }
 
 impl Guest for LinuxGuest {
     fn start(&mut self, now_us: u64, disk: &SimFs) -> GuestResult<()> {
-        Ok(self.machine.start(now_us, &self.program, disk)?)
+        let program = self.chosen.map_or(&self.program, |it| &self.runbook[it]);
+        Ok(self.machine.start(now_us, program, disk)?)
+    }
+
+    fn choose_program(&mut self, program: Option<usize>) {
+        self.chosen = program;
     }
 
     fn run(

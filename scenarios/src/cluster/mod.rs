@@ -19,6 +19,7 @@ mod guests {
 
     pub fn factory(
         _: &[super::file::MachineCommand],
+        _: &[super::file::MachineCommand],
         _: &super::Path,
     ) -> Result<Box<dyn GuestFactory>, String> {
         Err("a cluster of programs can be simulated only on Linux on x86-64".to_owned())
@@ -120,17 +121,17 @@ fn build(
     let dir = dir
         .canonicalize()
         .map_err(|error| format!("cannot find the directory {}: {error}", dir.display()))?;
+    let all_commands = parsed.all_commands();
     if consent == Consent::Earlier {
         let words = |it: &file::MachineCommand| {
             let env = it.env.iter().map(|(name, value)| format!("{name}={value}"));
             env.chain(it.args.clone()).collect()
         };
-        let first_of_each = parsed
-            .commands
-            .chunk_by(|a, b| a.line == b.line && a.args == b.args);
+        let first_of_each =
+            all_commands.chunk_by(|a, b| a.line == b.line && a.args == b.args && a.env == b.env);
         trust::require_own_cluster(&dir, &text, first_of_each.map(|same| words(&same[0])))?;
     }
-    let factory = guests::factory(&parsed.commands, &dir)?;
+    let factory = guests::factory(&parsed.commands, &parsed.runbook_commands, &dir)?;
     if consent == Consent::Named {
         trust::remember_cluster(&dir, &text);
         for warning in &parsed.warnings {
@@ -140,7 +141,7 @@ fn build(
             )));
         }
     }
-    let hashes = host_files::hashes(&parsed.commands, &dir);
+    let hashes = host_files::hashes(&all_commands, &dir);
     Ok(Box::leak(Box::new(ProgramCluster {
         name,
         source: Arc::new(ClusterSource {
@@ -154,6 +155,7 @@ fn build(
         faults: parsed.faults,
         machines: parsed.commands.iter().map(|it| it.role).collect(),
         exempt_nodes: parsed.exempt_nodes,
+        runbook: parsed.runbook,
         call_limit: parsed.call_limit,
         start_limit_ms: parsed.start_limit_ms,
         recovery_limit_ms: parsed.recovery_limit_ms,
@@ -166,7 +168,9 @@ pub fn inputs(path: &Path) -> Vec<PathBuf> {
     let text = text_of(path).unwrap_or_default();
     let (text, dir) =
         stored::description(&text, path).unwrap_or((text, parent_of(path).to_owned()));
-    let commands = file::parse(&text).map(|it| it.commands).unwrap_or_default();
+    let commands = file::parse(&text)
+        .map(|it| it.all_commands())
+        .unwrap_or_default();
     let named = commands
         .iter()
         .flat_map(|it| it.named_paths(&dir).into_values());

@@ -3,10 +3,12 @@
 //! A plan is a few *episodes*. Each aims its faults at one kind of mistake, then waits until writes succeed
 //! again, and leaves the clients time to read what has survived. Nothing here knows the program.
 
+mod operations;
 mod script;
 #[cfg(test)]
 mod tests;
 
+use self::operations::{Agenda, DAMAGE_EPISODES};
 use self::script::{Script, sends};
 use super::ratio;
 use crate::disk::{CrashPoint, FailTrigger, FaultKind, Keep, Profile};
@@ -68,8 +70,10 @@ impl ProgramCluster {
             steps: Vec::new(),
             last_id: 0,
             at_ms: 0,
+            agenda: Agenda::of(self),
         };
-        let allowed = Vec::from_iter(EPISODES.into_iter().filter(|(class, _)| script.may(*class)));
+        let episodes = EPISODES.into_iter().chain(DAMAGE_EPISODES);
+        let allowed = Vec::from_iter(episodes.filter(|(class, _)| script.may(*class)));
         let mut plan = Plan {
             scenario: self.name.clone(),
             seed,
@@ -82,6 +86,11 @@ impl ProgramCluster {
             plan.workload.clients = clients.count() as u32;
             // Few keys make operations conflict, and more keys keep more writes to lose.
             plan.workload.keys = *SimRng::new(seed, "plan/keys").pick(&[2, 3, 4, 4, 8]);
+        }
+        if script.has_operations() && (allowed.is_empty() || script.one_in(6)) {
+            script.operate_alone();
+            (plan.cluster.duration_ms, plan.steps) = (script.at_ms + 1, script.steps);
+            return plan;
         }
         if allowed.is_empty() {
             plan.cluster.duration_ms = CALM_MS;
@@ -121,13 +130,14 @@ impl ProgramCluster {
             } else {
                 *script.rng.pick(&mix)
             };
-            let lasts_ms = episode(&mut script);
+            let lasts_ms = script.with_operations(episode);
             if number == EPISODES_MAX || script.at_ms + lasts_ms >= end_ms {
                 script.at_ms += lasts_ms;
                 break;
             }
             script.calm_down(lasts_ms);
         }
+        script.perhaps_finish_upgrade();
         (plan.cluster.duration_ms, plan.steps) = (script.at_ms + 1, script.steps);
         plan
     }

@@ -60,6 +60,11 @@ enum Reason {
     /// With the operator's last note.
     #[error("no leader accepted the request ({0})")]
     NotAccepted(String),
+    /// With the operator's last note.
+    #[error("the action never succeeded ({0})")]
+    NeverSucceeded(String),
+    #[error("the node was not started again")]
+    NeverStarted,
 }
 
 impl Serialize for Reason {
@@ -319,6 +324,8 @@ impl StepEffects {
             }
             Action::Await { .. } | Action::KillAfter { .. } => Reason::StillWaiting,
             Action::Ask { .. } => Reason::NotAccepted(note.clone()),
+            Action::Act { .. } => Reason::NeverSucceeded(note.clone()),
+            Action::Upgrade { .. } => Reason::NeverStarted,
             Action::LoseData { loss, .. } => match *loss {
                 Loss::Delete { file } => Reason::NoSuchFile(file),
                 Loss::RotEntries { mask, .. } => Reason::NoSuchEntries(mask),

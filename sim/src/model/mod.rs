@@ -20,6 +20,7 @@ pub(crate) mod reached;
 pub mod report;
 pub(crate) mod rule;
 pub(crate) mod run_options;
+pub(crate) mod runbook;
 pub(crate) mod step_note;
 pub mod trace;
 pub(crate) mod user_files;

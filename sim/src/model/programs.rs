@@ -15,6 +15,7 @@ use crate::disk::SimFs;
 use crate::linear::live::DataModel;
 use crate::model::ClusterSource;
 use crate::model::adapters::AdapterSetup;
+use crate::model::runbook::Runbook;
 
 #[derive(Debug)]
 pub struct ProgramCluster {
@@ -31,6 +32,7 @@ pub struct ProgramCluster {
     pub machines: Vec<GuestRole>,
     /// The nodes that take no clients, or only while they lead.
     pub exempt_nodes: Vec<GuestRole>,
+    pub runbook: Runbook,
     /// How many calls a machine may make in one burst.
     pub call_limit: u64,
     /// The simulated time within which the cluster must be ready, and the first operation must succeed.
@@ -43,6 +45,16 @@ pub struct ProgramCluster {
 impl ProgramCluster {
     pub fn nodes(&self) -> u32 {
         self.machines.iter().filter(|it| it.is_node()).count() as u32
+    }
+
+    /// The number of nodes that are no spares.
+    pub fn founders(&self) -> u32 {
+        self.nodes() - self.runbook.spares.len() as u32
+    }
+
+    /// Whether actions may leave so few nodes switched on.
+    pub fn may_shrink_to(&self, nodes: i32) -> bool {
+        2 * nodes >= self.founders() as i32
     }
 }
 
@@ -60,9 +72,12 @@ pub enum FaultClass {
     SlowDisk,
     IoError,
     FullDisk,
+    Wipe,
+    BitFlip,
 }
 
 impl FaultClass {
+    /// The default, which has all but damage.
     pub const ALL: [Self; 10] = [
         Self::Partition,
         Self::Delay,
@@ -78,7 +93,14 @@ impl FaultClass {
 
     /// Whether the fault can happen to so many nodes.
     pub fn fits(self, nodes: u32) -> bool {
-        nodes > 1 || !matches!(self, Self::Partition | Self::Delay)
+        match self {
+            Self::Partition | Self::Delay => nodes > 1,
+            _ => nodes > 2 || !self.is_damage(),
+        }
+    }
+
+    pub fn is_damage(self) -> bool {
+        matches!(self, Self::Wipe | Self::BitFlip)
     }
 }
 
@@ -93,6 +115,8 @@ pub enum GuestRole {
     Probe,
     /// Exits with 0 once the faults may begin.
     Ready,
+    /// Runs the commands of actions.
+    Operator,
 }
 
 impl GuestRole {
@@ -103,6 +127,7 @@ impl GuestRole {
             Self::Final => (2, 1),
             Self::Probe => (2, 2),
             Self::Ready => (2, 3),
+            Self::Operator => (2, 4),
         };
         Ipv4Addr::new(10, 0, network, host)
     }
@@ -115,9 +140,9 @@ impl GuestRole {
         matches!(self, Self::Client(_))
     }
 
-    /// It only watches the nodes, so no plan aims at its packets.
+    /// It is no part of the workload, so no plan aims at its packets.
     pub fn is_observer(self) -> bool {
-        matches!(self, Self::Probe | Self::Ready)
+        matches!(self, Self::Probe | Self::Ready | Self::Operator)
     }
 }
 
@@ -129,6 +154,7 @@ impl fmt::Display for GuestRole {
             Self::Final => f.write_str("final"),
             Self::Probe => f.write_str("leader"),
             Self::Ready => f.write_str("ready"),
+            Self::Operator => f.write_str("operator"),
         }
     }
 }
@@ -145,6 +171,8 @@ pub type GuestResult<T> = Result<T, Box<dyn std::error::Error>>;
 pub trait Guest {
     /// Powers the machine on, and starts its program.
     fn start(&mut self, now_us: u64, disk: &SimFs) -> GuestResult<()>;
+    /// From now on, `start` runs this program of the [`Runbook`], or else the machine's own.
+    fn choose_program(&mut self, program: Option<usize>);
     /// Runs until the first event or file operation. `disk_us` draws the duration of a change of the
     /// disk, and its argument is true for a sync.
     fn run(

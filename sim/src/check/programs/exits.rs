@@ -47,6 +47,8 @@ pub(crate) struct NodeExit {
     pub excuse: Excuse,
     /// Its disk is full or read-only. A program may learn that from `statfs`, without any error.
     pub cannot_write: bool,
+    /// Its disk is damaged, or an action is removing it.
+    pub is_expected: bool,
     /// The cluster has served, and a process of this node has sent data.
     pub has_ever_worked: bool,
     /// This process is a later one, and has not survived its start.
@@ -67,7 +69,7 @@ impl NodeExit {
         let signal = status.signal().or(status.code().map(|code| code - 128));
         let has_cause =
             self.excuse.error_us > 0 || self.excuse.has_full_disk() || self.cannot_write;
-        if signal != Some(libc::SIGSEGV) && has_cause {
+        if signal != Some(libc::SIGSEGV) && (has_cause || self.is_expected) {
             return ExitVerdict::Excused;
         }
         if !self.has_ever_worked {

@@ -63,6 +63,11 @@ impl NodeService {
         }
     }
 
+    /// The node is switched off or damaged.
+    pub fn exempt(&mut self, node: NodeId) {
+        self.nodes.get_mut(&node).expect("it is a node").is_exempt = true;
+    }
+
     /// `after_faults_us` is the present time, if the operation was invoked after the faults.
     pub fn follow(&mut self, entry: &LiveEntry, involved: &Involved, after_faults_us: Option<u64>) {
         let kind = usize::from(entry.is_write);

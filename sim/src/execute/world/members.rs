@@ -7,6 +7,7 @@ use super::programs::ProgramRun;
 use super::protocol::ProtocolRun;
 use super::{SimEvent, World};
 use crate::model::plan::Naming;
+use crate::model::step_note::StepNote;
 use crate::model::{Action, Outcome};
 
 /// The world keeps the time, the network, the disks and the plan. All else depends on the kind of
@@ -27,6 +28,10 @@ pub(super) trait Members {
     fn leader(&self, world: &World) -> Option<NodeId>;
     /// Why such members can't take this step.
     fn why_skipped(&self, action: &Action) -> Option<&'static str>;
+    /// Carries out a step for this node, if these members do that in a way of their own.
+    fn take_step(&self, _world: &mut World, _node: NodeId, _step_index: usize) -> Option<StepNote> {
+        None
+    }
     fn report(&self, world: World) -> Outcome;
 }
 

@@ -81,6 +81,7 @@ impl World {
                 self.end_faults();
                 Done("the faults end here".to_owned())
             }
+            Action::Act { .. } => self.queue_action(step_index),
             Action::Store(_) => Skipped("for a single store".to_owned()),
             action => {
                 let target = action.target();
@@ -101,6 +102,9 @@ impl World {
     /// Carries out a step that aims at one member. Returns the step's note.
     fn apply_to_node(&mut self, node: NodeId, step_index: usize, action: Action) -> StepNote {
         let step_id = self.plan.steps[step_index].id;
+        if let Some(note) = self.members.take_step(self, node, step_index) {
+            return note;
+        }
         match action {
             Action::Crash { nth, during, .. } => self.crash(step_index, node, nth, during),
             Action::Kill { down_ms, .. } => self.kill(node, down_ms),
@@ -153,6 +157,7 @@ impl World {
             }
             Action::Ask { ask, .. } => self.begin_ask(step_index, ask, node),
             Action::LoseDisk { .. } => self.lose_disk(step_index, node),
+            Action::Act { .. } | Action::Upgrade { .. } => unreachable!("programs have taken it"),
             Action::Partition { .. }
             | Action::Lose { .. }
             | Action::Mend { .. }
@@ -277,7 +282,7 @@ impl World {
     }
 
     /// The node that the step aims at, written back into the plan.
-    fn resolve_target(&mut self, step_index: usize, target: Target) -> Option<NodeId> {
+    pub(super) fn resolve_target(&mut self, step_index: usize, target: Target) -> Option<NodeId> {
         let node = match target {
             Target::Node(id) => self.ids().contains(&id).then_some(id),
             Target::Any => None,

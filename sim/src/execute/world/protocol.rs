@@ -183,7 +183,11 @@ impl Members for Protocol {
     fn why_skipped(&self, action: &Action) -> Option<&'static str> {
         matches!(
             action,
-            Action::Reset { .. } | Action::KillAfter { .. } | Action::Stall { .. }
+            Action::Reset { .. }
+                | Action::KillAfter { .. }
+                | Action::Stall { .. }
+                | Action::Act { .. }
+                | Action::Upgrade { .. }
         )
         .then_some("only for real programs")
     }

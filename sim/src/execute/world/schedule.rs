@@ -118,13 +118,13 @@ impl World {
         Done(format!("{}: awaited", name(node)))
     }
 
-    /// Writes the member that `any` stands for into a step that is no `await`.
+    /// Writes the member that `any` stands for into a step that is no `await` or `act`, which choose later.
     pub(super) fn resolve_any(&mut self, step_index: usize) {
         let active = Vec::from_iter(self.active());
         let drawn = active.get(self.plan.draw_for(step_index) as usize % active.len().max(1));
         let member = (self.schedule.reached_by.or(drawn.copied())).unwrap_or(NodeId(1));
         match &mut self.plan.steps[step_index].action {
-            Action::Await { .. } => {}
+            Action::Await { .. } | Action::Act { .. } => {}
             action => action.replace_any(member),
         }
     }

@@ -121,7 +121,10 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
             format!("n{node} stands still for {}.", duration(*for_ms))
         }
         // If these take effect, the step has a second note.
-        Action::KillAfter { .. } | Action::Stall { .. } => return None,
+        Action::KillAfter { .. }
+        | Action::Stall { .. }
+        | Action::Act { .. }
+        | Action::Upgrade { .. } => return None,
         // These are not faults: they only delay later steps, or end earlier faults.
         Action::Await { .. } | Action::Mend { .. } | Action::Heal => return None,
         _ => format!("{}.", step.text),

@@ -2,6 +2,7 @@
 
 use afterimage_engine::NodeId;
 
+use super::operations::Agenda;
 use super::{Episode, OUTAGE_MS_MAX};
 use crate::disk::{CrashPoint, Keep, Pattern};
 use crate::model::plan::{CountFrom, MessageKind, Milestone};
@@ -15,6 +16,7 @@ pub(super) struct Script {
     pub steps: Vec<Step>,
     pub last_id: u32,
     pub at_ms: u64,
+    pub agenda: Agenda,
 }
 
 pub(super) fn sends(kind: &'static str) -> Milestone {
@@ -59,10 +61,15 @@ impl Script {
         if self.cluster.nodes() > 1 && self.one_in(5) {
             self.at_ms += self.rng.between(0, lasts_ms);
         } else {
-            self.at_ms += lasts_ms;
-            self.wait_for(Milestone::Commits, 3, OUTAGE_MS_MAX);
-            self.at_ms += self.spread(100, 800);
+            self.settle(lasts_ms);
         }
+    }
+
+    /// Waits for the end of what lasts so long, and then until writes succeed.
+    pub fn settle(&mut self, lasts_ms: u64) {
+        self.at_ms += lasts_ms;
+        self.wait_for(Milestone::Commits, 3, OUTAGE_MS_MAX);
+        self.at_ms += self.spread(100, 800);
     }
 
     /// So many different nodes, in ascending order.

@@ -10,7 +10,11 @@ impl GuestFactory for () {
 }
 
 fn cluster(nodes: u8, faults: &[FaultClass]) -> &'static ProgramCluster {
-    Box::leak(Box::new(ProgramCluster {
+    Box::leak(Box::new(described(nodes, faults)))
+}
+
+fn described(nodes: u8, faults: &[FaultClass]) -> ProgramCluster {
+    ProgramCluster {
         name: "cluster-a-3".to_owned(),
         source: Default::default(),
         model: Some("kv".parse().unwrap()),
@@ -18,11 +22,12 @@ fn cluster(nodes: u8, faults: &[FaultClass]) -> &'static ProgramCluster {
         faults: faults.to_vec(),
         machines: (1..=nodes).map(GuestRole::Node).collect(),
         exempt_nodes: Vec::new(),
+        runbook: Default::default(),
         call_limit: 1,
         start_limit_ms: 1,
         recovery_limit_ms: 1,
         factory: Box::new(()),
-    }))
+    }
 }
 
 #[test]
@@ -69,4 +74,52 @@ fn plans_have_the_faults_that_the_cluster_allows_and_no_others() {
     );
     assert_eq!(kinds(3, &[]), "");
     assert_eq!(kinds(2, &FaultClass::ALL), kinds(7, &FaultClass::ALL));
+}
+
+fn plans(cluster: ProgramCluster) -> Vec<Plan> {
+    let cluster = Box::leak(Box::new(cluster));
+    let plans = (0..100).map(|seed| Plan {
+        cluster_file: None,
+        ..cluster.plan_of_seed(seed, Profile::EXT4_ORDERED)
+    });
+    let is_valid = |plan: &Plan| {
+        assert!((plan.steps.iter()).all(|it| it.at_ms < plan.cluster.duration_ms));
+        assert_eq!(plan.to_string().parse().as_ref(), Ok(plan));
+    };
+    plans.inspect(is_valid).collect()
+}
+
+#[test]
+fn a_plan_damages_only_a_minority() {
+    for (nodes, minority) in [(3, 1), (4, 1), (5, 2)] {
+        let victims = |plan: &Plan| {
+            let steps = plan.steps.iter().map(|step| &step.action);
+            let damage = steps.filter(|action| ["wipe", "rot"].contains(&action.name()));
+            BTreeSet::from_iter(damage.map(|action| action.words()[0].clone())).len()
+        };
+        let plans = plans(described(nodes, &[FaultClass::Wipe, FaultClass::BitFlip]));
+        assert_eq!(plans.iter().map(victims).max(), Some(minority));
+    }
+    assert_eq!(kinds(3, &[FaultClass::Wipe]), "wipe");
+    assert_eq!(kinds(3, &[FaultClass::BitFlip]), "rot");
+}
+
+#[test]
+fn nodes_are_upgraded_once_each_alone_and_under_faults() {
+    let mut cluster = described(3, &[FaultClass::Partition]);
+    cluster.runbook.upgrades = (1..=3)
+        .map(|id| (afterimage_engine::NodeId(id), 0))
+        .collect();
+    let mut orders = BTreeSet::new();
+    for plan in plans(cluster) {
+        let named = |name| (plan.steps.iter()).filter(move |step| step.action.name() == name);
+        let nodes = Vec::from_iter(named("upgrade").map(|step| step.action.words()[0].clone()));
+        assert_eq!(BTreeSet::from_iter(&nodes).len(), nodes.len(), "{plan}");
+        let first_fault = named("partition").next();
+        let before =
+            first_fault.map(|fault| named("upgrade").filter(|it| it.id < fault.id).count());
+        assert!(before.is_some() || nodes.len() == 3, "{plan}");
+        orders.insert(before);
+    }
+    assert_eq!(orders, [None, Some(0), Some(1), Some(2), Some(3)].into());
 }

@@ -7,6 +7,7 @@ use super::loss::Loss;
 use super::milestone::{MessageKind, Milestone};
 use super::store_op::StoreOp;
 use crate::disk::{CrashPoint, Damage, FailTrigger, FaultKind, Keep, Pattern};
+use crate::model::runbook::ActionName;
 
 /// The kind of fault under which a run counts the messages that are held.
 pub(crate) const NET_HOLD: &str = "net-hold";
@@ -59,6 +60,11 @@ pub enum Action {
         thread: u64,
         for_ms: u64,
     },
+    /// The operator of real programs carries out this action of their cluster file, after the earlier
+    /// ones. Only then is the target resolved.
+    Act { target: Target, name: ActionName },
+    /// Restarts a real program with its second command.
+    Upgrade { target: Target, down_ms: u64 },
     /// A file operation of the target fails.
     Fail {
         target: Target,
@@ -175,10 +181,12 @@ impl Action {
             Action::Damage { damage, .. } => damage.kind.observed(),
             Action::LoseData { loss, .. } => loss.observed(),
             Action::Ask { ask, .. } => ask.observed(),
+            Action::Act { name, .. } => name.observed(),
             Action::Partition { .. }
             | Action::Kill { .. }
             | Action::Reset { .. }
             | Action::Stall { .. }
+            | Action::Upgrade { .. }
             | Action::Pause { .. } => self.name(),
         };
         vec![name]
@@ -243,6 +251,8 @@ impl Action {
             | Action::KillAfter { target, .. }
             | Action::Reset { target }
             | Action::Stall { target, .. }
+            | Action::Act { target, .. }
+            | Action::Upgrade { target, .. }
             | Action::Damage { target, .. }
             | Action::LoseData { target, .. }
             | Action::Slow { target, .. }

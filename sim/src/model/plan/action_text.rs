@@ -23,6 +23,8 @@ impl Action {
             Action::Reset { .. } => "reset",
             Action::KillAfter { .. } => "kill_after",
             Action::Stall { .. } => "stall",
+            Action::Act { .. } => "act",
+            Action::Upgrade { .. } => "upgrade",
             Action::Fail { .. } => "fail",
             Action::Full { .. } => "full",
             Action::Evict { .. } => "evict",
@@ -183,6 +185,14 @@ pub(super) fn cluster_actions() -> Vec<Action> {
             thread: 0,
             for_ms: 500,
         },
+        Action::Act {
+            target,
+            name: "unnamed".parse().expect("a literal"),
+        },
+        Action::Upgrade {
+            target,
+            down_ms: 200,
+        },
     ]
 }
 
@@ -236,7 +246,13 @@ impl Line for Action {
                 v.number("down", down_ms, 0..=HOUR_MS);
                 v.option("keep", keep);
             }
-            Action::Kill { down_ms, .. } => v.number("down", down_ms, 0..=HOUR_MS),
+            Action::Kill { down_ms, .. } | Action::Upgrade { down_ms, .. } => {
+                v.number("down", down_ms, 0..=HOUR_MS);
+            }
+            Action::Act { name, .. } => {
+                v.require("name");
+                v.key("name", name);
+            }
             Action::KillAfter {
                 pattern, down_ms, ..
             } => {

@@ -15,7 +15,7 @@ const fn fault(name: &'static str, step: &'static str, about: &'static str) -> F
 
 const POWER_CUT: &str = "power-cut";
 
-pub const FAULT_NAMES: [FaultName; 10] = [
+pub const FAULT_NAMES: [FaultName; 12] = [
     fault(POWER_CUT, "crash", "unsynced writes may be lost or torn"),
     fault("kill", "kill", "a process dies, but its writes remain"),
     fault("io-error", "fail", "a file operation fails"),
@@ -26,6 +26,8 @@ pub const FAULT_NAMES: [FaultName; 10] = [
     fault("reset", "reset", "a node's connections break"),
     fault("pause", "pause", "a machine stands still for a while"),
     fault("clock-jump", "jump", "a wall clock jumps forward or back"),
+    fault("wipe", "wipe", "a node starts on an empty disk"),
+    fault("bit-flip", "rot", "a bit of a file flips on the disk"),
 ];
 
 /// The name that a step is written with, if it was read with this name and these fields.

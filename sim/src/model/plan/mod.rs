@@ -37,6 +37,7 @@ mod tests;
 pub(crate) use action::NET_HOLD;
 pub use action::{Ask, CountFrom};
 pub(crate) use definition::timeout_us;
+pub(crate) use disk_fault_text::damage_in;
 pub(crate) use host::HostSetup;
 pub(crate) use limits::{Limits, LimitsGuard};
 pub(crate) use loss::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED, Loss};

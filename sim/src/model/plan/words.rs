@@ -8,6 +8,7 @@ use afterimage_engine::{Index, NodeId, Phase, Term};
 
 use super::{CountFrom, StoreEntry};
 use crate::disk::{CrashPoint, FaultKind, Keep, Pattern, Profile};
+use crate::model::runbook::ActionName;
 use crate::model::{Side, Target};
 use crate::rng::Ratio;
 
@@ -71,6 +72,10 @@ impl Plain for String {
 /// The number of a sector, a bit or a step.
 impl Plain for u32 {
     const ALLOWED: &str = "a number from 0 to 4294967295";
+}
+
+impl Plain for ActionName {
+    const ALLOWED: &str = ActionName::ALLOWED;
 }
 
 impl Plain for Keep {

@@ -236,8 +236,9 @@ impl World {
 
     fn ask_adapter(&mut self, id: NodeId, request: Request, purpose: Purpose) {
         let now_us = self.now_us;
+        let nodes = self.adapters().adapter(id).nodes.clone();
+        let nodes = self.prefer_switched_on(nodes);
         let adapters = self.adapters();
-        let nodes = adapters.adapter(id).nodes.clone();
         let sent = Sent {
             request,
             node: *adapters.rng.pick(&nodes),

@@ -9,6 +9,7 @@ use afterimage_engine::NodeId;
 use super::limits::CallBudget;
 use super::log::LogTail;
 use super::recovery::Stage;
+use super::standing::Standing;
 use super::workload::ClientState;
 use crate::check::programs::exits::{Excuse, ExitVerdict, NodeExit};
 use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
@@ -45,6 +46,7 @@ pub(super) struct GuestState {
     clock_ahead_ms: i64,
     /// The place in the plan of its latest `stall` step.
     pub stall_step: Option<usize>,
+    pub standing: Standing,
     pub calls: CallBudget,
     pub log: LogTail,
     pub client: ClientState,
@@ -67,6 +69,7 @@ impl GuestState {
             disk_draws: 0,
             clock_ahead_ms: 0,
             stall_step: None,
+            standing: Standing::default(),
             calls: CallBudget::default(),
             log: LogTail::default(),
             client: ClientState::default(),
@@ -90,10 +93,10 @@ impl GuestState {
 impl World {
     pub(super) fn start_guest(&mut self, id: NodeId) {
         let now_us = self.now_us;
-        let guest = self.guest(id);
-        if guest.started_us.is_some() {
+        if self.guest(id).started_us.is_some() || !self.prepare_start(id) {
             return;
         }
+        let guest = self.guest(id);
         guest.started_us = Some(now_us);
         guest.excuse = Excuse::default();
         guest.full_steps.clear();
@@ -283,6 +286,9 @@ impl World {
             (GuestEvent::Call(call), _) => {
                 self.trace_program(id, LineKind::Log, "call", || excerpt(&call, LINE_CHARS_MAX));
             }
+            (GuestEvent::Exited(status), _) if self.programs().actions.program_on(id).is_some() => {
+                self.command_exited(id, status);
+            }
             (GuestEvent::Exited(status), GuestRole::Node(_)) => self.node_exited(id, status),
             (GuestEvent::Exited(status), GuestRole::Final) => self.final_exited(id, status),
             (GuestEvent::Exited(status), GuestRole::Ready) => self.ready_exited(id, status),
@@ -356,6 +362,7 @@ impl World {
             excuse: self.guest(node).excuse,
             cannot_write: !self.machine(node).full_steps.is_empty()
                 || self.machine(node).disk.is_read_only(),
+            is_expected: self.is_exit_expected(node),
             has_ever_worked: self.programs().stage != Stage::Starting
                 && self.guest(node).has_sent_data,
             is_restarting: starts > 1 && !self.has_survived_start(node),

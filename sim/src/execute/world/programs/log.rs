@@ -23,6 +23,10 @@ impl LogTail {
         self.lines.push_back(line);
     }
 
+    pub fn last(&self) -> Option<&str> {
+        self.lines.back().map(String::as_str)
+    }
+
     pub fn clear(&mut self) {
         self.lines.clear();
     }

@@ -3,6 +3,7 @@
 //! The network, the disks and the steps of the plan are the world's own. The plan's time begins when the
 //! cluster is ready. Every machine has a `NodeId`, and those of the clients follow the nodes'.
 
+mod actions;
 mod adapter_lines;
 mod adapters;
 mod assertions;
@@ -12,6 +13,7 @@ mod log;
 mod packets;
 mod recovery;
 mod stalls;
+mod standing;
 mod verdict;
 mod workload;
 
@@ -19,9 +21,11 @@ use std::collections::BTreeSet;
 
 use afterimage_engine::NodeId;
 
+use self::actions::ActionQueue;
 use self::adapters::Adapters;
 use self::guests::GuestState;
 use self::recovery::Stage;
+use super::machine::Duty;
 use super::members::{Hosted, Members, Stop, Traits, Woken};
 use super::net::SimNet;
 use super::{SimEvent, World};
@@ -30,16 +34,17 @@ use crate::check::programs::UnreadSinceStart;
 use crate::check::programs::assertions::Assertions;
 use crate::check::programs::nodes::NodeService;
 use crate::check::programs::service::{Service, Unserved};
-use crate::disk::Keep;
+use crate::disk::{DamageKind, Keep};
 use crate::execute::recorder::Recorder;
 use crate::execute::watchdog;
 use crate::linear::Model;
 use crate::linear::live::{DataModel, LiveHistory};
 use crate::model::memory::{RunMemory, TraceSink};
 use crate::model::outcome::Refusal;
-use crate::model::plan::{Naming, Net};
+use crate::model::plan::{Loss, Naming, Net};
 use crate::model::programs::{GuestRole, ProgramCluster};
 use crate::model::run_options::{Detail, RunOptions};
+use crate::model::step_note::StepNote;
 use crate::model::trace::Style;
 use crate::model::verdict::Verdict;
 use crate::model::{Action, Outcome, Plan, RuleId};
@@ -100,6 +105,7 @@ pub(super) struct ProgramRun {
     is_interrupted: fn() -> bool,
     service: Service,
     nodes: NodeService,
+    actions: ActionQueue,
     /// Who was not served in time.
     unserved: Option<Unserved>,
     /// The run has ended because a client was not served.
@@ -174,6 +180,11 @@ fn misfit(cluster: &ProgramCluster, plan: &Plan, options: &RunOptions) -> Option
         )
     } else if cluster.adapters.is_some() && plan.workload.clients == 0 {
         Some("the plan needs an adapter, but has `workload clients=0`".to_owned())
+    } else if let Some(name) = plan.steps.iter().find_map(|step| match &step.action {
+        Action::Act { name, .. } if cluster.runbook.action(name).is_none() => Some(name),
+        _ => None,
+    }) {
+        Some(format!("the cluster file has no action `{name}`"))
     } else {
         let of_adapters = cluster.adapters.as_ref().map(|_| ADAPTER_SETTINGS);
         let known = [SETTINGS, of_adapters.unwrap_or_default()].concat();
@@ -195,6 +206,9 @@ fn only_latency(net: &Net) -> Net {
 
 impl Members for ProgramCluster {
     fn start(&self, world: &mut World) {
+        for spare in &self.runbook.spares {
+            world.machine(*spare).duty = Duty::Spare;
+        }
         for id in world.guest_ids(|role| role != GuestRole::Final) {
             let is_adapter = self.adapters.is_some() && world.guest(id).role.is_client();
             if !is_adapter || world.programs().is_adapter(id) {
@@ -239,6 +253,7 @@ impl Members for ProgramCluster {
         if let Some(adapters) = &mut world.programs().adapters {
             adapters.hurry(steps_begun, now_us);
         }
+        world.advance_actions();
         for id in world.guest_ids(|_| true) {
             world.schedule_guest(id);
         }
@@ -254,30 +269,30 @@ impl Members for ProgramCluster {
     }
 
     fn await_recovery(&self, world: &mut World) {
-        world.await_service();
+        world.finish_actions();
     }
 
     fn leader(&self, world: &World) -> Option<NodeId> {
         world.hosted.programs().leader()
     }
 
-    /// A program's reads do not reach the simulated disk, and no check knows what it may do about damage.
+    /// A program's reads do not reach the simulated disk, and the world does not know what its files mean.
     fn why_skipped(&self, action: &Action) -> Option<&'static str> {
         let can_take = match action {
             Action::Fail { trigger, .. } => {
                 !trigger.fault.is_latent() && trigger.pattern.kind.is_none_or(|kind| kind.mutates())
             }
-            Action::Evict { .. }
-            | Action::Damage { .. }
-            | Action::LoseData { .. }
-            | Action::Ask { .. }
-            | Action::LoseDisk { .. } => false,
+            Action::Damage { damage, .. } => damage.kind == DamageKind::Rot,
+            Action::LoseData { loss, .. } => *loss == Loss::Wipe,
+            Action::Evict { .. } | Action::Ask { .. } | Action::LoseDisk { .. } => false,
             Action::Partition { .. }
             | Action::Crash { .. }
             | Action::Kill { .. }
             | Action::Reset { .. }
             | Action::KillAfter { .. }
             | Action::Stall { .. }
+            | Action::Act { .. }
+            | Action::Upgrade { .. }
             | Action::Full { .. }
             | Action::Slow { .. }
             | Action::Lose { .. }
@@ -289,6 +304,10 @@ impl Members for ProgramCluster {
             | Action::Store(_) => true,
         };
         (!can_take).then_some("it has no meaning for programs")
+    }
+
+    fn take_step(&self, world: &mut World, node: NodeId, step_index: usize) -> Option<StepNote> {
+        world.take_program_step(node, step_index)
     }
 
     fn report(&self, world: World) -> Outcome {
@@ -360,6 +379,7 @@ impl World {
             is_trustworthy: true,
             service,
             nodes: NodeService::new((1..).map(NodeId).zip(exempt)),
+            actions: ActionQueue::default(),
             has_served: false,
             is_ready: !cluster.machines.contains(&GuestRole::Ready),
             unchecked_bytes: 0,

@@ -80,9 +80,6 @@ impl World {
     }
 
     pub(super) fn await_service(&mut self) {
-        for node in self.ids() {
-            self.guest(node).machine.end_stalls();
-        }
         let since_us = self.now_us;
         let run = self.programs();
         (run.stage, run.healed_line) = (Stage::Recovering { since_us }, Some(run.history.lines));
@@ -102,7 +99,7 @@ impl World {
         let (now_us, cluster) = (self.now_us, self.programs().cluster);
         let is_overdue = |since_us| now_us >= since_us + cluster.recovery_limit_ms * 1000;
         let have_started = self
-            .ids()
+            .starting_nodes()
             .into_iter()
             .all(|node| self.has_survived_start(node));
         let first_adapter = (self.programs().adapters.as_ref()).and_then(|it| it.ids().next());
@@ -112,7 +109,7 @@ impl World {
             Stage::Starting if now_us >= cluster.start_limit_ms * 1000 => self.does_not_start(),
             Stage::Recovering { since_us } => {
                 let silent = self
-                    .ids()
+                    .required_nodes()
                     .into_iter()
                     .find(|id| !self.guest(*id).has_sent_data);
                 let run = self.programs();
@@ -190,7 +187,7 @@ impl World {
 
     /// A node that stays silent although it is still being asked, and when it was started.
     fn hanging_node(&mut self) -> Option<(NodeId, u64)> {
-        self.ids().into_iter().find_map(|node| {
+        self.required_nodes().into_iter().find_map(|node| {
             let is_silent = !self.machine(node).is_up() && self.has_survived_start(node);
             let is_asked = self.guest(node).asked_us? + SILENT_START_US / 2 > self.now_us;
             (is_silent && is_asked).then_some((node, self.guest(node).started_us?))

@@ -47,7 +47,7 @@ impl World {
                     "some written keys were not read after the faults",
                 ),
                 (
-                    self.machines.iter().any(|node| !node.is_up()),
+                    (self.required_nodes().iter()).any(|id| !self.machines[id.0 as usize - 1].is_up()),
                     "a node has sent nothing since its last restart",
                 ),
                 (
@@ -70,7 +70,12 @@ impl World {
         }
         let general = all.into_iter().filter(|(applies, _)| *applies);
         let of_adapters = run.adapters.iter().flat_map(Adapters::warnings);
-        let of_machines = (run.nodes.warnings().chain(of_adapters)).filter(|_| self.is_finished);
+        let of_machines = (run
+            .nodes
+            .warnings()
+            .chain(of_adapters)
+            .chain(self.operator_warnings()))
+        .filter(|_| self.is_finished);
         (general.map(|(_, text)| text.to_owned()).chain(of_machines)).collect()
     }
 

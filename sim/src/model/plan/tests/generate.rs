@@ -47,8 +47,8 @@ fn a_drawn_plan_has_faults_within_its_time() {
             names.extend(plan.steps.iter().map(|step| step.action.name()));
         }
     }
-    // Only plans for real programs draw `reset`, `kill_after` and `stall`.
-    let by_hand_only = ["mend", "reset", "kill_after", "stall"];
+    // Only plans for real programs draw the steps after `mend`.
+    let by_hand_only = ["mend", "reset", "kill_after", "stall", "act", "upgrade"];
     assert_eq!(never_drawn(&cluster_actions(), &names), by_hand_only.into());
 }
 
