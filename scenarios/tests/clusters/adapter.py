@@ -21,6 +21,8 @@ class Toy:
             server = socket.create_connection((self.node, 7000), timeout=0.4)
         except OSError as error:
             raise Fail(error) from error
+        if BUG == "patient":
+            server.settimeout(None)
         with server:
             server.sendall(request.to_bytes(4, "little", signed=True))
             line = server.makefile("rb").readline()

@@ -141,6 +141,10 @@ fn a_cluster_of_adapters_must_take_writes_and_final_reads_again() {
         0,
         &[],
     );
+    // The timeout of a final read is longer than `recovery_limit`, and this adapter has no other.
+    let patient = with_proxy("half-answers", "serves = 'as-leader'")
+        .replace("BUG= exec /usr", "BUG=patient exec /usr");
+    shell.replays(&patient, kill, 0, &[]);
     shell.replays(&with_backup("never"), kill, 0, &[", n2 0"]);
     // The server has lost its data and takes no writes, and the final reads still show the loss.
     shell.replays(&toy_set("wipes"), KILL, 1, &["fail(elements-kept)"]);

@@ -125,7 +125,8 @@ static void proxy(const char *host) {
     for (int listener = listening(), request;;) {
         int fd = accept(listener, 0, 0);
         if (!is_ready(fd, POLLIN) || read(fd, &request, 4) != 4) {
-        } else if (has("holds-later") && is_later) {
+        } else if ((has("holds-later") || has("half-answers")) && is_later) {
+            if (has("half-answers")) dprintf(fd, "do");
             continue;
         } else if (is_broken || (has("wears-out") && request > 14)) {
             dprintf(fd, "error");

@@ -50,6 +50,8 @@ struct Adapter {
     /// How often it has exited since its last answer.
     exits: u32,
     optional_reads: VecDeque<Request>,
+    /// Its latest operation did not succeed.
+    is_failing: bool,
     has_failed_last_read: bool,
 }
 
@@ -82,6 +84,7 @@ impl Adapters {
             due_us: 0,
             exits: 0,
             optional_reads: VecDeque::new(),
+            is_failing: false,
             has_failed_last_read: false,
         };
         Some(Adapters {
@@ -141,6 +144,11 @@ impl Adapters {
         for adapter in &mut self.each {
             adapter.optional_reads = self.requests.last_reads_of_each();
         }
+    }
+
+    pub fn last_read_timeout_us(&self) -> u64 {
+        let is_whole = matches!(self.model, DataModel::Collection(_));
+        self.setup.timeout_ms * 1000 * if is_whole { WHOLE_READ_TIMEOUTS } else { 1 }
     }
 
     fn has_open(&self, purpose: Purpose) -> bool {
@@ -225,8 +233,12 @@ impl World {
             Stage::LastReads { since_us }
                 if now_us >= since_us && !adapters.has_open(Purpose::Load) =>
             {
+                // A read that hangs at a node which does not serve would hold up the end.
+                let is_fit = |it: &Adapter| !it.is_failing && it.open.is_none();
+                let gives_way = adapters.adapter(id).is_failing && adapters.each.iter().any(is_fit);
                 match adapters.adapter(id).optional_reads.pop_front() {
                     Some(request) => Some((request, Purpose::Optional)),
+                    None if gives_way => None,
                     None => Some((adapters.required_reads.pop_front()?, Purpose::Required)),
                 }
             }
@@ -243,10 +255,10 @@ impl World {
             request,
             node: *adapters.rng.pick(&nodes),
         };
-        let mut timeout_us = adapters.setup.timeout_ms * 1000;
-        if purpose != Purpose::Load && matches!(adapters.model, DataModel::Collection(_)) {
-            timeout_us *= WHOLE_READ_TIMEOUTS;
-        }
+        let timeout_us = match purpose {
+            Purpose::Load => adapters.setup.timeout_ms * 1000,
+            _ => adapters.last_read_timeout_us(),
+        };
         self.add_to_history(id, &sent.entry(None), origin(&sent, purpose));
         self.guest(id).machine.write_input(now_us, &sent.line());
         let adapter = self.adapters().adapter(id);
@@ -291,7 +303,7 @@ impl World {
             adapters.next_turn_us(now_us)
         };
         let adapter = adapters.adapter(id);
-        adapter.due_us = due_us;
+        (adapter.due_us, adapter.is_failing) = (due_us, done != Done::Ok);
         if purpose != Purpose::Load && done != Done::Ok {
             adapter.has_failed_last_read = true;
             adapter.optional_reads.clear();

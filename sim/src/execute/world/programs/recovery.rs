@@ -105,6 +105,8 @@ impl World {
         let first_adapter = (self.programs().adapters.as_ref()).and_then(|it| it.ids().next());
         let last_reader = self.guest_ids(|role| role == GuestRole::Final).pop();
         let last_reader = last_reader.or(first_adapter);
+        // One operation may hang at a node that need not serve.
+        let hang_us = (self.programs().adapters.as_ref()).map_or(0, |it| it.last_read_timeout_us());
         match self.programs().stage {
             Stage::Starting if now_us >= cluster.start_limit_ms * 1000 => self.does_not_start(),
             Stage::Recovering { since_us } => {
@@ -152,7 +154,7 @@ impl World {
                     _ => {}
                 }
             }
-            Stage::LastReads { since_us } if is_overdue(since_us) => {
+            Stage::LastReads { since_us } if is_overdue(since_us + hang_us) => {
                 let what = first_adapter.map_or("[final] has", |_| "the final reads have");
                 let unserved = Unserved {
                     machine: last_reader.expect("it was started"),
