@@ -37,7 +37,12 @@ fn the_sdk_for_python_checks_a_file_without_a_model() {
         "reached 2 of the programs' 3 assertions",
         "unreached a gets long",
     ];
-    shell.replays(&file(""), KILL, 0, &points);
+    shell.replays(
+        &file(""),
+        "s1 @300 await any until=commits\ns2 @300 kill any down=50",
+        0,
+        &points,
+    );
     let expected = [
         "fail(a is not behind b)",
         "n1 has failed its assertion at",

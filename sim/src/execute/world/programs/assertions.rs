@@ -1,15 +1,33 @@
-//! Passes the programs' own assertions to their checker, and acts on the answers.
+//! Passes the programs' own assertions to their checker, and follows a cluster that has no other model.
 
 use afterimage_engine::NodeId;
 
 use crate::check::programs::assertions::Heard;
+use crate::disk::{OpKind, OpRecord};
 use crate::execute::world::World;
+use crate::model::plan::Milestone;
 use crate::model::programs::excerpt;
 use crate::model::walkthrough::programs::LineKind;
 
 const LINE_CHARS_MAX: usize = 400;
 
 impl World {
+    /// Without a history, any reply may be an acknowledgement.
+    pub(super) fn guess_commit(&mut self, node: NodeId) {
+        if self.programs().cluster.model.is_none() {
+            self.reach_milestone(Some(node), |it| it == Milestone::Commits);
+        }
+    }
+
+    /// Without clients, a sync takes the place of a reply.
+    pub(super) fn note_syncs(&mut self, node: NodeId, ops: &[OpRecord]) {
+        let machines = &self.programs().cluster.machines;
+        let is_sync = |op: &OpRecord| op.kind == OpKind::Sync;
+        if !machines.iter().any(|role| role.is_client()) && ops.iter().any(is_sync) {
+            self.guess_commit(node);
+        }
+    }
+
     pub(super) fn take_assertion(&mut self, id: NodeId, line: &str) {
         self.recorder.add_to_digest(&line);
         let (role, is_running) = (self.guest(id).role, self.guest(id).started_us.is_some());

@@ -235,6 +235,7 @@ impl World {
             self.cut_power(id, step_index);
         } else if !ops.is_empty() {
             self.kill_if_armed(id, &ops);
+            self.note_syncs(id, &ops);
         }
         self.review_limits(id, lines, &ops);
         self.schedule_guest(id);

@@ -146,9 +146,8 @@ impl World {
                     Some(from),
                     |it| matches!(it, Milestone::Sends(it) if it.covers(Naming::Packets, kind)),
                 );
-                // Without a history, any reply may be an acknowledgement.
-                if self.programs().cluster.model.is_none() && kind.starts_with("reply") {
-                    self.reach_milestone(Some(from), |it| it == Milestone::Commits);
+                if kind.starts_with("reply") {
+                    self.guess_commit(from);
                 }
             }
             self.programs()
