@@ -20,3 +20,4 @@ mod store_faults;
 mod stories;
 mod structure;
 mod traces;
+mod transactions;

@@ -168,7 +168,7 @@ impl TransactionHistory {
     }
 
     fn invoke(&mut self, value: &Value) -> Result<Vec<Step>, Wrong> {
-        let mut steps = self.steps(value)?;
+        let mut steps = self.steps(value, false)?;
         let mut last_appends = BTreeMap::new();
         for (index, step) in steps.iter_mut().enumerate() {
             let id = match step {
@@ -197,7 +197,7 @@ impl TransactionHistory {
         if value.is_null() && invoked.iter().all(|step| matches!(step, Step::Append(_))) {
             return Ok(std::mem::take(invoked));
         }
-        let steps = self.steps(value)?;
+        let steps = self.steps(value, true)?;
         let transaction = &self.transactions[id];
         let is_same = |pair: (&Step, &Step)| match pair {
             (Step::Append(got), Step::Append(expected)) => got == expected,
@@ -221,16 +221,22 @@ impl TransactionHistory {
         })
     }
 
-    fn steps(&mut self, value: &Value) -> Result<Vec<Step>, Wrong> {
+    fn steps(&mut self, value: &Value, is_result: bool) -> Result<Vec<Step>, Wrong> {
         let steps = value.as_array();
         let steps = steps.ok_or_else(|| bad_field("value", value, "an array of steps"))?;
-        steps.iter().map(|step| self.step(step)).collect()
+        steps
+            .iter()
+            .map(|step| self.step(step, is_result))
+            .collect()
     }
 
-    fn step(&mut self, step: &Value) -> Result<Step, Wrong> {
+    /// An invocation may leave out the place of a read's list.
+    fn step(&mut self, step: &Value, is_result: bool) -> Result<Step, Wrong> {
         let malformed = || bad_field("value", step, STEP_FORMS);
-        let Some([Value::String(f), key, argument]) = step.as_array().map(Vec::as_slice) else {
-            return Err(malformed());
+        let (f, key, argument) = match step.as_array().map(Vec::as_slice) {
+            Some([Value::String(f), key, argument]) => (f, key, argument),
+            Some([Value::String(f), key]) if !is_result => (f, key, &Value::Null),
+            _ => return Err(malformed()),
         };
         let key = self.key_id(key)?;
         let list = match (f.strip_prefix(':').unwrap_or(f), argument) {
