@@ -104,3 +104,44 @@ fn a_set_of_jepsen_is_read() {
         serde_json::json!([[5, "2"]])
     );
 }
+
+#[test]
+fn each_key_is_a_collection_of_its_own() {
+    let set = |rest: &str, status, expected| {
+        let entries = format!("ok add [7,1]; ok add [8,1]; ok read [7,[1]]; {rest}");
+        check("set", &entries, status, expected);
+    };
+    set("ok read [8,[1]]", 0, "no element is lost");
+    set("ok read [8,[1]]; info add [9,1]", 0, "no element is lost");
+    set("> read [8,null]; < read [1]", 0, "no element is lost");
+    set("ok read [8,[]]", 1, "in key 8, the final read lacks");
+    set("ok read [9,[1]]", 1, "in key 9, reads returned");
+    set("ok read [7,[]]", 1, "in key 7, the final read lacks");
+    set("fail read [8,null]", 3, "in key 8, no successful read");
+    set("> read [8,null]; < read [7,[1]]", 2, "another `key`");
+    set("ok add 2", 2, "`key` is missing");
+    check("set", "ok add 1; ok add [7,2]", 2, "`key` is 7, not absent");
+    let queue = "ok enqueue [7,1]; ok enqueue [8,2]; > dequeue [7,null]; < dequeue [7,1]";
+    let drained = |rest| format!("{queue}; ok drain [7,[]]; {rest}");
+    check("queue", &drained("ok drain [8,[2]]"), 0, "");
+    let elsewhere = drained("info dequeue [7,null]; ok drain [8,[]]");
+    check("queue", &elsewhere, 1, "in key 8");
+}
+
+#[test]
+fn a_key_may_be_a_field() {
+    let shell = Shell::new();
+    let entries = [
+        ":type :invoke :f :add :key 7 :value 1",
+        ":type :ok :f :add",
+        ":type :invoke :f :read :key 7",
+        ":type :ok :f :read :key 7 :value #{1}",
+        ":type :invoke :f :read :value [8 nil]",
+        ":type :ok :f :read :value [8 #{1}]",
+    ];
+    let lines = entries.map(|entry| format!("{{:process 0 {entry}}}\n"));
+    shell.put("h", &lines[..4].concat());
+    shell.text("check h --model set", 0);
+    shell.put("h", &lines.concat());
+    assert_eq!(shell.json("check h --model set", 1)["key"], "8");
+}

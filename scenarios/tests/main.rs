@@ -30,3 +30,4 @@ mod signals;
 mod story;
 mod templates;
 mod tools;
+mod transactions;

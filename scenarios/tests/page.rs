@@ -22,7 +22,7 @@ const CATCH_ERRORS: &str = "<script>window.pageErrors = [];\
     console.error = (...all) => pageErrors.push(all.join(' '));</script>";
 
 /// Runs `script` in `page.html`, and returns its observations.
-fn visited(browser: &Path, shell: &Shell, script: &str) -> Value {
+pub fn visited(browser: &Path, shell: &Shell, script: &str) -> Value {
     let text = shell.read("page.html");
     assert!(text.len() < 1_000_000, "{} bytes", text.len());
     let visit = format!("<script>{{{VISIT}{script}}}</script></body>");

@@ -103,8 +103,8 @@ fn check_collection(args: &CheckArgs, kind: Collection) -> Result<Status, Error>
     let input = CollectionHistory::read(&read(&args.file)?, kind);
     let (history, unit) = input.map_err(|error| Error::in_file(&args.file, error))?;
     let (json, mut out) = args.json.open()?;
-    let verdict = history.check();
-    let (status, style, lost, unexpected) = match &verdict {
+    let found = history.check();
+    let (status, style, lost, unexpected) = match &found.verdict {
         CollectionVerdict::Intact => (Status::Ok, GREEN, None, None),
         CollectionVerdict::Inconclusive(_) => (Status::Unproven, YELLOW, None, None),
         CollectionVerdict::Lost { elements, .. } => (Status::Broken, RED, Some(elements), None),
@@ -114,7 +114,7 @@ fn check_collection(args: &CheckArgs, kind: Collection) -> Result<Status, Error>
     writeln!(
         out,
         "{file}: {count}, {}",
-        styled(style, &safe_line(&verdict.to_string()))
+        styled(style, &safe_line(&found.to_string()))
     )?;
     if let Some((position, element)) = lost.or(unexpected).and_then(|all| all.first()) {
         writeln!(out, "  first     {unit} {position}: {}", safe_line(element))?;
@@ -125,6 +125,7 @@ fn check_collection(args: &CheckArgs, kind: Collection) -> Result<Status, Error>
         "operations": history.operations,
         "model": kind.name(),
         "positions": unit.plural(),
+        "key": found.key,
         "lost": lost,
         "unexpected": unexpected,
     });

@@ -5,19 +5,14 @@ use std::io::Write;
 
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::{plural, seconds};
-use afterimage_sim::__private::{Anomaly, Isolation, IsolationVerdict, TransactionHistory};
-use afterimage_sim::linear::Unit;
+use afterimage_sim::__private::{Isolation, IsolationVerdict, TransactionHistory};
 
 use crate::cli::CheckArgs;
 use crate::clock::Stopwatch;
 use crate::error::Error;
 use crate::json;
-use crate::out::Out;
 use crate::out::style::{GREEN, RED, YELLOW, styled};
 use crate::status::Status;
-
-/// The terminal shows this many transactions and dependencies of an anomaly.
-const SHOWN_MAX: usize = 20;
 
 pub fn check(args: &CheckArgs, text: &str, level: Isolation) -> Result<Status, Error> {
     let clock = Stopwatch::start();
@@ -50,7 +45,9 @@ pub fn check(args: &CheckArgs, text: &str, level: Isolation) -> Result<Status, E
         writeln!(out, "  note      {why}")?;
     }
     if let Some((shortest, others)) = anomalies.split_first() {
-        print(&mut out, shortest, history.unit)?;
+        for line in shortest.lines(history.unit) {
+            writeln!(out, "  {}", safe_line(&line))?;
+        }
         if !others.is_empty() {
             let names = Vec::from_iter(others.iter().map(|other| other.kind.name()));
             writeln!(out, "  also      {}", names.join(", "))?;
@@ -70,32 +67,4 @@ pub fn check(args: &CheckArgs, text: &str, level: Isolation) -> Result<Status, E
     });
     json::write(json, &report);
     Ok(status)
-}
-
-fn print(out: &mut Out, anomaly: &Anomaly, unit: Unit) -> Result<(), Error> {
-    let name = anomaly.kind.name();
-    writeln!(out, "  anomaly   {name}: {}", safe_line(&anomaly.summary))?;
-    for (number, transaction) in (1..).zip(&anomaly.transactions).take(SHOWN_MAX) {
-        let invoked = transaction.invoked;
-        let span = match transaction.ended {
-            Some(ended) => format!("{} {invoked} to {ended}", unit.plural()),
-            None => format!("from {unit} {invoked}"),
-        };
-        let line = format!(
-            "process {}, {span}, {}: {}",
-            transaction.process,
-            transaction.outcome,
-            transaction.steps.join(", ")
-        );
-        writeln!(out, "  T{number:<9}{}", safe_line(&line))?;
-    }
-    for dependency in anomaly.dependencies.iter().take(SHOWN_MAX) {
-        let order = format!("T{} < T{}", dependency.from + 1, dependency.to + 1);
-        let reason = safe_line(&dependency.reason);
-        writeln!(out, "  {order:<9} {}: {reason}", dependency.relation)?;
-    }
-    if anomaly.dependencies.len() > SHOWN_MAX {
-        writeln!(out, "  note      --json has the rest of the cycle")?;
-    }
-    Ok(())
 }

@@ -78,7 +78,7 @@ pub enum Command {
     Renew(RenewArgs),
     /// Enable each seeded bug in turn and measure how soon it is detected
     Mutants(MutantsArgs),
-    /// Check a client history for linearizability or for lost elements
+    /// Check a client history for linearizability, lost elements or isolation
     Check(CheckArgs),
     /// Validate disk profiles against crash states recorded on real filesystems
     Litmus(LitmusArgs),

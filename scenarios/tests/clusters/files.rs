@@ -15,6 +15,21 @@ fn a_mistake_is_refused_with_its_line() {
         ("version = 1", "version = 2\nnew = 1", "line 1: version 2"),
         ("version = 1", "", "missing field `version`"),
         ("'kv'", "'tree'", "line 2: unknown model `tree`"),
+        (
+            "'kv'",
+            "'list-append'",
+            "line 2: the model list-append needs `isolation`",
+        ),
+        (
+            "#top",
+            "isolation = 'serializable'",
+            "line 3: `isolation` is for the model list-append",
+        ),
+        (
+            "#top",
+            "isolation = 'strong'",
+            "line 3: the isolation level is read-committed,",
+        ),
         ("'kv'", "'set'", "line 2: this model needs [final]"),
         ("#top", "fault = []", "line 3: unknown field `fault`"),
         (

@@ -15,6 +15,7 @@ mod nightly;
 mod operations;
 mod passes;
 mod runtimes;
+mod transactions;
 mod tutorial;
 
 use std::fs;

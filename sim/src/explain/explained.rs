@@ -1,6 +1,7 @@
 //! Presents a simulated run to the user: as a *story* (the few events that explain a failure) for
 //! the terminal, and as a JSON document with all events for the HTML page and other tools.
 
+use afterimage_disk::__private::safe_line;
 use afterimage_disk::lines::wrapped;
 use serde_json::Value;
 
@@ -8,6 +9,7 @@ use super::page;
 use crate::execute::Runner;
 use crate::execute::subject::Subject;
 use crate::explain::{PassingRun, Story, Tone};
+use crate::linear::Unit;
 use crate::model::run_options::{Detail, RunOptions, Safeguard};
 use crate::model::verdict::Verdict;
 use crate::model::{Outcome, Plan};
@@ -182,6 +184,11 @@ impl Explained {
         lines.push(String::new());
         let legend = format!("{marks} {}", story.notation_in(walkthrough));
         lines.extend(wrapped("", "", legend.trim_end()));
+        if let Some((_, anomaly)) = &walkthrough.programs.conflict.anomaly {
+            lines.push(String::new());
+            let report = anomaly.lines(Unit::Line);
+            lines.extend(report.iter().map(|line| format!("    {}", safe_line(line))));
+        }
         if !walkthrough.programs.quoted.is_empty() {
             lines.push(String::new());
             lines.extend(

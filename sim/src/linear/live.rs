@@ -153,8 +153,12 @@ impl LiveHistory {
         match done {
             None => _ = self.open.insert(process, (invoked, description.clone())),
             Some(Done::Ok)
-                if is_collection && let Some(Value::Array(all)) = fields.get("value") =>
+                if is_collection
+                    && !is_write
+                    && let Some(Value::Array(all)) = fields.get("value") =>
             {
+                // The list may be the second part of `[key, list]`.
+                let all = all.get(1).and_then(Value::as_array).unwrap_or(all);
                 description += &format!(" -> {}", plural(all.len() as u64, "element"));
             }
             Some(Done::Ok) if !is_write => {

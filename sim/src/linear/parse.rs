@@ -364,7 +364,7 @@ pub(super) fn key_field(event: &Object) -> Option<&Value> {
     event.get("key").filter(|key| !key.is_null())
 }
 
-fn pair(value: &Value) -> Option<(&Value, &Value)> {
+pub(super) fn pair(value: &Value) -> Option<(&Value, &Value)> {
     match value.as_array()?.as_slice() {
         [first, second] => Some((first, second)),
         _ => None,

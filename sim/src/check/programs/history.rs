@@ -6,15 +6,17 @@ use crate::linear::transactions::IsolationVerdict;
 use crate::linear::{Judgement, Semantics, check_with};
 use crate::model::programs::excerpt;
 use crate::model::verdict::Invariant;
+use crate::model::walkthrough::programs::Conflict;
 use crate::model::{Finding, RuleId};
 
 const DETAIL_CHARS_MAX: usize = 600;
 
-/// A violation, and the lines that end the operations in conflict. The last of them shows it.
-type Conflict = (Finding, Vec<usize>);
-
 /// The error says why the history decides nothing.
-pub(crate) fn check(operations: Operations, lines: usize) -> Result<Option<Conflict>, String> {
+pub(crate) fn check(
+    operations: Operations,
+    lines: usize,
+) -> Result<Option<(Finding, Conflict)>, String> {
+    let mut anomaly = None;
     let (rule, detail, mut ends) = match operations {
         Operations::Linear(reader) => match check_with(&reader.finish(lines), &Semantics::jepsen())
         {
@@ -34,20 +36,23 @@ pub(crate) fn check(operations: Operations, lines: usize) -> Result<Option<Confl
                 )
             }
         },
-        Operations::Collection(history) => match &history.with_marked_reads_only().check() {
-            CollectionVerdict::Intact => return Ok(None),
-            CollectionVerdict::Inconclusive(why) => return Err((*why).to_owned()),
-            found @ CollectionVerdict::Unexpected(elements) => (
-                RuleId::ElementsAdded,
-                found.to_string(),
-                vec![elements[0].0],
-            ),
-            found @ CollectionVerdict::Lost { elements, read, .. } => (
-                RuleId::ElementsKept,
-                found.to_string(),
-                vec![elements[0].0, elements[elements.len() - 1].0, *read],
-            ),
-        },
+        Operations::Collection(history) => {
+            let found = history.with_marked_reads_only().check();
+            match &found.verdict {
+                CollectionVerdict::Intact => return Ok(None),
+                CollectionVerdict::Inconclusive(_) => return Err(found.to_string()),
+                CollectionVerdict::Unexpected(elements) => (
+                    RuleId::ElementsAdded,
+                    found.to_string(),
+                    vec![elements[0].0],
+                ),
+                CollectionVerdict::Lost { elements, read, .. } => (
+                    RuleId::ElementsKept,
+                    found.to_string(),
+                    vec![elements[0].0, elements[elements.len() - 1].0, *read],
+                ),
+            }
+        }
         Operations::Transactions(history, level) => {
             let verdict = history.check(level);
             let IsolationVerdict::Violated(anomalies) = &verdict else {
@@ -55,6 +60,7 @@ pub(crate) fn check(operations: Operations, lines: usize) -> Result<Option<Confl
             };
             let transactions = anomalies[0].transactions.iter();
             let ends = transactions.filter_map(|transaction| transaction.ended);
+            anomaly = Some((level, anomalies[0].clone()));
             (RuleId::Isolated, anomalies[0].to_string(), ends.collect())
         }
     };
@@ -62,6 +68,6 @@ pub(crate) fn check(operations: Operations, lines: usize) -> Result<Option<Confl
     ends.dedup();
     Ok(Some((
         Finding::new(rule, excerpt(&detail, DETAIL_CHARS_MAX)),
-        ends,
+        Conflict { ends, anomaly },
     )))
 }

@@ -21,7 +21,7 @@ const SCRIPT: &str = include_str!("shared.js");
 pub(super) const RUN: Page = Page::new(
     include_str!("run.html"),
     include_str!("run.css"),
-    include_str!("run.js"),
+    concat!(include_str!("anomaly.js"), include_str!("run.js")),
 );
 
 /// The parts in which one kind of page differs from another.

@@ -746,6 +746,7 @@ function header() {
   for (const { title, lines } of run.facts ?? []) $('#evidence').append(make('div', {}, make('h3', {}, title), make('pre', {}, lines.join('\n'))));
   $('#evidence').hidden = !run.facts?.length;
   if (run.beside) beside(run.beside);
+  if (run.anomaly) drawAnomaly(run.anomaly);
   const list = $('#story ol');
   run.story.forEach((s, k) => list.append(make('li', { className: s.tone, tabIndex: 0, onclick: () => choose(s.i), onkeydown: (e) => e.key === 'Enter' && choose(s.i) },
     make('span', { className: 'pin ' + s.tone }, String(k + 1)),
@@ -770,6 +771,7 @@ function beside({ without, i, there }) {
 const markdown = () => [`**${run.title[0]}** ${run.title[1] || ''}`, '',
   run.rule ? `\`${run.rule}\`: ${run.promise}` : '', `${run.scenario}, seed ${run.seed}${run.planted ? `, with seeded bug \`${run.planted}\`` : ''}`, '', '```text', run.replay, '```', '',
   ...run.story.map((s, k) => `${k + 1}. ${run.timed ? ms(E[s.i].t) + ' ms: ' : ''}${s.text}`), '', ...(run.fix ? [`Fix: ${run.fix}`, ''] : []),
+  ...(run.anomaly ? ['```text', ...anomalyLines(run.anomaly), '```', ''] : []),
   ...(run.facts ?? []).flatMap(({ title, lines }) => [`${title}:`, '', '```text', ...lines, '```', '']),
   '<details><summary>Trace of these events</summary>', '', '```text', ...run.story.map((s) => `${ms(E[s.i].t).padStart(11)} ${who(E[s.i]).padEnd(4)}${E[s.i].x}`), '```', '', '</details>', '',
   '<details><summary>The plan</summary>', '', '```text', run.plan, '```', '', '</details>'].join('\n');

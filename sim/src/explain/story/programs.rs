@@ -20,23 +20,36 @@ pub(super) fn tell(
     violation: &Finding,
     plan: &Plan,
 ) -> Story {
+    let conflict = &trace.programs.conflict;
     let finding = match violation.rule.invariant() {
+        _ if let Some((level, anomaly)) = &conflict.anomaly => {
+            let name = anomaly.kind.name();
+            format!("The transactions show the anomaly {name}, which {level} forbids.")
+        }
         Invariant::Linearizable => "The clients' operations have no valid order.".to_owned(),
         _ if violation.about.node.is_some() => format!("{}.", violation.detail),
         _ => format!("{}.", super::capital(violation.detail.clone())),
     };
     let history = trace.history_lines();
     let mut notes = Vec::new();
-    for line in trace.programs.conflict.iter().rev().take(OPERATIONS_MAX) {
+    for line in conflict.ends.iter().rev().take(OPERATIONS_MAX) {
         let (at, entry) = history[line];
         let LineKind::History { invoked, .. } = entry.kind else {
             unreachable!("it is a line of the history");
         };
         let (invoked_at, invocation) = history[&invoked];
         let took_ms = (entry.time_us - invocation.time_us).div_ceil(1000);
+        let name = conflict.anomaly.as_ref().and_then(|(_, anomaly)| {
+            let mut transactions = anomaly.transactions.iter();
+            let index = transactions.position(|transaction| transaction.invoked == invoked)?;
+            Some(format!("T{} of ", index + 1))
+        });
         let text = format!(
-            "{}: `{}` ends with `{}` after {took_ms} ms.",
-            entry.role, entry.text, entry.verb
+            "{}{}: `{}` ends with `{}` after {took_ms} ms.",
+            name.unwrap_or_default(),
+            entry.role,
+            entry.text,
+            entry.verb
         );
         let tone = if notes.is_empty() {
             Tone::Symptom

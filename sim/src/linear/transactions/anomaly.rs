@@ -10,6 +10,10 @@ use super::dependencies::{Dependency, Relation};
 use super::history::{ElementId, TransactionHistory, TransactionId};
 use super::unread::WriteConflict;
 use super::versions::Versions;
+use crate::linear::Unit;
+
+/// A terminal shows this many transactions and dependencies.
+const SHOWN_MAX: usize = 20;
 
 /// Of two anomalies with equally many transactions, the earlier kind is reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -141,6 +145,32 @@ pub struct ShownDependency {
 }
 
 impl Anomaly {
+    /// For a terminal. The lines have the history's own text, which may need escaping.
+    pub fn lines(&self, unit: Unit) -> Vec<String> {
+        let mut lines = vec![format!("anomaly   {}: {}", self.kind.name(), self.summary)];
+        for (number, transaction) in (1..).zip(&self.transactions).take(SHOWN_MAX) {
+            let invoked = transaction.invoked;
+            let span = match transaction.ended {
+                Some(ended) => format!("{} {invoked} to {ended}", unit.plural()),
+                None => format!("from {unit} {invoked}"),
+            };
+            lines.push(format!(
+                "T{number:<9}process {}, {span}, {}: {}",
+                transaction.process,
+                transaction.outcome,
+                transaction.steps.join(", ")
+            ));
+        }
+        for edge in self.dependencies.iter().take(SHOWN_MAX) {
+            let order = format!("T{} < T{}", edge.from + 1, edge.to + 1);
+            lines.push(format!("{order:<9} {}: {}", edge.relation, edge.reason));
+        }
+        if self.dependencies.len() > SHOWN_MAX {
+            lines.push("note      `check --json` has the rest of the cycle".to_owned());
+        }
+        lines
+    }
+
     pub(super) fn new(
         history: &TransactionHistory,
         kind: AnomalyKind,

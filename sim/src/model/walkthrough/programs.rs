@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::events::Walkthrough;
 use crate::disk::VERB;
 use crate::linear::Done;
+use crate::linear::transactions::{Anomaly, Isolation};
 use crate::model::programs::GuestRole;
 
 /// What a line takes here and in a report, without its text.
@@ -61,6 +62,15 @@ impl fmt::Display for ProgramLine {
     }
 }
 
+/// The part of a history that shows a violation.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Conflict {
+    /// The lines that end the operations in conflict, in order. The last of them shows the violation.
+    pub ends: Vec<usize>,
+    /// For transactions: the level that was claimed, and what it forbids.
+    pub anomaly: Option<(Isolation, Anomaly)>,
+}
+
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ProgramTrace {
     /// The members are real programs.
@@ -72,8 +82,7 @@ pub(crate) struct ProgramTrace {
     bytes: u64,
     /// Logs and packets up to this time were dropped.
     pub dropped_until_us: Option<u64>,
-    /// The lines of the history that end the operations in conflict, in order.
-    pub conflict: Vec<usize>,
+    pub conflict: Conflict,
     /// The ends of the logs that belong to the violation.
     pub quoted: Vec<String>,
 }
@@ -184,6 +193,9 @@ impl Walkthrough {
                 .into_iter()
                 .flatten()
                 .for_each(renumber);
+        }
+        if let Some((_, anomaly)) = &self.programs.conflict.anomaly {
+            run["anomaly"] = json!(anomaly);
         }
         run["clients"] = (1..=clients.len()).collect();
         run["client_names"] = clients.iter().map(GuestRole::to_string).collect();

@@ -1,68 +1,21 @@
-//! Checks the history of a set or a queue of unique elements: no acknowledged element is lost, and no
-//! other appears than those that may have been added. Order and repeated deliveries are not checked.
+//! What is known about the elements of one set or queue, and its verdict.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde_json::Value;
 
-use super::numbers::Numbers;
-use super::parse::{
-    bad_field, key_field, name_of, outcome, process, register_value, with_numerals,
-};
-use super::read::{Entries, ReadError};
-use super::{Done, Unit, Wrong};
+use super::{Collection, Function, Invocation};
+use crate::linear::Wrong;
+use crate::linear::numbers::Numbers;
+use crate::linear::parse::{bad_field, register_value};
 use crate::numbers::plural;
 
 /// A message names this many elements.
 const NAMED_MAX: usize = 5;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Collection {
-    Set,
-    Queue,
-}
-
-impl Collection {
-    pub fn name(self) -> &'static str {
-        match self {
-            Collection::Set => "set",
-            Collection::Queue => "queue",
-        }
-    }
-
-    fn operation(self, f: &str) -> Result<Function, Wrong> {
-        let known = match (self, f) {
-            (Collection::Set, "add") | (Collection::Queue, "enqueue") => return Ok(Function::Add),
-            (Collection::Set, "read") => return Ok(Function::Read),
-            (Collection::Queue, "dequeue") => return Ok(Function::Dequeue),
-            (Collection::Queue, "drain") => return Ok(Function::Drain),
-            (Collection::Set, _) => "add and read",
-            (Collection::Queue, _) => "enqueue, dequeue and drain",
-        };
-        Err(Wrong::UnknownF {
-            model: self.name(),
-            f: f.to_owned(),
-            known,
-        })
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Function {
-    Add,
-    Read,
-    Dequeue,
-    Drain,
-}
-
-struct Invocation {
-    line: usize,
-    f: String,
-    /// What it adds.
-    element: Option<String>,
-    is_final: bool,
-}
+pub(super) const NOTHING_ACKNOWLEDGED: CollectionVerdict =
+    CollectionVerdict::Inconclusive("no element was acknowledged");
 
 /// All numbers are lines.
 #[derive(Default)]
@@ -81,11 +34,8 @@ struct WholeRead {
     elements: BTreeSet<String>,
 }
 
-pub struct CollectionHistory {
-    kind: Collection,
-    pub(super) numbers: Numbers,
-    pub operations: u64,
-    open: BTreeMap<String, Invocation>,
+#[derive(Default)]
+pub(super) struct Contents {
     elements: BTreeMap<String, Element>,
     /// The reads that are marked as final, or else the read that began last.
     final_reads: Vec<WholeRead>,
@@ -110,99 +60,15 @@ pub enum CollectionVerdict {
     Inconclusive(&'static str),
 }
 
-impl CollectionHistory {
-    pub(super) fn new(kind: Collection, numbers: Numbers) -> Self {
-        CollectionHistory {
-            kind,
-            numbers,
-            operations: 0,
-            open: BTreeMap::new(),
-            elements: BTreeMap::new(),
-            final_reads: Vec::new(),
-            unknown_dequeues: 0,
-            unknown_drains: 0,
-        }
-    }
-
-    /// Reads the same syntaxes as [`HistoryFile::read`](super::HistoryFile::read).
-    pub fn read(text: &str, kind: Collection) -> Result<(Self, Unit), ReadError> {
-        let (entries, numbers) = Entries::read(text)?;
-        let (mut history, unit) = (Self::new(kind, numbers), entries.unit);
-        entries.feed(|position, entry| history.entry(position, entry))?;
-        Ok((history, unit))
-    }
-
-    pub(super) fn entry(&mut self, line: usize, entry: Value) -> Result<(), Wrong> {
-        self.add(line, &entry)
-            .map_err(|wrong| with_numerals(wrong, &self.numbers))
-    }
-
-    fn add(&mut self, line: usize, entry: &Value) -> Result<(), Wrong> {
-        let fields = entry.as_object().ok_or(Wrong::NotAnObject)?;
-        let (process, done) = (process(fields, &self.numbers)?, outcome(fields)?);
-        let f = name_of(fields, "f", "the name of an operation")?;
-        let function = match self.kind.operation(f) {
-            Err(_) if name_of(fields, "process", "") == Ok("nemesis") => return Ok(()),
-            function => function?,
-        };
-        if let Some(key) = key_field(fields) {
-            return Err(bad_field(
-                "key",
-                key,
-                "absent: a history has one set or queue",
-            ));
-        }
-        let value = fields.get("value").unwrap_or(&Value::Null);
-        match (done, self.open.remove(&process)) {
-            (None, Some(open)) => return Err(Wrong::StillOpen(process, open.line)),
-            (Some(_), None) => return Err(Wrong::NothingOpen(process)),
-            (None, None) => {
-                let element = self.invoke(line, function, value)?;
-                let is_final = entry["final"] == true;
-                self.open.insert(
-                    process,
-                    Invocation {
-                        line,
-                        f: f.to_owned(),
-                        element,
-                        is_final,
-                    },
-                );
-            }
-            (Some(_), Some(open)) if open.f != f => {
-                return Err(Wrong::Differs {
-                    line: open.line,
-                    field: "f",
-                    got: f.to_owned(),
-                    expected: open.f,
-                });
-            }
-            (Some(Done::Info), Some(_)) => {}
-            (Some(done), Some(open)) => {
-                self.unknown_dequeues -= usize::from(function == Function::Dequeue);
-                self.unknown_drains -= usize::from(function == Function::Drain);
-                if done == Done::Ok {
-                    self.succeed(line, function, open, value)?;
-                } else if let Some(element) = open.element {
-                    self.elements
-                        .entry(element)
-                        .or_default()
-                        .attempts
-                        .remove(&open.line);
-                }
-            }
-        }
-        Ok(())
-    }
-
+impl Contents {
     /// Returns the element of an add.
-    fn invoke(
+    pub fn invoke(
         &mut self,
         line: usize,
         function: Function,
         value: &Value,
+        numbers: &Numbers,
     ) -> Result<Option<String>, Wrong> {
-        self.operations += 1;
         self.unknown_dequeues += usize::from(function == Function::Dequeue);
         self.unknown_drains += usize::from(function == Function::Drain);
         if function != Function::Add {
@@ -211,7 +77,7 @@ impl CollectionHistory {
         if value.is_null() {
             return Err(Wrong::Missing("value"));
         }
-        let name = register_value(value, &self.numbers)?;
+        let name = register_value(value, numbers)?;
         let element = self.elements.entry(name.clone()).or_default();
         // A second add would hide the loss of the first.
         if element.acknowledged.is_some() {
@@ -225,15 +91,29 @@ impl CollectionHistory {
         Ok(Some(name))
     }
 
-    fn succeed(
+    /// The operation has ended with `ok` or `fail`.
+    pub fn settle(&mut self, function: Function) {
+        self.unknown_dequeues -= usize::from(function == Function::Dequeue);
+        self.unknown_drains -= usize::from(function == Function::Drain);
+    }
+
+    pub fn fail(&mut self, open: Invocation) {
+        if let Some(element) = open.element {
+            let attempts = &mut self.elements.entry(element).or_default().attempts;
+            attempts.remove(&open.line);
+        }
+    }
+
+    pub fn succeed(
         &mut self,
         line: usize,
         function: Function,
         open: Invocation,
         value: &Value,
+        numbers: &Numbers,
     ) -> Result<(), Wrong> {
         if let Some(expected) = open.element {
-            let got = register_value(value, &self.numbers)?;
+            let got = register_value(value, numbers)?;
             if !value.is_null() && got != expected {
                 return Err(Wrong::Differs {
                     line: open.line,
@@ -258,7 +138,7 @@ impl CollectionHistory {
         };
         let mut elements = BTreeSet::new();
         for value in values {
-            let name = register_value(value, &self.numbers)?;
+            let name = register_value(value, numbers)?;
             self.elements
                 .entry(name.clone())
                 .or_default()
@@ -289,14 +169,12 @@ impl CollectionHistory {
         found
     }
 
-    /// For a run that may have ended before its final reads. Any other read may be stale.
-    pub(crate) fn with_marked_reads_only(mut self) -> Self {
+    pub fn keep_marked_reads_only(&mut self) {
         self.final_reads.retain(|read| read.is_final);
-        self
     }
 
     /// In an intact history, only dequeues with an unknown outcome explain such elements.
-    pub(crate) fn has_unseen_elements(&self) -> bool {
+    pub fn has_unseen_elements(&self) -> bool {
         self.unknown_dequeues > 0
             && self
                 .elements
@@ -304,7 +182,7 @@ impl CollectionHistory {
                 .any(|it| it.acknowledged.is_some() && it.first_seen.is_none())
     }
 
-    pub fn check(&self) -> CollectionVerdict {
+    pub fn check(&self, kind: Collection) -> CollectionVerdict {
         use CollectionVerdict::{Inconclusive, Intact, Lost, Unexpected};
         let unexpected = self.select(|_, it| {
             it.first_seen
@@ -316,7 +194,7 @@ impl CollectionHistory {
         let mut is_covered = false;
         for read in &self.final_reads {
             let mut elements = self.select(|name, it| {
-                it.acknowledged.filter(|_| match self.kind {
+                it.acknowledged.filter(|_| match kind {
                     Collection::Set => !read.elements.contains(name),
                     Collection::Queue => it.first_seen.is_none(),
                 })
@@ -337,7 +215,7 @@ impl CollectionHistory {
             }
         }
         if self.elements.values().all(|it| it.acknowledged.is_none()) {
-            Inconclusive("no element was acknowledged")
+            NOTHING_ACKNOWLEDGED
         } else if is_covered {
             Intact
         } else {

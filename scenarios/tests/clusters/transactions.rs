@@ -1,0 +1,58 @@
+//! The model `list-append` in a cluster, with a client that prints a fixed history.
+
+use afterimage_prerequisites::require;
+use serde_json::json;
+
+use super::{KILL, REPLAY, toy};
+use crate::machine::browser;
+use crate::page::visited;
+
+/// A write skew on keys that look like markup, and then valid transactions for ever.
+const CLIENT: &str = r#"
+entry() { echo "{\"process\":$1,\"type\":\"$2\",\"f\":\"txn\",\"value\":[$3]}"; }
+for type in invoke ok; do
+    entry 0 $type '["r","<b>x",null],["append","y",1]'
+    entry 1 $type '["r","y",null],["append","<b>x",1]'
+done
+key=0
+while sleep 0.2; do
+    key=$((key + 1))
+    for type in invoke ok; do entry 0 $type "[\"append\",$key,1]"; done
+    for type in invoke ok; do entry 0 $type "[\"r\",$key,[1]]"; done
+done
+"#;
+
+fn file(level: &str) -> String {
+    format!(
+        "version = 1\nmodel = 'list-append'\nisolation = '{level}'\n\
+         [[node]]\ncommand = ['./toy', 'server']\nenv = {{ BUG = '' }}\n\
+         [[client]]\ncommand = 'sh client.sh'\n"
+    )
+}
+
+#[test]
+fn an_anomaly_fails_only_a_level_that_forbids_it_and_is_drawn() {
+    let shell = require!(toy());
+    shell.put("client.sh", CLIENT);
+    shell.replays(&file("snapshot-isolation"), KILL, 0, &[": pass"]);
+    shell.put_cluster(&file("serializable"), KILL);
+    let reason = r#"T1 read key "<b>x" without 1, which T2 appended"#;
+    let expected = [
+        "fail(isolated)",
+        "the anomaly G2-item, which serializable forbids",
+        "T2 of c1",
+        &format!("T1 < T2 rw: {reason}"),
+    ];
+    let replay = format!("{REPLAY} --history h --html page.html");
+    shell.prints(&replay, 1, &expected);
+    shell.text("check h --model list-append --isolation serializable", 1);
+
+    let script = "visit(async (saw) => {
+        const all = (query) => [...document.querySelectorAll(`#anomaly svg ${query}`)];
+        saw.shapes = [all('rect').length, all('path').length];
+        saw.keepsText = all('tspan').some((text) => text.textContent.includes('<b>x'));
+    });";
+    let seen = visited(&require!(browser()), &shell, script);
+    let expected = json!({"ready": true, "shapes": [2, 2], "keepsText": true, "errors": []});
+    assert_eq!(seen, expected);
+}

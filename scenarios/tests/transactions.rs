@@ -1,0 +1,86 @@
+//! Tests `afterimage check` on histories of transactions. The simulator's tests cover the anomalies.
+
+use serde_json::json;
+
+use crate::shell::Shell;
+
+const CHECK: &str = "check h --model list-append --isolation";
+
+/// A write skew as Jepsen writes it, with a fault, a failure and an unknown outcome.
+const SKEW: &str = "\
+{:type :invoke, :f :txn, :value [[:r :x nil] [:append :y 1]], :process 0, :time 5}
+{:type :invoke, :f :txn, :value [[:r :y] [:append :x 1]], :process 1}
+{:type :info, :f :start-partition, :value {:n1 #{:n2}}, :process :nemesis}
+{:type :ok, :f :txn, :value [[:r :x nil] [:append :y 1]], :process 0}
+{:type :ok, :f :txn, :value [[:r :y []] [:append :x 1]], :process 1}
+{:type :invoke, :value [[:append :x 2]], :process 0}
+{:type :fail, :value [[:append :x 2]], :process 0, :error [:conflict]}
+{:type :invoke, :f :txn, :value [[:append :x 3]], :process 0}
+{:type :info, :f :txn, :value :timed-out, :process 0}
+{:type :invoke, :f :txn, :value [[:r :x nil]], :process 1}
+{:type :ok, :f :txn, :value [[:r :x [1 3]]], :process 1}
+";
+
+#[test]
+fn a_history_of_jepsen_is_checked_for_the_level_that_is_named() {
+    let shell = Shell::new();
+    shell.put("h", SKEW);
+    let allowed = shell.json(&format!("{CHECK} snapshot-isolation"), 0);
+    assert_eq!(allowed["anomalies"], json!([]));
+    assert_eq!(allowed["acknowledged"], 3);
+    let report = shell.json(&format!("{CHECK} serializable"), 1);
+    assert_eq!(report["valid"], false);
+    let anomaly = &report["anomalies"][0];
+    assert_eq!(anomaly["name"], "G2-item");
+    let second = json!({
+        "process": "1", "invoked": 2, "ended": 5, "outcome": "ok",
+        "steps": [r#"read ":y" -> []"#, r#"append 1 to ":x""#],
+    });
+    assert_eq!(anomaly["transactions"][1], second);
+    let back = json!({
+        "from": 1, "to": 0, "relation": "rw",
+        "reason": r#"T2 read key ":y" without 1, which T1 appended"#,
+    });
+    assert_eq!(anomaly["dependencies"][1], back);
+}
+
+#[test]
+fn a_history_that_proves_nothing_does_not_pass() {
+    let shell = Shell::new();
+    for text in ["", &SKEW.replace("[1 3]", "[]")] {
+        shell.put("h", text);
+        let report = shell.json(&format!("{CHECK} read-committed"), 3);
+        assert_eq!(report["conclusive"], false);
+    }
+}
+
+#[test]
+fn bad_input_is_refused_with_its_cause() {
+    let shell = Shell::new();
+    let refuses = |line: &str, expected: &str| {
+        let printed = shell.sh(&format!("afterimage {line}"), 2);
+        assert!(printed.contains(expected), "{expected}: {printed}");
+    };
+    for (old, new, expected) in [
+        (":x 3]", ":x 2]", "appended to this key before"),
+        ("[:r :y]", "[:w :y 1]", r#"not ["append", key, element] or"#),
+        ("[:r :y]", "[:append :y]", "not an element"),
+        ("[:r :y]", "[:r nil]", "not a key"),
+        ("[:r :y []]", "[:r :y]", "line 5: `value`"),
+        ("[:r :y []]", "[:r :z []]", "line 5: ends the operation of"),
+        ("[[:r :x [1 3]]]", "nil", "not an array of steps"),
+        ("[1 3]", "#{1 3}", "line 11: `value`"),
+        (":f :txn", ":f :read", "list-append knows no `read`"),
+        (":time 5", ":key 5", "each step names its key"),
+        (":process 1", ":process 0", "line 2: process 0 invokes"),
+        (":type :invoke", ":type :ok", "no open operation"),
+    ] {
+        shell.put("h", &SKEW.replacen(old, new, 1));
+        refuses(&format!("{CHECK} serializable"), expected);
+    }
+    refuses("check h --model list-append", "needs --isolation");
+    refuses(&format!("{CHECK} repeatable-read"), "snapshot-isolation");
+    refuses(&format!("{CHECK} serializable --strict-cas"), "is for");
+    let with_set = "check h --model set --isolation serializable";
+    refuses(with_set, "--isolation is for the model list-append");
+}
