@@ -7,18 +7,21 @@ use super::{KILL, REPLAY, toy};
 use crate::machine::browser;
 use crate::page::visited;
 
-/// A write skew on keys that look like markup, and then valid transactions for ever.
+/// A write skew on keys that look like markup, and then valid transactions for ever. It also
+/// asks the node something, because a write without any answer is refused.
 const CLIENT: &str = r#"
 entry() { echo "{\"process\":$1,\"type\":\"$2\",\"f\":\"txn\",\"value\":[$3]}"; }
+ask() { until (printf 1234 >&0 && read -r -t 1) <>/dev/tcp/n1/7000; do sleep 0.1; done; }
 for type in invoke ok; do
     entry 0 $type '["r","<b>x",null],["append","y",1]'
     entry 1 $type '["r","y",null],["append","<b>x",1]'
+    ask
 done
-key=0
-while sleep 0.2; do
-    key=$((key + 1))
-    for type in invoke ok; do entry 0 $type "[\"append\",$key,1]"; done
-    for type in invoke ok; do entry 0 $type "[\"r\",$key,[1]]"; done
+for ((key = 1; ; key++)); do
+    for step in "[\"append\",$key,1]" "[\"r\",$key,[1]]"; do
+        entry 0 invoke "$step"; ask; entry 0 ok "$step"
+    done
+    sleep 0.2
 done
 "#;
 
@@ -26,7 +29,7 @@ fn file(level: &str) -> String {
     format!(
         "version = 1\nmodel = 'list-append'\nisolation = '{level}'\n\
          [[node]]\ncommand = ['./toy', 'server']\nenv = {{ BUG = '' }}\n\
-         [[client]]\ncommand = 'sh client.sh'\n"
+         [[client]]\ncommand = 'bash client.sh'\n"
     )
 }
 

@@ -174,6 +174,23 @@ pub fn of_random_graph(rng: &mut SimRng) -> Vec<Transaction> {
     transactions
 }
 
+/// Three pairs of transactions append to a key that nobody reads, and miss appends of other pairs. So
+/// the order of one pair limits the orders of the others, and only a search decides snapshot isolation.
+pub fn of_unread_pairs(rng: &mut SimRng) -> Vec<Transaction> {
+    let mut pairs = [0, 0, 1, 1, 2, 2];
+    rng.shuffle(&mut pairs);
+    let percent = rng.between(30, 70);
+    one_by_one(pairs.into_iter().enumerate().map(|(element, pair)| {
+        let mut steps =
+            Vec::from([element, pairs.len() + pair].map(|key| Step::Append { key, element }));
+        for key in (0..pairs.len()).filter(|other| pairs[*other] != pair) {
+            let list = Vec::new();
+            steps.extend((rng.below(100) < percent).then_some(Step::Read { key, list }));
+        }
+        steps
+    }))
+}
+
 /// Each transaction misses the append of the transaction before it, and the first misses the last.
 pub fn ring(length: usize) -> Vec<Transaction> {
     one_by_one((0..length).map(|key| {

@@ -6,6 +6,7 @@ use afterimage_sim::__private::Isolation::{
 use afterimage_sim::__private::{IsolationVerdict, TransactionHistory};
 use afterimage_sim::linear::Done;
 
+use super::properties::assert_agreement;
 use super::{Step, Transaction, anomalies, history, json_lines, one_by_one};
 
 /// Transactions that run one after another, separated by `;`. `x+1` appends 1 to the key x, and `x=12`
@@ -111,17 +112,6 @@ fn an_unknown_transaction_may_commit_late_or_never() {
     assert_eq!(names("a=1; a+1 info", StrictSerializable), ["G1c-realtime"]);
 }
 
-/// Nobody reads a or b. Each order of the appends to one key is possible alone.
-#[test]
-fn a_wrong_guess_about_unread_appends_is_taken_back() {
-    let second_must_lead = "a+1 c+1 d+1; a+2 e= f=; b+1 c= e+1; b+2 d= f+1";
-    assert_eq!(names(second_must_lead, SnapshotIsolation), [""; 0]);
-    let neither_can_lead = "a+1 c+1 d+1 g= h=; a+2 e= f= i+1 j+1; b+1 c= e+1; b+2 d= f+1; \
-                            k+1 i= g+1; k+2 j= h+1";
-    let found = names(neither_can_lead, SnapshotIsolation);
-    assert_eq!(found, ["write-conflict"]);
-}
-
 #[test]
 fn a_cycle_leaves_out_transactions_that_only_extend_a_list() {
     let history = history(&parse("a+1; a+2; a+3 b+1; a= b=1; a=123"));
@@ -132,6 +122,13 @@ fn a_cycle_leaves_out_transactions_that_only_extend_a_list() {
         "T2 read key 0 without 3, which T1 appended",
     ];
     assert_eq!(reasons, expected);
+}
+
+#[test]
+fn a_cycle_keeps_the_transactions_that_its_name_or_its_reasons_need() {
+    let separator = "a= c=1; a+1; a+2 b=; b+1 c+1; a=12";
+    assert_eq!(names(separator, SnapshotIsolation), ["G-nonadjacent"]);
+    assert_agreement(&parse("a+1 a+4; a+2; a+3; a=1234"));
 }
 
 #[test]

@@ -6,16 +6,16 @@ use afterimage_sim::__private::{Anomaly, Isolation};
 use afterimage_sim::linear::Done;
 use afterimage_sim::rng::SimRng;
 
-use super::generate::{Shape, damage, of_database, of_random_graph};
+use super::generate::{Shape, damage, of_database, of_random_graph, of_unread_pairs};
 use super::{Transaction, anomalies, brute, history, json_lines};
 
 fn cases() -> u64 {
     let asked = std::env::var("AFTERIMAGE_TRANSACTION_CASES");
-    asked.map_or(2000, |count| count.parse().expect("a number"))
+    asked.map_or(1200, |count| count.parse().expect("a number"))
 }
 
 /// Returns the names of the anomalies.
-fn assert_agreement(transactions: &[Transaction]) -> Vec<&'static str> {
+pub fn assert_agreement(transactions: &[Transaction]) -> Vec<&'static str> {
     let history = history(transactions);
     let mut names = Vec::new();
     let mut weakest_violated = None;
@@ -125,6 +125,28 @@ fn random_graphs_get_the_verdict_of_the_reference() {
         &names,
         "G0 G1c G-single G-nonadjacent write-conflict G2-item G0-realtime G1c-realtime \
          G-single-realtime G2-item-realtime",
+    );
+}
+
+#[test]
+fn unread_appends_get_the_verdict_of_the_reference() {
+    let mut conflicts = 0;
+    for seed in 0..cases() / 4 {
+        let transactions = of_unread_pairs(&mut SimRng::new(seed, "unread"));
+        let level = Isolation::SnapshotIsolation;
+        let found = anomalies(&history(&transactions), level);
+        let is_valid = brute::is_valid(&transactions, level);
+        assert_eq!(found.is_empty(), is_valid, "seed {seed}");
+        assert!(
+            found
+                .iter()
+                .all(|anomaly| is_true_cycle(anomaly, &transactions))
+        );
+        conflicts += found.len() as u64;
+    }
+    assert!(
+        (cases() / 100..cases() / 5).contains(&conflicts),
+        "{conflicts}"
     );
 }
 

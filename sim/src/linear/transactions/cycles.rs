@@ -221,3 +221,30 @@ fn without_repetition(walk: Vec<Dependency>) -> Vec<Dependency> {
     }
     unreachable!("the walk ends where it began")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Relation::{ReadWrite, WriteRead};
+    use super::*;
+
+    /// Each step of the walk is a transaction, and the relation in which it is left.
+    fn simplified(walk: &[(usize, Relation)]) -> Vec<usize> {
+        let edges = walk.iter().zip(walk.iter().cycle().skip(1));
+        let edges = edges.map(|(&(from, relation), &(to, _))| Dependency {
+            from,
+            to,
+            relation,
+            earlier: None,
+            later: None,
+        });
+        let cycle = without_repetition(edges.collect());
+        cycle.iter().map(|edge| edge.from).collect()
+    }
+
+    #[test]
+    fn of_two_joined_cycles_one_without_adjacent_anti_dependencies_stays() {
+        let walk = |outer, inner| [(0, outer), (1, inner), (2, ReadWrite), (1, WriteRead)];
+        assert_eq!(simplified(&walk(ReadWrite, WriteRead)), [1, 2]);
+        assert_eq!(simplified(&walk(WriteRead, ReadWrite)), [0, 1]);
+    }
+}
