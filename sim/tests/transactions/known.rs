@@ -132,6 +132,14 @@ fn a_cycle_keeps_the_transactions_that_its_name_or_its_reasons_need() {
 }
 
 #[test]
+fn a_short_anomaly_does_not_hide_a_more_serious_anomaly() {
+    let text = "a= b+1; b= a+1; c+1 e=1; d+1 c=1; e+1 d=1";
+    assert_eq!(names(text, Serializable), ["G2-item", "G1c"]);
+    let verdict = history(&parse(text)).check(Serializable);
+    assert_eq!(verdict.most_serious().unwrap().kind.name(), "G1c");
+}
+
+#[test]
 fn only_a_final_read_must_have_each_acknowledged_append() {
     let check = |text: &str, reader: usize| {
         let process = format!(r#""process":{reader},"#);

@@ -2,7 +2,6 @@
 
 use crate::linear::collection::CollectionVerdict;
 use crate::linear::live::Operations;
-use crate::linear::transactions::IsolationVerdict;
 use crate::linear::{Judgement, Semantics, check_with};
 use crate::model::programs::excerpt;
 use crate::model::verdict::Invariant;
@@ -55,13 +54,13 @@ pub(crate) fn check(
         }
         Operations::Transactions(history, level) => {
             let verdict = history.check(level);
-            let IsolationVerdict::Violated(anomalies) = &verdict else {
+            let Some(found) = verdict.most_serious() else {
                 return (verdict.why_inconclusive()).map_or(Ok(None), |why| Err(why.to_owned()));
             };
-            let transactions = anomalies[0].transactions.iter();
+            let transactions = found.transactions.iter();
             let ends = transactions.filter_map(|transaction| transaction.ended);
-            anomaly = Some((level, anomalies[0].clone()));
-            (RuleId::Isolated, anomalies[0].to_string(), ends.collect())
+            anomaly = Some((level, found.clone()));
+            (RuleId::Isolated, found.to_string(), ends.collect())
         }
     };
     ends.sort_unstable();

@@ -81,6 +81,15 @@ pub enum IsolationVerdict {
 }
 
 impl IsolationVerdict {
+    /// The shortest anomaly of the weakest level that is violated. Where only one anomaly is reported,
+    /// a known write skew must not hide a longer cycle that even read committed forbids.
+    pub fn most_serious(&self) -> Option<&Anomaly> {
+        let Self::Violated(anomalies) = self else {
+            return None;
+        };
+        (anomalies.iter()).min_by_key(|anomaly| anomaly.kind.forbidden_from())
+    }
+
     /// Why the history proves nothing, if that is so.
     pub fn why_inconclusive(&self) -> Option<&'static str> {
         match self {
