@@ -1,6 +1,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
+use crate::linear::Model;
+use crate::linear::live::DataModel;
 use crate::model::programs::{Guest, GuestFactory, GuestRole};
 
 impl GuestFactory for () {
@@ -17,7 +19,7 @@ fn described(nodes: u8, faults: &[FaultClass]) -> ProgramCluster {
     ProgramCluster {
         name: "cluster-a-3".to_owned(),
         source: Default::default(),
-        model: Some("kv".parse().unwrap()),
+        model: Some(DataModel::Linear(Model::Kv)),
         adapters: None,
         faults: faults.to_vec(),
         machines: (1..=nodes).map(GuestRole::Node).collect(),
