@@ -34,7 +34,9 @@ impl LogTail {
     /// The last line that reports a fatal error, and the last line of all, apart from stack frames.
     pub fn last_words(&self) -> Vec<String> {
         let is_frame = |line: &str| {
-            line.starts_with([' ', '\t'])
+            // A tab has been escaped, like each control character.
+            line.starts_with(' ')
+                || line.starts_with("\\t")
                 || ["(0x", "({0x", "(...)"].iter().any(|it| line.contains(it))
         };
         let is_fatal = |line: &&String| {
@@ -86,6 +88,7 @@ impl LogTail {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::programs::excerpt;
 
     #[test]
     fn the_last_words_have_the_cause_and_no_stack_frame() {
@@ -107,7 +110,7 @@ mod tests {
         ] {
             let mut tail = LogTail::default();
             for line in log.split('|') {
-                tail.push(line.to_owned());
+                tail.push(excerpt(line, 100));
             }
             assert_eq!(tail.last_words().join("|"), expected);
         }
