@@ -3,6 +3,7 @@
 //! `cargo run --example kv -- cluster` starts three nodes on loopback. In another terminal,
 //! `cargo run --example kv -- put KEY VALUE` writes and `get KEY` reads.
 
+mod adapter;
 mod command;
 mod machine;
 #[cfg(feature = "mutants")]
@@ -17,7 +18,7 @@ mod workload;
 use std::process::ExitCode;
 
 use afterimage_server::engine::repair::RepairStatus;
-use afterimage_server::{Client, NodeId};
+use afterimage_server::{Client, Freshness, NodeId};
 use clap::Parser;
 
 use crate::command::Command;
@@ -76,6 +77,8 @@ async fn run() -> Result {
         }
         Action::Status => status(client()?, &options).await,
         Action::Workload => workload::run(&options).await?,
+        Action::Adapter { stale: false } => adapter::run(&options, Freshness::Linearizable).await?,
+        Action::Adapter { stale: true } => adapter::run(&options, Freshness::Stale).await?,
         Action::Leaders => workload::print_leaders(&options).await?,
         Action::Admin(admin) => {
             admin

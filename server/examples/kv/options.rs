@@ -90,6 +90,12 @@ pub enum Action {
     Status,
     /// Read and overwrite the keys k0 to k4 until Ctrl-C, and print a history for `afterimage check`
     Workload,
+    /// Perform the reads and writes that `afterimage cluster` sends to standard input
+    Adapter {
+        /// Read what the node has applied, without asking the leader
+        #[arg(long)]
+        stale: bool,
+    },
     /// Print the host of each new leader, until Ctrl-C
     Leaders,
     Admin(Box<Admin>),
