@@ -133,6 +133,7 @@ impl<'a> Files<'a> {
                 self.surroundings.push(log.dir.clone());
             }
             Command::Kill(_)
+            | Command::Catalogue(_)
             | Command::List(_)
             | Command::Completions(_)
             | Command::Man(_)

@@ -3,6 +3,7 @@
 //! and `afterimage_recorder` tests real programs.
 
 mod campaign;
+mod catalogue;
 mod check;
 mod cli;
 mod clock;
@@ -105,6 +106,7 @@ fn dispatch(command: Command) -> Result<Status, Error> {
         Command::Kill(args) => program::kill(&args),
         Command::Run(args) => campaign::run::run(&args, None, Vec::new()),
         Command::Cluster(args) => cluster::cluster(args),
+        Command::Catalogue(args) => catalogue::catalogue(&args),
         Command::Merge(args) => merge::merge(&args),
         Command::Replay(args) => replay::replay(&args),
         Command::Explore(args) => explore::explore(&args),

@@ -9,6 +9,7 @@ use clap::Args;
 
 use super::options::{JsonOption, JunitOption, duration, job_numbers, profile_names};
 use crate::campaign::known::KnownText;
+use crate::catalogue::ENTRIES;
 use crate::cluster::Consent;
 use crate::seed::Seed;
 
@@ -56,6 +57,15 @@ pub struct ClusterArgs {
     pub json: JsonOption,
     #[command(flatten)]
     pub junit: JunitOption,
+}
+
+#[derive(Debug, Args)]
+pub struct CatalogueArgs {
+    /// The system; without one, all are listed
+    #[arg(value_parser = ENTRIES.map(|entry| entry.name), ignore_case = true)]
+    pub name: Option<String>,
+    /// Directory for its files, of which none may exist [default: NAME]
+    pub dir: Option<PathBuf>,
 }
 
 #[derive(Debug, Default, Args)]

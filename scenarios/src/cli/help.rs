@@ -9,7 +9,7 @@ use super::Cli;
 const GROUPS: [(&str, &[&str]); 5] = [
     (
         "Test a program, a cluster of servers or a protocol",
-        &["test", "cluster", "run"],
+        &["test", "cluster", "catalogue", "run"],
     ),
     (
         "Work on a failure",
@@ -87,12 +87,14 @@ const GROUPS_OF_REPLAY: OptionGroups = &[
 
 /// A command shows the examples that begin with its name. They name no scenario and no seeded bug,
 /// because a program that calls `main_of` has its own.
-const EXAMPLES: [&str; 38] = [
+const EXAMPLES: [&str; 40] = [
     "run --seeds 1000 --keep-going --json report.json",
     "run --time 10m --first-seed nightly-42 --profile ext4",
     "run --full --time 1h --corpus corpus",
     "cluster etcd.toml --time 10m",
     "cluster etcd.toml --seeds 100 --keep-going --junit report.xml",
+    "catalogue",
+    "catalogue etcd my-etcd",
     "replay 0x2a --trace --html run.html",
     "replay 0x2a --cluster etcd.toml --trace",
     "replay run.rec --crash 57-12 --into crashed",

@@ -14,7 +14,7 @@ mod simulation;
 mod storage;
 mod tools;
 
-pub use cluster::{ClusterArgs, ClusterOption, TrustOption};
+pub use cluster::{CatalogueArgs, ClusterArgs, ClusterOption, TrustOption};
 pub use compare::{CompareArgs, CopyArgs, HomeArgs, OldOrNewArgs};
 pub use faults::FaultArgs;
 pub use options::{JsonOption, MutantOption};
@@ -62,6 +62,8 @@ pub enum Command {
     Run(RunArgs),
     /// Run unmodified servers and clients under simulated faults
     Cluster(ClusterArgs),
+    /// Write ready-made cluster files for etcd, Redis, PostgreSQL and others
+    Catalogue(CatalogueArgs),
     /// Combine the JSON reports of the shards of `run`, `cluster`, `test` or `explore`
     Merge(MergeArgs),
     /// Replay a seed or a plan, or write out a recording's files after a crash

@@ -6,6 +6,7 @@
 mod adapters;
 mod assertions;
 mod campaigns;
+mod catalogue;
 mod checks;
 mod damage;
 mod files;

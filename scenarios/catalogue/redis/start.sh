@@ -1,5 +1,4 @@
-#!/bin/sh
-# start PROGRAM CONFIG DIR: runs a server or a sentinel in DIR. Both keep their role in their
+# start.sh PROGRAM CONFIG DIR: runs a server or a sentinel in DIR. Both keep their role in their
 # configuration file, so the first start makes a durable copy of CONFIG there.
 set -eu
 if [ ! -e "$3/redis.conf" ]; then

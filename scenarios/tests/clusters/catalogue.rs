@@ -1,0 +1,85 @@
+//! `afterimage catalogue`, and the directories that it writes.
+
+use afterimage_prerequisites::require;
+
+use super::toy;
+use crate::shell::Shell;
+
+#[test]
+fn each_listed_system_is_written_with_what_to_expect() {
+    let shell = Shell::new();
+    let list = shell.text("catalogue", 0);
+    let names = Vec::from_iter(
+        list.lines()
+            .map_while(|line| line.split_whitespace().next()),
+    );
+    assert_eq!(names.len(), 7);
+    for name in names {
+        let printed = shell.text(&format!("catalogue {name}"), 0);
+        for file in ["safe.toml", "weak.toml"].map(|file| format!("{name}/{file}")) {
+            let (_, after) = printed
+                .split_once(&format!("cluster {file}\n"))
+                .expect(&printed);
+            assert!(
+                after.split("\n\n").next().unwrap().contains("Expect"),
+                "{printed}"
+            );
+            // A mistake at the end is reported only if the rest of the file is valid.
+            shell.sh(&format!("printf '[[node]]\\ncommand = []\\n' >> {file}"), 0);
+            shell.refuses(&format!("cluster {file}"), "`command` is empty");
+        }
+    }
+}
+
+#[test]
+fn nothing_is_overwritten() {
+    let shell = Shell::new();
+    shell.sh(
+        "mkdir mine linked; echo own > mine/adapter.py; ln -s ../gone linked/safe.toml",
+        0,
+    );
+    shell.refuses("catalogue etcd mine", "mine/adapter.py: it exists already");
+    shell.refuses(
+        "catalogue etcd linked",
+        "linked/safe.toml: it exists already",
+    );
+    shell.refuses(
+        "catalogue etcd mine/adapter.py",
+        "cannot create mine/adapter.py",
+    );
+    shell.refuses("catalogue etdc", "possible values: etcd, nats");
+    assert_eq!(
+        shell.sh("cat mine/*; ls . linked", 0),
+        "own\n.:\nlinked\nmine\n\nlinked:\nsafe.toml\n"
+    );
+}
+
+#[test]
+fn a_missing_program_is_named_with_its_package() {
+    let shell = Shell::new();
+    let write = |dir| {
+        shell.sh(
+            &format!("own=$(command -v afterimage); PATH=$PWD $own catalogue etcd {dir}"),
+            0,
+        )
+    };
+    let missing = "The program etcd is missing (package etcd-server).";
+    let printed = write("a");
+    assert!(
+        printed.contains(missing) && printed.contains("apt install etcd-server"),
+        "{printed}"
+    );
+    shell.sh("install /dev/null etcd", 0);
+    assert!(!write("b").contains("etcd-server"));
+}
+
+#[test]
+fn the_entry_of_redis_does_what_it_says() {
+    let shell = require!(toy());
+    let printed = shell.text("catalogue redis", 0);
+    let missing = printed.lines().find(|line| line.contains("is missing"));
+    require!(missing.map_or(Ok(()), Err));
+    // On XFS, the known failure can't take the place of the pass.
+    let campaign = "cluster redis/safe.toml --seeds 1 --profile xfs";
+    shell.prints(campaign, 0, &["1 passed"]);
+}
