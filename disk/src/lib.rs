@@ -42,6 +42,11 @@ pub mod __private {
         disk.allocated_bytes()
     }
 
+    /// The size of all versions of sectors that the disk keeps until their sync.
+    pub fn unsynced_bytes(disk: &crate::disk::SimFs) -> u64 {
+        disk.unsynced_bytes()
+    }
+
     /// Moves back the modification time of what has this `Entry::id`, if that time is known.
     pub fn backdate(disk: &crate::disk::SimFs, id: u64, seconds: i64) {
         disk.change_attributes(id, |attributes| {

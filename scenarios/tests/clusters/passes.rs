@@ -131,6 +131,21 @@ fn a_node_that_fills_its_disk_ends_the_run_at_the_limit_of_memory() {
 }
 
 #[test]
+fn a_file_that_a_rename_has_replaced_takes_no_memory() {
+    let shell = require!(toy());
+    let replace = "head -c 1M /dev/zero > new; mv new file; sync .";
+    let node =
+        format!("cd /data; for i in $(seq 12); do {replace}; done; cd -; BUG= exec ./toy server");
+    let file =
+        cluster_file("set", 1, "").replacen(r#"["./toy", "server"]"#, &format!("'{node}'"), 1);
+    shell.put_cluster(&file, KILL);
+    shell.sh(
+        &format!("AFTERIMAGE_RUN_MEMORY_MIB=30 afterimage {REPLAY}"),
+        0,
+    );
+}
+
+#[test]
 fn a_late_thread_shows_an_answer_that_comes_before_its_write_is_applied() {
     let shell = require!(toy());
     let file = |bug| cluster_file("register", 1, bug);

@@ -1,6 +1,6 @@
 //! Starts, runs and stops the programs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::mem;
 use std::process::ExitStatus;
 
@@ -39,8 +39,8 @@ pub(super) struct GuestState {
     excuse: Excuse,
     /// The IDs of the `full` steps that excuse an exit of the present process.
     full_steps: BTreeSet<u32>,
-    /// The bytes that were written to each file since its last sync. `None` stands for renames.
-    pub unsynced: BTreeMap<Option<u64>, u64>,
+    /// The files that were written since their last sync. `None` stands for renames.
+    pub unsynced: BTreeSet<Option<u64>>,
     disk_draws: u64,
     /// The skew of the wall clock with which it ran last.
     clock_ahead_ms: i64,
@@ -65,7 +65,7 @@ impl GuestState {
             asked_us: None,
             excuse: Excuse::default(),
             full_steps: BTreeSet::new(),
-            unsynced: BTreeMap::new(),
+            unsynced: BTreeSet::new(),
             disk_draws: 0,
             clock_ahead_ms: 0,
             stall_step: None,
@@ -76,12 +76,12 @@ impl GuestState {
         }
     }
 
-    /// `unsynced` only aims faults and estimates memory, so it need not know the rules of the filesystem.
+    /// `unsynced` only aims faults, so it need not know the rules of the filesystem.
     fn follow(&mut self, op: &OpRecord) {
         self.excuse.follow(op.outcome);
         match (op.outcome, op.kind) {
-            (OpOutcome::Ok, OpKind::Write) => *self.unsynced.entry(op.file).or_default() += op.len,
-            (OpOutcome::Ok, OpKind::Rename) => _ = self.unsynced.insert(None, 0),
+            (OpOutcome::Ok, OpKind::Write) => _ = self.unsynced.insert(op.file),
+            (OpOutcome::Ok, OpKind::Rename) => _ = self.unsynced.insert(None),
             (OpOutcome::Ok, OpKind::Sync | OpKind::Unlink) => _ = self.unsynced.remove(&op.file),
             (OpOutcome::Ok, OpKind::SyncDir) => _ = self.unsynced.remove(&None),
             (OpOutcome::Ok, OpKind::SyncAll) => self.unsynced.clear(),

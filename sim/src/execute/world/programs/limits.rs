@@ -1,7 +1,7 @@
 //! Ends a run of programs that would take too long, or too much memory. Both limits are counts, so
 //! that such a run ends at the same point each time.
 
-use afterimage_disk::__private::allocated_bytes;
+use afterimage_disk::__private::{allocated_bytes, unsynced_bytes};
 use afterimage_disk::numbers::grouped;
 use afterimage_engine::NodeId;
 
@@ -87,13 +87,12 @@ impl World {
             .map(|it| (allocated_bytes(&it.disk), it.id));
         let disk_bytes: u64 = sizes.clone().map(|(bytes, _)| bytes).sum();
         let (largest_bytes, largest) = sizes.max().expect("a cluster has a node");
+        let unsynced: u64 = (self.machines.iter().map(|it| unsynced_bytes(&it.disk))).sum();
         let run = self.programs();
         run.unchecked_bytes = 0;
         let operations = run.history.lines as u64 / 2;
-        let unsynced = run.guests.iter().flat_map(|guest| guest.unsynced.values());
-        let bytes = run.history.text.len() as u64
-            + COPIES * disk_bytes
-            + UNSYNCED_COPIES * unsynced.sum::<u64>();
+        let bytes =
+            run.history.text.len() as u64 + COPIES * disk_bytes + UNSYNCED_COPIES * unsynced;
         if (self
             .memory
             .check(operations, bytes, self.now_us, self.now_us))
