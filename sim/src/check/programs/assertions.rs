@@ -1,12 +1,12 @@
 //! Follows the programs' own assertions, which the Antithesis SDKs write as lines of JSON.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+use std::collections::BTreeMap;
 
 use afterimage_engine::NodeId;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::model::member::interned;
 use crate::model::programs::{GuestRole, excerpt};
 use crate::model::{Finding, RuleId};
 
@@ -87,9 +87,9 @@ impl Assertions {
         Ok(if !it.hit {
             Heard::Other
         } else if is_unreachable {
-            Heard::Broken(it.violation(name, role, "has reached what is unreachable"))
+            Heard::Broken(it.violation(&name, role, "has reached what is unreachable"))
         } else if is_always && !it.condition {
-            Heard::Broken(it.violation(name, role, "has failed its assertion"))
+            Heard::Broken(it.violation(&name, role, "has failed its assertion"))
         } else {
             Heard::Evaluated(name)
         })
@@ -97,7 +97,7 @@ impl Assertions {
 }
 
 impl Assertion {
-    fn violation(&self, name: String, role: GuestRole, what: &str) -> Finding {
+    fn violation(&self, name: &str, role: GuestRole, what: &str) -> Finding {
         let mut detail = format!("{role} {what}");
         if let Some(file) = self.location["file"].as_str() {
             detail += &format!(" at {file}:{}", self.location["begin_line"]);
@@ -114,15 +114,6 @@ impl Assertion {
             _ => Finding::new(rule, detail),
         }
     }
-}
-
-/// A rule's name lives as long as the process. A run adds at most one, because it then ends.
-fn interned(name: String) -> &'static str {
-    static NAMES: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
-    let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
-    let name = names.get(&*name).copied().unwrap_or_else(|| name.leak());
-    names.insert(name);
-    name
 }
 
 #[cfg(test)]
