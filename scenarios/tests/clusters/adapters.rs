@@ -87,6 +87,7 @@ fn an_adapter_that_hangs_or_exits_is_replaced_and_its_outcome_is_unknown() {
         assert_eq!(trace.contains("an adapter has exited"), warns, "{trace}");
     }
     shell.replays(&toy_set("denies"), KILL, 1, &["fail(elements-added)"]);
+    shell.replays(&toy_set("no-wait"), KILL, 1, &["fail(elements-kept)"]);
 }
 
 #[test]
@@ -97,10 +98,6 @@ fn a_wrong_adapter_is_neither_a_pass_nor_a_failure() {
         toy_set("").replace(command, &format!("'''{text}'''"))
     };
     for (file, expected) in [
-        (
-            toy_set("no-wait"),
-            "an adapter must wait for the node's answer",
-        ),
         (toy_set("").replace("'set'", "'queue'"), "Toy has no method"),
         (
             script("echo no library; exit 1"),

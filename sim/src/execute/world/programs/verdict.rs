@@ -15,6 +15,9 @@ use crate::model::programs::{GuestRole, ProgramFacts};
 use crate::model::verdict::Verdict;
 use crate::model::{Finding, Outcome};
 
+const CALM_WARNING: &str =
+    "no fault was planned, so a pass shows only that the system works without faults";
+
 impl World {
     /// The latest record shows the violation, and its explanation quotes the logs of these machines.
     pub(super) fn violate_quoting(&mut self, violation: Finding, machines: &[NodeId]) {
@@ -34,10 +37,6 @@ impl World {
             let has_probe = run.cluster.machines.contains(&GuestRole::Probe);
             let has_unseen = matches!(&run.history.operations, Operations::Collection(it) if it.has_unseen_elements());
             all.extend([
-                (
-                    self.is_calm(),
-                    "no fault was planned, so a pass shows only that the system works without faults",
-                ),
                 (
                     run.unread_since_start.has_overwritten,
                     "after a restart, some keys were overwritten before they were read",
@@ -142,7 +141,10 @@ impl World {
         outcome.verdict = match &violation {
             Some(found) => Verdict::Fail(found.rule.invariant()),
             None if refusal.is_some() => Verdict::Vacuous,
-            None if is_calm => Verdict::Pass,
+            None if is_calm => {
+                facts.warnings.push(CALM_WARNING.to_owned());
+                Verdict::Pass
+            }
             None => outcome.verdict,
         };
         // These describe the engine.

@@ -148,21 +148,18 @@ impl World {
         }
         if entry.is_write {
             // An invocation that is printed late would make a correct system look wrong.
-            if self.guest(id).client.heard_at_line < entry.invoked {
-                let rule = match origin.node {
-                    Some(_) => "an adapter must wait for the node's answer",
-                    None => {
-                        "a client must print and flush the invocation before it sends the request"
-                    }
-                };
+            if origin.node.is_none() && self.guest(id).client.heard_at_line < entry.invoked {
                 let why = format!(
-                    "{role} reports a successful write, but has received nothing since its invocation; {rule}"
+                    "{role} reports a successful write, but has received nothing since its invocation; \
+                     a client must print and flush the invocation before it sends the request"
                 );
                 self.programs().is_trustworthy = false;
                 return self.refuse_setup(why, &[id]);
             }
-            self.programs().last_writer = involved.answerer;
-            self.reach_milestone(involved.answerer, |it| it == Milestone::Commits);
+            // An adapter's library may acknowledge a write without an answer from the node.
+            let writer = involved.answerer.or(involved.asked.last().copied());
+            self.programs().last_writer = writer;
+            self.reach_milestone(writer, |it| it == Milestone::Commits);
         }
         self.programs().has_served |= entry.is_write || origin.node.is_none();
         self.begin_faults_if_ready();
