@@ -60,7 +60,7 @@ macro_rules! entry {
     };
 }
 
-pub const ENTRIES: [CatalogueEntry; 7] = [
+pub const ENTRIES: [CatalogueEntry; 8] = [
     entry!(
         "etcd",
         "Registers in three nodes of etcd",
@@ -90,6 +90,15 @@ pub const ENTRIES: [CatalogueEntry; 7] = [
         "A set in three small servers on the Raft library PySyncObj",
         ["adapter.py", "server.py"],
         [module("pysyncobj", "python3-pysyncobj")]
+    ),
+    entry!(
+        "rabbitmq",
+        "A durable queue in one or three nodes of RabbitMQ",
+        ["adapter.py", "start.sh", "one.conf", "three.conf"],
+        [
+            program("/usr/lib/rabbitmq/bin/rabbitmq-server", "rabbitmq-server"),
+            module("pika", "python3-pika")
+        ]
     ),
     entry!(
         "redis",

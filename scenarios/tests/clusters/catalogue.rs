@@ -13,7 +13,7 @@ fn each_listed_system_is_written_with_what_to_expect() {
         list.lines()
             .map_while(|line| line.split_whitespace().next()),
     );
-    assert_eq!(names.len(), 7);
+    assert_eq!(names.len(), 8);
     for name in names {
         let printed = shell.text(&format!("catalogue {name}"), 0);
         for file in ["safe.toml", "weak.toml"].map(|file| format!("{name}/{file}")) {
