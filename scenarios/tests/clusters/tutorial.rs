@@ -21,7 +21,7 @@ fn the_tutorial_prints_what_it_shows() {
     for path in [
         "examples/redis/redis.toml",
         "examples/redis/adapter.py",
-        "programs/clusters/etcd/three.toml",
+        "scenarios/catalogue/etcd/safe.toml",
     ] {
         let text = read(path);
         assert!(page.contains(&text), "the page differs from {path}");
