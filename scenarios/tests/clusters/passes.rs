@@ -97,6 +97,20 @@ fn a_run_without_faults_says_whether_the_system_works() {
 }
 
 #[test]
+fn a_cluster_that_was_mostly_down_gets_a_warning() {
+    let shell = require!(toy());
+    for (down_ms, warns) in [(25_000, false), (31_000, true)] {
+        shell.put_cluster(
+            &cluster_file("set", 1, ""),
+            &format!("s1 @300 kill n1 down={down_ms}"),
+        );
+        shell.sh("sed -i s/duration_ms=1000/duration_ms=32000/ a.plan", 0);
+        let text = shell.prints(REPLAY, 0, &[]);
+        assert_eq!(text.contains("mostly down"), warns, "{text}");
+    }
+}
+
+#[test]
 fn a_misspelt_placeholder_gets_a_warning() {
     let file = cluster_file("set", 1, "{adress}");
     let warning = "toy.toml: line 7: `{adress}` stays as it is";

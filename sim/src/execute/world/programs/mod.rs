@@ -92,6 +92,8 @@ pub(super) struct ProgramRun {
     /// When all clients had been served again.
     served_us: Option<u64>,
     has_written: bool,
+    /// The successful writes before the faults ended.
+    early_writes: u64,
     /// False once the simulation or the history has gone wrong, so that a violation would prove nothing.
     is_trustworthy: bool,
     /// An operation has succeeded, which for adapters is a write. Without a model, an assertion was
@@ -376,6 +378,7 @@ impl World {
             unread_since_start: UnreadSinceStart::default(),
             served_us: None,
             has_written: false,
+            early_writes: 0,
             is_trustworthy: true,
             service,
             nodes: NodeService::new((1..).map(NodeId).zip(exempt)),

@@ -15,6 +15,8 @@ use crate::model::programs::{GuestRole, ProgramFacts};
 use crate::model::verdict::Verdict;
 use crate::model::{Finding, Outcome};
 
+/// A shorter run may be a single failover.
+const SPARSE_FROM_S: u64 = 30;
 const CALM_WARNING: &str =
     "no fault was planned, so a pass shows only that the system works without faults";
 
@@ -36,7 +38,13 @@ impl World {
         if self.is_finished {
             let has_probe = run.cluster.machines.contains(&GuestRole::Probe);
             let has_unseen = matches!(&run.history.operations, Operations::Collection(it) if it.has_unseen_elements());
+            let faulty_s = self.healed_us.unwrap_or(0) / 1_000_000;
+            let is_sparse = faulty_s >= SPARSE_FROM_S && run.early_writes < faulty_s;
             all.extend([
+                (
+                    is_sparse && run.cluster.model.is_some(),
+                    "less than one write a second succeeded during the faults; perhaps the cluster was mostly down",
+                ),
                 (
                     run.unread_since_start.has_overwritten,
                     "after a restart, some keys were overwritten before they were read",

@@ -159,6 +159,7 @@ impl World {
             // An adapter's library may acknowledge a write without an answer from the node.
             let writer = involved.answerer.or(involved.asked.last().copied());
             self.programs().last_writer = writer;
+            self.programs().early_writes += u64::from(healed_line.is_none());
             self.reach_milestone(writer, |it| it == Milestone::Commits);
         }
         self.programs().has_served |= entry.is_write || origin.node.is_none();
