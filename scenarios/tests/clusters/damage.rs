@@ -95,3 +95,17 @@ fn damage_and_actions_together_leave_a_majority() {
     let text = shell.damages(&file, steps, 3, &expected);
     assert_eq!(text.matches("had no effect: ").count(), 5, "{text}");
 }
+
+#[test]
+fn a_damaged_node_does_not_return_beside_another() {
+    let shell = require!(toy());
+    let file = with_proxies("true")
+        + &checking("true", PROXY)
+        + "[[action]]\nname = 'remove'\nsteps = ['stop']\n\
+           [[action]]\nname = 'add'\ntarget = 'spare'\nsteps = ['start']";
+    let steps = "s1 wipe n4\ns2 act n4 name=remove\ns3 @100 act n4 name=add\n\
+                 s4 @200 act n4 name=remove\ns5 @300 wipe n3\ns6 @400 act n4 name=add";
+    let expected = ["s6 had no effect: skipped: with n4, the damaged nodes would be no minority"];
+    let text = shell.damages(&file, steps, 3, &expected);
+    assert_eq!(text.matches("had no effect: ").count(), 1, "{text}");
+}

@@ -160,6 +160,27 @@ fn a_spare_runs_only_between_its_addition_and_its_removal() {
 }
 
 #[test]
+fn adapters_ask_only_the_nodes_that_are_switched_on() {
+    let shell = require!(toy());
+    require!(program("/usr/bin/python3"));
+    shell.put("adapter.py", include_str!("adapter.py"));
+    let file = "version = 1\nmodel = 'set'\n[[node]]\ncommand = 'BUG= exec ./toy server'\n\
+                [[node]]\nspare = true\ncommand = 'BUG= exec ./toy proxy 10.0.0.1'\n\
+                [[adapter]]\ncount = 1\ncommand = 'BUG= exec /usr/bin/python3 -S adapter.py'\n"
+        .to_owned()
+        + &action("add", "target = 'spare'\nsteps = ['start']");
+    shell.put_cluster(&file, "s1 @900 act any name=add");
+    let trace = shell.prints(&format!("{REPLAY} --trace --history h"), 0, &[]);
+    let (before, _) = trace.split_once("`add` begins").unwrap();
+    let history = shell.read("h");
+    let invocations = history.lines().filter(|line| line.contains("invoke"));
+    let asks_spare = Vec::from_iter(invocations.map(|line| line.contains(r#""node":"n2""#)));
+    let (early, late) = asks_spare.split_at(before.matches(" invoke ").count());
+    assert!(early.len() > 3 && !early.contains(&true), "{history}");
+    assert!(late.contains(&true), "{history}");
+}
+
+#[test]
 fn an_action_may_aim_at_the_leader_or_at_a_follower() {
     let shell = require!(toy());
     let file = cluster_file("set", 2, "")

@@ -113,6 +113,7 @@ fn nodes_are_upgraded_once_each_alone_and_under_faults() {
         .map(|id| (afterimage_engine::NodeId(id), 0))
         .collect();
     let mut orders = BTreeSet::new();
+    let mut ends_mixed = false;
     for plan in plans(cluster) {
         let named = |name| (plan.steps.iter()).filter(move |step| step.action.name() == name);
         let nodes = Vec::from_iter(named("upgrade").map(|step| step.action.words()[0].clone()));
@@ -122,6 +123,8 @@ fn nodes_are_upgraded_once_each_alone_and_under_faults() {
             first_fault.map(|fault| named("upgrade").filter(|it| it.id < fault.id).count());
         assert!(before.is_some() || nodes.len() == 3, "{plan}");
         orders.insert(before);
+        ends_mixed |= nodes.len() < 3;
     }
+    assert!(ends_mixed);
     assert_eq!(orders, [None, Some(0), Some(1), Some(2), Some(3)].into());
 }

@@ -208,6 +208,10 @@ impl World {
             Some(format!(
                 "too few undamaged nodes would be left without n{node}"
             ))
+        } else if is_off && !action.steps.contains(&ActionStep::Wipe) && !self.may_return(node) {
+            Some(format!(
+                "with n{node}, the damaged nodes would be no minority"
+            ))
         } else {
             None
         }

@@ -195,6 +195,14 @@ impl World {
         !others.any(|id| self.guest(id).standing.is_damaged) || self.may_damage(node)
     }
 
+    /// Whether an action may start this node on the disk that it has.
+    pub(super) fn may_return(&mut self, node: NodeId) -> bool {
+        let mut members = Vec::from_iter(self.active().chain([node]));
+        let total = members.len();
+        members.retain(|id| !self.guest(*id).standing.is_damaged);
+        2 * members.len() > total
+    }
+
     /// The node has exited. Returns whether an action or damage allows that.
     pub(super) fn is_exit_expected(&mut self, node: NodeId) -> bool {
         let standing = &mut self.guest(node).standing;
