@@ -168,7 +168,7 @@ impl Node {
             match event {
                 Event::Sent(packet) => sent.push(packet),
                 Event::Line(Stream::Stdout, line) => self.stdout.push(line),
-                Event::Line(Stream::Stderr, line) | Event::Call(line) => self.stderr.push(line),
+                Event::Line(_, line) | Event::Call(line) => self.stderr.push(line),
                 Event::Exited(status) => self.exit = Some(status),
                 Event::Refused(name) => self.refused.push(name),
             }

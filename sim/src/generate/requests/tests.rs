@@ -39,7 +39,7 @@ fn no_value_is_overwritten_unread_or_after_a_restart_and_each_key_is_read_at_the
                 let key = request.key.unwrap();
                 match (done, request.f) {
                     (Done::Ok, "read") => {
-                        _ = read.insert(key, began.max(*read.get(&key).unwrap_or(&0)))
+                        _ = read.insert(key, began.max(*read.get(&key).unwrap_or(&0)));
                     }
                     (Done::Ok, _) => _ = acked.insert(key, time + 1),
                     _ => {}

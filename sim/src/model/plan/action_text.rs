@@ -103,7 +103,7 @@ pub(super) fn cluster_actions() -> Vec<Action> {
         stop: false,
         for_ms: 3000,
     };
-    vec![
+    let mut actions = vec![
         Action::Partition {
             side: Side::Leader,
             one_way: false,
@@ -180,6 +180,14 @@ pub(super) fn cluster_actions() -> Vec<Action> {
             pattern: Pattern::any(),
             down_ms: 200,
         },
+    ];
+    actions.extend(program_actions(target));
+    actions
+}
+
+/// Those that only real programs have.
+fn program_actions(target: Target) -> [Action; 3] {
+    [
         Action::Stall {
             target,
             thread: 0,
@@ -211,6 +219,18 @@ fn visit_operation(v: &mut impl Visit, pattern: &mut Pattern, nth: &mut u64) {
     v.number("nth", nth, 0..=NTH_MAX);
 }
 
+/// Printing leaves out `flap=0`, the usual case. `has_key` is for parsing.
+fn visit_flap(v: &mut impl Visit, flap_ms: &mut u64) {
+    if *flap_ms > 0 || v.has_key("flap") {
+        v.number("flap", flap_ms, 0..=HOUR_MS);
+    }
+}
+
+fn visit_jump(v: &mut impl Visit, by_ms: &mut u64, back: &mut bool) {
+    v.flag("back", back);
+    v.number("by", by_ms, 0..=HOUR_MS);
+}
+
 impl Line for Action {
     fn visit(&mut self, v: &mut impl Visit) {
         if let Some(target) = self.target_mut() {
@@ -226,10 +246,7 @@ impl Line for Action {
                 v.word("side", side);
                 v.flag("one_way", one_way);
                 v.number("for", for_ms, 0..=HOUR_MS);
-                // Printing leaves out `flap=0`, the usual case. `has_key` is for parsing.
-                if *flap_ms > 0 || v.has_key("flap") {
-                    v.number("flap", flap_ms, 0..=HOUR_MS);
-                }
+                visit_flap(v, flap_ms);
             }
             Action::Crash {
                 pattern,
@@ -309,10 +326,7 @@ impl Line for Action {
                 v.number("for", for_ms, 0..=HOUR_MS);
             }
             Action::Pause { for_ms, .. } => v.number("for", for_ms, 0..=HOUR_MS),
-            Action::Jump { by_ms, back, .. } => {
-                v.flag("back", back);
-                v.number("by", by_ms, 0..=HOUR_MS);
-            }
+            Action::Jump { by_ms, back, .. } => visit_jump(v, by_ms, back),
             Action::Evict { .. }
             | Action::LoseDisk { .. }
             | Action::Reset { .. }
