@@ -31,7 +31,7 @@ class Toy:
         return line.strip(b"[]\n")
 
     def add(self, value):
-        if BUG == "no-wait":
+        if BUG == "no-wait" and value == 4:
             return
         self.ask(value)
         if BUG == "sleeps" and value == 9:

@@ -202,7 +202,7 @@ fn each_fault_reaches_the_programs_or_is_refused() {
     }
     shell.replays(
         &file,
-        &format!("{KILL}\ns2 rot n1"),
+        &format!("{KILL}\ns2 unreadable n1"),
         3,
         &["skipped: it has no meaning for programs"],
     );
