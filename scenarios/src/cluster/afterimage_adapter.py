@@ -46,7 +46,7 @@ def serve(connect: Callable[[str], object]) -> None:
                 clients[node] = connect(node)
             answer = _perform(clients[node], f, arguments)
         except Exception as error:  # noqa: BLE001 - a library may raise anything
-            print(f"{f} at {node}: {type(error).__name__}: {error}")
+            print(f"{f} at {node}: {type(error).__name__}: {error}{_place(error)}")
             is_certain = isinstance(error, Fail) or f in _READS or node not in clients
             answer = {"type": "fail" if is_certain else "info"}
             _close(clients.pop(node, None))
@@ -68,6 +68,16 @@ def _perform(client: object, f: str, arguments: list[object]) -> dict[str, objec
     # A generator does its work here, where an exception still counts for the operation.
     is_lazy = isinstance(result, Iterable) and not isinstance(result, (str, bytes, bytearray))
     return {"type": "ok", "value": list(result) if is_lazy else result}
+
+
+def _place(error: Exception) -> str:
+    """The last line of the adapter's own script that the exception has passed."""
+    place, entry = "", error.__traceback__
+    while entry is not None:
+        if entry.tb_frame.f_globals.get("__name__") == "__main__":
+            place = f" (line {entry.tb_lineno} of {sys.argv[0]})"
+        entry = entry.tb_next
+    return place
 
 
 def _plain(value: object) -> object:

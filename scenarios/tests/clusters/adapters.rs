@@ -76,7 +76,7 @@ fn an_adapter_that_hangs_or_exits_is_replaced_and_its_outcome_is_unknown() {
         ("quits", "(exit status: 3)", true),
         (
             "raises",
-            "add at n1: ValueError: it may have happened",
+            "add at n1: ValueError: it may have happened (line 44 of adapter.py)",
             false,
         ),
     ] {
