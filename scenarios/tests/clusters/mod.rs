@@ -9,6 +9,7 @@ mod campaigns;
 mod catalogue;
 mod checks;
 mod damage;
+mod evidence;
 mod files;
 mod host;
 mod known;
