@@ -83,6 +83,8 @@ pub(crate) struct LiveEntry {
     pub done: Option<Done>,
     /// The line of the invocation.
     pub invoked: usize,
+    /// With the name of its client, such as `c1/0`.
+    pub process: String,
     /// `None` in a set, a queue or a transaction. A single register has the empty key.
     pub key: Option<String>,
     /// What a write stores, a read has seen, or a `cas` expects.
@@ -151,7 +153,11 @@ impl LiveHistory {
             )
         });
         match done {
-            None => _ = self.open.insert(process, (invoked, description.clone())),
+            None => {
+                _ = self
+                    .open
+                    .insert(process.clone(), (invoked, description.clone()))
+            }
             Some(Done::Ok)
                 if is_collection
                     && !is_write
@@ -193,6 +199,7 @@ impl LiveHistory {
         Ok(LiveEntry {
             done,
             invoked,
+            process,
             key,
             value,
             is_write,

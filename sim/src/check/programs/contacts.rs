@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_engine::NodeId;
 
+use crate::linear::Done;
+use crate::model::walkthrough::actors::Contact;
+
 /// What one client machine has exchanged with the nodes. A time is the length of the history then.
 #[derive(Default)]
 pub(crate) struct Contacts {
@@ -13,6 +16,9 @@ pub(crate) struct Contacts {
     heard: Vec<(NodeId, usize)>,
     /// The nodes that have sent no data since they were last asked.
     silent: BTreeSet<NodeId>,
+    open_operations: usize,
+    /// The invocation of the open operation that no other operation overlaps.
+    lone_operation: Option<usize>,
 }
 
 /// The nodes that may have had a part in one operation.
@@ -56,6 +62,36 @@ impl Contacts {
             asked,
         }
     }
+
+    /// Takes each of the client's lines of the history, and says what a report may state about it.
+    pub fn follow(&mut self, invoked: usize, done: Option<Done>) -> Contact {
+        let Some(done) = done else {
+            self.lone_operation = (self.open_operations == 0).then_some(invoked);
+            self.open_operations += 1;
+            return Contact::Unknown;
+        };
+        self.open_operations = self.open_operations.saturating_sub(1);
+        let asked = self.since(invoked).asked;
+        if done != Done::Ok {
+            // Data that has arrived meanwhile need not be an answer to this operation.
+            return match asked[..] {
+                [] => Contact::Unknown,
+                [node] if self.lone_operation == Some(invoked) => Contact::AddressedTo(node),
+                _ => Contact::PerhapsAddressedTo(asked),
+            };
+        }
+        // In some protocols, another node answers than the one that was asked.
+        let heard = self.heard.iter().filter(|(_, line)| *line >= invoked);
+        let mut senders = Vec::from_iter(heard.map(|(node, _)| *node));
+        senders.sort_unstable();
+        match senders[..] {
+            [] => Contact::Unanswered,
+            // The data may be a heartbeat, and the result from a cache.
+            _ if asked.is_empty() => Contact::Unknown,
+            [node] => Contact::AnsweredBy(node),
+            _ => Contact::AnsweredByOneOf(senders),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -79,5 +115,49 @@ mod tests {
         };
         assert_eq!(answer(5), (Some(n1), true));
         assert_eq!(answer(4), (Some(n2), false));
+    }
+
+    #[test]
+    fn a_report_names_one_node_only_if_no_other_is_possible() {
+        let [n1, n2] = [1, 2].map(NodeId);
+        // `(` invokes an operation, `a1` asks n1, and `h1` hears from it. The first operation ends.
+        for (script, done, expected) in [
+            ("( a1 h1", Done::Ok, Contact::AnsweredBy(n1)),
+            ("a2 h2 ( a1 ( a2 h1", Done::Ok, Contact::AnsweredBy(n1)),
+            (
+                "( a1 h2 h1",
+                Done::Ok,
+                Contact::AnsweredByOneOf(vec![n1, n2]),
+            ),
+            ("a1 h1 ( a1", Done::Ok, Contact::Unanswered),
+            ("( h1", Done::Ok, Contact::Unknown),
+            ("( a1", Done::Info, Contact::AddressedTo(n1)),
+            (
+                "( ( a1 h1",
+                Done::Fail,
+                Contact::PerhapsAddressedTo(vec![n1]),
+            ),
+            (
+                "( a1 a2",
+                Done::Info,
+                Contact::PerhapsAddressedTo(vec![n1, n2]),
+            ),
+            ("(", Done::Fail, Contact::Unknown),
+        ] {
+            let mut contacts = Contacts::default();
+            let mut lines = 0;
+            for word in script.split(' ') {
+                let node = || NodeId(word[1..].parse().unwrap());
+                match &word[..1] {
+                    "a" => contacts.ask(node(), lines),
+                    "h" => contacts.hear(node(), lines),
+                    _ => {
+                        lines += 1;
+                        contacts.follow(lines, None);
+                    }
+                }
+            }
+            assert_eq!(contacts.follow(1, Some(done)), expected, "{script}");
+        }
     }
 }

@@ -178,6 +178,7 @@ mod tests {
             let entry = LiveEntry {
                 done: Some(if outcome == "-" { Done::Info } else { Done::Ok }),
                 invoked: 0,
+                process: String::new(),
                 key: None,
                 value: None,
                 is_write: outcome != "r",

@@ -410,7 +410,13 @@ function role(s, xa, xb, y) {
 }
 
 const spanLabel = (s) => (s.kind === 'slow' ? 'slow disk' : s.whole ? 'partitioned' : 'outgoing messages lost');
-const label = (e, a) => ofPrograms() ? (a ?? e).x.slice(0, 40) : `${e.do} k${e.key}` + (!a ? ', no answer' : !a.ok ? ', refused' : a.version != null ? ` → version ${a.version}` : a.value != null ? ` → ${a.value}` : ', done');
+/** An operation of real programs, with its process and the nodes that may have answered it. */
+function programLabel(e, a) {
+  const nodes = a?.by ? [a.by] : a?.by_one_of, outcome = a && !a.ok ? a.x.split(' ')[0] + ' ' : '';
+  const place = nodes ? ' from ' + nodes.map((n) => 'n' + n).join(' or ') : e.to ? ` at n${e.to}` : '';
+  return `${e.process}: ${outcome}${(a ?? e).text.slice(0, 32)}${place}`;
+}
+const label = (e, a) => ofPrograms() ? programLabel(e, a) : `${e.do} k${e.key}` + (!a ? ', no answer' : !a.ok ? ', refused' : a.version != null ? ` → version ${a.version}` : a.value != null ? ` → ${a.value}` : ', done');
 function operation({ x0, x1, y, a, bad }) {
   const c = bad ? ink.wrong : ink.ink;
   g.strokeStyle = c; g.lineWidth = 1;
@@ -608,22 +614,28 @@ function files(n, upto) {
 }
 function panel(n, upto) {
   diskOf = n; panelAt = upto;
-  if (ofPrograms()) return $('#disk').replaceChildren(...printed(n, upto));
+  if (ofPrograms()) {
+    const [head, lines, top] = printed(n, upto);
+    $('#disk').replaceChildren(head, lines);
+    if (top) lines.scrollTop = top.offsetTop - lines.offsetTop;
+    return;
+  }
   const tab = (id, words) => make('button', { 'aria-pressed': tabShown === id, onclick: () => { tabShown = id; panel(diskOf, panelAt); } }, words);
   const head = make('div', { className: 'tools' }, make('div', { className: 'seg' }, tab('logs', run.nodes.length > 1 ? 'Logs' : 'Log'), tab('disk', 'Disk')));
   $('#disk').replaceChildren(head, tabShown === 'disk' ? disk(head, n, upto) : logs(head, upto));
 }
 let tabShown = 'logs', panelAt = 0;
 
-/** What a node has printed around a moment. */
+/** What a node has printed around a moment, and the row to scroll to: what follows matters most. */
 function printed(n, upto) {
   const { log } = model.nodes.get(n), next = log.findLastIndex((i) => i <= upto) + 1;
   const head = make('div', { className: 'tools' }, make('h2', {}, 'Log'),
     make('div', { className: 'seg' }, ...run.nodes.map((m) => make('button', { 'aria-pressed': m === n, onclick: () => panel(m, upto) }, 'n' + m))),
     make('span', { className: 'at' }, `at ${ms(E[upto].t)} ms`));
-  const rows = log.slice(Math.max(0, next - 8), next + 4).map((i) => make('div', { className: i > upto ? 'later' : '', onclick: () => choose(i) },
+  const AROUND = 100, BEFORE = 4, first = Math.max(0, next - AROUND);
+  const rows = log.slice(first, next + AROUND).map((i) => make('div', { className: i > upto ? 'later' : '', onclick: () => choose(i) },
     make('time', {}, ms(E[i].t)), make('code', {}, E[i].x.replace(/^log /, ''))));
-  return [head, make('div', { className: 'printed' }, ...(rows.length ? rows : [`n${n} has printed nothing.`]))];
+  return [head, make('div', { className: 'printed' }, ...(rows.length ? rows : [`n${n} has printed nothing.`])), rows[Math.max(0, next - first - BEFORE)]];
 }
 
 /** What every node has in its log at a moment, entry by entry. */
@@ -733,6 +745,7 @@ function row(i) {
 
 // ----------------------------------------------------------------- header
 
+const evidence = () => [...run.facts ?? [], ...run.quoted?.length ? [{ title: 'From the logs', lines: run.quoted }] : []];
 function header() {
   const [found, why] = run.title;
   $('#title').append(...prose(found), make('span', {}, ...prose(why || '')));
@@ -743,8 +756,8 @@ function header() {
   if (run.campaign) fact('Campaign', run.campaign);
   if (run.fix) fact('Fix', run.fix);
   fact('Replay', commandBox(run.replay));
-  for (const { title, lines } of run.facts ?? []) $('#evidence').append(make('div', {}, make('h3', {}, title), make('pre', {}, lines.join('\n'))));
-  $('#evidence').hidden = !run.facts?.length;
+  for (const { title, lines } of evidence()) $('#evidence').append(make('div', {}, make('h3', {}, title), make('pre', {}, lines.join('\n'))));
+  $('#evidence').hidden = !evidence().length;
   if (run.beside) beside(run.beside);
   if (run.anomaly) drawAnomaly(run.anomaly);
   const list = $('#story ol');
@@ -772,7 +785,7 @@ const markdown = () => [`**${run.title[0]}** ${run.title[1] || ''}`, '',
   run.rule ? `\`${run.rule}\`: ${run.promise}` : '', `${run.scenario}, seed ${run.seed}${run.planted ? `, with seeded bug \`${run.planted}\`` : ''}`, '', '```text', run.replay, '```', '',
   ...run.story.map((s, k) => `${k + 1}. ${run.timed ? ms(E[s.i].t) + ' ms: ' : ''}${s.text}`), '', ...(run.fix ? [`Fix: ${run.fix}`, ''] : []),
   ...(run.anomaly ? ['```text', ...anomalyLines(run.anomaly), '```', ''] : []),
-  ...(run.facts ?? []).flatMap(({ title, lines }) => [`${title}:`, '', '```text', ...lines, '```', '']),
+  ...evidence().flatMap(({ title, lines }) => [`${title}:`, '', '```text', ...lines, '```', '']),
   '<details><summary>Trace of these events</summary>', '', '```text', ...run.story.map((s) => `${ms(E[s.i].t).padStart(11)} ${who(E[s.i]).padEnd(4)}${E[s.i].x}`), '```', '', '</details>', '',
   '<details><summary>The plan</summary>', '', '```text', run.plan, '```', '', '</details>'].join('\n');
 
@@ -827,7 +840,7 @@ onKeys(HOW, KEYS, { j: () => tell(step + 1), k: () => tell(step < 0 ? 0 : step -
   new ResizeObserver(() => { if (canvas.clientWidth !== view.seen) { view.seen = canvas.clientWidth; measure(); draw(); } }).observe(canvas);
   sift();
   const linked = /^#(\d+)$/.exec(location.hash), worst = run.story.findLast((s) => s.tone === 'wrong') || run.story.at(-1);
-  choose(linked ? clamp(+linked[1], 0, E.length - 1) : worst ? worst.i : E.length - 1, { link: false });
+  choose(linked ? clamp(+linked[1], 0, E.length - 1) : run.opens ?? worst?.i ?? E.length - 1, { link: false });
   addEventListener('hashchange', () => choose(clamp(+location.hash.slice(1) || 0, 0, E.length - 1)));
   draw();
   const done = performance.now();

@@ -8,7 +8,7 @@ use crate::disk::CrashReport;
 use crate::explain::Walkthrough;
 use crate::explain::fate::Fate;
 use crate::model::verdict::Invariant;
-use crate::model::walkthrough::programs::LineKind;
+use crate::model::walkthrough::programs::{LineKind, LogFocus};
 use crate::model::{Finding, Plan};
 
 const FAULTS_MAX: usize = 12;
@@ -34,7 +34,12 @@ pub(super) fn tell(
     let mut notes = Vec::new();
     for line in conflict.ends.iter().rev().take(OPERATIONS_MAX) {
         let (at, entry) = history[line];
-        let LineKind::History { invoked, .. } = entry.kind else {
+        let LineKind::History {
+            invoked,
+            ref actors,
+            ..
+        } = entry.kind
+        else {
             unreachable!("it is a line of the history");
         };
         let (invoked_at, invocation) = history[&invoked];
@@ -45,10 +50,11 @@ pub(super) fn tell(
             Some(format!("T{} of ", index + 1))
         });
         let text = format!(
-            "{}{}: `{}` ends with `{}` after {took_ms} ms.",
+            "{}{}: `{}`{actors}{} ends with `{}` after {took_ms} ms.",
             name.unwrap_or_default(),
-            entry.role,
+            actors.process,
             entry.text,
+            actors.remark().map_or("", |_| ","),
             entry.verb
         );
         let tone = if notes.is_empty() {
@@ -61,7 +67,8 @@ pub(super) fn tell(
     if notes.is_empty() {
         notes.push(Note::new(last_event, Tone::Symptom, &finding));
     }
-    let (end, (first_us, _)) = (notes[0].at, trace.moment(notes[notes.len() - 1].at));
+    let end = notes[0].at;
+    let first_us = trace.first_sign_us(notes[notes.len() - 1].at);
     let run = History::new(trace, last_event, plan);
     let mut faults = faults::step_notes(&run);
     // Several steps may wait to cut the power of one node, so only the trace tells which cuts happened.
@@ -80,7 +87,7 @@ pub(super) fn tell(
             }),
     );
     faults.retain(|note| trace.moment(note.at) < trace.moment(end));
-    // Of many faults, those nearest to the first operation in conflict are shown.
+    // Of many faults, those nearest to the first sign of the failure are shown.
     faults.sort_by_key(|note| (trace.moment(note.at).0.abs_diff(first_us), note.at));
     faults.dedup_by_key(|note| note.at);
     // The programs choose the names of their files.
@@ -118,6 +125,39 @@ fn tear(cut: &CrashReport) -> Option<String> {
 }
 
 impl Walkthrough {
+    /// `first_fact` is the first operation in conflict, or else the violation.
+    fn first_sign_us(&self, first_fact: usize) -> u64 {
+        match self.programs.focus {
+            Some(LogFocus::LastSuccess { time_us }) => time_us,
+            _ => self.moment(first_fact).0,
+        }
+    }
+
+    /// The event at which the HTML report opens the logs. The violation itself is often detected long
+    /// after its cause, as by a final read.
+    pub(crate) fn opening(&self, story: &Story) -> usize {
+        let with_tone = |tone| story.notes.iter().filter(move |note| note.tone == tone);
+        let reason = || {
+            let Some(LogFocus::Reason { role, time_us }) = self.programs.focus else {
+                return None;
+            };
+            let mut lines = (self.events.len()..).zip(&self.programs.lines);
+            let found = lines.find(|(_, (_, line))| {
+                matches!(line.kind, LineKind::Log) && line.role == role && line.time_us == time_us
+            });
+            found.map(|(at, _)| at)
+        };
+        let first_fact = with_tone(Tone::Promise)
+            .next()
+            .map_or(story.end, |it| it.at);
+        let first_us = self.first_sign_us(first_fact);
+        let faults = with_tone(Tone::Fault).map(|note| note.at);
+        (with_tone(Tone::Mistake).next().map(|note| note.at))
+            .or_else(reason)
+            .or_else(|| faults.min_by_key(|at| self.moment(*at).0.abs_diff(first_us)))
+            .unwrap_or(first_fact)
+    }
+
     pub(crate) fn power_cuts(&self) -> impl Iterator<Item = (usize, &CrashReport)> {
         let events = self.events.iter().enumerate();
         events.filter_map(|(at, line)| Some((at, power_cut(&line.record.event)?)))

@@ -6,6 +6,7 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
+use super::actors::Actors;
 use super::events::Walkthrough;
 use crate::disk::VERB;
 use crate::linear::Done;
@@ -24,7 +25,7 @@ pub(crate) struct ProgramLine {
     pub text: String,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) enum LineKind {
     Log,
     Packet,
@@ -33,6 +34,7 @@ pub(crate) enum LineKind {
         line: usize,
         invoked: usize,
         done: Option<Done>,
+        actors: Box<Actors>,
     },
 }
 
@@ -42,6 +44,16 @@ impl ProgramLine {
         match self.kind {
             LineKind::History { .. } => 0,
             _ => LINE_BYTES + self.text.len() as u64,
+        }
+    }
+
+    /// The text, and after an operation its nodes and its process.
+    fn full_text(&self) -> String {
+        match &self.kind {
+            LineKind::History { actors, .. } => {
+                format!("{}{actors} ({})", self.text, actors.process)
+            }
+            _ => self.text.clone(),
         }
     }
 }
@@ -57,7 +69,8 @@ impl fmt::Display for ProgramLine {
         write!(
             f,
             "{ms:>7}.{us:03} {role:<9}{:<VERB$}{}",
-            self.verb, self.text
+            self.verb,
+            self.full_text()
         )
     }
 }
@@ -69,6 +82,15 @@ pub(crate) struct Conflict {
     pub ends: Vec<usize>,
     /// For transactions: the level that was claimed, and what it forbids.
     pub anomaly: Option<(Isolation, Anomaly)>,
+}
+
+/// Where the quoted logs show the beginning of the trouble.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum LogFocus {
+    /// This machine has then printed what looks like the reason for its end.
+    Reason { role: GuestRole, time_us: u64 },
+    /// The service has stopped after this time.
+    LastSuccess { time_us: u64 },
 }
 
 #[derive(Debug, Clone, Default)]
@@ -83,8 +105,9 @@ pub(crate) struct ProgramTrace {
     /// Logs and packets up to this time were dropped.
     pub dropped_until_us: Option<u64>,
     pub conflict: Conflict,
-    /// The ends of the logs that belong to the violation.
+    /// The parts of the logs that belong to the violation.
     pub quoted: Vec<String>,
+    pub focus: Option<LogFocus>,
 }
 
 impl ProgramTrace {
@@ -159,7 +182,11 @@ impl Walkthrough {
                 }
             };
             event["t"] = json!(line.time_us);
-            event["x"] = json!(format!("{} {}", line.verb, line.text));
+            event["x"] = json!(format!("{} {}", line.verb, line.full_text()));
+            if let LineKind::History { actors, .. } = &line.kind {
+                event["text"] = json!(line.text);
+                actors.describe(&mut event);
+            }
             match line.role {
                 GuestRole::Node(number) => event["n"] = json!(number),
                 role => {
@@ -186,6 +213,8 @@ impl Walkthrough {
             }
         }
         renumber(&mut run["end"]);
+        renumber(&mut run["opens"]);
+        run["quoted"] = json!(self.programs.quoted);
         for note in run["story"].as_array_mut().into_iter().flatten() {
             renumber(&mut note["i"]);
             note["also"]

@@ -277,7 +277,8 @@ impl World {
                 self.recorder.add_to_digest(&line);
                 let line = excerpt(&line, LINE_CHARS_MAX);
                 self.trace_program(id, LineKind::Log, "log", || line.clone());
-                self.guest(id).log.push(line);
+                let now_us = self.now_us;
+                self.guest(id).log.push_at(now_us, line);
             }
             (GuestEvent::Refused(name), _) => {
                 let name = excerpt(&name, LINE_CHARS_MAX);

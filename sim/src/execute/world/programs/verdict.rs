@@ -2,18 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::NodeId;
-
 use super::ProgramRun;
 use super::adapters::Adapters;
 use crate::check::programs::history::check;
 use crate::execute::world::World;
 use crate::execute::world::members::Hosted;
 use crate::linear::live::Operations;
+use crate::model::Outcome;
 use crate::model::outcome::Refusal;
 use crate::model::programs::{GuestRole, ProgramFacts};
 use crate::model::verdict::Verdict;
-use crate::model::{Finding, Outcome};
 
 /// A shorter run may be a single failover.
 const SPARSE_FROM_S: u64 = 30;
@@ -21,15 +19,6 @@ const CALM_WARNING: &str =
     "no fault was planned, so a pass shows only that the system works without faults";
 
 impl World {
-    /// The latest record shows the violation, and its explanation quotes the logs of these machines.
-    pub(super) fn violate_quoting(&mut self, violation: Finding, machines: &[NodeId]) {
-        let quoted = self.quote(machines);
-        if let Some(walkthrough) = self.recorder.walkthrough() {
-            walkthrough.programs.quoted = quoted;
-        }
-        self.recorder.overrule(violation);
-    }
-
     fn warnings(&self, run: &ProgramRun) -> Vec<String> {
         let mut all = vec![(
             !run.has_written && self.refusal.is_none(),
@@ -130,6 +119,7 @@ impl World {
                     if let Some(walkthrough) = self.recorder.walkthrough() {
                         (walkthrough.programs.conflict, walkthrough.programs.quoted) =
                             (ends, Vec::new());
+                        walkthrough.programs.focus = None;
                     }
                 }
                 Err(why) if violation.is_none() && self.refusal.is_none() => {

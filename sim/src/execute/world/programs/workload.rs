@@ -5,14 +5,17 @@ use std::collections::BTreeMap;
 use afterimage_engine::NodeId;
 
 use super::ProgramRun;
+use super::quotes::LastSuccess;
 use crate::check::programs::contacts::Contacts;
 use crate::execute::world::World;
 use crate::linear::Done;
 use crate::model::plan::Milestone;
 use crate::model::programs::{GuestRole, excerpt};
+use crate::model::walkthrough::actors::Actors;
 use crate::model::walkthrough::programs::LineKind;
 
 const SHOWN_CHARS: usize = 100;
+const PROCESS_CHARS_MAX: usize = 24;
 /// Antithesis's SDK for Python prints this when it is imported.
 const SDK_GREETING: &str = "Assertion output will be sent to: ";
 
@@ -21,6 +24,8 @@ pub(super) struct ClientState {
     /// The length of the history when the latest packet arrived.
     pub heard_at_line: usize,
     pub contacts: Contacts,
+    /// A node has this too.
+    pub last_success: LastSuccess,
     /// The open operations that began after the faults, by their lines, and whether each is a write.
     open: BTreeMap<usize, bool>,
 }
@@ -111,15 +116,24 @@ impl World {
             Some(Done::Fail) => "fail",
             Some(Done::Info) => "info",
         };
+        let contact = (self.guest(id).client.contacts).follow(entry.invoked, entry.done);
+        if entry.done == Some(Done::Ok) {
+            let now_us = self.now_us;
+            for machine in involved.answerer.into_iter().chain([id]) {
+                (self.guest(machine).client.last_success).note(entry.is_write, now_us);
+            }
+        }
         let kind = LineKind::History {
             line,
             invoked: entry.invoked,
             done: entry.done,
+            actors: Box::new(Actors {
+                process: excerpt(&entry.process, PROCESS_CHARS_MAX),
+                told: origin.node,
+                contact,
+            }),
         };
-        self.trace_program(id, kind, verb, || {
-            let place = origin.node.map(|node| format!(" at {node}"));
-            excerpt(&entry.description, SHOWN_CHARS) + &place.unwrap_or_default()
-        });
+        self.trace_program(id, kind, verb, || excerpt(&entry.description, SHOWN_CHARS));
         let healed_line = self.programs().healed_line;
         let is_after_faults = healed_line.is_some_and(|healed| entry.invoked > healed);
         if is_after_faults {
