@@ -44,6 +44,12 @@ pub struct FileAttributes {
     pub modified_ns: BTreeMap<u64, u64>,
 }
 
+impl FileAttributes {
+    pub fn mode(&self, file: u64) -> u32 {
+        self.modes.get(&file).copied().unwrap_or(0o700)
+    }
+}
+
 /// An open file description of a file in the data directory.
 pub struct DataFile {
     pub file: Rc<OpenFile>,
@@ -80,7 +86,7 @@ impl DataDir {
     /// Fills the empty directory `root` from the disk.
     pub fn new(disk: &SimFs, root: PathBuf, attributes: &FileAttributes) -> io::Result<DataDir> {
         let (process, entries) = (disk.process(), disk.entries());
-        let mode = |id| attributes.modes.get(&id).copied().unwrap_or(0o700);
+        let mode = |id| attributes.mode(id);
         let modes = entries
             .iter()
             .map(|it| (it.path.as_str().into(), mode(it.id)))

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
+use std::path::Path;
 
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::rng::SimRng;
@@ -242,6 +243,15 @@ impl Machine {
     /// Names the thread that has had most of the recent turns, and what it does in them.
     pub fn describe_loop(&self) -> String {
         self.hardware.turns.describe_loop(self.system.as_ref())
+    }
+
+    pub fn data_dir(&self) -> &Path {
+        &self.hardware.setup.data_dir
+    }
+
+    /// The permission bits of the file with this number on the disk, as of the latest stop.
+    pub fn file_mode(&self, file: u64) -> u32 {
+        self.hardware.attributes.mode(file)
     }
 
     /// A hash of the time, thread, place and result of each call so far, and of the written data.

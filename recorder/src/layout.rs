@@ -51,6 +51,16 @@ pub fn lay_out_without_set_id(
     Ok(layout.masked)
 }
 
+/// Like [`lay_out_without_set_id`], for some of the disk's `entries`. Each must follow its directory.
+pub fn lay_out_entries(
+    disk: &SimFs,
+    entries: Vec<Entry>,
+    rights: &Rights<'_>,
+    dir: &Path,
+) -> io::Result<()> {
+    Layout::new(disk, rights, SET_ID).write(entries, dir, &mut |_, _, _| false)
+}
+
 /// Like `lay_out`, for the given `entries`. `reuse` is asked first for each file: it may put an
 /// existing copy with the right bytes and attributes at the path, and returns whether it did. For a
 /// directory, it may put one there that is as new, except for files that it then claims.

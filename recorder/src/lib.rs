@@ -86,6 +86,7 @@ pub use test::Test;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::home::has_home;
+    pub use crate::layout::lay_out_entries;
     pub use crate::report::findings::{FindingList, ReplayCommand, listed_findings};
     pub use crate::report::text::TextOptions;
     pub use crate::scratch::ScratchDir;

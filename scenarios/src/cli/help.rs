@@ -75,19 +75,20 @@ const GROUPS_OF_EXPLORE: OptionGroups = &[
 const GROUPS_OF_REPLAY: OptionGroups = &[
     (
         "For a seed or a plan, the run",
-        "scenario cluster trust-cluster profile mutant",
+        "scenario cluster trust-cluster profile mutant until",
     ),
     (
         "For a seed or a plan, the reports",
         "trace html json events perfetto history",
     ),
-    ("For a recording", "crash into disk max-memory max-data"),
+    ("For a recording", "crash disk max-memory max-data"),
+    ("For a recording or a cluster of programs", "into"),
     ("For any input", "out"),
 ];
 
 /// A command shows the examples that begin with its name. They name no scenario and no seeded bug,
 /// because a program that calls `main_of` has its own.
-const EXAMPLES: [&str; 40] = [
+const EXAMPLES: [&str; 41] = [
     "run --seeds 1000 --keep-going --json report.json",
     "run --time 10m --first-seed nightly-42 --profile ext4",
     "run --full --time 1h --corpus corpus",
@@ -97,6 +98,7 @@ const EXAMPLES: [&str; 40] = [
     "catalogue etcd my-etcd",
     "replay 0x2a --trace --html run.html",
     "replay 0x2a --cluster etcd.toml --trace",
+    "replay failure.toml --until 362.120ms --into nodes",
     "replay run.rec --crash 57-12 --into crashed",
     "shrink 0x2a",
     "shrink failure.toml --budget 10000 -o smallest.toml",

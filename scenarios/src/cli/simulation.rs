@@ -86,9 +86,14 @@ pub struct ReplayArgs {
     #[arg(long, value_name = "ID", requires = "destination", conflicts_with_all = [
         "scenario", "profile", "mutant", "trace", "html", "events", "perfetto", "history", "json", "cluster"])]
     pub crash: Option<Crash>,
-    /// New directory for the files that the crash leaves
-    #[arg(long, value_name = "DIR", requires = "crash")]
+    /// New directory for the files that the crash leaves, or for those of each node of a cluster
+    /// of programs at its failure or at --until
+    #[arg(long, value_name = "DIR", conflicts_with_all = [
+        "trace", "html", "events", "perfetto", "history", "json"])]
     pub into: Option<PathBuf>,
+    /// Stop a cluster of programs at this simulated time, as the reports print it: 362.120ms, 5s
+    #[arg(id = "until", long = "until", value_name = "TIME", value_parser = simulated_us, conflicts_with = "crash")]
+    pub until_us: Option<u64>,
     /// Directory for the seed file of a failing seed [default: target/afterimage]. With --crash,
     /// the same as --into
     #[arg(short, long, value_name = "DIR")]
@@ -125,6 +130,12 @@ pub struct ReplayArgs {
     pub history: Option<PathBuf>,
     #[command(flatten)]
     pub json: JsonOption,
+}
+
+fn simulated_us(text: &str) -> Result<u64, String> {
+    let time = humantime::parse_duration(text)
+        .map_err(|_| "give a time with its unit, such as 362.120ms or 5s")?;
+    u64::try_from(time.as_micros()).map_err(|_| "no run is that long".to_owned())
 }
 
 #[derive(Debug, Args)]

@@ -211,6 +211,14 @@ impl Guest for LinuxGuest {
         self.machine.describe_loop()
     }
 
+    fn data_dir(&self) -> &Path {
+        self.machine.data_dir()
+    }
+
+    fn file_mode(&self, file: u64) -> u32 {
+        self.machine.file_mode(file)
+    }
+
     fn digest(&self) -> u64 {
         self.machine.digest()
     }

@@ -1,7 +1,9 @@
 //! `afterimage replay` repeats one simulated run, given by its seed or by a file with its plan. It
 //! prints the verdict, explains a failure, and writes the requested reports. With `--crash`, it
-//! instead recreates the files that a crash of a recorded program left.
+//! instead recreates the files that a crash of a recorded program left, and with `--into` alone those
+//! of a cluster's nodes.
 
+mod node_files;
 mod perfetto;
 
 use std::io::Write;
@@ -9,7 +11,7 @@ use std::path::Path;
 
 use afterimage_disk::numbers::{grouped, plural, seconds};
 use afterimage_sim::__private::{
-    Explained, IdleStep, Outcome, Plan, Refusal, RuleId, Runner, idle_steps, note_failure,
+    Explained, Halt, IdleStep, Outcome, Plan, Refusal, RuleId, Runner, idle_steps, note_failure,
     require_effects,
 };
 use afterimage_sim::mutants::MutantInfo;
@@ -51,6 +53,14 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         args.profile,
         &args.cluster,
     )?;
+    if loaded.plan.cluster_file.is_none() && (args.into.is_some() || args.until_us.is_some()) {
+        let what = "--until, and --into without --crash, are for a cluster of programs; \
+                    give its seed file, or --cluster";
+        return Err(Error::Other(what.to_owned()));
+    }
+    if let Some(into) = &args.into {
+        return node_files::write_out(args, &loaded, into);
+    }
     let ([json, history, page, events, perfetto], mut out) = sinks([
         &args.json.path,
         &args.history,
@@ -69,7 +79,11 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     options.history = history.is_some();
     let clock = Stopwatch::start();
     let runner = loaded.runner(mutant);
-    let mut report = run_plan(runner, &loaded.plan, options, args, &mut out)?;
+    let halting = runner.halting(Halt {
+        at_us: args.until_us,
+        keeps_files: false,
+    });
+    let mut report = run_plan(halting, &loaded.plan, options, args, &mut out)?;
     let wall = clock.elapsed();
     if loaded.is_hand_written {
         require_effects(&mut report);
@@ -96,6 +110,8 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     }
     let applies = |expected: &&Expectation| expected.mutant.as_deref() == mutant_name;
     let expected = loaded.expect.iter().find(applies).map(|e| e.verdict);
+    // A file's verdict is that of the whole run.
+    let expected = expected.filter(|_| args.until_us != Some(report.simulated_us));
     print(&mut out, report, expected, &seconds(wall))?;
     print_notes(&mut out, &loaded, mutant, report)?;
     if loaded.file.is_none() {
@@ -268,8 +284,9 @@ fn same_command(args: &ReplayArgs, plan: &Plan) -> String {
         .as_ref()
         .map(|it| cli::shell_path(&it.to_string_lossy()));
     let cluster = cli::option("cluster", cluster);
+    let until = cli::option("until", args.until_us.map(|us| format!("{us}us")));
     format!(
-        "{} replay {what}{cluster}{mutant}{profile}",
+        "{} replay {what}{cluster}{mutant}{profile}{until}",
         cli::program_name()
     )
 }

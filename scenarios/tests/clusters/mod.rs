@@ -14,6 +14,7 @@ mod files;
 mod host;
 mod known;
 mod nightly;
+mod node_files;
 mod operations;
 mod passes;
 mod runtimes;

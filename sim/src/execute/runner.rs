@@ -7,6 +7,7 @@ use crate::execute::watchdog::{self, run_fresh};
 use crate::execute::world;
 use crate::model::memory::{RunMemory, TraceSink};
 use crate::model::mutants::MutantInfo;
+use crate::model::node_files::Halt;
 use crate::model::outcome::Refusal;
 use crate::model::programs::ProgramCluster;
 use crate::model::protocol::{self, Protocol};
@@ -25,6 +26,7 @@ pub struct Runner {
     pub(crate) memory: RunMemory,
     pub(crate) jobs: usize,
     pub(crate) is_interrupted: fn() -> bool,
+    pub(crate) halt: Halt,
 }
 
 impl Runner {
@@ -38,6 +40,7 @@ impl Runner {
             memory: RunMemory::from_env().unwrap_or_else(|error| panic!("{error}")),
             jobs: 1,
             is_interrupted: || false,
+            halt: Halt::default(),
         }
     }
 
@@ -72,6 +75,12 @@ impl Runner {
     /// No further run is started once this returns true, and a run of programs is given up.
     pub fn until(mut self, is_interrupted: fn() -> bool) -> Self {
         self.is_interrupted = is_interrupted;
+        self
+    }
+
+    /// Only a run of programs follows it.
+    pub fn halting(mut self, halt: Halt) -> Self {
+        self.halt = halt;
         self
     }
 
@@ -142,6 +151,7 @@ impl Runner {
                 self.memory,
                 sink,
                 self.is_interrupted,
+                self.halt,
             ),
             Subject::Protocol(protocol) if plan.is_for_a_store() && !protocol.is_foreign => {
                 single::run_store(plan, options)

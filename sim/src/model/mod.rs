@@ -12,6 +12,7 @@ pub mod kv;
 pub mod member;
 pub(crate) mod memory;
 pub mod mutants;
+pub(crate) mod node_files;
 pub(crate) mod outcome;
 pub mod plan;
 pub(crate) mod programs;

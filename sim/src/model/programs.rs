@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::panic::RefUnwindSafe;
+use std::path::Path;
 use std::process::ExitStatus;
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use crate::disk::SimFs;
 use crate::linear::live::DataModel;
 use crate::model::ClusterSource;
 use crate::model::adapters::AdapterSetup;
+use crate::model::node_files::NodeFiles;
 use crate::model::runbook::Runbook;
 
 #[derive(Debug)]
@@ -201,6 +203,10 @@ pub trait Guest {
     fn calls(&self) -> u64;
     /// Names the thread that has made most of the recent calls, and what it repeats.
     fn describe_loop(&self) -> String;
+    /// Where its programs find the disk.
+    fn data_dir(&self) -> &Path;
+    /// The permission bits of the file with this number on the disk, as of the latest stop.
+    fn file_mode(&self, file: u64) -> u32;
     /// Of all system calls so far.
     fn digest(&self) -> u64;
 }
@@ -251,6 +257,8 @@ pub struct ProgramFacts {
     pub last_words: BTreeMap<afterimage_engine::NodeId, Vec<String>>,
     /// The clients' history as JSON lines, if asked for.
     pub history: Option<String>,
+    /// Of each node, if asked for. It is empty if the simulation has gone wrong.
+    pub files: Vec<NodeFiles>,
 }
 
 /// A simulated time as the reports print it.

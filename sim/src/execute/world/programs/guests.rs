@@ -15,6 +15,7 @@ use crate::check::programs::exits::{Excuse, ExitVerdict, NodeExit};
 use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
 use crate::execute::world::World;
 use crate::execute::world::machine::ProcessState;
+use crate::model::node_files::NodeTimes;
 use crate::model::programs::{Guest, GuestEvent, GuestResult, GuestRole, excerpt};
 use crate::model::trace::TraceEvent;
 use crate::model::walkthrough::programs::{LineKind, ProgramLine};
@@ -32,6 +33,7 @@ pub(super) struct GuestState {
     /// When its program was started, if that is running.
     pub started_us: Option<u64>,
     pub starts: u64,
+    pub last: NodeTimes,
     /// In any of its processes.
     pub has_sent_data: bool,
     /// When another machine last tried to connect to it.
@@ -61,6 +63,7 @@ impl GuestState {
             wake_us: None,
             started_us: None,
             starts: 0,
+            last: NodeTimes::default(),
             has_sent_data: false,
             asked_us: None,
             excuse: Excuse::default(),
@@ -98,6 +101,7 @@ impl World {
         }
         let guest = self.guest(id);
         guest.started_us = Some(now_us);
+        guest.last.start_us = Some(now_us);
         guest.excuse = Excuse::default();
         guest.full_steps.clear();
         guest.starts += 1;
@@ -134,6 +138,7 @@ impl World {
         let now_us = self.now_us;
         let guest = self.guest(id);
         guest.started_us = None;
+        guest.last.power_cut_us = Some(now_us);
         let cut = guest.machine.cut_power(now_us);
         self.unless_broken(id, cut);
         self.take_file_operations(id);

@@ -8,6 +8,7 @@ mod adapter_lines;
 mod adapters;
 mod assertions;
 mod guests;
+mod halt;
 mod limits;
 mod log;
 mod log_excerpt;
@@ -42,6 +43,7 @@ use crate::execute::watchdog;
 use crate::linear::Model;
 use crate::linear::live::{DataModel, LiveHistory};
 use crate::model::memory::{RunMemory, TraceSink};
+use crate::model::node_files::Halt;
 use crate::model::outcome::Refusal;
 use crate::model::plan::{Loss, Naming, Net};
 use crate::model::programs::{GuestRole, ProgramCluster};
@@ -114,6 +116,9 @@ pub(super) struct ProgramRun {
     unserved: Option<Unserved>,
     /// The run has ended because a client was not served.
     may_blame_client: bool,
+    halt: Halt,
+    /// The run has reached the time of `halt`.
+    is_halted: bool,
 }
 
 pub(crate) fn run_programs(
@@ -123,19 +128,21 @@ pub(crate) fn run_programs(
     memory: RunMemory,
     sink: Option<&TraceSink>,
     is_interrupted: fn() -> bool,
+    halt: Halt,
 ) -> Outcome {
     if let Some(why) = misfit(cluster, plan, options) {
         return Outcome::refused(plan.clone(), Refusal::of_setup(why, Vec::new()));
     }
-    let run = |plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>| {
+    let run = |plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>, halt| {
         let mut world = World::of_programs(cluster, plan, options, memory, is_interrupted);
         world.limit_trace(sink);
+        world.programs().halt = halt;
         cluster.start(&mut world);
         world.run();
         let may_blame_client = world.programs().may_blame_client;
         (world.report(), may_blame_client)
     };
-    let (mut outcome, may_blame_client) = run(plan, options, sink);
+    let (mut outcome, may_blame_client) = run(plan, options, sink, halt);
     // `keep=` names writes by their numbers, which change with the program.
     let tearing = |plan: &Plan| {
         let steps = plan.steps.iter().filter(|it| {
@@ -156,7 +163,7 @@ pub(crate) fn run_programs(
             net: only_latency(&plan.net),
             ..plan.clone()
         };
-        let (calm, is_unserved) = run(&calm, &RunOptions::default(), None);
+        let (calm, is_unserved) = run(&calm, &RunOptions::default(), None, Halt::default());
         match calm.refusal {
             Some(refusal) if is_unserved => {
                 outcome.refusal = Some(refusal);
@@ -243,6 +250,9 @@ impl Members for ProgramCluster {
     fn wake(&self, world: &mut World) -> Woken {
         let guests = world.programs().guests.iter();
         let next = guests.filter_map(|it| Some((it.wake_us?, it.id))).min();
+        if world.halts_before(next.map(|(wake_us, _)| wake_us)) {
+            return Woken::Never;
+        }
         let Some((wake_us, id)) = next.filter(|(us, _)| Some(*us) < world.queue.next_time_us())
         else {
             return Woken::Nobody;
@@ -391,6 +401,8 @@ impl World {
             is_interrupted,
             unserved: None,
             may_blame_client: false,
+            halt: Halt::default(),
+            is_halted: false,
         }));
         let traits = Traits {
             is_foreign: true,

@@ -81,10 +81,7 @@ impl World {
     }
 
     pub(super) fn report_programs(mut self) -> Outcome {
-        // A kill also compares the node's real files with its simulated disk.
-        for id in self.guest_ids(|_| true) {
-            self.kill_guest(id);
-        }
+        let files = self.stop_guests();
         let warnings = self.warnings(self.hosted.programs());
         let is_calm = self.is_calm();
         let Hosted::Programs(run) = self.hosted else {
@@ -93,6 +90,7 @@ impl World {
         let mut facts = ProgramFacts {
             has_written: run.has_written,
             warnings,
+            files,
             assertions: run.assertions.points,
             adapters: run.adapters.iter().flat_map(Adapters::ids).count() as u32,
             served: (run.nodes.successes())
@@ -111,7 +109,8 @@ impl World {
             .violation()
             .filter(|_| run.is_trustworthy)
             .cloned();
-        if run.is_trustworthy {
+        // The beginning of a history may lack the reads that find its elements.
+        if run.is_trustworthy && !run.is_halted {
             match check(run.history.operations, run.history.lines) {
                 // A wrong answer came before whatever has ended the run.
                 Ok(Some((found, ends))) => {

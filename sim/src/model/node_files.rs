@@ -1,0 +1,69 @@
+//! Stops a run of programs at a chosen time, and keeps the files of its nodes.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::disk::SimFs;
+use crate::model::programs::GuestRole;
+use crate::model::{Outcome, RuleId};
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Halt {
+    /// The run stops after all that happens at this time. It then has no verdict.
+    pub at_us: Option<u64>,
+    /// Whether the outcome has the nodes' files as they are at the end.
+    pub keeps_files: bool,
+}
+
+/// A node's data directory as a program would read it, with the writes that are not synced.
+#[derive(Debug, Clone)]
+pub struct NodeFiles {
+    pub role: GuestRole,
+    /// Where the node's programs find the files.
+    pub data_dir: PathBuf,
+    pub disk: SimFs,
+    pub root_mode: u32,
+    /// By path.
+    pub modes: BTreeMap<Arc<str>, u32>,
+    pub is_running: bool,
+    pub last: NodeTimes,
+}
+
+/// The latest of each kind.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct NodeTimes {
+    pub start_us: Option<u64>,
+    pub power_cut_us: Option<u64>,
+}
+
+/// When the files show the most about a run.
+#[derive(Debug, Clone, Copy)]
+pub enum TellingTime {
+    /// This node began the start that failed. The attempt itself may change the files.
+    FailedStart(GuestRole),
+    /// An operation ended with a wrong result. The run went on, because histories are checked last.
+    WrongResult,
+    End,
+}
+
+impl Outcome {
+    /// For a run of programs with its trace and its files.
+    pub fn telling_time(&self) -> (u64, TellingTime) {
+        let wrong_result = || {
+            let trace = self.walkthrough.as_ref()?;
+            let (_, entry) = trace.history_lines()[trace.programs.conflict.ends.last()?];
+            Some((entry.time_us, TellingTime::WrongResult))
+        };
+        let failed_start = || {
+            let violation = self.violation.as_ref();
+            let node = violation
+                .filter(|it| it.rule == RuleId::NodeRestarts)?
+                .about
+                .node?;
+            let files = self.programs.files.get(node.0 as usize - 1)?;
+            Some((files.last.start_us?, TellingTime::FailedStart(files.role)))
+        };
+        (wrong_result().or_else(failed_start)).unwrap_or((self.simulated_us, TellingTime::End))
+    }
+}
