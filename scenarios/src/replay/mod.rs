@@ -45,8 +45,6 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
             into,
         );
     }
-    let mutant = args.planted.mutant;
-    let mutant_name = mutant.map(|mutant| mutant.name);
     let loaded = load_plan(
         &args.seed_or_file,
         args.scenario.as_deref(),
@@ -58,9 +56,15 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
                     give its seed file, or --cluster";
         return Err(Error::Other(what.to_owned()));
     }
-    if let Some(into) = &args.into {
-        return node_files::write_out(args, &loaded, into);
+    match &args.into {
+        Some(into) => node_files::write_out(args, &loaded, into),
+        None => run_and_report(args, loaded),
     }
+}
+
+fn run_and_report(args: &ReplayArgs, loaded: LoadedPlan) -> Result<Status, Error> {
+    let mutant = args.planted.mutant;
+    let mutant_name = mutant.map(|mutant| mutant.name);
     let ([json, history, page, events, perfetto], mut out) = sinks([
         &args.json.path,
         &args.history,

@@ -154,9 +154,8 @@ impl LiveHistory {
         });
         match done {
             None => {
-                _ = self
-                    .open
-                    .insert(process.clone(), (invoked, description.clone()))
+                let operation = (invoked, description.clone());
+                self.open.insert(process.clone(), operation);
             }
             Some(Done::Ok)
                 if is_collection

@@ -196,6 +196,7 @@ impl World {
     }
 
     pub(super) fn run_guest(&mut self, id: NodeId) {
+        self.guest(id).log.now_us = self.now_us;
         self.drive_adapter(id);
         let (now_us, seed, timing) = (self.now_us, self.plan.seed, self.plan.disk.clone());
         let (is_paused, ahead_ms, factor) = match self.machines.get(id.0 as usize - 1) {
@@ -282,8 +283,7 @@ impl World {
                 self.recorder.add_to_digest(&line);
                 let line = excerpt(&line, LINE_CHARS_MAX);
                 self.trace_program(id, LineKind::Log, "log", || line.clone());
-                let now_us = self.now_us;
-                self.guest(id).log.push_at(now_us, line);
+                self.guest(id).log.push(line);
             }
             (GuestEvent::Refused(name), _) => {
                 let name = excerpt(&name, LINE_CHARS_MAX);

@@ -25,6 +25,8 @@ pub(super) struct LogTail {
     landmarks_until: u64,
     /// The time of the latest line that has left `lines`.
     dropped_us: Option<u64>,
+    /// When the machine last ran, which is the time of each new line.
+    pub now_us: u64,
     pub refused_calls: BTreeSet<String>,
 }
 
@@ -33,11 +35,11 @@ fn share_of(logs: usize) -> usize {
 }
 
 impl LogTail {
-    pub fn push_at(&mut self, time_us: u64, text: String) {
+    pub fn push(&mut self, text: String) {
         let number = self.lines.back().map_or(0, |last| last.number + 1);
         self.lines.push_back(LogLine {
             number,
-            time_us,
+            time_us: self.now_us,
             text,
         });
         if self.lines.len() > KEPT_LINES
@@ -45,11 +47,6 @@ impl LogTail {
         {
             self.keep_if_landmark(oldest);
         }
-    }
-
-    /// Adds a remark of the simulator to the latest line.
-    pub fn push(&mut self, text: String) {
-        self.push_at(self.lines.back().map_or(0, |last| last.time_us), text);
     }
 
     fn keep_if_landmark(&mut self, line: LogLine) {
@@ -71,6 +68,7 @@ impl LogTail {
 
     pub fn clear(&mut self) {
         *self = LogTail {
+            now_us: self.now_us,
             refused_calls: mem::take(&mut self.refused_calls),
             ..LogTail::default()
         };
@@ -173,19 +171,19 @@ mod tests {
 
     /// A line `pause` stands for a second, and `N*TEXT` for N lines that end with their number.
     fn log_of(script: &str) -> LogTail {
-        let (mut tail, mut time_us) = (LogTail::default(), 0);
+        let mut tail = LogTail::default();
         for line in script.split('|') {
             match line.split_once('*') {
-                _ if line == "pause" => time_us += 1_000_000,
+                _ if line == "pause" => tail.now_us += 1_000_000,
                 Some((count, text)) => {
                     for number in 0..count.parse::<u32>().unwrap() {
                         // Letters keep the lines from looking like a dump.
                         let letter = char::from(b'a' + (number % 26) as u8);
                         let text = text.replace('?', &letter.to_string());
-                        tail.push_at(time_us, excerpt(&format!("{text}{number}"), 100));
+                        tail.push(excerpt(&format!("{text}{number}"), 100));
                     }
                 }
-                None => tail.push_at(time_us, excerpt(line, 100)),
+                None => tail.push(excerpt(line, 100)),
             }
         }
         tail

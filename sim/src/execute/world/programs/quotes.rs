@@ -37,23 +37,21 @@ impl World {
     pub(super) fn violate_quoting(&mut self, violation: Finding, machines: &[NodeId]) {
         let subject = machines.first().copied();
         let unserved = subject.filter(|_| violation.rule == RuleId::ServesAgain);
-        let (quoted, focus) = match unserved.and_then(|id| self.last_success(id)) {
-            Some((time_us, what)) => {
-                let mut quoted = vec![format!("The logs since {what}, at {}:", millis(time_us))];
-                for id in machines {
-                    let guest = self.guest(*id);
-                    quoted.extend(guest.log.quote_since(guest.role, machines.len(), time_us));
-                }
-                (quoted, Some(LogFocus::LastSuccess { time_us }))
+        let last_success = unserved.and_then(|id| self.last_success(id));
+        let (quoted, focus) = if let Some((time_us, what)) = last_success {
+            let mut quoted = vec![format!("The logs since {what}, at {}:", millis(time_us))];
+            for id in machines {
+                let guest = self.guest(*id);
+                quoted.extend(guest.log.quote_since(guest.role, machines.len(), time_us));
             }
-            None => {
-                let focus = subject.and_then(|id| {
-                    let guest = self.guest(id);
-                    let (role, time_us) = (guest.role, guest.log.reason_us()?);
-                    Some(LogFocus::Reason { role, time_us })
-                });
-                (self.quote(machines), focus)
-            }
+            (quoted, Some(LogFocus::LastSuccess { time_us }))
+        } else {
+            let focus = subject.and_then(|id| {
+                let guest = self.guest(id);
+                let (role, time_us) = (guest.role, guest.log.reason_us()?);
+                Some(LogFocus::Reason { role, time_us })
+            });
+            (self.quote(machines), focus)
         };
         if let Some(walkthrough) = self.recorder.walkthrough() {
             walkthrough.programs.quoted = quoted;
