@@ -53,7 +53,7 @@ fn each_operation_has_its_process_and_the_node_that_answered() {
                   saw.opens = E[chosen].k; saw.log = $('#disk [aria-pressed=true]').textContent; });";
     let expected = json!({
         "ready": true,
-        "label": "final/0: read null elements from n2",
+        "label": "final/0: read null elements at n2",
         "opens": "killed",
         "log": "n2",
         "errors": [],

@@ -119,7 +119,7 @@ fn a_stopped_run_is_the_beginning_of_the_whole_run_and_never_passes() {
 fn a_wrong_request_for_files_writes_nothing() {
     let shell = require!(toy());
     shell.put_cluster(&cluster_file("set", 1, ""), KILL);
-    shell.sh("mkdir mine; echo x > mine/n1; ln -s nowhere link", 0);
+    shell.sh("mkdir mine; echo x > mine/notes; ln -s nowhere link", 0);
     for (line, expected) in [
         (format!("{REPLAY} --into mine"), "File exists"),
         (format!("{REPLAY} --into link"), "File exists"),
@@ -134,6 +134,6 @@ fn a_wrong_request_for_files_writes_nothing() {
     ] {
         shell.refuses(&line, expected);
     }
-    assert_eq!(shell.read("mine/n1"), "x\n");
+    assert_eq!(shell.sh("ls mine; cat mine/notes", 0), "notes\nx\n");
     assert!(!shell.path("d").exists() && !shell.path("nowhere").exists());
 }

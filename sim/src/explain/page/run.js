@@ -413,7 +413,7 @@ const spanLabel = (s) => (s.kind === 'slow' ? 'slow disk' : s.whole ? 'partition
 /** An operation of real programs, with its process and the nodes that may have answered it. */
 function programLabel(e, a) {
   const nodes = a?.by ? [a.by] : a?.by_one_of, outcome = a && !a.ok ? a.x.split(' ')[0] + ' ' : '';
-  const place = nodes ? ' from ' + nodes.map((n) => 'n' + n).join(' or ') : e.to ? ` at n${e.to}` : '';
+  const place = nodes ? ' at ' + nodes.map((n) => 'n' + n).join(' or ') : e.to ? ` at n${e.to}` : '';
   return `${e.process}: ${outcome}${(a ?? e).text.slice(0, 32)}${place}`;
 }
 const label = (e, a) => ofPrograms() ? programLabel(e, a) : `${e.do} k${e.key}` + (!a ? ', no answer' : !a.ok ? ', refused' : a.version != null ? ` → version ${a.version}` : a.value != null ? ` → ${a.value}` : ', done');
