@@ -68,6 +68,26 @@ fn each_model_passes_a_correct_store_and_finds_a_lost_write() {
     }
 }
 
+/// An unknown outcome of a `dequeue` excuses a loss.
+#[test]
+fn some_plans_for_a_queue_only_enqueue() {
+    let shell = require!(with_python());
+    let file = store("'queue'", "'enqueue', 'dequeue'", "");
+    shell.put(
+        "toy.toml",
+        &format!("faults = []\n{}", file.replace("40ms", "300ms")),
+    );
+    let has_dequeue = [1, 2, 3, 4].map(|seed| {
+        shell.prints(
+            &format!("replay {seed} --cluster toy.toml --history h"),
+            0,
+            &[],
+        );
+        shell.read("h").contains("dequeue")
+    });
+    assert!(has_dequeue.contains(&true) && has_dequeue.contains(&false));
+}
+
 #[test]
 fn an_adapter_that_hangs_or_exits_is_replaced_and_its_outcome_is_unknown() {
     let shell = require!(with_python());
@@ -98,7 +118,10 @@ fn a_wrong_adapter_is_neither_a_pass_nor_a_failure() {
         toy_set("").replace(command, &format!("'''{text}'''"))
     };
     for (file, expected) in [
-        (toy_set("").replace("'set'", "'queue'"), "Toy has no method"),
+        (
+            toy_set("").replace("'set'", "'queue'"),
+            "(Toy has no method",
+        ),
         (
             script("echo no library; exit 1"),
             "c1 | no library c1 | (exit status: 1)",

@@ -124,3 +124,17 @@ fn the_file_for_assertions_can_be_truncated() {
     let command = format!("{truncate} && {}; sleep 100", always(true));
     shell.replays(&without_model(&command), KILL, 0, &[]);
 }
+
+/// The file may have lost its line `model`, and the history would then go unchecked.
+#[test]
+fn a_file_without_a_model_refuses_a_history() {
+    let shell = require!(toy());
+    let file = |rest: &str| {
+        let client = format!("[[client]]\ncommand = '''{}; {rest}'''", always(true));
+        without_model("BUG=late-sync exec ./toy server") + &client
+    };
+    let expected = "c1 has printed an operation, but the file has no `model` to check it against";
+    shell.replays(&file("BUG= exec ./toy client add"), CUT, 3, &[expected]);
+    let log = r#"echo '{"type":"info","text":"started"}'; echo invoke; sleep 100"#;
+    shell.replays(&file(log), KILL, 0, &[]);
+}

@@ -131,7 +131,7 @@ fn faults_that_miss_are_tolerated_only_beside_a_pass() {
     shell.prints(
         "cluster toy.toml --seeds 4 --junit j.xml",
         0,
-        &["no fault had an effect", "`fail` never had an effect"],
+        &["no fault had an effect", "`io-error` never had an effect"],
     );
     assert!(shell.read("j.xml").contains("<skipped") && !shell.read("j.xml").contains("<error"));
     shell.prints(

@@ -369,6 +369,17 @@ fn a_node_has_time_to_shut_down_after_its_disk_was_full() {
 }
 
 #[test]
+fn a_full_disk_of_long_ago_gets_no_credit_for_an_exit() {
+    let shell = require!(toy());
+    let steps = "s1 @100 full n1 bytes=1000000 for=100\ns2 @11000 fail n1 op=sync";
+    shell.put_cluster(&cluster_file("register", 1, ""), steps);
+    let plan = shell.read("a.plan");
+    shell.put("a.plan", &plan.replace("ms=1000", "ms=11500"));
+    let expected = ["died exit status: 7", "s1 had no effect"];
+    shell.prints(&format!("{REPLAY} --trace"), 3, &expected);
+}
+
+#[test]
 fn a_restarted_node_may_stay_silent_only_if_nobody_asks_it() {
     let shell = require!(toy());
     let asked =

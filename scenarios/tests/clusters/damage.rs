@@ -56,6 +56,16 @@ fn a_damaged_node_may_exit_hang_or_refuse_its_clients() {
 }
 
 #[test]
+fn an_action_may_need_a_damaged_node() {
+    let shell = require!(toy());
+    let action =
+        "[[action]]\nname = 'a'\ntimeout = '1s'\ncommand = 'BUG= ./toy final read 10.0.0.2'";
+    let file = with_proxies("exit 9") + action;
+    let steps = format!("{ROT}\ns2 @960 act n1 name=a\ns3 @970 kill n3");
+    shell.damages(&file, &steps, 3, &["the action `a` was given up"]);
+}
+
+#[test]
 fn a_damaged_node_must_not_return_wrong_data() {
     let shell = require!(toy());
     let file = with_proxies("true");

@@ -55,7 +55,10 @@ fn the_recovery_is_checked_after_the_last_action() {
 fn an_action_that_never_succeeds_is_reported() {
     let shell = require!(toy());
     let failing = with_action("timeout = '1s'\ncommand = 'echo no quorum; exit 4'");
+    let mistake =
+        "even without faults, the action `a` for n1 has not succeeded (exit status: 4: no quorum)";
     let expected = [
+        mistake,
         "s1 had no effect: the action never succeeded",
         "its step 1 kept failing (exit status: 4: no quorum)",
         "s2 had no effect: skipped: the operator has given up `a`",
@@ -63,13 +66,32 @@ fn an_action_that_never_succeeds_is_reported() {
     let steps = format!("{ACT}\ns2 @300 act n1 name=a\ns3 @300 kill n1");
     shell.replays(&failing, &steps, 3, &expected);
     shell.put("toy.toml", &format!("faults = ['kill']\n{failing}"));
-    shell.prints("cluster toy.toml --seeds 1", 0, &["`a` was given up"]);
+    shell.prints("cluster toy.toml --seeds 1", 3, &[mistake]);
     // The node stays stopped, and the explanation says why.
     let hanging = with_action("timeout = '1s'\nsteps = ['stop', { command = 'sleep 9' }, 'start']");
     let expected = ["serves-again", "gives up the action a", "no end within"];
     shell.replays(&hanging, ACT, 1, &expected);
     let unknown = ["the cluster file has no action `b`"];
     shell.replays(&failing, "s1 act n1 name=b", 2, &unknown);
+}
+
+#[test]
+fn an_action_that_a_fault_blocks_for_good_is_a_failure() {
+    let shell = require!(toy());
+    let check = "{ command = '! grep -q xx /data/starts || ! echo unhealthy', on = 'target' }";
+    let server = "[[node]]\ncommand = 'printf x >> /data/starts; BUG= exec ./toy server'\n";
+    let file = cluster_file("set", 1, "")
+        + &format!("{server}serves = 'never'\n").repeat(2)
+        + "[ready]\ncommand = 'for n in 2 3; do BUG= ./toy final read 10.0.0.$n || exit; done'\n"
+        + &action(
+            "a",
+            &format!("timeout = '1s'\nsteps = ['stop', {check}, 'start']"),
+        );
+    let act = "s3 @600 act n2 name=a";
+    shell.replays(&file, act, 0, &[]);
+    let steps = format!("s1 @100 kill n2 down=50\n{act}");
+    let expected = "the action `a` for n2 has not succeeded (exit status: 1: unhealthy)";
+    shell.replays(&file, &steps, 1, &["fail(serves-again)", expected]);
 }
 
 #[test]

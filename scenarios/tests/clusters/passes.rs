@@ -135,6 +135,19 @@ fn an_endless_loop_ends_the_run_at_the_same_point_each_time() {
 }
 
 #[test]
+fn each_start_may_use_the_whole_limit_of_calls() {
+    let shell = require!(toy());
+    let file = |calls: u32| {
+        let work = format!("i=0; while [ $((i += 1)) -le {calls} ]; do test -e /no; done");
+        let server = format!("[[node]]\ncommand = '{work}; BUG= exec ./toy server'\n");
+        let rest = "[[client]]\ncommand = 'BUG= exec ./toy client write'";
+        format!("version = 1\nmodel = 'register'\ncall_limit = 5000\n{server}{rest}")
+    };
+    shell.replays(&file(3000), KILL, 0, &[]);
+    shell.replays(&file(6000), KILL, 3, &["n1 seems to be in an endless loop"]);
+}
+
+#[test]
 fn a_node_that_fills_its_disk_ends_the_run_at_the_limit_of_memory() {
     let shell = require!(toy());
     let file = cluster_file("set", 1, "") + "[[node]]\ncommand = 'exec yes > /data/y'";
