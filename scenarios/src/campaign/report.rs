@@ -6,7 +6,7 @@ use std::fmt;
 
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::shard::Shard;
-use afterimage_sim::__private::SearchProgress;
+use afterimage_sim::__private::{FAULT_NAMES, SearchProgress};
 use afterimage_sim::report::Activity;
 use afterimage_sim::verdict::Verdict;
 use serde::{Deserialize, Serialize};
@@ -218,6 +218,8 @@ impl Totals {
         // A run that ends early does not get to its later steps.
         if self.passed + programs.without_effect == self.seeds {
             for (kind, planned) in self.kinds.iter().filter(|(_, it)| it.effect == 0) {
+                let fault = FAULT_NAMES.iter().find(|fault| **kind == *fault.step);
+                let kind = fault.map_or(&**kind, |fault| fault.name);
                 add(
                     "warning",
                     &format!("`{kind}` never had an effect"),

@@ -135,6 +135,6 @@ fn a_file_without_a_model_refuses_a_history() {
     };
     let expected = "c1 has printed an operation, but the file has no `model` to check it against";
     shell.replays(&file("BUG= exec ./toy client add"), CUT, 3, &[expected]);
-    let log = r#"echo '{"type":"info","text":"started"}'; echo invoke; sleep 100"#;
+    let log = r#"echo '{"type":"info","text":"started"}'; echo invoke; BUG= ./toy client add >&2"#;
     shell.replays(&file(log), KILL, 0, &[]);
 }

@@ -61,8 +61,14 @@ fn an_action_may_need_a_damaged_node() {
     let action =
         "[[action]]\nname = 'a'\ntimeout = '1s'\ncommand = 'BUG= ./toy final read 10.0.0.2'";
     let file = with_proxies("exit 9") + action;
-    let steps = format!("{ROT}\ns2 @960 act n1 name=a\ns3 @970 kill n3");
-    shell.damages(&file, &steps, 3, &["the action `a` was given up"]);
+    let steps = format!("{ROT}\ns2 @960 act n1 name=a\ns3 @970 act n1 name=a");
+    let expected = [
+        "the action `a` was given up",
+        "s2 had no effect: the action never succeeded",
+        "its step 1 kept failing (exit status: ",
+        "s3 had no effect: skipped: the operator has given up `a`",
+    ];
+    shell.damages(&file, &steps, 3, &expected);
 }
 
 #[test]

@@ -57,14 +57,8 @@ fn an_action_that_never_succeeds_is_reported() {
     let failing = with_action("timeout = '1s'\ncommand = 'echo no quorum; exit 4'");
     let mistake =
         "even without faults, the action `a` for n1 has not succeeded (exit status: 4: no quorum)";
-    let expected = [
-        mistake,
-        "s1 had no effect: the action never succeeded",
-        "its step 1 kept failing (exit status: 4: no quorum)",
-        "s2 had no effect: skipped: the operator has given up `a`",
-    ];
     let steps = format!("{ACT}\ns2 @300 act n1 name=a\ns3 @300 kill n1");
-    shell.replays(&failing, &steps, 3, &expected);
+    shell.replays(&failing, &steps, 3, &[mistake]);
     shell.put("toy.toml", &format!("faults = ['kill']\n{failing}"));
     shell.prints("cluster toy.toml --seeds 1", 3, &[mistake]);
     // The node stays stopped, and the explanation says why.

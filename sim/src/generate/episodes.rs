@@ -12,10 +12,12 @@ use self::operations::{Agenda, DAMAGE_EPISODES};
 use self::script::{Script, sends};
 use super::ratio;
 use crate::disk::{CrashPoint, FailTrigger, FaultKind, Keep, Profile};
+use crate::linear::collection::Collection;
+use crate::linear::live::DataModel;
 use crate::model::plan::{CountFrom, Handling, MessageKind, Milestone};
 use crate::model::programs::{FaultClass, ProgramCluster};
 use crate::model::{Action, Plan, Side, Target};
-use crate::rng::SimRng;
+use crate::rng::{Ratio, SimRng};
 
 /// The steps of the second episode are s201, s202 and so on, so that a reader and the shrinker see them as one.
 pub(crate) const IDS_PER_EPISODE: u32 = 100;
@@ -86,6 +88,11 @@ impl ProgramCluster {
             plan.workload.clients = clients.count() as u32;
             // Few keys make operations conflict, and more keys keep more writes to lose.
             plan.workload.keys = *SimRng::new(seed, "plan/keys").pick(&[2, 3, 4, 4, 8]);
+            // Each `dequeue` whose outcome a fault hides would excuse a loss.
+            let is_queue = self.model == Some(DataModel::Collection(Collection::Queue));
+            if is_queue && SimRng::new(seed, "plan/dequeues").below(2) == 0 {
+                plan.workload.reads = Ratio::NEVER;
+            }
         }
         if script.has_operations() && (allowed.is_empty() || script.one_in(6)) {
             script.operate_alone();

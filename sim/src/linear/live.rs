@@ -99,6 +99,11 @@ pub(crate) struct LiveEntry {
     pub description: String,
 }
 
+/// Whether a history could begin with this line, in some model.
+pub(crate) fn is_invocation(line: &str) -> bool {
+    serde_json::from_str(line).is_ok_and(|fields| matches!(outcome(&fields), Ok(None)))
+}
+
 impl LiveHistory {
     pub fn new(model: DataModel) -> Self {
         let numbers = Numbers::default();

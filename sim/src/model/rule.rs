@@ -168,7 +168,7 @@ rules! {
     NodeRestarts = "node-restarts" under RecoveryAvailable, Other:
         "A node's program starts again on the files that a kill or a power cut has left.",
     ServesAgain = "serves-again" under Converges, Other:
-        "Once the faults have ended, reads and writes succeed again for each client program, and through each node that served beside others.",
+        "Once the faults have ended, reads and writes succeed again for each client program, and through each node that served beside others, and the operator's actions succeed.",
 }
 
 impl RuleId {

@@ -7,6 +7,7 @@ use std::process::ExitStatus;
 
 use afterimage_engine::NodeId;
 
+use crate::check::programs::service::Unserved;
 use crate::execute::world::World;
 use crate::execute::world::machine::Duty;
 use crate::model::programs::{GuestRole, excerpt};
@@ -31,6 +32,8 @@ pub(super) struct ActionQueue {
     has_succeeded: BTreeMap<ActionName, bool>,
     /// The action that the operator has given up.
     abandoned: Option<ActionName>,
+    /// What that action lacks, unless a damaged node may have blocked it.
+    pub blocked: Option<Unserved>,
 }
 
 struct UnderWay {
@@ -352,6 +355,12 @@ impl World {
         // A command that reports a failure may still have removed the node.
         self.guest(node).standing.may_be_removed |= command.target_has_exited;
         let failure = command.failure.as_deref().unwrap_or("it was interrupted");
+        if !self.has_damaged_node() {
+            self.programs().actions.blocked = Some(Unserved {
+                machine: command.machine,
+                what: format!("the action `{name}` for n{node} has not succeeded ({failure})"),
+            });
+        }
         let why = format!("its step {} kept failing ({failure})", current.next);
         let note = Described(
             format!("n{node}: `{name}` is given up: {why}"),

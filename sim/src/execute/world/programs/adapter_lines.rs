@@ -53,6 +53,7 @@ impl Sent {
             Some("ok") => Done::Ok,
             Some("fail") => Done::Fail,
             Some("info") => Done::Info,
+            None if let Some(error) = answer["error"].as_str() => return Err(error.to_owned()),
             _ => return Err("`type` must be `ok`, `fail` or `info`".to_owned()),
         };
         let has_result = self.request.value.is_null() || self.request.f == "txn";

@@ -27,7 +27,7 @@ use afterimage_engine::NodeId;
 use self::actions::ActionQueue;
 use self::adapters::Adapters;
 use self::guests::GuestState;
-use self::recovery::Stage;
+use self::recovery::{Stage, Suspect};
 use super::machine::Duty;
 use super::members::{Hosted, Members, Stop, Traits, Woken};
 use super::net::SimNet;
@@ -114,8 +114,8 @@ pub(super) struct ProgramRun {
     actions: ActionQueue,
     /// Who was not served in time.
     unserved: Option<Unserved>,
-    /// The run has ended because a client was not served.
-    may_blame_client: bool,
+    /// The run has ended because this has not succeeded.
+    suspect: Option<Suspect>,
     halt: Halt,
     /// The run has reached the time of `halt`.
     is_halted: bool,
@@ -139,10 +139,10 @@ pub(crate) fn run_programs(
         world.programs().halt = halt;
         cluster.start(&mut world);
         world.run();
-        let may_blame_client = world.programs().may_blame_client;
-        (world.report(), may_blame_client)
+        let suspect = world.programs().suspect;
+        (world.report(), suspect)
     };
-    let (mut outcome, may_blame_client) = run(plan, options, sink, halt);
+    let (mut outcome, suspect) = run(plan, options, sink, halt);
     // `keep=` names writes by their numbers, which change with the program.
     let tearing = |plan: &Plan| {
         let steps = plan.steps.iter().filter(|it| {
@@ -156,21 +156,18 @@ pub(crate) fn run_programs(
         let warning = "a power cut found none of the writes that its `keep=` names";
         outcome.programs.warnings.push(warning.to_owned());
     }
-    // A client with a mistake looks like a cluster that does not serve, but it does so without faults too.
-    if may_blame_client && outcome.rule() == Some(RuleId::ServesAgain) {
-        let calm = Plan {
-            steps: Vec::new(),
-            net: only_latency(&plan.net),
-            ..plan.clone()
-        };
-        let (calm, is_unserved) = run(&calm, &RunOptions::default(), None, Halt::default());
+    if let Some(suspect) = suspect
+        && outcome.rule() == Some(RuleId::ServesAgain)
+    {
+        let control = suspect.control_plan(plan);
+        let (calm, again) = run(&control, &RunOptions::default(), None, Halt::default());
         match calm.refusal {
-            Some(refusal) if is_unserved => {
+            Some(refusal) if again == Some(suspect) => {
                 outcome.refusal = Some(refusal);
                 (outcome.verdict, outcome.violation) = (Verdict::Vacuous, None);
             }
             Some(other) => outcome.programs.warnings.push(format!(
-                "a run without faults did not show whether the clients work: {other}"
+                "a run without faults did not show whether the clients and actions work: {other}"
             )),
             None => {}
         }
@@ -400,7 +397,7 @@ impl World {
             unchecked_bytes: 0,
             is_interrupted,
             unserved: None,
-            may_blame_client: false,
+            suspect: None,
             halt: Halt::default(),
             is_halted: false,
         }));

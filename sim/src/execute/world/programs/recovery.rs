@@ -5,11 +5,13 @@ use std::process::ExitStatus;
 use afterimage_engine::NodeId;
 
 use super::guests::RESTART_US;
+use super::only_latency;
 use crate::check::programs::exits::stays_silent;
 use crate::check::programs::service::Unserved;
 use crate::execute::world::World;
 use crate::model::programs::GuestRole;
 use crate::model::trace::TraceEvent;
+use crate::model::{Action, Plan, Step};
 
 /// A node has survived its start once it has run for this long, and has sent data.
 const START_US: u64 = 1_000_000;
@@ -37,6 +39,28 @@ pub(super) enum Stage {
     },
     /// Only nodes that have just been restarted are waited for.
     Ending,
+}
+
+/// A program of the user's whose mistake would look like a cluster that does not serve.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Suspect {
+    Client,
+    Action,
+}
+
+impl Suspect {
+    /// The plan without its faults, in which such a mistake shows too.
+    pub fn control_plan(self, plan: &Plan) -> Plan {
+        let is_kept = |step: &&Step| {
+            self == Suspect::Action
+                && matches!(step.action, Action::Act { .. } | Action::Await { .. })
+        };
+        Plan {
+            steps: plan.steps.iter().filter(is_kept).cloned().collect(),
+            net: only_latency(&plan.net),
+            ..plan.clone()
+        }
+    }
 }
 
 impl World {
@@ -107,7 +131,8 @@ impl World {
         let last_reader = last_reader.or(first_adapter);
         // One operation may hang at a node that need not serve.
         let hang_us = (self.programs().adapters.as_ref()).map_or(0, |it| it.last_read_timeout_us());
-        match self.programs().stage {
+        let stage = self.programs().stage;
+        match stage {
             Stage::Starting if now_us >= cluster.start_limit_ms * 1000 => self.does_not_start(),
             Stage::Recovering { since_us } => {
                 let silent = self
@@ -164,6 +189,9 @@ impl World {
                 self.does_not_serve();
             }
             Stage::LastReads { .. } => self.review_reads_of_adapters(),
+            Stage::Ending if let Some(blocked) = self.programs().actions.blocked.take() => {
+                self.report_lack(blocked, Some(Suspect::Action));
+            }
             Stage::Ending if have_started => {
                 let within_us = self.healed_us.map(|us| now_us - us);
                 self.record(None, TraceEvent::Converged { within_us });
@@ -202,18 +230,23 @@ impl World {
             .unserved
             .take()
             .expect("the caller has set it");
-        self.record(None, TraceEvent::Converged { within_us: None });
-        let limit = self.programs().cluster.recovery_limit_ms;
         // A node has served before, so no mistake of a client explains that it has stopped.
         let is_node = self.guest(unserved.machine).role.is_node();
-        self.programs().may_blame_client = !is_node;
-        let others = if is_node {
-            self.guest_ids(GuestRole::is_client)
-        } else {
-            self.ids()
+        self.report_lack(unserved, (!is_node).then_some(Suspect::Client));
+    }
+
+    fn report_lack(&mut self, unserved: Unserved, suspect: Option<Suspect>) {
+        self.record(None, TraceEvent::Converged { within_us: None });
+        let limit = self.programs().cluster.recovery_limit_ms;
+        self.programs().suspect = suspect;
+        let (mut quoted, is_failure) = match suspect {
+            None => (self.guest_ids(GuestRole::is_client), true),
+            Some(Suspect::Client) => (self.ids(), self.recorder.has_faults()),
+            Some(it) => (self.ids(), it.control_plan(&self.plan) != self.plan),
         };
-        let quoted = [vec![unserved.machine], others].concat();
-        if is_node || self.recorder.has_faults() {
+        quoted.retain(|id| *id != unserved.machine);
+        quoted.insert(0, unserved.machine);
+        if is_failure {
             self.violate_quoting(unserved.violation(limit), &quoted);
         } else {
             self.refuse_setup(

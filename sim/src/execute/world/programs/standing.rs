@@ -189,6 +189,11 @@ impl World {
         2 * members.len() > total
     }
 
+    pub(super) fn has_damaged_node(&self) -> bool {
+        let guests = &self.hosted.programs().guests;
+        guests.iter().any(|guest| guest.standing.is_damaged)
+    }
+
     /// Whether an action may stop this node, as far as damaged nodes are concerned.
     pub(super) fn can_do_without(&mut self, node: NodeId) -> bool {
         let mut others = Vec::from_iter(self.active().filter(|id| *id != node)).into_iter();

@@ -9,6 +9,7 @@ use super::quotes::LastSuccess;
 use crate::check::programs::contacts::Contacts;
 use crate::execute::world::World;
 use crate::linear::Done;
+use crate::linear::live::is_invocation;
 use crate::model::plan::Milestone;
 use crate::model::programs::{GuestRole, excerpt};
 use crate::model::walkthrough::actors::Actors;
@@ -43,7 +44,10 @@ impl ProgramRun {
         if self.is_adapter(id) {
             return line.trim_start().starts_with('{');
         }
-        self.cluster.model.is_some() && !line.starts_with(SDK_GREETING)
+        match self.cluster.model {
+            Some(_) => !line.starts_with(SDK_GREETING),
+            None => is_invocation(line),
+        }
     }
 
     /// Tells the check of each node where operations hang.
@@ -74,7 +78,14 @@ impl World {
         if self.programs().is_adapter(id) {
             return self.take_answer(id, line);
         }
-        let is_final = self.guest(id).role == GuestRole::Final;
+        let role = self.guest(id).role;
+        if self.programs().cluster.model.is_none() {
+            let why = format!(
+                "{role} has printed an operation, but the file has no `model` to check it against: {line}"
+            );
+            return self.refuse_setup(excerpt(&why, 4 * SHOWN_CHARS), &[]);
+        }
+        let is_final = role == GuestRole::Final;
         self.add_to_history(
             id,
             line,
