@@ -35,10 +35,12 @@ pub struct ClusterFile {
     pub faults: Vec<FaultClass>,
     pub start_limit_ms: u64,
     pub recovery_limit_ms: u64,
+    pub available_within_ms: Option<u64>,
     pub call_limit: u64,
     pub known: Vec<KnownText>,
     /// The nodes that need not serve.
     pub exempt_nodes: Vec<GuestRole>,
+    pub unasked_nodes: Vec<GuestRole>,
     pub commands: Vec<MachineCommand>,
     pub runbook: Runbook,
     /// What machines run for the runbook, in the order of its numbers.
@@ -82,6 +84,7 @@ struct RawFile {
     faults: Option<Spanned<Vec<FaultClass>>>,
     start_limit: Option<Spanned<String>>,
     recovery_limit: Option<Spanned<String>>,
+    available_within: Option<Spanned<String>>,
     call_limit: Option<Spanned<u64>>,
     #[serde(default)]
     known: Vec<KnownText>,
@@ -222,6 +225,7 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
     let mut operators = runbook_commands.iter().filter(|it| !it.role.is_node());
     commands.extend(operators.next().cloned());
     let exempt = (1..).zip(&nodes).filter(|(_, node)| node.is_exempt());
+    let unasked = (1..).zip(&nodes).filter(|(_, node)| !node.takes_clients());
     let clients = (raw.client.iter().chain(&raw.adapter)).flat_map(Spanned::get_ref);
     let tables = (raw.node.get_ref().iter().chain(clients))
         .chain(single.into_iter().flat_map(|(_, program)| program));
@@ -229,6 +233,7 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
         call_limit: raw.call_limit.as_ref().map_or(Ok(CALL_LIMIT), call_limit)?,
         known: raw.known.clone(),
         exempt_nodes: exempt.map(|(id, _)| GuestRole::Node(id)).collect(),
+        unasked_nodes: unasked.map(|(id, _)| GuestRole::Node(id)).collect(),
         warnings: (tables.flat_map(RawProgram::spans))
             .chain(raw.action.iter().flat_map(RawAction::spans))
             .flat_map(|span| placeholders::warnings(text, span))
@@ -238,6 +243,12 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
         faults,
         start_limit_ms: raw.start_limit.as_ref().map_or(Ok(LIMIT_MS), limit_ms)?,
         recovery_limit_ms: raw.recovery_limit.as_ref().map_or(Ok(LIMIT_MS), limit_ms)?,
+        available_within_ms: match &raw.available_within {
+            Some(limit) if model.is_none() => {
+                return mistake(limit, "`available_within` needs a `model`");
+            }
+            limit => limit.as_ref().map(limit_ms).transpose()?,
+        },
         commands,
         runbook,
         runbook_commands,
@@ -277,11 +288,9 @@ fn clients<'a>(
             "an [[adapter]] takes the place of [[client]] and [final]",
         );
     }
-    let takes_clients =
-        |node: &RawProgram| node.serves.as_ref().map(Spanned::get_ref) != Some(&Serves::Never);
     let targets = (1..)
         .zip(nodes)
-        .filter_map(|(id, node)| takes_clients(node).then_some(id));
+        .filter_map(|(id, node)| node.takes_clients().then_some(id));
     let targets = Vec::from_iter(targets);
     if targets.is_empty() {
         return mistake(
@@ -369,6 +378,10 @@ fn is_data_dir(path: &str) -> bool {
 }
 
 impl RawProgram {
+    fn takes_clients(&self) -> bool {
+        self.serves.as_ref().map(Spanned::get_ref) != Some(&Serves::Never)
+    }
+
     fn is_exempt(&self) -> bool {
         (self.serves.as_ref()).is_some_and(|serves| *serves.get_ref() != Serves::Always)
     }

@@ -155,10 +155,12 @@ fn build(
         faults: parsed.faults,
         machines: parsed.commands.iter().map(|it| it.role).collect(),
         exempt_nodes: parsed.exempt_nodes,
+        unasked_nodes: parsed.unasked_nodes,
         runbook: parsed.runbook,
         call_limit: parsed.call_limit,
         start_limit_ms: parsed.start_limit_ms,
         recovery_limit_ms: parsed.recovery_limit_ms,
+        available_within_ms: parsed.available_within_ms,
         factory,
     })))
 }

@@ -135,7 +135,7 @@ fn faults_that_miss_are_tolerated_only_beside_a_pass() {
     );
     assert!(shell.read("j.xml").contains("<skipped") && !shell.read("j.xml").contains("<error"));
     shell.prints(
-        "cluster toy.toml --first-seed 6 --seeds 3",
+        "cluster toy.toml --first-seed 60 --seeds 3",
         0,
         &["1 passed, 0 failed, 2 vacuous", "The first vacuous run"],
     );

@@ -4,7 +4,9 @@
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
 mod adapters;
+mod aims;
 mod assertions;
+mod availability;
 mod campaigns;
 mod catalogue;
 mod checks;

@@ -1,10 +1,14 @@
 //! Generates the plans for real programs, of which a campaign can afford only hundreds.
 //!
-//! A plan is a few *episodes*. Each aims its faults at one kind of mistake, then waits until writes succeed
-//! again, and leaves the clients time to read what has survived. Nothing here knows the program.
+//! A plan is a few *episodes*. Those of this file aim their faults at one kind of mistake, and a burst combines
+//! any faults. Each then waits until writes succeed again, and leaves the clients time to read what has
+//! survived. Nothing here knows the program.
 
+mod bursts;
+mod lasting;
 mod operations;
 mod script;
+mod strikes;
 #[cfg(test)]
 mod tests;
 
@@ -22,7 +26,7 @@ use crate::rng::{Ratio, SimRng};
 /// The steps of the second episode are s201, s202 and so on, so that a reader and the shrinker see them as one.
 pub(crate) const IDS_PER_EPISODE: u32 = 100;
 const EPISODES_MAX: u32 = 6;
-/// No episode begins later than this after the first.
+/// An episode that begins later than this after the first is a burst.
 const SPAN_MS: u64 = 9000;
 /// Longer than the usual failover.
 const OUTAGE_MS_MAX: u64 = 15_000;
@@ -68,6 +72,7 @@ impl ProgramCluster {
     pub fn plan_of_seed(&'static self, seed: u64, profile: Profile) -> Plan {
         let mut script = Script {
             cluster: self,
+            classes: self.faults.clone(),
             rng: SimRng::new(seed, "plan/episodes"),
             steps: Vec::new(),
             last_id: 0,
@@ -104,11 +109,11 @@ impl ProgramCluster {
             return plan;
         }
         let (class, main) = allowed[(seed % allowed.len() as u64) as usize];
-        let mix = [
-            main,
-            main,
-            script.rng.pick(&allowed).1,
-            script.rng.pick(&allowed).1,
+        let mut mix = vec![
+            (class, main),
+            (class, main),
+            *script.rng.pick(&allowed),
+            *script.rng.pick(&allowed),
         ];
         // On a rotating disk, an answer that does not wait for its sync arrives well before the sync ends.
         if script.one_in(4) != (class == FaultClass::PowerCut) {
@@ -132,13 +137,26 @@ impl ProgramCluster {
         let end_ms = script.at_ms + SPAN_MS;
         for number in 1..=EPISODES_MAX {
             script.last_id = number * IDS_PER_EPISODE;
-            let episode = if number == 1 {
-                main
-            } else {
-                *script.rng.pick(&mix)
+            if number == 2 {
+                // A known failure after one kind of fault must leave other plans that can pass.
+                let mut rng = SimRng::new(seed, "plan/classes");
+                (script.classes)
+                    .retain(|it| [class, FaultClass::Partition].contains(it) || rng.below(3) != 0);
+                mix.retain(|(class, _)| script.may(*class));
+            }
+            let episode = match number {
+                1 => main,
+                2 | 4 if self.available_within_ms.is_some() && script.one_in(2) => Script::outlast,
+                _ if script.at_ms < end_ms && script.one_in(3) => script.rng.pick(&mix).1,
+                _ => Script::burst,
             };
-            let lasts_ms = script.with_operations(episode);
-            if number == EPISODES_MAX || script.at_ms + lasts_ms >= end_ms {
+            // An operation in each episode would end every plan with all nodes upgraded.
+            let lasts_ms = if script.has_operations() && (number == 1 || script.one_in(3)) {
+                script.with_operations(episode)
+            } else {
+                episode(&mut script)
+            };
+            if number == EPISODES_MAX {
                 script.at_ms += lasts_ms;
                 break;
             }

@@ -141,6 +141,13 @@ impl Requests {
         request
     }
 
+    /// A read of a key that was written lately, if a stale answer would break the model.
+    pub fn fresh_read(&mut self) -> Option<Request> {
+        let is_checked = self.read.1 && matches!(self.model, DataModel::Linear(_));
+        let key = self.recent.front().filter(|_| is_checked)?;
+        Some(self.read_of(Some(*key)))
+    }
+
     fn key_to_read(&mut self) -> u64 {
         if self.recent.is_empty() || self.rng.below(4) == 0 {
             return self.rng.pick(&self.live).number;

@@ -34,6 +34,8 @@ pub struct ProgramCluster {
     pub machines: Vec<GuestRole>,
     /// The nodes that take no clients, or only while they lead.
     pub exempt_nodes: Vec<GuestRole>,
+    /// Those of them that never take clients.
+    pub unasked_nodes: Vec<GuestRole>,
     pub runbook: Runbook,
     /// How many calls a machine may make in one burst.
     pub call_limit: u64,
@@ -41,6 +43,8 @@ pub struct ProgramCluster {
     pub start_limit_ms: u64,
     /// The simulated time within which the cluster must serve again after the faults.
     pub recovery_limit_ms: u64,
+    /// The same for a healthy majority during the faults, if that is checked.
+    pub available_within_ms: Option<u64>,
     pub factory: Box<dyn GuestFactory>,
 }
 

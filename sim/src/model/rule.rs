@@ -167,6 +167,8 @@ rules! {
         "A node's program exits only after an injected I/O error or a full disk.",
     NodeRestarts = "node-restarts" under RecoveryAvailable, Other:
         "A node's program starts again on the files that a kill or a power cut has left.",
+    MajorityWrites = "majority-writes" under Converges, Other:
+        "While a majority of the programs is healthy and linked, a write succeeds within the cluster file's `available_within`.",
     ServesAgain = "serves-again" under Converges, Other:
         "Once the faults have ended, reads and writes succeed again for each client program, and through each node that served beside others, and the operator's actions succeed.",
 }

@@ -30,6 +30,10 @@ impl Excuse {
         self.full_disk_us = EXCUSE_US;
     }
 
+    pub fn applies(self) -> bool {
+        self.error_us > 0 || self.has_full_disk()
+    }
+
     pub fn has_full_disk(self) -> bool {
         self.full_disk_us > 0
     }
@@ -67,8 +71,7 @@ impl NodeExit {
         let NodeExit { node, status, .. } = *self;
         // A shell reports the signal of its child as an exit code.
         let signal = status.signal().or(status.code().map(|code| code - 128));
-        let has_cause =
-            self.excuse.error_us > 0 || self.excuse.has_full_disk() || self.cannot_write;
+        let has_cause = self.excuse.applies() || self.cannot_write;
         if signal != Some(libc::SIGSEGV) && (has_cause || self.is_expected) {
             return ExitVerdict::Excused;
         }

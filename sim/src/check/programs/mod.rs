@@ -6,6 +6,7 @@ pub(crate) mod assertions;
 pub(crate) mod contacts;
 pub(crate) mod exits;
 pub(crate) mod history;
+pub(crate) mod majority;
 pub(crate) mod nodes;
 pub(crate) mod service;
 mod unread;

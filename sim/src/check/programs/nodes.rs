@@ -146,6 +146,11 @@ impl NodeService {
         })
     }
 
+    /// Whether nodes have served writes side by side.
+    pub fn share_writes(&self) -> bool {
+        self.nodes.values().any(|it| it.duties[1].is_side_by_side)
+    }
+
     pub fn successes(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.nodes.iter().map(|(id, node)| (*id, node.successes))
     }

@@ -188,6 +188,12 @@ impl SimNet {
         self.cutting_steps(link).next().is_some() || self.severed.contains(&link)
     }
 
+    /// Whether a step cuts the link, or loses or holds some of its messages.
+    pub fn is_disturbed(&self, link: Link) -> bool {
+        let mut filters = self.filters.values();
+        self.is_cut(link.0, link.1) || filters.any(|filter| filter.links.contains(&link))
+    }
+
     /// The steps that cut this link at the moment.
     pub fn cutting_steps(&self, link: Link) -> impl Iterator<Item = u32> {
         let cuts = self.cuts.iter();

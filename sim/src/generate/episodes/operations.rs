@@ -58,9 +58,6 @@ impl Script {
 
     /// Adds the episode, and operations that begin just before its faults or among them.
     pub fn with_operations(&mut self, episode: Episode) -> u64 {
-        if !self.has_operations() {
-            return episode(self);
-        }
         // A plan has only a few episodes, so their faults must meet each stage of an upgrade.
         if self.steps.is_empty() {
             for _ in 0..self.rng.below(self.agenda.not_upgraded.len().max(1) as u64) {

@@ -12,6 +12,8 @@ use crate::rng::SimRng;
 
 pub(super) struct Script {
     pub cluster: &'static ProgramCluster,
+    /// What the next episodes may do.
+    pub classes: Vec<FaultClass>,
     pub rng: SimRng,
     pub steps: Vec<Step>,
     pub last_id: u32,
@@ -23,9 +25,27 @@ pub(super) fn sends(kind: &'static str) -> Milestone {
     Milestone::Sends(MessageKind::new(kind))
 }
 
+/// A side can't name a follower.
+pub(super) fn side_of(target: Target) -> Side {
+    match target {
+        Target::Node(id) => Side::Nodes(vec![id]),
+        Target::Leader => Side::Leader,
+        Target::Any | Target::Follower(_) => Side::AnyAnd(Vec::new()),
+    }
+}
+
+pub(super) fn apart(side: Side, for_ms: u64) -> Action {
+    Action::Partition {
+        side,
+        one_way: false,
+        for_ms,
+        flap_ms: 0,
+    }
+}
+
 impl Script {
     pub fn may(&self, class: FaultClass) -> bool {
-        self.cluster.faults.contains(&class) && class.fits(self.cluster.nodes())
+        self.classes.contains(&class) && class.fits(self.cluster.nodes())
     }
 
     pub fn one_in(&mut self, count: u64) -> bool {

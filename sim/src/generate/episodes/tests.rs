@@ -28,6 +28,8 @@ fn described(nodes: u8, faults: &[FaultClass]) -> ProgramCluster {
         call_limit: 1,
         start_limit_ms: 1,
         recovery_limit_ms: 1,
+        available_within_ms: None,
+        unasked_nodes: Vec::new(),
         factory: Box::new(()),
     }
 }
@@ -65,8 +67,7 @@ fn kinds(nodes: u8, faults: &[FaultClass]) -> String {
 
 #[test]
 fn plans_have_the_faults_that_the_cluster_allows_and_no_others() {
-    let names =
-        "partition,hold net-reorder,reset,kill kill_after,pause stall,jump,crash,slow,fail,full";
+    let names = "lose partition,hold net-reorder,reset,kill kill_after,pause stall,jump,crash,slow,fail,full";
     for (class, expected) in FaultClass::ALL.into_iter().zip(names.split(',')) {
         assert_eq!(kinds(3, &[class]), expected);
     }
@@ -127,4 +128,25 @@ fn nodes_are_upgraded_once_each_alone_and_under_faults() {
     }
     assert!(ends_mixed);
     assert_eq!(orders, [None, Some(0), Some(1), Some(2), Some(3)].into());
+}
+
+#[test]
+fn only_a_cluster_that_must_stay_available_gets_faults_that_outlast_its_limit() {
+    for (limit_ms, expected) in [(None, false), (Some(100_000), true)] {
+        let cluster = ProgramCluster {
+            available_within_ms: limit_ms,
+            ..described(3, &[FaultClass::Kill])
+        };
+        let mut steps = plans(cluster).into_iter().flat_map(|plan| plan.steps);
+        let lasts = |action| {
+            matches!(
+                action,
+                Action::Kill {
+                    down_ms: 110_000..,
+                    ..
+                }
+            )
+        };
+        assert_eq!(steps.any(|step| lasts(step.action)), expected);
+    }
 }

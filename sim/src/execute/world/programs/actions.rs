@@ -62,6 +62,11 @@ impl ActionQueue {
         self.current.as_ref()?.command.as_ref()
     }
 
+    /// An action is under way, or was given up half done.
+    pub fn is_busy(&self) -> bool {
+        self.current.is_some() || self.abandoned.is_some()
+    }
+
     /// The program that this machine runs in place of its own.
     pub fn program_on(&self, machine: NodeId) -> Option<usize> {
         let command = self.command()?;

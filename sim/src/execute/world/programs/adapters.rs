@@ -21,7 +21,7 @@ use crate::model::Plan;
 use crate::model::adapters::AdapterSetup;
 use crate::model::programs::{GuestRole, ProgramCluster, excerpt};
 use crate::model::walkthrough::programs::LineKind;
-use crate::rng::SimRng;
+use crate::rng::{SimRng, hash};
 
 /// A final read of a whole set or queue gets so many times the timeout.
 const WHOLE_READ_TIMEOUTS: u64 = 4;
@@ -53,6 +53,8 @@ struct Adapter {
     /// Its latest operation did not succeed.
     is_failing: bool,
     has_failed_last_read: bool,
+    /// It is drawn once for each outage of the adapter's node.
+    only_reads: Option<bool>,
 }
 
 pub(super) struct Adapters {
@@ -86,6 +88,7 @@ impl Adapters {
             optional_reads: VecDeque::new(),
             is_failing: false,
             has_failed_last_read: false,
+            only_reads: None,
         };
         Some(Adapters {
             setup,
@@ -216,6 +219,9 @@ impl World {
         }
         if self.adapters().adapter(id).open.is_some() {
             self.replace_adapter(id, "no answer in time".to_owned(), REPLACE_US);
+        } else if let Some(resumes_us) = self.awaited_resumption(id) {
+            // The end of the faults may cut the pause short.
+            self.adapters().adapter(id).due_us = resumes_us.min(now_us + REVIEW_EVERY_US);
         } else if let Some((request, purpose)) = self.choose_request(id) {
             self.ask_adapter(id, request, purpose);
         } else {
@@ -223,10 +229,50 @@ impl World {
         }
     }
 
+    fn only_node_of(&mut self, id: NodeId) -> Option<NodeId> {
+        match self.adapters().adapter(id).nodes[..] {
+            [node] => Some(NodeId(node.into())),
+            _ => None,
+        }
+    }
+
+    /// A request for a paused node is mostly sent just before it goes on. A read then begins after the
+    /// successor's writes, and no client has given up yet.
+    fn awaited_resumption(&mut self, id: NodeId) -> Option<u64> {
+        let node = self.only_node_of(id)?;
+        let until_us = self.machine(node).paused_until_us;
+        // The request may need a new connection first.
+        let send_us = until_us.saturating_sub(8 * self.plan.net.latency_us_max);
+        let is_patient = !hash(&[self.plan.seed, until_us]).is_multiple_of(4);
+        (send_us > self.now_us && is_patient).then_some(send_us)
+    }
+
+    /// A write at a node that is cut off hangs, and no read would then show whether the node is stale.
+    /// So in half of such outages, the adapter only reads.
+    fn only_reads(&mut self, id: NodeId) -> bool {
+        let Some(node) = self.only_node_of(id) else {
+            return false;
+        };
+        let is_apart = self.machine(node).paused_until_us > self.now_us
+            || (self.ids().into_iter())
+                .filter(|peer| *peer != node)
+                .all(|peer| self.net.is_disturbed((peer, node)))
+                && self.ids().len() > 1;
+        let adapters = self.adapters();
+        let draw = adapters.rng.below(2) == 0;
+        let choice = &mut adapters.adapter(id).only_reads;
+        *choice = is_apart.then(|| choice.unwrap_or(draw));
+        *choice == Some(true)
+    }
+
     fn choose_request(&mut self, id: NodeId) -> Option<(Request, Purpose)> {
         let (now_us, stage) = (self.now_us, self.programs().stage);
+        let only_reads = self.only_reads(id);
         let adapters = self.adapters();
         match stage {
+            Stage::Faults if only_reads && let Some(read) = adapters.requests.fresh_read() => {
+                Some((read, Purpose::Load))
+            }
             Stage::Starting | Stage::Faults | Stage::Recovering { .. } => {
                 Some((adapters.requests.next(), Purpose::Load))
             }

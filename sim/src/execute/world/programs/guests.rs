@@ -38,7 +38,7 @@ pub(super) struct GuestState {
     pub has_sent_data: bool,
     /// When another machine last tried to connect to it.
     pub asked_us: Option<u64>,
-    excuse: Excuse,
+    pub excuse: Excuse,
     /// The IDs of the `full` steps that excuse an exit of the present process.
     full_steps: BTreeSet<u32>,
     /// The files that were written since their last sync. `None` stands for renames.
@@ -48,6 +48,7 @@ pub(super) struct GuestState {
     clock_ahead_ms: i64,
     /// The place in the plan of its latest `stall` step.
     pub stall_step: Option<usize>,
+    pub stalled_until_us: u64,
     pub standing: Standing,
     pub calls: CallBudget,
     pub log: LogTail,
@@ -72,6 +73,7 @@ impl GuestState {
             disk_draws: 0,
             clock_ahead_ms: 0,
             stall_step: None,
+            stalled_until_us: 0,
             standing: Standing::default(),
             calls: CallBudget::default(),
             log: LogTail::default(),
@@ -258,6 +260,7 @@ impl World {
             self.fs_ops += 1;
             self.programs().has_written |= op.kind == OpKind::Write;
             self.guest(node).follow(&op);
+            self.programs().habits.note_file_operation(node, &op);
             self.record(Some(node), TraceEvent::Disk(op));
         }
         ops
@@ -281,6 +284,7 @@ impl World {
             (GuestEvent::Stdout(line), GuestRole::Probe) => self.name_leader(id, &line),
             (GuestEvent::Stdout(line) | GuestEvent::Stderr(line), _) => {
                 self.recorder.add_to_digest(&line);
+                self.programs().habits.note_text(id, &line);
                 let line = excerpt(&line, LINE_CHARS_MAX);
                 self.trace_program(id, LineKind::Log, "log", || line.clone());
                 self.guest(id).log.push(line);

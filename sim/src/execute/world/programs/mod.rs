@@ -8,7 +8,9 @@ mod adapter_lines;
 mod adapters;
 mod assertions;
 mod guests;
+mod habits;
 mod halt;
+mod health;
 mod limits;
 mod log;
 mod log_excerpt;
@@ -27,6 +29,7 @@ use afterimage_engine::NodeId;
 use self::actions::ActionQueue;
 use self::adapters::Adapters;
 use self::guests::GuestState;
+use self::habits::Habits;
 use self::recovery::{Stage, Suspect};
 use super::machine::Duty;
 use super::members::{Hosted, Members, Stop, Traits, Woken};
@@ -35,6 +38,7 @@ use super::{SimEvent, World};
 use crate::check::all::Checkers;
 use crate::check::programs::UnreadSinceStart;
 use crate::check::programs::assertions::Assertions;
+use crate::check::programs::majority::MajorityWrites;
 use crate::check::programs::nodes::NodeService;
 use crate::check::programs::service::{Service, Unserved};
 use crate::disk::{DamageKind, Keep};
@@ -83,6 +87,7 @@ pub(super) struct ProgramRun {
     history: LiveHistory,
     adapters: Option<Adapters>,
     assertions: Assertions,
+    habits: Habits,
     stage: Stage,
     /// The node that the probe has named last.
     probed_leader: Option<NodeId>,
@@ -111,6 +116,7 @@ pub(super) struct ProgramRun {
     is_interrupted: fn() -> bool,
     service: Service,
     nodes: NodeService,
+    majority: Option<MajorityWrites>,
     actions: ActionQueue,
     /// Who was not served in time.
     unserved: Option<Unserved>,
@@ -235,6 +241,7 @@ impl Members for ProgramCluster {
                 world.age_excuses(REVIEW_EVERY_US);
                 watchdog::report_progress(world.now_us);
                 world.review_memory();
+                world.review_majority();
                 world.review_stage();
             }
             event => unreachable!("programs have no {event:?}"),
@@ -318,6 +325,8 @@ impl Members for ProgramCluster {
     }
 
     fn take_step(&self, world: &mut World, node: NodeId, step_index: usize) -> Option<StepNote> {
+        // A reset or a jump of a clock leaves no other trace.
+        world.programs().restart_outage();
         world.take_program_step(node, step_index)
     }
 
@@ -368,6 +377,9 @@ impl World {
             nodes.map(|role| cluster.model.is_none() || cluster.exempt_nodes.contains(role));
         let adapters = Adapters::new(cluster, plan);
         let machines = (1..).map(NodeId).zip(cluster.machines.iter().copied());
+        let unasked = machines
+            .clone()
+            .filter(|(_, role)| cluster.unasked_nodes.contains(role));
         let service = match adapters.as_ref().and_then(|it| it.ids().next()) {
             Some(first) => Service::of_adapters(first),
             None => Service::new(machines.filter(|_| cluster.model.is_some())),
@@ -379,6 +391,7 @@ impl World {
             history: LiveHistory::new(cluster.model.unwrap_or(DataModel::Linear(Model::Register))),
             adapters,
             assertions: Assertions::default(),
+            habits: Habits::default(),
             stage: Stage::Starting,
             probed_leader: None,
             last_writer: None,
@@ -391,6 +404,8 @@ impl World {
             is_trustworthy: true,
             service,
             nodes: NodeService::new((1..).map(NodeId).zip(exempt)),
+            majority: (cluster.available_within_ms)
+                .map(|ms| MajorityWrites::new(ms, unasked.map(|(id, _)| id).collect())),
             actions: ActionQueue::default(),
             has_served: false,
             is_ready: !cluster.machines.contains(&GuestRole::Ready),

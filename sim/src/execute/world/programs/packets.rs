@@ -63,19 +63,17 @@ impl fmt::Display for Segment {
     }
 }
 
-fn kind_of(kind: SegmentKind, from: GuestRole, to: GuestRole, is_unsynced: bool) -> &'static str {
-    match (kind, to) {
-        (SegmentKind::Connect, _) => "connect",
-        (SegmentKind::Close, _) => "close",
-        (SegmentKind::Reset, _) => "reset",
-        (SegmentKind::Ack, _) => "ack",
-        (SegmentKind::Data, _) if !from.is_node() => "request",
-        (SegmentKind::Data, GuestRole::Node(_)) if is_unsynced => "data-unsynced",
-        (SegmentKind::Data, GuestRole::Node(_)) => "data",
-        (SegmentKind::Data, _) if is_unsynced => "reply-unsynced",
-        (SegmentKind::Data, _) => "reply",
-    }
-}
+/// By whether the receiver is a node, whether the sender has unsynced writes, and whether the packet is rare.
+const KINDS_OF_DATA: [[[&str; 2]; 2]; 2] = [
+    [
+        ["reply", "reply-rare"],
+        ["reply-unsynced", "reply-unsynced-rare"],
+    ],
+    [
+        ["data", "data-rare"],
+        ["data-unsynced", "data-unsynced-rare"],
+    ],
+];
 
 impl World {
     /// The machine has shown that its program works.
@@ -84,6 +82,25 @@ impl World {
             self.guest(id).has_sent_data = true;
             self.machine(id).state = ProcessState::Up;
             self.record(Some(id), TraceEvent::Up(Contents::default()));
+        }
+    }
+
+    fn kind_of(&mut self, packet: &dyn GuestPacket, (from, to): (NodeId, NodeId)) -> &'static str {
+        match packet.kind() {
+            SegmentKind::Connect => "connect",
+            SegmentKind::Close => "close",
+            SegmentKind::Reset => "reset",
+            SegmentKind::Ack => "ack",
+            SegmentKind::Data if !self.guest(from).role.is_node() => "request",
+            SegmentKind::Data => {
+                let (receiver, len) = (self.guest(to).role, packet.payload().len());
+                let peer = receiver.is_node().then_some(to);
+                let is_rare =
+                    !receiver.is_observer() && self.programs().habits.note_send(from, peer, len);
+                let is_unsynced = !self.guest(from).unsynced.is_empty();
+                KINDS_OF_DATA[usize::from(peer.is_some())][usize::from(is_unsynced)]
+                    [usize::from(is_rare)]
+            }
         }
     }
 
@@ -98,12 +115,7 @@ impl World {
         };
         let (now_us, link, is_ack) = (self.now_us, (from, to), packet.kind() == SegmentKind::Ack);
         let sender = self.guest(from).role;
-        let kind = kind_of(
-            packet.kind(),
-            sender,
-            receiver,
-            !self.guest(from).unsynced.is_empty(),
-        );
+        let kind = self.kind_of(&*packet, link);
         if packet.kind() == SegmentKind::Data {
             self.mark_up(from);
         }
@@ -184,6 +196,9 @@ impl World {
                 self.record_drop(mail.number, (from, to), kind, "down");
             }
             (GuestRole::Node(_), GuestRole::Node(_)) => {
+                if let len @ 1.. = segment.packet.payload().len() {
+                    self.programs().habits.note_delivery(from, to, len);
+                }
                 self.recorder.annotate(About::Message(mail.number));
                 self.record(
                     Some(to),

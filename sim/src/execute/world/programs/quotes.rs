@@ -36,7 +36,8 @@ impl World {
     /// The violation is about the first of them.
     pub(super) fn violate_quoting(&mut self, violation: Finding, machines: &[NodeId]) {
         let subject = machines.first().copied();
-        let unserved = subject.filter(|_| violation.rule == RuleId::ServesAgain);
+        let unserved = subject
+            .filter(|_| matches!(violation.rule, RuleId::ServesAgain | RuleId::MajorityWrites));
         let last_success = unserved.and_then(|id| self.last_success(id));
         let (quoted, focus) = if let Some((time_us, what)) = last_success {
             let mut quoted = vec![format!("The logs since {what}, at {}:", millis(time_us))];

@@ -27,6 +27,7 @@ impl World {
         guest.machine.end_stalls();
         guest.machine.stall_thread(now_us, thread, for_ms * 1000);
         guest.stall_step = Some(step_index);
+        guest.stalled_until_us = now_us + for_ms * 1000;
         Done(format!("n{node}: a thread will be late"))
     }
 

@@ -7,6 +7,7 @@ use afterimage_engine::NodeId;
 use super::ProgramRun;
 use super::quotes::LastSuccess;
 use crate::check::programs::contacts::Contacts;
+use crate::check::programs::majority::MajorityWrites;
 use crate::execute::world::World;
 use crate::linear::Done;
 use crate::linear::live::is_invocation;
@@ -61,12 +62,19 @@ impl ProgramRun {
         }
     }
 
+    pub fn restart_outage(&mut self) {
+        self.majority.iter_mut().for_each(MajorityWrites::restart);
+    }
+
     /// The best guess among the nodes that run.
     pub fn leader(&self) -> Option<NodeId> {
         let nodes = (1..=self.cluster.nodes().into()).map(NodeId);
+        // Where followers pass writes on, an acknowledgement says nothing about the leader.
+        let hub = self.habits.hub().filter(|_| self.nodes.share_writes());
         let mut guesses = self
             .probed_leader
             .into_iter()
+            .chain(hub)
             .chain(self.last_writer)
             .chain(nodes);
         guesses.find(|id| self.guests[id.0 as usize - 1].started_us.is_some())
@@ -158,6 +166,17 @@ impl World {
         let after_faults_us = is_after_faults.then_some(self.now_us);
         (self.programs().nodes).follow(&entry, &involved, after_faults_us);
         self.programs().unread_since_start.follow(&entry);
+        if let Some(majority) = &mut self.programs().majority {
+            match entry.done {
+                Some(Done::Ok) if entry.is_write => majority.restart(),
+                // A healthy cluster may fail a conditional operation.
+                Some(Done::Fail) if entry.is_conditional => {}
+                Some(Done::Fail | Done::Info) => {
+                    majority.note_failure(entry.invoked, &involved.asked);
+                }
+                Some(Done::Ok) | None => {}
+            }
+        }
         if entry.done != Some(Done::Ok) {
             return;
         }
@@ -184,6 +203,7 @@ impl World {
             // An adapter's library may acknowledge a write without an answer from the node.
             let writer = involved.answerer.or(involved.asked.last().copied());
             self.programs().last_writer = writer;
+            self.programs().habits.count_write();
             self.programs().early_writes += u64::from(healed_line.is_none());
             self.reach_milestone(writer, |it| it == Milestone::Commits);
         }

@@ -1,0 +1,63 @@
+//! Tells the check of `available_within` which nodes the faults have spared.
+
+use afterimage_engine::NodeId;
+
+use super::REVIEW_EVERY_US;
+use super::recovery::Stage;
+use crate::check::programs::majority::Majority;
+use crate::execute::world::World;
+use crate::model::trace::TraceEvent;
+
+impl World {
+    pub(super) fn review_majority(&mut self) {
+        let run = self.programs();
+        if run.majority.is_none() || run.stage != Stage::Faults {
+            return;
+        }
+        let (now_us, healthy) = (self.now_us, self.healthy_majorities());
+        let run = self.programs();
+        let check = run.majority.as_mut().expect("it was just seen");
+        if let Some((violation, nodes)) = check.review(now_us, run.history.lines, healthy) {
+            let nodes = Vec::from_iter(nodes.iter().copied());
+            self.record(None, TraceEvent::Converged { within_us: None });
+            self.violate_quoting(violation, &nodes);
+        }
+    }
+
+    fn is_healthy(&mut self, node: NodeId) -> bool {
+        let now_us = self.now_us;
+        let machine = self.machine(node);
+        let is_unhindered = machine.paused_until_us <= now_us
+            && machine.slow_factor() == 1
+            && machine.full_steps.is_empty()
+            && !machine.disk.is_read_only();
+        let guest = self.guest(node);
+        // A restart between two reviews must show too.
+        is_unhindered
+            && (guest.started_us).is_some_and(|us| us + REVIEW_EVERY_US < now_us)
+            && guest.stalled_until_us <= now_us
+            && !guest.excuse.applies()
+    }
+
+    /// The smallest ones. While the operator is at work, the members are not known.
+    fn healthy_majorities(&mut self) -> Vec<Majority> {
+        let net = &self.plan.net;
+        if !net.loss.is_never() || !net.corrupt.is_never() || self.programs().actions.is_busy() {
+            return Vec::new();
+        }
+        let size = self.active().count() / 2 + 1;
+        let mut nodes = self.required_nodes();
+        nodes.retain(|node| self.is_healthy(*node));
+        let mut sets = vec![Majority::new()];
+        for node in nodes {
+            let is_linked = |peer: &NodeId| {
+                !self.net.is_disturbed((node, *peer)) && !self.net.is_disturbed((*peer, node))
+            };
+            let smaller = sets.iter().filter(|set| set.iter().all(is_linked));
+            let larger = Vec::from_iter(smaller.map(|set| set | &[node].into()));
+            sets.extend(larger);
+        }
+        sets.retain(|set| set.len() == size);
+        sets
+    }
+}

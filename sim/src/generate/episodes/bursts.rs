@@ -1,0 +1,191 @@
+//! Draws a *burst*: an episode of a few faults in any order, each of which waits for an event and
+//! mostly hits the node that had it. The waits adapt a burst to the program's timeouts.
+
+use super::OUTAGE_MS_MAX;
+use super::script::{Script, apart, sends};
+use super::strikes::{IN_AN_ELECTION, STRIKES, Strike, cut_all_power, isolate};
+use crate::model::plan::{Handling, MessageKind, Milestone};
+use crate::model::programs::FaultClass;
+use crate::model::{Action, Side, Target};
+
+const STRIKES_PER_BURST_MAX: u64 = 6;
+/// About how many rare packets an election among three nodes takes.
+const ELECTION_PACKETS: u64 = 10;
+/// The time for the last strike's armed faults to fire.
+const AFTERMATH_MS: u64 = 100;
+
+pub(super) struct Burst<'a> {
+    pub script: &'a mut Script,
+    /// The steps whose faults of the network last until the burst ends them.
+    open: Vec<u32>,
+}
+
+impl Script {
+    /// Each burst has only some kinds of faults, so that those meet often (swarm testing).
+    fn draw_strikes(&mut self, among: &[(FaultClass, Strike)]) -> Vec<Strike> {
+        let allowed = among.iter().filter(|(class, _)| self.may(*class));
+        let mut strikes = Vec::from_iter(allowed.map(|(_, strike)| *strike));
+        self.rng.shuffle(&mut strikes);
+        strikes.truncate(self.rng.between(2, 5) as usize);
+        strikes
+    }
+
+    pub fn burst(&mut self) -> u64 {
+        let can_split = self.may(FaultClass::Partition) && self.cluster.nodes() > 2;
+        let mut burst = Burst {
+            script: self,
+            open: Vec::new(),
+        };
+        match burst.script.rng.below(if can_split { 8 } else { 1 }) {
+            0 | 1 => burst.strike_freely(),
+            2 | 3 => {
+                let laggard = burst.leave_behind();
+                burst.strike_freely();
+                burst.rely_on_laggard(laggard);
+            }
+            4 => {
+                burst.depose_leader();
+                burst.strike_freely();
+            }
+            5 if burst.script.may(FaultClass::Delay) => {
+                burst.provoke_rivals();
+                burst.chase_election();
+            }
+            _ => {
+                burst.depose_leader();
+                burst.chase_election();
+            }
+        }
+        if !burst.open.is_empty() {
+            burst.await_event();
+            burst.mend_all();
+        }
+        burst.perhaps_test_disks();
+        AFTERMATH_MS
+    }
+}
+
+impl Burst<'_> {
+    fn strike_freely(&mut self) {
+        let strikes = self.script.draw_strikes(&STRIKES);
+        let count = self.script.rng.between(2, STRIKES_PER_BURST_MAX);
+        for _ in 0..count * u64::from(!strikes.is_empty()) {
+            let target = self.await_event();
+            (*self.script.rng.pick(&strikes))(self, target);
+        }
+    }
+
+    fn depose_leader(&mut self) {
+        self.script.wait_for(Milestone::Commits, 1, 1000);
+        isolate(self, Target::Leader);
+    }
+
+    /// While all messages are held, several nodes time out. Their requests for votes then arrive together.
+    fn provoke_rivals(&mut self) {
+        let it = &mut *self.script;
+        let (from, nth) = (Side::Nodes(it.some_nodes(u32::MAX)), it.rng.between(2, 6));
+        self.disturb_network(|for_ms| Action::Lose {
+            from,
+            to: None,
+            kind: MessageKind::ANY.handled(Handling::Hold),
+            for_ms,
+        });
+        self.script
+            .wait_for(sends("data-rare"), nth, OUTAGE_MS_MAX / 2);
+        self.mend_all();
+    }
+
+    /// The messages of an election are rare, so each fault hits a candidate, a voter or the winner
+    /// just as it has sent one.
+    fn chase_election(&mut self) {
+        let mut strikes = self.script.draw_strikes(&IN_AN_ELECTION);
+        strikes.push(isolate);
+        let mut nth = self.script.rng.between(1, ELECTION_PACKETS);
+        for _ in 0..self.script.rng.between(2, STRIKES_PER_BURST_MAX) {
+            self.script
+                .wait_for(sends("data-rare"), nth, OUTAGE_MS_MAX / 2);
+            (*self.script.rng.pick(&strikes))(self, Target::Any);
+            let most = *self.script.rng.pick(&[1, 2, ELECTION_PACKETS]);
+            nth = self.script.rng.between(1, most);
+        }
+    }
+
+    /// What a fault has done to a node's files shows only when the node starts on them.
+    fn perhaps_test_disks(&mut self) {
+        if self.script.may(FaultClass::PowerCut) && self.script.one_in(2) {
+            let nth = *self.script.rng.pick(&[1, 1, 3, 8]);
+            self.script.wait_for(Milestone::Commits, nth, OUTAGE_MS_MAX);
+            let target = self.script.target();
+            cut_all_power(self, target);
+        }
+    }
+
+    /// Returns the target of the next strike.
+    fn await_event(&mut self) -> Target {
+        let it = &mut *self.script;
+        let has_peers = it.cluster.nodes() > 1;
+        let patience_ms = it.spread(1000, 8000);
+        match it.rng.below(16) {
+            0 => {}
+            1 => it.at_ms += it.spread(2, 50),
+            2 | 3 => it.at_ms += it.spread(100, 1500),
+            4..=9 if has_peers => {
+                let nth = it.rng.between(1, 5);
+                it.wait_for(sends("data-rare"), nth, patience_ms);
+            }
+            10 if has_peers => it.wait_for(sends("data-unsynced"), 1, patience_ms),
+            4..=11 => it.wait_for(sends("reply-rare"), 1, patience_ms),
+            _ => {
+                let nth = *it.rng.pick(&[1, 1, 1, 2, 8]);
+                it.wait_for(Milestone::Commits, nth, patience_ms);
+            }
+        }
+        match it.rng.below(8) {
+            0 | 1 => Target::Leader,
+            2 => Target::Node(it.some_nodes(1)[0]),
+            _ => Target::Any,
+        }
+    }
+
+    /// With a minority behind, each write has no more copies than it needs.
+    fn leave_behind(&mut self) -> u32 {
+        let it = &mut *self.script;
+        let side = Side::Nodes(it.some_nodes((it.cluster.nodes() - 1) / 2));
+        it.push(apart(side, 2 * OUTAGE_MS_MAX));
+        let step = it.last_id;
+        let nth = it.spread(2, 32);
+        it.wait_for(Milestone::Commits, nth, 8000);
+        step
+    }
+
+    /// A node that has lost a write usually gets it back from its peers, unless they are away.
+    fn rely_on_laggard(&mut self, step: u32) {
+        self.mend_all();
+        let target = self.script.target();
+        self.script.push(Action::Mend { step });
+        isolate(self, target);
+        self.script.wait_for(Milestone::Commits, 2, 8000);
+    }
+
+    fn mend_all(&mut self) {
+        for step in self.open.drain(..) {
+            self.script.push(Action::Mend { step });
+        }
+    }
+
+    /// Mostly it takes the place of the earlier ones, so that a majority can go on.
+    pub fn disturb_network(&mut self, action: impl FnOnce(u64) -> Action) {
+        // Two nodes have no majority without each other, so the burst would wait in vain.
+        let for_ms = if self.script.one_in(4) || self.script.cluster.nodes() < 3 {
+            self.script.spread(200, 3000)
+        } else {
+            OUTAGE_MS_MAX
+        };
+        self.script.push(action(for_ms));
+        let step = self.script.last_id;
+        if !self.script.one_in(5) {
+            self.mend_all();
+        }
+        self.open.push(step);
+    }
+}

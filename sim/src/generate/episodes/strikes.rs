@@ -1,0 +1,210 @@
+//! The faults of a burst. Each *strike* is one or a few steps against a given node.
+
+use super::bursts::Burst;
+use super::script::{apart, side_of};
+use crate::disk::{CrashPoint, FailTrigger, FaultKind};
+use crate::model::plan::{CountFrom, Handling, MessageKind};
+use crate::model::programs::FaultClass;
+use crate::model::{Action, Side, Target};
+
+/// Adds one fault against the node.
+pub(super) type Strike = fn(&mut Burst, Target);
+
+/// One that is listed several times is drawn more often.
+pub(super) const STRIKES: [(FaultClass, Strike); 23] = [
+    (FaultClass::Kill, kill),
+    (FaultClass::Kill, kill),
+    (FaultClass::Kill, kill_at_file_operation),
+    (FaultClass::PowerCut, cut_power),
+    (FaultClass::PowerCut, cut_power),
+    (FaultClass::PowerCut, cut_all_power),
+    (FaultClass::PowerCut, cut_all_power),
+    (FaultClass::PowerCut, cut_at_file_operation),
+    (FaultClass::PowerCut, cut_in_recovery),
+    (FaultClass::Partition, isolate),
+    (FaultClass::Partition, isolate),
+    (FaultClass::Partition, isolate),
+    (FaultClass::Partition, isolate),
+    (FaultClass::Partition, lose),
+    (FaultClass::Delay, hold),
+    (FaultClass::Delay, hold),
+    (FaultClass::Reset, reset),
+    (FaultClass::Pause, pause),
+    (FaultClass::Clock, jump),
+    (FaultClass::SlowDisk, slow_disk),
+    (FaultClass::IoError, fail),
+    (FaultClass::IoError, fail),
+    (FaultClass::FullDisk, fill_disk),
+];
+pub(super) const IN_AN_ELECTION: [(FaultClass, Strike); 6] = [
+    (FaultClass::Kill, kill),
+    (FaultClass::PowerCut, cut_power),
+    (FaultClass::PowerCut, cut_power),
+    (FaultClass::Partition, isolate),
+    (FaultClass::Delay, hold),
+    (FaultClass::Pause, pause),
+];
+
+impl Burst<'_> {
+    /// Some of the node's links, or all links of the cluster, in one direction.
+    fn filter(&mut self, target: Target, handling: Handling) {
+        let it = &mut *self.script;
+        let (side, other) = (side_of(target), Side::Nodes(it.some_nodes(1)));
+        let all = Side::Nodes(it.some_nodes(u32::MAX));
+        let (from, to) = match it.rng.below(5) {
+            0 => (side, None),
+            1 => (all, Some(side)),
+            2 => (side, Some(other)),
+            3 => (other, Some(side)),
+            _ => (all, None),
+        };
+        let kind = MessageKind::ANY.handled(handling);
+        self.disturb_network(|for_ms| Action::Lose {
+            from,
+            to,
+            kind,
+            for_ms,
+        });
+    }
+
+    /// Often so short that the election or the request under way meets the next process.
+    fn down_ms(&mut self) -> u64 {
+        match self.script.rng.below(4) {
+            0 | 1 => self.script.rng.between(1, 5),
+            2 => self.script.spread(20, 300),
+            _ => self.script.spread(300, 4000),
+        }
+    }
+
+    /// Nodes that share their storage or their load meet the same fault together.
+    fn one_or_all(&mut self, target: Target) -> Vec<Target> {
+        if self.script.one_in(3) {
+            self.script.all_nodes()
+        } else {
+            vec![target]
+        }
+    }
+}
+
+pub(super) fn isolate(it: &mut Burst, target: Target) {
+    it.disturb_network(|for_ms| apart(side_of(target), for_ms));
+}
+
+fn lose(it: &mut Burst, target: Target) {
+    it.filter(target, Handling::Lose);
+}
+
+fn hold(it: &mut Burst, target: Target) {
+    it.filter(target, Handling::Hold);
+}
+
+fn kill(it: &mut Burst, target: Target) {
+    let down_ms = it.down_ms();
+    it.script.push(Action::Kill { target, down_ms });
+}
+
+fn kill_at_file_operation(it: &mut Burst, target: Target) {
+    let (pattern, down_ms) = ("*:?".parse().expect("a literal"), it.down_ms());
+    it.script.push(Action::KillAfter {
+        target,
+        pattern,
+        down_ms,
+    });
+}
+
+fn cut_power(it: &mut Burst, target: Target) {
+    let (down_ms, keep) = (it.down_ms(), it.script.keep());
+    it.script.cut_now(target, down_ms, keep);
+}
+
+/// The target may be the only node with a write, so the others often come back without it.
+pub(super) fn cut_all_power(it: &mut Burst, target: Target) {
+    let (away_ms, keep) = (it.script.absence_ms(), it.script.keep());
+    it.script.cut_now(target, away_ms, keep.clone());
+    let down_ms = it.script.spread(2, 100);
+    for target in it.script.all_nodes() {
+        it.script.cut_now(target, down_ms, keep.clone());
+    }
+}
+
+fn cut_at_file_operation(it: &mut Burst, target: Target) {
+    let point = *it.script.rng.pick(&CrashPoint::ALL);
+    for target in it.one_or_all(target) {
+        it.script.arm_cut(target, "*:?", 3, point, None);
+    }
+}
+
+fn cut_in_recovery(it: &mut Burst, target: Target) {
+    let (nth_max, point) = (
+        it.script.spread(2, 32),
+        *it.script.rng.pick(&CrashPoint::ALL),
+    );
+    (it.script).arm_cut(target, "*", nth_max, point, Some(CountFrom::Recovery));
+    if it.script.may(FaultClass::Kill) && it.script.one_in(2) {
+        kill(it, target);
+    } else {
+        cut_power(it, target);
+    }
+}
+
+fn reset(it: &mut Burst, target: Target) {
+    it.script.push(Action::Reset { target });
+}
+
+fn pause(it: &mut Burst, target: Target) {
+    let for_ms = it.script.spread(300, 6000);
+    it.script.push(Action::Pause { target, for_ms });
+}
+
+fn jump(it: &mut Burst, target: Target) {
+    let (by_ms, back) = (it.script.spread(200, 30_000), it.script.one_in(2));
+    it.script.push(Action::Jump {
+        target,
+        by_ms,
+        back,
+    });
+}
+
+fn slow_disk(it: &mut Burst, target: Target) {
+    let (factor, for_ms) = (it.script.spread(10, 200), it.script.spread(300, 2000));
+    for target in it.one_or_all(target) {
+        it.script.push(Action::Slow {
+            target,
+            factor,
+            for_ms,
+        });
+    }
+}
+
+fn fail(it: &mut Burst, target: Target) {
+    use FaultKind::{Eio, EioDone, Enospc};
+    let (pattern, fault) = *it.script.rng.pick(&[
+        ("sync", Eio),
+        ("sync:?", Eio),
+        ("write", Eio),
+        ("write:?", Eio),
+        ("write:?", Enospc),
+        ("*:?", Eio),
+        ("*:?", EioDone),
+    ]);
+    for target in it.one_or_all(target) {
+        let trigger = FailTrigger {
+            pattern: pattern.parse().expect("a literal"),
+            nth: 1,
+            fault,
+        };
+        it.script.push(Action::Fail { target, trigger });
+    }
+}
+
+fn fill_disk(it: &mut Burst, target: Target) {
+    let bytes = *it.script.rng.pick(&[0, 0, 100, 512, 4096]);
+    let for_ms = it.script.spread(200, 2000);
+    for target in it.one_or_all(target) {
+        it.script.push(Action::Full {
+            target,
+            bytes,
+            for_ms,
+        });
+    }
+}
