@@ -152,6 +152,8 @@ impl World {
             return self.recorder.exempt(Exemption::NeedNotConverge);
         } else if since_us < self.extended_converge_us() {
             return self.queue_in(CHECK_EVERY_US, SimEvent::CheckConverged);
+        } else if self.accept_new_figures() {
+            return;
         }
         self.record(None, TraceEvent::Converged { within_us });
         let (found, repairs) = (self.recorder.violation(), self.repair().is_some());

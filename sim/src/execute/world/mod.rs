@@ -42,7 +42,7 @@ mod waste;
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{Event, Membership, NodeId};
+use afterimage_engine::{Event, Index, Membership, NodeId};
 
 use self::calls::ProcessEvent;
 use self::clients::{Client, ClientEvent};
@@ -136,6 +136,8 @@ pub(super) struct World {
     backups: BTreeMap<u32, Backup>,
     /// Only in a search.
     states: Option<Box<Watch>>,
+    /// What each member showed as kept when the operator last accepted a loss.
+    accepted_outlooks: BTreeMap<NodeId, Index>,
     fs_ops: u64,
     op_stats: OpStats,
     schedule: Schedule,
@@ -183,6 +185,7 @@ impl World {
             recorder,
             backups: BTreeMap::new(),
             states: None,
+            accepted_outlooks: BTreeMap::new(),
             fs_ops: 0,
             op_stats: OpStats::default(),
             schedule: Schedule::default(),

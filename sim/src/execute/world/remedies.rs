@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use afterimage_engine::inspect::Inspector;
-use afterimage_engine::{Error as EngineError, NodeId};
+use afterimage_engine::{Error as EngineError, Index, NodeId};
 
 use super::machine::Duty;
 use super::repair::engine;
@@ -83,11 +83,41 @@ impl World {
         if first_lost.is_some() && first_lost <= changed_at {
             return false;
         }
-        let mut members = Vec::from_iter(self.active());
-        for &id in &members {
+        self.consent_on_each_member();
+        self.recorder.exempt(Exemption::LossAccepted { first_lost });
+        self.start_one_by_one();
+        true
+    }
+
+    /// A member that has not heard all others may have shown an older figure, and then waits for a
+    /// consent to the new one. That consent excuses no further loss. Returns whether it was given.
+    pub(super) fn accept_new_figures(&mut self) -> bool {
+        let has_fallen =
+            |(id, shown): (&NodeId, &Index)| self.outlook_of(*id).is_some_and(|kept| kept < *shown);
+        let is_needed = self.accepted_outlooks.iter().any(has_fallen);
+        if is_needed {
+            self.consent_on_each_member();
+            self.start_one_by_one();
+        }
+        is_needed
+    }
+
+    /// The last entry that `afterimage log repair --accept-loss` would show as kept.
+    fn outlook_of(&self, id: NodeId) -> Option<Index> {
+        let copy = self.machines[id.0 as usize - 1].disk.fork();
+        copy.power_cut(&Fates::KeepAll);
+        let inspector = Inspector::open_to_repair(copy.boot(), Path::new(DIR)).ok()?;
+        Some(inspector.member().ok()??.outlook?.kept)
+    }
+
+    fn consent_on_each_member(&mut self) {
+        self.accepted_outlooks.clear();
+        for id in Vec::from_iter(self.active()) {
             if !self.machine(id).is_down() {
                 self.end_process(id, TraceEvent::Killed);
             }
+            let shown = self.outlook_of(id).map(|kept| (id, kept));
+            self.accepted_outlooks.extend(shown);
             let machine = self.machine(id);
             machine.disk.power_cut(&Fates::KeepAll);
             let accepted = Inspector::open_to_repair(machine.disk.boot(), Path::new(DIR))
@@ -103,8 +133,10 @@ impl World {
                 kind: "loss-accepted",
             },
         );
-        self.recorder.exempt(Exemption::LossAccepted { first_lost });
-        let seed = self.plan.seed;
+    }
+
+    fn start_one_by_one(&mut self) {
+        let (mut members, seed) = (Vec::from_iter(self.active()), self.plan.seed);
         let draw =
             |id: NodeId, nth: u64| hash(&[seed, id.0, u64::from_le_bytes(*b"consent\0"), nth]);
         members.sort_by_key(|id| draw(*id, 0));
@@ -116,7 +148,6 @@ impl World {
         self.healed_us = Some(self.now_us + after_us);
         self.write_once_more();
         self.queue_in(after_us, SimEvent::CheckConverged);
-        true
     }
 
     /// Starts the removed servers that a member names as unheard after an accepted loss, each with
