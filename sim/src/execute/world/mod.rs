@@ -136,8 +136,8 @@ pub(super) struct World {
     backups: BTreeMap<u32, Backup>,
     /// Only in a search.
     states: Option<Box<Watch>>,
-    /// What each member showed as kept when the operator last accepted a loss.
-    accepted_outlooks: BTreeMap<NodeId, Index>,
+    /// What members showed as kept when the operator accepted a loss, although part of it had no copy.
+    outdated_outlooks: BTreeMap<NodeId, Index>,
     fs_ops: u64,
     op_stats: OpStats,
     schedule: Schedule,
@@ -185,7 +185,7 @@ impl World {
             recorder,
             backups: BTreeMap::new(),
             states: None,
-            accepted_outlooks: BTreeMap::new(),
+            outdated_outlooks: BTreeMap::new(),
             fs_ops: 0,
             op_stats: OpStats::default(),
             schedule: Schedule::default(),

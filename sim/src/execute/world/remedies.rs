@@ -1,7 +1,8 @@
 //! What the simulated operator does when members can't repair themselves (`docs/operating.md`).
 //! It replaces the disk of a member that has stopped, and accepts a loss for a cluster that waits.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::path::Path;
 
 use afterimage_engine::inspect::Inspector;
@@ -83,7 +84,10 @@ impl World {
         if first_lost.is_some() && first_lost <= changed_at {
             return false;
         }
-        self.consent_on_each_member();
+        let mut shown = self.consent_on_each_member();
+        // A figure may fall through a bug too. So the simulator must know that it was too high.
+        shown.retain(|_, kept| first_lost.is_some_and(|lost| *kept >= lost));
+        self.outdated_outlooks = shown;
         self.recorder.exempt(Exemption::LossAccepted { first_lost });
         self.start_one_by_one();
         true
@@ -92,9 +96,10 @@ impl World {
     /// A member that has not heard all others may have shown an older figure, and then waits for a
     /// consent to the new one. That consent excuses no further loss. Returns whether it was given.
     pub(super) fn accept_new_figures(&mut self) -> bool {
+        let outdated = mem::take(&mut self.outdated_outlooks);
         let has_fallen =
             |(id, shown): (&NodeId, &Index)| self.outlook_of(*id).is_some_and(|kept| kept < *shown);
-        let is_needed = self.accepted_outlooks.iter().any(has_fallen);
+        let is_needed = outdated.iter().any(has_fallen);
         if is_needed {
             self.consent_on_each_member();
             self.start_one_by_one();
@@ -110,14 +115,14 @@ impl World {
         Some(inspector.member().ok()??.outlook?.kept)
     }
 
-    fn consent_on_each_member(&mut self) {
-        self.accepted_outlooks.clear();
+    /// Returns what each has shown as kept.
+    fn consent_on_each_member(&mut self) -> BTreeMap<NodeId, Index> {
+        let mut shown = BTreeMap::new();
         for id in Vec::from_iter(self.active()) {
             if !self.machine(id).is_down() {
                 self.end_process(id, TraceEvent::Killed);
             }
-            let shown = self.outlook_of(id).map(|kept| (id, kept));
-            self.accepted_outlooks.extend(shown);
+            shown.extend(self.outlook_of(id).map(|kept| (id, kept)));
             let machine = self.machine(id);
             machine.disk.power_cut(&Fates::KeepAll);
             let accepted = Inspector::open_to_repair(machine.disk.boot(), Path::new(DIR))
@@ -133,6 +138,7 @@ impl World {
                 kind: "loss-accepted",
             },
         );
+        shown
     }
 
     fn start_one_by_one(&mut self) {
