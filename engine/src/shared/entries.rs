@@ -45,6 +45,19 @@ impl State {
 }
 
 impl Shared {
+    /// Passes on the result of a read of `segment`. If an unsynced record is bad, its write-back has
+    /// failed and the page cache has dropped it. That is a failed write, and no damage to the log.
+    pub fn or_failed_write<T>(&self, segment: &SharedSegment, read: Result<T>) -> Result<T> {
+        match read {
+            Err(Error::Corrupt { offset, .. })
+                if self.state().unsynced.has_record(segment, offset) =>
+            {
+                self.or_poison(Err(Error::Poisoned))
+            }
+            read => read,
+        }
+    }
+
     /// Passes one entry to `visit` without copying its data: the fastest way to read it.
     pub fn visit<T>(&self, index: Index, visit: impl FnOnce(EntryRef<'_>) -> T) -> Result<T> {
         let state = self.state();
@@ -57,7 +70,7 @@ impl Shared {
             }
             Location::Segment(segment, _) => {
                 drop(state);
-                segment.visit(index, visit)
+                self.or_failed_write(&segment, segment.visit(index, visit))
             }
         }
     }
@@ -113,7 +126,8 @@ impl Shared {
                     }
                 }
             };
-            let part = segment.read(next, end, max_bytes.saturating_sub(bytes), &mut buf)?;
+            let part = segment.read(next, end, max_bytes.saturating_sub(bytes), &mut buf);
+            let part = self.or_failed_write(&segment, part)?;
             if buf.len() <= READ_BYTES.get() {
                 self.state().read_buffer = buf;
             }

@@ -7,6 +7,7 @@
 //!
 //! [`SegmentHeader::floor`]: crate::format::SegmentHeader
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::ids::Index;
@@ -24,6 +25,8 @@ const RECORDS_MAX: Limit<u64> = Limit(u32::MAX as u64 / 2, Knob::UnsyncedRecords
 pub(crate) struct Unsynced {
     /// The segments with unsynced records, in order.
     segments: Vec<SharedSegment>,
+    /// The offset at which they begin in the first of those. The other segments have no durable record.
+    start: u64,
     /// The name of at least one of them is not durable.
     has_new_names: bool,
     bytes: u64,
@@ -60,13 +63,24 @@ impl Unsynced {
         self.segments.iter().any(|s| Arc::ptr_eq(s, segment))
     }
 
-    /// Notes that `bytes` of records were appended to `segment`.
-    pub fn add(&mut self, segment: &SharedSegment, bytes: u64) {
+    /// Whether the record at this offset is unsynced.
+    pub fn has_record(&self, segment: &SharedSegment, offset: u64) -> bool {
+        match self.segments.iter().position(|s| Arc::ptr_eq(s, segment)) {
+            Some(0) => offset >= self.start,
+            later => later.is_some(),
+        }
+    }
+
+    /// Notes that records were appended to `segment` at these offsets.
+    pub fn add(&mut self, segment: &SharedSegment, offsets: Range<u64>) {
+        if self.is_empty() {
+            self.start = offsets.start;
+        }
         let last = self.segments.last();
         if last.is_none_or(|last| !Arc::ptr_eq(last, segment)) {
             self.segments.push(segment.clone());
         }
-        self.bytes += bytes;
+        self.bytes += offsets.end - offsets.start;
     }
 
     /// Notes that a new segment got its name, so the directory needs a sync.

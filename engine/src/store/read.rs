@@ -1,4 +1,5 @@
-//! The methods of a store that read its log. They see all submitted entries, durable or not.
+//! The methods of a store that read its log. They see all submitted entries, durable or not. If the
+//! disk has lost an unsynced entry, its read poisons the store.
 
 use super::{LogScan, Store};
 use crate::entry::{Entry, EntryRef, fitting};

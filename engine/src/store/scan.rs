@@ -57,6 +57,7 @@ impl LogScan {
     /// # Errors
     ///
     /// [`Error::Purged`] if the next entry was purged, [`Error::Corrupt`], [`Error::Io`].
+    /// [`Error::Poisoned`] if the disk has lost an unsynced entry.
     pub fn read_next(&mut self) -> Result<Option<EntryRef<'_>>> {
         if self.is_exhausted() && !self.refill()? {
             return Ok(None);
@@ -74,7 +75,8 @@ impl LogScan {
             } => {
                 // A new cursor may begin before `next`: a segment knows only some records' offsets.
                 let header = loop {
-                    let header = segment.advance(cursor)?;
+                    let header = segment.advance(cursor);
+                    let header = self.shared.or_failed_write(segment, header)?;
                     if header.index >= self.next {
                         break header;
                     }

@@ -293,7 +293,7 @@ async fn begin_segment(shared: &Shared, base: Index, group: &mut Group) -> Resul
     sometimes!(RolledUnsynced);
     {
         let mut state = shared.state();
-        state.unsynced.add(&segment, 0);
+        state.unsynced.add(&segment, end.offset..end.offset);
         state.unsynced.add_name();
     }
     // If this append finds the disk full, the segment is left as it is until a newer one hides it.
@@ -343,11 +343,12 @@ async fn append(shared: &Shared, active: Active, group: &mut Group) -> Result<()
         frames.flush(&segment.file).await?;
         let rolls_next = frames.end.offset >= shared.segment_bytes();
         if !group.needs_sync {
-            let bytes = frames.end.offset - start.offset;
-            shared.state().unsynced.add(&segment, bytes);
+            let offsets = start.offset..frames.end.offset;
+            shared.state().unsynced.add(&segment, offsets);
         } else if !all_synced {
             // Lists this segment too, so that the sync covers it.
-            shared.state().unsynced.add(&segment, 0);
+            let no_bytes = start.offset..start.offset;
+            shared.state().unsynced.add(&segment, no_bytes);
             sync_unsynced(shared).await?;
         } else if !rolls_next || rule!(LastAppendOfASegmentIsSynced) {
             // Only a planted bug skips this sync, before a roll.

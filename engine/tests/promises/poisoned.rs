@@ -1,6 +1,7 @@
 //! A failed sync *poisons* a store: it refuses all changes until it is opened again.
 //! A `Rig` is a store in a temporary directory, with the events that it has reported (`seen`).
 
+use afterimage_engine::fs::FileExt;
 use afterimage_testing::{Op, Switch, failing};
 
 use super::*;
@@ -40,4 +41,51 @@ fn a_poisoned_store_refuses_everything() {
     assert_eq!(rig.store.durable_index(), Index(10));
     let poisoned = |e: &&Event| matches!(e, Event::Poisoned);
     assert_eq!(rig.seen.lock().unwrap().iter().filter(poisoned).count(), 1);
+}
+
+/// Entries 1 to 10 are durable, 11 to 60 are not, and only the last few are cached. Zeros replace
+/// the bytes at this offset of the first or the second segment.
+fn with_zeros(nth: usize, offset: u64) -> Rig {
+    let rig = Rig::with_ten_entries();
+    for index in 11..=60 {
+        rig.store.write_unsynced(vec![entry(2, index, 100)]);
+    }
+    assert_eq!(rig.store.durable_index(), Index(10));
+    let mut segments = rig.files("seg");
+    segments.sort();
+    let file = OsFs.open(&segments[nth - 1]).unwrap();
+    file.write_all_at(&[0; 8], offset).unwrap();
+    rig
+}
+
+#[test]
+fn a_bad_record_is_corruption_only_if_it_was_durable() {
+    let reads: [fn(&Store) -> Result<(), Error>; 3] = [
+        |store| store.entries(Index(1), usize::MAX).map(drop),
+        |store| (1..=60).try_for_each(|index| store.entry(Index(index)).map(drop)),
+        |store| {
+            let mut scan = store.scan(Index(1));
+            (1..=60).try_for_each(|_| scan.read_next().map(drop))
+        },
+    ];
+    // The header has 512 bytes, and each record 144.
+    let first_unsynced = 512 + 10 * 144;
+    for read in reads {
+        for (nth, offset, is_durable) in [
+            (1, first_unsynced - 16, true),
+            (1, first_unsynced, false),
+            (2, 512 + 64, false),
+        ] {
+            let rig = with_zeros(nth, offset);
+            match read(&rig.store) {
+                Err(Error::Corrupt { .. }) if is_durable => {}
+                Err(Error::Poisoned) if !is_durable => {}
+                other => panic!("{other:?} with zeros at {offset}"),
+            }
+            assert_eq!(rig.store.is_poisoned(), !is_durable);
+            if !is_durable {
+                assert!(rig.reopened().store.last_index() >= Index(10));
+            }
+        }
+    }
 }

@@ -33,9 +33,16 @@ pub(crate) fn demand(holds: bool, otherwise: impl Display) -> Audited {
 }
 
 /// A read of a running store may fail only after a fault, or at the damage of its disk.
-pub(crate) fn check_read(result: Audited, is_damaged: bool) -> Option<Finding> {
+pub(crate) fn check_read(
+    result: Audited,
+    is_damaged: bool,
+    has_failed_operation: bool,
+) -> Option<Finding> {
     let problem = match result.err()? {
         Mismatch::Wrong(problem) => problem,
+        Mismatch::Failed(Error::Poisoned) if !is_damaged && !has_failed_operation => {
+            "a read finds an unsynced record bad, and no file operation has failed".to_owned()
+        }
         Mismatch::Failed(error) => match Blame::of(&error) {
             Blame::Fault => return None,
             Blame::Corruption if is_damaged => return None,
@@ -94,4 +101,19 @@ pub(crate) fn check_acknowledged(
 pub(crate) fn failed_without_fault(what: &str, error: &Error) -> Finding {
     let detail = format!("{what} failed: {error}");
     Finding::new(Invariant::RecoveryAvailable, detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_may_poison_the_store_only_after_a_fault() {
+        let is_excused = |is_damaged, has_failed_operation| {
+            let read = Err(Error::Poisoned.into());
+            check_read(read, is_damaged, has_failed_operation).is_none()
+        };
+        assert!(is_excused(false, true) && is_excused(true, false));
+        assert!(!is_excused(false, false));
+    }
 }

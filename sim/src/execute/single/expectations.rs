@@ -321,6 +321,9 @@ impl Single {
             if fault != FaultKind::Short {
                 self.failed_ops += 1;
                 self.attempt_may_fail = true;
+                if let Some(up) = &mut self.up {
+                    up.has_failed_operation = true;
+                }
             }
         }
     }

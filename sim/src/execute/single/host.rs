@@ -47,9 +47,14 @@ impl Single {
                 rng,
             });
         }
-        let is_damaged = node.disk_damage != DiskDamage::None;
+        self.check_read(result);
+    }
+
+    pub(super) fn check_read(&mut self, result: Audited) {
+        let is_damaged = self.recorder.model().node(NODE).disk_damage != DiskDamage::None;
         self.take_records();
-        self.violate(probes::check_read(result, is_damaged));
+        let has_failed_operation = self.up.as_ref().is_some_and(|up| up.has_failed_operation);
+        self.violate(probes::check_read(result, is_damaged, has_failed_operation));
     }
 
     /// Opens the directory a second time.

@@ -27,6 +27,8 @@ pub(super) struct OpenStore {
     pub slot_sequence: u64,
     /// The writer is about to add a group to its segment.
     pub begins_append: bool,
+    /// An injected error has failed a file operation of this process.
+    pub has_failed_operation: bool,
     /// The last batch that asked for a sync. It may still wait for space.
     pub last_synced: Ticket,
     /// The last index of the snapshot that is being saved.
@@ -58,6 +60,7 @@ impl OpenStore {
             driver: Driver::new(store),
             fs,
             descriptors: Arc::default(),
+            has_failed_operation: false,
             mirror: Mirror::default(),
             readers: Readers::default(),
             slot_sequence: 0,

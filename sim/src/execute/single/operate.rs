@@ -405,11 +405,15 @@ impl Single {
         let Some(store) = self.up.as_ref().map(OpenStore::store) else {
             return Ok(());
         };
+        let was_poisoned = store.is_poisoned();
         let contents = Contents::read(store).and_then(|mut contents| {
             contents.compare_in_pieces(store, READ_BYTES)?;
             Ok(contents)
         });
         let (first, last) = (store.first_index(), store.last_index());
+        if store.is_poisoned() && !was_poisoned {
+            self.check_read(Err(Error::Poisoned.into()));
+        }
         if self.record_contents(contents, TraceEvent::Read) && self.recorder.violation().is_none() {
             // The checkers ran when the contents were recorded. These lines are only for the trace.
             let durable = self.recorder.model().node(NODE).store.durable_index();
