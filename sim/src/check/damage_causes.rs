@@ -27,7 +27,7 @@ struct Faults {
     has_silent_loss: bool,
 }
 
-fn file_name(path: &str) -> &str {
+pub(super) fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 

@@ -14,8 +14,9 @@ use afterimage_engine::store::Store;
 use afterimage_engine::{EntryId, Index};
 
 use crate::check::StoreModel;
+use crate::check::damage_causes::file_name;
 use crate::check::on_disk::copies::{EntryCopy, copies, has_ambiguous_tail, names};
-use crate::disk::SimFs;
+use crate::disk::{OpOutcome, OpRecord, SimFs};
 use crate::model::trace::Contents;
 use crate::model::{Finding, RuleId};
 
@@ -59,8 +60,20 @@ impl Ledger {
                 self.spared.remove(&copy.position);
             }
         }
-        let name = path.rsplit('/').next().unwrap_or(path);
-        self.damaged.insert(name.to_owned());
+        self.damaged.insert(file_name(path).to_owned());
+    }
+
+    /// A temporary file keeps its damage when it gets its final name.
+    pub fn follow(&mut self, op: &OpRecord) {
+        let Some(to) = &op.to else { return };
+        let name = file_name(&op.path);
+        if name.ends_with(".tmp") && self.damaged.contains(name) {
+            // A rename that has failed may still have happened.
+            if op.outcome == OpOutcome::Ok {
+                self.damaged.remove(name);
+            }
+            self.damaged.insert(file_name(to).to_owned());
+        }
     }
 
     /// The plan replaces the log from here on.
@@ -157,5 +170,28 @@ impl Ledger {
             }
             _ => Ok(has_less),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::testing::op;
+    use crate::disk::OpKind;
+
+    #[test]
+    fn damage_follows_only_the_rename_of_its_own_temporary_file() {
+        let damaged_after = |damaged: &str, from: &str, to: &str| {
+            let mut ledger = Ledger::default();
+            ledger.damaged.insert(damaged.to_owned());
+            ledger.follow(&OpRecord {
+                to: Some(format!("raft/{to}")),
+                ..op(1, OpKind::Rename, &format!("raft/{from}"), 0, OpOutcome::Ok)
+            });
+            Vec::from_iter(ledger.damaged).join(" ")
+        };
+        assert_eq!(damaged_after("a.tmp", "a.tmp", "snapshot"), "snapshot");
+        assert_eq!(damaged_after("a.tmp", "b.tmp", "snapshot"), "a.tmp");
+        assert_eq!(damaged_after("log-1", "log-1", "damaged-log-1"), "log-1");
     }
 }

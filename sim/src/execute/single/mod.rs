@@ -251,6 +251,9 @@ impl Single {
             }
             self.note_failure(&op);
             self.expect_roll(&op);
+            if let Some(ledger) = &mut self.ledger {
+                ledger.follow(&op);
+            }
             if self.checks_causes && stored::writes_hint(&op) {
                 self.recorder
                     .fact(NODE, Fact::WritesHint(stored::hint(&self.disk)));
