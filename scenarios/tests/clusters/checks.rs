@@ -500,3 +500,18 @@ fn an_undecided_history_is_no_pass() {
     );
     shell.replays(&file, KILL, 3, &["linearizability is undecided"]);
 }
+
+#[test]
+fn a_node_may_exit_on_a_short_write_and_must_not_ignore_it() {
+    let shell = require!(toy());
+    let steps = "s1 @300 fail n1 op=write nth=1 fault=short\ns2 @900 kill n1 down=50";
+    shell.replays(&cluster_file("set", 1, ""), steps, 0, &[]);
+    let ignoring = cluster_file("set", 1, "ignores-short");
+    shell.replays(&ignoring, steps, 1, &["fail(elements-"]);
+    shell.put(
+        "toy.toml",
+        &format!("faults = ['io-error', 'kill']\n{ignoring}"),
+    );
+    let line = "cluster toy.toml --seeds 40 --jobs 1 --no-shrink";
+    shell.prints(line, 1, &["elements-"]);
+}

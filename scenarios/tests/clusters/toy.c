@@ -105,7 +105,7 @@ static void serve(const char *backup) {
             struct statfs disk;
             must(!has("checks-space") || (!fstatfs(log, &disk) && disk.f_bavail), "no space");
             must(!(has("exits") && request > 20), "too many numbers");
-            must(write(log, &request, 4) == 4 && (has("late-sync") || !fsync(log)), "cannot append");
+            must(write(log, &request, 4) >= (has("ignores-short") ? 1 : 4) && (has("late-sync") || !fsync(log)), "cannot append");
             numbers[count++] = request;
             if (applied) must(write(to_apply[1], &request, 4) == 4, "cannot apply");
             if (!backup || ask(backup, request) || has("ignores-backup")) dprintf(fd, "done\n");

@@ -5,7 +5,7 @@ use std::process::ExitStatus;
 
 use afterimage_engine::NodeId;
 
-use crate::disk::{FaultKind, OpOutcome};
+use crate::disk::OpOutcome;
 use crate::model::{Finding, RuleId};
 
 /// An injected error or a full disk excuses an exit until the node has run for this long at full speed.
@@ -19,8 +19,10 @@ pub(crate) struct Excuse {
 }
 
 impl Excuse {
+    /// A short write counts. On Linux it means that the rest could not be written, and many programs
+    /// take it for a full disk.
     pub fn follow(&mut self, outcome: OpOutcome) {
-        if matches!(outcome, OpOutcome::Injected(fault) if fault != FaultKind::Short) {
+        if matches!(outcome, OpOutcome::Injected(_)) {
             self.error_us = EXCUSE_US;
         }
     }

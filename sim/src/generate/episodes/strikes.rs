@@ -177,13 +177,14 @@ fn slow_disk(it: &mut Burst, target: Target) {
 }
 
 fn fail(it: &mut Burst, target: Target) {
-    use FaultKind::{Eio, EioDone, Enospc};
+    use FaultKind::{Eio, EioDone, Enospc, Short};
     let (pattern, fault) = *it.script.rng.pick(&[
         ("sync", Eio),
         ("sync:?", Eio),
         ("write", Eio),
         ("write:?", Eio),
         ("write:?", Enospc),
+        ("write:?", Short),
         ("*:?", Eio),
         ("*:?", EioDone),
     ]);
