@@ -49,3 +49,16 @@ fn generated_plans_outlast_the_limit() {
     shell.put("toy.toml", file);
     shell.refuses(line, "line 2: `available_within` needs a `model`");
 }
+
+#[test]
+fn a_run_warns_unless_a_fault_has_outlasted_the_limit() {
+    let shell = require!(toy());
+    let file = needing_n2("available_within = '1s'");
+    for (fault, warns) in [("kill n3 down=500", true), ("kill n3 down=1500", false)] {
+        shell.put_cluster(&file, &format!("s1 @100 {fault}"));
+        let plan = shell.read("a.plan").replace("ms=1000", "ms=2000");
+        shell.put("a.plan", &plan);
+        let text = shell.prints(REPLAY, 0, &[]);
+        assert_eq!(text.contains("limit was not tested"), warns, "{text}");
+    }
+}

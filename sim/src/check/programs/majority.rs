@@ -16,6 +16,10 @@ pub(crate) struct MajorityWrites {
     /// The nodes that no client asks.
     unasked: BTreeSet<NodeId>,
     outage: Outage,
+    /// Since when a fault has lasted beside these healthy majorities.
+    fault: Option<(u64, Vec<Majority>)>,
+    /// One has done so for the whole limit. Until then, a cluster that waits for its end passes.
+    pub has_fault_outlasted: bool,
 }
 
 /// A time without a successful write, and without a new fault.
@@ -36,6 +40,20 @@ impl MajorityWrites {
             limit_ms,
             unasked,
             outage: Outage::default(),
+            fault: None,
+            has_fault_outlasted: false,
+        }
+    }
+
+    /// `healthy` is as for [`Self::review`]. `has_fault` says that some node or link is not healthy.
+    pub fn note_faults(&mut self, now_us: u64, healthy: &[Majority], has_fault: bool) {
+        if let Some((_, majorities)) = &mut self.fault {
+            majorities.retain(|it| has_fault && healthy.contains(it));
+        }
+        self.fault.take_if(|(_, majorities)| majorities.is_empty());
+        if has_fault && !healthy.is_empty() {
+            let (since_us, _) = self.fault.get_or_insert_with(|| (now_us, healthy.to_vec()));
+            self.has_fault_outlasted |= now_us >= *since_us + self.limit_ms * 1000;
         }
     }
 
@@ -108,6 +126,24 @@ mod tests {
             let now_us = second as u64 * 1_000_000;
             check.review(now_us, second, healthy.clone()).is_some()
         })
+    }
+
+    #[test]
+    fn a_fault_outlasts_the_limit_only_beside_the_same_majority() {
+        // One word per second: a node that forms a majority with n1, `-` for none, or `+` for no fault.
+        let outlasts = |words: &str| {
+            let mut check = MajorityWrites::new(2000, BTreeSet::new());
+            for (second, word) in (1..).zip(words.split(' ')) {
+                let peer = word.parse().ok().or((word == "+").then_some(2));
+                let healthy = Vec::from_iter(peer.map(|id| [NodeId(1), NodeId(id)].into()));
+                check.note_faults(second * 1_000_000, &healthy, word != "+");
+            }
+            check.has_fault_outlasted
+        };
+        assert!(outlasts("+ 2 2 2 +") && outlasts("- 3 2 2 2"));
+        for words in ["+ + + +", "2 2 + 2 2", "2 2 3 3", "2 2 - 2 2", "- - - -"] {
+            assert!(!outlasts(words), "{words}");
+        }
     }
 
     #[test]

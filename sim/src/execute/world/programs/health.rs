@@ -14,9 +14,13 @@ impl World {
         if run.majority.is_none() || run.stage != Stage::Faults {
             return;
         }
-        let (now_us, healthy) = (self.now_us, self.healthy_majorities());
+        let (now_us, members) = (self.now_us, self.active().count());
+        let mut healthy = self.healthy_sets();
+        let has_fault = healthy.iter().all(|set| set.len() < members);
+        healthy.retain(|set| set.len() == members / 2 + 1);
         let run = self.programs();
         let check = run.majority.as_mut().expect("it was just seen");
+        check.note_faults(now_us, &healthy, has_fault);
         if let Some((violation, nodes)) = check.review(now_us, run.history.lines, healthy) {
             let nodes = Vec::from_iter(nodes.iter().copied());
             self.record(None, TraceEvent::Converged { within_us: None });
@@ -39,13 +43,13 @@ impl World {
             && !guest.excuse.applies()
     }
 
-    /// The smallest ones. While the operator is at work, the members are not known.
-    fn healthy_majorities(&mut self) -> Vec<Majority> {
+    /// Each set of healthy nodes that all reach each other. While the operator is at work, the members
+    /// are not known.
+    fn healthy_sets(&mut self) -> Vec<Majority> {
         let net = &self.plan.net;
         if !net.loss.is_never() || !net.corrupt.is_never() || self.programs().actions.is_busy() {
             return Vec::new();
         }
-        let size = self.active().count() / 2 + 1;
         let mut nodes = self.required_nodes();
         nodes.retain(|node| self.is_healthy(*node));
         let mut sets = vec![Majority::new()];
@@ -57,7 +61,6 @@ impl World {
             let larger = Vec::from_iter(smaller.map(|set| set | &[node].into()));
             sets.extend(larger);
         }
-        sets.retain(|set| set.len() == size);
         sets
     }
 }

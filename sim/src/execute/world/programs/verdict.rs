@@ -47,6 +47,10 @@ impl World {
                     "a node has sent nothing since its last restart",
                 ),
                 (
+                    (run.majority.as_ref()).is_some_and(|it| !it.has_fault_outlasted),
+                    "no fault lasted for `available_within` beside a healthy majority, so that limit was not tested",
+                ),
+                (
                     has_probe && run.probed_leader.is_none(),
                     "[leader] never named a node",
                 ),
