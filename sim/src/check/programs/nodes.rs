@@ -42,6 +42,7 @@ struct Node {
     duties: [Duty; 2],
     successes: u64,
     is_exempt: bool,
+    has_served_write_since_damage: bool,
 }
 
 pub(crate) struct NodeService {
@@ -68,6 +69,18 @@ impl NodeService {
         self.nodes.get_mut(&node).expect("it is a node").is_exempt = true;
     }
 
+    pub fn note_damage(&mut self, node: NodeId) {
+        let node = self.nodes.get_mut(&node).expect("it is a node");
+        node.has_served_write_since_damage = false;
+        for duty in &mut node.duties {
+            duty.guesses = 0;
+        }
+    }
+
+    pub fn has_served_write_since_damage(&self, node: NodeId) -> bool {
+        self.nodes[&node].has_served_write_since_damage
+    }
+
     /// `after_faults_us` is the present time, if the operation was invoked after the faults.
     pub fn follow(&mut self, entry: &LiveEntry, involved: &Involved, after_faults_us: Option<u64>) {
         let kind = usize::from(entry.is_write);
@@ -81,6 +94,7 @@ impl NodeService {
                 duty.returns =
                     RETURNS.min(duty.returns + u32::from(has_returned && duty.guesses > 1));
                 if involved.is_certain || duty.guesses == GUESSES {
+                    node.has_served_write_since_damage |= entry.is_write;
                     duty.has_served = true;
                     duty.has_served_again |= after_faults_us.is_some();
                     duty.is_side_by_side |= duty.returns == RETURNS;

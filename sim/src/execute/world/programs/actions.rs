@@ -360,7 +360,7 @@ impl World {
         // A command that reports a failure may still have removed the node.
         self.guest(node).standing.may_be_removed |= command.target_has_exited;
         let failure = command.failure.as_deref().unwrap_or("it was interrupted");
-        if !self.has_damaged_node() {
+        if !self.may_damage_block(node) {
             self.programs().actions.blocked = Some(Unserved {
                 machine: command.machine,
                 what: format!("the action `{name}` for n{node} has not succeeded ({failure})"),

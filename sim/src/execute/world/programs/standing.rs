@@ -176,6 +176,7 @@ impl World {
     fn note_damage(&mut self, node: NodeId, kind: &'static str, down_us: u64) {
         let standing = &mut self.guest(node).standing;
         (standing.is_damaged, standing.refusals) = (true, 0);
+        self.programs().nodes.note_damage(node);
         self.record(Some(node), TraceEvent::Fault { kind });
         self.boot_in(node, down_us);
     }
@@ -189,9 +190,15 @@ impl World {
         2 * members.len() > total
     }
 
-    pub(super) fn has_damaged_node(&self) -> bool {
-        let guests = &self.hosted.programs().guests;
-        guests.iter().any(|guest| guest.standing.is_damaged)
+    /// Whether damage may keep an action for `target` from succeeding. Another node is no excuse if it
+    /// is switched off, or works again.
+    pub(super) fn may_damage_block(&self, target: NodeId) -> bool {
+        let run = self.hosted.programs();
+        let works = |id: &NodeId| {
+            self.machines[id.0 as usize - 1].is_up() && run.nodes.has_served_write_since_damage(*id)
+        };
+        let mut suspects = self.active().filter(|id| !works(id)).chain([target]);
+        suspects.any(|id| run.guests[id.0 as usize - 1].standing.is_damaged)
     }
 
     /// Whether an action may stop this node, as far as damaged nodes are concerned.
