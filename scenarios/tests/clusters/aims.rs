@@ -1,6 +1,7 @@
 //! What the simulator learns from a program's behaviour, to aim faults and operations.
 
 use afterimage_prerequisites::{program, require};
+use serde_json::Value;
 
 use super::{REPLAY, cluster_file, toy};
 
@@ -49,4 +50,64 @@ fn a_paused_node_mostly_gets_its_request_just_before_it_goes_on() {
     assert!(text.contains("served") && !text.contains("fail("), "{text}");
     let timeouts = shell.read("h").matches(r#""type":"info""#).count();
     assert!((1..12).contains(&timeouts), "{timeouts}");
+}
+
+#[test]
+fn a_rare_packet_keeps_its_usual_kind_in_the_events() {
+    let shell = require!(toy());
+    shell.put_cluster(&cluster_file("set", 2, ""), "s1 @300 kill n2 down=50");
+    shell.prints(&format!("{REPLAY} --events e"), 0, &[]);
+    let events = shell.read("e");
+    let parsed = events.lines().map(|line| line.parse::<Value>().unwrap());
+    let packets = Vec::from_iter(parsed.filter(|event| event["m"].is_string()));
+    assert!((packets.iter()).any(|event| event["m"] == "data" && event["rare"] == true));
+    for event in packets {
+        assert!(!event["m"].as_str().unwrap().contains("rare"), "{event}");
+    }
+}
+
+#[test]
+fn the_adapter_of_a_node_that_is_cut_off_only_reads_in_some_outages() {
+    let shell = require!(toy());
+    require!(program("/usr/bin/python3"));
+    shell.put("store.py", include_str!("any_model.py"));
+    let store = "command = ['/usr/bin/python3', '-S', 'store.py'";
+    let file = format!(
+        "version = 1\nmodel = 'register'\n[[node]]\n{store}, 'server']\n\
+         [[node]]\ncommand = 'BUG= exec ./toy server 10.0.0.1'\nserves = 'never'\n\
+         [ready]\ncommand = 'BUG= ./toy final read 10.0.0.2'\n\
+         [[adapter]]\ncount = 1\n{store}, 'adapter']\n[workload]\npause = '10ms'\n"
+    );
+    let outage = |id| format!("s{id} @{} partition n1 for=400\n", id * 500);
+    shell.put_cluster(&file, &String::from_iter((1..=8).map(outage)));
+    shell.put(
+        "a.plan",
+        &shell.read("a.plan").replace("ms=1000", "ms=4500"),
+    );
+    // No packet crosses the partitions, which makes a hand-written plan vacuous.
+    shell.prints(&format!("{REPLAY} --events e"), 3, &[]);
+    let events = shell.read("e");
+    let events = Vec::from_iter(events.lines().map(|line| line.parse::<Value>().unwrap()));
+    let has_write = |step: &Value| {
+        let from_us = step["t"].as_u64().unwrap() + 1;
+        let is_during = |event: &&Value| {
+            (from_us..from_us + 390_000).contains(&event["t"].as_u64().unwrap_or(0))
+        };
+        let mut invocations = events
+            .iter()
+            .filter(is_during)
+            .filter(|event| event["k"] == "invoke");
+        assert!(invocations.clone().count() > 10);
+        invocations.any(|event| !event["text"].as_str().unwrap().starts_with("read"))
+    };
+    let steps = (1..=8).map(|id| {
+        events
+            .iter()
+            .find(|event| event["k"] == "step" && event["id"] == id)
+    });
+    let with_writes = steps
+        .map(Option::unwrap)
+        .filter(|step| has_write(step))
+        .count();
+    assert!((1..8).contains(&with_writes), "{with_writes}");
 }
