@@ -116,6 +116,8 @@ fn run_and_report(args: &ReplayArgs, loaded: LoadedPlan) -> Result<Status, Error
     let expected = loaded.expect.iter().find(applies).map(|e| e.verdict);
     // A file's verdict is that of the whole run.
     let expected = expected.filter(|_| args.until_us != Some(report.simulated_us));
+    // A bare plan has no description, and states no verdict.
+    let expected = expected.filter(|verdict| *verdict != Verdict::Pass || !loaded.about.is_empty());
     print(&mut out, report, expected, &seconds(wall))?;
     print_notes(&mut out, &loaded, mutant, report)?;
     if loaded.file.is_none() {
