@@ -15,6 +15,7 @@ pub mod report;
 pub mod run;
 mod setup;
 mod signature;
+mod slow_runs;
 mod summary;
 pub mod turns;
 pub mod twice;

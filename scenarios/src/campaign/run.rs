@@ -15,7 +15,7 @@ use super::failure::Failure;
 use super::known::{self, KnownText, Ruling, Triage};
 use super::labels::{self, Reached};
 use super::report::{Budget, CampaignReport, ShardRuns, Totals};
-use super::{Campaign, SeedRun, github, junit, outside, setup, summary};
+use super::{Campaign, SeedRun, github, junit, outside, setup, slow_runs, summary};
 use crate::cli::{self, RunArgs};
 use crate::clock::Stopwatch;
 use crate::error::{self, Error};
@@ -25,7 +25,7 @@ use crate::json::{self, Number, hex};
 use crate::junit::Junit;
 use crate::out::progress::Progress;
 use crate::out::style::{YELLOW, styled};
-use crate::out::{Out, delivered, sinks};
+use crate::out::{Out, delivered, note, sinks};
 use crate::seed;
 use crate::status::Status;
 
@@ -56,6 +56,7 @@ struct Tally {
     reached: Reached,
     junit: Option<Junit>,
     unmatched_known: Vec<String>,
+    has_noted_slow_run: bool,
 }
 
 pub fn run(
@@ -175,7 +176,15 @@ impl Tally {
         progress: &mut Progress,
         out: &mut Out,
     ) -> Result<ControlFlow<()>, Error> {
-        self.totals.add(Totals::of_run(&run));
+        let own = Totals::of_run(&run);
+        let restarts = own.activity.crashes + own.activity.kills;
+        if (campaign.cluster).is_some_and(|cluster| cluster.restart_limit.is_none())
+            && let Some(hint) = slow_runs::hint(run.wall, restarts)
+            && !std::mem::replace(&mut self.has_noted_slow_run, true)
+        {
+            progress.suspend(|| note(&hint));
+        }
+        self.totals.add(own);
         let labels = run.report.sometimes.iter().filter(|(_, count)| **count > 0);
         let of_scenario = self.reached.entry(run.scenario.into()).or_default();
         of_scenario.extend(labels.map(|(&label, _)| label.into()));

@@ -37,6 +37,7 @@ pub struct ClusterFile {
     pub recovery_limit_ms: u64,
     pub available_within_ms: Option<u64>,
     pub call_limit: u64,
+    pub restart_limit: Option<u32>,
     pub known: Vec<KnownText>,
     /// The nodes that need not serve.
     pub exempt_nodes: Vec<GuestRole>,
@@ -86,6 +87,7 @@ struct RawFile {
     recovery_limit: Option<Spanned<String>>,
     available_within: Option<Spanned<String>>,
     call_limit: Option<Spanned<u64>>,
+    restart_limit: Option<Spanned<i64>>,
     #[serde(default)]
     known: Vec<KnownText>,
     node: Spanned<Vec<RawProgram>>,
@@ -231,6 +233,7 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
         .chain(single.into_iter().flat_map(|(_, program)| program));
     Ok(ClusterFile {
         call_limit: raw.call_limit.as_ref().map_or(Ok(CALL_LIMIT), call_limit)?,
+        restart_limit: raw.restart_limit.as_ref().map(restart_limit).transpose()?,
         known: raw.known.clone(),
         exempt_nodes: exempt.map(|(id, _)| GuestRole::Node(id)).collect(),
         unasked_nodes: unasked.map(|(id, _)| GuestRole::Node(id)).collect(),
@@ -340,6 +343,16 @@ fn call_limit(count: &Spanned<u64>) -> Result<u64, Mistake> {
     match *count.get_ref() {
         calls @ CALL_LIMIT_MIN.. => Ok(calls),
         _ => mistake(count, format!("`call_limit` is at least {CALL_LIMIT_MIN}")),
+    }
+}
+
+fn restart_limit(count: &Spanned<i64>) -> Result<u32, Mistake> {
+    match u32::try_from(*count.get_ref()) {
+        Ok(restarts @ 1..) => Ok(restarts),
+        _ => mistake(
+            count,
+            "`restart_limit` is a count from 1 on; for no restarts, list the other kinds in `faults`",
+        ),
     }
 }
 

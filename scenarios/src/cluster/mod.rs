@@ -158,6 +158,7 @@ fn build(
         unasked_nodes: parsed.unasked_nodes,
         runbook: parsed.runbook,
         call_limit: parsed.call_limit,
+        restart_limit: parsed.restart_limit,
         start_limit_ms: parsed.start_limit_ms,
         recovery_limit_ms: parsed.recovery_limit_ms,
         available_within_ms: parsed.available_within_ms,

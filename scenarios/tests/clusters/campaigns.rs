@@ -196,3 +196,19 @@ fn logs_and_file_names_stay_text() {
     assert!(!text.contains("##["), "{text}");
     assert!(shell.read("j").contains("[2J\u{fffd}"));
 }
+
+#[test]
+fn a_file_can_limit_the_restarts_of_its_plans() {
+    let shell = require!(toy());
+    let kills = |limit: &str| {
+        let file = format!("{limit}\nfaults = ['kill']\n{}", cluster_file("set", 1, ""));
+        shell.put("toy.toml", &file);
+        let trace = shell.prints("replay 3 --cluster toy.toml --trace", 0, &[]);
+        trace.matches("recovered ").count() - 1
+    };
+    let (few, all) = (kills("restart_limit = 2"), kills(""));
+    assert!((1..=2).contains(&few) && all > 4, "{few} {all}");
+    let file = format!("restart_limit = 0\n{}", cluster_file("set", 1, ""));
+    shell.put("toy.toml", &file);
+    shell.refuses("cluster toy.toml", "line 1: `restart_limit` is a count");
+}

@@ -73,6 +73,7 @@ impl ProgramCluster {
         let mut script = Script {
             cluster: self,
             classes: self.faults.clone(),
+            restart_limit: None,
             rng: SimRng::new(seed, "plan/episodes"),
             steps: Vec::new(),
             last_id: 0,
@@ -109,7 +110,7 @@ impl ProgramCluster {
             return plan;
         }
         let (class, main) = allowed[(seed % allowed.len() as u64) as usize];
-        let mut mix = vec![
+        let mix = vec![
             (class, main),
             (class, main),
             *script.rng.pick(&allowed),
@@ -134,37 +135,53 @@ impl ProgramCluster {
         } else {
             script.spread(200, 2000)
         };
-        let end_ms = script.at_ms + SPAN_MS;
-        for number in 1..=EPISODES_MAX {
-            script.last_id = number * IDS_PER_EPISODE;
-            if number == 2 {
-                // A known failure after one kind of fault must leave other plans that can pass.
-                let mut rng = SimRng::new(seed, "plan/classes");
-                (script.classes)
-                    .retain(|it| [class, FaultClass::Partition].contains(it) || rng.below(3) != 0);
-                mix.retain(|(class, _)| script.may(*class));
-            }
-            let episode = match number {
-                1 => main,
-                2 | 4 if self.available_within_ms.is_some() && script.one_in(2) => Script::outlast,
-                _ if script.at_ms < end_ms && script.one_in(3) => script.rng.pick(&mix).1,
-                _ => Script::burst,
-            };
-            // An operation in each episode would end every plan with all nodes upgraded.
-            let lasts_ms = if script.has_operations() && (number == 1 || script.one_in(3)) {
-                script.with_operations(episode)
-            } else {
-                episode(&mut script)
-            };
-            if number == EPISODES_MAX {
-                script.at_ms += lasts_ms;
-                break;
-            }
-            script.calm_down(lasts_ms);
-        }
+        script.add_episodes(seed, mix);
         script.perhaps_finish_upgrade();
         (plan.cluster.duration_ms, plan.steps) = (script.at_ms + 1, script.steps);
         plan
+    }
+}
+
+impl Script {
+    /// The first of `mix` is the main episode.
+    fn add_episodes(&mut self, seed: u64, mut mix: Vec<(FaultClass, Episode)>) {
+        let (main_class, main) = mix[0];
+        let end_ms = self.at_ms + SPAN_MS;
+        let lasting_number = (self.cluster.available_within_ms).map(|_| *self.rng.pick(&[2, 4]));
+        for number in 1..=EPISODES_MAX {
+            self.last_id = number * IDS_PER_EPISODE;
+            if number == 2 {
+                // A known failure after one kind of fault must leave other plans that can pass.
+                let mut rng = SimRng::new(seed, "plan/classes");
+                let kept = [main_class, FaultClass::Partition];
+                (self.classes).retain(|class| kept.contains(class) || rng.below(3) != 0);
+                self.restart_limit = self.cluster.restart_limit;
+            }
+            mix.retain(|(class, _)| self.may(*class));
+            let episode = match number {
+                1 => main,
+                _ if lasting_number == Some(number) => Script::outlast,
+                _ if !self.classes.iter().any(|class| self.may(*class)) => continue,
+                _ if self.at_ms < end_ms && !mix.is_empty() && self.one_in(3) => {
+                    self.rng.pick(&mix).1
+                }
+                _ => Script::burst,
+            };
+            // An operation in each episode would end every plan with all nodes upgraded.
+            let lasts_ms = if self.has_operations() && (number == 1 || self.one_in(3)) {
+                self.with_operations(episode)
+            } else {
+                episode(self)
+            };
+            if number == EPISODES_MAX {
+                self.at_ms += lasts_ms;
+            } else if lasting_number.is_some_and(|it| it == number || it == number + 1) {
+                // Another fault beside the lasting one would leave no healthy majority.
+                self.settle(lasts_ms);
+            } else {
+                self.calm_down(lasts_ms);
+            }
+        }
     }
 }
 

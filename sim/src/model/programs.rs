@@ -30,6 +30,8 @@ pub struct ProgramCluster {
     pub adapters: Option<AdapterSetup>,
     /// What generated plans may do.
     pub faults: Vec<FaultClass>,
+    /// A generated plan draws no more faults that restart nodes once it has this many.
+    pub restart_limit: Option<u32>,
     /// The nodes come first.
     pub machines: Vec<GuestRole>,
     /// The nodes that take no clients, or only while they lead.
@@ -103,6 +105,15 @@ impl FaultClass {
             Self::Partition | Self::Delay => nodes > 1,
             _ => nodes > 2 || !self.is_damage(),
         }
+    }
+
+    /// Whether the fault may end a node's process. A program may exit on an error.
+    pub(crate) fn may_restart(self) -> bool {
+        self.is_damage()
+            || matches!(
+                self,
+                Self::Kill | Self::PowerCut | Self::IoError | Self::FullDisk
+            )
     }
 
     pub fn is_damage(self) -> bool {

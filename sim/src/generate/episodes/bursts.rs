@@ -22,9 +22,9 @@ pub(super) struct Burst<'a> {
 
 impl Script {
     /// Each burst has only some kinds of faults, so that those meet often (swarm testing).
-    fn draw_strikes(&mut self, among: &[(FaultClass, Strike)]) -> Vec<Strike> {
-        let allowed = among.iter().filter(|(class, _)| self.may(*class));
-        let mut strikes = Vec::from_iter(allowed.map(|(_, strike)| *strike));
+    fn draw_strikes(&mut self, among: &[(FaultClass, Strike)]) -> Vec<(FaultClass, Strike)> {
+        let mut strikes = among.to_vec();
+        strikes.retain(|(class, _)| self.may(*class));
         self.rng.shuffle(&mut strikes);
         strikes.truncate(self.rng.between(2, 5) as usize);
         strikes
@@ -71,7 +71,15 @@ impl Burst<'_> {
         let count = self.script.rng.between(2, STRIKES_PER_BURST_MAX);
         for _ in 0..count * u64::from(!strikes.is_empty()) {
             let target = self.await_event();
-            (*self.script.rng.pick(&strikes))(self, target);
+            self.strike(&strikes, target);
+        }
+    }
+
+    /// The burst's own strikes may have used up the restarts.
+    fn strike(&mut self, among: &[(FaultClass, Strike)], target: Target) {
+        let (class, strike) = *self.script.rng.pick(among);
+        if self.script.may(class) {
+            strike(self, target);
         }
     }
 
@@ -99,12 +107,12 @@ impl Burst<'_> {
     /// just as it has sent one.
     fn chase_election(&mut self) {
         let mut strikes = self.script.draw_strikes(&IN_AN_ELECTION);
-        strikes.push(isolate);
+        strikes.push((FaultClass::Partition, isolate));
         let mut nth = self.script.rng.between(1, ELECTION_PACKETS);
         for _ in 0..self.script.rng.between(2, STRIKES_PER_BURST_MAX) {
             self.script
                 .wait_for(sends("data-rare"), nth, OUTAGE_MS_MAX / 2);
-            (*self.script.rng.pick(&strikes))(self, Target::Any);
+            self.strike(&strikes, Target::Any);
             let most = *self.script.rng.pick(&[1, 2, ELECTION_PACKETS]);
             nth = self.script.rng.between(1, most);
         }

@@ -40,7 +40,9 @@ impl Script {
             (FaultClass::Kill, Action::Kill { target, down_ms }),
             (FaultClass::Pause, Action::Pause { target, for_ms }),
         ];
-        faults.retain(|(class, _)| self.may(*class));
+        // Each plan needs this episode, whatever its other episodes leave out.
+        let nodes = self.cluster.nodes();
+        faults.retain(|(class, _)| self.cluster.faults.contains(class) && class.fits(nodes));
         if faults.is_empty() {
             return 0;
         }

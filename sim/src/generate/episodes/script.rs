@@ -14,6 +14,8 @@ pub(super) struct Script {
     pub cluster: &'static ProgramCluster,
     /// What the next episodes may do.
     pub classes: Vec<FaultClass>,
+    /// The cluster's own, from the second episode on.
+    pub restart_limit: Option<u32>,
     pub rng: SimRng,
     pub steps: Vec<Step>,
     pub last_id: u32,
@@ -45,7 +47,26 @@ pub(super) fn apart(side: Side, for_ms: u64) -> Action {
 
 impl Script {
     pub fn may(&self, class: FaultClass) -> bool {
-        self.classes.contains(&class) && class.fits(self.cluster.nodes())
+        self.classes.contains(&class)
+            && class.fits(self.cluster.nodes())
+            && !(class.may_restart() && self.has_enough_restarts())
+    }
+
+    fn has_enough_restarts(&self) -> bool {
+        let may_restart = |step: &&Step| {
+            matches!(
+                step.action,
+                Action::Kill { .. }
+                    | Action::KillAfter { .. }
+                    | Action::Crash { .. }
+                    | Action::Fail { .. }
+                    | Action::Full { .. }
+                    | Action::LoseData { .. }
+                    | Action::Damage { .. }
+            )
+        };
+        (self.restart_limit)
+            .is_some_and(|limit| self.steps.iter().filter(may_restart).count() >= limit as usize)
     }
 
     pub fn one_in(&mut self, count: u64) -> bool {

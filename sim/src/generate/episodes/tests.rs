@@ -22,6 +22,7 @@ fn described(nodes: u8, faults: &[FaultClass]) -> ProgramCluster {
         model: Some(DataModel::Linear(Model::Kv)),
         adapters: None,
         faults: faults.to_vec(),
+        restart_limit: None,
         machines: (1..=nodes).map(GuestRole::Node).collect(),
         exempt_nodes: Vec::new(),
         runbook: Default::default(),
@@ -137,7 +138,6 @@ fn only_a_cluster_that_must_stay_available_gets_faults_that_outlast_its_limit() 
             available_within_ms: limit_ms,
             ..described(3, &[FaultClass::Kill])
         };
-        let mut steps = plans(cluster).into_iter().flat_map(|plan| plan.steps);
         let lasts = |action| {
             matches!(
                 action,
@@ -147,6 +147,35 @@ fn only_a_cluster_that_must_stay_available_gets_faults_that_outlast_its_limit() 
                 }
             )
         };
-        assert_eq!(steps.any(|step| lasts(step.action)), expected);
+        for plan in plans(cluster) {
+            let mut steps = plan.steps.into_iter();
+            assert_eq!(steps.any(|step| lasts(step.action)), expected);
+        }
     }
+}
+
+#[test]
+fn after_its_restart_limit_a_plan_has_only_other_faults() {
+    let names = ["kill", "kill_after", "crash", "fail", "full"];
+    let restarts = |step: &&crate::model::Step| names.contains(&step.action.name());
+    let with_limit = |restart_limit| {
+        plans(ProgramCluster {
+            restart_limit,
+            ..described(3, &FaultClass::ALL)
+        })
+    };
+    let (unlimited, mut most) = (with_limit(None), 0);
+    for (plan, whole) in with_limit(Some(3)).iter().zip(&unlimited) {
+        let later = (plan.steps.iter()).position(|step| step.id > 2 * IDS_PER_EPISODE);
+        let first_episode = &plan.steps[..later.expect("other faults follow")];
+        assert!(whole.steps.starts_with(first_episode), "{plan}");
+        let count = plan.steps.iter().filter(restarts).count();
+        if first_episode.iter().filter(restarts).count() >= 3 {
+            assert_eq!(count, first_episode.iter().filter(restarts).count());
+        }
+        most = most.max(count);
+    }
+    let counts = (unlimited.iter()).map(|plan| plan.steps.iter().filter(restarts).count());
+    // The episode or the strike that reaches the limit is completed.
+    assert!((3..=9).contains(&most) && counts.max() > Some(20), "{most}");
 }
