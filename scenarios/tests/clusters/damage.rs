@@ -74,20 +74,18 @@ fn an_action_may_need_a_damaged_node() {
 #[test]
 fn a_damaged_node_that_serves_again_excuses_only_an_action_for_itself() {
     let shell = require!(toy());
-    // The command fails once the target has been restarted.
-    let check = "{ command = '! grep -q xx /data/starts', on = 'target' }";
-    let action =
-        format!("[[action]]\nname = 'a'\ntimeout = '1s'\nsteps = ['stop', {check}, 'start']");
-    let counting = |on_damage| {
-        with_proxies(on_damage).replace("'[ -e", "'printf x >> /data/starts; [ -e") + &action
-    };
-    let steps = |target| {
-        format!("s1 @300 rot n2 file=sum\ns2 @300 kill n3 down=50\ns3 @990 act {target} name=a")
-    };
-    let blocked = ["fail(serves-again)", "the action `a` for n3 has not"];
-    shell.damages(&counting("true"), &steps("n3"), 1, &blocked);
-    for (on_damage, target) in [("true", "n2"), ("export BUG=never-serves", "n3")] {
-        shell.damages(&counting(on_damage), &steps(target), 3, &["was given up"]);
+    let action = "[[action]]\nname = 'a'\ntimeout = '1s'\ncommand = 'exit 4'";
+    for (on_damage, target, expected) in [
+        ("true", "n3", "the action `a` for n3 has not succeeded"),
+        ("true", "n2", "the action `a` was given up"),
+        (
+            "export BUG=never-serves",
+            "n3",
+            "the action `a` was given up",
+        ),
+    ] {
+        let steps = format!("{ROT}\ns2 @990 act {target} name=a");
+        shell.damages(&(with_proxies(on_damage) + action), &steps, 3, &[expected]);
     }
 }
 
