@@ -405,14 +405,21 @@ impl Single {
         let Some(store) = self.up.as_ref().map(OpenStore::store) else {
             return Ok(());
         };
-        let was_poisoned = store.is_poisoned();
         let contents = Contents::read(store).and_then(|mut contents| {
             contents.compare_in_pieces(store, READ_BYTES)?;
             Ok(contents)
         });
         let (first, last) = (store.first_index(), store.last_index());
-        if store.is_poisoned() && !was_poisoned {
+        // The read has met a lost unsynced record. The process ends, and the next open is checked.
+        let is_cut_short = |it: &Contents| it.unreadable.is_some() && !it.corrupt;
+        let has_met_loss = match &contents {
+            Ok(contents) => store.is_poisoned() && is_cut_short(contents),
+            Err(error) => matches!(error, Error::Poisoned),
+        };
+        if has_met_loss {
             self.check_read(Err(Error::Poisoned.into()));
+            self.died(&Error::Poisoned);
+            return Ok(());
         }
         if self.record_contents(contents, TraceEvent::Read) && self.recorder.violation().is_none() {
             // The checkers ran when the contents were recorded. These lines are only for the trace.
