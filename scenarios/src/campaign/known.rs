@@ -40,11 +40,18 @@ impl KnownText {
             return false;
         };
         let message = format!("{rule}: {}", run.detail());
-        let mut texts = [&own.symptom, &message]
-            .into_iter()
-            .chain(signature::last_words(run));
-        self.parts.faults.is_subset(&own.faults)
-            && texts.any(|text| text.contains(&self.parts.symptom))
+        let is_said = |part: &str| {
+            let mut texts = [&own.symptom, &message]
+                .into_iter()
+                .chain(signature::last_words(run));
+            texts.any(|text| text.contains(part))
+        };
+        // All lacks of service have the same message, so only the logs tell their causes apart.
+        let is_logged = |part: &str| run.programs.node_logs.iter().any(|it| it.contains(part));
+        let symptom = &self.parts.symptom;
+        let is_narrowed = (symptom.split_once(" | "))
+            .is_some_and(|(first, rest)| is_said(first) && rest.split(" | ").all(is_logged));
+        self.parts.faults.is_subset(&own.faults) && (is_said(symptom) || is_narrowed)
     }
 }
 

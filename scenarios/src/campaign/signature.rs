@@ -83,6 +83,7 @@ fn fault_name(kind: &str) -> &str {
     match kind {
         "crash" => "power-cut",
         "kill_after" => "kill",
+        "lose" => "partition",
         "stall" => "pause",
         "fail" => "io-error",
         "full" => "full-disk",

@@ -45,6 +45,29 @@ fn the_printed_signature_suppresses_its_failure_and_no_other() {
 }
 
 #[test]
+fn a_line_of_a_log_narrows_a_known_lack_of_service() {
+    let shell = require!(toy());
+    let file = format!("faults = ['kill']\n{}", cluster_file("set", 1, ""));
+    let refusing =
+        "'[ -e /data/log ] && export BUG=no-list && echo reads are off; exec ./toy server'";
+    shell.put(
+        "toy.toml",
+        &file.replace(r#"["./toy", "server"]"#, refusing),
+    );
+    for (text, status) in [
+        ("serves-again | reads are off [faults: kill]", 3),
+        ("serves-again | reads are off | recovered", 3),
+        ("serves-again | writes are off", 1),
+        ("node-restarts | reads are off", 1),
+        ("reads are off", 1),
+    ] {
+        let line = format!("cluster toy.toml --seeds 1 --no-shrink --known '{text}'");
+        let expected = ["FAIL cluster-toy 0x1 serves-again", "1 suppressed as known"];
+        shell.prints(&line, status, &[expected[usize::from(status == 3)]]);
+    }
+}
+
+#[test]
 fn a_known_fault_does_not_excuse_a_plan_that_fails_without_it() {
     let shell = require!(toy());
     shell.put(

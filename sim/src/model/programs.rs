@@ -270,6 +270,8 @@ pub struct ProgramFacts {
     pub adapters: u32,
     /// The lines of each machine's log that best say why it has ended.
     pub last_words: BTreeMap<afterimage_engine::NodeId, Vec<String>>,
+    /// After a lack of service: what the nodes have logged since their latest starts.
+    pub node_logs: Vec<String>,
     /// The clients' history as JSON lines, if asked for.
     pub history: Option<String>,
     /// Of each node, if asked for. It is empty if the simulation has gone wrong.

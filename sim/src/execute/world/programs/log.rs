@@ -95,6 +95,10 @@ impl LogTail {
         chosen.into_iter().map(|at| lines[at].clone()).collect()
     }
 
+    pub fn texts(&self) -> impl Iterator<Item = String> {
+        self.all().into_iter().map(|line| line.text.clone())
+    }
+
     fn all(&self) -> Vec<&LogLine> {
         self.landmarks.iter().chain(&self.lines).collect()
     }

@@ -8,10 +8,10 @@ use crate::check::programs::history::check;
 use crate::execute::world::World;
 use crate::execute::world::members::Hosted;
 use crate::linear::live::Operations;
-use crate::model::Outcome;
 use crate::model::outcome::Refusal;
 use crate::model::programs::{GuestRole, ProgramFacts};
 use crate::model::verdict::Verdict;
+use crate::model::{Outcome, RuleId};
 
 /// A shorter run may be a single failover.
 const SPARSE_FROM_S: u64 = 30;
@@ -102,7 +102,12 @@ impl World {
                 .collect(),
             ..ProgramFacts::default()
         };
+        let rule = self.recorder.violation().map(|found| found.rule);
+        let is_unserved = matches!(rule, Some(RuleId::ServesAgain | RuleId::MajorityWrites));
         for guest in run.guests {
+            if is_unserved && guest.role.is_node() {
+                facts.node_logs.extend(guest.log.texts());
+            }
             self.recorder.add_to_digest(&guest.machine.digest());
             facts.last_words.insert(guest.id, guest.log.last_words());
             facts.refused_calls.extend(guest.log.refused_calls);
