@@ -507,7 +507,8 @@ fn a_node_may_exit_on_a_short_write_and_must_not_ignore_it() {
     let steps = "s1 @300 fail n1 op=write nth=1 fault=short\ns2 @900 kill n1 down=50";
     shell.replays(&cluster_file("set", 1, ""), steps, 0, &[]);
     let ignoring = cluster_file("set", 1, "ignores-short");
-    shell.replays(&ignoring, steps, 1, &["fail(elements-"]);
+    let text = shell.replays(&ignoring, steps, 1, &["fail(elements-"]);
+    assert!(!text.contains("according to the file"), "{text}");
     shell.put(
         "toy.toml",
         &format!("faults = ['io-error', 'kill']\n{ignoring}"),
