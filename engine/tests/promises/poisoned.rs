@@ -60,7 +60,8 @@ fn with_zeros(nth: usize, offset: u64) -> Rig {
 
 #[test]
 fn a_bad_record_is_corruption_only_if_it_was_durable() {
-    let reads: [fn(&Store) -> Result<(), Error>; 3] = [
+    type ReadAll = fn(&Store) -> Result<(), Error>;
+    let reads: [ReadAll; 3] = [
         |store| store.entries(Index(1), usize::MAX).map(drop),
         |store| (1..=60).try_for_each(|index| store.entry(Index(index)).map(drop)),
         |store| {
