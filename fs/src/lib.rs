@@ -19,11 +19,13 @@ mod ext;
 #[cfg(target_os = "linux")]
 mod os;
 mod range_sync;
+mod sync_write;
 
 /// What the simulators need from this crate. It is not part of the API.
 #[doc(hidden)]
 pub mod __private {
     pub use crate::range_sync::take_requested_range;
+    pub use crate::sync_write::write_synchronously;
 }
 
 pub use ext::{FileExt, FsExt};

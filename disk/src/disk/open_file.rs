@@ -5,8 +5,8 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use afterimage_fs::__private::take_requested_range;
-use afterimage_fs::{File, FileExt, Inode, SyncMode};
+use afterimage_fs::__private::{take_requested_range, write_synchronously};
+use afterimage_fs::{File, Inode, SyncMode};
 use rangemap::RangeSet;
 
 use super::image::{BLOCK, SECTOR, start_of};
@@ -190,8 +190,11 @@ impl File for OpenFile {
             // `OsFs` pads the last block with zeros, which destroys data if the caller has any there.
             let padding = vec![0; self.data_left_in_block(offset + buf.len() as u64)];
             let padded = [buf, &padding].concat();
-            self.write_all_at(&padded, offset)?;
-            self.sync_covering(SyncMode::Data, Some(offset..offset + padded.len() as u64))
+            write_synchronously(&padded, offset, |part, at| {
+                let written = self.write_at(part, at)?;
+                self.sync_covering(SyncMode::Data, Some(at..at + written as u64))?;
+                Ok(written)
+            })
         })
     }
 }

@@ -3,7 +3,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
@@ -14,6 +14,7 @@ use rustix::io::Errno;
 
 use super::buffered::OsFile;
 use super::dir::{OsDir, forward_to};
+use crate::sync_write::write_synchronously;
 use crate::{Advice, File, Fs, Lock, SyncMode};
 
 /// The address, offset and length of a direct write are multiples of this. No disk in use
@@ -123,18 +124,15 @@ impl Writer {
         // The caller guarantees that there are zeros after the range.
         bytes[used..].fill(0);
         self.end = 0;
-        let mut done = 0;
-        while done < padded {
-            match self.file.write_at(&bytes[done..], start + done as u64) {
-                Ok(0) => return Some(Err(ErrorKind::WriteZero.into())),
-                Ok(n) => done += n,
-                Err(e) if e.kind() == ErrorKind::Interrupted => {}
-                Err(e) if done == 0 && Errno::from_io_error(&e) == Some(Errno::INVAL) => {
-                    self.len = 0; // The filesystem does not support direct writes.
-                    return None;
-                }
-                Err(e) => return Some(Err(e)),
+        let mut has_written = false;
+        let write = |part: &[u8], at| self.file.write_at(part, at).inspect(|_| has_written = true);
+        match write_synchronously(bytes, start, write) {
+            Ok(()) => {}
+            Err(e) if !has_written && Errno::from_io_error(&e) == Some(Errno::INVAL) => {
+                self.len = 0; // The filesystem does not support direct writes.
+                return None;
             }
+            Err(e) => return Some(Err(e)),
         }
         // Keep the last, partial block: the next write usually continues it.
         bytes.copy_within(used / BLOCK * BLOCK..used, 0);
@@ -195,6 +193,8 @@ impl File for DirectFile {
 
 #[cfg(test)]
 mod tests {
+    use std::io::ErrorKind;
+
     use super::super::OsBuffered;
     use super::*;
     use crate::{FileExt as _, FsExt};
