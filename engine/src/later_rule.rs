@@ -8,10 +8,14 @@ pub enum LaterRule {
     // --- the log
     /// A group of batches is synced if any of them asks for that.
     GroupsKeepTheirSyncs,
+    /// A reader notices that an entry was replaced also if the new one has the same term.
+    ReadersCompareWholeEntries,
 
     // --- recovery
     /// An open looks for proof of durable entries in the segments after the end of the log too.
     TornSegmentsAreRead,
+    /// A salvage does not call the records that it keeps durable unless something proves that.
+    SalvagesClaimOnlyWhatIsProven,
 
     // --- space
     /// A snapshot is saved before the log has filled the disk, and when it has.

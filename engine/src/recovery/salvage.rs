@@ -63,6 +63,8 @@ pub(super) struct Assessment {
     term: Term,
     has_votes: bool,
     has_bad_snapshot: bool,
+    /// The snapshot or a header shows that the log was durable up to here.
+    proven: Index,
     pub log_id: u64,
     pub kept_end: Position,
     pub doubt: Option<Doubt>,
@@ -92,6 +94,10 @@ pub(super) async fn assess(dir: &Dir, names: &[String], member: &mut Member) -> 
     let covered = covered.unwrap_or_default();
     let kept = run_to_keep(&segments, &live, covered);
     let kept_end = kept.last().map_or(covered, |at| segments[*at].end());
+
+    let has_header = |segment: &&Segment| segment.survey.is_some();
+    let with_header = live.iter().map(|at| &segments[*at]).filter(has_header);
+    let proven = with_header.fold(covered.index, |index, it| index.max(it.header.floor));
 
     // Where the log ended before the damage, if that can be told.
     let log_end = match live.last() {
@@ -128,6 +134,7 @@ pub(super) async fn assess(dir: &Dir, names: &[String], member: &mut Member) -> 
         term,
         has_votes,
         has_bad_snapshot: snapshot.is_some() && !has_snapshot,
+        proven,
         log_id,
         kept_end,
         doubt: doubts.into_iter().flatten().max(),
@@ -144,6 +151,7 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
         term,
         has_votes,
         has_bad_snapshot,
+        proven,
         log_id,
         kept_end,
         doubt,
@@ -179,7 +187,7 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
     }
     if kept.last().copied() != last_live {
         let last = kept.last().map(|at| &segments[*at]);
-        end_log(host, dir, last, kept_end, log_id, generation + 1).await?;
+        end_log(host, dir, last, kept_end, proven, log_id, generation + 1).await?;
     }
     for (at, segment) in segments.iter().enumerate() {
         if !kept.contains(&at) {
@@ -376,9 +384,16 @@ async fn end_log(
     dir: &Dir,
     last: Option<&Segment>,
     end: Position,
+    proven: Index,
     log_id: u64,
     generation: u64,
 ) -> Result<()> {
+    // The records after `proven` may be only in the page cache. With this floor, the open writes them again.
+    let floor = if rule!(SalvagesClaimOnlyWhatIsProven) {
+        proven.min(end.index)
+    } else {
+        end.index
+    };
     let mut prev = Link {
         term: end.term,
         ..Link::default()
@@ -401,7 +416,7 @@ async fn end_log(
         generation,
         nonce: host.env.random(),
         prev,
-        floor: end.index,
+        floor,
         created_at_ms: host.env.now_ms(),
     };
     segment::create_empty(dir, &header, true, host.env.random()).await

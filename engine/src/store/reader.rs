@@ -7,9 +7,10 @@
 
 use std::sync::Arc;
 
-use crate::entry::Entry;
+use crate::entry::{Entry, EntryRef};
 use crate::error::{Error, Result};
-use crate::ids::{Index, Term};
+use crate::ids::Index;
+use crate::rule::rule;
 use crate::shared::Shared;
 use crate::sometimes::sometimes;
 
@@ -24,7 +25,7 @@ pub struct LogReader {
     pin: u64,
     next: Index,
     /// The last entry that was read.
-    last_read: Option<(Index, Term)>,
+    last_read: Option<Entry>,
     /// The store's count of truncations and log discards when `last_read` was last verified.
     replacements: u64,
 }
@@ -61,7 +62,8 @@ impl LogReader {
     /// durable: see [`Store::durable_index`](super::Store::durable_index).
     ///
     /// Everything that one reader returns is one consistent history: each entry follows the one
-    /// before it.
+    /// before it. The reader compares only the last entry that it has read. As in Raft, two logs that
+    /// agree on that entry are taken to agree on all before it.
     ///
     /// # Errors
     ///
@@ -102,7 +104,7 @@ impl LogReader {
             let entries = entries?;
             self.replacements = replacements;
             if let Some(entry) = entries.last() {
-                self.last_read = Some((entry.index, entry.term));
+                self.last_read = Some(entry.clone());
                 self.next = entry.index.next();
                 // The last entry read stays pinned, for `check_last_read`.
                 state.pins.advance(self.pin, entry.index);
@@ -111,15 +113,19 @@ impl LogReader {
         }
     }
 
-    /// Fails if the last entry that was read is no longer in the log. If it is, so are all entries
-    /// before it: two logs that agree on an entry's index and term agree on all before it.
+    /// Fails if the last entry that was read is no longer in the log. In Raft its term would show
+    /// that, but a store also takes another entry of the same index and term.
     fn check_last_read(&self) -> Result<()> {
-        let Some((index, term)) = self.last_read else {
+        let Some(last) = &self.last_read else {
             return Ok(());
         };
-        match self.shared.term(index) {
-            Ok(now) if now == term => Ok(()),
-            Ok(_) | Err(Error::Unavailable { .. }) => Err(Error::Replaced { index }),
+        let index = last.index;
+        let is_same = |now: EntryRef<'_>| {
+            now == last.into() || (now.term == last.term && !rule!(ReadersCompareWholeEntries))
+        };
+        match self.shared.visit(index, is_same) {
+            Ok(true) => Ok(()),
+            Ok(false) | Err(Error::Unavailable { .. }) => Err(Error::Replaced { index }),
             Err(e) => Err(e),
         }
     }

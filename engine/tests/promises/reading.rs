@@ -39,6 +39,21 @@ fn a_reader_keeps_to_one_history() {
     ));
 }
 
+#[test]
+fn a_reader_tells_two_entries_of_one_index_and_term_apart() {
+    let rig = Rig::with_ten_entries();
+    let mut reader = rig.store.reader(Index(10)).unwrap();
+    let last = reader.read(1).unwrap().remove(0);
+    rig.store.write(vec![last.clone()]);
+    assert!(reader.read(1).unwrap().is_empty(), "it is the same entry");
+    let data = [7].into();
+    rig.store.write(vec![Entry { data, ..last }]);
+    assert!(matches!(
+        reader.read(1),
+        Err(Error::Replaced { index: Index(10) })
+    ));
+}
+
 /// A read returns at least one entry, and more as long as their data fits the limit: from the
 /// cache, from one file, and from several.
 #[test]
