@@ -51,10 +51,15 @@ fn generated_plans_outlast_the_limit() {
 }
 
 #[test]
-fn a_run_warns_unless_a_fault_has_outlasted_the_limit() {
+fn a_run_warns_unless_a_write_succeeds_late_in_a_long_fault() {
     let shell = require!(toy());
     let file = needing_n2("available_within = '1s'");
-    for (fault, warns) in [("kill n3 down=500", true), ("kill n3 down=1500", false)] {
+    for (fault, warns) in [
+        ("kill n3 down=500", true),
+        ("kill n3 down=1500", false),
+        // Nothing is served during this fault, but it ends before a further operation has failed.
+        ("pause n2 for=1150", true),
+    ] {
         shell.put_cluster(&file, &format!("s1 @100 {fault}"));
         let plan = shell.read("a.plan").replace("ms=1000", "ms=2000");
         shell.put("a.plan", &plan);

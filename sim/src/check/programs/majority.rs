@@ -18,8 +18,9 @@ pub(crate) struct MajorityWrites {
     outage: Outage,
     /// Since when a fault has lasted beside these healthy majorities.
     fault: Option<(u64, Vec<Majority>)>,
-    /// One has done so for the whole limit. Until then, a cluster that waits for its end passes.
-    pub has_fault_outlasted: bool,
+    /// A write has succeeded during a fault that had already lasted for the limit. Without that, a
+    /// cluster that serves nothing until each fault ends can pass.
+    pub is_tested: bool,
 }
 
 /// A time without a successful write, and without a new fault.
@@ -41,23 +42,29 @@ impl MajorityWrites {
             unasked,
             outage: Outage::default(),
             fault: None,
-            has_fault_outlasted: false,
+            is_tested: false,
         }
     }
 
-    /// `healthy` is as for [`Self::review`]. `has_fault` says that some node or link is not healthy.
+    /// `healthy` is as for [`Self::review`]. `has_fault` says that a node is down, paused or cut off.
     pub fn note_faults(&mut self, now_us: u64, healthy: &[Majority], has_fault: bool) {
         if let Some((_, majorities)) = &mut self.fault {
             majorities.retain(|it| has_fault && healthy.contains(it));
         }
         self.fault.take_if(|(_, majorities)| majorities.is_empty());
         if has_fault && !healthy.is_empty() {
-            let (since_us, _) = self.fault.get_or_insert_with(|| (now_us, healthy.to_vec()));
-            self.has_fault_outlasted |= now_us >= *since_us + self.limit_ms * 1000;
+            self.fault.get_or_insert_with(|| (now_us, healthy.to_vec()));
         }
     }
 
-    /// A write has succeeded, or a fault has begun or ended.
+    /// A write has succeeded. [`Self::note_faults`] must have been told the current faults.
+    pub fn note_write(&mut self, now_us: u64) {
+        let is_long = |(since_us, _): &(u64, _)| now_us >= since_us + self.limit_ms * 1000;
+        self.is_tested |= self.fault.as_ref().is_some_and(is_long);
+        self.restart();
+    }
+
+    /// A fault has begun or ended.
     pub fn restart(&mut self) {
         self.outage = Outage::default();
     }
@@ -115,7 +122,7 @@ mod tests {
         let mut healthy = Vec::new();
         (1..).zip(words.split(' ')).any(|(second, word)| {
             match word.split_at(1) {
-                ("+", _) => check.restart(),
+                ("+", _) => check.note_write(second as u64 * 1_000_000),
                 ("-", rest) => check.note_failure(second, &nodes(rest)),
                 ("~", rest) => check.note_failure(1, &nodes(rest)),
                 _ => {
@@ -129,20 +136,32 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_outlasts_the_limit_only_beside_the_same_majority() {
+    fn only_a_write_late_in_a_fault_beside_one_majority_tests_the_limit() {
         // One word per second: a node that forms a majority with n1, `-` for none, or `+` for no fault.
-        let outlasts = |words: &str| {
+        // With `w`, a write succeeds in that second.
+        let is_tested = |words: &str| {
             let mut check = MajorityWrites::new(2000, BTreeSet::new());
             for (second, word) in (1..).zip(words.split(' ')) {
+                let (writes, word) = (word.ends_with('w'), word.trim_end_matches('w'));
                 let peer = word.parse().ok().or((word == "+").then_some(2));
                 let healthy = Vec::from_iter(peer.map(|id| [NodeId(1), NodeId(id)].into()));
                 check.note_faults(second * 1_000_000, &healthy, word != "+");
+                if writes {
+                    check.note_write(second * 1_000_000);
+                }
             }
-            check.has_fault_outlasted
+            check.is_tested
         };
-        assert!(outlasts("+ 2 2 2 +") && outlasts("- 3 2 2 2"));
-        for words in ["+ + + +", "2 2 + 2 2", "2 2 3 3", "2 2 - 2 2", "- - - -"] {
-            assert!(!outlasts(words), "{words}");
+        assert!(is_tested("+ 2 2 2w +") && is_tested("- 3 2 2 2w"));
+        for words in [
+            "+ + + +w",
+            "2 2 + 2 2w",
+            "2 2 3 3w",
+            "2 2 - 2 2w",
+            "- - - -w",
+            "2w 2w 2 2 +w",
+        ] {
+            assert!(!is_tested(words), "{words}");
         }
     }
 

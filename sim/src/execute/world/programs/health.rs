@@ -10,22 +10,51 @@ use crate::model::trace::TraceEvent;
 
 impl World {
     pub(super) fn review_majority(&mut self) {
-        let run = self.programs();
-        if run.majority.is_none() || run.stage != Stage::Faults {
+        let (now_us, Some(healthy)) = (self.now_us, self.note_faults()) else {
             return;
-        }
-        let (now_us, members) = (self.now_us, self.active().count());
-        let mut healthy = self.healthy_sets();
-        let has_fault = healthy.iter().all(|set| set.len() < members);
-        healthy.retain(|set| set.len() == members / 2 + 1);
+        };
         let run = self.programs();
-        let check = run.majority.as_mut().expect("it was just seen");
-        check.note_faults(now_us, &healthy, has_fault);
+        let check = run.majority.as_mut().expect("it has noted the faults");
         if let Some((violation, nodes)) = check.review(now_us, run.history.lines, healthy) {
             let nodes = Vec::from_iter(nodes.iter().copied());
             self.record(None, TraceEvent::Converged { within_us: None });
             self.violate_quoting(violation, &nodes);
         }
+    }
+
+    pub(super) fn note_successful_write(&mut self) {
+        // The fault may have ended since the last review.
+        let now_us = self.now_us;
+        if self.note_faults().is_some()
+            && let Some(check) = &mut self.programs().majority
+        {
+            check.note_write(now_us);
+        }
+    }
+
+    /// Returns the healthy majorities, or `None` if nothing is to be checked.
+    fn note_faults(&mut self) -> Option<Vec<Majority>> {
+        let run = self.programs();
+        if run.majority.is_none() || run.stage != Stage::Faults {
+            return None;
+        }
+        let (now_us, members) = (self.now_us, self.active().count());
+        let mut healthy = self.healthy_sets();
+        let has_fault = self.is_a_node_out_of_reach();
+        healthy.retain(|set| set.len() == members / 2 + 1);
+        let check = self.programs().majority.as_mut()?;
+        check.note_faults(now_us, &healthy, has_fault);
+        Some(healthy)
+    }
+
+    /// Other faults make a node unhealthy too, but it may still do its part of each write.
+    fn is_a_node_out_of_reach(&mut self) -> bool {
+        let (now_us, nodes) = (self.now_us, self.required_nodes());
+        nodes.iter().any(|&node| {
+            self.guest(node).started_us.is_none()
+                || self.machine(node).paused_until_us > now_us
+                || (nodes.iter()).any(|&peer| peer != node && self.net.is_disturbed((node, peer)))
+        })
     }
 
     fn is_healthy(&mut self, node: NodeId) -> bool {

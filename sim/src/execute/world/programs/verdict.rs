@@ -47,8 +47,8 @@ impl World {
                     "a node has sent nothing since its last restart",
                 ),
                 (
-                    (run.majority.as_ref()).is_some_and(|it| !it.has_fault_outlasted),
-                    "no fault lasted for `available_within` beside a healthy majority, so that limit was not tested",
+                    (run.majority.as_ref()).is_some_and(|it| !it.is_tested),
+                    "no write succeeded in a fault that had lasted for `available_within` beside a healthy majority, so that limit was not tested",
                 ),
                 (
                     has_probe && run.probed_leader.is_none(),

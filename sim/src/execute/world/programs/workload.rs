@@ -168,7 +168,7 @@ impl World {
         self.programs().unread_since_start.follow(&entry);
         if let Some(majority) = &mut self.programs().majority {
             match entry.done {
-                Some(Done::Ok) if entry.is_write => majority.restart(),
+                Some(Done::Ok) if entry.is_write => self.note_successful_write(),
                 // A healthy cluster may fail a conditional operation.
                 Some(Done::Fail) if entry.is_conditional => {}
                 Some(Done::Fail | Done::Info) => {
