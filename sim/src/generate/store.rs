@@ -29,6 +29,10 @@ const LAST_STEPS: [StoreOp; 9] = [
 ];
 
 pub(super) fn draw(seed: u64) -> Plan {
+    draw_as(STORE, seed)
+}
+
+fn draw_as(scenario: &str, seed: u64) -> Plan {
     let cluster = draw_cluster(&mut SimRng::new(seed, "plan/cluster"), 1);
     let disk = draw_disk(seed, &mut SimRng::new(seed, "plan/disk"));
     let mut rng = SimRng::new(seed, "plan/unsynced");
@@ -37,7 +41,7 @@ pub(super) fn draw(seed: u64) -> Plan {
         .then(|| *rng.pick(&[600, 6000, 65_536, 65_536]));
     let mut plan = Plan {
         node: draw_host(seed),
-        scenario: STORE.to_string(),
+        scenario: scenario.to_owned(),
         seed,
         // A single store uses only these settings. `draw_sometimes` gives 0 (off) in most seeds.
         cluster: Cluster {
@@ -99,14 +103,14 @@ fn draw_host(seed: u64) -> NodeSetup {
     }
 }
 
-/// The same plan, without the writes that the disk loses silently. Only a peer can notice those, so
-/// the scenario `repair` has them.
+/// This leaves out the writes that the disk loses silently. Only a peer can notice those, so the
+/// scenario `repair` has them.
 pub(super) fn draw_for_a_member(seed: u64) -> Plan {
-    let (plan, scenario) = (draw(seed), MEMBER_STORE.to_owned());
+    let plan = draw_as(MEMBER_STORE, seed);
     let is_silent = |op: &StoreOp| matches!(op, StoreOp::Fail(it) if it.fault.is_latent());
     let ops = plan.store_ops().filter(|op| !is_silent(op));
     let ops = Vec::from_iter(ops.cloned());
-    Plan { scenario, ..plan }.with_store_ops(ops)
+    plan.with_store_ops(ops)
 }
 
 /// The steps for the settings of `plan`. `unsynced`: not every append is synced.

@@ -4,9 +4,11 @@
 use std::fmt::Display;
 
 use afterimage_engine::store::{Store, Ticket};
-use afterimage_engine::{Error, Index};
+use afterimage_engine::{EntryId, Error, Index};
 
+use super::Mirror;
 use crate::model::blame::Blame;
+use crate::model::trace::{Complaint, Contents};
 use crate::model::verdict::Invariant;
 use crate::model::{Finding, RuleId};
 
@@ -50,6 +52,23 @@ pub(crate) fn check_read(
         },
     };
     Some(Finding::new(RuleId::StoreReads, problem))
+}
+
+/// `None` unless the read-back has ended with `Poisoned`. The entries before that must be right.
+pub(crate) fn read_up_to_a_loss(
+    read: &Result<Contents, Error>,
+    mirror: &Mirror,
+) -> Option<Audited> {
+    let entries = match read {
+        Ok(it) if it.unreadable == Some(Complaint::of(&Error::Poisoned)) => it.entries.as_slice(),
+        Err(Error::Poisoned) => &[],
+        _ => return None,
+    };
+    let is_wrong = |it: &&EntryId| mirror.log.get(&it.index) != Some(it);
+    Some(Err(match entries.iter().find(is_wrong) {
+        Some(it) => Mismatch::Wrong(format!("entry {} is wrong when it is read back", it.index)),
+        None => Error::Poisoned.into(),
+    }))
 }
 
 /// What has happened to a copy of an undamaged disk.
@@ -106,6 +125,7 @@ pub(crate) fn failed_without_fault(what: &str, error: &Error) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::check::testing::log;
 
     #[test]
     fn a_read_may_poison_the_store_only_after_a_fault() {
@@ -115,5 +135,23 @@ mod tests {
         };
         assert!(is_excused(false, true) && is_excused(true, false));
         assert!(!is_excused(false, false));
+    }
+
+    #[test]
+    fn a_lost_record_excuses_no_other_error_and_no_wrong_entry() {
+        let mirror = Mirror::new(&log("1/1..3"));
+        let judge = |entries, error: Error| {
+            let unreadable = Some(Complaint::of(&error));
+            let read = Contents {
+                unreadable,
+                ..log(entries)
+            };
+            read_up_to_a_loss(&Ok(read), &mirror)
+        };
+        let right = judge("1/1..2", Error::Poisoned);
+        assert!(matches!(right, Some(Err(Mismatch::Failed(_)))));
+        let forged = judge("1/1 1/2-forged", Error::Poisoned);
+        assert!(matches!(forged, Some(Err(Mismatch::Wrong(_)))));
+        assert!(judge("1/1..2", Error::Purged { first: Index(4) }).is_none());
     }
 }

@@ -3,7 +3,7 @@
 
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{LogReader, LogScan, SnapshotReader, Store};
-use afterimage_engine::{Entry, EntryId, Error, Index};
+use afterimage_engine::{Entry, EntryId, Error, Index, Term};
 
 use super::data::{meta, snapshot};
 use crate::check::one_store::Mirror;
@@ -18,6 +18,8 @@ pub(super) struct Readers {
     /// With its next index, and the mirror's replacements at its start.
     scan: Option<(LogScan, Index, u64)>,
     snapshot: Option<SnapshotReader>,
+    /// A read failed while the store collected its terms, with a snapshot up to here.
+    pub lost_terms_upto: Index,
 }
 
 pub(super) struct Audit<'a> {
@@ -29,6 +31,14 @@ pub(super) struct Audit<'a> {
 }
 
 impl Readers {
+    /// `None`: the store has given that term up. Raft then sends the snapshot, which covers the entry.
+    pub fn term(&self, store: &Store, index: Index) -> Result<Option<Term>, Error> {
+        match store.term(index) {
+            Err(Error::Purged { .. }) if index <= self.lost_terms_upto => Ok(None),
+            term => term.map(Some),
+        }
+    }
+
     /// The first entry that must not be purged.
     pub fn pin(&self) -> Option<Index> {
         (0..self.logs.len())
@@ -64,8 +74,9 @@ impl Audit<'_> {
             7 => self.check_range("entries", &self.store.entries(index, bytes)?, index, bytes),
             _ => {
                 let entry = self.store.entry(index)?;
+                let term = self.readers.term(self.store, index)?;
                 demand(
-                    self.store.term(index)? == entry.term,
+                    term.is_none_or(|term| term == entry.term),
                     format_args!("`term` is wrong for entry {index}"),
                 )?;
                 self.check_range("entry", &[entry], index, 0)
@@ -88,7 +99,7 @@ impl Audit<'_> {
         }
         // This makes a small pool close the scan's file.
         for index in (first.0..=self.mirror.last.0).step_by(2) {
-            self.store.term(Index(index))?;
+            self.readers.term(self.store, Index(index))?;
         }
         self.read_snapshot()
     }

@@ -140,6 +140,9 @@ impl Single {
                 && self.recorder.model().node(NODE).disk_damage == DiskDamage::None
             {
                 self.audit_with(|it| Ok(MemberStore(it.store).remember_terms()?));
+                if let Some(up) = self.up.as_mut().filter(|up| up.has_failed_operation) {
+                    up.readers.lost_terms_upto = up.mirror.snapshot.0;
+                }
             }
         }
     }

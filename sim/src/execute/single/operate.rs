@@ -16,6 +16,7 @@ use super::expectations::Expected;
 use super::open_store::OpenStore;
 use super::{NODE, Single};
 use crate::check::Fact;
+use crate::check::one_store::probes;
 use crate::disk::Damage;
 use crate::execute::driver::{READ_BYTES, Task};
 use crate::model::Action;
@@ -303,8 +304,8 @@ impl Single {
         if upto > up.store().durable_index() || upto < up.store().first_index() {
             return Err("not in the durable log");
         }
-        let last_term = match up.store().term(upto) {
-            Ok(term) => term,
+        let last_term = match up.readers.term(up.store(), upto) {
+            Ok(term) => term.ok_or("its term could not be read")?,
             Err(e) => {
                 self.take_records();
                 self.died(&e);
@@ -402,22 +403,18 @@ impl Single {
         self.require_up()?;
         self.scrub();
         self.audit_lock();
-        let Some(store) = self.up.as_ref().map(OpenStore::store) else {
-            return Ok(());
-        };
+        let Some(up) = &self.up else { return Ok(()) };
+        let store = up.store();
         let contents = Contents::read(store).and_then(|mut contents| {
             contents.compare_in_pieces(store, READ_BYTES)?;
             Ok(contents)
         });
         let (first, last) = (store.first_index(), store.last_index());
         // The read has met a lost unsynced record. The process ends, and the next open is checked.
-        let is_cut_short = |it: &Contents| it.unreadable.is_some() && !it.corrupt;
-        let has_met_loss = match &contents {
-            Ok(contents) => store.is_poisoned() && is_cut_short(contents),
-            Err(error) => matches!(error, Error::Poisoned),
-        };
-        if has_met_loss {
-            self.check_read(Err(Error::Poisoned.into()));
+        if store.is_poisoned()
+            && let Some(audited) = probes::read_up_to_a_loss(&contents, &up.mirror)
+        {
+            self.check_read(audited);
             self.died(&Error::Poisoned);
             return Ok(());
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use afterimage_engine::__private::MemberStore;
 use afterimage_engine::format::parse_segment_name;
 use afterimage_engine::fs::Fs;
+use afterimage_engine::raft::LogView;
 use afterimage_engine::repair::{Doubt, Position};
 use afterimage_engine::store::{Options, Report, Store};
 use afterimage_engine::{Error, Host, Index, Job, NodeId};
@@ -79,8 +80,15 @@ impl Single {
         let chosen = (is_idle && !loses_all && trial.rng.below(2) == 0)
             .then(|| tamper::choose(&trial.copy, self.ledger.is_some(), &mut trial.rng));
         let (fault, result) = if let Some((name, way)) = chosen.flatten() {
-            let what = trial.tamper(&name, way);
-            let result = trial.with_bad_file(&name, way, &up.mirror);
+            let has_unsynced = up.store().durable_index() < up.store().last_index();
+            let salvages = self.ledger.is_some() && parse_segment_name(&name).is_some();
+            let (what, result) = if salvages && has_unsynced && trial.rng.below(2) == 0 {
+                let what = trial.tamper_in_cache(&name, Tampering::Garble);
+                (what, trial.keeps_what_it_salvages())
+            } else {
+                let what = trial.tamper(&name, way);
+                (what, trial.with_bad_file(&name, way, &up.mirror))
+            };
             (CopyFault::BadFile { name, what }, result)
         } else {
             (CopyFault::PowerCut, trial.after_power_cut(loses_all))
@@ -101,9 +109,14 @@ impl Trial<'_> {
 
     /// Returns what has happened to the file, in words.
     pub fn tamper(&mut self, name: &str, way: Tampering) -> &'static str {
+        let what = self.tamper_in_cache(name, way);
+        self.copy.sync_all();
+        what
+    }
+
+    fn tamper_in_cache(&mut self, name: &str, way: Tampering) -> &'static str {
         let fs = self.fs.get_or_insert_with(|| self.copy.boot());
         let what = way.apply(&**fs, name, &mut self.rng);
-        self.copy.sync_all();
         what.expect("a copy has no faults")
     }
 
@@ -185,6 +198,19 @@ impl Trial<'_> {
         } else {
             self.follow_up_on_store(store)
         }
+    }
+
+    /// The segments before the damage may be only in the page cache, and an open counts its log as durable.
+    fn keeps_what_it_salvages(&mut self) -> Audited {
+        let salvaged = self.open(NODE)?.0.last_index();
+        self.copy.power_cut_unreported(&Fates::Lose);
+        let left = self.open(NODE)?.0.last_index();
+        demand(
+            left >= salvaged,
+            format_args!(
+                "the open keeps the log up to {salvaged}, and a power cut only up to {left}"
+            ),
+        )
     }
 
     /// A plain store would take the shortened log of a member in doubt for a whole one.

@@ -13,7 +13,7 @@ use crate::disk::OpKind;
 use crate::generate::aims::{STORE_FAULTS, aim};
 use crate::generate::ratio;
 use crate::model::Plan;
-use crate::model::plan::{HostSetup, StoreEntry, StoreOp};
+use crate::model::plan::{HostSetup, STORE, StoreEntry, StoreOp};
 use crate::rng::{SimRng, hash};
 
 /// A reader begins at most this many entries before the last applied one.
@@ -31,7 +31,7 @@ pub(super) struct StoreGenerator {
     /// Two of the draws of `draw_work`, which this plan makes more often (swarm testing).
     favoured: [u64; 2],
     /// The term of the leader whose entries come next. There is a new one whenever it is uncertain
-    /// what the log holds, so that different entries never have the same index and term.
+    /// what the log holds, so that only `rewrite_rng` gives two entries the same index and term.
     term: u64,
     /// The terms of the entries that are certainly there, by index.
     terms: BTreeMap<u64, u64>,
@@ -53,6 +53,8 @@ pub(super) struct StoreGenerator {
     pub unsynced_rng: Option<SimRng>,
     /// For a disk with direct I/O, which the log uses only in preallocated space.
     prepare_rng: Option<SimRng>,
+    /// For a plain store whose host is no Raft, and replaces entries within their term.
+    rewrite_rng: Option<SimRng>,
 }
 
 /// What a step changes if it is not interrupted.
@@ -79,7 +81,8 @@ impl StoreGenerator {
     /// For an empty store with the settings of `plan`. `unsynced`: not every append is synced.
     pub fn new(plan: &Plan, rng: SimRng, bytes_max: u64, clean_every: u64, unsynced: bool) -> Self {
         let stream = |concern: &str| SimRng::new(plan.seed, &format!("plan/store/{concern}"));
-        let mut reads = stream("read");
+        let (mut reads, mut rewrites) = (stream("read"), stream("rewrite"));
+        let may_rewrite = plan.scenario == STORE && rewrites.chance(ratio(1, 4));
         StoreGenerator {
             seed: plan.seed,
             host: plan.node.host,
@@ -98,6 +101,7 @@ impl StoreGenerator {
             read_rng: reads.chance(ratio(1, 2)).then_some(reads),
             unsynced_rng: unsynced.then(|| stream("unsynced")),
             prepare_rng: plan.disk.direct.then(|| stream("prepare")),
+            rewrite_rng: may_rewrite.then_some(rewrites),
         }
     }
 
@@ -314,7 +318,13 @@ impl StoreGenerator {
             1 => Some(0),
             from => self.terms.get(&(from - 1)).copied(),
         };
-        let replaced = self.terms.get(&from).copied().filter(|term| term % 2 == 0);
+        let replaced = self.terms.get(&from).copied();
+        if let (Some(term), Some(rng)) = (replaced, &mut self.rewrite_rng)
+            && rng.chance(ratio(1, 2))
+        {
+            return self.append_from(from, term);
+        }
+        let replaced = replaced.filter(|term| term % 2 == 0);
         match (before, replaced) {
             (Some(before), Some(replaced)) if before < replaced && self.rng.chance(ratio(1, 2)) => {
                 self.append_from(from, replaced - 1)
