@@ -104,6 +104,12 @@ impl Audit<'_> {
         self.read_snapshot()
     }
 
+    /// Leaves a reader whose last entry is the one at `index`.
+    pub fn leave_reader_after(&mut self, index: Index) -> Audited {
+        self.readers.logs[0] = Some((self.store.reader(index)?, None));
+        self.read_on(0, index, 0)
+    }
+
     pub fn continue_readers(&mut self) -> Audited {
         let last = self.mirror.last;
         (0..2).try_for_each(|nth| self.read_on(nth, last, 0).and_then(|()| self.scan_on(last)))?;

@@ -16,7 +16,7 @@ use crate::check::one_store::probes::{self, Audited};
 use crate::execute::driver::Task;
 use crate::execute::engine::DIR;
 use crate::model::blame::Blame;
-use crate::model::plan::NODE;
+use crate::model::plan::{NODE, StoreOp};
 use crate::model::trace::TraceEvent;
 
 /// After a fatal error, each other thread may take this many steps before the process ends.
@@ -29,7 +29,7 @@ impl Single {
     }
 
     /// Checks the store against its mirror, and half of the time makes these reads.
-    pub(super) fn audit_with(&mut self, read: fn(&mut Audit) -> Audited) {
+    pub(super) fn audit_with(&mut self, read: impl FnOnce(&mut Audit) -> Audited) {
         let Some(up) = &mut self.up else { return };
         let (store, node) = (&up.driver.store, self.recorder.model().node(NODE));
         let found = up.mirror.check(store, &node.store);
@@ -48,6 +48,15 @@ impl Single {
             });
         }
         self.check_read(result);
+    }
+
+    /// The first entry of the log that this step overwrites, if it is such an append.
+    pub(super) fn first_replaced_by(&self, op: &StoreOp) -> Option<Index> {
+        let StoreOp::Append { entries, .. } = op else {
+            return None;
+        };
+        let (index, up) = (entries.first()?.index, self.up.as_ref()?);
+        (up.mirror.snapshot.0 < index && index <= up.mirror.last).then_some(index)
     }
 
     pub(super) fn check_read(&mut self, result: Audited) {

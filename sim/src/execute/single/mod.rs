@@ -306,7 +306,10 @@ impl Single {
                         | StoreOp::Save { .. }
                         | StoreOp::Install { .. }
                 );
-                if removes_data {
+                let replaced = self.first_replaced_by(&op);
+                if let Some(index) = replaced {
+                    self.audit_with(|it| it.leave_reader_after(index));
+                } else if removes_data {
                     self.audit_with(|it| it.begin_readers());
                 } else if matches!(op, StoreOp::Cut { .. }) {
                     self.try_losing_all();
@@ -319,7 +322,7 @@ impl Single {
                 }
                 self.take_records();
                 self.disk.disarm_crash();
-                if removes_data {
+                if removes_data || replaced.is_some() {
                     self.audit_with(|it| it.continue_readers());
                 }
                 self.audit();

@@ -335,11 +335,13 @@ impl StoreGenerator {
 
     fn append_from(&mut self, from: u64, term: u64) -> (StoreOp, Effect) {
         let count = *self.rng.pick(&[1, 1, 2, 3, 6]);
+        // An entry that is written again in its term is the same one in half of the cases.
+        let variant = self.rewrite_rng.as_mut().map_or(0, |rng| rng.below(2));
         let entries = (from..from + count)
             .map(|index| StoreEntry {
                 term: Term(term),
                 index: Index(index),
-                bytes: hash(&[self.seed, term, index]) % (self.bytes_max + 1),
+                bytes: (hash(&[self.seed, term, index]) ^ variant) % (self.bytes_max + 1),
             })
             .collect();
         let unsynced_rng = self.unsynced_rng.as_mut();

@@ -704,11 +704,11 @@ seeded_bugs! {
         breaks "snapshot-evidence",
         "a member whose snapshot ends right before the leader's log gets another snapshot",
         cause: "snapshot";
-    "salvage-trusts-the-cache" in "member-store" by seed 0: Later(LaterRule::SalvagesClaimOnlyWhatIsProven),
+    "salvage-trusts-the-cache" in "member-store" by seed 207: Later(LaterRule::SalvagesClaimOnlyWhatIsProven),
         breaks "bad-file-reported" or "corruption-reported",
         "a salvage counts the unsynced records that it keeps as durable",
         cause: "damaged-";
-    "reader-compares-terms" in "store" by seed 0: Later(LaterRule::ReadersCompareWholeEntries),
+    "reader-compares-terms" in "store" by seed 21: Later(LaterRule::ReadersCompareWholeEntries),
         breaks "store-reads",
         "a reader does not notice that an entry was replaced by another of the same term",
         cause: "append";
