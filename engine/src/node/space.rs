@@ -94,7 +94,8 @@ impl<S: StateMachine> Node<S> {
             Some(Overdraft::NewTerm)
         } else {
             // A vote is written after the entries that wait, and is not even promised before that.
-            (!self.raft.is_in_lease()).then_some(Overdraft::Ordinary)
+            // The current term may already have taken more than an ordinary overdraft permits.
+            (!self.raft.is_in_lease()).then_some(Overdraft::NewTerm)
         })
     }
 }

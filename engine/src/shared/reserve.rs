@@ -63,7 +63,7 @@ pub(crate) struct Reserve {
 pub(crate) enum Overdraft {
     /// Leaves a part of that quarter for the next term.
     Ordinary,
-    /// For the entries up to the first one of the current term.
+    /// For the entries up to the first one of the current term, and those that hold up an election.
     NewTerm,
 }
 
