@@ -252,3 +252,45 @@ fn a_member_whose_disk_hangs_lets_nobody_begin_an_election() {
     assert!(alone.contains(" pre-candidate term="), "{alone}");
     assert!(!alone.contains(" candidate term="), "{alone}");
 }
+
+/// Whether a node saves a snapshot after its restart, and before the end of the faults gives it space.
+/// These disks are too small for the checker to demand anything.
+fn saves_on_a_full_disk(plan: &str) -> bool {
+    let options = RunOptions::default().traced(Detail::Story);
+    let report = Runner::new(None).run_with(&plan.parse().unwrap(), options);
+    assert_eq!(report.verdict, Verdict::Pass);
+    let trace = report.trace.unwrap();
+    let (_, after_kill) = trace.split_once("killed").unwrap();
+    let (while_full, _) = after_kill.split_once("healed").unwrap();
+    while_full.contains(" saved ")
+}
+
+#[test]
+fn a_log_is_purged_after_a_restart_although_its_snapshot_has_taken_half_of_the_reserve() {
+    assert!(saves_on_a_full_disk(
+        "plan 4
+        scenario serving
+        seed 0x1
+        cluster nodes=1 election_ticks=10 segment_bytes=4194304 snapshot_every=100000 duration_ms=2500 reserve_bytes=1000000
+        workload clients=2 value_bytes_max=2000 reads=0/1 keys=8
+        s1 full n1 bytes=100000 for=3600000
+        s2 @20 await n1 until=saves
+        s3 @20 kill n1 down=50"
+    ));
+}
+
+#[test]
+fn a_deposed_leader_leaves_room_for_the_first_entry_of_its_next_term() {
+    assert!(saves_on_a_full_disk(
+        "plan 4
+        scenario dense
+        seed 3
+        cluster nodes=2 election_ticks=30 segment_bytes=4096 snapshot_every=100000 duration_ms=2900 reserve_bytes=40960
+        workload clients=64 value_bytes_max=1000 reads=0/1 timeout_ms=50 keys=1
+        s1 full n1 bytes=170000 for=3600000
+        s9 full n2 bytes=170000 for=3600000
+        s2 @20 await any until=leads
+        s3 @20 partition any for=1500
+        s4 @1400 kill any down=50"
+    ));
+}

@@ -88,14 +88,13 @@ impl<S: StateMachine> Node<S> {
         let durable = self.store.durable_index();
         Ok(if durable <= self.saved_index {
             // The last segment is purged only once another one follows it.
-            Some(Overdraft::Ordinary)
+            Some(Overdraft::Purge)
         } else if self.store.term(durable)? < self.term() {
             // After a restart nothing is known to be committed until an entry of the new term is.
             Some(Overdraft::NewTerm)
         } else {
             // A vote is written after the entries that wait, and is not even promised before that.
-            // The current term may already have taken more than an ordinary overdraft permits.
-            (!self.raft.is_in_lease()).then_some(Overdraft::NewTerm)
+            (!self.raft.is_in_lease()).then_some(Overdraft::Election)
         })
     }
 }

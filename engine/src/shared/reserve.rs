@@ -57,22 +57,26 @@ pub(crate) struct Reserve {
     pub overdraft: Option<Overdraft>,
 }
 
-/// Lets one group of the log use a part of the reserve. All overdrafts together take at most a
-/// quarter, so a snapshot can still borrow half.
+/// Lets one group of the log use a part of the reserve. All overdrafts before a snapshot take at most a
+/// quarter, so the snapshot can still borrow half.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Overdraft {
-    /// Leaves a part of that quarter for the next term.
-    Ordinary,
-    /// For the entries up to the first one of the current term, and those that hold up an election.
+    /// For the entries up to the first one of the current term.
     NewTerm,
+    /// For the entries that hold up an election. It leaves room for two groups: the copy that a
+    /// restart makes, and the next term's first entry.
+    Election,
+    /// For the segment that lets a purge follow a snapshot, which may have taken its half already.
+    Purge,
 }
 
 impl Overdraft {
     /// What must stay of a reserve of this size.
     fn floor(self, size: u64) -> u64 {
         match self {
-            Overdraft::Ordinary => size - size / 8,
             Overdraft::NewTerm => size - size / 4,
+            Overdraft::Election => size - size / 4 + size / GROUP_DIVISOR * 2,
+            Overdraft::Purge => size / OPEN_DIVISOR,
         }
     }
 }
