@@ -28,6 +28,8 @@ pub struct LogReader {
     last_read: Option<Entry>,
     /// The store's count of truncations and log discards when `last_read` was last verified.
     replacements: u64,
+    /// The error that has ended it. The same entry may return later, but the pin is gone.
+    end: Option<Error>,
 }
 
 impl LogReader {
@@ -49,6 +51,7 @@ impl LogReader {
             next: from,
             last_read: None,
             replacements,
+            end: None,
         })
     }
 
@@ -72,8 +75,12 @@ impl LogReader {
     /// Both errors are permanent: make a new reader. [`Error::Io`] and [`Error::Corrupt`] as for
     /// [`LogView::entries`](crate::raft::LogView::entries).
     pub fn read(&mut self, max_bytes: usize) -> Result<Vec<Entry>> {
+        if let Some(error) = &self.end {
+            return Err(error.clone());
+        }
         let read = self.read_next(max_bytes);
-        if let Err(Error::Replaced { .. } | Error::Purged { .. }) = read {
+        if let Err(error @ (Error::Replaced { .. } | Error::Purged { .. })) = &read {
+            self.end = Some(error.clone());
             sometimes!(ReaderReplaced, matches!(read, Err(Error::Replaced { .. })));
             sometimes!(ReaderPurged, matches!(read, Err(Error::Purged { .. })));
             // This reader no longer needs any entries.

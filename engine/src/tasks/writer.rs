@@ -103,10 +103,7 @@ impl Writer {
         self.spare.clear();
         self.spare.shrink_to(2 * PIECE.get());
         match result {
-            Ok(()) => {
-                complete(&self.shared, &group);
-                Ok(Step::Ran)
-            }
+            Ok(()) => complete(&self.shared, &group).map(|()| Step::Ran),
             Err(e) if e.is_shortage() && !self.shared.state().is_poisoned => {
                 // Nothing was acknowledged. There may now be bytes after the last record, so the
                 // writer continues in a new segment, which hides them.
@@ -133,9 +130,11 @@ impl Writer {
 
 /// The group is written, and durable if it was synced. Advances the store's state: `written` and
 /// `settled_index` always, `persisted` and `durable_index` (the acknowledged part) after a sync.
-fn complete(shared: &Shared, group: &Group) {
+fn complete(shared: &Shared, group: &Group) -> Result<()> {
     let (durable, has_risen) = {
         let mut state = shared.state();
+        // A read may have found an earlier record lost, which the group's sync has not noticed.
+        state.check_not_poisoned()?;
         state.written = group.ticket;
         state.is_writing = false;
         state.stalled = None;
@@ -147,7 +146,7 @@ fn complete(shared: &Shared, group: &Group) {
         sometimes!(DurableHeldBack, settled < state.written_index);
         state.settled_index = settled;
         if !group.needs_sync {
-            return;
+            return Ok(());
         }
         state.cache.evict(settled);
         state.persisted = if rule!(SyncsCompleteWhatTheyCovered) {
@@ -165,6 +164,7 @@ fn complete(shared: &Shared, group: &Group) {
     if group.truncated.is_some() || !group.entries.is_empty() || has_risen {
         shared.observe(Event::Durable { index: durable });
     }
+    Ok(())
 }
 
 /// Syncs the earlier groups while this one waits for space. A snapshot of their entries may be the

@@ -90,3 +90,18 @@ fn a_bad_record_is_corruption_only_if_it_was_durable() {
         }
     }
 }
+
+#[test]
+fn a_sync_under_way_acknowledges_nothing_after_a_read_has_found_a_loss() {
+    let rig = with_zeros(2, 512 + 64);
+    rig.store.submit(Batch::default()).unwrap();
+    let mut writer = rig.store.writer();
+    writer.step().unwrap();
+    assert!(matches!(
+        rig.store.entries(Index(11), usize::MAX),
+        Err(Error::Poisoned)
+    ));
+    let end = (0..20).find_map(|_| writer.step().err());
+    assert!(matches!(end, Some(Error::Poisoned)), "{end:?}");
+    assert_eq!(rig.store.durable_index(), Index(10));
+}

@@ -47,11 +47,18 @@ fn a_reader_tells_two_entries_of_one_index_and_term_apart() {
     rig.store.write(vec![last.clone()]);
     assert!(reader.read(1).unwrap().is_empty(), "it is the same entry");
     let data = [7].into();
-    rig.store.write(vec![Entry { data, ..last }]);
-    assert!(matches!(
-        reader.read(1),
-        Err(Error::Replaced { index: Index(10) })
-    ));
+    let other = Entry {
+        data,
+        ..last.clone()
+    };
+    // The error is permanent, also if the first entry comes back.
+    for entry in [other, last] {
+        rig.store.write(vec![entry]);
+        assert!(matches!(
+            reader.read(1),
+            Err(Error::Replaced { index: Index(10) })
+        ));
+    }
 }
 
 /// A read returns at least one entry, and more as long as their data fits the limit: from the

@@ -39,9 +39,13 @@ pub(crate) fn check_read(
     result: Audited,
     is_damaged: bool,
     has_failed_operation: bool,
+    has_unsynced: bool,
 ) -> Option<Finding> {
     let problem = match result.err()? {
         Mismatch::Wrong(problem) => problem,
+        Mismatch::Failed(Error::Poisoned) if !has_unsynced => {
+            "a read poisons the store, although all its records are durable".to_owned()
+        }
         Mismatch::Failed(Error::Poisoned) if !is_damaged && !has_failed_operation => {
             "a read finds an unsynced record bad, and no file operation has failed".to_owned()
         }
@@ -128,13 +132,13 @@ mod tests {
     use crate::check::testing::log;
 
     #[test]
-    fn a_read_may_poison_the_store_only_after_a_fault() {
-        let is_excused = |is_damaged, has_failed_operation| {
+    fn a_read_may_poison_the_store_only_after_a_fault_beside_unsynced_records() {
+        let is_excused = |is_damaged, has_failed_operation, has_unsynced| {
             let read = Err(Error::Poisoned.into());
-            check_read(read, is_damaged, has_failed_operation).is_none()
+            check_read(read, is_damaged, has_failed_operation, has_unsynced).is_none()
         };
-        assert!(is_excused(false, true) && is_excused(true, false));
-        assert!(!is_excused(false, false));
+        assert!(is_excused(false, true, true) && is_excused(true, false, true));
+        assert!(!is_excused(false, false, true) && !is_excused(true, true, false));
     }
 
     #[test]

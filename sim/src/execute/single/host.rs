@@ -63,7 +63,14 @@ impl Single {
         let is_damaged = self.recorder.model().node(NODE).disk_damage != DiskDamage::None;
         self.take_records();
         let has_failed_operation = self.up.as_ref().is_some_and(|up| up.has_failed_operation);
-        self.violate(probes::check_read(result, is_damaged, has_failed_operation));
+        let durable = self.recorder.model().node(NODE).store.durable_index();
+        let has_unsynced = self.up.as_ref().is_some_and(|up| durable < up.mirror.last);
+        self.violate(probes::check_read(
+            result,
+            is_damaged,
+            has_failed_operation,
+            has_unsynced,
+        ));
     }
 
     /// Opens the directory a second time.
