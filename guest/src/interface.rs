@@ -74,6 +74,15 @@ pub enum Event {
     Call(String),
 }
 
+#[derive(Debug, Clone)]
+pub struct Core {
+    pub path: PathBuf,
+    /// The executable, or why the file could not be written.
+    pub program: Result<PathBuf, String>,
+    /// `None` if the process still runs.
+    pub end: Option<ExitStatus>,
+}
+
 /// Why a machine can't go on. None of these is a verdict on the program.
 #[derive(Debug, thiserror::Error)]
 pub enum GuestError {

@@ -2,6 +2,7 @@
 //! which runs up to its next system call. A call takes a microsecond, and computing takes no time.
 
 mod calls;
+mod cores;
 mod lifecycle;
 mod proc_files;
 mod resume;
@@ -20,6 +21,7 @@ use crate::sandbox::Sandbox;
 use crate::tracee::{Registers, Tracee};
 use crate::vdso::SharedClock;
 use calls::{Aio, FutexKey, SyncedWrite};
+pub use cores::Cores;
 use stalls::Stall;
 use turns::Turn;
 pub use turns::Turns;

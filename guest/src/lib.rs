@@ -4,6 +4,8 @@
 #![deny(clippy::undocumented_unsafe_blocks)]
 
 mod boot;
+mod call_sites;
+mod core_file;
 mod cpu;
 mod data_dir;
 mod harshness;
@@ -21,7 +23,7 @@ mod vdso;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::interface::{
-        ASSERTIONS_PATH, Conditions, Event, GuestError, Program, Setup, Stream,
+        ASSERTIONS_PATH, Conditions, Core, Event, GuestError, Program, Setup, Stream,
     };
     pub use crate::machine::Machine;
     pub use crate::objects::{Packet, PacketKind};

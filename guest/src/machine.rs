@@ -1,17 +1,19 @@
 //! One machine: time and packets go in, packets and printed lines come out.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use afterimage_disk::disk::SimFs;
+use afterimage_disk::recording::Frame;
 use afterimage_disk::rng::SimRng;
 
 use crate::boot::Boot;
+use crate::call_sites::CallSites;
 use crate::data_dir::FileAttributes;
 use crate::harshness::Harshness;
-use crate::interface::{Conditions, Event, GuestError, Program, Setup};
-use crate::kernel::{Kernel, System, Turns};
+use crate::interface::{Conditions, Core, Event, GuestError, Program, Setup};
+use crate::kernel::{Cores, Kernel, System, Turns};
 use crate::memory::SECOND_NS;
 use crate::objects::{Objects, Packet};
 
@@ -37,6 +39,8 @@ pub struct Hardware {
     pub turns: Turns,
     /// The threads that a stall has delayed, until the simulator asks for them.
     pub stalled: VecDeque<String>,
+    pub cores: Option<Cores>,
+    pub sites: Option<CallSites>,
 }
 
 /// Only the thread that has created a machine can trace its programs.
@@ -65,6 +69,8 @@ impl Machine {
             digest: 0,
             turns: Turns::default(),
             stalled: VecDeque::new(),
+            cores: None,
+            sites: None,
         };
         Machine {
             hardware,
@@ -90,6 +96,9 @@ impl Machine {
         if !mem::replace(&mut self.has_power, true) {
             let hardware = &mut self.hardware;
             hardware.boot = hardware.boot.next(hardware.now_ns, &mut hardware.rng);
+        }
+        if let Some(cores) = &mut self.hardware.cores {
+            cores.forget_crashes();
         }
         self.system = Some(System::start(&mut self.hardware, program, disk)?);
         Ok(())
@@ -120,6 +129,9 @@ impl Machine {
         conditions: &mut Conditions,
     ) -> Result<Vec<Event>, GuestError> {
         self.set_wall_clock(conditions.clock_ahead_ms);
+        if let Some(sites) = &mut self.hardware.sites {
+            sites.latest = None;
+        }
         let now_ns = self.advance(now_us);
         self.hardware.objects.advance(now_ns);
         let mut exit = None;
@@ -243,6 +255,39 @@ impl Machine {
     /// Names the thread that has had most of the recent turns, and what it does in them.
     pub fn describe_loop(&self) -> String {
         self.hardware.turns.describe_loop(self.system.as_ref())
+    }
+
+    /// From now on, a process that crashes leaves a core file, whose path begins with `prefix`.
+    pub fn keep_cores(&mut self, prefix: PathBuf) {
+        let crashes = Vec::new();
+        self.hardware.cores = Some(Cores { prefix, crashes });
+    }
+
+    /// The cores of the crashes since the latest start, and new ones of the processes that run.
+    pub fn cores(&self) -> Vec<Core> {
+        let Some(cores) = &self.hardware.cores else {
+            return Vec::new();
+        };
+        let running = self.system.iter().flat_map(|it| it.write_cores(cores));
+        cores.crashes.iter().cloned().chain(running).collect()
+    }
+
+    /// From now on, [`Machine::site_of`] has answers.
+    pub fn find_sites(&mut self) {
+        self.hardware.sites = Some(CallSites::new(self.data_dir()));
+    }
+
+    /// A hash of the stack of the call that has made this operation of the disk, in the latest `run`.
+    /// A store into a map and a request of AIO have none.
+    pub fn site_of(&self, operation: u64) -> Option<u64> {
+        let (number, site) = self.hardware.sites.as_ref()?.latest?;
+        (number == operation).then_some(site)
+    }
+
+    /// The frames of each site.
+    pub fn stacks(&self) -> BTreeMap<u64, Vec<Frame>> {
+        let sites = self.hardware.sites.as_ref();
+        sites.map(CallSites::stacks).unwrap_or_default()
     }
 
     pub fn data_dir(&self) -> &Path {

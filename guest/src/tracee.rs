@@ -260,6 +260,11 @@ impl Tracee {
     }
 }
 
+pub fn words_of(all: Registers) -> [u64; 27] {
+    // SAFETY: the structure consists of this many words.
+    unsafe { mem::transmute(all) }
+}
+
 pub fn call_of(all: &Registers) -> Call {
     Call {
         number: all.orig_rax.cast_signed(),

@@ -105,7 +105,12 @@ impl Sampler {
     /// needs. Reading memory waits while the program changes its memory maps, and that may wait for
     /// the recorder.
     pub fn sample(&self, tid: u32) -> Option<u32> {
-        self.stack_id(tid)
+        self.sample_in_namespace(tid, tid)
+    }
+
+    /// The same for a thread that knows itself as `own_tid`.
+    pub fn sample_in_namespace(&self, tid: u32, own_tid: u32) -> Option<u32> {
+        self.stack_id(tid, own_tid)
             .inspect_err(|why| *lock(&self.missed).entry(why.clone()).or_default() += 1)
             .ok()
     }
@@ -160,7 +165,7 @@ impl Sampler {
         frames.collect()
     }
 
-    fn stack_id(&self, tid: u32) -> Result<u32, String> {
+    fn stack_id(&self, tid: u32, own_tid: u32) -> Result<u32, String> {
         if !cfg!(target_arch = "x86_64") {
             return Err("they are only found on x86-64".into());
         }
@@ -172,7 +177,7 @@ impl Sampler {
             {
                 let caller = Caller {
                     pid: thread.process.pid,
-                    tid,
+                    tid: own_tid,
                     call,
                     hook: self.hook.get(),
                 };

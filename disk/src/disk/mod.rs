@@ -46,6 +46,7 @@ mod image;
 mod image_hash;
 mod inode;
 mod inode_sync;
+pub(crate) mod inserted_sync;
 mod keep;
 mod list;
 pub(crate) mod lost_errors;

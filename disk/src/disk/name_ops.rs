@@ -268,7 +268,11 @@ impl State {
     pub fn sync_dir(&mut self, attempt: &Attempt, dir: &str) -> io::Result<()> {
         let dir = self.names.cache.find_dir(dir)?;
         let coins = || SimRng::new(self.draw(Draw::Torn, attempt, 0), "sync_dir");
-        let mut coins = attempt.torn.then(coins);
+        self.persist_dir(dir, attempt.torn.then(coins));
+        Ok(())
+    }
+
+    pub fn persist_dir(&mut self, dir: u64, mut coins: Option<SimRng>) {
         // In profiles where syncing a file also persists its name, syncing a directory persists its
         // own name and the creation of its ancestors.
         let (own_node, above) = if self.profile.sync_persists_name {
@@ -284,7 +288,6 @@ impl State {
             covered && coins.as_mut().is_none_or(|coins| coins.below(2) == 1)
         });
         self.delete_unused(); // a deleted file is kept as long as a power cut could bring it back
-        Ok(())
     }
 
     pub fn lock(&mut self, path: &str) -> io::Result<u64> {

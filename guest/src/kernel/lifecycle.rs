@@ -258,6 +258,7 @@ impl Kernel<'_> {
         if status == libc::SIGKILL {
             return Err(killed_from_outside());
         }
+        self.keep_core(status)?;
         self.end_process(process, status);
         Ok(())
     }

@@ -79,7 +79,7 @@ const GROUPS_OF_REPLAY: OptionGroups = &[
     ),
     (
         "For a seed or a plan, the reports",
-        "trace html json events perfetto history",
+        "trace html json events perfetto history cores",
     ),
     ("For a recording", "crash disk max-memory max-data"),
     ("For a recording or a cluster of programs", "into"),

@@ -94,6 +94,9 @@ pub struct ReplayArgs {
     /// Stop a cluster of programs at this simulated time, as the reports print it: 362.120ms, 5s
     #[arg(id = "until", long = "until", value_name = "TIME", value_parser = simulated_us, conflicts_with = "crash")]
     pub until_us: Option<u64>,
+    /// New directory for core files of a cluster's nodes: at a crash, and at the end or at --until
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["crash", "into"])]
+    pub cores: Option<PathBuf>,
     /// Directory for the seed file of a failing seed [default: target/afterimage]. With --crash,
     /// the same as --into
     #[arg(short, long, value_name = "DIR")]

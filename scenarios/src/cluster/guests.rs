@@ -3,15 +3,16 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use afterimage_disk::disk::SimFs;
+use afterimage_disk::recording::Frame;
 use afterimage_guest::__private::{
-    ASSERTIONS_PATH, Conditions, Event, Machine, Packet, PacketKind, Program, Setup, Stream,
+    ASSERTIONS_PATH, Conditions, Core, Event, Machine, Packet, PacketKind, Program, Setup, Stream,
 };
 use afterimage_sim::__private::{
-    Guest, GuestEvent, GuestFactory, GuestPacket, GuestResult, SegmentKind,
+    CoreFile, Guest, GuestEvent, GuestFactory, GuestPacket, GuestResult, GuestRole, SegmentKind,
 };
 
 use super::file::MachineCommand;
@@ -209,6 +210,32 @@ impl Guest for LinuxGuest {
 
     fn describe_loop(&self) -> String {
         self.machine.describe_loop()
+    }
+
+    fn keep_cores(&mut self, prefix: PathBuf) {
+        self.machine.keep_cores(prefix);
+    }
+
+    fn cores(&self, role: GuestRole) -> Vec<CoreFile> {
+        let convert = |Core { path, program, end }| CoreFile {
+            role,
+            path,
+            program,
+            end,
+        };
+        self.machine.cores().into_iter().map(convert).collect()
+    }
+
+    fn find_sites(&mut self) {
+        self.machine.find_sites();
+    }
+
+    fn site_of(&self, operation: u64) -> Option<u64> {
+        self.machine.site_of(operation)
+    }
+
+    fn stacks(&self) -> BTreeMap<u64, Vec<Frame>> {
+        self.machine.stacks()
     }
 
     fn data_dir(&self) -> &Path {

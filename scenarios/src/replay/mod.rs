@@ -3,6 +3,7 @@
 //! instead recreates the files that a crash of a recorded program left, and with `--into` alone those
 //! of a cluster's nodes.
 
+mod cores;
 mod node_files;
 mod perfetto;
 
@@ -51,8 +52,9 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         args.profile,
         &args.cluster,
     )?;
-    if loaded.plan.cluster_file.is_none() && (args.into.is_some() || args.until_us.is_some()) {
-        let what = "--until, and --into without --crash, are for a cluster of programs; \
+    let needs_programs = args.into.is_some() || args.until_us.is_some() || args.cores.is_some();
+    if loaded.plan.cluster_file.is_none() && needs_programs {
+        let what = "--cores, --until, and --into without --crash, are for a cluster of programs; \
                     give its seed file, or --cluster";
         return Err(Error::Other(what.to_owned()));
     }
@@ -86,6 +88,7 @@ fn run_and_report(args: &ReplayArgs, loaded: LoadedPlan) -> Result<Status, Error
     let halting = runner.halting(Halt {
         at_us: args.until_us,
         keeps_files: false,
+        core_dir: args.cores.as_deref().map(cores::create_dir).transpose()?,
     });
     let mut report = run_plan(halting, &loaded.plan, options, args, &mut out)?;
     let wall = clock.elapsed();
@@ -161,6 +164,9 @@ fn run_and_report(args: &ReplayArgs, loaded: LoadedPlan) -> Result<Status, Error
         refusal: report.refusal.as_ref().map(Refusal::with_log),
     };
     json::write(json, &json_report);
+    if args.cores.is_some() {
+        cores::print(&mut out, &report.programs.cores)?;
+    }
     Ok(Status::of(report.verdict))
 }
 

@@ -100,6 +100,7 @@ fn run_until(args: &ReplayArgs, loaded: &LoadedPlan, at_us: Option<u64>) -> Resu
     let runner = loaded.runner(mutant).halting(Halt {
         at_us,
         keeps_files: true,
+        core_dir: None,
     });
     let run = runner.run_bounded(&loaded.plan, options, |_| {});
     match &run.refusal {

@@ -27,6 +27,8 @@ pub struct Runner {
     pub(crate) jobs: usize,
     pub(crate) is_interrupted: fn() -> bool,
     pub(crate) halt: Halt,
+    /// In a run of programs, a sync follows each operation of this site.
+    pub(crate) synced_site: Option<u64>,
 }
 
 impl Runner {
@@ -41,6 +43,7 @@ impl Runner {
             jobs: 1,
             is_interrupted: || false,
             halt: Halt::default(),
+            synced_site: None,
         }
     }
 
@@ -144,15 +147,7 @@ impl Runner {
 
     fn execute(&self, plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>) -> Outcome {
         match self.subject {
-            Subject::Programs(cluster) => world::run_programs(
-                cluster,
-                plan,
-                options,
-                self.memory,
-                sink,
-                self.is_interrupted,
-                self.halt,
-            ),
+            Subject::Programs(cluster) => world::run_programs(cluster, plan, options, sink, self),
             Subject::Protocol(protocol) if plan.is_for_a_store() && !protocol.is_foreign => {
                 single::run_store(plan, options)
             }

@@ -23,7 +23,7 @@ pub struct Explained {
     /// `None` if the run did not fail.
     story: Option<Story>,
     pub(crate) hint: Option<&'static str>,
-    source_line: Option<String>,
+    source_lines: Vec<String>,
     runner: Runner,
 }
 
@@ -51,14 +51,14 @@ impl Runner {
     pub fn explain_report(&self, report: Outcome, replay: String) -> Explained {
         let walkthrough = report.walkthrough.as_ref();
         let mut story = walkthrough.and_then(|walkthrough| walkthrough.story_of(&report));
-        let (mut hint, mut source_line) = (None, None);
+        let (mut hint, mut source_lines) = (None, Vec::new());
         if let (Subject::Programs(_), Some(story)) = (self.subject, &mut story) {
-            self.blame_lost_writes(&report, story);
+            source_lines = self.blame_lost_writes(&report, story);
         } else if let (Some(walkthrough), Some(story)) = (walkthrough, &mut story) {
             let mut suspects = walkthrough.suspects(&report, story).into_iter();
             if let Some(cause) = suspects.find(|it| self.depends_on(&report, it.safeguard)) {
                 hint = Some(cause.hint);
-                source_line = cause.source_line(&walkthrough.callers);
+                source_lines.extend(cause.source_line(&walkthrough.callers));
                 cause.blame(story);
             }
         }
@@ -67,52 +67,9 @@ impl Runner {
             replay,
             story,
             hint,
-            source_line,
+            source_lines,
             runner: *self,
         }
-    }
-
-    /// Names the losses of the power cuts as the cause of a failure of programs, if it goes away without them.
-    fn blame_lost_writes(&self, failed: &Outcome, story: &mut Story) {
-        let (Some(trace), Some(violation)) = (&failed.walkthrough, &failed.violation) else {
-            return;
-        };
-        let options = RunOptions {
-            safeguard: Some(Safeguard::NothingLost),
-            ..self.options()
-        };
-        let passes = |timing| {
-            let seed = failed.resolved.seed.wrapping_add(timing);
-            self.run_with(
-                &Plan {
-                    seed,
-                    ..failed.resolved.clone()
-                },
-                options,
-            )
-            .verdict
-                == Verdict::Pass
-        };
-        if !trace.has_suspect_cut(story, violation) || !(0..self.budgets().timings).all(passes) {
-            return;
-        }
-        let mut cuts = Vec::from_iter(trace.power_cuts());
-        cuts.retain(|(at, cut)| cut.lost > 0 && trace.moment(*at) < trace.moment(story.end));
-        let is_torn = cuts.iter().any(|(_, cut)| cut.kept > 0)
-            && self.run(&failed.resolved.with_nothing_kept()).verdict == Verdict::Pass;
-        let cause = if is_torn {
-            cuts.retain(|(_, cut)| cut.kept > 0);
-            "Only a part of the unsynced writes survived: the plan passes if its power cuts keep all of them, or none."
-        } else {
-            "Unsynced writes were lost: the plan passes if its power cuts keep them."
-        };
-        // Of several power cuts, the reruns do not tell which is to blame.
-        if let [(only, _)] = cuts[..]
-            && let Some(note) = story.notes.iter_mut().find(|it| it.at == only)
-        {
-            note.tone = Tone::Mistake;
-        }
-        story.reason = format!("{cause} {}", story.reason).trim_end().to_owned();
     }
 
     /// Whether the failure needs the hazard that `safeguard` removes.
@@ -221,7 +178,7 @@ impl Explained {
             return Vec::new();
         };
         let mut lines = wrapped("", "", &finding);
-        lines.extend(self.source_line.clone());
+        lines.extend(self.source_lines.clone());
         lines.push(String::new());
         lines.extend(self.story());
         lines.push(String::new());

@@ -4,6 +4,7 @@
 mod data;
 pub(crate) mod explained;
 mod fate;
+mod lost_writes;
 pub mod page;
 mod passing_run;
 mod spans;

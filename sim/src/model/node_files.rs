@@ -1,7 +1,7 @@
 //! Stops a run of programs at a chosen time, and keeps the files of its nodes.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::disk::SimFs;
@@ -14,6 +14,8 @@ pub struct Halt {
     pub at_us: Option<u64>,
     /// Whether the outcome has the nodes' files as they are at the end.
     pub keeps_files: bool,
+    /// Where the nodes' processes leave core files, at a crash and at the end.
+    pub core_dir: Option<&'static Path>,
 }
 
 /// A node's data directory as a program would read it, with the writes that are not synced.

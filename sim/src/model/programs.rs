@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::panic::RefUnwindSafe;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::Arc;
 
+use afterimage_disk::recording::Frame;
 use serde::Deserialize;
 
 use crate::disk::SimFs;
@@ -218,6 +219,17 @@ pub trait Guest {
     fn calls(&self) -> u64;
     /// Names the thread that has made most of the recent calls, and what it repeats.
     fn describe_loop(&self) -> String;
+    /// From now on, a process that crashes leaves a core file, whose path begins with `prefix`.
+    fn keep_cores(&mut self, prefix: PathBuf);
+    /// The cores of the crashes since the latest start, and new ones of the processes that run.
+    fn cores(&self, role: GuestRole) -> Vec<CoreFile>;
+    /// From now on, `site_of` has answers.
+    fn find_sites(&mut self);
+    /// The *site* of the disk's operation with this number, if the latest `run` has made it. A site
+    /// is a hash of the call's stack, and is the same in each run.
+    fn site_of(&self, operation: u64) -> Option<u64>;
+    /// The frames of each site, the innermost first. This is slow.
+    fn stacks(&self) -> BTreeMap<u64, Vec<Frame>>;
     /// Where its programs find the disk.
     fn data_dir(&self) -> &Path;
     /// The permission bits of the file with this number on the disk, as of the latest stop.
@@ -254,6 +266,16 @@ pub enum SegmentKind {
     Ack,
 }
 
+#[derive(Debug, Clone)]
+pub struct CoreFile {
+    pub role: GuestRole,
+    pub path: PathBuf,
+    /// The executable, or why the file could not be written.
+    pub program: Result<PathBuf, String>,
+    /// `None` if the process was still running.
+    pub end: Option<ExitStatus>,
+}
+
 /// What only a run of programs reports.
 #[derive(Debug, Clone, Default)]
 pub struct ProgramFacts {
@@ -276,6 +298,7 @@ pub struct ProgramFacts {
     pub history: Option<String>,
     /// Of each node, if asked for. It is empty if the simulation has gone wrong.
     pub files: Vec<NodeFiles>,
+    pub cores: Vec<CoreFile>,
 }
 
 /// A simulated time as the reports print it.

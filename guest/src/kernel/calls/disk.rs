@@ -18,6 +18,11 @@ impl Kernel<'_> {
     pub(super) fn begin_operation(&mut self, is_sync: bool) -> Handled<()> {
         self.thread().due_ns = self.now_ns() + (self.disk_us)(is_sync) * 1000;
         let written = self.write_back_small_maps();
+        if let Some(sites) = self.hardware.sites.as_mut().filter(|_| !is_sync) {
+            let thread = &self.system.threads[self.system.current];
+            let operation = self.system.data.disk.op_count() + 1;
+            sites.note(thread.tracee, thread.id, operation);
+        }
         self.disk_result(written)
     }
 

@@ -4,11 +4,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use afterimage_disk::recording::Frame;
+use afterimage_engine::NodeId;
 use serde_json::{Value, json};
 
 use super::actors::Actors;
 use super::events::Walkthrough;
-use crate::disk::VERB;
+use crate::disk::{OpRecord, VERB};
 use crate::linear::Done;
 use crate::linear::transactions::{Anomaly, Isolation};
 use crate::model::programs::GuestRole;
@@ -93,6 +95,18 @@ pub(crate) enum LogFocus {
     LastSuccess { time_us: u64 },
 }
 
+/// The last operation of one site on a file or a directory that no sync had followed at a power cut.
+#[derive(Debug, Clone)]
+pub(crate) struct UnsyncedCall {
+    pub node: NodeId,
+    pub time_us: u64,
+    pub cut_us: u64,
+    pub op: OpRecord,
+    pub site: u64,
+    /// The innermost frame comes first.
+    pub stack: Vec<Frame>,
+}
+
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ProgramTrace {
     /// The members are real programs.
@@ -108,6 +122,8 @@ pub(crate) struct ProgramTrace {
     /// The parts of the logs that belong to the violation.
     pub quoted: Vec<String>,
     pub focus: Option<LogFocus>,
+    /// Empty unless the run has failed.
+    pub unsynced: Vec<UnsyncedCall>,
 }
 
 impl ProgramTrace {

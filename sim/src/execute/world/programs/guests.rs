@@ -145,6 +145,7 @@ impl World {
         self.unless_broken(id, cut);
         self.take_file_operations(id);
         self.guest(id).unsynced.clear();
+        self.programs().sites.cut_power(id, now_us);
     }
 
     pub(in crate::execute::world) fn reset_guest(&mut self, id: NodeId) -> bool {
@@ -223,6 +224,7 @@ impl World {
         };
         let ran = guest.machine.run(now_us, is_paused, ahead_ms, &mut disk_us);
         let ops = self.take_file_operations(id);
+        self.follow_sites(id, &ops);
         let has_lost_power = !ops.is_empty() && self.machine(id).disk.crash_fired();
         self.record_stall(id);
         let events = self.unless_broken(id, ran).unwrap_or_default();

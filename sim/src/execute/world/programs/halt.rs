@@ -5,10 +5,25 @@ use std::path::Path;
 use afterimage_engine::NodeId;
 
 use crate::execute::world::World;
-use crate::model::node_files::NodeFiles;
-use crate::model::programs::millis;
+use crate::model::node_files::{Halt, NodeFiles};
+use crate::model::programs::{CoreFile, millis};
 
 impl World {
+    pub(super) fn prepare_halt(&mut self, halt: Halt) {
+        self.programs().halt = halt;
+        let Some(dir) = halt.core_dir else { return };
+        for node in self.ids() {
+            let guest = self.guest(node);
+            guest.machine.keep_cores(dir.join(guest.role.to_string()));
+        }
+    }
+
+    /// Call this while the programs still run.
+    pub(super) fn write_cores(&mut self) -> Vec<CoreFile> {
+        let guests = self.programs().guests.iter();
+        guests.flat_map(|it| it.machine.cores(it.role)).collect()
+    }
+
     /// Stops the run if the next event, and the machine that wakes first, come after the chosen time.
     pub(super) fn halts_before(&mut self, wake_us: Option<u64>) -> bool {
         let Some(at_us) = self.programs().halt.at_us else {

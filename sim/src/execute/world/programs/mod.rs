@@ -17,6 +17,7 @@ mod log_excerpt;
 mod packets;
 mod quotes;
 mod recovery;
+mod sites;
 mod stalls;
 mod standing;
 mod verdict;
@@ -42,6 +43,7 @@ use crate::check::programs::majority::MajorityWrites;
 use crate::check::programs::nodes::NodeService;
 use crate::check::programs::service::{Service, Unserved};
 use crate::disk::{DamageKind, Keep};
+use crate::execute::Runner;
 use crate::execute::recorder::Recorder;
 use crate::execute::watchdog;
 use crate::linear::Model;
@@ -123,6 +125,7 @@ pub(super) struct ProgramRun {
     /// The run has ended because this has not succeeded.
     suspect: Option<Suspect>,
     halt: Halt,
+    sites: sites::Sites,
     /// The run has reached the time of `halt`.
     is_halted: bool,
 }
@@ -131,24 +134,24 @@ pub(crate) fn run_programs(
     cluster: &'static ProgramCluster,
     plan: &Plan,
     options: &RunOptions,
-    memory: RunMemory,
     sink: Option<&TraceSink>,
-    is_interrupted: fn() -> bool,
-    halt: Halt,
+    runner: &Runner,
 ) -> Outcome {
+    let (memory, is_interrupted) = (runner.memory, runner.is_interrupted);
     if let Some(why) = misfit(cluster, plan, options) {
         return Outcome::refused(plan.clone(), Refusal::of_setup(why, Vec::new()));
     }
     let run = |plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>, halt| {
         let mut world = World::of_programs(cluster, plan, options, memory, is_interrupted);
         world.limit_trace(sink);
-        world.programs().halt = halt;
+        world.prepare_halt(halt);
+        world.prepare_sites(runner.synced_site);
         cluster.start(&mut world);
         world.run();
         let suspect = world.programs().suspect;
         (world.report(), suspect)
     };
-    let (mut outcome, suspect) = run(plan, options, sink, halt);
+    let (mut outcome, suspect) = run(plan, options, sink, runner.halt);
     // `keep=` names writes by their numbers, which change with the program.
     let tearing = |plan: &Plan| {
         let steps = plan.steps.iter().filter(|it| {
@@ -414,6 +417,7 @@ impl World {
             unserved: None,
             suspect: None,
             halt: Halt::default(),
+            sites: sites::Sites::default(),
             is_halted: false,
         }));
         let traits = Traits {

@@ -85,6 +85,7 @@ impl World {
     }
 
     pub(super) fn report_programs(mut self) -> Outcome {
+        let cores = self.write_cores();
         let files = self.stop_guests();
         let warnings = self.warnings(self.hosted.programs());
         let is_calm = self.is_calm();
@@ -95,6 +96,7 @@ impl World {
             has_written: run.has_written,
             warnings,
             files,
+            cores,
             assertions: run.assertions.points,
             adapters: run.adapters.iter().flat_map(Adapters::ids).count() as u32,
             served: (run.nodes.successes())
@@ -104,13 +106,13 @@ impl World {
         };
         let rule = self.recorder.violation().map(|found| found.rule);
         let is_unserved = matches!(rule, Some(RuleId::ServesAgain | RuleId::MajorityWrites));
-        for guest in run.guests {
+        for guest in &run.guests {
             if is_unserved && guest.role.is_node() {
                 facts.node_logs.extend(guest.log.texts());
             }
             self.recorder.add_to_digest(&guest.machine.digest());
             facts.last_words.insert(guest.id, guest.log.last_words());
-            facts.refused_calls.extend(guest.log.refused_calls);
+            facts.refused_calls.extend(guest.log.refused_calls.clone());
         }
         facts.history = self.options.history.then_some(run.history.text);
         let mut violation = self
@@ -139,6 +141,9 @@ impl World {
                 }
                 Ok(None) | Err(_) => {}
             }
+        }
+        if let Some(walkthrough) = self.recorder.walkthrough().filter(|_| violation.is_some()) {
+            walkthrough.programs.unsynced = run.sites.into_named(&run.guests);
         }
         let mut outcome = self
             .recorder

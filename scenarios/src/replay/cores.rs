@@ -1,0 +1,44 @@
+//! `afterimage replay --cores`: makes the directory, and says how to open each core file.
+#![allow(clippy::disallowed_methods)] // The user's own files are real.
+
+use std::fs;
+use std::io::Write;
+use std::path::Path;
+
+use afterimage_disk::__private::safe_line;
+use afterimage_sim::__private::CoreFile;
+
+use crate::cli::shell_path;
+use crate::error::Error;
+use crate::out::Out;
+
+pub fn create_dir(dir: &Path) -> Result<&'static Path, Error> {
+    fs::create_dir(dir).map_err(Error::io("create", dir))?;
+    // A runner is `Copy`, and a command has one such directory.
+    Ok(Box::leak(dir.into()))
+}
+
+/// Fails, after it has listed the others, if a file could not be written.
+pub fn print(out: &mut Out, cores: &[CoreFile]) -> Result<(), Error> {
+    if cores.is_empty() {
+        writeln!(
+            out,
+            "  core      none, because no node was running or had crashed"
+        )?;
+    }
+    let mut failure = Ok(());
+    for core in cores {
+        let path = shell_path(&core.path.to_string_lossy());
+        match &core.program {
+            Ok(program) => {
+                let program = shell_path(&program.to_string_lossy());
+                let state = core.end.map_or("running".to_owned(), |end| end.to_string());
+                let line = format!("gdb {program} {path}  # {}, {state}", core.role);
+                writeln!(out, "  core      {}", safe_line(&line))?;
+            }
+            Err(why) => failure = Err(Error::Other(format!("cannot write {path}: {why}"))),
+        }
+    }
+    out.flush()?;
+    failure
+}
