@@ -55,3 +55,8 @@ impl SyncTarget {
         }
     }
 }
+
+/// What [`OpRecord::n`] will be for the next operation that changes the disk.
+pub fn next_number(disk: &SimFs) -> u64 {
+    u64::from(disk.disk.state().mutations) + 1
+}

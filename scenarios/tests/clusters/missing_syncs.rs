@@ -38,7 +38,8 @@ fn a_later_write_that_nothing_needs_is_not_blamed() {
         "passes if the file is synced after each write",
     ];
     let file = cluster_file("set", 1, "late-sync");
-    shell.put_cluster(&file, CUT);
+    // The numbers of the operations begin again with the second process.
+    shell.put_cluster(&file, &format!("s9 @10 kill n1 down=20\n{CUT}"));
     // On ext4, the sync of one file can save another.
     let line = "replay a.plan --cluster toy.toml --profile posix-worst";
     shell.prints(line, 1, &expected);
