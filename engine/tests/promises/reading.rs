@@ -2,7 +2,7 @@
 //! `Rig` is a store in a temporary directory; `reopened` empties its cache. Each entry from
 //! `entries(term, indexes)` has 100 bytes. The argument of `read` is a limit in bytes.
 
-use afterimage_engine::Corruption;
+use afterimage_engine::{Corruption, Entry};
 
 use super::*;
 
