@@ -41,7 +41,7 @@ seeded_bugs! {
         source: "etcd #6368, KAFKA-3968, ClickHouse Keeper #116316, braft #254",
         rows: &[1, 5],
         cause: "rename segment.tmp -> log-";
-    "snapshot-name-not-synced" in "store" by seed 3: Fs(FsBug::NoDirSyncAfter("snapshot")),
+    "snapshot-name-not-synced" in "store" by seed 2: Fs(FsBug::NoDirSyncAfter("snapshot")),
         breaks "acked-durable" or "snapshot-stored",
         "no directory sync after a snapshot is renamed into place",
         source: "etcd #22314, BookKeeper #4740",
@@ -83,7 +83,7 @@ seeded_bugs! {
         source: "etcd #15068, #14122",
         rows: &[8],
         cause: "refused";
-    "named-before-written" in "store" by seed 4: Rule(Rule::SegmentsAreWrittenBeforeTheyAreNamed),
+    "named-before-written" in "store" by seed 2: Rule(Rule::SegmentsAreWrittenBeforeTheyAreNamed),
         breaks "doubt-explained" or "recovery-available",
         "a segment gets its name before there is a header in it",
         source: "LogCabin #221, ra #165",
@@ -95,13 +95,13 @@ seeded_bugs! {
         source: "raft-engine #219, raft-wal f7e2f7d",
         rows: &[5, 10],
         cause: "rename segment.tmp -> log-";
-    "accept-torn-record" in "store" by seed 23: Rule(Rule::RecordsAreChecked),
+    "accept-torn-record" in "store" by seed 34: Rule(Rule::RecordsAreChecked),
         breaks "no-resurrection" or "corruption-reported",
         "a record with a good header and torn data is accepted",
         source: "raft-engine #319",
         rows: &[11],
         cause: "ends cleanly at";
-    "read-unchecked" in "store" by seed 1: Rule(Rule::ReadersCheckRecords),
+    "read-unchecked" in "store" by seed 17: Rule(Rule::ReadersCheckRecords),
         breaks "corruption-reported" or "bad-file-reported",
         "a record that is read again is believed without its CRC",
         source: "Protocol-Aware Recovery (FAST '18), table 1",
@@ -147,7 +147,7 @@ seeded_bugs! {
         "recovery checks the last segment alone, whatever is durable before it",
         source: "commitlog, nano-wal: an open that checks nothing; crash model, rule 2",
         cause: "up first";
-    "stall-holds-written" in "store" by seed 234: Rule(Rule::WrittenBatchesDoNotWaitForSpace),
+    "stall-holds-written" in "store" by seed 190: Rule(Rule::WrittenBatchesDoNotWaitForSpace),
         breaks "store-obeys",
         "earlier batches stay unsynced while a later one waits for space",
         source: "this engine: a roll on a full disk, for a batch behind unsynced ones",
@@ -178,7 +178,7 @@ seeded_bugs! {
         "a leader counts an answer to an append that it sent in an earlier term",
         source: "Raft, 5.1: a message of an older term is rejected",
         cause: "append-accepted";
-    "hint-ahead" in "store" by seed 9: Rule(Rule::HintsAreDurable),
+    "hint-ahead" in "store" by seed 7: Rule(Rule::HintsAreDurable),
         breaks "doubt-explained" or "hint-founded",
         "the commit hint runs ahead of what is durable in the local log",
         source: "Raft, figure 2: a follower learns of commits before its own copy is durable",
@@ -195,7 +195,7 @@ seeded_bugs! {
         source: "ClickHouse Keeper #75197",
         rows: &[13],
         cause: "write log-";
-    "recycled-records" in "store" by seed 4: Both(Rule::EverySegmentHasItsOwnNonce, FsBug::Recycle),
+    "recycled-records" in "store" by seed 3: Both(Rule::EverySegmentHasItsOwnNonce, FsBug::Recycle),
         breaks "recovery-available" or "recovery-idempotent",
         "files are used again as they are, and nothing ties a record to its file",
         source: "Pebble #580, RocksDB #12918",
@@ -207,7 +207,7 @@ seeded_bugs! {
         source: "raft-engine #123, RATIS-587",
         rows: &[16],
         cause: "durable";
-    "truncate-oldest-first" in "store" by seed 21: Fs(FsBug::UnlinkHidden),
+    "truncate-oldest-first" in "store" by seed 756: Fs(FsBug::UnlinkHidden),
         breaks "no-resurrection" or "always-recoverable",
         "a truncation removes whole segments, the oldest first, before the cut is durable",
         source: "braft #119, RATIS-1887",
@@ -243,19 +243,19 @@ seeded_bugs! {
         source: "raft-wal #31, #33",
         rows: &[23],
         cause: "rename segment.tmp -> log-";
-    "gap-refused" in "store" by seed 519: Rule(Rule::SnapshotsBridgeGaps),
+    "gap-refused" in "store" by seed 1230: Rule(Rule::SnapshotsBridgeGaps),
         breaks "recovery-available" or "always-recoverable",
         "a gap that a purge left below the snapshot's end is refused",
         source: "RATIS-1763, RATIS-2177",
         rows: &[25],
         cause: "refused";
-    "clean-too-much" in "store" by seed 18: Rule(Rule::OnlyWhatIsCoveredIsCleaned),
+    "clean-too-much" in "store" by seed 14: Rule(Rule::OnlyWhatIsCoveredIsCleaned),
         breaks "acked-durable" or "no-panic" or "options-kept",
         "the cleaner also removes segments that the snapshot does not cover",
         source: "RATIS-1763, raft-engine #315",
         rows: &[25, 27],
         cause: "unlink log-";
-    "copy-in-pieces" in "store" by seed 10: Rule(Rule::TailsAreCopiedWhole),
+    "copy-in-pieces" in "store" by seed 3: Rule(Rule::TailsAreCopiedWhole),
         breaks "acked-durable",
         "recovery's copy of the tail hides the tail before it is whole",
         source: "raft-engine #288",
@@ -272,7 +272,7 @@ seeded_bugs! {
         source: "NATS #7043, BookKeeper #4740",
         rows: &[26, 28],
         cause: "unlink log-";
-    "temporary-snapshot-counts" in "store" by seed 3: Fs(FsBug::TemporaryCounts("snapshot")),
+    "temporary-snapshot-counts" in "store" by seed 5: Fs(FsBug::TemporaryCounts("snapshot")),
         breaks "doubt-explained" or "recovery-available",
         "an unfinished snapshot's temporary file is picked up at the next open",
         source: "NATS #8101",
@@ -312,7 +312,7 @@ seeded_bugs! {
         source: "hashicorp/raft #395, openraft 8f49a4c1",
         rows: &[33],
         cause: "saved snapshot";
-    "gap-accepted" in "store" by seed 3: Both(Rule::OtherGapsAreCorruption, FsBug::NoDirSyncAfter("snapshot")),
+    "gap-accepted" in "store" by seed 2: Both(Rule::OtherGapsAreCorruption, FsBug::NoDirSyncAfter("snapshot")),
         breaks "acked-durable" or "snapshot-stored",
         "a log that starts above 1 without a snapshot that covers it is accepted",
         source: "Kafka #12653",
@@ -394,7 +394,7 @@ seeded_bugs! {
         "a vote is never written to the disk",
         source: "Raft, figure 2",
         cause: " vote ";
-    "vote-without-log-check" in "raft-3" by seed 2: Rule(Rule::OnlyCompleteLogsAreElected),
+    "vote-without-log-check" in "raft-3" by seed 1: Rule(Rule::OnlyCompleteLogsAreElected),
         breaks "vote-evidence",
         "a vote is granted to a candidate whose log is behind",
         source: "Raft, 5.4.1",
@@ -532,7 +532,7 @@ seeded_bugs! {
     "zeros-not-masked" in "repair" by seed 125: Later(LaterRule::SparseRecordsAreMasked),
         breaks "loss-admitted",
         "a damaged command of zeros looks as if it had never been written";
-    "append-grows-the-file" in "repair" by seed 533: Later(LaterRule::MembersAppendIntoAllocatedSpace),
+    "append-grows-the-file" in "repair" by seed 191: Later(LaterRule::MembersAppendIntoAllocatedSpace),
         breaks "doubt-explained",
         "after a power cut the end of the log has stale data, which looks like damage";
     "damaged-entry-forgotten" in "repair" by seed 15: Later(LaterRule::DamagedEntriesKeepTheirIdentity),
@@ -660,7 +660,7 @@ seeded_bugs! {
         breaks "store-obeys",
         "a batch is not synced if one that needs no sync is written with it",
         cause: "append";
-    "torn-segment-unread" in "store" by seed 207: Later(LaterRule::TornSegmentsAreRead),
+    "torn-segment-unread" in "store" by seed 1: Later(LaterRule::TornSegmentsAreRead),
         breaks "corruption-reported" or "bad-file-reported" or "always-recoverable",
         "damage before a later segment is taken for a torn tail, although that segment disproves it",
         cause: "torn tail";
@@ -688,7 +688,7 @@ seeded_bugs! {
         breaks "doubt-explained" or "bad-file-reported",
         "a member with a damaged log also doubts its votes",
         cause: "votes";
-    "last-sector-left-short" in "member-store" by seed 110: Later(LaterRule::LastSectorsAreCompleted),
+    "last-sector-left-short" in "member-store" by seed 79: Later(LaterRule::LastSectorsAreCompleted),
         breaks "always-recoverable" or "set-aside-explained" or "doubt-explained",
         "a short write that stops in its last sector is not synced, so a power cut can look like damage",
         cause: "short";
