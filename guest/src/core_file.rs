@@ -111,10 +111,14 @@ impl Image<'_> {
         let pages = File::open(self.in_proc("pagemap"))?;
         let mut at = (notes_at + notes_bytes).next_multiple_of(PAGE);
         for map in &maps {
-            let (saved, size) = (map.saved_bytes(), map.end - map.start);
-            let place = [at, map.start, 0, saved, size, PAGE];
+            let written = copy(map, &memory, &pages, &core, at)?;
+            // A debugger takes the rest from the map's file if it has that, and otherwise shows zeros.
+            let saved = map
+                .host_file
+                .as_ref()
+                .map_or(written, |_| map.saved_bytes());
+            let place = [at, map.start, 0, saved, map.end - map.start, PAGE];
             front.extend(segment(libc::PT_LOAD, map.flags, place));
-            copy(map, &memory, &pages, &core, at)?;
             at += saved;
         }
         front.extend(notes);
@@ -171,8 +175,10 @@ impl Image<'_> {
     }
 }
 
-/// Copies a map to `at` in the core, and leaves holes for its zeros.
-fn copy(map: &Map, memory: &File, pages: &File, core: &File, at: u64) -> io::Result<()> {
+/// Copies a map to `at` in the core, and leaves holes for its zeros. Returns the length without the
+/// zeros at its end: a database may map gigabytes of a small file.
+fn copy(map: &Map, memory: &File, pages: &File, core: &File, at: u64) -> io::Result<u64> {
+    let mut written = 0;
     let mut buffer = vec![0; (CHUNK_PAGES * PAGE) as usize];
     for done in (0..map.saved_bytes()).step_by(buffer.len()) {
         let (address, len) = (map.start + done, map.saved_bytes() - done);
@@ -187,17 +193,18 @@ fn copy(map: &Map, memory: &File, pages: &File, core: &File, at: u64) -> io::Res
         }
         let read = match memory.read_at(chunk, address) {
             // The map goes on after the end of its file.
-            Err(error) if error.raw_os_error() == Some(libc::EIO) => return Ok(()),
+            Err(error) if error.raw_os_error() == Some(libc::EIO) => break,
             read => read?,
         };
         let offsets = (at + done..).step_by(PAGE as usize);
         for (page, offset) in chunk[..read].chunks(PAGE as usize).zip(offsets) {
             if page != [0; PAGE as usize] {
                 core.write_all_at(page, offset)?;
+                written = offset + PAGE - at;
             }
         }
     }
-    Ok(())
+    Ok(written)
 }
 
 /// `Elf64_Ehdr`

@@ -61,6 +61,9 @@ fn a_stopped_node_has_all_its_threads_and_its_memory() {
         assert!(session.contains(part), "no `{part}` in:\n{session}");
     }
     assert_eq!(shell.sh("du -m a | cut -f1 | grep -cx '[0-9]'", 0), "1\n");
+    let file = fs::read_dir(shell.path("a")).unwrap().next().unwrap();
+    let len = file.unwrap().metadata().unwrap().len();
+    assert!(len < 7 << 29, "the unused end of the heap is left out");
     shell.refuses(&format!("{line} a"), "cannot create");
 }
 
