@@ -74,6 +74,21 @@ pub(super) const CHANGES: Bounds = Bounds {
     ..THREE
 };
 
+/// Only member 1 has the promotion of member 4, and 4 has refused it for an entry of a later term.
+pub(super) const STAND_IN: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3 4]",
+        "1 promotes 4 [1]",
+        "2 campaigns [2 3], cut before heartbeat 2>3",
+        "time passes [2 4]",
+        "1 campaigns [1 3]",
+        "1 campaigns [1 4]",
+    ],
+    limits: &[(Elections, 2), (Changes, 1), (Proposals, 1), (Cuts, 1)],
+    more: &[(Restarts, 1)],
+    ..CHANGES
+};
+
 /// A sole founder grows.
 pub(super) const GROWTH: Bounds = Bounds {
     voters: 1,

@@ -34,6 +34,7 @@ searches! {
     unsynced: UNSYNCED,
     snapshots: SNAPSHOTS,
     changes: CHANGES,
+    stand_in: STAND_IN,
     growth: GROWTH,
     one_damage: ONE_DAMAGE,
     two_damages: TWO_DAMAGES,

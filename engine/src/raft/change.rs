@@ -29,6 +29,10 @@
 //! * A leader that removes itself continues to lead, without counting itself, until that change
 //!   is committed (4.2.2). A server whose removal is not committed may still have the only log
 //!   that can win, so it still campaigns.
+//! * A learner may have the only log that can win, too. From {1,2,3}, leader 1 appends the promotion
+//!   of 4, which nobody gets. Then 2 leads, sends its first entry only to 4, and dies. Now 1 needs
+//!   the vote of 4, and 3 that of 1, and each is refused. So a learner that refuses a candidate for
+//!   its log *stands in*: it campaigns, and leads without counting itself until its first commit.
 //! * A removed server that does not learn of its removal campaigns in vain: members that hear
 //!   from a leader ignore it, and a pre-vote raises no member's term (4.2.3). With the rules of
 //!   `serving.rs`, the leader tells it.
@@ -204,12 +208,12 @@ impl Raft {
         leader.progress.extend(others);
     }
 
-    /// A leader that has removed itself steps down once that is committed. The voter with the
-    /// highest matching index takes over, so that no member has to wait for a timeout.
+    /// A leader that has removed itself steps down once that is committed, and a learner at its first
+    /// commit. The voter with the highest matching index takes over, so that nobody waits for a timeout.
     pub(super) fn step_down_if_removed(&mut self) {
         let is_removed = !self.is_voter(self.config.id) && !self.change_is_pending();
         if is_removed && rule!(RemovedLeadersStepDown) {
-            self.abdicate(Why::Removed);
+            self.abdicate((!self.is_learner()).then_some(Why::Removed));
         }
     }
 

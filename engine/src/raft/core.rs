@@ -63,6 +63,8 @@ pub struct Raft {
     pub(super) serving: Option<Serving>,
     /// Ticks until this node may campaign again, after it has resigned.
     pub(super) abstain_ticks: u64,
+    /// As a learner, it has refused a candidate for its log, and has heard no leader since.
+    pub(super) stands_in: bool,
     /// The members whose state machines could not serve now, as far as the host knows.
     pub(crate) unready: Vec<NodeId>,
     /// Only a node that repairs itself has a doubt or a nonce: see `doubt.rs` and `history.rs`.
@@ -158,6 +160,7 @@ impl Raft {
             },
             serving: None,
             abstain_ticks: 0,
+            stands_in: false,
             unready: Vec::new(),
             doubt: None,
             nonce: None,

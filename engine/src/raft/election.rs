@@ -31,12 +31,17 @@ impl Raft {
             && self.may_campaign_in_doubt()
     }
 
-    /// Whether this node is a voter, or one whose removal may still be undone: its log may be the
-    /// only one that can win (thesis, 4.2.2).
+    /// Whether this node is a voter, one whose removal may still be undone (thesis, 4.2.2), or a
+    /// learner that stands in. The log of each may be the only one that can win.
     fn may_lead(&self) -> bool {
         let is_voter_in = |membership| quorum::is_voter(membership, self.config.id);
         is_voter_in(self.membership())
             || (self.change_is_pending() && self.members.previous().is_some_and(is_voter_in))
+            || (self.stands_in && self.is_learner())
+    }
+
+    pub(super) fn is_learner(&self) -> bool {
+        self.membership().learners.contains(&self.config.id)
     }
 
     pub(super) fn start_pre_vote(&mut self, log: &dyn LogView) -> Result<()> {
@@ -93,6 +98,7 @@ impl Raft {
         let progress = others.map(|id| (id, self.new_progress(next_index)));
         self.state = State::Leader(Leader::new(next_index, progress.collect()));
         self.leader = Some(self.config.id);
+        self.stands_in = false;
         self.reset_timer();
         self.report_role(Why::Majority);
         // Only an entry of its own term tells the leader what is committed (thesis, 3.6.2 and
@@ -124,6 +130,7 @@ impl Raft {
     /// Handles a message from this term's leader: follows it, and restarts the election timer.
     pub(super) fn follow(&mut self, from: NodeId) {
         assert!(!self.is_leader(), "two leaders in term {}", self.term());
+        self.stands_in = false;
         match self.leader {
             Some(leader) => {
                 assert_eq!(leader, from, "two leaders in term {}", self.term());
@@ -224,6 +231,9 @@ impl Raft {
         if term > self.term() && self.is_up_to_date(last_index, last_term, log)? {
             self.send_now(from, term, Body::PreVoteReply { granted: true });
         } else {
+            // Only a candidate that has this learner's promotion asks it. See `change.rs`.
+            let (own_index, own_term) = self.view(log).last()?;
+            self.stands_in |= self.is_learner() && (own_term, own_index) > (last_term, last_index);
             self.send(from, Body::PreVoteReply { granted: false });
         }
         Ok(())

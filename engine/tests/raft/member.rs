@@ -133,7 +133,7 @@ impl Member {
             oracle.event(self.id, event, &self.view);
         }
         let out = self.handle(ready, old_commit, oracle);
-        oracle.check_steps_down(self.id, self.core());
+        oracle.check_steps_down(self.id, self.core(), &self.view);
         (answer, out)
     }
 

@@ -78,10 +78,14 @@ impl Oracle {
         }
     }
 
-    /// A leader whose removal is committed must have stepped down.
-    pub fn check_steps_down(&mut self, id: NodeId, core: &Raft) {
+    /// A leader whose removal is committed must have stepped down, and so must a learner that has committed.
+    pub fn check_steps_down(&mut self, id: NodeId, core: &Raft, view: &Image) {
         let is_voter = core.membership().voters.contains(&id);
-        if core.is_leader() && !is_voter && !core.change_is_pending() {
+        let stands_in = core.membership().learners.contains(&id)
+            && view
+                .term(core.commit_index())
+                .is_ok_and(|term| term < core.term());
+        if core.is_leader() && !is_voter && !stands_in && !core.change_is_pending() {
             panic!(
                 "removed-leader-steps-down: {id} leads {:?}",
                 core.membership()

@@ -2,7 +2,7 @@
 //! - Elections and commits have a quorum of the membership at that time.
 //! - The quorums before and after a change overlap.
 //! - A change is in effect as long as its entry is in the log.
-//! - A leader commits nothing more once its removal is committed.
+//! - A leader commits nothing more once its removal is committed. A learner that leads commits once.
 //! - A snapshot has the membership as of its last entry.
 
 use std::collections::BTreeMap;
@@ -194,7 +194,9 @@ impl MembershipSafety {
 
 /// A leader that is removed leads until its removal is committed, and commits nothing after that.
 fn check_not_removed(id: NodeId, node: &NodeModel) -> CheckResult {
+    let is_first_commit = node.store.term(node.commit) != node.leader_term;
     match &node.membership {
+        Some((_, membership)) if membership.learners.contains(&id) && is_first_commit => Ok(()),
         // `node.commit` excludes this commit, so the commit of the removal itself passes.
         Some((index, membership)) if *index <= node.commit && !membership.voters.contains(&id) => {
             broken(format!("still leads, though removed with index {index}"))
@@ -410,6 +412,21 @@ mod tests {
         left().committed(1, 3, 2).passes();
         left().committed(1, 4, 2).passes();
         left().committed(1, 3, 2).committed(1, 4, 2).breaks(RULE);
+    }
+
+    #[test]
+    fn a_learner_that_leads_commits_only_once() {
+        let learner = || {
+            let log = |stream: Stream, id| stream.append(id, "1/1").durable(id, 1);
+            let known = (1..=3).fold(three_members(), log).learner(1, 0, &[2, 3], 1);
+            let vote = |stream: Stream, id| stream.hard_state(id, 2, Some(1));
+            let leads = (1..=3).fold(known, vote).role(1, 2, Leader);
+            (1..=3).fold(leads, |stream, id| {
+                stream.append(id, "2/2..3").durable(id, 3)
+            })
+        };
+        learner().committed(1, 2, 2).passes();
+        learner().committed(1, 2, 2).committed(1, 3, 2).breaks(RULE);
     }
 
     #[test]

@@ -287,3 +287,38 @@ fn a_stale_timeout_now_is_ignored() {
         assert_eq!(lab.core(2).term(), Term(1));
     }
 }
+
+#[test]
+fn a_learner_with_the_only_log_that_can_win_passes_it_to_the_voters() {
+    let mut lab = led_by_1(3, 1);
+    lab.change_and_settle(1, Change::AddLearner(NodeId(4)));
+    lab.heartbeat(1);
+    lab.isolate(&[1]);
+    assert_eq!(lab.change(1, Change::Promote(NodeId(4))), Ok(()));
+    lab.deliver_all();
+    lab.campaign_until_leader(2);
+    lab.isolate(&[1, 3]);
+    lab.heartbeat(2);
+    assert_eq!(lab.terms(4), lab.terms(2));
+    assert_ne!(lab.terms(3), lab.terms(2));
+    let has_led = |lab: &mut Lab, ticking: &[u64]| {
+        let mut has_led = false;
+        for _ in 0..10 * ELECTION_TICKS {
+            for &id in ticking {
+                lab.tick(id, 1);
+                while lab.deliver(|_| true) > 0 {
+                    has_led |= lab.core(4).is_leader();
+                }
+            }
+        }
+        has_led
+    };
+    lab.heal();
+    lab.isolate(&[2]);
+    // Nobody asks the learner for its vote until 1 campaigns.
+    assert!(!has_led(&mut lab, &[3, 4]));
+    has_led(&mut lab, &[1, 3, 4]);
+    assert!(lab.core(1).is_leader() || lab.core(3).is_leader());
+    assert_eq!(voters(&lab, 1), [1, 2, 3]);
+    assert_eq!(lab.terms(1), lab.terms(4));
+}

@@ -33,7 +33,11 @@ pub(super) struct Audit<'a> {
 impl Readers {
     /// `None`: the store has given that term up. Raft then sends the snapshot, which covers the entry.
     pub fn term(&self, store: &Store, index: Index) -> Result<Option<Term>, Error> {
-        match store.term(index) {
+        self.unless_lost(index, store.term(index))
+    }
+
+    fn unless_lost(&self, index: Index, term: Result<Term, Error>) -> Result<Option<Term>, Error> {
+        match term {
             Err(Error::Purged { .. }) if index <= self.lost_terms_upto => Ok(None),
             term => term.map(Some),
         }
@@ -255,5 +259,25 @@ impl Audit<'_> {
             is_right,
             format_args!("the snapshot up to {index} is wrong when it is read at {offset}"),
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_covered_term_may_count_as_purged_and_only_after_a_failed_read() {
+        let is_excused = |lost_upto, index, error| {
+            let readers = Readers {
+                lost_terms_upto: Index(lost_upto),
+                ..Readers::default()
+            };
+            readers.unless_lost(Index(index), Err(error)).is_ok()
+        };
+        let purged = || Error::Purged { first: Index(9) };
+        assert!(is_excused(5, 5, purged()));
+        assert!(!is_excused(5, 6, purged()) && !is_excused(0, 1, purged()));
+        assert!(!is_excused(5, 5, Error::Poisoned));
     }
 }
