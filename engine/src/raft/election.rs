@@ -231,7 +231,7 @@ impl Raft {
         if term > self.term() && self.is_up_to_date(last_index, last_term, log)? {
             self.send_now(from, term, Body::PreVoteReply { granted: true });
         } else {
-            // Only a candidate that has this learner's promotion asks it. See `change.rs`.
+            // The candidate counts this learner as a voter, and may not win without it: see `change.rs`.
             let (own_index, own_term) = self.view(log).last()?;
             self.stands_in |= self.is_learner() && (own_term, own_index) > (last_term, last_index);
             self.send(from, Body::PreVoteReply { granted: false });

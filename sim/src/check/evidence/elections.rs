@@ -17,6 +17,8 @@ pub(super) struct Elections {
     votes: BTreeSet<(Term, NodeId)>,
     /// The term whose leader has handed over to it.
     handover: Option<Term>,
+    /// Some candidate has asked for its pre-vote, and so counts it as a voter.
+    is_needed: bool,
     /// The term in which it last campaigned, and where its log ended then.
     candidacy: Option<(Term, Position)>,
 }
@@ -39,6 +41,7 @@ impl Elections {
                 self.requests
                     .insert(key, Position::new(last_term, last_index));
             }
+            Body::PreVote { .. } => self.is_needed = true,
             Body::PreVoteReply { granted: true } => _ = self.pre_votes.insert(key),
             Body::VoteReply { granted: true } => _ = self.votes.insert(key),
             Body::TimeoutNow => self.handover = self.handover.max(Some(message.term)),
@@ -80,6 +83,11 @@ impl Elections {
 
     fn campaigns(&mut self, term: Term, cx: Context) -> Judged {
         self.candidacy = log_end(cx).map(|end| (term, end));
+        let membership = cx.node.membership.as_ref();
+        if !self.is_needed && membership.is_some_and(|(_, it)| it.learners.contains(&cx.id)) {
+            let does = format!("campaigns in term {term} as a learner whose vote nobody needs");
+            return Err((ElectionEvidence, does));
+        }
         let is_asked = self.handover.is_some_and(|asked| asked.next() == term);
         if is_asked || cx.has_majority(|voter| self.pre_votes.contains(&(term, voter))) {
             return Ok(());

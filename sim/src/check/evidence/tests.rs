@@ -178,6 +178,21 @@ fn a_campaign_needs_pre_votes_for_its_term_or_a_handover() {
 }
 
 #[test]
+fn a_learner_campaigns_only_if_a_candidate_has_asked_for_its_vote() {
+    let learner = Run::new().then(|it| it.learner(1, 0, &[2, 3], 1));
+    let campaigns = |run: Run| {
+        let granted = run.takes(1, 2, 2, PRE_VOTE).takes(1, 3, 2, PRE_VOTE);
+        granted.then(|it| it.voted(1, 2, 1))
+    };
+    let request = Body::PreVote {
+        last_index: Index(0),
+        last_term: Term(0),
+    };
+    campaigns(learner.takes(1, 2, 2, request)).is_founded();
+    campaigns(learner).is_unfounded("as a learner");
+}
+
+#[test]
 fn a_vote_needs_a_request_with_a_log_as_good_as_the_voters() {
     let voter = elected().then(|it| it.role(1, 3, Role::Follower));
     let votes = |run: Run| run.then(|it| it.voted(1, 3, 3));
