@@ -274,11 +274,12 @@ fn quorums_overlap(one: &[NodeId], other: &[NodeId]) -> bool {
 mod tests {
     // The tests build traces by hand. "2/3" is the entry of term 2 at index 3. The arguments are
     // `changed(node, index, voters)`, `committed(node, index, term)` and `durable(node, index)`.
-    use afterimage_engine::NodeId;
     use afterimage_engine::Role::Leader;
+    use afterimage_engine::{Membership, NodeId};
 
     use super::super::testing::*;
     use super::quorums_overlap;
+    use crate::model::trace::TraceEvent;
     use crate::model::verdict::Invariant::MembershipSafety as RULE;
 
     #[test]
@@ -417,8 +418,15 @@ mod tests {
     #[test]
     fn a_learner_that_leads_commits_only_once() {
         let learner = || {
-            let log = |stream: Stream, id| stream.append(id, "1/1").durable(id, 1);
-            let known = (1..=3).fold(three_members(), log).learner(1, 0, &[2, 3], 1);
+            let members = Membership {
+                voters: vec![NodeId(2), NodeId(3)],
+                learners: vec![NodeId(1)],
+            };
+            let founded = Stream::new().push(None, TraceEvent::Members(members));
+            let known = (1..=3).fold(founded, |stream, id| {
+                let up = stream.boot(id).up(id, empty());
+                up.append(id, "1/1").durable(id, 1)
+            });
             let vote = |stream: Stream, id| stream.hard_state(id, 2, Some(1));
             let leads = (1..=3).fold(known, vote).role(1, 2, Leader);
             (1..=3).fold(leads, |stream, id| {
