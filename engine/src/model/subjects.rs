@@ -86,6 +86,7 @@ pub(super) const STAND_IN: Bounds = Bounds {
     ],
     limits: &[(Elections, 2), (Changes, 1), (Proposals, 1), (Cuts, 1)],
     more: &[(Restarts, 1)],
+    more_steps: 0,
     ..CHANGES
 };
 
