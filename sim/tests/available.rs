@@ -294,3 +294,18 @@ fn a_deposed_leader_leaves_room_for_the_first_entry_of_its_next_term() {
         s4 @1400 kill any down=50"
     ));
 }
+
+#[test]
+fn an_election_leaves_room_for_batches_that_are_large_for_the_reserve() {
+    assert!(saves_on_a_full_disk(
+        "plan 4
+        scenario dense
+        seed 1
+        cluster nodes=2 election_ticks=30 segment_bytes=4096 snapshot_every=100000 duration_ms=4000 reserve_bytes=24576
+        workload clients=64 value_bytes_max=1000 reads=0/1 timeout_ms=50 keys=1
+        s1 full n2 bytes=120000 for=3600000
+        s2 @20 await any until=leads
+        s3 @20 partition any for=1500
+        s4 @1400 kill any down=50"
+    ));
+}

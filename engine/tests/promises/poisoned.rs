@@ -2,7 +2,7 @@
 //! A `Rig` is a store in a temporary directory, with the events that it has reported (`seen`).
 
 use afterimage_engine::fs::FileExt;
-use afterimage_testing::{Op, Switch, failing};
+use afterimage_testing::{Op, Switch, failing, hooked};
 
 use super::*;
 
@@ -46,7 +46,12 @@ fn a_poisoned_store_refuses_everything() {
 /// Entries 1 to 10 are durable, 11 to 60 are not, and only the last few are cached. Zeros replace
 /// the bytes at this offset of the first or the second segment.
 fn with_zeros(nth: usize, offset: u64) -> Rig {
-    let rig = Rig::with_ten_entries();
+    with_zeros_on(Arc::new(OsFs), nth, offset)
+}
+
+fn with_zeros_on(fs: Arc<dyn Fs>, nth: usize, offset: u64) -> Rig {
+    let rig = Rig::on(fs, options());
+    rig.store.write(entries(2, 1..=10));
     for index in 11..=60 {
         rig.store.write_unsynced(vec![entry(2, index, 100)]);
     }
@@ -103,5 +108,33 @@ fn a_sync_under_way_acknowledges_nothing_after_a_read_has_found_a_loss() {
     ));
     let end = (0..20).find_map(|_| writer.step().err());
     assert!(matches!(end, Some(Error::Poisoned)), "{end:?}");
+    assert_eq!(rig.store.durable_index(), Index(10));
+}
+
+#[test]
+fn a_writer_that_waits_for_space_acknowledges_nothing_after_a_read_has_found_a_loss() {
+    let (is_full, has_synced) = (Switch::default(), Switch::default());
+    let (full, synced) = (is_full.clone(), has_synced.clone());
+    let fs = hooked(Arc::new(OsFs), move |call| match call.op {
+        Op::Write if full.is_on() => Err(std::io::ErrorKind::StorageFull.into()),
+        op => {
+            synced.set(op == Op::Sync || synced.is_on());
+            Ok(())
+        }
+    });
+    let rig = with_zeros_on(Arc::new(fs), 2, 512 + 64);
+    is_full.set(true);
+    has_synced.set(false);
+    rig.store.submit(entries(2, 61..=61)).unwrap();
+    let mut writer = rig.store.writer();
+    // The entry finds no space, so the writer begins to sync the ones before it.
+    while !has_synced.is_on() {
+        assert_eq!(writer.step().unwrap(), Step::Ran);
+    }
+    assert!(matches!(
+        rig.store.entries(Index(11), usize::MAX),
+        Err(Error::Poisoned)
+    ));
+    assert!((0..20).any(|_| writer.step().is_err()));
     assert_eq!(rig.store.durable_index(), Index(10));
 }
