@@ -23,6 +23,7 @@
 use std::sync::Arc;
 
 use super::{Shared, space};
+use crate::bytes::SECTOR;
 use crate::dir::Handle;
 use crate::error::{Error, Result};
 use crate::ids::Index;
@@ -63,19 +64,21 @@ pub(crate) struct Reserve {
 pub(crate) enum Overdraft {
     /// For the entries up to the first one of the current term.
     NewTerm,
-    /// For the entries that hold up an election. It leaves room for two groups: the copy that a
-    /// restart makes, and the next term's first entry.
+    /// For the entries that hold up an election. It leaves up to an eighth for two groups: the copy
+    /// that a restart makes, and the next term's first entry.
     Election,
     /// For the segment that lets a purge follow a snapshot, which may have taken its half already.
     Purge,
 }
 
 impl Overdraft {
-    /// What must stay of a reserve of this size.
-    fn floor(self, size: u64) -> u64 {
+    /// What must stay of a reserve of this size, for a group of `bytes`.
+    fn floor(self, size: u64, bytes: u64) -> u64 {
+        // Each begins a segment with a header, and a single batch can exceed the limit of a group.
+        let group = SECTOR as u64 + bytes.max(size / GROUP_DIVISOR);
         match self {
             Overdraft::NewTerm => size - size / 4,
-            Overdraft::Election => size - size / 4 + size / GROUP_DIVISOR * 2,
+            Overdraft::Election => size - size / 4 + (2 * group).min(size / 8),
             Overdraft::Purge => size / OPEN_DIVISOR,
         }
     }
@@ -152,12 +155,12 @@ pub(crate) async fn begin(shared: &Shared) -> Result<()> {
     }
 }
 
-/// Brings the file to its full size before an entry is appended at `base`.
+/// Brings the file to its full size before `bytes` of entries are appended at `base`.
 ///
 /// # Errors
 ///
 /// There is no space for that: the log has to wait.
-pub(crate) async fn refill_before_append(shared: &Shared, base: Index) -> Result<()> {
+pub(crate) async fn refill_before_append(shared: &Shared, base: Index, bytes: u64) -> Result<()> {
     let (size, overdraft) = {
         let mut state = shared.state();
         let overdraft = state.reserve.overdraft.take();
@@ -166,7 +169,7 @@ pub(crate) async fn refill_before_append(shared: &Shared, base: Index) -> Result
         let is_exempt = state.active.is_none() && follows_snapshot;
         sometimes!(BegunAfterSnapshot, is_exempt && !state.reserve.is_whole());
         let size = if is_exempt { 0 } else { state.reserve.size };
-        let floor = overdraft.map(|overdraft| overdraft.floor(state.reserve.size));
+        let floor = overdraft.map(|overdraft| overdraft.floor(state.reserve.size, bytes));
         (size, floor)
     };
     let Some(floor) = overdraft else {

@@ -18,7 +18,7 @@
 //! neither a retry nor a read proves that the data is durable. A *shortage* (of space or of file
 //! descriptors) only stalls the writer: the group is written into a new segment later.
 
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 
 use super::frames::{Frames, PIECE, WRITE_BACK};
 use super::group::{Group, bytes_on_disk};
@@ -34,7 +34,7 @@ use crate::job::{Job, Step};
 use crate::log::record::Seed;
 use crate::planted;
 use crate::rule::rule;
-use crate::shared::{Active, Shared, reserve, space};
+use crate::shared::{Active, Shared, State, reserve, space};
 use crate::sometimes::sometimes;
 
 /// Writes submitted batches to the disk, in order.
@@ -128,13 +128,19 @@ impl Writer {
     }
 }
 
+/// Locks the state to advance it after a write or a sync. Meanwhile a read may have found an
+/// earlier record lost, which a sync does not notice.
+fn state_to_advance(shared: &Shared) -> Result<MutexGuard<'_, State>> {
+    let state = shared.state();
+    state.check_not_poisoned()?;
+    Ok(state)
+}
+
 /// The group is written, and durable if it was synced. Advances the store's state: `written` and
 /// `settled_index` always, `persisted` and `durable_index` (the acknowledged part) after a sync.
 fn complete(shared: &Shared, group: &Group) -> Result<()> {
     let (durable, has_risen) = {
-        let mut state = shared.state();
-        // A read may have found an earlier record lost, which the group's sync has not noticed.
-        state.check_not_poisoned()?;
+        let mut state = state_to_advance(shared)?;
         state.written = group.ticket;
         state.is_writing = false;
         state.stalled = None;
@@ -175,7 +181,7 @@ async fn sync_earlier_groups(shared: &Shared, group: &mut Group) -> Result<()> {
     }
     sync_unsynced(shared).await?;
     let risen_to = {
-        let mut state = shared.state();
+        let mut state = state_to_advance(shared)?;
         group.floor = state.written_index;
         state.persisted = state.written;
         let durable = state.settled_index;
@@ -206,7 +212,7 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
         (state.active.clone(), segment_bytes)
     };
     // Fails with a shortage if the space that is held back for a snapshot can't be allocated.
-    reserve::refill_before_append(shared, base).await?;
+    reserve::refill_before_append(shared, base, bytes_on_disk(&group.entries)).await?;
     match active {
         Some(active) if group.cut.is_none() && active.end.offset < segment_bytes => {
             shared.observe(Event::Begin(Phase::Append));
