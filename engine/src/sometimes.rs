@@ -138,7 +138,7 @@ spots! {
     VoteInLease "vote-ignored-in-lease"
     /// A member that is not a voter in its own membership gave its vote.
     VoteByStranger "vote-by-non-voter"
-    /// A member whose removal is not committed campaigned.
+    /// A member whose removal is not committed campaigned, or a learner stood in.
     RemovedCampaigns "removed-member-campaigns"
     /// A leader gave up handing over and continued to lead.
     HandoverGivenUp "handover-given-up"

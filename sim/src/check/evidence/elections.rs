@@ -17,8 +17,8 @@ pub(super) struct Elections {
     votes: BTreeSet<(Term, NodeId)>,
     /// The term whose leader has handed over to it.
     handover: Option<Term>,
-    /// Some candidate has asked for its pre-vote, and so counts it as a voter.
-    is_needed: bool,
+    /// The oldest log of the candidates that have asked for its pre-vote, and so count it as a voter.
+    oldest_asker: Option<Position>,
     /// The term in which it last campaigned, and where its log ended then.
     candidacy: Option<(Term, Position)>,
 }
@@ -41,7 +41,13 @@ impl Elections {
                 self.requests
                     .insert(key, Position::new(last_term, last_index));
             }
-            Body::PreVote { .. } => self.is_needed = true,
+            Body::PreVote {
+                last_index,
+                last_term,
+            } => {
+                let end = Position::new(last_term, last_index);
+                self.oldest_asker = Some(self.oldest_asker.map_or(end, |it| it.min(end)));
+            }
             Body::PreVoteReply { granted: true } => _ = self.pre_votes.insert(key),
             Body::VoteReply { granted: true } => _ = self.votes.insert(key),
             Body::TimeoutNow => self.handover = self.handover.max(Some(message.term)),
@@ -84,8 +90,11 @@ impl Elections {
     fn campaigns(&mut self, term: Term, cx: Context) -> Judged {
         self.candidacy = log_end(cx).map(|end| (term, end));
         let membership = cx.node.membership.as_ref();
-        if !self.is_needed && membership.is_some_and(|(_, it)| it.learners.contains(&cx.id)) {
-            let does = format!("campaigns in term {term} as a learner whose vote nobody needs");
+        let is_older = |theirs| log_end(cx).is_none_or(|own| theirs < own);
+        let is_in_the_way = self.oldest_asker.is_some_and(is_older);
+        if !is_in_the_way && membership.is_some_and(|(_, it)| it.learners.contains(&cx.id)) {
+            let does =
+                format!("campaigns in term {term} as a learner whose log stops no candidate");
             return Err((ElectionEvidence, does));
         }
         let is_asked = self.handover.is_some_and(|asked| asked.next() == term);

@@ -178,17 +178,21 @@ fn a_campaign_needs_pre_votes_for_its_term_or_a_handover() {
 }
 
 #[test]
-fn a_learner_campaigns_only_if_a_candidate_has_asked_for_its_vote() {
-    let learner = Run::new().then(|it| it.learner(1, 0, &[2, 3], 1));
+fn a_learner_campaigns_only_if_a_candidate_with_an_older_log_has_asked_for_its_vote() {
+    let learner = elected().then(|it| it.role(1, 2, Role::Follower).learner(1, 0, &[2, 3], 1));
     let campaigns = |run: Run| {
-        let granted = run.takes(1, 2, 2, PRE_VOTE).takes(1, 3, 2, PRE_VOTE);
-        granted.then(|it| it.voted(1, 2, 1))
+        let granted = run.takes(1, 2, 3, PRE_VOTE).takes(1, 3, 3, PRE_VOTE);
+        granted.then(|it| it.voted(1, 3, 1))
     };
-    let request = Body::PreVote {
-        last_index: Index(0),
-        last_term: Term(0),
+    let asked = |term, index| {
+        let request = Body::PreVote {
+            last_index: Index(index),
+            last_term: Term(term),
+        };
+        learner.takes(1, 2, 3, request)
     };
-    campaigns(learner.takes(1, 2, 2, request)).is_founded();
+    campaigns(asked(1, 9)).is_founded();
+    campaigns(asked(2, 1)).is_unfounded("as a learner");
     campaigns(learner).is_unfounded("as a learner");
 }
 
