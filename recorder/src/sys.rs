@@ -3,20 +3,30 @@
 #![deny(clippy::undocumented_unsafe_blocks)]
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
+use memmap2::Mmap;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::thread::UnshareFlags;
 
 #[allow(clippy::disallowed_methods)] // Real processes take real time.
 pub fn now() -> Instant {
     Instant::now()
+}
+
+/// Maps a binary, of which only a few sections are read. Drop the map soon: if the file is
+/// truncated meanwhile, reading it raises SIGBUS.
+pub fn map_binary(path: &Path) -> Option<Mmap> {
+    let file = File::open(path).ok()?;
+    // SAFETY: nobody may change a binary in place while it is in use. Its own process relies on that.
+    unsafe { Mmap::map(&file) }.ok()
 }
 
 /// The value that `command` will see for an environment variable. `None` if unset or empty.

@@ -8,8 +8,6 @@ use object::{Object, ObjectSection};
 const ENTRY: usize = 24;
 
 /// The addresses of those of the symbols that the binary defines.
-///
-/// The tables are read as a whole, since `object` would make a system call for each name.
 pub(super) fn of<'a>(file: &impl Object<'a>) -> BTreeMap<&'static str, u64> {
     let section = |name| file.section_by_name(name)?.data().ok();
     let (Some(symbols), Some(names)) = (section(".dynsym"), section(".dynstr")) else {

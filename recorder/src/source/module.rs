@@ -6,7 +6,6 @@
 //! address): the stack address just above the function's return address.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -15,11 +14,11 @@ use gimli::{
     FrameDescriptionEntry, LittleEndian, Operation, RegisterRule, UnwindContext, UnwindExpression,
     UnwindSection, UnwindTableRow, X86_64,
 };
-use object::read::ReadCache;
 use object::{Object, ObjectSection, ObjectSegment, SegmentFlags, elf};
 
 use super::depth::{self, Depth};
 use super::{exports, lock, runtime};
+use crate::sys;
 
 /// At most this many bytes of a function are read to find out how much of the stack it uses.
 const FUNCTION_MAX: u64 = 1 << 20;
@@ -150,8 +149,8 @@ impl Modules {
 
 impl Module {
     fn open(path: &str, number: u32) -> Option<Module> {
-        let cache = ReadCache::new(File::open(path).ok()?);
-        let file = object::File::parse(&cache).ok()?;
+        let map = sys::map_binary(Path::new(path))?;
+        let file = object::File::parse(&*map).ok()?;
         let is_executable = |flags| match flags {
             SegmentFlags::Elf { p_flags, .. } => p_flags.0 & elf::PF_X.0 != 0,
             _ => false,

@@ -2,17 +2,17 @@
 //! so it is done after the program has ended.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use addr2line::Context;
 use gimli::{DwarfSections, EndianSlice, LittleEndian, SectionId};
-use object::read::ReadCache;
 use object::{Object, ObjectSection, ObjectSymbol};
 
 use super::module::Modules;
 use super::unwind::Site;
 use crate::recording::Frame;
+use crate::sys;
 use afterimage_disk::recording::place;
 
 /// The frames of each stack.
@@ -157,8 +157,8 @@ struct Symbol {
 
 impl Names {
     fn read(path: &Path, addresses: &BTreeSet<u64>, wants_lines: bool) -> Option<Names> {
-        let cache = ReadCache::new(File::open(path).ok()?);
-        let own = object::File::parse(&cache).ok()?;
+        let map = sys::map_binary(path)?;
+        let own = object::File::parse(&*map).ok()?;
         let mut names = Names::default();
         names.add_symbols(&own, addresses);
         if !wants_lines {
@@ -168,8 +168,8 @@ impl Names {
             names.lines = sections(&own);
             return Some(names);
         };
-        let cache = ReadCache::new(File::open(&debug).ok()?);
-        let file = object::File::parse(&cache).ok()?;
+        let map = sys::map_binary(&debug)?;
+        let file = object::File::parse(&*map).ok()?;
         names.add_symbols(&file, addresses);
         names.lines = sections(&file);
         names.shared = shared_file(&file, &debug);
@@ -180,7 +180,6 @@ impl Names {
         for symbol in file.symbols().chain(file.dynamic_symbols()) {
             let (start, size) = (symbol.address(), symbol.size());
             let end = start.saturating_add(size);
-            // Reading a name takes a system call.
             let Some(Ok(name)) = addresses.range(start..end).next().map(|_| symbol.name()) else {
                 continue;
             };
@@ -213,8 +212,8 @@ fn shared_file<'a>(debug: &impl Object<'a>, path: &Path) -> Option<DwarfSections
     let (name, _) = debug.gnu_debugaltlink().ok()??;
     let path = path.canonicalize().ok()?;
     let path = path.parent()?.join(str::from_utf8(name).ok()?);
-    let cache = ReadCache::new(File::open(path).ok()?);
-    Some(sections(&object::File::parse(&cache).ok()?))
+    let map = sys::map_binary(&path)?;
+    Some(sections(&object::File::parse(&*map).ok()?))
 }
 
 /// The sections that name lines and functions.
