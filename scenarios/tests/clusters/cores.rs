@@ -107,3 +107,19 @@ fn a_node_that_is_down_has_no_core() {
     shell.prints(&line, 3, &["core none"]);
     shell.refuses("replay 1 --cores b", "for a cluster of programs");
 }
+
+#[test]
+fn a_core_that_cannot_be_written_is_an_error() {
+    let shell = require!(toy());
+    shell.put_cluster(&cluster_file("set", 1, ""), "");
+    // The directory can be created, but the path of a core in it is longer than `PATH_MAX`.
+    let mut dir = shell.path("a").display().to_string();
+    while dir.len() < 4090 {
+        dir += if dir.len() % 200 == 0 { "/a" } else { "a" };
+    }
+    let (parent, _) = dir.rsplit_once('/').unwrap();
+    fs::create_dir_all(parent).unwrap();
+    let line = format!("{REPLAY} --until 0.6s --cores {dir}");
+    shell.prints(&line, 2, &["File name too long"]);
+    assert!(fs::exists(dir).unwrap());
+}
