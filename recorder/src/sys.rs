@@ -23,6 +23,7 @@ pub fn now() -> Instant {
 
 /// Maps a binary, of which only a few sections are read. Drop the map soon: if the file is
 /// truncated meanwhile, reading it raises SIGBUS.
+#[allow(clippy::disallowed_methods)] // It reads real programs, not the engine's files.
 pub fn map_binary(path: &Path) -> Option<Mmap> {
     let file = File::open(path).ok()?;
     // SAFETY: nobody may change a binary in place while it is in use. Its own process relies on that.
