@@ -18,7 +18,7 @@
 //! neither a retry nor a read proves that the data is durable. A *shortage* (of space or of file
 //! descriptors) only stalls the writer: the group is written into a new segment later.
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use super::frames::{Frames, PIECE, WRITE_BACK};
 use super::group::{Group, bytes_on_disk};
@@ -36,6 +36,7 @@ use crate::planted;
 use crate::rule::rule;
 use crate::shared::{Active, Shared, State, reserve, space};
 use crate::sometimes::sometimes;
+use crate::sync::MutexGuard;
 
 /// Writes submitted batches to the disk, in order.
 #[derive(Debug)]
