@@ -309,3 +309,21 @@ fn an_election_leaves_room_for_batches_that_are_large_for_the_reserve() {
         s4 @1400 kill any down=50"
     ));
 }
+
+#[test]
+fn a_deposed_leader_does_not_outgrow_what_an_equally_full_follower_can_take() {
+    for seed in 1..=2 {
+        assert!(saves_on_a_full_disk(&format!(
+            "plan 4
+            scenario dense
+            seed {seed}
+            cluster nodes=2 election_ticks=30 segment_bytes=4096 snapshot_every=100000 duration_ms=4000 reserve_bytes=40960
+            workload clients=64 value_bytes_max=1000 reads=0/1 timeout_ms=50 keys=1
+            s1 full n2 bytes=185840 for=3600000
+            s9 full n1 bytes=185840 for=3600000
+            s2 @20 await any until=leads
+            s3 @20 partition any for=1500
+            s4 @1400 kill any down=50"
+        )));
+    }
+}
