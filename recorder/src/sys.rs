@@ -21,8 +21,8 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Maps a binary, of which only a few sections are read. Drop the map soon: if the file is
-/// truncated meanwhile, reading it raises SIGBUS.
+/// Maps a binary that a running process has mapped too. Drop the map before that process goes on:
+/// if the file is truncated meanwhile, reading it raises SIGBUS.
 #[allow(clippy::disallowed_methods)] // It reads real programs, not the engine's files.
 pub fn map_binary(path: &Path) -> Option<Mmap> {
     let file = File::open(path).ok()?;

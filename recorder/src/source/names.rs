@@ -12,7 +12,6 @@ use object::{Object, ObjectSection, ObjectSymbol};
 use super::module::Modules;
 use super::unwind::Site;
 use crate::recording::Frame;
-use crate::sys;
 use afterimage_disk::recording::place;
 
 /// The frames of each stack.
@@ -157,8 +156,9 @@ struct Symbol {
 
 impl Names {
     fn read(path: &Path, addresses: &BTreeSet<u64>, wants_lines: bool) -> Option<Names> {
-        let map = sys::map_binary(path)?;
-        let own = object::File::parse(&*map).ok()?;
+        // Not mapped: the program has ended, so its user may already be overwriting the file.
+        let bytes = fs::read(path).ok()?;
+        let own = object::File::parse(&*bytes).ok()?;
         let mut names = Names::default();
         names.add_symbols(&own, addresses);
         if !wants_lines {
@@ -168,8 +168,8 @@ impl Names {
             names.lines = sections(&own);
             return Some(names);
         };
-        let map = sys::map_binary(&debug)?;
-        let file = object::File::parse(&*map).ok()?;
+        let bytes = fs::read(&debug).ok()?;
+        let file = object::File::parse(&*bytes).ok()?;
         names.add_symbols(&file, addresses);
         names.lines = sections(&file);
         names.shared = shared_file(&file, &debug);
@@ -212,8 +212,8 @@ fn shared_file<'a>(debug: &impl Object<'a>, path: &Path) -> Option<DwarfSections
     let (name, _) = debug.gnu_debugaltlink().ok()??;
     let path = path.canonicalize().ok()?;
     let path = path.parent()?.join(str::from_utf8(name).ok()?);
-    let map = sys::map_binary(&path)?;
-    Some(sections(&object::File::parse(&*map).ok()?))
+    let bytes = fs::read(path).ok()?;
+    Some(sections(&object::File::parse(&*bytes).ok()?))
 }
 
 /// The sections that name lines and functions.
