@@ -17,7 +17,8 @@ pub(super) struct Elections {
     votes: BTreeSet<(Term, NodeId)>,
     /// The term whose leader has handed over to it.
     handover: Option<Term>,
-    /// The oldest log of the candidates that have asked for its pre-vote, and so count it as a voter.
+    /// The oldest log of the candidates that have asked for its pre-vote, and so count it as a voter,
+    /// since it last learned of a leader.
     oldest_asker: Option<Position>,
     /// The term in which it last campaigned, and where its log ended then.
     candidacy: Option<(Term, Position)>,
@@ -83,6 +84,12 @@ impl Elections {
                 let does = format!("leads in term {term} before a majority has told it its votes");
                 Err((ElectionEvidence, does))
             }
+            Event::RoleChanged {
+                leader: Some(_), ..
+            } => {
+                self.oldest_asker = None;
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
@@ -90,7 +97,7 @@ impl Elections {
     fn campaigns(&mut self, term: Term, cx: Context) -> Judged {
         self.candidacy = log_end(cx).map(|end| (term, end));
         let membership = cx.node.membership.as_ref();
-        let is_older = |theirs| log_end(cx).is_none_or(|own| theirs < own);
+        let is_older = |theirs| log_end(cx).is_some_and(|own| theirs < own);
         let is_in_the_way = self.oldest_asker.is_some_and(is_older);
         if !is_in_the_way && membership.is_some_and(|(_, it)| it.learners.contains(&cx.id)) {
             let does =

@@ -193,6 +193,17 @@ fn a_learner_campaigns_only_if_a_candidate_with_an_older_log_has_asked_for_its_v
     };
     campaigns(asked(1, 9)).is_founded();
     campaigns(asked(2, 1)).is_unfounded("as a learner");
+    let hears_of = |leader| {
+        let event = Event::RoleChanged {
+            term: Term(2),
+            role: Role::Follower,
+            leader,
+            why: None,
+        };
+        asked(1, 9).then(|it| it.event(1, event))
+    };
+    campaigns(hears_of(None)).is_founded();
+    campaigns(hears_of(Some(NodeId(3)))).is_unfounded("as a learner");
     campaigns(learner).is_unfounded("as a learner");
 }
 
