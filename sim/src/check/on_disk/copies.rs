@@ -81,6 +81,18 @@ pub(crate) fn has_intact_header(disk: &SimFs, name: &str) -> bool {
         && file.is_ok_and(|file| begins_with_header(&readable(&*file)))
 }
 
+/// Whether the header of a snapshot is damaged, also of one that was set aside.
+pub(crate) fn has_snapshot_without_header(disk: &SimFs) -> bool {
+    let fs = disk.fork().boot();
+    let mut snapshots = names(disk)
+        .into_iter()
+        .filter(|it| it.ends_with("snapshot"));
+    snapshots.any(|name| {
+        let file = fs.open(&Path::new(DIR).join(name)).expect("it is listed");
+        !begins_with_header(&readable(&*file))
+    })
+}
+
 /// The segments that end with a record that lacks exactly one bit, in the zero bytes that end its CRC.
 /// A short write and a flipped bit both leave that, so no member can tell which has happened.
 /// A segment that was set aside is listed by its first name.

@@ -15,7 +15,9 @@ use afterimage_engine::{EntryId, Index};
 
 use crate::check::StoreModel;
 use crate::check::damage_causes::file_name;
-use crate::check::on_disk::copies::{EntryCopy, copies, has_ambiguous_tail, names};
+use crate::check::on_disk::copies::{
+    EntryCopy, copies, has_ambiguous_tail, has_snapshot_without_header, names,
+};
 use crate::disk::{OpOutcome, OpRecord, SimFs};
 use crate::model::trace::Contents;
 use crate::model::{Finding, RuleId};
@@ -28,6 +30,8 @@ pub(crate) struct Ledger {
     damaged: BTreeSet<String>,
     /// The acknowledged entries of which the damage has hit no copy.
     spared: BTreeSet<Position>,
+    /// The entries that installs have discarded after the ends of their snapshots.
+    discarded: Vec<EntryId>,
     /// The member had acknowledged entries up to here, and has lost some of them.
     lost_upto: Option<Position>,
     has_lost_votes: bool,
@@ -81,6 +85,14 @@ impl Ledger {
         self.spared.retain(|at| at.index < from);
     }
 
+    /// The plan installs a snapshot up to `last`, which does not match the log.
+    pub fn discard_log(&mut self, last: Index, acked: &StoreModel) {
+        self.spared.clear();
+        let after = (last.0 + 1..=acked.last_index().0).map(Index);
+        self.discarded
+            .extend(after.filter_map(|at| acked.entry(at)));
+    }
+
     /// Returns whether the member has rightly come up with less than it had acknowledged, so that
     /// the other checkers must begin anew with these `contents`.
     pub fn opened(
@@ -115,7 +127,7 @@ impl Ledger {
             let unexplained = |doubt| format!("it says that it {doubt}, and nothing was damaged");
             return doubt.map_or(Ok(false), |doubt| Err(unexplained(doubt)));
         }
-        let has_less = self.has_damage() && self.note_losses(contents, acked)?;
+        let has_less = self.has_damage() && self.note_losses(contents, acked, disk)?;
         let says = doubt.map_or("nothing".to_owned(), |it| format!("only that it {it}"));
         match (doubt, self.lost_upto) {
             (Some(Doubt::Votes), _) => {}
@@ -139,7 +151,12 @@ impl Ledger {
     }
 
     /// Returns whether `contents` lack anything.
-    fn note_losses(&mut self, contents: &Contents, acked: &StoreModel) -> Result<bool, String> {
+    fn note_losses(
+        &mut self,
+        contents: &Contents,
+        acked: &StoreModel,
+        disk: &SimFs,
+    ) -> Result<bool, String> {
         let (had, has) = (acked.hard_state(), contents.hard_state);
         let lacks_votes =
             has.term < had.term || (has.term == had.term && had.vote.is_some() && has != had);
@@ -150,7 +167,9 @@ impl Ledger {
             return Err("its snapshot was intact, and is gone".to_owned());
         }
         let durable = acked.durable_index();
-        let lacks_entries = contents.last_index < durable && !acked.discarded_by(contents);
+        let is_another = |it: &EntryId| it.index == durable && acked.term(durable) != Some(it.term);
+        let falls_short = contents.last_index < durable || contents.entries.iter().any(is_another);
+        let lacks_entries = falls_short && !acked.discarded_by(contents);
         if lacks_entries {
             let term = acked.term(durable).expect("it was acknowledged");
             self.lost_upto = self.lost_upto.max(Some(Position::new(term, durable)));
@@ -159,9 +178,12 @@ impl Ledger {
         let has_less = lacks_votes || lacks_snapshot || lacks_entries || !acked.was_given(has);
         // The other checkers will not compare these entries with the earlier ones.
         let logs = acked.possible_logs();
+        // Only the snapshot's header says that its install has discarded the log.
+        let is_back_at_old_log = lacks_snapshot && has_snapshot_without_header(disk);
         let was_appended = |entry: &&EntryId| {
             (logs.iter())
                 .any(|log| entry.index < log.first() || log.get(entry.index) == Some(entry))
+                || (is_back_at_old_log && self.discarded.contains(entry))
         };
         match contents.entries.iter().find(|entry| !was_appended(entry)) {
             Some(entry) if has_less => Err(format!("{} was not in its log", position(entry))),
@@ -175,9 +197,57 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use afterimage_engine::{NodeId, Term};
+
     use super::*;
-    use crate::check::testing::op;
+    use crate::check::on_disk::copies::SECTOR;
+    use crate::check::testing::{DROPS_LOG, acked_three, log, op};
     use crate::disk::OpKind;
+    use crate::model::plan::DIR;
+
+    /// Judges a member that had 1/1..3, has installed the snapshot 2/1, and has lost that snapshot.
+    fn judge(header: &[u8], doubt: Option<Doubt>, found: &str) -> Result<bool, String> {
+        let disk = SimFs::new(1);
+        let (fs, dir) = (disk.boot(), Path::new(DIR));
+        fs.create_dir(dir).unwrap();
+        let file = fs.create_new(&dir.join("damaged-1-snapshot")).unwrap();
+        file.write_at(header, 0).unwrap();
+
+        let before = acked_three();
+        let (had, acked) = (
+            before.model(),
+            before.installed(1, "2/1", DROPS_LOG).model(),
+        );
+        let (had, acked) = (&had.node(NodeId(1)).store, &acked.node(NodeId(1)).store);
+        let mut ledger = Ledger::default();
+        ledger.discard_log(Index(1), had);
+        ledger.damage("snapshot", acked, &disk, &disk);
+        let contents = Contents {
+            hard_state: acked.hard_state(),
+            ..log(found)
+        };
+        ledger.check(doubt, &contents, acked, &disk)
+    }
+
+    #[test]
+    fn a_discarded_log_may_return_only_without_the_snapshots_header_and_with_a_doubt() {
+        let mut intact = vec![0; SECTOR - 4];
+        intact.extend(crc32fast::hash(&intact).to_le_bytes());
+        let garbled = [0xff; SECTOR];
+        let doubt = Some(Doubt::Entries(Position::new(Term(2), Index(1))));
+        assert_eq!(judge(&garbled, doubt, "1/1..3"), Ok(true));
+        for (header, doubt, found, complaint) in [
+            (&intact[..], doubt, "1/1..3", "was not in its log"),
+            (&garbled, doubt, "1/1..4", "was not in its log"),
+            (&garbled, None, "1/1..3", "and says nothing"),
+            (&garbled, None, "1/1", "and says nothing"),
+        ] {
+            let said = judge(header, doubt, found).unwrap_err();
+            assert!(said.contains(complaint), "{said}");
+        }
+    }
 
     #[test]
     fn damage_follows_only_the_rename_of_its_own_temporary_file() {

@@ -387,9 +387,10 @@ impl Single {
         let (data, trace_event) = snapshot(last, term, bytes, host);
         let takes_only_the_next = push_pieces(&mut install, &data, host.varies);
         up.driver.install = Some(install);
-        let discards_log = self.recorder.model().node(NODE).store.term(last) != Some(term);
+        let acked = &self.recorder.model().node(NODE).store;
+        let discards_log = acked.term(last) != Some(term);
         if let Some(ledger) = self.ledger.as_mut().filter(|_| discards_log) {
-            ledger.replace_from(Index(0));
+            ledger.discard_log(last, acked);
         }
         self.record(trace_event);
         self.report_problem(
