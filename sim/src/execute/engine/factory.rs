@@ -12,6 +12,7 @@ use afterimage_engine::{Membership, raft};
 
 use super::checkpoints::{Checkpoints, StoredCheckpoints};
 use super::detached::Detached;
+use super::fitness::Fitness;
 use super::machine::{MachineTime, TimedKv};
 use super::{DIR, Engine, recover, store_options};
 use crate::model::member::erased::{AnyMember, MemberFactory, Recovery};
@@ -51,6 +52,7 @@ impl EngineFactory {
             node,
             machine,
             loan: None,
+            fitness: Fitness::new(&start.cluster, &setup),
             install_loan: None,
             read_loan: None,
             checkpoints: Checkpoints::new(start.id, setup, self.checkpoints),

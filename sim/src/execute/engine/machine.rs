@@ -13,7 +13,7 @@ use crate::model::kv::Kv;
 use crate::model::plan::NodeSetup;
 
 /// Freezing the state takes as long as this many commands: several election timeouts.
-const SNAPSHOT_COMMANDS: u64 = 30;
+pub(super) const SNAPSHOT_COMMANDS: u64 = 30;
 /// On a detached node, this snapshot of each process fails.
 const FAILING_SNAPSHOT: u64 = 9;
 

@@ -4,6 +4,7 @@
 mod checkpoints;
 mod detached;
 mod factory;
+mod fitness;
 mod machine;
 mod message;
 #[cfg(test)]
@@ -24,6 +25,7 @@ use afterimage_engine::{Host, Job, NodeId, Step};
 use self::checkpoints::Checkpoints;
 use self::detached::{Detached, LOCAL_CLIENT};
 use self::factory::EngineFactory;
+use self::fitness::Fitness;
 use self::machine::TimedKv;
 use crate::model::member::erased::{AnyMember, AnyMessage, AnyOut, TASKS_MAX};
 use crate::model::member::{Answer, Error, Input, Operate, Status};
@@ -60,6 +62,7 @@ pub struct Engine {
     machine: TimedKv,
     /// With the number of steps that it may still take.
     loan: Option<(Loan<TimedKv>, u32)>,
+    fitness: Fitness,
     /// Its file operation has been run, and the time for that is passing.
     install_loan: Option<InstallLoan>,
     /// With whether it has been run.
@@ -147,8 +150,20 @@ impl Engine {
         Err(prepared.err().unwrap_or(damage).into())
     }
 
+    fn tick(&mut self) -> afterimage_engine::Result<()> {
+        self.node.handle(node::Input::Tick)?;
+        if let Some(host) = &mut self.detached {
+            host.tick(&mut self.node)?;
+        }
+        if self.loan.is_some() && self.setup.lends_reads {
+            self.fitness.tick(&mut self.node)?;
+        }
+        Ok(())
+    }
+
     /// The step's time passes after it, so a finished loan is given back only in the next one.
     fn step_machine(&mut self) -> afterimage_engine::Result<Step> {
+        self.fitness.step_begins();
         if let Some((loan, _)) = self.loan.take_if(|(_, steps)| *steps == 0) {
             self.checkpoints.store_if_due(&loan, &self.machine);
             self.node.take_machine_back(loan)?;
@@ -243,12 +258,8 @@ impl AnyMember for Engine {
     fn handle(&mut self, input: Input<AnyMessage>, out: &mut AnyOut) -> Result<(), Error> {
         let handled = match input.downcast() {
             _ if self.closing.is_some() => Ok(()),
-            Input::Tick if let Some(host) = &mut self.detached => self
-                .node
-                .handle(node::Input::Tick)
-                .and_then(|()| host.tick(&mut self.node)),
             Input::Request(request) if self.setup.detached => self.node.handle_requests([request]),
-            Input::Tick => self.node.handle(node::Input::Tick),
+            Input::Tick => self.tick(),
             Input::Message { message, .. } if self.setup.is_server() => {
                 self.check_and_handle(message)
             }
