@@ -310,20 +310,26 @@ fn an_election_leaves_room_for_batches_that_are_large_for_the_reserve() {
     ));
 }
 
+/// Followers that are as full would have to take each further entry.
 #[test]
-fn a_deposed_leader_does_not_outgrow_what_an_equally_full_follower_can_take() {
-    for seed in 1..=2 {
-        assert!(saves_on_a_full_disk(&format!(
-            "plan 4
-            scenario dense
-            seed {seed}
-            cluster nodes=2 election_ticks=30 segment_bytes=4096 snapshot_every=100000 duration_ms=4000 reserve_bytes=40960
-            workload clients=64 value_bytes_max=1000 reads=0/1 timeout_ms=50 keys=1
-            s1 full n2 bytes=185840 for=3600000
-            s9 full n1 bytes=185840 for=3600000
-            s2 @20 await any until=leads
-            s3 @20 partition any for=1500
-            s4 @1400 kill any down=50"
-        )));
-    }
+fn a_deposed_leader_uses_its_reserve_only_once_it_hears_a_peer() {
+    let plan = "plan 4
+        scenario dense
+        seed 1
+        cluster nodes=2 election_ticks=30 segment_bytes=4096 snapshot_every=100000 duration_ms=2400 reserve_bytes=40960
+        workload clients=64 value_bytes_max=1000 reads=0/1 timeout_ms=50 keys=1
+        s1 full n2 bytes=185840 for=3600000
+        s9 full n1 bytes=185840 for=3600000
+        s2 @20 await any until=leads
+        s3 @20 partition any for=1500
+        s4 @1500 mend 3";
+    let options = RunOptions::default().traced(Detail::Story);
+    let report = Runner::new(None).run_with(&plan.parse().unwrap(), options);
+    assert_eq!(report.verdict, Verdict::Pass);
+    let trace = report.trace.unwrap();
+    let (while_full, _) = trace.split_once("healed").unwrap();
+    let (_, after_stall) = while_full.split_once(" stalled ").unwrap();
+    let (cut_off, linked) = after_stall.split_once(" s4 ").unwrap();
+    assert!(!cut_off.contains(" durable "), "{cut_off}");
+    assert!(linked.contains(" durable "), "{linked}");
 }

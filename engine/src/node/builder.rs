@@ -99,6 +99,7 @@ impl NodeBuilder {
 
     /// After the open, the node reads neither its log nor its snapshot for a peer. The host must do
     /// that, with [`Node::lend_read`]. A state machine that is lent reads its entries in its loan.
+    /// The node does not notice if a loan hangs: the host should then call [`Node::step_down`].
     pub fn lend_reads(mut self) -> Self {
         self.lends_reads = rule!(ReadsRunOutsideTheNode);
         self

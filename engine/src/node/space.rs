@@ -24,6 +24,8 @@ pub(super) struct SpaceWatch {
     /// When the last save began.
     at_save: Option<Usage>,
     futile_in_a_row: u32,
+    /// For how long nothing has arrived from any peer.
+    pub silent_ticks: u32,
 }
 
 impl SpaceWatch {
@@ -63,6 +65,7 @@ impl SpaceWatch {
 
 impl<S: StateMachine> Node<S> {
     pub(super) fn watch_space(&mut self) -> Result<()> {
+        self.space.silent_ticks = self.space.silent_ticks.saturating_add(1);
         let is_saving = !matches!(self.save, Saving::Nothing);
         let applied = self.applied_index();
         let Some(usage) = self.store.review_space(applied, is_saving) else {
@@ -94,7 +97,17 @@ impl<S: StateMachine> Node<S> {
             Some(Overdraft::NewTerm)
         } else {
             // A vote is written after the entries that wait, and is not even promised before that.
-            (!self.raft.is_in_lease()).then_some(Overdraft::Election)
+            // A member that is cut off holds up no election. It would only lengthen its log, which
+            // followers that are as full may later have to take.
+            (!self.raft.is_in_lease() && !self.is_cut_off()).then_some(Overdraft::Election)
         })
+    }
+
+    /// Silence shows this only among members that repair themselves. They greet each other twice per
+    /// election timeout, while others send nothing if all of them are stalled.
+    fn is_cut_off(&self) -> bool {
+        self.repairer.is_some()
+            && self.membership().voters.len() > 1
+            && self.space.silent_ticks >= self.settings.config.raft.election_ticks
     }
 }

@@ -23,6 +23,7 @@
 use std::sync::Arc;
 
 use super::{Shared, space};
+use crate::bytes::SECTOR;
 use crate::dir::Handle;
 use crate::error::{Error, Result};
 use crate::ids::Index;
@@ -55,8 +56,6 @@ pub(crate) struct Reserve {
     is_nearly_full: bool,
     /// Granted to the writer's next group.
     pub overdraft: Option<Overdraft>,
-    /// The floor that the groups of one [`Overdraft::Election`] share.
-    election_floor: Option<u64>,
 }
 
 /// Lets one group of the log use a part of the reserve. All overdrafts before a snapshot take at most a
@@ -65,12 +64,24 @@ pub(crate) struct Reserve {
 pub(crate) enum Overdraft {
     /// For the entries up to the first one of the current term.
     NewTerm,
-    /// For the entries that hold up an election. They take at most half of what is left of the
-    /// quarter, because the next term needs the rest: a restart copies the last group, the leader
-    /// adds an entry, and followers that are as full must take its whole log.
+    /// For the entries that hold up an election. It leaves up to an eighth for two groups: the copy
+    /// that a restart makes, and the next term's first entry.
     Election,
     /// For the segment that lets a purge follow a snapshot, which may have taken its half already.
     Purge,
+}
+
+impl Overdraft {
+    /// What must stay of a reserve of this size, for a group of `bytes`.
+    fn floor(self, size: u64, bytes: u64) -> u64 {
+        // Each group begins a segment with a header, and a single batch can exceed a group's limit.
+        let group = SECTOR as u64 + bytes.max(size / GROUP_DIVISOR);
+        match self {
+            Overdraft::NewTerm => size - size / 4,
+            Overdraft::Election => size - size / 4 + (2 * group).min(size / 8),
+            Overdraft::Purge => size / OPEN_DIVISOR,
+        }
+    }
 }
 
 impl Reserve {
@@ -95,22 +106,6 @@ impl Reserve {
     /// synced, because the next open may have no space to rewrite more than one.
     pub fn group_bytes(&self) -> Option<u64> {
         self.is_nearly_full.then_some(self.size / GROUP_DIVISOR)
-    }
-
-    /// What must stay of the reserve under this overdraft, on a disk with `free` bytes.
-    fn floor(&mut self, overdraft: Overdraft, free: u64) -> u64 {
-        let without_quarter = self.size - self.size / 4;
-        let shared_floor = self.election_floor.take();
-        match overdraft {
-            Overdraft::NewTerm => without_quarter,
-            Overdraft::Election => {
-                let available = self.held.saturating_add(free).min(self.size);
-                let left = available.saturating_sub(without_quarter);
-                let floor = shared_floor.unwrap_or(without_quarter + left / 2);
-                *self.election_floor.insert(floor)
-            }
-            Overdraft::Purge => self.size / OPEN_DIVISOR,
-        }
     }
 }
 
@@ -160,12 +155,16 @@ pub(crate) async fn begin(shared: &Shared) -> Result<()> {
     }
 }
 
-/// Brings the file to its full size before an entry is appended at `base`.
+/// Brings the file to its full size before `bytes` of entries are appended at `base`.
 ///
 /// # Errors
 ///
 /// There is no space for that: the log has to wait.
-pub(crate) async fn refill_before_append(shared: &Shared, base: Index) -> Result<()> {
+pub(crate) async fn refill_before_append(
+    shared: &Shared,
+    base: Index,
+    bytes: impl FnOnce() -> u64,
+) -> Result<()> {
     let (size, overdraft) = {
         let mut state = shared.state();
         let overdraft = state.reserve.overdraft.take();
@@ -174,16 +173,12 @@ pub(crate) async fn refill_before_append(shared: &Shared, base: Index) -> Result
         let is_exempt = state.active.is_none() && follows_snapshot;
         sometimes!(BegunAfterSnapshot, is_exempt && !state.reserve.is_whole());
         let size = if is_exempt { 0 } else { state.reserve.size };
-        if state.reserve.is_whole() {
-            state.reserve.election_floor = None;
-        }
-        (size, overdraft)
+        let floor = overdraft.map(|overdraft| overdraft.floor(state.reserve.size, bytes()));
+        (size, floor)
     };
-    let Some(overdraft) = overdraft else {
+    let Some(floor) = overdraft else {
         return refill(shared, size).await;
     };
-    let free = shared.dir.free_space().unwrap_or(0);
-    let floor = shared.state().reserve.floor(overdraft, free);
     if let Some(_claim) = Claim::new(shared) {
         match shrink(shared, floor).await {
             // As in `refill`, no acknowledged entry depends on the reserve.

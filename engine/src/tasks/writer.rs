@@ -213,7 +213,7 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
         (state.active.clone(), segment_bytes)
     };
     // Fails with a shortage if the space that is held back for a snapshot can't be allocated.
-    reserve::refill_before_append(shared, base).await?;
+    reserve::refill_before_append(shared, base, || bytes_on_disk(&group.entries)).await?;
     match active {
         Some(active) if group.cut.is_none() && active.end.offset < segment_bytes => {
             shared.observe(Event::Begin(Phase::Append));
