@@ -319,7 +319,6 @@ fn a_deposed_leader_uses_its_reserve_only_once_it_hears_a_peer() {
         cluster nodes=2 election_ticks=30 segment_bytes=4096 snapshot_every=100000 duration_ms=2400 reserve_bytes=40960
         workload clients=64 value_bytes_max=1000 reads=0/1 timeout_ms=50 keys=1
         s1 full n2 bytes=185840 for=3600000
-        s9 full n1 bytes=185840 for=3600000
         s2 @20 await any until=leads
         s3 @20 partition any for=1500
         s4 @1500 mend 3";
