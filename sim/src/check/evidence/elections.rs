@@ -84,9 +84,12 @@ impl Elections {
                 let does = format!("leads in term {term} before a majority has told it its votes");
                 Err((ElectionEvidence, does))
             }
+            // A leader that is known only from its handover has already left.
             Event::RoleChanged {
-                leader: Some(_), ..
-            } => {
+                term,
+                leader: Some(_),
+                ..
+            } if self.handover != Some(term) => {
                 self.oldest_asker = None;
                 Ok(())
             }

@@ -193,17 +193,19 @@ fn a_learner_campaigns_only_if_a_candidate_with_an_older_log_has_asked_for_its_v
     };
     campaigns(asked(1, 9)).is_founded();
     campaigns(asked(2, 1)).is_unfounded("as a learner");
-    let hears_of = |leader| {
+    let hears_of = |run: Run, leader| {
         let event = Event::RoleChanged {
             term: Term(2),
             role: Role::Follower,
             leader,
             why: None,
         };
-        asked(1, 9).then(|it| it.event(1, event))
+        run.then(|it| it.event(1, event))
     };
-    campaigns(hears_of(None)).is_founded();
-    campaigns(hears_of(Some(NodeId(3)))).is_unfounded("as a learner");
+    campaigns(hears_of(asked(1, 9), None)).is_founded();
+    campaigns(hears_of(asked(1, 9), Some(NodeId(3)))).is_unfounded("as a learner");
+    let handed_over = asked(1, 9).takes(1, 3, 2, Body::TimeoutNow);
+    campaigns(hears_of(handed_over, Some(NodeId(3)))).is_founded();
     campaigns(learner).is_unfounded("as a learner");
 }
 
