@@ -81,16 +81,12 @@ pub(crate) fn has_intact_header(disk: &SimFs, name: &str) -> bool {
         && file.is_ok_and(|file| begins_with_header(&readable(&*file)))
 }
 
-/// Whether the header of a snapshot is damaged, also of one that was set aside.
-pub(crate) fn has_snapshot_without_header(disk: &SimFs) -> bool {
-    let fs = disk.fork().boot();
-    let mut snapshots = names(disk)
-        .into_iter()
-        .filter(|it| it.ends_with("snapshot"));
-    snapshots.any(|name| {
-        let file = fs.open(&Path::new(DIR).join(name)).expect("it is listed");
-        !begins_with_header(&readable(&*file))
-    })
+/// Whether the header of this file, which may be a temporary one, is damaged on the disk.
+pub(crate) fn has_damaged_header(disk: &SimFs, name: &str) -> bool {
+    let disk = disk.fork();
+    disk.evict();
+    let file = disk.boot().open(&Path::new(DIR).join(name));
+    file.is_ok_and(|file| !begins_with_header(&readable(&*file)))
 }
 
 /// The segments that end with a record that lacks exactly one bit, in the zero bytes that end its CRC.

@@ -16,7 +16,7 @@ use afterimage_engine::{EntryId, Index};
 use crate::check::StoreModel;
 use crate::check::damage_causes::file_name;
 use crate::check::on_disk::copies::{
-    EntryCopy, copies, has_ambiguous_tail, has_snapshot_without_header, names,
+    EntryCopy, copies, has_ambiguous_tail, has_damaged_header, names,
 };
 use crate::disk::{OpOutcome, OpRecord, SimFs};
 use crate::model::trace::Contents;
@@ -30,8 +30,10 @@ pub(crate) struct Ledger {
     damaged: BTreeSet<String>,
     /// The acknowledged entries of which the damage has hit no copy.
     spared: BTreeSet<Position>,
-    /// The entries that installs have discarded after the ends of their snapshots.
-    discarded: Vec<EntryId>,
+    /// The records that installs have discarded after the ends of their snapshots.
+    discarded: BTreeSet<Position>,
+    /// The snapshot's header is damaged, which alone says that those are discarded.
+    has_lost_header: bool,
     /// The member had acknowledged entries up to here, and has lost some of them.
     lost_upto: Option<Position>,
     has_lost_votes: bool,
@@ -48,6 +50,8 @@ impl Ledger {
 
     /// A fault has damaged the file at `path`, and has turned the disk `before` into `after`.
     pub fn damage(&mut self, path: &str, acked: &StoreModel, before: &SimFs, after: &SimFs) {
+        let name = file_name(path);
+        self.has_lost_header |= name.starts_with("snapshot") && has_damaged_header(after, name);
         let (before, after) = (copies(before), copies(after));
         self.was_damaged = true;
         if !self.has_damage() {
@@ -64,7 +68,7 @@ impl Ledger {
                 self.spared.remove(&copy.position);
             }
         }
-        self.damaged.insert(file_name(path).to_owned());
+        self.damaged.insert(name.to_owned());
     }
 
     /// A temporary file keeps its damage when it gets its final name.
@@ -86,11 +90,13 @@ impl Ledger {
     }
 
     /// The plan installs a snapshot up to `last`, which does not match the log.
-    pub fn discard_log(&mut self, last: Index, acked: &StoreModel) {
+    pub fn discard_log(&mut self, last: Index, acked: &StoreModel, disk: &SimFs) {
         self.spared.clear();
-        let after = (last.0 + 1..=acked.last_index().0).map(Index);
-        self.discarded
-            .extend(after.filter_map(|at| acked.entry(at)));
+        // The discarded segments go one by one, which uncovers the records that they had replaced.
+        let durable = copies(disk).into_iter().map(|copy| copy.position);
+        let in_log = (last.0..=acked.last_index().0).filter_map(|at| acked.entry(Index(at)));
+        let all = durable.chain(in_log.map(|entry| position(&entry)));
+        self.discarded.extend(all.filter(|at| at.index > last));
     }
 
     /// Returns whether the member has rightly come up with less than it had acknowledged, so that
@@ -127,7 +133,7 @@ impl Ledger {
             let unexplained = |doubt| format!("it says that it {doubt}, and nothing was damaged");
             return doubt.map_or(Ok(false), |doubt| Err(unexplained(doubt)));
         }
-        let has_less = self.has_damage() && self.note_losses(contents, acked, disk)?;
+        let has_less = self.has_damage() && self.note_losses(contents, acked)?;
         let says = doubt.map_or("nothing".to_owned(), |it| format!("only that it {it}"));
         match (doubt, self.lost_upto) {
             (Some(Doubt::Votes), _) => {}
@@ -147,16 +153,12 @@ impl Ledger {
         }
         let names = names(disk);
         self.damaged.retain(|name| names.contains(name));
+        self.has_lost_header &= self.damaged.contains("snapshot");
         Ok(has_less)
     }
 
     /// Returns whether `contents` lack anything.
-    fn note_losses(
-        &mut self,
-        contents: &Contents,
-        acked: &StoreModel,
-        disk: &SimFs,
-    ) -> Result<bool, String> {
+    fn note_losses(&mut self, contents: &Contents, acked: &StoreModel) -> Result<bool, String> {
         let (had, has) = (acked.hard_state(), contents.hard_state);
         let lacks_votes =
             has.term < had.term || (has.term == had.term && had.vote.is_some() && has != had);
@@ -178,12 +180,11 @@ impl Ledger {
         let has_less = lacks_votes || lacks_snapshot || lacks_entries || !acked.was_given(has);
         // The other checkers will not compare these entries with the earlier ones.
         let logs = acked.possible_logs();
-        // Only the snapshot's header says that its install has discarded the log.
-        let is_back_at_old_log = lacks_snapshot && has_snapshot_without_header(disk);
+        let is_back_at_old_log = lacks_snapshot && self.has_lost_header;
         let was_appended = |entry: &&EntryId| {
             (logs.iter())
                 .any(|log| entry.index < log.first() || log.get(entry.index) == Some(entry))
-                || (is_back_at_old_log && self.discarded.contains(entry))
+                || (is_back_at_old_log && self.discarded.contains(&position(entry)))
         };
         match contents.entries.iter().find(|entry| !was_appended(entry)) {
             Some(entry) if has_less => Err(format!("{} was not in its log", position(entry))),
@@ -212,7 +213,7 @@ mod tests {
         let disk = SimFs::new(1);
         let (fs, dir) = (disk.boot(), Path::new(DIR));
         fs.create_dir(dir).unwrap();
-        let file = fs.create_new(&dir.join("damaged-1-snapshot")).unwrap();
+        let file = fs.create_new(&dir.join("snapshot")).unwrap();
         file.write_at(header, 0).unwrap();
 
         let before = acked_three();
@@ -222,7 +223,7 @@ mod tests {
         );
         let (had, acked) = (&had.node(NodeId(1)).store, &acked.node(NodeId(1)).store);
         let mut ledger = Ledger::default();
-        ledger.discard_log(Index(1), had);
+        ledger.discard_log(Index(1), had, &disk);
         ledger.damage("snapshot", acked, &disk, &disk);
         let contents = Contents {
             hard_state: acked.hard_state(),

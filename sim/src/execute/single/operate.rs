@@ -390,7 +390,7 @@ impl Single {
         let acked = &self.recorder.model().node(NODE).store;
         let discards_log = acked.term(last) != Some(term);
         if let Some(ledger) = self.ledger.as_mut().filter(|_| discards_log) {
-            ledger.discard_log(last, acked);
+            ledger.discard_log(last, acked, &self.disk);
         }
         self.record(trace_event);
         self.report_problem(
