@@ -5,6 +5,7 @@
 use crate::defensive::defensive;
 use crate::error::Result;
 use crate::raft::LogView;
+use crate::repair::Envelope;
 use crate::rule::rule;
 use crate::shared::reserve::Overdraft;
 use crate::shared::space::Usage;
@@ -25,12 +26,19 @@ pub(super) struct SpaceWatch {
     at_save: Option<Usage>,
     futile_in_a_row: u32,
     /// For how long nothing has arrived from any peer.
-    pub silent_ticks: u32,
+    silent_ticks: u32,
+    /// A peer does not repair itself. So it sends no greetings, and nothing at all while it is stalled.
+    has_quiet_peer: bool,
 }
 
 impl SpaceWatch {
     pub fn wants_snapshot(&self) -> bool {
         self.usage.is_some_and(|usage| usage.wants_snapshot())
+    }
+
+    pub fn hears(&mut self, envelope: &Envelope) {
+        self.silent_ticks = 0;
+        self.has_quiet_peer |= envelope.stamp.is_none();
     }
 
     pub fn save_begins(&mut self) {
@@ -103,10 +111,9 @@ impl<S: StateMachine> Node<S> {
         })
     }
 
-    /// Silence shows this only among members that repair themselves. They greet each other twice per
-    /// election timeout, while others send nothing if all of them are stalled.
+    /// Silence shows this only if all peers repair themselves: they greet twice per election timeout.
     fn is_cut_off(&self) -> bool {
-        self.repairer.is_some()
+        !self.space.has_quiet_peer
             && self.membership().voters.len() > 1
             && self.space.silent_ticks >= self.settings.config.raft.election_ticks
     }
