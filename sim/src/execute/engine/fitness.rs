@@ -1,5 +1,6 @@
-//! Watches the lent state machine, as the server does. A loan may have to read its entries from
-//! a disk that hangs. While no write waits, the node itself can't tell that it has stopped serving.
+//! Watches the lent state machine, which may have to read its entries from a disk that hangs. While
+//! no write waits, the node itself can't tell that it has stopped serving. The server then looks for
+//! a successor that is ready; this host only steps down.
 
 use afterimage_engine::Result;
 use afterimage_engine::node::Node;
