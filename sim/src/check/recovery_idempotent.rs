@@ -9,8 +9,10 @@ use afterimage_engine::NodeId;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
-    CheckResult, Checker, ClusterModel, DiskDamage, StoreModel, acked_durable, no_resurrection,
+    CheckResult, Checked, Checker, ClusterModel, DiskDamage, Observation, StoreModel,
+    acked_durable, no_resurrection,
 };
+use crate::disk::{OpKind, OpOutcome};
 use crate::model::trace::{Complaint, Contents, TraceEvent};
 
 /// After a power cut there is no unsynced data, so all opens must agree exactly until the node runs
@@ -36,6 +38,19 @@ struct Boot {
 }
 
 impl Checker for RecoveryIdempotent {
+    /// If the repair of a damaged sector is written and its sync fails, only the cache has it.
+    #[inline(always)]
+    fn observe(&mut self, seen: Observation, model: &ClusterModel) -> Checked {
+        if let Observation::Record(record) = seen
+            && let (TraceEvent::Disk(op), Some(id)) = (&record.event, record.node)
+            && let (OpKind::Sync, OpOutcome::Injected(_)) = (op.kind, op.outcome)
+            && model.node(id).disk_damage != DiskDamage::None
+        {
+            self.nodes.entry(id).or_default().may_hide_damage();
+        }
+        Ok(())
+    }
+
     #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         if let TraceEvent::Engine(_) = what {
@@ -44,10 +59,7 @@ impl Checker for RecoveryIdempotent {
         let node = model.node(id);
         let boot = self.nodes.entry(id).or_default();
         if DiskDamage::of(what) != DiskDamage::None {
-            // The disk image has changed, and the cache may hide the change.
-            boot.is_changed = true;
-            boot.opens_must_agree = false;
-            boot.first_open = None;
+            boot.may_hide_damage();
         }
         let was_ever_damaged = node.disk_damage != DiskDamage::None;
         match what {
@@ -82,6 +94,13 @@ impl Checker for RecoveryIdempotent {
 }
 
 impl Boot {
+    /// The disk image may differ from what the cache shows.
+    fn may_hide_damage(&mut self) {
+        self.is_changed = true;
+        self.opens_must_agree = false;
+        self.first_open = None;
+    }
+
     fn reopened(&mut self, contents: &Result<Contents, Complaint>) -> CheckResult {
         let contents = contents
             .as_ref()
@@ -172,6 +191,23 @@ mod tests {
         cut.up(1, with_term()).reopened(1, with_term()).passes();
         cut.up(1, with_term()).reopened(1, short()).breaks(RULE);
         cut.reopened(1, with_term()).up(1, short()).breaks(RULE);
+    }
+
+    #[test]
+    fn a_failed_sync_hides_only_damage_that_exists() {
+        use crate::disk::{FaultKind, OpKind, OpOutcome};
+
+        let second_open = |before: Stream, outcome| {
+            let first = before
+                .reboot(1)
+                .disk(1, OpKind::Sync, "raft/hardstate", 0, outcome);
+            let second = first.open_failed(1, BY_FAULT).boot(1);
+            second.reopened(1, short()).up(1, long())
+        };
+        let failed = OpOutcome::Injected(FaultKind::Eio);
+        second_open(ran().rotten(1), failed).passes();
+        second_open(ran().rotten(1), OpOutcome::Ok).breaks(RULE);
+        second_open(ran(), failed).breaks(RULE);
     }
 
     #[test]
