@@ -103,7 +103,18 @@ impl Raft {
         self.receiving.take_if(|known| known.meta != *meta);
         let is_newer = piece.term > self.term() && rule!(GatheredSnapshotsRaiseTheTerm);
         defensive!("gathered-piece-of-newer-term", is_newer);
-        self.become_follower(if is_newer { piece.term } else { self.term() }, None, None);
+        // After an unnoticed loss, an older term may have committed in place of this one's entries.
+        // The install discards those, and this member has promised to keep them while the term lasts.
+        let breaks_promise =
+            self.term_from.is_some() && meta.last_term < self.term() && piece.term <= self.term();
+        let term = if is_newer {
+            piece.term
+        } else if breaks_promise {
+            self.term().next()
+        } else {
+            self.term()
+        };
+        self.become_follower(term, None, None);
         Ok(self.receive_piece(SnapshotPiece {
             from,
             meta: piece.meta,
