@@ -2,14 +2,15 @@
 //! open before was interrupted. The event `Up` has the result of a node's real open, and `Reopened`
 //! that of an extra open on a copy of its disk (`recovery_probe.rs`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
 
 use afterimage_engine::NodeId;
 use xxhash_rust::xxh3::Xxh3;
 
+use super::damage_causes::file_name;
 use super::{
-    CheckResult, Checked, Checker, ClusterModel, DiskDamage, Observation, StoreModel,
+    CheckResult, Checked, Checker, ClusterModel, DiskDamage, Fact, Observation, StoreModel,
     acked_durable, no_resurrection,
 };
 use crate::disk::{OpKind, OpOutcome};
@@ -35,18 +36,24 @@ struct Boot {
     /// What was promised when the boot began. It is copied because `Up` resets the node's model to
     /// the recovered contents, and `Reopened` may come after that.
     promised: StoreModel,
+    /// The names of the files that a fault has ever damaged.
+    damaged: BTreeSet<String>,
 }
 
 impl Checker for RecoveryIdempotent {
     /// If the repair of a damaged sector is written and its sync fails, only the cache has it.
     #[inline(always)]
-    fn observe(&mut self, seen: Observation, model: &ClusterModel) -> Checked {
-        if let Observation::Record(record) = seen
+    fn observe(&mut self, seen: Observation, _: &ClusterModel) -> Checked {
+        if let Observation::Fact(id, Fact::FileIsDamaged(path), _) = seen {
+            let boot = self.nodes.entry(id).or_default();
+            boot.damaged.insert(file_name(path).to_owned());
+        } else if let Observation::Record(record) = seen
             && let (TraceEvent::Disk(op), Some(id)) = (&record.event, record.node)
             && let (OpKind::Sync, OpOutcome::Injected(_)) = (op.kind, op.outcome)
-            && model.node(id).disk_damage != DiskDamage::None
+            && let Some(boot) = self.nodes.get_mut(&id)
+            && boot.damaged.contains(file_name(&op.path))
         {
-            self.nodes.entry(id).or_default().may_hide_damage();
+            boot.may_hide_damage();
         }
         Ok(())
     }
@@ -194,20 +201,29 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_sync_hides_only_damage_that_exists() {
-        use crate::disk::{FaultKind, OpKind, OpOutcome};
+    fn a_failed_sync_hides_only_the_damage_of_its_own_file() {
+        use super::*;
+        use crate::disk::FaultKind;
 
-        let second_open = |before: Stream, outcome| {
-            let first = before
-                .reboot(1)
-                .disk(1, OpKind::Sync, "raft/hardstate", 0, outcome);
-            let second = first.open_failed(1, BY_FAULT).boot(1);
-            second.reopened(1, short()).up(1, long())
+        let may_differ = |damaged, outcome| {
+            let (mut checker, mut model) = (RecoveryIdempotent::default(), ClusterModel::default());
+            let fact = Observation::Fact(NodeId(1), Fact::FileIsDamaged(damaged), 0);
+            assert!(checker.observe(fact, &model).is_ok());
+            let first = ran().rotten(1).reboot(1);
+            let synced = first.disk(1, OpKind::Sync, "raft/hardstate", 0, outcome);
+            let second = synced.open_failed(1, BY_FAULT).boot(1);
+            let records = second.reopened(1, short()).up(1, long()).records();
+            records.iter().all(|record| {
+                assert!(checker.observe(Observation::Record(record), &model).is_ok());
+                let judged = checker.record(record, &model);
+                model.apply(record);
+                judged.is_ok()
+            })
         };
         let failed = OpOutcome::Injected(FaultKind::Eio);
-        second_open(ran().rotten(1), failed).passes();
-        second_open(ran().rotten(1), OpOutcome::Ok).breaks(RULE);
-        second_open(ran(), failed).breaks(RULE);
+        assert!(may_differ("raft/hardstate", failed));
+        assert!(!may_differ("raft/hardstate", OpOutcome::Ok));
+        assert!(!may_differ("raft/snapshot", failed));
     }
 
     #[test]
