@@ -107,6 +107,7 @@ impl Raft {
         // The install discards those, and this member has promised to keep them while the term lasts.
         let breaks_promise =
             self.term_from.is_some() && meta.last_term < self.term() && piece.term <= self.term();
+        defensive!("gathered-piece-discards-own-term", breaks_promise);
         let term = if is_newer {
             piece.term
         } else if breaks_promise {
