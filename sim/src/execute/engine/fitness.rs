@@ -20,7 +20,7 @@ pub(super) struct Fitness {
 impl Fitness {
     /// Like an operator, it raises the timeout above the longest step of a healthy member.
     pub fn new(cluster: &Cluster, setup: &NodeSetup) -> Self {
-        let healthy_us = SNAPSHOT_COMMANDS * setup.apply_us + u64::from(setup.lag_us_max);
+        let healthy_us = SNAPSHOT_COMMANDS * setup.apply_us + setup.lag_us_max;
         // Twice that, because the member's clock may run fast.
         let healthy_ticks = (2 * healthy_us).div_ceil(1000 * u64::from(cluster.tick_ms));
         Fitness {
