@@ -164,6 +164,8 @@ pub enum LaterRule {
     DoubtsEndWhenDurable,
     /// A member that takes a snapshot without a leader also takes its sender's term.
     GatheredSnapshotsRaiseTheTerm,
+    /// It enters the next term if that snapshot discards entries of its own term.
+    DiscardedEntriesEndTheirTerm,
     /// Members without a leader take snapshots from each other too.
     SnapshotsAreGatheredWithoutALeader,
     /// A dead tail is replaced by older entries that lead to a newer one.

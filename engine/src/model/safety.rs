@@ -22,6 +22,7 @@ pub(super) enum Violation {
     /// A panic, an error, or a message of a peer that the member would refuse.
     Failure(NodeId, String),
     DoubtWithoutDamage(NodeId),
+    PromiseBroken(NodeId),
     Unnoticed(NodeId),
     Untold(NodeId, NodeId),
     WrongMembership(NodeId),
@@ -39,6 +40,7 @@ impl Violation {
         matches!(
             self,
             Violation::Unnoticed(_)
+                | Violation::PromiseBroken(_)
                 | Violation::Failure(..)
                 | Violation::Spliced(..)
                 | Violation::HistoryLost(_)
@@ -66,6 +68,9 @@ impl fmt::Display for Violation {
             }
             Self::Failure(id, why) => write!(f, "member {id} fails: {why}"),
             Self::DoubtWithoutDamage(id) => write!(f, "member {id} is in doubt without damage"),
+            Self::PromiseBroken(id) => {
+                write!(f, "member {id} gives up an entry within that entry's term")
+            }
             Self::Unnoticed(id) => {
                 write!(
                     f,

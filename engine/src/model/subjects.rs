@@ -260,6 +260,28 @@ pub(super) const DAMAGED_WITNESS: Bounds = Bounds {
     ..DAMAGED_FORK
 };
 
+/// Member 2 has an entry of term 3. Member 3 has forgotten its vote for that, and has let member 1
+/// commit and purge other entries in term 1.
+pub(super) const OLDER_SNAPSHOT: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "2 campaigns [2 3], holding vote 2>3",
+        "vote 2>3 [3], backup before 3 writes",
+        "2 campaigns [2 3], cut before heartbeat 2>3",
+        "3 is rolled back [1 3]",
+        "1 proposes [1 3]",
+        "1 proposes [1 3]",
+        "1 saves a snapshot [1]",
+    ],
+    steps: 2,
+    victims: &[2],
+    damages: |it| !it.is_silent(),
+    limits: &[(Damages, 1), (Elections, 1), (Restarts, 1), (Stalls, 1)],
+    more: &[],
+    more_steps: 0,
+    ..REUSED_TERM
+};
+
 /// A member that was repaired loses its disk again.
 pub(super) const SECOND_LOSS: Bounds = Bounds {
     opening: &[

@@ -110,7 +110,7 @@ impl Raft {
         defensive!("gathered-piece-discards-own-term", breaks_promise);
         let term = if is_newer {
             piece.term
-        } else if breaks_promise {
+        } else if breaks_promise && rule!(DiscardedEntriesEndTheirTerm) {
             self.term().next()
         } else {
             self.term()

@@ -215,10 +215,16 @@ impl Member {
         if self.is_diverged() && !matches!(input, Input::Rejoin | Input::Damage(_)) {
             return Ok(Vec::new());
         }
+        let end = self.files.log.end();
         let handled = self.handle(input, packets, backups);
         (handled.and_then(|()| self.drain()))
             .map_err(|error| Violation::Failure(id, error.to_string()))?;
         self.check()?;
+        // Its next start, or a peer, would take that for damage.
+        let is_kept = self.files.log.has(end) || self.files.hard_state.term > end.term;
+        if !is_kept && !input.restarts() {
+            return Err(Violation::PromiseBroken(id));
+        }
         // While `member` can't be written, a whole repair may pass without a trace in that file.
         if self.doubt().is_none() && self.protocol.memory().lineage != self.saved().lineage {
             self.truth.is_repaired();
