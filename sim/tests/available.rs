@@ -279,6 +279,7 @@ fn a_log_is_purged_after_a_restart_although_its_snapshot_has_taken_half_of_the_r
     ));
 }
 
+/// The leader still hears its peer, and so uses the reserve for the election.
 #[test]
 fn a_deposed_leader_leaves_room_for_the_first_entry_of_its_next_term() {
     assert!(saves_on_a_full_disk(
@@ -290,7 +291,7 @@ fn a_deposed_leader_leaves_room_for_the_first_entry_of_its_next_term() {
         s1 full n1 bytes=170000 for=3600000
         s9 full n2 bytes=170000 for=3600000
         s2 @20 await any until=leads
-        s3 @20 partition any for=1500
+        s3 @20 partition any one_way for=1500
         s4 @1400 kill any down=50"
     ));
 }
@@ -305,7 +306,7 @@ fn an_election_leaves_room_for_batches_that_are_large_for_the_reserve() {
         workload clients=64 value_bytes_max=1000 reads=0/1 timeout_ms=50 keys=1
         s1 full n2 bytes=120000 for=3600000
         s2 @20 await any until=leads
-        s3 @20 partition any for=1500
+        s3 @20 partition any one_way for=1500
         s4 @1400 kill any down=50"
     ));
 }

@@ -41,6 +41,11 @@ impl SpaceWatch {
         self.has_quiet_peer |= envelope.stamp.is_none();
     }
 
+    /// Silence shows a partition only if all peers repair themselves: they greet twice per election timeout.
+    fn is_cut_off(&self, voters: usize, election_ticks: u32) -> bool {
+        !self.has_quiet_peer && voters > 1 && self.silent_ticks >= election_ticks
+    }
+
     pub fn save_begins(&mut self) {
         self.at_save = self.usage;
     }
@@ -107,14 +112,31 @@ impl<S: StateMachine> Node<S> {
             // A vote is written after the entries that wait, and is not even promised before that.
             // A member that is cut off holds up no election. It would only lengthen its log, which
             // followers that are as full may later have to take.
-            (!self.raft.is_in_lease() && !self.is_cut_off()).then_some(Overdraft::Election)
+            let timeout = self.settings.config.raft.election_ticks;
+            let is_cut_off = (self.space).is_cut_off(self.membership().voters.len(), timeout);
+            (!self.raft.is_in_lease() && !is_cut_off).then_some(Overdraft::Election)
         })
     }
+}
 
-    /// Silence shows this only if all peers repair themselves: they greet twice per election timeout.
-    fn is_cut_off(&self) -> bool {
-        !self.space.has_quiet_peer
-            && self.membership().voters.len() > 1
-            && self.space.silent_ticks >= self.settings.config.raft.election_ticks
-    }
+#[test]
+fn only_the_silence_of_peers_that_greet_shows_a_partition() {
+    use crate::ids::{NodeId, Term};
+    use crate::raft::{Body, Message};
+
+    let mut watch = SpaceWatch {
+        silent_ticks: 10,
+        ..SpaceWatch::default()
+    };
+    assert!(watch.is_cut_off(3, 10));
+    assert!(!watch.is_cut_off(3, 11));
+    assert!(!watch.is_cut_off(1, 10));
+    watch.hears(&Envelope::from(Message {
+        from: NodeId(2),
+        to: NodeId(1),
+        term: Term(1),
+        body: Body::VoteReply { granted: false },
+    }));
+    watch.silent_ticks = 10;
+    assert!(!watch.is_cut_off(3, 10));
 }
