@@ -76,17 +76,31 @@ pub(crate) fn current_copies(disk: &SimFs) -> Vec<EntryCopy> {
 pub(crate) fn has_intact_header(disk: &SimFs, name: &str) -> bool {
     let disk = disk.fork();
     disk.power_cut_unreported(&Fates::Lose);
-    let file = disk.boot().open(&Path::new(DIR).join(name));
     (name == "snapshot" || name.starts_with("log-"))
-        && file.is_ok_and(|file| begins_with_header(&readable(&*file)))
+        && contents(&disk, name).is_some_and(|bytes| begins_with_header(&bytes))
 }
 
-/// Whether the header of this file, which may be a temporary one, is damaged on the disk.
-pub(crate) fn has_damaged_header(disk: &SimFs, name: &str) -> bool {
+/// Whether the header of this file, which may be a temporary one, is damaged in more than the one
+/// bit that a member must correct.
+pub(crate) fn has_lost_header(disk: &SimFs, name: &str) -> bool {
     let disk = disk.fork();
     disk.evict();
+    contents(&disk, name).is_some_and(|mut bytes| {
+        let is_intact = begins_with_header(&bytes);
+        let mut bits = 0..8 * bytes.len().min(SECTOR);
+        let mends = |bit: usize| {
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            let is_mended = begins_with_header(&bytes);
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            is_mended
+        };
+        !is_intact && !bits.any(mends)
+    })
+}
+
+fn contents(disk: &SimFs, name: &str) -> Option<Vec<u8>> {
     let file = disk.boot().open(&Path::new(DIR).join(name));
-    file.is_ok_and(|file| !begins_with_header(&readable(&*file)))
+    file.ok().map(|file| readable(&*file))
 }
 
 /// The segments that end with a record that lacks exactly one bit, in the zero bytes that end its CRC.

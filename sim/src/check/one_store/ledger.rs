@@ -16,7 +16,7 @@ use afterimage_engine::{EntryId, Index};
 use crate::check::StoreModel;
 use crate::check::damage_causes::file_name;
 use crate::check::on_disk::copies::{
-    EntryCopy, copies, has_ambiguous_tail, has_damaged_header, names,
+    EntryCopy, copies, has_ambiguous_tail, has_lost_header, names,
 };
 use crate::disk::{OpOutcome, OpRecord, SimFs};
 use crate::model::trace::Contents;
@@ -32,7 +32,7 @@ pub(crate) struct Ledger {
     spared: BTreeSet<Position>,
     /// The records that installs have discarded after the ends of their snapshots.
     discarded: BTreeSet<Position>,
-    /// The snapshot's header is damaged, which alone says that those are discarded.
+    /// The snapshot's header is lost, which alone says that those are discarded.
     has_lost_header: bool,
     /// The member had acknowledged entries up to here, and has lost some of them.
     lost_upto: Option<Position>,
@@ -51,7 +51,7 @@ impl Ledger {
     /// A fault has damaged the file at `path`, and has turned the disk `before` into `after`.
     pub fn damage(&mut self, path: &str, acked: &StoreModel, before: &SimFs, after: &SimFs) {
         let name = file_name(path);
-        self.has_lost_header |= name.starts_with("snapshot") && has_damaged_header(after, name);
+        self.has_lost_header |= name.starts_with("snapshot") && has_lost_header(after, name);
         let (before, after) = (copies(before), copies(after));
         self.was_damaged = true;
         if !self.has_damage() {
@@ -237,10 +237,13 @@ mod tests {
         let mut intact = vec![0; SECTOR - 4];
         intact.extend(crc32fast::hash(&intact).to_le_bytes());
         let garbled = [0xff; SECTOR];
+        let flipped = |bits: u8| [&[bits], &intact[1..]].concat();
         let doubt = Some(Doubt::Entries(Position::new(Term(2), Index(1))));
         assert_eq!(judge(&garbled, doubt, "1/1..3"), Ok(true));
+        assert_eq!(judge(&flipped(0b11), doubt, "1/1..3"), Ok(true));
         for (header, doubt, found, complaint) in [
             (&intact[..], doubt, "1/1..3", "was not in its log"),
+            (&flipped(0b10), doubt, "1/1..3", "was not in its log"),
             (&garbled, doubt, "1/1..4", "was not in its log"),
             (&garbled, None, "1/1..3", "and says nothing"),
             (&garbled, None, "1/1", "and says nothing"),
