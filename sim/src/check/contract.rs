@@ -67,7 +67,7 @@ impl Contract {
             | Fact::Takes(..)
             | Fact::StartsInDoubt
             | Fact::OpensOn(_)
-            | Fact::FileIsDamaged(_)
+            | Fact::FileIsDamaged(..)
             | Fact::HasSnapshot { .. }
             | Fact::WritesHint(_) => Ok(()),
             Fact::Request(request) => {

@@ -89,7 +89,7 @@ impl Checker for DamageCauses {
     #[inline(always)]
     fn observe(&mut self, seen: Observation, _: &ClusterModel) -> Checked {
         match seen {
-            Observation::Fact(id, Fact::FileIsDamaged(path), _) => {
+            Observation::Fact(id, Fact::FileIsDamaged(path, _), _) => {
                 self.of(id).files.insert(file_name(path).to_owned());
             }
             Observation::Record(record) => match (record.node, &record.event) {

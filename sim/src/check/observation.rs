@@ -37,8 +37,8 @@ pub(crate) enum Fact<'a> {
         stored: Option<&'a StoredSnapshot>,
         sessions_max: u32,
     },
-    /// A fault has damaged or deleted the file at this path.
-    FileIsDamaged(&'a str),
+    /// A fault has damaged this sector of the file at this path, or has deleted the file.
+    FileIsDamaged(&'a str, Option<u32>),
     WritesHint(Index),
     Request(&'a Request),
     /// With the client and the sequence number.

@@ -2,18 +2,19 @@
 //! open before was interrupted. The event `Up` has the result of a node's real open, and `Reopened`
 //! that of an extra open on a copy of its disk (`recovery_probe.rs`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::hash::Hash;
 
 use afterimage_engine::NodeId;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::damage_causes::file_name;
+use super::on_disk::copies::SECTOR;
 use super::{
     CheckResult, Checked, Checker, ClusterModel, DiskDamage, Fact, Observation, StoreModel,
     acked_durable, no_resurrection,
 };
-use crate::disk::{OpKind, OpOutcome};
+use crate::disk::{OpKind, OpOutcome, OpRecord};
 use crate::model::trace::{Complaint, Contents, TraceEvent};
 
 /// After a power cut there is no unsynced data, so all opens must agree exactly until the node runs
@@ -36,24 +37,24 @@ struct Boot {
     /// What was promised when the boot began. It is copied because `Up` resets the node's model to
     /// the recovered contents, and `Reopened` may come after that.
     promised: StoreModel,
-    /// The names of the files that a fault has ever damaged.
-    damaged: BTreeSet<String>,
+    /// The damaged sectors, by file name and number, with how many of their bytes have been written
+    /// since the last sync.
+    damaged: BTreeMap<(String, u32), u64>,
 }
 
 impl Checker for RecoveryIdempotent {
-    /// If the repair of a damaged sector is written and its sync fails, only the cache has it.
     #[inline(always)]
     fn observe(&mut self, seen: Observation, _: &ClusterModel) -> Checked {
-        if let Observation::Fact(id, Fact::FileIsDamaged(path), _) = seen {
+        if let Observation::Fact(id, Fact::FileIsDamaged(path, Some(sector)), _) = seen {
             let boot = self.nodes.entry(id).or_default();
-            boot.damaged.insert(file_name(path).to_owned());
+            boot.damaged.insert((file_name(path).to_owned(), sector), 0);
         } else if let Observation::Record(record) = seen
             && let (TraceEvent::Disk(op), Some(id)) = (&record.event, record.node)
-            && let (OpKind::Sync, OpOutcome::Injected(_)) = (op.kind, op.outcome)
+            && let OpKind::Write | OpKind::Sync = op.kind
             && let Some(boot) = self.nodes.get_mut(&id)
-            && boot.damaged.contains(file_name(&op.path))
+            && !boot.damaged.is_empty()
         {
-            boot.may_hide_damage();
+            boot.follow_repairs(op);
         }
         Ok(())
     }
@@ -101,6 +102,30 @@ impl Checker for RecoveryIdempotent {
 }
 
 impl Boot {
+    /// If the repair of a damaged sector is written and its sync fails, only the cache has it.
+    fn follow_repairs(&mut self, op: &OpRecord) {
+        let (size, mut is_only_cached) = (SECTOR as u64, false);
+        self.damaged.retain(|(name, sector), written| {
+            let start = u64::from(*sector) * size;
+            match (op.kind, op.outcome) {
+                _ if name != file_name(&op.path) => {}
+                (OpKind::Sync, OpOutcome::Ok) => return std::mem::take(written) < size,
+                (OpKind::Sync, OpOutcome::Injected(_)) => {
+                    is_only_cached |= std::mem::take(written) > 0;
+                }
+                (OpKind::Write, _) => {
+                    let end = (op.offset + op.len).min(start + size);
+                    *written += end.saturating_sub(op.offset.max(start));
+                }
+                _ => {}
+            }
+            true
+        });
+        if is_only_cached {
+            self.may_hide_damage();
+        }
+    }
+
     /// The disk image may differ from what the cache shows.
     fn may_hide_damage(&mut self) {
         self.is_changed = true;
@@ -201,17 +226,25 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_sync_hides_only_the_damage_of_its_own_file() {
+    fn a_failed_sync_hides_only_the_damage_that_it_would_have_repaired() {
         use super::*;
         use crate::disk::FaultKind;
 
-        let may_differ = |damaged, outcome| {
+        // Sector 1 of `damaged` is rotten. An open writes and syncs these sectors of the hard state.
+        let may_differ = |damaged, synced: &[(u64, OpOutcome)]| {
             let (mut checker, mut model) = (RecoveryIdempotent::default(), ClusterModel::default());
-            let fact = Observation::Fact(NodeId(1), Fact::FileIsDamaged(damaged), 0);
+            let fact = Observation::Fact(NodeId(1), Fact::FileIsDamaged(damaged, Some(1)), 0);
             assert!(checker.observe(fact, &model).is_ok());
-            let first = ran().rotten(1).reboot(1);
-            let synced = first.disk(1, OpKind::Sync, "raft/hardstate", 0, outcome);
-            let second = synced.open_failed(1, BY_FAULT).boot(1);
+            let (mut first, path) = (ran().rotten(1).reboot(1), "raft/hardstate");
+            for (sector, outcome) in synced {
+                let write = OpRecord {
+                    len: 512,
+                    ..op(1, OpKind::Write, path, 512 * sector, OpOutcome::Ok)
+                };
+                first = first.push(Some(1), TraceEvent::Disk(write));
+                first = first.disk(2, OpKind::Sync, path, 0, *outcome);
+            }
+            let second = first.open_failed(1, BY_FAULT).boot(1);
             let records = second.reopened(1, short()).up(1, long()).records();
             records.iter().all(|record| {
                 assert!(checker.observe(Observation::Record(record), &model).is_ok());
@@ -220,10 +253,13 @@ mod tests {
                 judged.is_ok()
             })
         };
-        let failed = OpOutcome::Injected(FaultKind::Eio);
-        assert!(may_differ("raft/hardstate", failed));
-        assert!(!may_differ("raft/hardstate", OpOutcome::Ok));
-        assert!(!may_differ("raft/snapshot", failed));
+        let (ok, failed) = (OpOutcome::Ok, OpOutcome::Injected(FaultKind::Eio));
+        assert!(may_differ("raft/hardstate", &[(1, failed)]));
+        assert!(may_differ("raft/hardstate", &[(0, ok), (1, failed)]));
+        assert!(!may_differ("raft/hardstate", &[(1, ok)]));
+        assert!(!may_differ("raft/hardstate", &[(0, failed)]));
+        assert!(!may_differ("raft/hardstate", &[(1, ok), (1, failed)]));
+        assert!(!may_differ("raft/snapshot", &[(1, failed)]));
     }
 
     #[test]

@@ -143,7 +143,7 @@ impl Evidence {
         self.judge(id, model, |process, cx| {
             match fact {
                 Fact::OpensOn(_)
-                | Fact::FileIsDamaged(_)
+                | Fact::FileIsDamaged(..)
                 | Fact::HasSnapshot { .. }
                 | Fact::WritesHint(_) => {}
                 Fact::Sends(envelope) => {

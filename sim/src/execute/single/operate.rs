@@ -191,7 +191,8 @@ impl Single {
             let acked = &self.recorder.model().node(NODE).store;
             ledger.damage(&damage.file, acked, &before, &self.disk);
         }
-        self.recorder.fact(NODE, Fact::FileIsDamaged(&damage.file));
+        self.recorder
+            .fact(NODE, Fact::FileIsDamaged(&damage.file, damage.sector));
         let kind = damage.kind.observed();
         self.record(TraceEvent::Fault { kind });
         let note = damage.to_string();

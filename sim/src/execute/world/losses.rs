@@ -99,7 +99,7 @@ impl World {
         let machine = self.machine(node);
         (machine.disk, machine.armed_crash) = (disk, None);
         self.record(Some(node), TraceEvent::Fault { kind: FILE_DELETED });
-        self.recorder.fact(node, Fact::FileIsDamaged(name));
+        self.recorder.fact(node, Fact::FileIsDamaged(name, None));
         self.tell_repair(node, RepairFact::LosesFile(name));
         self.count_survivors(node, &before, name, /* is_identified */ false);
         stopped(node, &format!("{name} is deleted"))
@@ -123,7 +123,8 @@ impl World {
                     sector: Some((bit / (8 * SECTOR)) as u32),
                     bit: Some((bit % (8 * SECTOR)) as u32),
                 };
-                self.recorder.fact(node, Fact::FileIsDamaged(&damage.file));
+                self.recorder
+                    .fact(node, Fact::FileIsDamaged(&damage.file, damage.sector));
                 let flipped = self.machine(node).disk.damage(&damage, draw);
                 let kind = flipped.expect("the record is there").kind.observed();
                 self.record(Some(node), TraceEvent::Fault { kind });
@@ -148,7 +149,8 @@ impl World {
         let (before, undamaged) = (self.held(), disk.fork());
         let damage = disk.damage(damage, draw)?;
         let name = damage.file.rsplit('/').next().unwrap_or_default();
-        self.recorder.fact(node, Fact::FileIsDamaged(name));
+        self.recorder
+            .fact(node, Fact::FileIsDamaged(name, damage.sector));
         // The first flipped bit of a file's header or of a record, or any in a snapshot's data.
         let is_identified = damage.kind == DamageKind::Rot
             && if damage.sector == Some(0) {
