@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use addr2line::Context;
 use gimli::{DwarfSections, EndianSlice, LittleEndian, SectionId};
-use object::{Object, ObjectSection, ObjectSymbol};
+use object::{Object, ObjectSection, ObjectSymbol, ReadCache};
 
 use super::module::Modules;
 use super::unwind::Site;
@@ -156,9 +156,8 @@ struct Symbol {
 
 impl Names {
     fn read(path: &Path, addresses: &BTreeSet<u64>, wants_lines: bool) -> Option<Names> {
-        // Not mapped: the program has ended, so its user may already be overwriting the file.
-        let bytes = fs::read(path).ok()?;
-        let own = object::File::parse(&*bytes).ok()?;
+        let bytes = open(path)?;
+        let own = object::File::parse(&bytes).ok()?;
         let mut names = Names::default();
         names.add_symbols(&own, addresses);
         if !wants_lines {
@@ -168,8 +167,8 @@ impl Names {
             names.lines = sections(&own);
             return Some(names);
         };
-        let bytes = fs::read(&debug).ok()?;
-        let file = object::File::parse(&*bytes).ok()?;
+        let bytes = open(&debug)?;
+        let file = object::File::parse(&bytes).ok()?;
         names.add_symbols(&file, addresses);
         names.lines = sections(&file);
         names.shared = shared_file(&file, &debug);
@@ -199,6 +198,12 @@ impl Names {
     }
 }
 
+/// Reads only the parts that are asked for. The file is not mapped: the program has ended, so its
+/// user may already be overwriting it.
+fn open(path: &Path) -> Option<ReadCache<fs::File>> {
+    fs::File::open(path).ok().map(ReadCache::new)
+}
+
 /// Distributions install debug information in separate files, named after the build id.
 fn debug_file<'a>(own: &impl Object<'a>) -> Option<PathBuf> {
     let id = own.build_id().ok()??;
@@ -212,8 +217,8 @@ fn shared_file<'a>(debug: &impl Object<'a>, path: &Path) -> Option<DwarfSections
     let (name, _) = debug.gnu_debugaltlink().ok()??;
     let path = path.canonicalize().ok()?;
     let path = path.parent()?.join(str::from_utf8(name).ok()?);
-    let bytes = fs::read(path).ok()?;
-    Some(sections(&object::File::parse(&*bytes).ok()?))
+    let bytes = open(&path)?;
+    Some(sections(&object::File::parse(&bytes).ok()?))
 }
 
 /// The sections that name lines and functions.
