@@ -325,6 +325,50 @@ pub(super) const FOUNDER: Bounds = Bounds {
     ..THREE
 };
 
+/// Member 2 has heard a sole voter, which has heard nobody, and has since started as often as it remembers.
+pub(super) const UNHEARD_PEER: Bounds = Bounds {
+    members: 2,
+    voters: 1,
+    opening: &[
+        "1 campaigns [1]",
+        "1 adds 2 [1]",
+        "1 restarts [1 2], cut before hello 2>1",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+    ],
+    steps: 3,
+    victims: &[1],
+    limits: &[(Elections, 1), (Snapshots, 1), (Restarts, 1), (Cuts, 1)],
+    ..THREE
+};
+
+/// A sole voter has gone back to before it met member 2. No open that it remembers shows that.
+pub(super) const FORGOTTEN_PEER: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1]",
+        "1 adds 2 [1 2], backup before 1 writes",
+        "1 is rolled back [1]",
+        "1 campaigns [1]",
+        "1 proposes [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+    ],
+    has_late_witnesses: true,
+    ..UNHEARD_PEER
+};
+
 /// A founder was wiped, and has committed an entry alone.
 pub(super) const DIVERGED_FOUNDER: Bounds = Bounds {
     voters: 1,

@@ -51,6 +51,8 @@ searches! {
     second_loss: SECOND_LOSS,
     learner: LEARNER,
     founder: FOUNDER,
+    unheard_peer: UNHEARD_PEER,
+    forgotten_peer: FORGOTTEN_PEER,
     diverged_founder: DIVERGED_FOUNDER,
     accepted_loss: ACCEPTED_LOSS,
     lost_majority: LOST_MAJORITY,
