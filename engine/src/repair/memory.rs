@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{Doubt, Outlook, Position};
 use crate::ids::{Index, NodeId, Term};
-use crate::raft::history::TermStart;
+use crate::raft::history::{History, TermStart};
 use crate::rule::rule;
 
 /// A member knows the nonces of this many of its last incarnations.
@@ -225,8 +225,14 @@ impl Memory {
             .then_some(Doubt::Entries(Position::open_ended(term)))
     }
 
-    /// Whether a peer remembers more of this member than its disk has had since.
-    pub fn has_forgotten(&self, remembered: &Peer, at_open: Extent) -> bool {
+    /// Whether a peer remembers more of this member than its disk has had since. `own_log`: the terms
+    /// of its log, if it is the only voter.
+    pub fn has_forgotten(
+        &self,
+        remembered: &Peer,
+        at_open: Extent,
+        own_log: Option<&History>,
+    ) -> bool {
         let Peer {
             incarnation: then,
             promised,
@@ -241,7 +247,7 @@ impl Memory {
             then.doubts_votes && rule!(PeersRememberRepairs),
             is_own_lineage,
             self.forgiven >= Some(promised.position()) && rule!(RepairedMembersStayRepaired),
-            self.has_kept(*promised, age, at_open),
+            self.has_kept(*promised, age, at_open, own_log),
         ];
         let row = FINDINGS.iter().find(|(row, _)| is_match(row, case));
         match row.expect("each case has a row").1 {
@@ -253,7 +259,13 @@ impl Memory {
     }
 
     /// Whether each open since an incarnation has found its promise. That one was `age` opens ago.
-    fn has_kept(&self, promised: Promised, age: u64, at_open: Extent) -> bool {
+    fn has_kept(
+        &self,
+        promised: Promised,
+        age: u64,
+        at_open: Extent,
+        own_log: Option<&History>,
+    ) -> bool {
         let age = usize::try_from(age).unwrap_or(usize::MAX);
         let is_recent = age < self.opens.len();
         let since = &self.opens[self.opens.len().saturating_sub(age)..];
@@ -261,11 +273,15 @@ impl Memory {
             promised.term < open.term
                 || (promised.term == open.term && (!is_recent || promised.index <= open.index))
         };
-        // A sole voter raises its term at each start, until no open here shows the loss. One that
-        // has met a peer so long ago would know that peer.
-        let is_stranger = age >= OPENS && self.opens.len() == OPENS && self.peers.is_empty();
+        // A sole voter raises its term at each start, until no open here shows the loss. But while it
+        // has met no peer, no leader can have replaced the entry.
+        let lacks_entry = |log: &History| {
+            promised.index > Index(0) && log.term_at(promised.index) != Some(promised.term)
+        };
+        let is_unseen = age >= OPENS && self.opens.len() == OPENS;
+        let has_lost = is_unseen && self.peers.is_empty() && own_log.is_some_and(lacks_entry);
         at_open.keeps(promised, is_recent)
-            && ((since.iter().all(has_it) && !is_stranger) || !rule!(OpensAreRemembered))
+            && ((since.iter().all(has_it) && !has_lost) || !rule!(OpensAreRemembered))
     }
 }
 
@@ -375,7 +391,7 @@ mod tests {
             (&restored, met(&second, nothing), true),
             (&wiped, met(&first, nothing), true),
         ] {
-            let is_found = now.has_forgotten(&remembered, found());
+            let is_found = now.has_forgotten(&remembered, found(), None);
             assert_eq!(is_found, is_forgotten, "{remembered:?}");
         }
     }
@@ -404,7 +420,7 @@ mod tests {
             let disk = Extent::new(Term(3), last, doubt);
             let second = opened_on(first.clone(), 102, disk);
             let remembered = met(&first, promised(3, 10, 4));
-            let is_found = second.has_forgotten(&remembered, disk);
+            let is_found = second.has_forgotten(&remembered, disk, None);
             assert_eq!(is_found, is_forgotten, "{last:?} {doubt:?}");
         }
     }
@@ -418,19 +434,47 @@ mod tests {
         let mut new = old.clone();
         for nonce in 200..220 {
             new = opened_on(new, nonce, disk);
-            assert!(!new.has_forgotten(&met(&old, old.promised), disk));
-            assert!(new.has_forgotten(&met(&old, promised(3, 11, 10)), disk));
+            assert!(!new.has_forgotten(&met(&old, old.promised), disk, None));
+            assert!(new.has_forgotten(&met(&old, promised(3, 11, 10)), disk, None));
+        }
+    }
+
+    /// A log of term 3 up to `end`, and of `term` from there to 50.
+    fn log(end: u64, term: u64) -> History {
+        let start = |(first, term)| TermStart {
+            first: Index(first),
+            term: Term(term),
+            nonce: 1,
+        };
+        History {
+            starts: [(1, 3), (end + 1, term)].map(start).to_vec(),
+            last: Index(50),
         }
     }
 
     #[test]
     fn restarts_in_later_terms_hide_no_rollback_of_a_sole_voter() {
         let copy = opened(Memory::new(NodeId(1), 7, None), 101);
-        let mut now = copy.clone();
+        let (mut now, log) = (copy.clone(), log(10, 4));
         for term in 3..40 {
             let disk = Extent::new(Term(term), at(term, term + 7), None);
             now = opened_on(now, 200 + term, disk);
-            assert!(now.has_forgotten(&met(&copy, promised(3, 11, 0)), disk));
+            assert!(now.has_forgotten(&met(&copy, promised(3, 11, 0)), disk, Some(&log)));
+        }
+    }
+
+    #[test]
+    fn a_member_that_has_heard_nobody_may_have_been_heard() {
+        let first = opened(Memory::new(NodeId(1), 7, None), 101);
+        let (mut now, log) = (first.clone(), log(10, 4));
+        for term in 4..40 {
+            let disk = Extent::new(Term(term), at(4, 50), None);
+            now = opened_on(now, 200 + term, disk);
+            for promised in [promised(0, 0, 0), promised(3, 0, 0), promised(3, 10, 10)] {
+                for own_log in [None, Some(&log)] {
+                    assert!(!now.has_forgotten(&met(&first, promised), disk, own_log));
+                }
+            }
         }
     }
 
@@ -442,9 +486,9 @@ mod tests {
         let later = opened(repaired.clone(), 103);
         let restored = opened(repaired.clone(), 104);
         let disk = found();
-        assert!(!later.has_forgotten(&met(&lost, promised(3, 9, 9)), disk));
-        assert!(later.has_forgotten(&met(&lost, promised(4, 0, 0)), disk));
-        assert!(restored.has_forgotten(&met(&later, promised(3, 0, 0)), disk));
+        assert!(!later.has_forgotten(&met(&lost, promised(3, 9, 9)), disk, None));
+        assert!(later.has_forgotten(&met(&lost, promised(4, 0, 0)), disk, None));
+        assert!(restored.has_forgotten(&met(&later, promised(3, 0, 0)), disk, None));
     }
 
     #[test]
@@ -456,14 +500,17 @@ mod tests {
         let mut wiped = unaware.clone();
         wiped.doubt = Some(Doubt::Votes);
         let in_doubt = met(&wiped, wiped.announced());
-        assert!(restored.has_forgotten(&in_doubt, disk));
-        assert!(opened(unaware, 105).has_forgotten(&in_doubt, disk));
+        assert!(restored.has_forgotten(&in_doubt, disk, None));
+        assert!(opened(unaware, 105).has_forgotten(&in_doubt, disk, None));
 
         wiped.doubt = None;
         wiped.forgive(Position::new(Term(3), Index(20)), 10);
         let repaired = met(&wiped, wiped.announced());
-        assert!(restored.has_forgotten(&repaired, disk));
+        assert!(restored.has_forgotten(&repaired, disk, None));
         let next = opened(wiped, 103);
-        assert!(!next.has_forgotten(&in_doubt, disk) && !next.has_forgotten(&repaired, disk));
+        assert!(
+            !next.has_forgotten(&in_doubt, disk, None)
+                && !next.has_forgotten(&repaired, disk, None)
+        );
     }
 }

@@ -137,7 +137,9 @@ impl Protocol {
 
     /// Compares what a peer remembers of this member with its disk.
     fn compare(&mut self, envelope: &Envelope, hello: &Hello, cx: &mut Context<'_>) {
-        let has_forgotten = |it: Peer| self.memory.has_forgotten(&it, self.at_open);
+        let is_alone = cx.raft.membership().voters == [self.memory.id];
+        let own_log = is_alone.then_some(&cx.raft.history);
+        let has_forgotten = |it: Peer| self.memory.has_forgotten(&it, self.at_open, own_log);
         // One repair makes up for all earlier incarnations.
         if self.recall == Recall::Kept && hello.remembered.is_some_and(has_forgotten) {
             defensive!("peer-remembers-forgotten-promise");
