@@ -273,10 +273,18 @@ impl Memory {
             promised.term < open.term
                 || (promised.term == open.term && (!is_recent || promised.index <= open.index))
         };
-        // A sole voter raises its term at each start, until no open here shows the loss. But while it
-        // has met no peer, no leader can have replaced the entry.
+        // A sole voter's restarts raise its term, until no open here shows the loss. But while it knows
+        // no peer, only a loss can have taken the entry, or let a later incarnation lead its term.
+        let is_later = |nonce| {
+            let mut later =
+                (0..age.min(HISTORY)).map(|back| (self.number as usize).wrapping_sub(back));
+            nonce != 0 && later.any(|number| self.nonces[number % HISTORY] == nonce)
+        };
         let lacks_entry = |log: &History| {
-            promised.index > Index(0) && log.term_at(promised.index) != Some(promised.term)
+            let has_it = |(start, last): (TermStart, Index)| {
+                (start.first..=last).contains(&promised.index) && !is_later(start.nonce)
+            };
+            promised.index > Index(0) && !log.find(promised.term).is_some_and(has_it)
         };
         let is_unseen = age >= OPENS && self.opens.len() == OPENS;
         let has_lost = is_unseen && self.peers.is_empty() && own_log.is_some_and(lacks_entry);
@@ -439,12 +447,12 @@ mod tests {
         }
     }
 
-    /// A log of term 3 up to `end`, and of `term` from there to 50.
-    fn log(end: u64, term: u64) -> History {
+    /// A log of term 3 up to `end`, and of `term` from there to 50, whose leader has this nonce.
+    fn log(end: u64, term: u64, nonce: u64) -> History {
         let start = |(first, term)| TermStart {
             first: Index(first),
             term: Term(term),
-            nonce: 1,
+            nonce,
         };
         History {
             starts: [(1, 3), (end + 1, term)].map(start).to_vec(),
@@ -455,7 +463,7 @@ mod tests {
     #[test]
     fn restarts_in_later_terms_hide_no_rollback_of_a_sole_voter() {
         let copy = opened(Memory::new(NodeId(1), 7, None), 101);
-        let (mut now, log) = (copy.clone(), log(10, 4));
+        let (mut now, log) = (copy.clone(), log(10, 4, 101));
         for term in 3..40 {
             let disk = Extent::new(Term(term), at(term, term + 7), None);
             now = opened_on(now, 200 + term, disk);
@@ -464,9 +472,20 @@ mod tests {
     }
 
     #[test]
+    fn an_entry_of_a_later_incarnation_keeps_no_promise() {
+        let first = opened(Memory::new(NodeId(1), 7, None), 101);
+        let now = (200..216).fold(first.clone(), opened);
+        let remembered = met(&first, promised(3, 10, 10));
+        for (nonce, is_forgotten) in [(101, false), (0, false), (200, true), (215, true)] {
+            let is_found = now.has_forgotten(&remembered, found(), Some(&log(20, 4, nonce)));
+            assert_eq!(is_found, is_forgotten, "{nonce}");
+        }
+    }
+
+    #[test]
     fn a_member_that_has_heard_nobody_may_have_been_heard() {
         let first = opened(Memory::new(NodeId(1), 7, None), 101);
-        let (mut now, log) = (first.clone(), log(10, 4));
+        let (mut now, log) = (first.clone(), log(10, 4, 101));
         for term in 4..40 {
             let disk = Extent::new(Term(term), at(4, 50), None);
             now = opened_on(now, 200 + term, disk);
