@@ -37,9 +37,15 @@ struct Boot {
     /// What was promised when the boot began. It is copied because `Up` resets the node's model to
     /// the recovered contents, and `Reopened` may come after that.
     promised: StoreModel,
-    /// The damaged sectors, by file name and number, with how many of their bytes have been written
-    /// since the last sync.
-    damaged: BTreeMap<(String, u32), u64>,
+    /// The sectors that were ever damaged, by file name and number.
+    damaged: BTreeMap<(String, u32), Repair>,
+}
+
+#[derive(Default, Clone, Copy, Hash)]
+struct Repair {
+    /// Since the last sync.
+    written_bytes: u64,
+    is_durable: bool,
 }
 
 impl Checker for RecoveryIdempotent {
@@ -47,14 +53,22 @@ impl Checker for RecoveryIdempotent {
     fn observe(&mut self, seen: Observation, _: &ClusterModel) -> Checked {
         if let Observation::Fact(id, Fact::FileIsDamaged(path, Some(sector)), _) = seen {
             let boot = self.nodes.entry(id).or_default();
-            boot.damaged.insert((file_name(path).to_owned(), sector), 0);
+            boot.damaged
+                .insert((file_name(path).to_owned(), sector), Repair::default());
         } else if let Observation::Record(record) = seen
-            && let (TraceEvent::Disk(op), Some(id)) = (&record.event, record.node)
-            && let OpKind::Write | OpKind::Sync = op.kind
+            && let Some(id) = record.node
+            && let TraceEvent::Disk(_) | TraceEvent::Fault { .. } = record.event
             && let Some(boot) = self.nodes.get_mut(&id)
             && !boot.damaged.is_empty()
         {
-            boot.follow_repairs(op);
+            if DiskDamage::of(&record.event) == DiskDamage::Silent {
+                // A rollback or a lost write can undo any repair.
+                boot.damaged
+                    .values_mut()
+                    .for_each(|it| *it = Repair::default());
+            } else if let TraceEvent::Disk(op) = &record.event {
+                boot.follow_repairs(op);
+            }
         }
         Ok(())
     }
@@ -105,11 +119,13 @@ impl Boot {
     /// If the repair of a damaged sector is written and its sync fails, only the cache has it.
     fn follow_repairs(&mut self, op: &OpRecord) {
         let (size, mut is_only_cached) = (SECTOR as u64, false);
-        self.damaged.retain(|(name, sector), written| {
-            let start = u64::from(*sector) * size;
+        for ((name, sector), repair) in &mut self.damaged {
+            let (start, written) = (u64::from(*sector) * size, &mut repair.written_bytes);
             match (op.kind, op.outcome) {
-                _ if name != file_name(&op.path) => {}
-                (OpKind::Sync, OpOutcome::Ok) => return std::mem::take(written) < size,
+                _ if repair.is_durable || name != file_name(&op.path) => {}
+                (OpKind::Sync, OpOutcome::Ok) => {
+                    repair.is_durable = std::mem::take(written) >= size
+                }
                 (OpKind::Sync, OpOutcome::Injected(_)) => {
                     is_only_cached |= std::mem::take(written) > 0;
                 }
@@ -119,8 +135,7 @@ impl Boot {
                 }
                 _ => {}
             }
-            true
-        });
+        }
         if is_only_cached {
             self.may_hide_damage();
         }
