@@ -348,11 +348,14 @@ pub(super) const UNHEARD_PEER: Bounds = Bounds {
     ..THREE
 };
 
-/// A sole voter has gone back to before it met member 2. No open that it remembers shows that.
+/// A sole voter has gone back to before it met member 2, which has no entry yet. No open that it
+/// remembers shows that.
 pub(super) const FORGOTTEN_PEER: Bounds = Bounds {
     opening: &[
         "1 campaigns [1]",
-        "1 adds 2 [1 2], backup before 1 writes",
+        "1 proposes [1], backup before 1 writes",
+        "1 adds 2 [1 2], stall before 2 writes",
+        "2 restarts [2]",
         "1 is rolled back [1]",
         "1 campaigns [1]",
         "1 proposes [1]",
@@ -367,6 +370,27 @@ pub(super) const FORGOTTEN_PEER: Bounds = Bounds {
     ],
     has_late_witnesses: true,
     ..UNHEARD_PEER
+};
+
+/// It has gone back to before its election, and has the same indexes and terms again.
+pub(super) const FORGOTTEN_TERM: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1], backup before 1 writes",
+        "1 adds 2 [1 2], stall before 2 writes",
+        "2 restarts [2]",
+        "1 is rolled back [1]",
+        "1 campaigns [1]",
+        "1 proposes [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+        "1 restarts [1]",
+    ],
+    ..FORGOTTEN_PEER
 };
 
 /// A founder was wiped, and has committed an entry alone.

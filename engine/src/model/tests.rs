@@ -53,6 +53,7 @@ searches! {
     founder: FOUNDER,
     unheard_peer: UNHEARD_PEER,
     forgotten_peer: FORGOTTEN_PEER,
+    forgotten_term: FORGOTTEN_TERM,
     diverged_founder: DIVERGED_FOUNDER,
     accepted_loss: ACCEPTED_LOSS,
     lost_majority: LOST_MAJORITY,
