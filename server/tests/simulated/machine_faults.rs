@@ -138,6 +138,29 @@ fn a_leader_whose_reads_hang_reports_gives_way_and_saves_snapshots() {
     });
 }
 
+/// No write waits, so the engine sees no stalled disk. Only the seeds with a small cache read it.
+#[test]
+fn a_leader_whose_machine_waits_for_a_hung_read_hands_over() {
+    let rules = [(LaterRule::StuckServersHandOver, "no read")];
+    check(6, &rules, |world, mut client| async move {
+        let base = client.status(LEADER).await.unwrap().commit_index.0;
+        let stall = MachineFault::Stalls(3 * ELECTION_TIMEOUT / 2);
+        world.monitor.state().health.member(LEADER).machine_fault = Some(stall);
+        for number in 0..3 {
+            let mut writer = world.patient_client();
+            let command = format!("work 0 {number} {}", "#".repeat(2000));
+            madsim::task::spawn(async move { writer.propose(command).await });
+            sleep(ELECTION_TIMEOUT / 10).await;
+        }
+        while client.status(NodeId(2)).await.unwrap().applied_index.0 < base + 3 {
+            sleep(ELECTION_TIMEOUT / 20).await;
+        }
+        hang_reads(&NodeDisk::of(world.machine(LEADER)));
+        let read = timeout(8 * ELECTION_TIMEOUT, client.read("any")).await;
+        assert!(matches!(read, Ok(Ok(_))), "no read: {read:?}");
+    });
+}
+
 #[test]
 fn a_query_that_panics_stops_no_server() {
     check(
