@@ -12,22 +12,45 @@ use crate::model::trace::{Record, TraceEvent};
 /// Raft, figure 2: "updated on stable storage before responding to RPCs".
 #[derive(Default, Clone)]
 pub struct PersistBeforeSend {
-    /// Each node's previous durable term, and its durable index at the end of that term. An answer
-    /// that could have been sent then is only late, whatever a later leader has replaced since.
-    ended: BTreeMap<NodeId, (Term, Index)>,
+    nodes: BTreeMap<NodeId, Terms>,
+}
+
+/// Since the node's start.
+#[derive(Default, Clone)]
+struct Terms {
+    /// The newest one that its store was given. It may never become durable by itself.
+    given: Term,
+    /// The durable index at the end of each term. An answer that was true then is only late,
+    /// whatever a later leader has replaced since.
+    ends: BTreeMap<Term, Index>,
+}
+
+impl Terms {
+    fn pass(&mut self, from: Term, to: Term, store: &StoreModel) {
+        if from < to {
+            let end = self.ends.entry(from).or_default();
+            *end = store.durable_index().max(*end);
+        }
+        self.given = self.given.max(to);
+    }
 }
 
 impl Checker for PersistBeforeSend {
     #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         match what {
-            TraceEvent::Boot { .. } => _ = self.ended.remove(&id),
+            TraceEvent::Boot { .. } => _ = self.nodes.remove(&id),
+            TraceEvent::Engine(Event::HardStateSubmitted { hard_state }) => {
+                let (terms, store) = (self.nodes.entry(id).or_default(), &model.node(id).store);
+                terms.pass(
+                    terms.given.max(store.hard_state().term),
+                    hard_state.term,
+                    store,
+                );
+            }
             TraceEvent::Engine(Event::HardStateDurable { hard_state }) => {
-                let store = &model.node(id).store;
-                let term = store.hard_state().term;
-                if term < hard_state.term {
-                    self.ended.insert(id, (term, store.durable_index()));
-                }
+                let (terms, store) = (self.nodes.entry(id).or_default(), &model.node(id).store);
+                terms.pass(store.hard_state().term, hard_state.term, store);
             }
             _ => {}
         }
@@ -39,19 +62,15 @@ impl Checker for PersistBeforeSend {
         let TraceEvent::Sent(sent) = &record.event else {
             return Ok(());
         };
-        if let Claim::Accepts(term, index) = sent.claim
-            && (self.ended.get(&sent.from)).is_some_and(|it| it.0 == term && index <= it.1)
-        {
-            return Ok(());
-        }
-        check(&model.node(sent.from).store, sent.claim).map_err(|detail| {
+        let end_of = |term| self.nodes.get(&sent.from)?.ends.get(&term).copied();
+        check(&model.node(sent.from).store, sent.claim, end_of).map_err(|detail| {
             let (from, to, kind) = (sent.from, sent.to, sent.message.kind());
             detail.prefixed(&format!("n{from}: {kind} to n{to}"))
         })
     }
 }
 
-fn check(store: &StoreModel, claim: Claim) -> CheckResult {
+fn check(store: &StoreModel, claim: Claim, end_of: impl Fn(Term) -> Option<Index>) -> CheckResult {
     let Some(term) = claim.term() else {
         return Ok(());
     };
@@ -65,7 +84,7 @@ fn check(store: &StoreModel, claim: Claim) -> CheckResult {
         Claim::Votes(_, candidate) if durable.term == term && durable.vote != Some(candidate) => {
             broken(format!("the vote in term {term} is not durable"))
         }
-        Claim::Accepts(_, index) if index > store.durable_index() => {
+        Claim::Accepts(_, index) if index > store.durable_index() && Some(index) > end_of(term) => {
             let durable = store.durable_index();
             broken(format!("accepts up to {index}, durable up to {durable}"))
         }
@@ -147,6 +166,17 @@ mod tests {
         replaced(2).sent(1, 3, 2, accepted(2)).passes();
         replaced(2).sent(1, 3, 3, accepted(2)).breaks(RULE);
         replaced(1).sent(1, 3, 2, accepted(2)).breaks(RULE);
+        // Term 3 ends before it is written, and term 4 is written in its place.
+        let skipped = |durable| {
+            let store = new_store().hard_state(1, 2, None).append(1, "2/1..2");
+            let store = store.submitted(1, 3, None).durable(1, durable);
+            store.submitted(1, 4, None).append(1, "4/2")
+        };
+        let written = |durable| skipped(durable).hard_state(1, 4, None);
+        written(2).sent(1, 3, 3, accepted(2)).passes();
+        written(2).sent(1, 3, 4, accepted(2)).breaks(RULE);
+        written(1).sent(1, 3, 3, accepted(2)).breaks(RULE);
+        skipped(2).sent(1, 3, 3, accepted(2)).breaks(RULE);
         // Entries that a snapshot covers are durable.
         new_store()
             .hard_state(1, 2, None)
