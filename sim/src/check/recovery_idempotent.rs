@@ -124,7 +124,7 @@ impl Boot {
             match (op.kind, op.outcome) {
                 _ if repair.is_durable || name != file_name(&op.path) => {}
                 (OpKind::Sync, OpOutcome::Ok) => {
-                    repair.is_durable = std::mem::take(written) >= size
+                    repair.is_durable = std::mem::take(written) >= size;
                 }
                 (OpKind::Sync, OpOutcome::Injected(_)) => {
                     is_only_cached |= std::mem::take(written) > 0;
