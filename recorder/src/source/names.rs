@@ -3,11 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use addr2line::Context;
 use gimli::{DwarfSections, EndianSlice, LittleEndian, SectionId};
-use object::{Object, ObjectSection, ObjectSymbol, ReadCache};
+use object::{
+    CompressedFileRange, CompressionFormat, Object, ObjectSection, ObjectSymbol, ReadCache,
+};
 
 use super::module::Modules;
 use super::unwind::Site;
@@ -164,13 +167,13 @@ impl Names {
             return Some(names);
         }
         let Some(debug) = debug_file(&own) else {
-            names.lines = sections(&own);
+            names.lines = sections(&own, path);
             return Some(names);
         };
         let bytes = open(&debug)?;
         let file = object::File::parse(&bytes).ok()?;
         names.add_symbols(&file, addresses);
-        names.lines = sections(&file);
+        names.lines = sections(&file, &debug);
         names.shared = shared_file(&file, &debug);
         Some(names)
     }
@@ -218,11 +221,11 @@ fn shared_file<'a>(debug: &impl Object<'a>, path: &Path) -> Option<DwarfSections
     let path = path.canonicalize().ok()?;
     let path = path.parent()?.join(str::from_utf8(name).ok()?);
     let bytes = open(&path)?;
-    Some(sections(&object::File::parse(&bytes).ok()?))
+    Some(sections(&object::File::parse(&bytes).ok()?, &path))
 }
 
 /// The sections that name lines and functions.
-fn sections<'a>(file: &impl Object<'a>) -> DwarfSections<Vec<u8>> {
+fn sections<'a>(file: &impl Object<'a>, path: &Path) -> DwarfSections<Vec<u8>> {
     let load = |id: SectionId| {
         // These are about variables, types and macros.
         let is_needed = !matches!(
@@ -237,14 +240,30 @@ fn sections<'a>(file: &impl Object<'a>) -> DwarfSections<Vec<u8>> {
         let mut data = Vec::new();
         if is_needed
             && let Some(section) = file.section_by_name(id.name())
-            && let Ok(found) = section.uncompressed_data()
+            && let Ok(range) = section.compressed_file_range()
+            && let Some(found) = read_section(path, range)
         {
-            data = found.into_owned();
+            data = found;
         }
         Ok::<_, std::convert::Infallible>(data)
     };
     let Ok(sections) = DwarfSections::load(load);
     sections
+}
+
+/// A `ReadCache` would keep a second copy, and an unoptimized build would zero it byte by byte.
+fn read_section(path: &Path, range: CompressedFileRange) -> Option<Vec<u8>> {
+    let file = fs::File::open(path).ok()?;
+    if range.compressed_size > file.metadata().ok()?.len() {
+        return None;
+    }
+    let mut stored = vec![0; usize::try_from(range.compressed_size).ok()?];
+    file.read_exact_at(&mut stored, range.offset).ok()?;
+    if range.format == CompressionFormat::None {
+        return Some(stored);
+    }
+    let compressed = CompressedFileRange { offset: 0, ..range }.data(&*stored);
+    Some(compressed.ok()?.decompress().ok()?.into_owned())
 }
 
 /// Names run-time generated code from the interpreter's perf map, with lines `ADDRESS SIZE NAME`.
