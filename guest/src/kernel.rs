@@ -73,8 +73,9 @@ enum Wait {
         wanted: u64,
         mask_at: u64,
     },
-    /// For the end of a process, or for a file lock.
-    Process,
+    /// For the end of a child.
+    Child,
+    FileLock,
 }
 
 struct Thread {

@@ -71,6 +71,18 @@ fn a_new_program_does_not_inherit_the_stall_of_the_thread_that_it_replaces() {
 }
 
 #[test]
+fn a_parent_gets_no_turn_until_its_child_ends() {
+    let mut node = require!(started("awaits_child"));
+    node.run_until_ms(900);
+    let before = node.machine.calls();
+    node.run_until_ms(1900);
+    // The end of the first sleep is a turn too.
+    assert_eq!(node.machine.calls() - before, 301);
+    node.run_until_ms(3000);
+    assert!(node.exit.unwrap().success());
+}
+
+#[test]
 fn each_kind_of_endless_loop_is_counted_and_named() {
     for (case, repeated) in [
         ("writes", "write"),

@@ -153,12 +153,12 @@ impl System {
             .collect()
     }
 
-    /// Lets the threads that wait for a process or a lock ask the real kernel again.
-    pub(super) fn wake_process_waiters(&mut self) {
+    /// Lets the threads that wait for a child, or those that wait for a lock, ask the real kernel again.
+    pub(super) fn wake_waiters(&mut self, wait: Wait) {
         for thread in self
             .threads
             .iter_mut()
-            .filter(|it| it.state == State::Waits(Wait::Process))
+            .filter(|it| it.state == State::Waits(wait))
         {
             thread.wake(State::Repeats);
         }
@@ -270,7 +270,8 @@ impl Kernel<'_> {
             return;
         };
         self.system.end_vfork(id);
-        self.system.wake_process_waiters();
+        self.system.wake_waiters(Wait::Child);
+        self.system.wake_waiters(Wait::FileLock);
         self.note_signal(|thread| thread.process == parent);
         for child in self.system.process_ids() {
             let orphan = self

@@ -8,6 +8,7 @@
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/time.h>
+#include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -55,6 +56,14 @@ static void *replace(void *unused) {
 
 static void replaced(void) { spawn(replace, 0), idle(0); }
 
+// After a second, the child makes 300 calls.
+static void awaits_child(void) {
+    if (fork()) return (void)wait(0);
+    sleep(1);
+    for (int round = 0; round < 100; round++) close(open("/dev/null", O_RDONLY)), usleep(1000);
+    sleep(1);
+}
+
 static void writes(void) {
     for (;;) dprintf(1, "again\n");
 }
@@ -86,6 +95,7 @@ int main(int argc, char **argv) {
     CASE(tickers);
     CASE(spinner);
     CASE(replaced);
+    CASE(awaits_child);
     CASE(writes);
     CASE(reads_clock);
     CASE(maps_pages);

@@ -98,7 +98,7 @@ impl Kernel<'_> {
             self.hardware.objects.release(object, self.hardware.now_ns);
         } else {
             self.process().files.remove(&descriptor);
-            self.system.wake_process_waiters();
+            self.system.wake_waiters(Wait::FileLock);
         }
     }
 
@@ -108,7 +108,7 @@ impl Kernel<'_> {
         for descriptor in Vec::from_iter(known.filter(|it| !is_open(tracee, *it))) {
             self.forget_descriptor(descriptor);
         }
-        self.system.wake_process_waiters();
+        self.system.wake_waiters(Wait::FileLock);
     }
 
     pub(super) fn object(&mut self, descriptor: u64) -> Option<ObjectId> {

@@ -182,10 +182,10 @@ impl Kernel<'_> {
         let waits = std::mem::replace(&mut args[1], at_once as u64) as c_int != at_once;
         match self.real(number, args) {
             Err(super::CallError::Errno(Errno::AGAIN | Errno::ACCESS)) if waits => {
-                self.wait(Wait::Process, None)
+                self.wait(Wait::FileLock, None)
             }
             result => {
-                self.system.wake_process_waiters();
+                self.system.wake_waiters(Wait::FileLock);
                 result.and(SUCCESS)
             }
         }

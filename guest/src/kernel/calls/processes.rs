@@ -100,7 +100,7 @@ impl Kernel<'_> {
         let has_child =
             result != 0 || number == SYS_waitid && self.memory().get::<c_int>(args[2])? != 0;
         if waits && !has_child {
-            return self.wait(Wait::Process, None);
+            return self.wait(Wait::Child, None);
         }
         Ok(State::Returns(result))
     }

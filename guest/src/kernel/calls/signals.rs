@@ -197,7 +197,7 @@ impl Kernel<'_> {
                     return Err(fatal);
                 }
             }
-            (Wait::Process | Wait::Objects { restarts: true, .. }, _) => {
+            (Wait::Child | Wait::FileLock | Wait::Objects { restarts: true, .. }, _) => {
                 return Ok(State::Restartable);
             }
             (Wait::Futex { .. }, _) if due_ns == NEVER => return Ok(State::Restartable),
