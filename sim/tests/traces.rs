@@ -5,6 +5,7 @@
 //! a `lost` line, and turns FAIL into PASS. The trace with a planted bug shows why a rule is
 //! needed.
 
+use afterimage_sim::__private::{Runner, StoredPlan};
 use afterimage_sim::mutants;
 use afterimage_sim::plan::{Action, Plan, Step, StoreOp};
 use afterimage_sim::run::{Detail, RunOptions};
@@ -110,4 +111,22 @@ mod planted {
         rot_at_the_end: "rot-at-the-end" with "silent-torn-tail"
             => Verdict::Fail(Invariant::CorruptionReported);
     }
+}
+
+/// No coverage point shows that the seed file still reaches this order.
+#[test]
+fn a_short_direct_write_is_completed_to_its_sector_before_the_rest() {
+    let plan = include_str!("../../seeds/torn-after-a-short-direct-write.toml");
+    let plan = plan.parse::<StoredPlan>().unwrap().plan;
+    let report = Runner::new(None).run_with(&plan, RunOptions::default().traced(Detail::Story));
+    assert_eq!(report.verdict, Verdict::Pass);
+    let trace = report.trace.unwrap();
+    let (_, rest) = trace.split_once("@624+103  short\n").expect(&trace);
+    insta::assert_snapshot!(Vec::from_iter(rest.lines().take(5).map(str::trim)).join("\n"), @"
+    .31  sync       log-1.1
+    .32  write      log-1.1 @727+297
+    .33  sync       log-1.1
+    .34  write      log-1.1 @1024+2648
+    .35  sync       log-1.1  CRASH before
+    ");
 }
