@@ -1,6 +1,6 @@
 //! `NodeBuilder::follow_space`: clusters whose log would fill their disks, or has filled them.
 
-use afterimage_engine::NodeId;
+use afterimage_engine::{Index, NodeId};
 
 use super::small_disks::{COMMAND_BYTES, Cluster, ELECTION_TICKS, KIB, NODES, SNAPSHOT_BYTES};
 
@@ -108,6 +108,26 @@ fn a_cluster_goes_on_when_another_program_takes_all_free_space() {
     }
     cluster.write_kib(1200);
     assert!(cluster.stalls > 0);
+}
+
+/// Each snapshot lets the log overdraw the reserve for a purge, which the readers then prevent.
+#[test]
+fn a_cluster_that_readers_have_filled_recovers_without_them() {
+    for (disk_kib, state_kib) in [(300, 4), (600, 40), (600, 70)] {
+        for cuts_power in [false, true] {
+            let mut cluster = Cluster::new([disk_kib; 3], state_kib);
+            cluster.start(&NODES);
+            let readers = NODES.map(|id| cluster.nodes[&id].store().reader(Index(1)).unwrap());
+            while cluster.write(30 * ELECTION_TICKS) {}
+            assert!(cluster.snapshots() >= 3 && cluster.stalls > 0);
+            drop(readers);
+            if cuts_power {
+                cluster.cut_power(1);
+                cluster.start(&NODES);
+            }
+            cluster.write_kib(disk_kib);
+        }
+    }
 }
 
 #[test]
