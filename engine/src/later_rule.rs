@@ -44,6 +44,8 @@ pub enum LaterRule {
     AppendsFollowTheLink,
     /// A learner that keeps up can be promoted, although it is never without a lag.
     LearnersThatKeepUpArePromoted,
+    /// A learner campaigns if it has refused a candidate for its log.
+    LearnersStandIn,
     /// A change is refused if too few of the voters after it are working.
     ChangesKeepAWorkingMajority,
     /// A removed member gets the log up to its removal, so that it stops campaigning.

@@ -248,6 +248,17 @@ fn a_seed_file_must_reach_its_coverage_points() {
 }
 
 #[test]
+fn a_seed_file_can_require_a_defensive_branch() {
+    let shell = Shell::new();
+    let file = include_str!("../../seeds/learner-has-the-newest-log.toml");
+    shell.put("a.toml", file);
+    shell.text("regress .", 0);
+    shell.put("a.toml", &file.replace("s5 @174 promote", "# promote"));
+    let report = shell.json("regress .", 1);
+    assert_eq!(report["failures"][0]["unreached"][0], "learner-stands-in");
+}
+
+#[test]
 fn a_kept_failure_requires_what_its_steps_have_reached() {
     let shell = Shell::new();
     // The members can't elect another leader in time.

@@ -231,6 +231,21 @@ fn a_member_that_can_store_no_vote_promises_none() {
     assert!(promises());
 }
 
+/// Too few seeds get there for the catalogue of seeded bugs.
+#[cfg(feature = "mutants")]
+#[test]
+fn no_leader_is_elected_unless_the_learner_with_the_newest_log_stands_in() {
+    use afterimage_engine::__private::LaterRule;
+    use afterimage_sim::__private::StoredPlan;
+
+    let file = include_str!("../../seeds/learner-has-the-newest-log.toml");
+    let plan = file.parse::<StoredPlan>().unwrap().plan;
+    let run = || Runner::new(None).run_here(&plan, &RunOptions::default());
+    assert_eq!(run().verdict, Verdict::Pass);
+    let _bug = LaterRule::LearnersStandIn.broken();
+    assert_eq!(run().verdict.to_string(), "fail(converges)");
+}
+
 #[test]
 fn a_distant_follower_catches_up_with_one_entry_in_each_message() {
     passes(

@@ -95,6 +95,7 @@ impl<S: StateMachine> Node<S> {
         } else {
             None
         };
+        defensive!("election-overdraft", overdraft == Some(Overdraft::Election));
         self.store.allow_overdraft(overdraft);
         Ok(())
     }

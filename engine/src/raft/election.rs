@@ -233,7 +233,10 @@ impl Raft {
         } else {
             // The candidate counts this learner as a voter, and may not win without it: see `change.rs`.
             let (own_index, own_term) = self.view(log).last()?;
-            self.stands_in |= self.is_learner() && (own_term, own_index) > (last_term, last_index);
+            if self.is_learner() && (own_term, own_index) > (last_term, last_index) {
+                defensive!("learner-stands-in");
+                self.stands_in = rule!(LearnersStandIn);
+            }
             self.send(from, Body::PreVoteReply { granted: false });
         }
         Ok(())

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::{Doubt, Outlook, Position};
+use crate::defensive::defensive;
 use crate::ids::{Index, NodeId, Term};
 use crate::raft::history::{History, TermStart};
 use crate::rule::rule;
@@ -287,7 +288,9 @@ impl Memory {
             promised.index > Index(0) && !log.find(promised.term).is_some_and(has_it)
         };
         let is_unseen = age >= OPENS && self.opens.len() == OPENS;
-        let has_lost = is_unseen && self.peers.is_empty() && own_log.is_some_and(lacks_entry);
+        let is_stranger = is_unseen && self.peers.is_empty();
+        defensive!("old-promise-of-unheard-peer", is_stranger);
+        let has_lost = is_stranger && own_log.is_some_and(lacks_entry);
         at_open.keeps(promised, is_recent)
             && ((since.iter().all(has_it) && !has_lost) || !rule!(OpensAreRemembered))
     }

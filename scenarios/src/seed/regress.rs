@@ -231,7 +231,8 @@ pub(super) fn verdict_of(
 }
 
 pub(super) fn missed_points(required: &[String], run: &Outcome) -> Vec<String> {
-    let reached = run.points();
+    let mut reached = run.points();
+    reached.extend(&run.branches);
     required
         .iter()
         .filter(|it| !reached.contains(it.as_str()))

@@ -162,6 +162,7 @@ impl From<RunReport> for Outcome {
             outside_fault_model: it.outside_fault_model(),
             waited: it.waited(),
             unchecked: Vec::new(),
+            branches: Vec::new(),
             verdict: it.verdict,
             digest: it.digest,
             events: it.events,

@@ -3,6 +3,7 @@
 //! report. It is unrelated to the crate `afterimage-recorder`, which records real programs.
 
 use afterimage_disk::__private::safe_line;
+use afterimage_engine::__private::take_branch;
 use afterimage_engine::repair::Position;
 use afterimage_engine::{Event, NodeId, Role};
 
@@ -387,6 +388,7 @@ impl Recorder {
             faults,
             sometimes: self.sometimes.counts_with_spots(is_single_store),
             watermarks: self.watermarks.highest().clone(),
+            branches: std::iter::from_fn(take_branch).collect(),
             resolved,
             trace: self.text,
             walkthrough: self.walkthrough,

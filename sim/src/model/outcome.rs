@@ -114,6 +114,8 @@ pub struct Outcome {
     /// Why the run was not carried out to its end. The `verdict` is then `Vacuous`.
     pub refusal: Option<Refusal>,
     pub programs: ProgramFacts,
+    /// The engine's defensive branches that the run has taken. A search has them in `reached` instead.
+    pub branches: Vec<&'static str>,
     /// Empty unless a search has asked for it.
     pub(crate) reached: Reached,
 }
@@ -140,6 +142,7 @@ impl Outcome {
             refusal: None,
             programs: ProgramFacts::default(),
             unchecked: Vec::new(),
+            branches: Vec::new(),
             reached: Reached::default(),
         }
     }
