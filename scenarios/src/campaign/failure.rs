@@ -142,6 +142,7 @@ impl Failure {
         if can_be_repeated && first {
             progress.set_note(|| ", explaining a failure".to_owned());
             let replay = cli::replay_command(&path, mutant.map(|mutant| mutant.name));
+            let runner = runner.for_failure(/* seeks_cause */ !args.no_shrink);
             let explained = runner.explain(&report.resolved, replay);
             let page = path.with_extension("html");
             self.story = explained.text();

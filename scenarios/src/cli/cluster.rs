@@ -38,7 +38,7 @@ pub struct ClusterArgs {
     /// Suppress failures whose message or signature contains TEXT; may be repeated
     #[arg(long, value_name = "TEXT", value_parser = |text: &str| KnownText::try_from(text.to_owned()))]
     pub known: Vec<KnownText>,
-    /// Do not shrink failures
+    /// Do not shrink failures, and leave the search for a missing sync to `replay`
     #[arg(long)]
     pub no_shrink: bool,
     /// Check determinism: rerun each seed in a new process and compare the digests

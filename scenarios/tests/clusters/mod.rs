@@ -21,6 +21,7 @@ mod nightly;
 mod node_files;
 mod operations;
 mod passes;
+mod reruns;
 mod runtimes;
 mod transactions;
 mod tutorial;

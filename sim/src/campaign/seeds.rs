@@ -123,10 +123,14 @@ impl Runner {
         if !(is_sample || has_failed) || !run.can_be_repeated() {
             return None;
         }
-        let Ok(difference) = run.runner.compare(plan, &run.report, |trace| {
+        let repeating = Runner {
+            is_failure_confirmed: has_failed,
+            ..run.runner
+        };
+        let Ok(difference) = repeating.compare(plan, &run.report, |trace| {
             let mut options = self.options();
             options.trace = trace;
-            let again = run.runner.run_with(plan, options);
+            let again = repeating.run_with(plan, options);
             Ok::<_, Infallible>((fingerprint(&again), again.trace.unwrap_or_default()))
         });
         difference

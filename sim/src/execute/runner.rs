@@ -29,6 +29,10 @@ pub struct Runner {
     pub(crate) halt: Halt,
     /// In a run of programs, a sync follows each operation of this site.
     pub(crate) synced_site: Option<u64>,
+    /// A run without faults has shown that no mistake of a client explains the failure of these programs.
+    pub(crate) is_failure_confirmed: bool,
+    /// Whether the explanation of a failure of programs may take further runs.
+    pub(crate) seeks_cause: bool,
 }
 
 impl Runner {
@@ -44,6 +48,8 @@ impl Runner {
             is_interrupted: || false,
             halt: Halt::default(),
             synced_site: None,
+            is_failure_confirmed: false,
+            seeks_cause: true,
         }
     }
 
@@ -84,6 +90,13 @@ impl Runner {
     /// Only a run of programs follows it.
     pub fn halting(mut self, halt: Halt) -> Self {
         self.halt = halt;
+        self
+    }
+
+    /// For the explanation of a run that has failed. Only a run of programs follows `seeks_cause`.
+    pub fn for_failure(mut self, seeks_cause: bool) -> Self {
+        self.is_failure_confirmed = true;
+        self.seeks_cause = seeks_cause;
         self
     }
 

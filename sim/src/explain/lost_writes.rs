@@ -20,10 +20,11 @@ use crate::model::{Outcome, Plan};
 /// Each suspect costs a run.
 const SUSPECTS_MAX: usize = 3;
 const CALLERS_MAX: usize = 6;
+const UNTESTED: &str = "The replay below tests whether the losses of a power cut are the cause.";
 
 impl Runner {
     /// Names the losses of the power cuts as the cause, if the failure goes away without them. Returns
-    /// the stack of the call that lacks a sync, if there is one, as lines for a terminal.
+    /// lines for a terminal: the stack of the call that lacks a sync, or how to get the omitted reruns.
     pub(super) fn blame_lost_writes(&self, failed: &Outcome, story: &mut Story) -> Vec<String> {
         let (Some(trace), Some(violation)) = (&failed.walkthrough, &failed.violation) else {
             return Vec::new();
@@ -33,7 +34,11 @@ impl Runner {
             safeguard: Some(Safeguard::NothingLost),
             ..self.options()
         };
-        if !trace.has_suspect_cut(story, violation) || !self.passes(plan, keeps_all, 0..1) {
+        let is_suspect = trace.has_suspect_cut(story, violation);
+        if is_suspect && !self.seeks_cause {
+            return vec![UNTESTED.to_owned()];
+        }
+        if !is_suspect || !self.passes(plan, keeps_all, 0..1) {
             return Vec::new();
         }
         let mut cuts = Vec::from_iter(trace.power_cuts());

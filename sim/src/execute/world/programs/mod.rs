@@ -167,6 +167,7 @@ pub(crate) fn run_programs(
     }
     if let Some(suspect) = suspect
         && outcome.rule() == Some(RuleId::ServesAgain)
+        && !runner.is_failure_confirmed
     {
         let control = suspect.control_plan(plan);
         let (calm, again) = run(&control, &RunOptions::default(), None, Halt::default());
