@@ -28,6 +28,9 @@ const LIMIT_MS_MAX: u64 = 3_600_000;
 /// The start of a JVM or of RabbitMQ must fit, and a loop must not go on for long.
 const CALL_LIMIT: u64 = 1_000_000;
 const CALL_LIMIT_MIN: u64 = 1000;
+/// The default and the minimum.
+const EPISODES: u32 = 6;
+const EPISODES_MAX: u32 = 50;
 
 pub struct ClusterFile {
     pub model: Option<DataModel>,
@@ -38,6 +41,7 @@ pub struct ClusterFile {
     pub available_within_ms: Option<u64>,
     pub call_limit: u64,
     pub restart_limit: Option<u32>,
+    pub episodes: u32,
     pub known: Vec<KnownText>,
     /// The nodes that need not serve.
     pub exempt_nodes: Vec<GuestRole>,
@@ -88,6 +92,7 @@ struct RawFile {
     available_within: Option<Spanned<String>>,
     call_limit: Option<Spanned<u64>>,
     restart_limit: Option<Spanned<i64>>,
+    episodes: Option<Spanned<i64>>,
     #[serde(default)]
     known: Vec<KnownText>,
     node: Spanned<Vec<RawProgram>>,
@@ -234,6 +239,7 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
     Ok(ClusterFile {
         call_limit: raw.call_limit.as_ref().map_or(Ok(CALL_LIMIT), call_limit)?,
         restart_limit: raw.restart_limit.as_ref().map(restart_limit).transpose()?,
+        episodes: raw.episodes.as_ref().map_or(Ok(EPISODES), episodes)?,
         known: raw.known.clone(),
         exempt_nodes: exempt.map(|(id, _)| GuestRole::Node(id)).collect(),
         unasked_nodes: unasked.map(|(id, _)| GuestRole::Node(id)).collect(),
@@ -343,6 +349,16 @@ fn call_limit(count: &Spanned<u64>) -> Result<u64, Mistake> {
     match *count.get_ref() {
         calls @ CALL_LIMIT_MIN.. => Ok(calls),
         _ => mistake(count, format!("`call_limit` is at least {CALL_LIMIT_MIN}")),
+    }
+}
+
+fn episodes(count: &Spanned<i64>) -> Result<u32, Mistake> {
+    match u32::try_from(*count.get_ref()) {
+        Ok(episodes @ EPISODES..=EPISODES_MAX) => Ok(episodes),
+        _ => mistake(
+            count,
+            format!("`episodes` is a count from {EPISODES} to {EPISODES_MAX}"),
+        ),
     }
 }
 

@@ -159,6 +159,7 @@ fn build(
         runbook: parsed.runbook,
         call_limit: parsed.call_limit,
         restart_limit: parsed.restart_limit,
+        episodes: parsed.episodes,
         start_limit_ms: parsed.start_limit_ms,
         recovery_limit_ms: parsed.recovery_limit_ms,
         available_within_ms: parsed.available_within_ms,

@@ -212,3 +212,22 @@ fn a_file_can_limit_the_restarts_of_its_plans() {
     shell.put("toy.toml", &file);
     shell.refuses("cluster toy.toml", "line 1: `restart_limit` is a count");
 }
+
+#[test]
+fn a_file_can_lengthen_its_plans() {
+    let shell = require!(toy());
+    let put = |count: i32| {
+        let file = cluster_file("set", 1, "");
+        shell.put("toy.toml", &format!("episodes = {count}\n{file}"));
+    };
+    put(9);
+    let trace = shell.prints("replay 3 --cluster toy.toml --trace", 0, &["step s901"]);
+    assert!(!trace.contains("s1001"), "{trace}");
+    for count in [-1, 5, 51] {
+        put(count);
+        shell.refuses(
+            "cluster toy.toml",
+            "line 1: `episodes` is a count from 6 to 50",
+        );
+    }
+}

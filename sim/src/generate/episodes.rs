@@ -25,7 +25,6 @@ use crate::rng::{Ratio, SimRng};
 
 /// The steps of the second episode are s201, s202 and so on, so that a reader and the shrinker see them as one.
 pub(crate) const IDS_PER_EPISODE: u32 = 100;
-const EPISODES_MAX: u32 = 6;
 /// An episode that begins later than this after the first is a burst.
 const SPAN_MS: u64 = 9000;
 /// Longer than the usual failover.
@@ -148,7 +147,7 @@ impl Script {
         let (main_class, main) = mix[0];
         let end_ms = self.at_ms + SPAN_MS;
         let lasting_number = (self.cluster.available_within_ms).map(|_| *self.rng.pick(&[2, 4]));
-        for number in 1..=EPISODES_MAX {
+        for number in 1..=self.cluster.episodes {
             self.last_id = number * IDS_PER_EPISODE;
             if number == 2 {
                 // A known failure after one kind of fault must leave other plans that can pass.
@@ -173,7 +172,7 @@ impl Script {
             } else {
                 episode(self)
             };
-            if number == EPISODES_MAX {
+            if number == self.cluster.episodes {
                 self.at_ms += lasts_ms;
             } else if lasting_number.is_some_and(|it| it == number || it == number + 1) {
                 // Another fault beside the lasting one would leave no healthy majority.

@@ -33,6 +33,8 @@ pub struct ProgramCluster {
     pub faults: Vec<FaultClass>,
     /// A generated plan draws no more faults that restart nodes once it has this many.
     pub restart_limit: Option<u32>,
+    /// The number of episodes in a generated plan with faults.
+    pub episodes: u32,
     /// The nodes come first.
     pub machines: Vec<GuestRole>,
     /// The nodes that take no clients, or only while they lead.

@@ -5,11 +5,16 @@ use crate::disk::Keep;
 use crate::generate::episodes::IDS_PER_EPISODE;
 use crate::model::{Outcome, Plan, Step};
 
-/// The index of each episode's first step.
+/// A long plan is first cut into so many parts, or one strategy would use up the budget.
+const PARTS_MAX: usize = 8;
+
+/// The index of each part's first step. A part is an episode, or several in a long plan.
 fn beginnings(plan: &Plan) -> Vec<usize> {
     let episode = |step: &Step| step.id / IDS_PER_EPISODE;
     let begins = |at: &usize| *at == 0 || episode(&plan.steps[at - 1]) != episode(&plan.steps[*at]);
-    (0..plan.steps.len()).filter(begins).collect()
+    let all = Vec::from_iter((0..plan.steps.len()).filter(begins));
+    let stride = all.len().div_ceil(PARTS_MAX).max(1);
+    all.into_iter().step_by(stride).collect()
 }
 
 /// Candidates that end before an episode. Up to there, their runs are the same as the failed run.
@@ -66,4 +71,16 @@ impl Plan {
         }
         plan
     }
+}
+
+#[test]
+fn a_long_plan_is_cut_at_few_of_its_episodes() {
+    let cuts = |episodes: u32| {
+        let steps = (1..=episodes).map(|number| format!("s{number}01 kill n1\n"));
+        let text = format!("plan 4\nscenario raft-3\n{}", String::from_iter(steps));
+        beginnings(&text.parse().unwrap())
+    };
+    assert!(cuts(0).is_empty());
+    assert_eq!(cuts(6), [0, 1, 2, 3, 4, 5]);
+    assert_eq!(cuts(50), [0, 7, 14, 21, 28, 35, 42, 49]);
 }

@@ -23,6 +23,7 @@ fn described(nodes: u8, faults: &[FaultClass]) -> ProgramCluster {
         adapters: None,
         faults: faults.to_vec(),
         restart_limit: None,
+        episodes: 6,
         machines: (1..=nodes).map(GuestRole::Node).collect(),
         exempt_nodes: Vec::new(),
         runbook: Default::default(),
@@ -178,4 +179,17 @@ fn after_its_restart_limit_a_plan_has_only_other_faults() {
     let counts = (unlimited.iter()).map(|plan| plan.steps.iter().filter(restarts).count());
     // The episode or the strike that reaches the limit is completed.
     assert!((3..=9).contains(&most) && counts.max() > Some(20), "{most}");
+}
+
+#[test]
+fn a_longer_plan_continues_the_usual_plan_of_its_seed() {
+    let usual = plans(described(3, &FaultClass::ALL));
+    let longest = plans(ProgramCluster {
+        episodes: 50,
+        ..described(3, &FaultClass::ALL)
+    });
+    for (usual, long) in usual.iter().zip(longest) {
+        assert!(long.steps.starts_with(&usual.steps), "{long}");
+        assert_eq!(long.steps.last().unwrap().id / IDS_PER_EPISODE, 50);
+    }
 }
