@@ -486,6 +486,25 @@ mod tests {
     }
 
     #[test]
+    fn an_old_promise_without_an_entry_of_its_term_counts_too() {
+        let first = opened(Memory::new(NodeId(1), 7, None), 101);
+        let now = (200..216).fold(first.clone(), opened);
+        let mut purged = log(20, 4, 101);
+        purged.starts.remove(0);
+        for (promised, log, is_forgotten) in [
+            (promised(3, 0, 9), log(9, 4, 101), false),
+            (promised(3, 0, 10), log(9, 4, 101), true),
+            (promised(2, 0, 0), log(9, 4, 200), false),
+            (promised(3, 0, 0), log(9, 4, 200), true),
+            // A term that the log no longer knows shows no loss.
+            (promised(3, 10, 10), purged, false),
+        ] {
+            let is_found = now.has_forgotten(&met(&first, promised), found(), Some(&log));
+            assert_eq!(is_found, is_forgotten, "{promised:?} {log:?}");
+        }
+    }
+
+    #[test]
     fn a_member_that_has_heard_nobody_may_have_been_heard() {
         let first = opened(Memory::new(NodeId(1), 7, None), 101);
         let (mut now, log) = (first.clone(), log(10, 4, 101));
