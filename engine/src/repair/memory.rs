@@ -275,22 +275,29 @@ impl Memory {
                 || (promised.term == open.term && (!is_recent || promised.index <= open.index))
         };
         // A sole voter's restarts raise its term, until no open here shows the loss. But while it knows
-        // no peer, only a loss can have taken the entry, or let a later incarnation lead its term.
+        // no peer, only a loss can replace an entry, or let a later incarnation lead so old a term.
         let is_later = |nonce| {
             let mut later =
                 (0..age.min(HISTORY)).map(|back| (self.number as usize).wrapping_sub(back));
             nonce != 0 && later.any(|number| self.nonces[number % HISTORY] == nonce)
         };
-        let lacks_entry = |log: &History| {
-            let has_it = |(start, last): (TermStart, Index)| {
-                (start.first..=last).contains(&promised.index) && !is_later(start.nonce)
-            };
-            promised.index > Index(0) && !log.find(promised.term).is_some_and(has_it)
+        let is_rewritten = |start: &TermStart| {
+            if start.term > promised.term {
+                start.first <= promised.committed
+            } else {
+                is_later(start.nonce)
+            }
+        };
+        let shows_loss = |log: &History| {
+            let term = log.term_at(promised.index);
+            promised.index > log.last
+                || term.is_some_and(|term| term != promised.term)
+                || log.starts.iter().any(is_rewritten)
         };
         let is_unseen = age >= OPENS && self.opens.len() == OPENS;
         let is_stranger = is_unseen && self.peers.is_empty();
         defensive!("old-promise-of-unheard-peer", is_stranger);
-        let has_lost = is_stranger && own_log.is_some_and(lacks_entry);
+        let has_lost = is_stranger && own_log.is_some_and(shows_loss);
         at_open.keeps(promised, is_recent)
             && ((since.iter().all(has_it) && !has_lost) || !rule!(OpensAreRemembered))
     }
