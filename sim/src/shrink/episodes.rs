@@ -5,8 +5,8 @@ use crate::disk::Keep;
 use crate::generate::episodes::IDS_PER_EPISODE;
 use crate::model::{Outcome, Plan, Step};
 
-/// A long plan is first cut into so many parts, or one strategy would use up the budget.
-const PARTS_MAX: usize = 8;
+/// A long plan is first cut into at most so many parts. Each cut costs five of a campaign's 30 runs.
+const PARTS_MAX: usize = 6;
 
 /// The index of each part's first step. A part is an episode, or several in a long plan.
 fn beginnings(plan: &Plan) -> Vec<usize> {
@@ -82,5 +82,5 @@ fn a_long_plan_is_cut_at_few_of_its_episodes() {
     };
     assert!(cuts(0).is_empty());
     assert_eq!(cuts(6), [0, 1, 2, 3, 4, 5]);
-    assert_eq!(cuts(50), [0, 7, 14, 21, 28, 35, 42, 49]);
+    assert_eq!(cuts(50), [0, 9, 18, 27, 36, 45]);
 }
