@@ -105,8 +105,14 @@ impl Survivors {
 
     /// Whether the highest log lacks an entry. A lost entry of a lower branch blocks no election.
     pub fn lack_an_entry(&self, held: &Held) -> bool {
-        self.highest_log(held)
-            .any(|entry| self.lost.contains(&entry) && !held.has(&entry))
+        self.first_lacked(held).is_some()
+    }
+
+    /// The first such entry, committed or not.
+    pub fn first_lacked(&self, held: &Held) -> Option<Index> {
+        let is_lacked = |entry: &Position| self.lost.contains(entry) && !held.has(entry);
+        let lacked = self.highest_log(held).filter(is_lacked);
+        lacked.last().map(|entry| entry.index)
     }
 
     /// Whether these members are a quorum for the highest log, which the others must fetch. Its last
@@ -185,6 +191,16 @@ mod tests {
                 "{after:?}"
             );
         }
+    }
+
+    #[test]
+    fn only_a_fault_explains_a_shorter_log() {
+        let (whole, short) = (held((1, 2), &[(2, 3), (2, 4)]), held((1, 2), &[]));
+        assert_eq!(after_fault(&short, 0).first_lacked(&short), Some(Index(3)));
+        assert_eq!(
+            after_fault(&whole, 0).first_lacked(&held((1, 2), &[(2, 3)])),
+            None
+        );
     }
 
     #[test]

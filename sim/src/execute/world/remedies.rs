@@ -78,6 +78,7 @@ impl World {
             .active()
             .map(|id| model.node(id).store.snapshot_index());
         held.covered.index = covered.fold(held.covered.index, Ord::max);
+        let first_lacked = check.survivors.first_lacked(&held);
         let first_lost = check.first_lost(held, model);
         // The checkers can't take a committed change of the membership back.
         let changed_at = model.members.as_ref().map(|(index, _)| *index);
@@ -86,7 +87,12 @@ impl World {
         }
         let mut shown = self.consent_on_each_member();
         // A figure may fall through a bug too. So the simulator must know that it was too high.
-        shown.retain(|_, kept| first_lost.is_some_and(|lost| *kept >= lost));
+        shown.retain(|_, kept| {
+            first_lost
+                .iter()
+                .chain(&first_lacked)
+                .any(|lost| *kept >= *lost)
+        });
         self.outdated_outlooks = shown;
         self.recorder.exempt(Exemption::LossAccepted { first_lost });
         self.start_one_by_one();
@@ -101,6 +107,7 @@ impl World {
             |(id, shown): (&NodeId, &Index)| self.outlook_of(*id).is_some_and(|kept| kept < *shown);
         let is_needed = outdated.iter().any(has_fallen);
         if is_needed {
+            self.recorder.fault("loss-accepted-again");
             self.consent_on_each_member();
             self.start_one_by_one();
         }
