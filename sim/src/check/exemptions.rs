@@ -83,7 +83,8 @@ impl Observed {
     fn takes(&self, to: u64, from: u64, last: Option<Position>) -> Self {
         let (from, word, joins) = (
             NodeId(from),
-            self.repair().word(NodeId(from), NodeId(to)),
+            self.repair()
+                .word(NodeId(from), NodeId(to), self.repair().doubt(NodeId(from))),
             false,
         );
         self.is_told(
@@ -213,23 +214,24 @@ fn a_loss_is_made_good_once_it_is_durable_again_even_if_it_is_then_cut() {
 }
 
 #[test]
-fn a_witness_may_take_only_the_late_word_of_an_incarnation_in_doubt() {
+fn a_witness_may_take_only_the_late_word_that_was_sent_in_doubt() {
     let back = (committed().takes(2, 1, None).is_rolled_back())
         .starts(2)
         .opens(None, empty());
     let restarts = |run: &Observed| run.starts(3).opens(None, empty());
-    let arrives_late = |run: &Observed| {
+    let arrives_late = |run: &Observed, doubt| {
         let late = RepairFact::Takes {
             from: NodeId(1),
-            word: run.repair().word(NodeId(1), NodeId(2)),
+            word: run.repair().word(NodeId(1), NodeId(2), doubt),
             last: None,
             joins: false,
         };
         restarts(run).is_told(2, late)
     };
     let doubting = back.is_told(1, RepairFact::Doubts(Some(Doubt::Votes)));
-    arrives_late(&doubting).passes();
-    arrives_late(&back).breaks("witness-heeded");
+    arrives_late(&doubting, Some(Doubt::Votes)).passes();
+    arrives_late(&doubting, None).breaks("witness-heeded");
+    arrives_late(&back, None).breaks("witness-heeded");
     (restarts(&doubting).takes(2, 1, None)).breaks("witness-heeded");
 }
 

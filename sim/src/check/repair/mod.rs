@@ -132,10 +132,7 @@ impl MemberModel {
     fn boot(&mut self, incarnation: u64) {
         let noticed = std::mem::take(&mut self.noticed);
         if self.barred.take().is_some() {
-            self.gaps.extend(noticed.into_iter().map(|gap| Gap {
-                noticed_by: Some(self.incarnation),
-                ..gap
-            }));
+            self.gaps.extend(noticed);
         } else if self.doubt == Some(Doubt::Votes) {
             // The end of its doubt may have just become durable.
             self.lost = None;
@@ -189,8 +186,8 @@ impl RepairCheck {
         telling.ticks += 1;
     }
 
-    /// What a message from `from` can tell `to`.
-    pub fn word(&self, from: NodeId, to: NodeId) -> Word {
+    /// What a message from `from` can tell `to`. The sender may not have reported its `doubt` yet.
+    pub fn word(&self, from: NodeId, to: NodeId, doubt: Option<Doubt>) -> Word {
         let word = self.members.get(&from).map(|it| it.word);
         let has_heard_doubt =
             (self.members.get(&to)).is_some_and(|it| it.lost_doubts.was_heard_by(from));
@@ -200,6 +197,7 @@ impl RepairCheck {
         });
         Word {
             oldest_recalled,
+            doubts_votes: doubt == Some(Doubt::Votes),
             ..word.unwrap_or_default()
         }
     }
@@ -363,7 +361,6 @@ impl RepairCheck {
                 said: member.earlier_word,
                 in_reach: BTreeSet::new(),
                 has_met_witness: false,
-                noticed_by: None,
             });
         }
         for gap in &mut member.gaps {

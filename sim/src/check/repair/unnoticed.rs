@@ -42,9 +42,6 @@ pub(super) struct Gap {
     pub in_reach: BTreeSet<NodeId>,
     /// A witness has completed its handshake with the member.
     pub has_met_witness: bool,
-    /// The last incarnation that had noticed the loss when it stopped. Its messages may still arrive,
-    /// even if the next open finds no record of the doubt.
-    pub noticed_by: Option<u64>,
 }
 
 impl Gap {
@@ -96,7 +93,7 @@ impl RepairCheck {
             }
             gap.has_met_witness = true;
             let is_recent = word.incarnation < gap.resumed + STARTS_REMEMBERED;
-            if gap.is_proven_by(earlier) && is_recent && Some(word.incarnation) > gap.noticed_by {
+            if gap.is_proven_by(earlier) && is_recent && !word.doubts_votes {
                 return breaks(
                     RuleId::WitnessHeeded,
                     format!(

@@ -20,6 +20,8 @@ pub(crate) struct Word {
     /// Only in a message to a member whose doubt the sender has heard: the oldest incarnation of that
     /// member that the sender may remember.
     pub(super) oldest_recalled: Option<u64>,
+    /// The message admits a loss. It may arrive after its sender has lost the record of that doubt.
+    pub(super) doubts_votes: bool,
 }
 
 impl Word {

@@ -120,8 +120,9 @@ impl World {
         if delay_us > timeout_us(&self.plan) / LATE_PER_TIMEOUT {
             self.tell_repair(from, RepairFact::SendsLateTo(to));
         }
+        let sender = &self.machines[from.0 as usize - 1];
         self.repair()
-            .map(|it| it.word(from, to))
+            .map(|it| it.word(from, to, engine(sender).and_then(Engine::doubt)))
             .unwrap_or_default()
     }
 
