@@ -124,6 +124,13 @@ impl ClusterModel {
         self.members.as_ref().is_none_or(|(_, m)| takes_part(m, id))
     }
 
+    /// Whether the node is a member, or a later change in some log makes it one.
+    pub(crate) fn may_be_member(&self, id: NodeId) -> bool {
+        let committed_at = self.members.as_ref().map(|(at, _)| *at);
+        let mut in_use = self.nodes.values().flat_map(|node| &node.membership);
+        self.is_member(id) || in_use.any(|(at, it)| Some(*at) > committed_at && takes_part(it, id))
+    }
+
     /// Whether `other` is a voter or learner in the membership that `node` uses.
     pub fn lists_as_member(&self, node: NodeId, other: NodeId) -> bool {
         let membership = self.node(node).membership.as_ref();

@@ -129,6 +129,10 @@ impl World {
             if !self.machine(id).is_down() {
                 self.end_process(id, TraceEvent::Killed);
             }
+            // After a fork, no one history says who the members are.
+            if !self.recorder.model().may_be_member(id) && !self.has_left_fault_model() {
+                continue;
+            }
             shown.extend(self.outlook_of(id).map(|kept| (id, kept)));
             let machine = self.machine(id);
             machine.disk.power_cut(&Fates::KeepAll);
