@@ -26,11 +26,11 @@ replay seed_or_file *args:
 
 # A process that appends to a real disk, killed this many times.
 kill rounds="1000":
-    cargo test --release --package afterimage-engine-tests --test kill -- rounds {{rounds}}
+    cargo test --release --package afterimage-engine-tests --no-default-features --test kill -- rounds {{rounds}}
 
 # The same, but it is the filesystem that dies, and loses what was not synced. For root.
 shutdown rounds="160":
-    cargo test --release --package afterimage-engine-tests --test kill -- shutdowns {{rounds}}
+    cargo test --release --package afterimage-engine-tests --no-default-features --test kill -- shutdowns {{rounds}}
 
 # The threads of the production host under a scheduler, in so many interleavings.
 interleave rounds="100000":

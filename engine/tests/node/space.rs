@@ -1,6 +1,5 @@
 //! `NodeBuilder::follow_space`: clusters whose log would fill their disks, or has filled them.
 
-use afterimage_engine::__private::take_branch;
 use afterimage_engine::{Index, NodeId};
 
 use super::small_disks::{COMMAND_BYTES, Cluster, ELECTION_TICKS, KIB, NODES, SNAPSHOT_BYTES};
@@ -113,7 +112,9 @@ fn a_cluster_goes_on_when_another_program_takes_all_free_space() {
 
 /// Each snapshot lets the log overdraw the reserve for a purge, which the readers then prevent.
 #[test]
+#[cfg(feature = "mutants")]
 fn a_cluster_that_readers_have_filled_recovers_without_them() {
+    use afterimage_engine::__private::take_branch;
     for (disk_kib, state_kib) in [(300, 4), (600, 40), (600, 70)] {
         for cuts_power in [false, true] {
             let mut cluster = Cluster::new([disk_kib; 3], state_kib);
