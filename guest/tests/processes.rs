@@ -36,6 +36,16 @@ fn a_process_is_there_from_its_start_to_its_end() {
 }
 
 #[test]
+fn the_status_of_a_process_has_its_signals() {
+    require!(machines());
+    let lines = output("trap '' HUP; exec grep -E 'Sig(Blk|Ign)' /proc/self/status");
+    assert_eq!(
+        lines,
+        ["SigBlk:\t0000000000000000", "SigIgn:\t0000000000000001"]
+    );
+}
+
+#[test]
 fn ps_and_pgrep_see_the_processes_of_the_machine() {
     require!(machines());
     require!(afterimage_prerequisites::program("ps"));

@@ -26,12 +26,15 @@ struct Summary {
     session: u64,
     threads: usize,
     started_ticks: u64,
+    /// The masks of the blocked, the ignored and the caught signals.
+    signals: [u64; 3],
 }
 
 impl Summary {
     fn of_init() -> Summary {
         Summary {
             id: INIT,
+            signals: [0; 3],
             name: "init".to_owned(),
             state: "S (sleeping)",
             process: INIT,
@@ -69,13 +72,15 @@ impl Summary {
             process,
             parent,
             threads,
+            signals: [blocked, ignored, caught],
             ..
         } = self;
         let owner = format!("\t{NOBODY}").repeat(4);
         format!(
             "Name:\t{name}\nState:\t{state}\nTgid:\t{process}\nPid:\t{id}\nPPid:\t{parent}\n\
              TracerPid:\t0\nUid:{owner}\nGid:{owner}\nVmSize:\t65536 kB\nVmRSS:\t16384 kB\n\
-             Threads:\t{threads}\n"
+             Threads:\t{threads}\nSigBlk:\t{blocked:016x}\nSigIgn:\t{ignored:016x}\n\
+             SigCgt:\t{caught:016x}\n"
         )
     }
 }
@@ -234,6 +239,7 @@ impl Kernel<'_> {
         let parent = self.system.processes[&thread.process].parent;
         Ok(Summary {
             id: thread.id,
+            signals: thread.tracee.status(["SigBlk", "SigIgn", "SigCgt"], 16)?,
             name: thread.tracee.name()?,
             state: match thread.state {
                 State::Waits(_) => "S (sleeping)",
