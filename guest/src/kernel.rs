@@ -88,6 +88,8 @@ struct Thread {
     registers: Registers,
     state: State,
     due_ns: u64,
+    /// The end of its latest wait for a sync, which it is still in if `due_ns` is the same.
+    sync_end_ns: Option<u64>,
     /// For a call that is looked at several times.
     progress: Progress,
     deadline_ns: Option<u64>,
@@ -179,6 +181,10 @@ impl Thread {
         }
     }
 
+    fn await_sync(&mut self, end_ns: u64) {
+        (self.due_ns, self.sync_end_ns) = (end_ns, Some(end_ns));
+    }
+
     fn wake(&mut self, state: State) {
         (self.state, self.due_ns) = (state, 0);
     }
@@ -194,6 +200,15 @@ impl System {
                 thread.due_ns = date_ns.saturating_sub(wall_offset_ns);
             }
         }
+    }
+
+    pub fn move_syncs(&mut self, end_ns: impl Fn(u64) -> u64) {
+        for thread in &mut self.threads {
+            if thread.sync_end_ns == Some(thread.due_ns) {
+                thread.await_sync(end_ns(thread.due_ns));
+            }
+        }
+        self.aio.move_requests(end_ns);
     }
 
     pub fn next_due_ns(&self, changes: u64) -> Option<u64> {

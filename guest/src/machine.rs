@@ -199,6 +199,16 @@ impl Machine {
         had_any
     }
 
+    /// For a disk that has become faster. `end_us` gets the time at which a sync or an asynchronous
+    /// request would end, and returns an earlier one.
+    pub fn move_syncs(&mut self, end_us: &dyn Fn(u64) -> u64) {
+        if let Some(system) = &mut self.system {
+            system.move_syncs(|ns| {
+                ns.min(START_NS + end_us(ns.saturating_sub(START_NS) / 1000) * 1000)
+            });
+        }
+    }
+
     /// Kills all processes, which closes their sockets. Call this before the disk's `kill`.
     pub fn kill(&mut self, now_us: u64) -> Result<(), GuestError> {
         self.advance(now_us);

@@ -109,6 +109,7 @@ impl System {
             },
             state: State::Continues,
             due_ns: 0,
+            sync_end_ns: None,
             progress: Progress::default(),
             deadline_ns: None,
             synced_write: None,

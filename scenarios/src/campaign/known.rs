@@ -43,7 +43,7 @@ impl KnownText {
         let is_said = |part: &str| {
             let mut texts = [&own.symptom, &message]
                 .into_iter()
-                .chain(signature::last_words(run));
+                .chain(&run.programs.last_words);
             texts.any(|text| text.contains(part))
         };
         // All lacks of service have the same message, and all crash reports of a program the same end.

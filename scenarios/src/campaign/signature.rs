@@ -37,7 +37,7 @@ impl Signature {
             RuleId::Own(_) => format!("{rule}: {}", before(before(detail, " at "), ", with ")),
             _ => format!("{rule}: {detail}"),
         };
-        for line in last_words(run) {
+        for line in &run.programs.last_words {
             symptom += &format!(" | {}", without_numbers(line));
         }
         // A power cut is also a restart, even if it finds nothing unsynced.
@@ -67,15 +67,6 @@ impl Signature {
         }
         plan
     }
-}
-
-/// The lines that say why a node has exited or hangs. Its exit status alone tells few bugs apart.
-pub fn last_words(run: &Outcome) -> &[String] {
-    let node = (run.violation.as_ref())
-        .filter(|found| matches!(found.rule, RuleId::NodeRestarts | RuleId::NodeStaysUp))
-        .and_then(|found| found.about.node);
-    node.and_then(|node| run.programs.last_words.get(&node))
-        .map_or(&[], Vec::as_slice)
 }
 
 /// The name that `faults` in a cluster file has for a kind of step.

@@ -192,6 +192,10 @@ impl Guest for LinuxGuest {
         self.machine.reset_connections(now_us)
     }
 
+    fn move_syncs(&mut self, end_us: &dyn Fn(u64) -> u64) {
+        self.machine.move_syncs(end_us);
+    }
+
     fn stall_thread(&mut self, now_us: u64, choice: u64, for_us: u64) {
         self.machine.stall_thread(now_us, choice, for_us);
     }

@@ -193,6 +193,8 @@ fn each_fault_reaches_the_programs_or_is_refused() {
         ("pause leader for=800", true),
         ("slow n2 factor=90 for=300", true),
         ("slow n2 factor=1000000 for=800", true),
+        ("slow n2 factor=1000000 for=900000", true),
+        ("slow n2 factor=1000000 for=900000\ns2 @200 mend 1", false),
         ("hold n1 for=800", true),
         ("await n1 until=receives:request\ns2 @100 reset n1", true),
     ] {

@@ -212,6 +212,8 @@ pub trait Guest {
     fn cut_power(&mut self, now_us: u64) -> GuestResult<()>;
     /// Returns whether the machine had any.
     fn reset_connections(&mut self, now_us: u64) -> bool;
+    /// `end_us` gets the time at which a sync under way would end, and returns the new one.
+    fn move_syncs(&mut self, end_us: &dyn Fn(u64) -> u64);
     /// Holds up one of the threads that have run lately.
     fn stall_thread(&mut self, now_us: u64, choice: u64, for_us: u64);
     fn end_stalls(&mut self);
@@ -292,8 +294,9 @@ pub struct ProgramFacts {
     pub assertions: BTreeMap<String, bool>,
     /// The number of adapters that have run.
     pub adapters: u32,
-    /// The lines of each machine's log that best say why it has ended.
-    pub last_words: BTreeMap<afterimage_engine::NodeId, Vec<String>>,
+    /// The lines that say why the node of the violation has exited or hangs. Its exit status alone tells
+    /// few bugs apart.
+    pub last_words: Vec<String>,
     /// What a node that exits or hangs has logged since its latest start. After a lack of service, all nodes.
     pub node_logs: Vec<String>,
     /// The clients' history as JSON lines, if asked for.

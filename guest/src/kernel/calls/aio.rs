@@ -148,7 +148,8 @@ impl Kernel<'_> {
         let aio = &self.system.aio;
         let in_flight = aio.in_flight(aio.contexts[index].serial);
         if let Some(due_ns) = in_flight.map(|request| request.due_ns).max() {
-            self.thread().due_ns = due_ns.max(self.now_ns() + 1);
+            let end_ns = due_ns.max(self.now_ns() + 1);
+            self.thread().await_sync(end_ns);
             return Ok(State::Called);
         }
         self.system.aio.contexts.remove(index);

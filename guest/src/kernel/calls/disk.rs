@@ -17,7 +17,12 @@ impl Kernel<'_> {
     /// Holds the current thread up for as long as an operation of the disk takes.
     /// The stores into maps so far precede that operation.
     pub(super) fn begin_operation(&mut self, is_sync: bool) -> Handled<()> {
-        self.thread().due_ns = self.now_ns() + (self.disk_us)(is_sync) * 1000;
+        let end_ns = self.now_ns() + (self.disk_us)(is_sync) * 1000;
+        if is_sync {
+            self.thread().await_sync(end_ns);
+        } else {
+            self.thread().due_ns = end_ns;
+        }
         let written = self.write_back_small_maps();
         if let Some(sites) = self.hardware.sites.as_mut().filter(|_| !is_sync) {
             let thread = &self.system.threads[self.system.current];

@@ -299,6 +299,7 @@ impl World {
                 due_us
             }
         });
+        self.members.move_syncs(self, node, &sooner);
     }
 
     fn record_events(&mut self, node: NodeId) {

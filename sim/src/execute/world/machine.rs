@@ -57,8 +57,6 @@ pub(super) struct Machine {
     pub has_enough_space: bool,
     /// The `slow` steps in force: each one's id, and how many times slower it makes the disk.
     pub slow_steps: BTreeMap<u32, u64>,
-    /// When the last of them is due to end.
-    pub slow_until_us: u64,
     /// The machine is paused until this time, in microseconds.
     pub paused_until_us: u64,
     /// False until the current pause first delays an event. Only then is it recorded as a fault.
@@ -128,7 +126,6 @@ impl Machine {
             full_steps: BTreeSet::new(),
             has_enough_space: false,
             slow_steps: BTreeMap::new(),
-            slow_until_us: 0,
             paused_until_us: 0,
             pause_recorded: true,
             pause_step: None,

@@ -21,6 +21,8 @@ pub(super) trait Members {
     fn wake(&self, world: &mut World) -> Woken;
     /// A step of the plan may have changed when the members wake up.
     fn after_step(&self, _world: &mut World) {}
+    /// Gives a new end to each sync under way that is no event of the queue.
+    fn move_syncs(&self, _world: &mut World, _node: NodeId, _end_us: &dyn Fn(u64) -> u64) {}
     /// Ends a member's process. With [`Stop::PowerCut`], its peers get no notice.
     fn stop(&self, world: &mut World, node: NodeId, how: Stop);
     /// The faults have ended, and the members must now serve again.

@@ -143,10 +143,7 @@ impl World {
                 self.lose_data(step_index, node, loss)
             }
             Action::Slow { factor, for_ms, .. } => {
-                let end_us = self.now_us + for_ms * US_PER_MS;
-                let machine = self.machine(node);
-                machine.slow_steps.insert(step_id, factor.max(1));
-                machine.slow_until_us = machine.slow_until_us.max(end_us);
+                self.machine(node).slow_steps.insert(step_id, factor.max(1));
                 self.record(Some(node), TraceEvent::Fault { kind: "disk-slow" });
                 self.follow_up_in(for_ms, Followup::Mend { step_id });
                 Done(format!("n{node}: disk {factor} times as slow"))

@@ -71,6 +71,12 @@ impl Aio {
         self.requests.iter().map(|request| request.due_ns).min()
     }
 
+    pub fn move_requests(&mut self, due_ns: impl Fn(u64) -> u64) {
+        for request in &mut self.requests {
+            request.due_ns = due_ns(request.due_ns);
+        }
+    }
+
     /// The end of a process does not take back what the device has been given. After a power cut,
     /// these writes are kept or lost like any that are not synced.
     pub fn finish_writes(&mut self, data: &DataDir) -> io::Result<()> {

@@ -202,14 +202,13 @@ impl World {
         self.guest(id).log.now_us = self.now_us;
         self.drive_adapter(id);
         let (now_us, seed, timing) = (self.now_us, self.plan.seed, self.plan.disk.clone());
-        let (is_paused, ahead_ms, factor, slow_us) = match self.machines.get(id.0 as usize - 1) {
+        let (is_paused, ahead_ms, factor) = match self.machines.get(id.0 as usize - 1) {
             Some(node) => (
                 node.paused_until_us > now_us,
                 node.clock_ahead_ms,
                 node.slow_factor(),
-                node.slow_until_us.saturating_sub(now_us),
             ),
-            None => (false, 0, 1, 0),
+            None => (false, 0, 1),
         };
         let guest = self.guest(id);
         guest.clock_ahead_ms = ahead_ms;
@@ -221,13 +220,7 @@ impl World {
                 (timing.op_us_min, timing.op_us_max)
             };
             guest.disk_draws += 1;
-            let us = low + hash(&[seed, id.0, guest.disk_draws]) % (high.saturating_sub(low) + 1);
-            // The checkers count the disk as healthy once its fault is over.
-            if is_sync && us > slow_us {
-                slow_us + (us - slow_us) / factor
-            } else {
-                us
-            }
+            low + hash(&[seed, id.0, guest.disk_draws]) % (high.saturating_sub(low) + 1)
         };
         let ran = guest.machine.run(now_us, is_paused, ahead_ms, &mut disk_us);
         let ops = self.take_file_operations(id);

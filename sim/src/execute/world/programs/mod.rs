@@ -281,6 +281,10 @@ impl Members for ProgramCluster {
         }
     }
 
+    fn move_syncs(&self, world: &mut World, node: NodeId, end_us: &dyn Fn(u64) -> u64) {
+        world.guest(node).machine.move_syncs(end_us);
+    }
+
     fn stop(&self, world: &mut World, node: NodeId, how: Stop) {
         match how {
             Stop::Kill => world.kill_guest(node),

@@ -114,7 +114,9 @@ impl World {
                 facts.node_logs.extend(guest.log.texts());
             }
             self.recorder.add_to_digest(&guest.machine.digest());
-            facts.last_words.insert(guest.id, guest.log.last_words());
+            if stopped == Some(guest.id) {
+                facts.last_words = guest.log.last_words();
+            }
             facts.refused_calls.extend(guest.log.refused_calls.clone());
         }
         facts.history = self.options.history.then_some(run.history.text);
