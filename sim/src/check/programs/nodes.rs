@@ -185,7 +185,8 @@ mod tests {
     /// successful read. The faults end at `|`.
     /// Returns the node that is awaited after the last write, and the warnings.
     fn after(writes: &str) -> (Option<u64>, String) {
-        let mut service = NodeService::new([1, 2].map(|id| (NodeId(id), false)).into_iter());
+        let ids = (1..=3).filter(|id| *id < 3 || writes.contains('3'));
+        let mut service = NodeService::new(ids.map(|id| (NodeId(id), false)));
         let (mut now_us, mut healed_us) = (0, None);
         for write in writes.split(' ') {
             now_us += SECOND_US;
@@ -229,6 +230,16 @@ mod tests {
         // A wrong guess must not hide the node, and many guesses must clear it.
         assert_eq!(awaited("+1 -2 ?2 ?2 -2 ?2"), Some(2));
         assert_eq!(awaited("+1 -2 -2 ?2 ?2 ?2"), None);
+    }
+
+    #[test]
+    fn a_node_that_stops_early_must_serve_again_if_others_serve_side_by_side() {
+        let awaited = |before: &str| after(&format!("{before} | +1 -3 +2 -3")).0;
+        assert_eq!(awaited(&format!("+3 -3 {SIDE_BY_SIDE}")), Some(3));
+        // It may be a former leader, a replica that only reads, or a witness.
+        assert_eq!(awaited("+3 -3 +1 +1 -1 +2 +2"), None);
+        assert_eq!(awaited(&format!("r3 -3 {SIDE_BY_SIDE}")), None);
+        assert_eq!(awaited(&format!("-3 {SIDE_BY_SIDE}")), None);
     }
 
     #[test]
