@@ -1,6 +1,7 @@
 """Shows without the simulator that a leader of ZooKeeper makes a follower drop committed nodes.
 
-Run it as `unshare --net /usr/bin/python3 zookeeper_gap.py`. It exits with 1 if the servers differ.
+Run it as `unshare --net /usr/bin/python3 zookeeper_gap.py`. It exits with 1 if the servers differ,
+and with 2 if the test itself fails.
 """
 
 import logging
@@ -10,9 +11,8 @@ import subprocess
 import sys
 import tempfile
 import time
+import traceback
 from pathlib import Path
-
-from kazoo.client import KazooClient
 
 JARS = Path(__file__).resolve().parents[3] / "target/clusters/recent/usr/share/java"
 CLASS_PATH = f"{JARS}/zookeeper-jute.jar:{JARS}/zookeeper.jar:/usr/share/java/slf4j-simple.jar"
@@ -35,7 +35,7 @@ def start(root: Path, node: int) -> None:
         )
 
 
-def connect(node: int) -> KazooClient:
+def connect(node: int) -> "KazooClient":
     client = KazooClient(f"127.0.0.1:218{node}", connection_retry={"max_tries": -1, "max_delay": 1})
     client.start(timeout=60)
     return client
@@ -75,16 +75,27 @@ def differ(root: Path) -> bool:
     return counts[0] != counts[1]
 
 
-if [name for _, name in socket.if_nameindex()] != ["lo"]:
-    print(__doc__, file=sys.stderr)
+def main() -> int:
+    if [name for _, name in socket.if_nameindex()] != ["lo"]:
+        print(__doc__, file=sys.stderr)
+        return 2
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    # Refused connections are expected while the servers start.
+    logging.getLogger("kazoo").setLevel(logging.ERROR)
+    with tempfile.TemporaryDirectory() as directory:
+        try:
+            return int(differ(Path(directory)))
+        finally:
+            for server in servers.values():
+                server.kill()
+                server.wait()
+
+
+try:
+    from kazoo.client import KazooClient
+
+    sys.exit(main())
+except Exception:  # noqa: BLE001
+    # Python's own status would be 1, which means a loss, also if kazoo is missing.
+    traceback.print_exc()
     sys.exit(2)
-subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-# Refused connections are expected while the servers start.
-logging.getLogger("kazoo").setLevel(logging.ERROR)
-with tempfile.TemporaryDirectory() as directory:
-    try:
-        sys.exit(int(differ(Path(directory))))
-    finally:
-        for server in servers.values():
-            server.kill()
-            server.wait()
