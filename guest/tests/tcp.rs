@@ -255,6 +255,10 @@ fn after_a_partition_data_waits_for_the_next_retransmission() {
     // The sixth retransmission comes 12.6 s after the write.
     pair.ends_with(&["received 9", "15 s"], &["received 0"]);
     assert_eq!(pair.count(PacketKind::Data), 7);
+    // The first retransmission after the second write also has new bytes.
+    let data = pair.sent.iter().filter(|it| it.kind() == PacketKind::Data);
+    let new = data.filter(|packet| !packet.is_repeated());
+    assert_eq!(Vec::from_iter(new.map(|it| it.payload().len())), [4, 9]);
 }
 
 #[test]

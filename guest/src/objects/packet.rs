@@ -32,6 +32,7 @@ pub struct Packet {
     pub(super) kind: PacketKind,
     /// Whether the packet demands an acknowledgement at once, even if it is empty.
     pub(super) is_probe: bool,
+    pub(super) is_repeated: bool,
     pub(super) position: u64,
     pub(super) acknowledged: u64,
     /// The position up to which the receiver of this packet may send.
@@ -46,6 +47,7 @@ impl Packet {
             to,
             kind,
             is_probe: false,
+            is_repeated: false,
             position: 0,
             acknowledged: 0,
             window_end: 0,
@@ -55,6 +57,11 @@ impl Packet {
 
     pub fn to(&self) -> Ipv4Addr {
         *self.to.address.ip()
+    }
+
+    /// Whether TCP has sent all of its data before, perhaps for a process that is dead by now.
+    pub fn is_repeated(&self) -> bool {
+        self.is_repeated
     }
 
     pub fn kind(&self) -> PacketKind {

@@ -47,6 +47,8 @@ struct Sender {
     acknowledged: u64,
     /// The next position to send. A timeout moves it back.
     next: u64,
+    /// The furthest that `next` has been.
+    sent: u64,
     window_end: u64,
     capacity: usize,
     /// Whether `SO_SNDBUF` has set the capacity.
@@ -518,6 +520,7 @@ impl Connection {
             (
                 Packet {
                     payload,
+                    is_repeated: end <= self.sender.sent,
                     // Linux would acknowledge so much data at once, and the writer is waiting.
                     is_probe: end == written && !self.sender.has_room(),
                     ..self.packet(PacketKind::Data)
@@ -531,6 +534,7 @@ impl Connection {
             return None;
         };
         self.sender.next = end;
+        self.sender.sent = self.sender.sent.max(end);
         Some(packet)
     }
 

@@ -273,6 +273,10 @@ impl GuestPacket for TcpPacket {
         }
     }
 
+    fn is_repeated(&self) -> bool {
+        self.0.is_repeated()
+    }
+
     fn payload(&self) -> &[u8] {
         self.0.payload()
     }

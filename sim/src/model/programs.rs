@@ -259,6 +259,8 @@ pub trait GuestPacket: Any + fmt::Debug + Send + Sync {
     fn to(&self) -> Ipv4Addr;
     fn kind(&self) -> SegmentKind;
     fn payload(&self) -> &[u8];
+    /// A retransmission says nothing of what the program does now.
+    fn is_repeated(&self) -> bool;
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

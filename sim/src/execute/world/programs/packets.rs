@@ -95,8 +95,9 @@ impl World {
             SegmentKind::Data => {
                 let (receiver, len) = (self.guest(to).role, packet.payload().len());
                 let peer = receiver.is_node().then_some(to);
-                let is_rare =
-                    !receiver.is_observer() && self.programs().habits.note_send(from, peer, len);
+                let is_rare = !receiver.is_observer()
+                    && !packet.is_repeated()
+                    && self.programs().habits.note_send(from, peer, len);
                 let is_unsynced = !self.guest(from).unsynced.is_empty();
                 KINDS_OF_DATA[usize::from(peer.is_some())][usize::from(is_unsynced)]
                     [usize::from(is_rare)]
@@ -116,7 +117,7 @@ impl World {
         let (now_us, link, is_ack) = (self.now_us, (from, to), packet.kind() == SegmentKind::Ack);
         let sender = self.guest(from).role;
         let kind = self.kind_of(&*packet, link);
-        if packet.kind() == SegmentKind::Data {
+        if packet.kind() == SegmentKind::Data && !packet.is_repeated() {
             self.mark_up(from);
         }
         if receiver.is_node() && matches!(packet.kind(), SegmentKind::Connect | SegmentKind::Data) {
