@@ -1,8 +1,8 @@
 //! Checks that each node serves again after the faults, and not only some node.
 //!
 //! In many systems only the leader serves, and a former leader is right to refuse. So a node must
-//! serve reads or writes again only if it has served them *side by side* with another node. Any other
-//! node that does not serve gets a warning.
+//! serve reads or writes again only if it has served them, and nodes of its cluster serve them *side by
+//! side*. Any other node that does not serve gets a warning.
 
 use std::collections::BTreeMap;
 
@@ -123,14 +123,15 @@ impl NodeService {
     /// A node that must still serve again, if the clients have asked it lately or may yet begin to.
     /// The faults ended at `healed_us`, and the nodes have `limit_us` from then on.
     pub fn unserved(&self, now_us: u64, healed_us: u64, limit_us: u64) -> Option<Unserved> {
-        let is_awaited = |duty: &Duty| {
+        let is_awaited = |(kind, duty): (usize, &Duty)| {
             let asked_us = duty.last_failure_us.unwrap_or(healed_us);
-            duty.is_side_by_side
+            self.is_shared(kind)
+                && duty.has_served
                 && !duty.has_served_again
                 && now_us < asked_us + ASKED_US.min(limit_us / 2)
         };
         self.checked().find_map(|(id, node)| {
-            let kind = KINDS[node.duties.iter().position(is_awaited)?];
+            let kind = KINDS[node.duties.iter().enumerate().position(is_awaited)?];
             Some(Unserved {
                 machine: id,
                 what: format!("no {kind} through n{id} has succeeded"),
@@ -162,7 +163,11 @@ impl NodeService {
 
     /// Whether nodes have served writes side by side.
     pub fn share_writes(&self) -> bool {
-        self.nodes.values().any(|it| it.duties[1].is_side_by_side)
+        self.is_shared(1)
+    }
+
+    fn is_shared(&self, kind: usize) -> bool {
+        (self.nodes.values()).any(|node| node.duties[kind].is_side_by_side)
     }
 
     pub fn successes(&self) -> impl Iterator<Item = (NodeId, u64)> {
