@@ -21,6 +21,14 @@ use crate::rng::{Ratio, SimRng};
 const WRITES_PER_KEY: [u64; 6] = [1, 1, 1, 2, 4, 12];
 /// How many appends a list takes. Each read returns all of them.
 const APPENDS_PER_KEY: [u64; 3] = [4, 12, 24];
+/// A write hangs once so many other requests have ended since it began.
+const OVERTAKEN_BY: u64 = 2;
+/// Of the writes that have hung, so many are watched.
+const HUNG_WATCHED: usize = 3;
+/// Each adapter reads at most so many suspect keys at the end.
+const SUSPECTS_MAX: usize = 48;
+/// A write without an answer is watched until so many reads have not shown it.
+const READS_PER_HUNG_WRITE: u64 = 3;
 const TRANSACTION_PARTS_MAX: u64 = 4;
 
 /// One operation for an adapter.
@@ -46,6 +54,13 @@ struct LiveKey {
     value: Option<u64>,
 }
 
+/// A write that has no answer, or none that says whether it took effect.
+struct Unanswered {
+    request: Request,
+    has_ended: bool,
+    reads_left: u64,
+}
+
 pub(crate) struct Requests {
     rng: SimRng,
     model: DataModel,
@@ -56,6 +71,12 @@ pub(crate) struct Requests {
     live: Vec<LiveKey>,
     /// The keys of the latest acknowledged writes, where a stale read is most likely.
     recent: VecDeque<u64>,
+    /// Newest first. A faulty cluster may show such a write and then lose it, or apply it twice.
+    unanswered: VecDeque<Unanswered>,
+    /// A key that has just shown such a write. Only a later write makes a repetition visible.
+    to_overwrite: Option<u64>,
+    /// The keys on which the nodes are most likely to differ.
+    suspects: BTreeSet<u64>,
     /// Each key that a request may have changed.
     touched: BTreeSet<u64>,
     last_key: u64,
@@ -76,6 +97,9 @@ impl Requests {
             reads: plan.workload.reads,
             live: Vec::new(),
             recent: VecDeque::new(),
+            unanswered: VecDeque::new(),
+            to_overwrite: None,
+            suspects: BTreeSet::new(),
             touched: BTreeSet::new(),
             last_key: 0,
             last_value: 0,
@@ -124,7 +148,9 @@ impl Requests {
 
     pub fn next(&mut self) -> Request {
         let is_read = self.read.1 && self.rng.chance(self.reads);
+        let watching = self.watch_hung_write();
         let request = match self.model {
+            _ if let Some(request) = watching => request,
             DataModel::ListAppend(_) => self.transaction(),
             DataModel::Linear(_) if is_read => {
                 let key = self.key_to_read();
@@ -138,7 +164,56 @@ impl Requests {
             }
         };
         self.touched.extend(&request.written);
+        if request.key.is_some() && !request.written.is_empty() {
+            self.unanswered.push_front(Unanswered {
+                request: request.clone(),
+                has_ended: false,
+                reads_left: READS_PER_HUNG_WRITE,
+            });
+        }
         request
+    }
+
+    fn watch_hung_write(&mut self) -> Option<Request> {
+        if let Some(key) = self.to_overwrite.take() {
+            return Some(self.write(self.writes[0], key, None));
+        }
+        let ended = self.ended;
+        let has_hung = |it: &&Unanswered| it.has_ended || it.request.after + OVERTAKEN_BY <= ended;
+        let hung = Vec::from_iter(self.unanswered.iter().filter(has_hung).take(HUNG_WATCHED));
+        if hung.is_empty() || self.rng.below(2) == 0 {
+            return None;
+        }
+        let key = self.rng.pick(&hung).request.key;
+        Some(self.read_of(key))
+    }
+
+    fn follow_unanswered(&mut self, request: &Request, done: Done, value: &Value) {
+        let is_read = request.written.is_empty();
+        self.unanswered.retain_mut(|it| {
+            if it.request.key != request.key {
+                return true;
+            }
+            if !is_read && it.request.value == request.value {
+                it.has_ended = true;
+                return done == Done::Info;
+            }
+            if !is_read || done != Done::Ok {
+                return true;
+            }
+            if *value == it.request.value {
+                self.suspects.extend(request.key);
+                if !it.has_ended {
+                    self.to_overwrite = request.key;
+                }
+                return false;
+            }
+            it.reads_left -= if it.has_ended { it.reads_left } else { 1 };
+            it.reads_left > 0
+        });
+        if done == Done::Info {
+            self.suspects.extend(&request.written);
+        }
     }
 
     /// A read of a key that was written lately, if a stale answer would break the model.
@@ -161,6 +236,10 @@ impl Requests {
         if key.unread_since.is_some() {
             return self.read_of(Some(number));
         }
+        self.write(f, number, old)
+    }
+
+    fn write(&mut self, f: &'static str, number: u64, old: Option<u64>) -> Request {
         let new = self.new_value();
         let (f, value) = match (f, old) {
             ("cas", Some(old)) => (f, json!([old, new])),
@@ -194,6 +273,7 @@ impl Requests {
     /// The request has ended. `value` is its result, or else its argument.
     pub fn follow(&mut self, request: &Request, done: Done, value: &Value) {
         self.ended += 1;
+        self.follow_unanswered(request, done, value);
         let is_about = |key: &&mut LiveKey| Some(key.number) == request.key;
         if done == Done::Ok
             && let Some(key) = self.live.iter_mut().find(is_about)
@@ -217,6 +297,8 @@ impl Requests {
 
     /// A node has stopped or started, and may have lost what the keys have now.
     pub fn note_restart(&mut self) {
+        self.to_overwrite = None;
+        self.suspects.extend(self.recent.front());
         if matches!(self.model, DataModel::Linear(_)) {
             let touched = self.touched.clone();
             self.retire(|key| touched.contains(&key.number));
@@ -243,7 +325,13 @@ impl Requests {
     pub fn last_reads_of_each(&self) -> VecDeque<Request> {
         match self.read.0 {
             "dequeue" => VecDeque::new(),
-            _ => self.reads_of(self.recent.iter().copied().collect()),
+            _ => self.reads_of(
+                self.recent
+                    .iter()
+                    .chain(self.suspects.iter().rev().take(SUSPECTS_MAX))
+                    .copied()
+                    .collect(),
+            ),
         }
     }
 

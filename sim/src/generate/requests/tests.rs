@@ -52,3 +52,59 @@ fn no_value_is_overwritten_unread_or_after_a_restart_and_each_key_is_read_at_the
         assert!(overwrites > 20 && swaps > 10, "{overwrites}, {swaps}");
     }
 }
+
+/// A register with one write under way, which two other requests have overtaken.
+fn with_hung_write(seed: u64) -> (Requests, Request) {
+    let mut plan = Plan {
+        seed,
+        ..Plan::default()
+    };
+    (plan.workload.keys, plan.workload.reads) = (100, Ratio::NEVER);
+    let mut requests = Requests::new(
+        DataModel::Linear(Model::Register),
+        &["write", "read"],
+        &plan,
+    );
+    let write = requests.next();
+    for _ in 0..OVERTAKEN_BY {
+        requests.follow(&requests.read_of(Some(0)), Done::Ok, &Value::Null);
+    }
+    (requests, write)
+}
+
+#[test]
+fn a_hung_write_is_read_and_is_overwritten_once_it_shows() {
+    let mut reads = 0;
+    for seed in 0..40 {
+        let (mut requests, write) = with_hung_write(seed);
+        let read = requests.next();
+        if read.f == "read" {
+            reads += 1;
+            assert_eq!(read.key, write.key);
+            requests.follow(&read, Done::Ok, &write.value);
+            let next = requests.next();
+            assert_eq!((next.f, next.key), ("write", write.key));
+            assert_ne!(next.value, write.value);
+        }
+    }
+    assert!((10..30).contains(&reads), "{reads}");
+}
+
+#[test]
+fn a_restart_leaves_a_shown_write_to_the_final_reads() {
+    let (mut requests, write) = with_hung_write(1);
+    requests.follow(&requests.read_of(write.key), Done::Ok, &write.value);
+    requests.note_restart();
+    assert!((0..20).all(|_| requests.next().key != write.key));
+    assert_eq!(requests.last_reads_of_each()[0].key, write.key);
+}
+
+#[test]
+fn each_adapter_reads_a_write_of_unknown_outcome_at_the_end() {
+    for (done, is_read) in [(Done::Info, true), (Done::Fail, false)] {
+        let (mut requests, write) = with_hung_write(1);
+        requests.follow(&write, done, &write.value);
+        let reads = requests.last_reads_of_each();
+        assert_eq!(reads.iter().any(|read| read.key == write.key), is_read);
+    }
+}
