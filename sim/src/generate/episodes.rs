@@ -7,12 +7,13 @@
 mod bursts;
 mod lasting;
 mod operations;
+mod pivots;
 mod script;
 mod strikes;
 #[cfg(test)]
 mod tests;
 
-use self::operations::{Agenda, DAMAGE_EPISODES};
+use self::operations::DAMAGE_EPISODES;
 use self::script::{Script, Slowdown, sends};
 use super::ratio;
 use crate::disk::{CrashPoint, FailTrigger, FaultKind, Keep, Profile};
@@ -69,17 +70,7 @@ const EPISODES: [(FaultClass, Episode); 24] = [
 
 impl ProgramCluster {
     pub fn plan_of_seed(&'static self, seed: u64, profile: Profile) -> Plan {
-        let mut script = Script {
-            cluster: self,
-            classes: self.faults.clone(),
-            restart_limit: None,
-            rng: SimRng::new(seed, "plan/episodes"),
-            steps: Vec::new(),
-            last_id: 0,
-            at_ms: 0,
-            agenda: Agenda::of(self),
-            hang: None,
-        };
+        let mut script = Script::new(self, seed);
         let episodes = EPISODES.into_iter().chain(DAMAGE_EPISODES);
         let allowed = Vec::from_iter(episodes.filter(|(class, _)| script.may(*class)));
         let mut plan = Plan {
@@ -123,6 +114,10 @@ impl ProgramCluster {
         script.hang = Slowdown::draw_hang(seed, plan.disk.sync_us_max);
         if script.may(FaultClass::Delay) && script.one_in(6) {
             (plan.net.reorder, plan.net.reorder_us_max) = (ratio(1, 20), 100_000);
+        }
+        // Between regions, a request can arrive within a round trip of the nodes.
+        if script.may(FaultClass::Delay) && SimRng::new(seed, "plan/latency").below(4) == 0 {
+            (plan.net.latency_us_min, plan.net.latency_us_max) = (2000, 12_000);
         }
         // Some clusters serve long before their replicas are ready to take over.
         let is_late = self.nodes() > 1

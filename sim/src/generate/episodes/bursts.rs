@@ -2,7 +2,7 @@
 //! mostly hits the node that had it. The waits adapt a burst to the program's timeouts.
 
 use super::OUTAGE_MS_MAX;
-use super::script::{Script, apart, sends};
+use super::script::{Script, sends};
 use super::strikes::{IN_AN_ELECTION, STRIKES, Strike, cut_all_power, isolate};
 use crate::model::plan::{Handling, MessageKind, Milestone};
 use crate::model::programs::FaultClass;
@@ -22,7 +22,7 @@ pub(super) struct Burst<'a> {
 
 impl Script {
     /// Each burst has only some kinds of faults, so that those meet often (swarm testing).
-    fn draw_strikes(&mut self, among: &[(FaultClass, Strike)]) -> Vec<(FaultClass, Strike)> {
+    pub fn draw_strikes(&mut self, among: &[(FaultClass, Strike)]) -> Vec<(FaultClass, Strike)> {
         let mut strikes = among.to_vec();
         strikes.retain(|(class, _)| self.may(*class));
         self.rng.shuffle(&mut strikes);
@@ -32,17 +32,10 @@ impl Script {
 
     pub fn burst(&mut self) -> u64 {
         let can_split = self.may(FaultClass::Partition) && self.cluster.nodes() > 2;
-        let mut burst = Burst {
-            script: self,
-            open: Vec::new(),
-        };
-        match burst.script.rng.below(if can_split { 8 } else { 1 }) {
+        let mut burst = Burst::new(self);
+        match burst.script.rng.below(if can_split { 14 } else { 1 }) {
+            6.. => burst.turn_on_pivot(),
             0 | 1 => burst.strike_freely(),
-            2 | 3 => {
-                let laggard = burst.leave_behind();
-                burst.strike_freely();
-                burst.rely_on_laggard(laggard);
-            }
             4 => {
                 burst.depose_leader();
                 burst.strike_freely();
@@ -65,7 +58,14 @@ impl Script {
     }
 }
 
-impl Burst<'_> {
+impl<'a> Burst<'a> {
+    pub fn new(script: &'a mut Script) -> Self {
+        Burst {
+            script,
+            open: Vec::new(),
+        }
+    }
+
     fn strike_freely(&mut self) {
         let strikes = self.script.draw_strikes(&STRIKES);
         let count = self.script.rng.between(2, STRIKES_PER_BURST_MAX);
@@ -76,7 +76,10 @@ impl Burst<'_> {
     }
 
     /// The burst's own strikes may have used up the restarts.
-    fn strike(&mut self, among: &[(FaultClass, Strike)], target: Target) {
+    pub fn strike(&mut self, among: &[(FaultClass, Strike)], target: Target) {
+        if among.is_empty() {
+            return;
+        }
         let (class, strike) = *self.script.rng.pick(among);
         if self.script.may(class) {
             strike(self, target);
@@ -153,26 +156,6 @@ impl Burst<'_> {
             2 => Target::Node(it.some_nodes(1)[0]),
             _ => Target::Any,
         }
-    }
-
-    /// With a minority behind, each write has no more copies than it needs.
-    fn leave_behind(&mut self) -> u32 {
-        let it = &mut *self.script;
-        let side = Side::Nodes(it.some_nodes((it.cluster.nodes() - 1) / 2));
-        it.push(apart(side, 2 * OUTAGE_MS_MAX));
-        let step = it.last_id;
-        let nth = it.spread(2, 32);
-        it.wait_for(Milestone::Commits, nth, 8000);
-        step
-    }
-
-    /// A node that has lost a write usually gets it back from its peers, unless they are away.
-    fn rely_on_laggard(&mut self, step: u32) {
-        self.mend_all();
-        let target = self.script.target();
-        self.script.push(Action::Mend { step });
-        isolate(self, target);
-        self.script.wait_for(Milestone::Commits, 2, 8000);
     }
 
     fn mend_all(&mut self) {

@@ -66,6 +66,20 @@ pub(super) fn apart(side: Side, for_ms: u64) -> Action {
 }
 
 impl Script {
+    pub fn new(cluster: &'static ProgramCluster, seed: u64) -> Self {
+        Script {
+            cluster,
+            classes: cluster.faults.clone(),
+            restart_limit: None,
+            rng: SimRng::new(seed, "plan/episodes"),
+            steps: Vec::new(),
+            last_id: 0,
+            at_ms: 0,
+            agenda: Agenda::of(cluster),
+            hang: None,
+        }
+    }
+
     pub fn may(&self, class: FaultClass) -> bool {
         self.classes.contains(&class)
             && class.fits(self.cluster.nodes())
@@ -109,8 +123,12 @@ impl Script {
     }
 
     pub fn wait_for(&mut self, until: Milestone, nth: u64, within_ms: u64) {
+        self.wait_for_node(Target::Any, until, nth, within_ms);
+    }
+
+    pub fn wait_for_node(&mut self, target: Target, until: Milestone, nth: u64, within_ms: u64) {
         self.push(Action::Await {
-            target: Target::Any,
+            target,
             until,
             nth,
             within_ms,
@@ -232,7 +250,7 @@ impl Script {
     /// Cuts the power of the node that reaches the milestone, and of `count` nodes that may include it. The
     /// first may be the only node that has a write, so the others often come back without it.
     pub fn cut_after(&mut self, milestone: Milestone, count: u32) -> u64 {
-        let mut patience_ms = 1000;
+        let (mut patience_ms, first_id) = (1000, self.last_id + 1);
         if self.may(FaultClass::SlowDisk) && self.one_in(3) {
             let followers = (0..self.cluster.nodes() - 1).map(Target::Follower);
             let targets = if followers.len() == 0 || self.one_in(3) {
@@ -244,11 +262,16 @@ impl Script {
             patience_ms = patience_ms.max(self.slow_down(targets, 10, 400) * 3 / 4);
             self.at_ms += self.spread(50, 300);
         }
+        let slowdowns = first_id..=self.last_id;
         self.wait_for(milestone, 1, patience_ms);
         let (down_ms, others_ms, keep) = (self.absence_ms(), self.spread(20, 300), self.keep());
         self.cut_now(Target::Any, down_ms, keep.clone());
         for node in self.some_nodes(if self.cluster.nodes() > 1 { count } else { 0 }) {
             self.cut_now(Target::Node(node), others_ms, keep.clone());
+        }
+        // A hung disk would last into the next episodes.
+        for step in slowdowns {
+            self.push(Action::Mend { step });
         }
         down_ms.max(others_ms)
     }

@@ -44,6 +44,30 @@ pub(super) const IN_AN_ELECTION: [(FaultClass, Strike); 6] = [
     (FaultClass::Delay, hold),
     (FaultClass::Pause, pause),
 ];
+pub(super) const AT_ONCE: [(FaultClass, Strike); 3] = [
+    (FaultClass::Kill, kill),
+    (FaultClass::PowerCut, cut_power),
+    (FaultClass::PowerCut, cut_power),
+];
+/// For a node that was just cut off, and may still hold a lease or a request.
+pub(super) const WHILE_APART: [(FaultClass, Strike); 5] = [
+    (FaultClass::Clock, jump),
+    (FaultClass::Clock, jump),
+    (FaultClass::Reset, reset),
+    (FaultClass::Pause, pause),
+    (FaultClass::Kill, kill),
+];
+pub(super) const AT_A_FILE_OPERATION: [(FaultClass, Strike); 9] = [
+    (FaultClass::Kill, kill_at_file_operation),
+    (FaultClass::Kill, kill_at_file_operation),
+    (FaultClass::PowerCut, cut_at_file_operation),
+    (FaultClass::PowerCut, cut_at_file_operation),
+    (FaultClass::PowerCut, cut_in_recovery),
+    (FaultClass::IoError, fail),
+    (FaultClass::IoError, fail),
+    (FaultClass::IoError, fail),
+    (FaultClass::FullDisk, fill_disk),
+];
 
 impl Burst<'_> {
     /// Some of the node's links, or all links of the cluster, in one direction.
@@ -104,7 +128,8 @@ fn kill(it: &mut Burst, target: Target) {
 }
 
 fn kill_at_file_operation(it: &mut Burst, target: Target) {
-    let (pattern, down_ms) = ("*:?".parse().expect("a literal"), it.down_ms());
+    let pattern = *it.script.rng.pick(&["*:?", "write"]);
+    let (pattern, down_ms) = (pattern.parse().expect("a literal"), it.down_ms());
     it.script.push(Action::KillAfter {
         target,
         pattern,

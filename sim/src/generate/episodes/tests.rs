@@ -211,3 +211,58 @@ fn some_plans_have_syncs_of_seconds_and_others_only_short_ones() {
         assert!(within.count() >= 30, "{range:?}");
     }
 }
+
+#[test]
+fn a_hung_disk_ends_with_the_power_cut_that_it_prepares() {
+    let mut slowdowns = 0;
+    let faults = [FaultClass::PowerCut, FaultClass::SlowDisk];
+    for plan in plans(described(3, &faults)) {
+        let first = (plan.steps.iter()).take_while(|step| step.id < 2 * IDS_PER_EPISODE);
+        let has_cut = first.clone().any(|step| step.action.name() == "crash");
+        for slow in (first.clone()).filter(|step| has_cut && step.action.name() == "slow") {
+            slowdowns += 1;
+            let mend = Action::Mend { step: slow.id };
+            assert!(first.clone().any(|step| step.action == mend), "{plan}");
+        }
+    }
+    assert!(slowdowns > 10, "{slowdowns}");
+}
+
+#[test]
+fn a_pivot_talks_to_one_side_at_a_time_and_ends_with_all_links() {
+    for (nodes, seed) in (3..=7).flat_map(|nodes| (0..40).map(move |seed| (nodes, seed))) {
+        let cluster = cluster(nodes, &FaultClass::ALL);
+        let mut script = Script::new(cluster, seed);
+        bursts::Burst::new(&mut script).turn_on_pivot();
+        assert!(script.last_id < IDS_PER_EPISODE / 4 * 3);
+        let mut blocked = BTreeMap::new();
+        let mut majorities = Vec::new();
+        for step in &script.steps {
+            match &step.action {
+                Action::Lose {
+                    from: Side::Nodes(from),
+                    to: Some(Side::Nodes(to)),
+                    ..
+                } => _ = blocked.insert(step.id, (from, to)),
+                Action::Mend { step } => assert!(blocked.remove(step).is_some()),
+                Action::Await { .. } => {
+                    // Only the side that is left out has blocked links to all other nodes.
+                    let reaches_nobody = |node| {
+                        let links = blocked.values().filter(|(from, _)| from.contains(&node));
+                        let others = BTreeSet::from_iter(links.flat_map(|(_, to)| *to));
+                        others.len() > usize::from(nodes / 2)
+                    };
+                    let all = (1..=nodes.into()).map(afterimage_engine::NodeId);
+                    majorities.push(Vec::from_iter(all.filter(|id| !reaches_nobody(*id))));
+                }
+                _ => {}
+            }
+        }
+        assert!(blocked.is_empty());
+        majorities.dedup();
+        assert!(majorities.len() >= 3, "{majorities:?}");
+        for majority in majorities {
+            assert_eq!(majority.len(), usize::from(nodes / 2 + 1));
+        }
+    }
+}
