@@ -214,6 +214,21 @@ fn a_loss_is_made_good_once_it_is_durable_again_even_if_it_is_then_cut() {
 }
 
 #[test]
+fn a_doubt_may_end_once_its_bound_was_durable_even_if_the_log_is_then_cut() {
+    let doubting = committed()
+        .then(|it| it.rotten(1))
+        .starts(2)
+        .opens(Some(Doubt::Entries(at(3))), in_term_1("1/1"));
+    let ends_doubt = |durable| {
+        doubting
+            .then(|it| it.append(1, "1/2..3").durable(1, durable).truncate(1, 3))
+            .is_told(1, RepairFact::Doubts(None))
+    };
+    ends_doubt(3).passes();
+    ends_doubt(2).breaks("doubt-lasts");
+}
+
+#[test]
 fn a_witness_may_take_only_the_late_word_that_was_sent_in_doubt() {
     let back = (committed().takes(2, 1, None).is_rolled_back())
         .starts(2)

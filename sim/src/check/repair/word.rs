@@ -44,6 +44,8 @@ impl RepairCheck {
         let member = self.member(id);
         if let Some(Doubt::Entries(lost)) = member.lost
             && (doubt < member.lost && member.lost <= member.doubt)
+            // The report comes after a save, and a leader may have cut the log back meanwhile.
+            && member.reached < lost
             && is_committed(lost, model)
         {
             return breaks(
