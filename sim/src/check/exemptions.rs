@@ -213,19 +213,51 @@ fn a_loss_is_made_good_once_it_is_durable_again_even_if_it_is_then_cut() {
     restarts(3, "1/1").breaks("loss-admitted");
 }
 
+/// n1 loses 1/3, which only n2 has too. n3 replaces it on n1, and n2 then commits it without n1.
 #[test]
-fn a_doubt_may_end_once_its_bound_was_durable_even_if_the_log_is_then_cut() {
+fn a_doubt_may_end_once_the_log_has_passed_its_bound_even_if_it_is_then_cut() {
+    let elects = |it: Stream, term, leader| {
+        let votes = |it: Stream, id| {
+            it.voted(id, term, leader)
+                .hard_state(id, term, Some(leader))
+        };
+        ([leader, 4, 5].into_iter().fold(it, votes)).role(leader, term, Leader)
+    };
+    let doubting = Observed::repairing_among(&[1, 2, 3, 4, 5])
+        .then(|it| elects(it, 1, 2).append(2, "1/1..3").durable(2, 3))
+        .then(|it| it.hard_state(1, 1, None).append(1, "1/1..3").durable(1, 3))
+        .then(|it| it.rotten(1))
+        .starts(2)
+        .opens(Some(Doubt::Entries(at(3))), in_term_1("1/1..2"))
+        .then(|it| it.hard_state(3, 1, None).append(3, "1/1..2"))
+        .then(|it| elects(it, 2, 3).append(3, "2/3"))
+        .then(|it| it.hard_state(1, 2, None).append(1, "2/3"));
+    let ends_doubt = |run: &Observed| {
+        let stores = |it: Stream, id| it.append(id, "1/1..3 3/4").durable(id, 4);
+        run.then(|it| elects(it.role(2, 2, Follower), 3, 2))
+            .then(|it| it.append(2, "3/4").durable(2, 4))
+            .then(|it| it.hard_state(1, 3, None).truncate(1, 3))
+            .then(|it| [4, 5].into_iter().fold(it, stores).committed(2, 4, 3))
+            .is_told(1, RepairFact::Doubts(None))
+    };
+    ends_doubt(&doubting.then(|it| it.durable(1, 3))).passes();
+    ends_doubt(&doubting).breaks("doubt-lasts");
+}
+
+#[test]
+fn what_was_durable_before_a_clearance_does_not_end_the_doubt_that_follows() {
     let doubting = committed()
         .then(|it| it.rotten(1))
         .starts(2)
-        .opens(Some(Doubt::Entries(at(3))), in_term_1("1/1"));
-    let ends_doubt = |durable| {
-        doubting
-            .then(|it| it.append(1, "1/2..3").durable(1, durable).truncate(1, 3))
-            .is_told(1, RepairFact::Doubts(None))
-    };
-    ends_doubt(3).passes();
-    ends_doubt(2).breaks("doubt-lasts");
+        .opens(Some(Doubt::Votes), empty())
+        .then(|it| it.hard_state(1, 1, None).append(1, "1/1..3").durable(1, 3))
+        .then(|it| it.truncate(1, 3).truncated(1, 3))
+        .then(|it| it.append(2, "1/4").durable(2, 4))
+        .then(|it| it.append(3, "1/1..4").durable(3, 4).committed(2, 4, 1))
+        .is_told(1, RepairFact::Doubts(Some(Doubt::Entries(at(3)))));
+    let ends_doubt = |run: &Observed| run.is_told(1, RepairFact::Doubts(None));
+    ends_doubt(&doubting.then(|it| it.append(1, "1/3").durable(1, 3))).passes();
+    ends_doubt(&doubting).breaks("doubt-lasts");
 }
 
 #[test]

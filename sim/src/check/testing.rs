@@ -142,8 +142,12 @@ pub fn acked_three() -> Stream {
 
 /// n1, n2 and n3 are the initial members of a cluster, and are up with empty stores.
 pub fn three_members() -> Stream {
-    let founded = Stream::new().members(&[1, 2, 3]);
-    (1..=3).fold(founded, |stream, id| stream.boot(id).up(id, empty()))
+    founded(&[1, 2, 3])
+}
+
+fn founded(voters: &[u64]) -> Stream {
+    let starts = |stream: Stream, id: &u64| stream.boot(*id).up(*id, empty());
+    voters.iter().fold(Stream::new().members(voters), starts)
 }
 
 /// The checkers after these records, none of which may break a rule.
@@ -527,9 +531,13 @@ impl Stream {
 impl Observed {
     /// Three members that repair themselves.
     pub fn repairing() -> Self {
+        Observed::repairing_among(&[1, 2, 3])
+    }
+
+    pub fn repairing_among(voters: &[u64]) -> Self {
         let mut checkers = Checkers::of_a_cluster();
         checkers.check_repair(RepairCheck::new(/* timeout_ticks */ 0));
-        Observed(checkers).then(|_| three_members())
+        Observed(checkers).then(|_| founded(voters))
     }
 
     pub fn available_with(mut self, resources: super::available::Resources) -> Self {
