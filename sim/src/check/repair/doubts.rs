@@ -62,7 +62,6 @@ impl RepairCheck {
         };
         member.lost_doubts.opens(doubt == Some(Doubt::Votes));
         let back_to = member.silently_back_to.take();
-        let reached = std::mem::take(&mut member.reached);
         let has_less =
             lost.is_some() || contents.snapshot_index() < store.snapshot_index() || doubt.is_some();
         // Without damage, the other checkers demand that nothing is lost.
@@ -83,9 +82,7 @@ impl RepairCheck {
             };
         let is_silent = back_to.is_some() || (member.loses_writes && lost > doubt && is_invisible);
         let is_unnoticed = !member.gaps.is_empty() && lost <= doubt;
-        // The end of a doubt can be durable before the member has reported it.
-        let was_made_good = lost <= doubt && member.lost <= Some(Doubt::Entries(reached));
-        if member.lost > doubt && !is_silent && !is_unnoticed && !was_made_good {
+        if member.lost > doubt && !is_silent && !is_unnoticed {
             let lost = member.lost.expect("it is the greater one");
             let says = doubt.map_or("nothing".to_owned(), |it| format!("only that it {it}"));
             return breaks(RuleId::LossAdmitted, format!("it {lost}, and says {says}"));

@@ -88,8 +88,6 @@ struct MemberModel {
     doubt: Option<Doubt>,
     /// What it has really lost, and not yet made good.
     lost: Option<Doubt>,
-    /// The furthest that its durable log has reached since its open. A leader may have cut it back.
-    reached: Position,
     /// Each fault can explain one repair.
     faults: u32,
     /// Each of these segments counts as one fault.
@@ -310,7 +308,10 @@ impl RepairCheck {
             }
             TraceEvent::Fault { kind: "pause" } => self.is_out_of_reach(id),
             TraceEvent::Disk(op) => self.file_operation(id, op),
-            TraceEvent::Engine(Event::Durable { index }) => self.reaches(id, *index, model),
+            TraceEvent::Engine(Event::Durable { index }) => {
+                let term = model.node(id).store.term(*index);
+                self.has_on_disk(id, Position::new(term.unwrap_or_default(), *index));
+            }
             TraceEvent::Engine(Event::Appended { entries }) => {
                 let index = entries.first().map_or(Index(0), |first| first.index.prev());
                 let term = model.node(id).store.term(index);
@@ -366,11 +367,6 @@ impl RepairCheck {
             _ => {}
         }
         Ok(())
-    }
-
-    fn reaches(&mut self, id: NodeId, index: Index, model: &ClusterModel) {
-        let (term, member) = (model.node(id).store.term(index), self.member(id));
-        member.reached = (member.reached).max(Position::new(term.unwrap_or_default(), index));
     }
 
     fn stops(&mut self, id: NodeId) {

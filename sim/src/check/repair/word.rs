@@ -13,11 +13,19 @@ use crate::model::member::Claim;
 impl RepairCheck {
     /// Forgets a loss of entries that is made good. Call this before the loss is used.
     pub(super) fn review(&mut self, id: NodeId, model: &ClusterModel) {
+        self.has_on_disk(id, durable_position(&model.node(id).store));
         let member = self.member(id);
-        let has = Doubt::Entries(durable_position(&model.node(id).store));
         // A leader may also tell it that the lost entries were never committed.
-        let is_settled = member.doubt.is_none() && member.gaps.is_empty();
-        member.lost.take_if(|lost| *lost <= has || is_settled);
+        if member.doubt.is_none() && member.gaps.is_empty() {
+            member.lost = None;
+        }
+    }
+
+    /// A durable log that reaches the lost entry, or one of a later term, makes the loss good. A
+    /// leader may cut that log later, as it may cut that of a member that has lost nothing.
+    pub(super) fn has_on_disk(&mut self, id: NodeId, last: Position) {
+        let lost = &mut self.member(id).lost;
+        lost.take_if(|lost| *lost <= Doubt::Entries(last));
     }
 
     /// The sender may have lost, at its restart, what an earlier message acknowledges.
@@ -44,8 +52,6 @@ impl RepairCheck {
         let member = self.member(id);
         if let Some(Doubt::Entries(lost)) = member.lost
             && (doubt < member.lost && member.lost <= member.doubt)
-            // The report comes after a save, and a leader may have cut the log back meanwhile.
-            && member.reached < lost
             && is_committed(lost, model)
         {
             return breaks(
