@@ -6,11 +6,13 @@
 
 #[cfg(test)]
 mod tests;
+mod unanswered;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_json::{Value, json};
 
+use self::unanswered::Unanswered;
 use crate::linear::Done;
 use crate::linear::live::DataModel;
 use crate::model::Plan;
@@ -21,14 +23,8 @@ use crate::rng::{Ratio, SimRng};
 const WRITES_PER_KEY: [u64; 6] = [1, 1, 1, 2, 4, 12];
 /// How many appends a list takes. Each read returns all of them.
 const APPENDS_PER_KEY: [u64; 3] = [4, 12, 24];
-/// A write hangs once so many other requests have ended since it began.
-const OVERTAKEN_BY: u64 = 2;
-/// Of the writes that have hung, so many are watched.
-const HUNG_WATCHED: usize = 3;
 /// Each adapter reads at most so many suspect keys at the end.
 const SUSPECTS_MAX: usize = 48;
-/// A write without an answer is watched until so many reads have not shown it.
-const READS_PER_HUNG_WRITE: u64 = 3;
 const TRANSACTION_PARTS_MAX: u64 = 4;
 
 /// One operation for an adapter.
@@ -48,17 +44,8 @@ pub(crate) struct Request {
 struct LiveKey {
     number: u64,
     writes_left: u64,
-    /// The count of ended requests at its last write, unless a later read has succeeded.
-    unread_since: Option<u64>,
     /// What it had when it was last read or written.
     value: Option<u64>,
-}
-
-/// A write that has no answer, or none that says whether it took effect.
-struct Unanswered {
-    request: Request,
-    has_ended: bool,
-    reads_left: u64,
 }
 
 pub(crate) struct Requests {
@@ -71,10 +58,9 @@ pub(crate) struct Requests {
     live: Vec<LiveKey>,
     /// The keys of the latest acknowledged writes, where a stale read is most likely.
     recent: VecDeque<u64>,
-    /// Newest first. A faulty cluster may show such a write and then lose it, or apply it twice.
-    unanswered: VecDeque<Unanswered>,
-    /// A key that has just shown such a write. Only a later write makes a repetition visible.
-    to_overwrite: Option<u64>,
+    /// For each key, the count of ended requests at its last write, unless a later read has succeeded.
+    unread_since: BTreeMap<u64, u64>,
+    unanswered: Unanswered,
     /// The keys on which the nodes are most likely to differ.
     suspects: BTreeSet<u64>,
     /// Each key that a request may have changed.
@@ -97,8 +83,8 @@ impl Requests {
             reads: plan.workload.reads,
             live: Vec::new(),
             recent: VecDeque::new(),
-            unanswered: VecDeque::new(),
-            to_overwrite: None,
+            unread_since: BTreeMap::new(),
+            unanswered: Unanswered::default(),
             suspects: BTreeSet::new(),
             touched: BTreeSet::new(),
             last_key: 0,
@@ -121,7 +107,6 @@ impl Requests {
         LiveKey {
             number: self.last_key,
             writes_left: *self.rng.pick(limits),
-            unread_since: None,
             value: None,
         }
     }
@@ -164,56 +149,22 @@ impl Requests {
             }
         };
         self.touched.extend(&request.written);
-        if request.key.is_some() && !request.written.is_empty() {
-            self.unanswered.push_front(Unanswered {
-                request: request.clone(),
-                has_ended: false,
-                reads_left: READS_PER_HUNG_WRITE,
-            });
+        if self.read.1 && !self.reads.is_never() {
+            self.unanswered.watch(&request);
         }
         request
     }
 
     fn watch_hung_write(&mut self) -> Option<Request> {
-        if let Some(key) = self.to_overwrite.take() {
-            return Some(self.write(self.writes[0], key, None));
+        if let Some((f, key)) = self.unanswered.to_overwrite.take() {
+            return Some(self.write_unless_unread(f, key, None));
         }
-        let ended = self.ended;
-        let has_hung = |it: &&Unanswered| it.has_ended || it.request.after + OVERTAKEN_BY <= ended;
-        let hung = Vec::from_iter(self.unanswered.iter().filter(has_hung).take(HUNG_WATCHED));
+        let hung = self.unanswered.hung_keys(self.ended);
         if hung.is_empty() || self.rng.below(2) == 0 {
             return None;
         }
-        let key = self.rng.pick(&hung).request.key;
-        Some(self.read_of(key))
-    }
-
-    fn follow_unanswered(&mut self, request: &Request, done: Done, value: &Value) {
-        let is_read = request.written.is_empty();
-        self.unanswered.retain_mut(|it| {
-            if it.request.key != request.key {
-                return true;
-            }
-            if !is_read && it.request.value == request.value {
-                it.has_ended = true;
-                return done == Done::Info;
-            }
-            if !is_read || done != Done::Ok {
-                return true;
-            }
-            if *value == it.request.value {
-                self.suspects.extend(request.key);
-                if !it.has_ended {
-                    self.to_overwrite = request.key;
-                }
-                return false;
-            }
-            it.reads_left -= if it.has_ended { it.reads_left } else { 1 };
-            it.reads_left > 0
-        });
-        if done == Done::Info {
-            self.suspects.extend(&request.written);
-        }
+        let key = *self.rng.pick(&hung);
+        Some(self.read_of(Some(key)))
     }
 
     /// A read of a key that was written lately, if a stale answer would break the model.
@@ -233,13 +184,13 @@ impl Requests {
     fn write_to_key(&mut self) -> Request {
         let (key, f) = (self.rng.pick(&self.live), *self.rng.pick(&self.writes));
         let (number, old) = (key.number, key.value);
-        if key.unread_since.is_some() {
-            return self.read_of(Some(number));
-        }
-        self.write(f, number, old)
+        self.write_unless_unread(f, number, old)
     }
 
-    fn write(&mut self, f: &'static str, number: u64, old: Option<u64>) -> Request {
+    fn write_unless_unread(&mut self, f: &'static str, number: u64, old: Option<u64>) -> Request {
+        if self.unread_since.contains_key(&number) {
+            return self.read_of(Some(number));
+        }
         let new = self.new_value();
         let (f, value) = match (f, old) {
             ("cas", Some(old)) => (f, json!([old, new])),
@@ -273,19 +224,25 @@ impl Requests {
     /// The request has ended. `value` is its result, or else its argument.
     pub fn follow(&mut self, request: &Request, done: Done, value: &Value) {
         self.ended += 1;
-        self.follow_unanswered(request, done, value);
-        let is_about = |key: &&mut LiveKey| Some(key.number) == request.key;
-        if done == Done::Ok
-            && let Some(key) = self.live.iter_mut().find(is_about)
-        {
-            key.value = value.get(1).unwrap_or(value).as_u64();
-            key.unread_since.take_if(|since| *since <= request.after);
+        if self.unanswered.follow(request, done, value) {
+            self.suspects.extend(request.key);
+        }
+        if done == Done::Info {
+            self.suspects.extend(&request.written);
+        }
+        if let (Done::Ok, Some(number)) = (done, request.key) {
+            if let Some(key) = self.live.iter_mut().find(|key| key.number == number) {
+                key.value = value.get(1).unwrap_or(value).as_u64();
+            }
+            if self.unread_since.get(&number) <= Some(&request.after) {
+                self.unread_since.remove(&number);
+            }
         }
         for number in request.written.iter().filter(|_| done != Done::Fail) {
             if let Some(key) = self.live.iter_mut().find(|key| key.number == *number) {
                 key.writes_left = key.writes_left.saturating_sub(1);
-                key.unread_since = Some(self.ended);
             }
+            self.unread_since.insert(*number, self.ended);
             if done == Done::Ok {
                 self.recent.retain(|other| other != number);
                 self.recent.push_front(*number);
@@ -297,7 +254,7 @@ impl Requests {
 
     /// A node has stopped or started, and may have lost what the keys have now.
     pub fn note_restart(&mut self) {
-        self.to_overwrite = None;
+        self.unanswered.to_overwrite = None;
         self.suspects.extend(self.recent.front());
         if matches!(self.model, DataModel::Linear(_)) {
             let touched = self.touched.clone();
