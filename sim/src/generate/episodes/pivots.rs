@@ -1,6 +1,6 @@
 //! Draws a burst in which the majority changes sides. Two majorities always share a node, the *pivot*, and
 //! a cluster is safe only if that node tells the second what it has promised to the first. So the pivot
-//! talks to one side at a time, and the faults hit it. No peer can then cover up what it forgets.
+//! talks to one side at a time, and the faults hit it. Its peers then seldom cover up what it forgets.
 
 use afterimage_engine::NodeId;
 
@@ -16,6 +16,8 @@ const TURNS_MAX: u64 = 6;
 /// Room for one more turn, the end of the burst and an operation.
 const IDS_IN_RESERVE: u32 = 50;
 const PATIENCE_MS: u64 = 5000;
+/// Longer than a burst in which every wait times out.
+const HOLD_MS: u64 = (TURNS_MAX + 1) * 3 * PATIENCE_MS;
 
 impl Burst<'_> {
     pub fn turn_on_pivot(&mut self) {
@@ -92,10 +94,11 @@ impl Burst<'_> {
     fn block(&mut self, from: &[NodeId], to: &[NodeId]) -> u32 {
         let it = &mut *self.script;
         let is_held = it.may(FaultClass::Delay) && !it.one_in(4);
-        let handling = if is_held {
-            Handling::Hold
+        // TCP doubles its timeout with each loss, so a longer outage would last into the final checks.
+        let (handling, for_ms) = if is_held {
+            (Handling::Hold, HOLD_MS)
         } else {
-            Handling::Lose
+            (Handling::Lose, OUTAGE_MS_MAX)
         };
         let side = |nodes: &[NodeId]| {
             let mut nodes = nodes.to_vec();
@@ -106,7 +109,7 @@ impl Burst<'_> {
             from: side(from),
             to: Some(side(to)),
             kind: MessageKind::ANY.handled(handling),
-            for_ms: OUTAGE_MS_MAX,
+            for_ms,
         });
         it.last_id
     }

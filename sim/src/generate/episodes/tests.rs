@@ -266,3 +266,31 @@ fn a_pivot_talks_to_one_side_at_a_time_and_ends_with_all_links() {
         }
     }
 }
+
+#[test]
+fn a_pivots_messages_are_held_even_if_every_wait_of_the_burst_times_out() {
+    let mut outlasting = 0;
+    for seed in 0..100 {
+        let mut script = Script::new(cluster(3, &FaultClass::ALL), seed);
+        bursts::Burst::new(&mut script).turn_on_pivot();
+        let (mut held, mut waited_ms) = (BTreeMap::new(), 0);
+        for step in &script.steps {
+            let now_ms = step.at_ms + waited_ms;
+            match step.action {
+                Action::Await { within_ms, .. } => waited_ms += within_ms,
+                Action::Lose { kind, for_ms, .. }
+                    if kind == MessageKind::ANY.handled(Handling::Hold) =>
+                {
+                    held.insert(step.id, (now_ms, for_ms));
+                }
+                Action::Lose { for_ms, .. } => assert!(for_ms <= OUTAGE_MS_MAX),
+                Action::Mend { step } if let Some((since_ms, for_ms)) = held.get(&step) => {
+                    assert!(now_ms < since_ms + for_ms, "seed {seed}, s{step}");
+                    outlasting += u32::from(now_ms > since_ms + OUTAGE_MS_MAX);
+                }
+                _ => {}
+            }
+        }
+    }
+    assert!(outlasting > 50, "{outlasting}");
+}
