@@ -79,7 +79,7 @@ fn an_idle_step_makes_a_written_cluster_plan_vacuous() {
         ("s2 @1000 add_learner n1", "no leader accepted the request"),
         (
             "s2 @1000 await n1 until=dies within=100",
-            "skipped: n1 did not",
+            "skipped: timed out waiting for n1",
         ),
         (
             "s2 @1000 await n1 until=dies within=60000",

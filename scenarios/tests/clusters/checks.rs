@@ -479,6 +479,19 @@ fn the_kind_data_includes_what_is_sent_before_a_sync() {
 }
 
 #[test]
+fn a_retransmission_for_a_dead_process_does_not_show_that_its_successor_is_up() {
+    let shell = require!(toy());
+    let steps = "s1 @100 lose n1 kind=data for=150\ns2 @200 kill n1 down=1\n\
+        s3 @202 pause n1 for=600\ns4 @202 await n1 until=up within=500";
+    shell.put_cluster(&cluster_file("set", 2, ""), steps);
+    let idle = "s4 had no effect: skipped: timed out waiting for n1";
+    let trace = shell.prints(&format!("{REPLAY} --trace"), 3, &[idle]);
+    let (_, waiting) = trace.split_once("s4 n1: awaited").unwrap();
+    let (waiting, _) = waiting.split_once("timed out").unwrap();
+    assert!(waiting.contains("send       n2 data"), "{waiting}");
+}
+
+#[test]
 fn an_undecided_history_is_no_pass() {
     let shell = require!(toy());
     // The last two swaps can't happen, which shows only after all orders of the others.

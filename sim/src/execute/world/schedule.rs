@@ -157,8 +157,8 @@ impl World {
             && self.plan.steps[awaited.step_index].id == step_id
         {
             let note = match awaited.node {
-                None => Skipped("no member did".to_owned()),
-                Some(node) => Skipped(format!("n{node} did not")),
+                None => Skipped("timed out waiting for any member".to_owned()),
+                Some(node) => Skipped(format!("timed out waiting for n{node}")),
             };
             self.record_step(step_id, note);
             self.end_wait();
