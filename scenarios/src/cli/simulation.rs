@@ -111,7 +111,8 @@ pub struct ReplayArgs {
     pub scenario: Option<String>,
     #[command(flatten)]
     pub cluster: ClusterOption,
-    /// Filesystem to simulate; ext4 means ext4-ordered [default: the file's, or posix-worst]
+    /// Filesystem to simulate; ext4 means ext4-ordered [default: the file's, or posix-worst; for a
+    /// seed with --cluster, ext4-ordered]
     #[arg(long, value_name = "P", value_parser = profile_names())]
     pub profile: Option<Profile>,
     #[command(flatten)]
@@ -150,7 +151,8 @@ pub struct ShrinkArgs {
     pub scenario: Option<String>,
     #[command(flatten)]
     pub cluster: ClusterOption,
-    /// Filesystem to simulate; ext4 means ext4-ordered [default: the file's, or posix-worst]
+    /// Filesystem to simulate; ext4 means ext4-ordered [default: the file's, or posix-worst; for a
+    /// seed with --cluster, ext4-ordered]
     #[arg(long, value_name = "P", value_parser = profile_names())]
     pub profile: Option<Profile>,
     /// Enable this seeded bug [default: none, or the one with which the file expects a failure]
@@ -179,7 +181,8 @@ pub struct KeepArgs {
     pub scenario: Option<String>,
     #[command(flatten)]
     pub cluster: ClusterOption,
-    /// Filesystem to simulate; ext4 means ext4-ordered [default: the file's, or posix-worst]
+    /// Filesystem to simulate; ext4 means ext4-ordered [default: the file's, or posix-worst; for a
+    /// seed with --cluster, ext4-ordered]
     #[arg(long, value_name = "P", value_parser = profile_names())]
     pub profile: Option<Profile>,
     /// Enable this seeded bug (see `list mutants`)
