@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use afterimage_server::{Backup, Error, Freshness, NodeId, Survivor, engine};
 
@@ -134,6 +135,30 @@ async fn a_survivor_starts_a_new_cluster_and_is_not_changed() {
         assert!(before == files(&dir));
         check_new_cluster(new, &old, commands).await;
     }
+}
+
+#[tokio::test]
+async fn a_survivor_whose_snapshot_has_no_members_shows_the_founders() {
+    let mut cluster = Cluster::started(1).await;
+    cluster.client().propose("one").await.unwrap();
+    cluster.stop(ID).await;
+    let config = cluster.config(ID);
+    let host = engine::Host {
+        fs: Arc::new(engine::fs::OsFs),
+        env: Arc::new(engine::host::CountingEnv::default()),
+    };
+    let opening = engine::store::Store::open(host, &config.dir, config.store);
+    let (store, report) = opening.run().unwrap();
+    let of_a_joiner = engine::SnapshotMeta {
+        last_index: report.last_index,
+        last_term: report.hard_state.term,
+        membership: Default::default(),
+    };
+    let saving = store.save_snapshot(of_a_joiner, Box::new(std::io::empty()));
+    assert!(saving.run().unwrap());
+    drop(store);
+    let survivor = Survivor::examine(&config.dir).await.unwrap();
+    assert_eq!(survivor.membership.voters, [ID]);
 }
 
 #[tokio::test]

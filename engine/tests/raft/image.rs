@@ -68,6 +68,7 @@ impl Image {
         });
         match (change, self.meta()) {
             (Some(entry), _) => Some((entry.index, decode_membership(&entry.data).unwrap())),
+            (None, Some(meta)) if meta.membership == Membership::default() => None,
             (None, Some(meta)) => Some((meta.last_index, meta.membership.clone())),
             (None, None) => None,
         }

@@ -14,7 +14,7 @@ use crate::raft::member::{Member, Out};
 use crate::raft::oracle::Oracle;
 
 pub const ELECTION_TICKS: u32 = 10;
-const HEARTBEAT_TICKS: u32 = 2;
+pub const HEARTBEAT_TICKS: u32 = 2;
 /// Passed to Raft in place of a random number. It selects the longest election timeout, so that a
 /// member campaigns only when a test wants it.
 const MAX_JITTER: u64 = ELECTION_TICKS as u64 - 1;

@@ -4,7 +4,7 @@
 use afterimage_engine::raft::{Body, Change, LogView, NotLeader, Refused};
 use afterimage_engine::{Index, NodeId, Role, Term};
 
-use crate::raft::lab::{ELECTION_TICKS, Lab, elected};
+use crate::raft::lab::{ELECTION_TICKS, HEARTBEAT_TICKS, Lab, elected};
 
 fn voters(lab: &Lab, id: u64) -> Vec<u64> {
     let voters = &lab.core(id).membership().voters;
@@ -49,6 +49,35 @@ fn a_server_joins_as_a_learner_and_is_promoted() {
     lab.heal();
     lab.heartbeat(1);
     assert_eq!(lab.core(1).commit_index(), commit.next());
+}
+
+#[test]
+fn a_founder_keeps_the_first_members_if_a_joiners_snapshot_has_none() {
+    let mut lab = led_by_1(3, 1);
+    lab.isolate(&[3]);
+    for _ in 0..20 {
+        lab.propose(1, 8);
+    }
+    lab.heartbeat(1);
+    assert_eq!(lab.change(1, Change::AddLearner(NodeId(4))), Ok(()));
+    while lab.core(4).commit_index() < Index(4) {
+        assert!(lab.deliver(|_| true) > 0);
+    }
+    assert!(voters(&lab, 4).is_empty());
+    lab.save_snapshot(4);
+    lab.heartbeat(1);
+    lab.change_and_settle(1, Change::Promote(NodeId(4)));
+    assert_eq!(lab.hand_over(1, 4), Ok(()));
+    lab.deliver_all();
+    lab.heal();
+    lab.tick(4, HEARTBEAT_TICKS);
+    while lab.oracle.installs == 0 {
+        assert!(lab.deliver(|_| true) > 0);
+    }
+    assert_eq!(voters(&lab, 3), [1, 2, 3]);
+    lab.crash(3);
+    lab.start(3);
+    assert_eq!(voters(&lab, 3), [1, 2, 3]);
 }
 
 #[test]
