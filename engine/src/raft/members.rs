@@ -67,6 +67,11 @@ impl Members {
         upto.expect("a later snapshot has replaced it").1
     }
 
+    /// The snapshot's, or else the configured one.
+    pub(super) fn oldest(&self) -> &Membership {
+        self.all().next().expect("never empty")
+    }
+
     fn last(&self) -> (&Index, &Membership) {
         self.by_index.last_key_value().expect("never empty")
     }

@@ -22,7 +22,10 @@ pub(super) struct Receiving {
     /// other bytes.
     from: NodeId,
     term: Term,
+    /// As the sender has it.
     meta: SnapshotMeta,
+    /// As the host stores it: see `Raft::with_members`.
+    own_meta: SnapshotMeta,
     /// The offset of the next piece, in bytes.
     wanted: u64,
     storing: Storing,
@@ -166,13 +169,15 @@ impl Raft {
                 && receiving.meta.last_index >= meta.last_index
         });
         let last_index = meta.last_index;
-        let receiving = self.receiving.insert(kept.unwrap_or(Receiving {
+        let receiving = kept.unwrap_or_else(|| Receiving {
             from,
             term,
+            own_meta: self.with_members(meta.clone()),
             meta,
             wanted: 0,
             storing: Storing::Nothing,
-        }));
+        });
+        let receiving = self.receiving.insert(receiving);
         if (receiving.meta.last_index, receiving.wanted) != (last_index, offset) {
             // A late piece, or the leader assumes that this node has more than it has.
             sometimes!(PieceOutOfOrder);
@@ -186,12 +191,21 @@ impl Raft {
         assert!(self.pending.snapshot_piece.is_none());
         self.pending.snapshot_piece = Some(SnapshotPiece {
             from,
-            meta: receiving.meta.clone(),
+            meta: receiving.own_meta.clone(),
             offset,
             data,
             done,
         });
         true
+    }
+
+    /// No entry names the first members, so a server that joined later has none in a snapshot from
+    /// before the first change. A receiver that knows them must not lose them with the install.
+    fn with_members(&self, mut meta: SnapshotMeta) -> SnapshotMeta {
+        if meta.membership.voters.is_empty() {
+            meta.membership.clone_from(self.members.oldest());
+        }
+        meta
     }
 
     /// The host has stored this snapshot up to `offset` (bytes). Asks for the next piece.
@@ -224,7 +238,7 @@ impl Raft {
         let was_finishing = self.is_finishing_install();
         let received = self.receiving.take();
         assert!(
-            was_finishing && received.is_some_and(|received| received.meta == *meta),
+            was_finishing && received.is_some_and(|received| received.own_meta == *meta),
             "the last piece of this snapshot has not been delivered"
         );
         // No entries wait for the host (`fresh`): none are accepted while the last piece is stored.

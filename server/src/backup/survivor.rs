@@ -75,7 +75,11 @@ return Err(Error::Refused(format!("a majority has found the state in {} wrong. T
             .max(member.as_ref().map_or(Index(0), |it| it.committed));
         if let Some(snapshot) = &contents.snapshot {
             let (meta, mut next) = (snapshot.meta(), pieces(snapshot));
-            (membership, last_term) = (meta.membership.clone(), meta.last_term);
+            last_term = meta.last_term;
+            // A snapshot that a joiner has taken before the first change has no members.
+            if !meta.membership.voters.is_empty() {
+                membership.clone_from(&meta.membership);
+            }
             commit_index = commit_index.max(meta.last_index);
             while !next()?.is_empty() {}
         }

@@ -75,9 +75,9 @@ fn a_founder_keeps_the_first_members_if_a_joiners_snapshot_has_none() {
         assert!(lab.deliver(|_| true) > 0);
     }
     assert_eq!(voters(&lab, 3), [1, 2, 3]);
-    lab.crash(3);
-    lab.start(3);
-    assert_eq!(voters(&lab, 3), [1, 2, 3]);
+    // A restart must not depend on the configured members, which the host may have changed since.
+    let stored = lab.member(3).disk.meta().unwrap();
+    assert_eq!(stored.membership, *lab.core(3).membership());
 }
 
 #[test]
