@@ -62,7 +62,9 @@ impl Raft {
                 self.differs(std::iter::once(first).chain(rest), settled, log)?
                     .then_some("the entries contradict what is committed or verified")
             }
-            Body::Snapshot { meta, .. } if self.receives_other(message.term, meta) => {
+            Body::Snapshot { meta, .. }
+                if self.receives_other(message.from, message.term, meta) =>
+            {
                 Some("the pieces of one snapshot describe it differently")
             }
             Body::Snapshot { meta, .. } => {

@@ -11,7 +11,8 @@ pub struct Config {
     pub id: NodeId,
     /// The initial members, unless the snapshot or the log has a membership. Empty for a server
     /// that joins later: it learns the members from a leader. The order does not matter, but a
-    /// voter must not be listed twice, or as a learner too.
+    /// voter must not be listed twice, or as a learner too. Pass the same value at each start: it counts
+    /// again if a leader replaces the only change in the log.
     pub membership: Membership,
     /// An election starts after `election_ticks .. 2 * election_ticks` without a leader.
     pub election_ticks: u32,

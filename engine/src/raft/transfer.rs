@@ -292,10 +292,13 @@ impl Raft {
         self.finishing_install().is_some()
     }
 
-    /// Whether the leader of `term` has begun to send another snapshot with the same last index.
-    pub(super) fn receives_other(&self, term: Term, meta: &SnapshotMeta) -> bool {
+    /// Whether this leader has begun to send another snapshot with the same last index. One that was
+    /// fetched from a peer may differ in its members.
+    pub(super) fn receives_other(&self, from: NodeId, term: Term, meta: &SnapshotMeta) -> bool {
         self.receiving.as_ref().is_some_and(|known| {
-            known.term == term && known.meta.last_index == meta.last_index && known.meta != *meta
+            (known.from, known.term) == (from, term)
+                && known.meta.last_index == meta.last_index
+                && known.meta != *meta
         })
     }
 
@@ -321,3 +324,6 @@ impl Raft {
         Ok(true)
     }
 }
+
+#[cfg(test)]
+mod tests;
