@@ -6,7 +6,7 @@ use super::member::{Input, Member};
 use super::safety::Violation;
 use super::step::{Step, Trigger};
 use super::table::{Map, Table};
-use crate::ids::NodeId;
+use crate::ids::{Index, NodeId};
 
 /// How often each member may campaign.
 const ROUNDS: usize = 3;
@@ -101,7 +101,7 @@ impl<'a> Continuation<'a> {
     fn help(&mut self) -> Result<(), Violation> {
         for id in self.cluster.all.ids() {
             let member = self.cluster.member(id, self.table);
-            let lacks_consent = member.saved().lacks_consent();
+            let lacks_consent = member.saved().lacks_consent() && !self.is_removed(member);
             if member.is_diverged() {
                 self.step(Trigger::Input((id, Input::Rejoin)))?;
             } else if self.cluster.history.is_loss_accepted && lacks_consent {
@@ -109,6 +109,14 @@ impl<'a> Continuation<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Whether its own log shows that, and has all committed entries.
+    fn is_removed(&self, member: &Member) -> bool {
+        let committed = self.cluster.history.committed();
+        let members = member.log.membership_at(Index(committed.len() as u64));
+        member.log.digests.starts_with(committed)
+            && members.is_some_and(|it| ![it.voters, it.learners].concat().contains(&member.id()))
     }
 
     /// Whether a leader has no member in doubt, and a new entry is then committed on all of them.

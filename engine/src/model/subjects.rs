@@ -460,6 +460,44 @@ pub(super) const DEAD_REMOVAL: Bounds = Bounds {
     ..THREE
 };
 
+/// Member 1 is removed, and has the only snapshot that is left, but not its term.
+pub(super) const REMOVED_HOLDER: Bounds = Bounds {
+    members: 2,
+    voters: 2,
+    opening: &[
+        "1 campaigns [1 2]",
+        "1 proposes [1 2]",
+        "1 removes 1 [1 2]",
+        "1 saves a snapshot [1]",
+        "1 loses its vote [1]",
+        "2 loses its log from 1 on [2]",
+        "2 loses its vote [2]",
+    ],
+    steps: 3,
+    victims: &[1, 2],
+    limits: &[(Consents, 1), (Restarts, 1), (Delays, 1)],
+    more: &[(Elections, 1), (Cuts, 1)],
+    ..THREE
+};
+
+/// Member 2 has the only snapshot of term 2, but not its term. Member 1 still leads term 1.
+pub(super) const SNAPSHOT_WITHOUT_TERM: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 proposes [1]",
+        "2 campaigns [2 3]",
+        "2 saves a snapshot [2]",
+        "2 loses its vote [2]",
+        "3 loses its log from 1 on [3]",
+        "3 loses its vote [3]",
+    ],
+    victims: &[2, 3],
+    limits: &[(Consents, 1), (Delays, 1)],
+    more: &[(Cuts, 1)],
+    more_steps: 0,
+    ..THREE
+};
+
 /// Member 2 knows of its removal. The sole voter may add it again, and go back to before that.
 pub(super) const ADDED_AGAIN: Bounds = Bounds {
     members: 2,

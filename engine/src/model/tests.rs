@@ -58,6 +58,8 @@ searches! {
     accepted_loss: ACCEPTED_LOSS,
     lost_majority: LOST_MAJORITY,
     dead_removal: DEAD_REMOVAL,
+    removed_holder: REMOVED_HOLDER,
+    snapshot_without_term: SNAPSHOT_WITHOUT_TERM,
     added_again: ADDED_AGAIN,
     removed_witness: REMOVED_WITNESS,
     added_by_stranger: ADDED_BY_STRANGER,

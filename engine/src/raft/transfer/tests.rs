@@ -1,5 +1,6 @@
 use super::*;
 use crate::entry::{Entry, HardState};
+use crate::error::Error;
 use crate::membership::Membership;
 use crate::raft::{Config, Message};
 
@@ -13,8 +14,10 @@ impl LogView for EmptyLog {
         Index(0)
     }
     fn term(&self, index: Index) -> Result<Term> {
-        assert_eq!(index, Index(0));
-        Ok(Term(0))
+        let last = Index(0);
+        (index == last)
+            .then_some(Term(0))
+            .ok_or(Error::Unavailable { last })
     }
     fn entries(&self, _: Index, _: usize) -> Result<Vec<Entry>> {
         panic!("there is none")
