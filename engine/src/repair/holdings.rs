@@ -105,16 +105,12 @@ impl Holdings {
     }
 
     /// The end of its snapshot, or the start of the log. `None` if its term is not known.
-    fn snapshot(&self) -> Option<Position> {
+    pub(crate) fn snapshot(&self) -> Option<Position> {
         let of_none = (self.snapshot_index == Index(0)).then_some(Term(0));
         Some(Position::new(
             self.snapshot_term.or(of_none)?,
             self.snapshot_index,
         ))
-    }
-
-    pub(crate) fn offered_snapshot(&self) -> Option<Position> {
-        self.snapshot().filter(|_| self.offers_snapshot)
     }
 
     /// Its log's entry at `index`, or the snapshot's end if that is later.
@@ -261,14 +257,13 @@ fn route(ends: &Ends, spans: &[Span], mut target: Position) -> Option<Vec<Wanted
     }
 }
 
-/// The newest snapshot on offer, unless the log has its entries.
+/// The newest of these snapshots, unless the log has its entries.
 pub(crate) fn wanted_snapshot(
     ends: &Ends,
     settled: Index,
-    all: &BTreeMap<NodeId, Holdings>,
+    snapshots: impl Iterator<Item = Position>,
 ) -> Option<Position> {
-    let offered = all.values().filter_map(Holdings::offered_snapshot);
-    let newest = offered.max_by_key(|end| end.index);
+    let newest = snapshots.max_by_key(|end| end.index);
     newest.filter(|end| end.index > settled && !ends.has(*end))
 }
 
@@ -447,14 +442,14 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_wanted_unless_the_log_has_its_last_entry() {
-        let all = cluster(&[(None, &Ends::of_snapshot(at(2, 12)), &[])]);
+        let all = [at(2, 12), at(1, 5)];
         for (terms, settled, is_wanted) in [
             (&[(1, 10)][..], 10, true),
             (&[(1, 10), (3, 20)], 10, true),
             (&[(1, 10), (2, 12)], 0, false),
             (&[(3, 20)], 20, false),
         ] {
-            let wanted = wanted_snapshot(&log(terms), Index(settled), &all);
+            let wanted = wanted_snapshot(&log(terms), Index(settled), all.into_iter());
             assert_eq!(wanted, is_wanted.then_some(at(2, 12)), "{terms:?}");
         }
     }

@@ -51,9 +51,12 @@ pub(super) enum Asked {
 }
 
 impl Gather {
-    /// The peer's new incarnation may have less.
+    /// The peer's new incarnation may have less, and may have lost a later term.
     pub fn forget(&mut self, id: NodeId) {
         self.holdings.remove(&id);
+        if let Some(outranked) = &mut self.outranked {
+            outranked.remove(&id);
+        }
     }
 }
 
@@ -90,9 +93,10 @@ impl Protocol {
         let Some(ends) = term_ends(cx)? else {
             return Ok(());
         };
-        let offers_snapshot = self.term_for_snapshot(cx.raft).is_some();
+        let offered_term = self.term_for_snapshot(cx.raft);
+        self.offered_term = self.offered_term.max(offered_term.unwrap_or_default());
         let aside = cx.disk.spans_aside();
-        let holdings = Holdings::new(cx.raft.doubt(), &ends, aside, offers_snapshot);
+        let holdings = Holdings::new(cx.raft.doubt(), &ends, aside, offered_term.is_some());
         self.gather.holdings.insert(own, holdings.clone());
         // This log may lack the entry that has added a peer.
         let mut peers = self.peers(cx.raft);
@@ -162,7 +166,13 @@ impl Protocol {
             return Ok(false);
         };
         if let Some(Wanted { first, .. }) = self.wanted(&ends, cx.raft) {
-            let holder = self.next_holder(|held| held.spans.iter().any(|span| span.has(first)));
+            let has_first = |it: &Self, id| {
+                it.gather.holdings[&id]
+                    .spans
+                    .iter()
+                    .any(|span| span.has(first))
+            };
+            let holder = self.next_holder(has_first);
             self.gather.asked = Some((Asked::Entries(first), self.ticks));
             if holder == self.memory.id {
                 self.serve_fetch(holder, first, cx)?;
@@ -176,19 +186,33 @@ impl Protocol {
         }
         let is_overdue =
             self.ticks - self.gather.advanced_tick >= SNAPSHOT_TIMEOUTS * self.timeout_ticks;
-        let wanted = wanted_snapshot(&ends, cx.raft.matched_index(), &self.gather.holdings);
+        let snapshots =
+            (self.gather.holdings.keys()).filter_map(|id| self.snapshot_of(*id, cx.raft));
+        let wanted = wanted_snapshot(&ends, cx.raft.matched_index(), snapshots);
         let Some(end) = wanted.filter(|_| is_overdue && !cx.raft.is_storing_piece()) else {
             return Ok(false);
         };
-        let holder = self.next_holder(|held| held.offered_snapshot() == Some(end));
+        let holder = self.next_holder(|it, id| it.snapshot_of(id, cx.raft) == Some(end));
         self.ask_for_piece(holder, end.index, 0, cx.raft);
         Ok(true)
     }
 
+    /// The holder's snapshot, if this member may fetch it. A holder offers none while it lacks a term
+    /// for it (see `term_for_snapshot`). After an accepted loss, a member needs none if it has outranked
+    /// the holder, or if it counts for nothing until it has.
+    fn snapshot_of(&self, holder: NodeId, raft: &Raft) -> Option<Position> {
+        let held = self.gather.holdings.get(&holder)?;
+        let is_outranked = (self.gather.outranked.as_ref()).is_some_and(|it| it.contains(&holder));
+        let needs_no_term =
+            self.memory.accepts_loss() && (is_outranked || raft.doubt() == Some(Doubt::Votes));
+        held.snapshot()
+            .filter(|_| held.offers_snapshot || needs_no_term)
+    }
+
     /// This member if it is a holder, and else each of them in turn.
-    fn next_holder(&mut self, has_it: impl Fn(&Holdings) -> bool) -> NodeId {
-        let holders = self.gather.holdings.iter().filter(|(_, held)| has_it(held));
-        let holders = Vec::from_iter(holders.map(|(id, _)| *id));
+    fn next_holder(&mut self, has_it: impl Fn(&Self, NodeId) -> bool) -> NodeId {
+        let mut holders = Vec::from_iter(self.gather.holdings.keys().copied());
+        holders.retain(|id| has_it(self, *id));
         if holders.contains(&self.memory.id) {
             return self.memory.id;
         }
@@ -303,11 +327,10 @@ impl Protocol {
     /// Goes on with the snapshot that a peer without the lead is sending. Returns whether it has.
     #[inline]
     pub(super) fn ask_for_next_piece(&mut self, cx: &Context<'_>) -> bool {
-        let is_offered = |(from, ..): &(NodeId, Index, u64)| {
-            let held = self.gather.holdings.get(from);
-            self.gather.asked.is_none() && held.is_some_and(|it| it.offered_snapshot().is_some())
+        let may_ask = |(from, ..): &(NodeId, Index, u64)| {
+            self.gather.asked.is_none() && self.snapshot_of(*from, cx.raft).is_some()
         };
-        let Some((from, last_index, offset)) = cx.raft.wanted_piece().filter(is_offered) else {
+        let Some((from, last_index, offset)) = cx.raft.wanted_piece().filter(may_ask) else {
             return false;
         };
         self.ask_for_piece(from, last_index, offset, cx.raft);
@@ -326,10 +349,11 @@ impl Protocol {
         offset: u64,
         cx: &Context<'_>,
     ) {
-        if let Some(term) = self.term_for_snapshot(cx.raft)
-            && cx.disk.snapshot_end().index > Index(0)
-            && !cx.raft.is_leader()
-        {
+        let end = cx.disk.snapshot_end();
+        // Without an offer, the request is from a member that needs no term, or it is late.
+        let term = (self.term_for_snapshot(cx.raft))
+            .unwrap_or(self.offered_term.max(cx.raft.term()).max(end.term));
+        if end.index > Index(0) && !cx.raft.is_leader() {
             self.outputs.snapshot_reads.push(SnapshotRead {
                 to,
                 term,

@@ -29,7 +29,7 @@ use super::memory::{Extent, Memory};
 use super::{Doubt, Envelope, Position, RepairEvent, RepairStatus, Span};
 use crate::entry::Entry;
 use crate::error::Result;
-use crate::ids::{Index, NodeId};
+use crate::ids::{Index, NodeId, Term};
 use crate::knob::{Knob, Limit};
 use crate::raft::history::TermStart;
 use crate::raft::{Config, LogView, Raft, SnapshotRead};
@@ -105,6 +105,8 @@ pub(crate) struct Protocol {
     /// The terms of the entries in the files that were set aside.
     terms_aside: Vec<TermStart>,
     gather: Gather,
+    /// The newest term for which this incarnation has offered its snapshot.
+    offered_term: Term,
     ticks: u64,
     timeout_ticks: u64,
     fetch_bytes_max: usize,
@@ -131,6 +133,7 @@ impl Protocol {
             sessions: BTreeMap::new(),
             terms_aside: Vec::new(),
             gather: Gather::default(),
+            offered_term: Term(0),
             ticks: 0,
             timeout_ticks: config.election_ticks.into(),
             fetch_bytes_max: config.append_bytes_max.min(FETCH_BYTES_MAX.get()),
