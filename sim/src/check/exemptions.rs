@@ -377,6 +377,28 @@ fn an_ambiguous_tail_excuses_only_one_doubt() {
 }
 
 #[test]
+fn only_a_peer_that_remembers_a_term_after_the_repair_excuses_another_doubt() {
+    let doubts = |run: &Observed| run.is_told(1, RepairFact::Doubts(Some(Doubt::Votes)));
+    let restarts = |run: &Observed, nth| run.starts(nth).opens(None, in_term_1("1/1..3"));
+    let repaired_in_term_1 = |lost_term, lost_vote| {
+        let told =
+            (committed().then(|it| it.hard_state(1, lost_term, lost_vote))).takes(3, 1, None);
+        doubts(&restarts(&told.is_rolled_back(), 2))
+            .then(|it| it.append(2, "1/4").durable(2, 4))
+            .then(|it| it.append(3, "1/1..4").durable(3, 4).committed(2, 4, 1))
+            .is_told(1, RepairFact::Doubts(None))
+    };
+    let meets_n3 = |run: &Observed| doubts(&restarts(run, 3).takes(1, 3, None));
+    let short = repaired_in_term_1(2, None);
+    meets_n3(&short).passes();
+    meets_n3(&repaired_in_term_1(1, Some(2))).breaks("doubt-explained");
+    // n2 has never heard the term, n3 has heard a later incarnation, and nobody has reminded the member.
+    doubts(&restarts(&short, 3).takes(1, 2, None)).breaks("doubt-explained");
+    meets_n3(&short.takes(3, 1, None)).breaks("doubt-explained");
+    doubts(&restarts(&short, 3)).breaks("doubt-explained");
+}
+
+#[test]
 fn only_a_peer_that_remembers_a_lost_doubt_excuses_another_one() {
     let doubts = |run: &Observed| run.is_told(1, RepairFact::Doubts(Some(Doubt::Votes)));
     let restarts = |run: &Observed, nth| run.starts(nth).opens(None, empty());

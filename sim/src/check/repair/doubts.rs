@@ -60,6 +60,7 @@ impl RepairCheck {
             (found.unwrap_or_default() < had && !store.discarded_by(contents))
                 .then_some(Doubt::Entries(had))
         };
+        member.word.durable_term = contents.hard_state.term;
         member.lost_doubts.opens(doubt == Some(Doubt::Votes));
         let back_to = member.silently_back_to.take();
         let has_less =

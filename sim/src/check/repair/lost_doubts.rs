@@ -1,10 +1,15 @@
 //! A peer that hears a member in doubt forgets that member's earlier promises. If the member's disk
 //! then loses the doubting incarnation, nothing shows that those promises were ever made good. So the
 //! member must doubt its votes when it meets that peer, even if it has been repaired since.
+//!
+//! A repair also makes good no term after that of its leader. A peer that has missed the repair may
+//! remember such a term.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use afterimage_engine::NodeId;
+use afterimage_engine::{NodeId, Term};
+
+use super::Word;
 
 /// The manual promises that a member knows this many of its incarnations.
 const INCARNATIONS_KNOWN: u64 = 16;
@@ -15,8 +20,12 @@ pub(super) struct LostDoubts {
     doubting: BTreeMap<u64, Doubting>,
     /// A fault has hit the file `member` since the last open.
     pub is_file_damaged: bool,
-    /// The last incarnation that has had a message of a peer that may remember a lost one.
+    /// The last incarnation that has had a message of a peer that may remember what no repair has made good.
     reminded: Option<u64>,
+    /// The highest durable term that has reached each peer from each incarnation.
+    told_terms: BTreeMap<(NodeId, u64), Term>,
+    /// The incarnation and the term in which a leader has last restored its vote.
+    pub repair: Option<(u64, Term)>,
 }
 
 #[derive(Clone, Default)]
@@ -30,8 +39,10 @@ impl LostDoubts {
         self.doubting.entry(incarnation).or_default();
     }
 
-    pub fn is_heard(&mut self, incarnation: u64, peer: NodeId) {
-        if let Some(doubting) = self.doubting.get_mut(&incarnation) {
+    pub fn is_heard(&mut self, word: Word, peer: NodeId) {
+        let told = self.told_terms.entry((peer, word.incarnation)).or_default();
+        *told = word.durable_term.max(*told);
+        if let Some(doubting) = self.doubting.get_mut(&word.incarnation) {
             doubting.heard_by.insert(peer);
         }
     }
@@ -54,12 +65,18 @@ impl LostDoubts {
         }
     }
 
-    /// The incarnation `now` gets a message of a peer that remembers `oldest` or a later one.
-    pub fn meets(&mut self, now: u64, peer: NodeId, oldest: u64) {
+    /// The incarnation `now` gets a message of this peer.
+    pub fn meets(&mut self, now: u64, peer: NodeId, word: Word) {
+        let oldest = word.oldest_recalled;
         let reminds = |(then, it): (&u64, &Doubting)| {
             it.heard_by.contains(&peer) && (it.is_lost || then + INCARNATIONS_KNOWN <= now)
         };
-        if self.doubting.range(oldest..).any(reminds) {
+        let knows_later_term = self.repair.is_some_and(|(repaired, term)| {
+            let mut told = (self.told_terms).range((peer, oldest.min(repaired))..(peer, repaired));
+            told.any(|(_, told)| *told > term)
+        });
+        if knows_later_term || (word.has_heard_doubt && self.doubting.range(oldest..).any(reminds))
+        {
             self.reminded = Some(now);
         }
     }

@@ -190,12 +190,9 @@ impl RepairCheck {
         let word = self.members.get(&from).map(|it| it.word);
         let has_heard_doubt =
             (self.members.get(&to)).is_some_and(|it| it.lost_doubts.was_heard_by(from));
-        let oldest_recalled = has_heard_doubt.then(|| {
-            let known = self.witnesses.of(to).find(|(peer, _)| *peer == from);
-            known.map_or(0, |(_, word)| word.incarnation)
-        });
         Word {
-            oldest_recalled,
+            oldest_recalled: self.witnesses.oldest_recalled(from, to),
+            has_heard_doubt,
             doubts_votes: doubt == Some(Doubt::Votes),
             ..word.unwrap_or_default()
         }
@@ -203,11 +200,9 @@ impl RepairCheck {
 
     /// Even a message that `to` does not take is part of a handshake.
     fn receives(&mut self, to: NodeId, from: NodeId, word: Word) {
-        self.member(from).lost_doubts.is_heard(word.incarnation, to);
-        if let Some(oldest) = word.oldest_recalled {
-            let member = self.member(to);
-            member.lost_doubts.meets(member.incarnation, from, oldest);
-        }
+        self.member(from).lost_doubts.is_heard(word, to);
+        let member = self.member(to);
+        member.lost_doubts.meets(member.incarnation, from, word);
     }
 
     pub fn loses_writes(&self, id: NodeId) -> bool {
@@ -263,7 +258,7 @@ impl RepairCheck {
             // The consent explains the doubt of a member that has yet to receive committed entries.
             let is_behind = model.node(*id).store.durable_index() < self.committed.index;
             member.faults = member.faults.max(member.repairs + u32::from(is_behind));
-            (member.lost, member.barred) = (None, None);
+            (member.lost, member.barred, member.lost_doubts.repair) = (None, None, None);
             member.gaps.clear();
         }
     }
@@ -311,6 +306,9 @@ impl RepairCheck {
             TraceEvent::Engine(Event::Durable { index }) => {
                 let term = model.node(id).store.term(*index);
                 self.has_on_disk(id, Position::new(term.unwrap_or_default(), *index));
+            }
+            TraceEvent::Engine(Event::HardStateDurable { hard_state }) => {
+                self.member(id).word.durable_term = hard_state.term;
             }
             TraceEvent::Engine(Event::Appended { entries }) => {
                 let index = entries.first().map_or(Index(0), |first| first.index.prev());

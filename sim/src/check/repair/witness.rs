@@ -17,9 +17,12 @@ pub(crate) struct Word {
     pub(super) term: Term,
     /// The highest entry that it has acknowledged, or has counted itself for as a leader.
     pub(super) entry: Position,
-    /// Only in a message to a member whose doubt the sender has heard: the oldest incarnation of that
-    /// member that the sender may remember.
-    pub(super) oldest_recalled: Option<u64>,
+    /// The term on its disk, of which a peer may learn although no vote or answer names it.
+    pub(super) durable_term: Term,
+    /// The oldest incarnation of the message's receiver that the sender may remember.
+    pub(super) oldest_recalled: u64,
+    /// The sender has heard the receiver doubt its votes.
+    pub(super) has_heard_doubt: bool,
     /// The message admits a loss. It may arrive after its sender has lost the record of that doubt.
     pub(super) doubts_votes: bool,
 }
@@ -75,6 +78,11 @@ impl Witnesses {
     pub fn of(&self, id: NodeId) -> impl Iterator<Item = (NodeId, Word)> {
         let memories = self.memories.iter();
         memories.filter_map(move |(witness, memories)| Some((*witness, *memories[0].get(&id)?)))
+    }
+
+    pub fn oldest_recalled(&self, witness: NodeId, id: NodeId) -> u64 {
+        let word = self.memories.get(&witness).and_then(|it| it[0].get(&id));
+        word.map_or(0, |word| word.incarnation)
     }
 
     pub fn ever_told(&self, id: NodeId) -> impl Iterator<Item = Word> {

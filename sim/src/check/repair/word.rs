@@ -142,6 +142,9 @@ impl RepairCheck {
         for (other, member) in &mut self.members {
             let is_new = |ends: &mut super::Ends| ends.get(&term) < Some(&index);
             unbarred.extend(member.barred.take_if(is_new).map(|_| *other));
+            if member.doubt == Some(Doubt::Votes) && member.barred.is_none() {
+                member.lost_doubts.repair = Some((member.incarnation, term));
+            }
         }
         let counts = |other: NodeId| {
             let store = &model.node(other).store;
