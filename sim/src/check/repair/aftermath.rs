@@ -30,6 +30,8 @@ impl RepairCheck {
     pub fn ignored_fork(&self, own: &ForkView) -> Option<String> {
         let active = own.met.iter().filter(|(_, peer)| peer.is_active);
         let mut others = Vec::from_iter(active.map(|(id, _)| *id));
+        // A member that was just replaced may have taken the entries of the fork a moment ago.
+        others.retain(|peer| self.is_well_known(own.id) && self.is_well_known(*peer));
         others.retain(|peer| self.forks.have_forked(own.id, *peer));
         if let Some(peer) = others.iter().find(|peer| !own.named.contains(peer)) {
             return Some(format!("has not noticed that n{peer} has another history"));

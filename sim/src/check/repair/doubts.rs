@@ -138,6 +138,8 @@ impl RepairCheck {
             _ if doubt == before => return Ok(()),
             None => member.repairs += 1,
             Some(_) if member.repairs < member.faults || before.is_some() => {}
+            // It must not lead while its stop is being saved.
+            Some(_) if member.opponents.stopped_in == Some(member.incarnation) => {}
             Some(doubt) => {
                 return breaks(
                     RuleId::DoubtExplained,

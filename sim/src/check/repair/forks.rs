@@ -302,6 +302,31 @@ mod tests {
     }
 
     #[test]
+    fn a_fork_must_be_noticed_once_both_members_have_run_for_four_timeouts() {
+        use crate::check::repair::RepairCheck;
+        use crate::check::repair::aftermath::{ForkView, MetPeer};
+
+        for (own, other, is_due) in [(5, 5, true), (4, 5, false), (5, 4, false)] {
+            let mut check = RepairCheck::new(/* timeout_ticks */ 1);
+            for (id, ticks) in [(1, own), (2, other)] {
+                begin(&mut check.forks, id, 1, id as u32, true);
+                check.member(NodeId(id)).telling.ticks = ticks;
+            }
+            let peer = MetPeer {
+                incarnation: 1,
+                is_active: true,
+            };
+            let view = ForkView {
+                id: NodeId(1),
+                voters: 3,
+                named: Vec::new(),
+                met: [(NodeId(2), peer)].into(),
+            };
+            assert_eq!(check.ignored_fork(&view).is_some(), is_due);
+        }
+    }
+
+    #[test]
     fn a_log_of_unknown_origin_may_contradict_any_but_its_own_prefix() {
         let at = |term, index| (Position::new(Term(term), Index(index)), 0);
         let forks = Forks {

@@ -17,7 +17,8 @@ pub(super) struct Opponents {
     pub heard: BTreeMap<NodeId, LastHeard>,
     /// Files that the member has set aside may hold entries of any log that it ever had.
     pub has_files_aside: bool,
-    pub has_rightly_stopped: bool,
+    /// The last incarnation that has rightly stopped for good.
+    pub stopped_in: Option<u64>,
 }
 
 #[derive(Clone, Copy)]
@@ -54,7 +55,7 @@ impl RepairCheck {
     }
 
     pub fn has_rightly_stopped(&self, id: NodeId) -> bool {
-        (self.members.get(&id)).is_some_and(|member| member.opponents.has_rightly_stopped)
+        (self.members.get(&id)).is_some_and(|member| member.opponents.stopped_in.is_some())
     }
 
     /// Whether the member has run for so long that its peers must know this incarnation.
@@ -81,14 +82,15 @@ impl RepairCheck {
         let since = self
             .ticks(id)
             .saturating_sub(RUNNING_TIMEOUTS * self.timeout_ticks);
-        let opponents = &mut self.member(id).opponents;
+        let member = self.member(id);
+        let opponents = &mut member.opponents;
         let running = opponents
             .heard
             .values()
             .filter(|last| last.tick >= since)
             .count();
         if 2 * running > voters {
-            opponents.has_rightly_stopped = true;
+            opponents.stopped_in = Some(member.incarnation);
             return Ok(());
         }
         let how = format!(
@@ -96,4 +98,23 @@ impl RepairCheck {
         );
         breaks(RuleId::StopExplained, how)
     }
+}
+
+#[test]
+fn only_the_incarnation_that_rightly_stops_may_doubt_its_votes_for_that() {
+    let doubts = |voters, restarts| {
+        let (mut check, id) = (RepairCheck::new(1), NodeId(1));
+        let heard = LastHeard {
+            incarnation: 1,
+            tick: 0,
+        };
+        check.member(id).opponents.heard.insert(NodeId(2), heard);
+        assert_eq!(check.stops_for_good(id, voters).is_ok(), voters == 1);
+        check.member(id).incarnation += restarts;
+        let said = check.says(id, Some(afterimage_engine::repair::Doubt::Votes));
+        said.map_err(|(rule, _)| rule)
+    };
+    assert_eq!(doubts(1, 0), Ok(()));
+    assert_eq!(doubts(1, 1), Err(RuleId::DoubtExplained));
+    assert_eq!(doubts(3, 0), Err(RuleId::DoubtExplained));
 }
