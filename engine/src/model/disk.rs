@@ -59,7 +59,9 @@ impl Log {
             |entry: &&Entry| entry.kind == EntryKind::Membership && entry.index <= index;
         match self.entries.iter().rfind(is_change) {
             Some(change) => decode_membership(&change.data),
-            None => Some(self.snapshot.as_ref()?.membership.clone()).filter(|it| it.voters != []),
+            None => {
+                Some(self.snapshot.as_ref()?.membership.clone()).filter(|it| !it.voters.is_empty())
+            }
         }
     }
 

@@ -112,7 +112,7 @@ impl Checker for DamageCauses {
                 _ => {}
             },
             Observation::Repair(id, RepairFact::StopsForGood { .. }) => {
-                _ = self.stopping.insert(id)
+                self.stopping.insert(id);
             }
             Observation::Repair(id, RepairFact::Opens(doubt, _) | RepairFact::Doubts(doubt))
                 if *doubt == Some(Doubt::Votes)
