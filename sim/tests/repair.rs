@@ -203,6 +203,24 @@ fn a_run_outside_the_fault_model_fails_if_two_histories_are_joined() {
     }
 }
 
+/// n3 stops and is replaced again and again. The run ends just after it has taken entries once more.
+#[test]
+fn a_member_that_has_just_started_need_not_have_noticed_a_fork() {
+    let plan = "plan 3\nscenario dense\nseed 0xa8f32465c015d46a\n\
+        cluster nodes=1 spares=2 duration_ms=3203\nworkload clients=0\n\
+        s1 @200 add_learner n2 for=150\ns2 @350 promote n2 for=0\ns3 @500 add_learner n3 for=0\n\
+        s4 @800 promote n3 for=0\ns5 @1200 remove n1 for=0\ns6 @1700 wipe n1 down=0\n\
+        s7 @1700 wipe n3 down=0\ns11 @1700 add_learner n3 for=207\n\
+        s13 @1700 await any until=receives:append-accepted nth=1 within=263\ns15 @2046 heal\n";
+    let report = try_run(plan, false);
+    assert!(
+        report.outside_fault_model().is_some(),
+        "{}",
+        report.detail()
+    );
+    assert!(report.faults["forked-member-replaced"] > 10);
+}
+
 #[test]
 fn a_founder_that_has_led_alone_must_stop_when_its_peers_are_back() {
     let plan = format!("{FOUNDED_ALONE}s7 @2000 partition n1 for=900\n");
