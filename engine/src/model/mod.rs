@@ -29,7 +29,7 @@ mod truth;
 
 use crate::ids::NodeId;
 
-const MEMBERS_MAX: usize = 4;
+const MEMBERS_MAX: usize = 5;
 
 /// The place of a member in the model's arrays.
 fn place(id: NodeId) -> usize {

@@ -498,6 +498,25 @@ pub(super) const SNAPSHOT_WITHOUT_TERM: Bounds = Bounds {
     ..THREE
 };
 
+/// Member 3 has acknowledged the tail of the deposed leader 1 in doubt, and member 4 has repaired it
+/// since. The acknowledgement of member 2 is on its way.
+pub(super) const ANSWER_IN_DOUBT: Bounds = Bounds {
+    members: 5,
+    voters: 5,
+    opening: &[
+        "1 campaigns [1 2 3 4 5]",
+        "1 proposes [1 2], holding append-accepted 2>1",
+        "4 campaigns [3 4 5]",
+        "3 is wiped [1 3]",
+        "time passes [2 3 4 5]",
+    ],
+    victims: &[3],
+    limits: &[(Cuts, 1)],
+    more: &[(Losses, 1)],
+    more_steps: 0,
+    ..THREE
+};
+
 /// Member 2 knows of its removal. The sole voter may add it again, and go back to before that.
 pub(super) const ADDED_AGAIN: Bounds = Bounds {
     members: 2,

@@ -60,6 +60,7 @@ searches! {
     dead_removal: DEAD_REMOVAL,
     removed_holder: REMOVED_HOLDER,
     snapshot_without_term: SNAPSHOT_WITHOUT_TERM,
+    answer_in_doubt: ANSWER_IN_DOUBT,
     added_again: ADDED_AGAIN,
     removed_witness: REMOVED_WITNESS,
     added_by_stranger: ADDED_BY_STRANGER,
