@@ -198,8 +198,10 @@ impl Protocol {
     }
 
     fn hear(&mut self, from: NodeId, stamp: &Stamp, raft: &mut Raft) {
+        let mut is_in_later_term = false;
         if let Some(peer) = self.memory.peers.get_mut(&from) {
             peer.promised.raise_to(stamp.promised);
+            is_in_later_term = peer.promised.term > raft.term();
         }
         let session = self.sessions.entry(from).or_default();
         session.is_confirmed = true;
@@ -210,7 +212,13 @@ impl Protocol {
             }
             (session.recall, session.needs_clearance) = (stamp.recall, stamp.needs_clearance);
         }
-        raft.count_member(from, session.recall != Recall::Lost);
+        let is_counted = match session.recall {
+            Recall::Kept => true,
+            Recall::Lost => false,
+            // A later term's clearance does not vouch for what it has answered in doubt in this one.
+            Recall::Regained => !is_in_later_term,
+        };
+        raft.count_member(from, is_counted);
     }
 
     /// `compared`: what the peer has just said that it remembers.
