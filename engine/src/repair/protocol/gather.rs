@@ -199,12 +199,15 @@ impl Protocol {
 
     /// The holder's snapshot, if this member may fetch it. A holder offers none while it lacks a term
     /// for it (see `term_for_snapshot`). After an accepted loss, a member needs none if it has outranked
-    /// the holder, or if it counts for nothing until it has.
+    /// the holder. A joiner can outrank nobody before a snapshot names the members, and counts for
+    /// nothing until then.
     fn snapshot_of(&self, holder: NodeId, raft: &Raft) -> Option<Position> {
-        let held = self.gather.holdings.get(&holder)?;
-        let is_outranked = (self.gather.outranked.as_ref()).is_some_and(|it| it.contains(&holder));
+        let gather = &self.gather;
+        let held = gather.holdings.get(&holder)?;
+        let is_outranked = (gather.outranked.as_ref()).is_some_and(|it| it.contains(&holder));
+        let is_blank = raft.doubt() == Some(Doubt::Votes) && raft.membership().voters.is_empty();
         let needs_no_term =
-            self.memory.accepts_loss() && (is_outranked || raft.doubt() == Some(Doubt::Votes));
+            self.memory.accepts_loss() && (is_outranked || (is_blank && gather.best.is_some()));
         held.snapshot()
             .filter(|_| held.offers_snapshot || needs_no_term)
     }
