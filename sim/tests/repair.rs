@@ -172,6 +172,24 @@ fn a_rollback_that_no_peer_in_reach_remembers_is_outside_the_fault_model() {
     run(&plan.replace("roll_back n2 by=500", "wipe n2"), false);
 }
 
+#[test]
+fn wiped_members_may_wait_only_if_the_first_voters_lack_a_majority() {
+    let waited = |founders| {
+        let plan = format!(
+            "plan 3\nscenario repair\ncluster nodes={founders} spares=1 duration_ms=3000\n\
+            workload clients=0\ns1 @600 add_learner n{joiner}\ns2 @900 promote n{joiner}\n\
+            s3 @1200 remove n1 stop\n{wipes}",
+            joiner = founders + 1,
+            wipes = String::from_iter(
+                (2..=founders + 1).map(|id| format!("s1{id} @2000 wipe n{id} down=0\n"))
+            ),
+        );
+        try_run(&plan, false).waited()
+    };
+    assert_eq!(waited(2), Some(WaitCause::MemberGone));
+    assert_eq!(waited(3), None);
+}
+
 const FOUNDED_ALONE: &str = "plan 3\nscenario repair\ncluster nodes=1 spares=2 duration_ms=3000\n\
     s1 @600 add_learner n2\ns2 @700 promote n2\ns3 @800 add_learner n3\ns4 @900 promote n3\n\
     s5 @1200 transfer n2\ns6 @2000 roll_back n1 by=1450\n";
