@@ -233,6 +233,12 @@ impl World {
     pub(super) fn wait_cause(&self) -> Option<WaitCause> {
         let check = self.repair().filter(|it| !it.is_loss_accepted)?;
         let model = self.recorder.model();
+        let lacks_own_voters = |id: NodeId| {
+            (model.node(id).membership.as_ref()).is_some_and(|(_, members)| {
+                let running = self.active().map(|it| (it, check.doubt(it)));
+                lacks_voters(id, &members.voters, running)
+            })
+        };
         let is_there = |id: NodeId| {
             let machine = &self.machines[id.0 as usize - 1];
             // Without a peer, a founder refuses a damaged directory.
@@ -240,11 +246,8 @@ impl World {
             // The disk of the only voter may have gone back to voters that have left since, and are
             // stopped or have lost their votes.
             let is_stranded = check.has_gone_back(id)
-                && (model.node(id).membership.as_ref()).is_some_and(|(_, members)| {
-                    let running = self.active().map(|it| (it, check.doubt(it)));
-                    lacks_voters(id, &members.voters, running)
-                        && model.is_quorum(|voter| voter == id)
-                });
+                && lacks_own_voters(id)
+                && model.is_quorum(|voter| voter == id);
             self.is_in_core(id)
                 && machine.duty == Duty::Active
                 && !(refuses && self.must_repair(id))
@@ -252,10 +255,12 @@ impl World {
         };
         let is_gone = |id: &NodeId| model.is_member(*id) && !is_there(*id);
         let (survivors, held) = (&check.survivors, self.held_with(check));
-        // A joiner whose disk has lost its log unnoticed has no doubt, but does not know that it may
-        // lead. If all members are like that, no witness is left who could tell them.
+        // A member whose disk has lost its log unnoticed has no doubt, but may know no voters, or only
+        // some that have left. If all members are like that, no witness is left who could tell them.
         let is_blank = |id: &NodeId| {
-            (id.0 > u64::from(self.plan.cluster.nodes) || self.machines[id.0 as usize - 1].joins)
+            let is_joiner =
+                id.0 > u64::from(self.plan.cluster.nodes) || self.machines[id.0 as usize - 1].joins;
+            (is_joiner || lacks_own_voters(*id))
                 && check.has_gone_back(*id)
                 && check.doubt(*id).is_none()
         };
