@@ -206,8 +206,9 @@ impl Protocol {
         let held = gather.holdings.get(&holder)?;
         let is_outranked = (gather.outranked.as_ref()).is_some_and(|it| it.contains(&holder));
         let is_blank = raft.doubt() == Some(Doubt::Votes) && raft.membership().voters.is_empty();
-        let needs_no_term =
-            self.memory.accepts_loss() && (is_outranked || (is_blank && gather.best.is_some()));
+        let needs_no_term = self.memory.accepts_loss()
+            && (is_outranked || (is_blank && gather.best.is_some()))
+            && rule!(SnapshotsAreGatheredWithoutALeader);
         held.snapshot()
             .filter(|_| held.offers_snapshot || needs_no_term)
     }
