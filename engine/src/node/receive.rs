@@ -176,7 +176,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Drops a partly received snapshot in three cases:
     /// - Its entries have been applied meanwhile.
-    /// - A new term has begun, whose leader starts from the first piece.
+    /// - A new term has begun, whose leader starts from the first piece. A fetch from a peer goes on.
     /// - The disk is full, so the log needs the pieces' space, and the next piece is long overdue.
     ///   The leader may have switched to sending entries, which only a timeout can detect.
     pub(super) fn drop_useless_pieces(&mut self) {
@@ -192,8 +192,8 @@ impl<S: StateMachine> Node<S> {
         let is_superfluous = install.meta().last_index <= self.replica.applied_index();
         let is_idle =
             reply_to.is_none() && *idle_ticks > self.settings.config.transfer_idle_ticks();
-        let sender_stopped =
-            *term < self.raft.term() || (is_idle && self.store.stalled().is_some());
+        let is_outdated = *term < self.raft.term() && !self.raft.is_fetching_snapshot();
+        let sender_stopped = is_outdated || (is_idle && self.store.stalled().is_some());
         let is_abandoned = sender_stopped && rule!(AbandonedSnapshotsAreDropped);
         sometimes!(PiecesSuperfluous, is_superfluous);
         sometimes!(PiecesAbandoned, is_abandoned);

@@ -50,7 +50,7 @@ impl Raft {
     }
 
     pub(crate) fn enter_term_after(&mut self, term: Term) {
-        self.become_follower(term.next(), None, None);
+        self.wait_in_term(term.next());
     }
 
     /// A sole voter needs no peer to commit. This guess is only for peers that send no outline.

@@ -100,6 +100,10 @@ impl Raft {
             || has_last()? == Some(meta.last_term)
         {
             defensive!("gathered-piece-not-needed");
+            // Otherwise the member would ask for this piece again and again, and for nothing else.
+            self.receiving.take_if(|it| {
+                it.storing == Storing::Nothing && it.meta.last_index <= meta.last_index
+            });
             return Ok(false);
         }
         // A request for a snapshot that its holder has replaced gets the start of the new one.
@@ -118,7 +122,7 @@ impl Raft {
         } else {
             self.term()
         };
-        self.become_follower(term, None, None);
+        self.wait_in_term(term);
         Ok(self.receive_piece(SnapshotPiece {
             from,
             meta: piece.meta,
@@ -126,6 +130,22 @@ impl Raft {
             data: piece.data.to_vec(),
             done: piece.done,
         }))
+    }
+
+    /// Becomes a follower without a leader. A transfer goes on: its snapshot is committed in any later
+    /// term too, and each restart of a peer may begin a term after an accepted loss.
+    pub(super) fn wait_in_term(&mut self, term: Term) {
+        let before = self.term();
+        self.become_follower(term, None, None);
+        if let Some(receiving) = self.receiving.as_mut().filter(|it| it.term == before) {
+            defensive!("transfer-outlasts-term", term != before);
+            receiving.term = term;
+        }
+    }
+
+    /// Whether a transfer is under way in this term, although the term has no leader.
+    pub(crate) fn is_fetching_snapshot(&self) -> bool {
+        self.leader.is_none() && (self.receiving.as_ref()).is_some_and(|it| it.term == self.term())
     }
 
     pub(crate) fn is_storing_piece(&self) -> bool {

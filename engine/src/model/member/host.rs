@@ -43,7 +43,8 @@ impl Member {
             self.protocol.send_piece(self.read_piece(&read), &self.raft);
         }
         let is_installing = self.writes.iter().any(|it| matches!(it, Write::Install(_)));
-        let is_outdated = |(term, _): &mut _| *term < self.raft.term() && !is_installing;
+        let goes_on = is_installing || self.raft.is_fetching_snapshot();
+        let is_outdated = |(term, _): &mut _| *term < self.raft.term() && !goes_on;
         if self.pieces.take_if(is_outdated).is_some() {
             self.raft.snapshot_failed();
         }

@@ -14,7 +14,7 @@ use crate::ids::{Index, NodeId, Term};
 use crate::raft::{Body, Message, Raft, SnapshotRead};
 use crate::repair::envelope::{Note, Piece, Recall};
 use crate::repair::holdings::{Ends, Wanted, next_wanted, wanted_snapshot};
-use crate::repair::{Doubt, Holdings, Position, RepairEvent, RepairStatus};
+use crate::repair::{Doubt, Holdings, Position, RepairEvent, RepairStatus, Span};
 use crate::rule::rule;
 
 // In election timeouts.
@@ -38,7 +38,7 @@ pub(super) struct Gather {
     pub advanced_tick: u64,
     reported: Option<RepairStatus>,
     /// This member's term is newer than those that these members had: see `loss.rs`.
-    pub outranked: Option<BTreeSet<NodeId>>,
+    pub outranked: BTreeSet<NodeId>,
     /// The end of the best log, once a loss is accepted and all members were heard.
     pub best: Option<Position>,
 }
@@ -54,9 +54,7 @@ impl Gather {
     /// The peer's new incarnation may have less, and may have lost a later term.
     pub fn forget(&mut self, id: NodeId) {
         self.holdings.remove(&id);
-        if let Some(outranked) = &mut self.outranked {
-            outranked.remove(&id);
-        }
+        self.outranked.remove(&id);
     }
 }
 
@@ -166,13 +164,9 @@ impl Protocol {
             return Ok(false);
         };
         if let Some(Wanted { first, .. }) = self.wanted(&ends, cx.raft) {
-            let has_first = |it: &Self, id| {
-                it.gather.holdings[&id]
-                    .spans
-                    .iter()
-                    .any(|span| span.has(first))
-            };
-            let holder = self.next_holder(has_first);
+            let has_first = |span: &Span| span.has(first);
+            let holder =
+                self.next_holder(|it, id| it.gather.holdings[&id].spans.iter().any(has_first));
             self.gather.asked = Some((Asked::Entries(first), self.ticks));
             if holder == self.memory.id {
                 self.serve_fetch(holder, first, cx)?;
@@ -186,31 +180,24 @@ impl Protocol {
         }
         let is_overdue =
             self.ticks - self.gather.advanced_tick >= SNAPSHOT_TIMEOUTS * self.timeout_ticks;
-        let snapshots =
-            (self.gather.holdings.keys()).filter_map(|id| self.snapshot_of(*id, cx.raft));
+        let snapshots = (self.gather.holdings.keys()).filter_map(|id| self.snapshot_of(*id));
         let wanted = wanted_snapshot(&ends, cx.raft.matched_index(), snapshots);
         let Some(end) = wanted.filter(|_| is_overdue && !cx.raft.is_storing_piece()) else {
             return Ok(false);
         };
-        let holder = self.next_holder(|it, id| it.snapshot_of(id, cx.raft) == Some(end));
+        let holder = self.next_holder(|it, id| it.snapshot_of(id) == Some(end));
         self.ask_for_piece(holder, end.index, 0, cx.raft);
         Ok(true)
     }
 
-    /// The holder's snapshot, if this member may fetch it. A holder offers none while it lacks a term
-    /// for it (see `term_for_snapshot`). After an accepted loss, a member needs none if it has outranked
-    /// the holder. A joiner can outrank nobody before a snapshot names the members, and counts for
-    /// nothing until then.
-    fn snapshot_of(&self, holder: NodeId, raft: &Raft) -> Option<Position> {
-        let gather = &self.gather;
-        let held = gather.holdings.get(&holder)?;
-        let is_outranked = (gather.outranked.as_ref()).is_some_and(|it| it.contains(&holder));
-        let is_blank = raft.doubt() == Some(Doubt::Votes) && raft.membership().voters.is_empty();
-        let needs_no_term = self.memory.accepts_loss()
-            && (is_outranked || (is_blank && gather.best.is_some()))
-            && rule!(SnapshotsAreGatheredWithoutALeader);
-        held.snapshot()
-            .filter(|_| held.offers_snapshot || needs_no_term)
+    /// The end of the holder's snapshot, if this member may fetch it. The receiver must be in a term
+    /// that is new enough: see `term_for_snapshot`. Either the holder offers such a term, or this
+    /// member has entered one by accepting a loss.
+    fn snapshot_of(&self, holder: NodeId) -> Option<Position> {
+        let held = self.gather.holdings.get(&holder)?;
+        let has_term =
+            self.gather.outranked.contains(&holder) && rule!(SnapshotsAreGatheredWithoutALeader);
+        held.snapshot().filter(|_| held.offers_snapshot || has_term)
     }
 
     /// This member if it is a holder, and else each of them in turn.
@@ -316,7 +303,10 @@ impl Protocol {
         if !rule!(SnapshotsAreGatheredWithoutALeader) {
             return None;
         }
-        if raft.doubt() != Some(Doubt::Votes) || self.gather.outranked.is_some() {
+        let voters = &raft.membership().voters;
+        let outranks_voters =
+            !voters.is_empty() && voters.iter().all(|id| self.gather.outranked.contains(id));
+        if raft.doubt() != Some(Doubt::Votes) || outranks_voters {
             return Some(raft.term());
         }
         // A majority was in that term, and has answered this incarnation only afterwards.
@@ -332,7 +322,7 @@ impl Protocol {
     #[inline]
     pub(super) fn ask_for_next_piece(&mut self, cx: &Context<'_>) -> bool {
         let may_ask = |(from, ..): &(NodeId, Index, u64)| {
-            self.gather.asked.is_none() && self.snapshot_of(*from, cx.raft).is_some()
+            self.gather.asked.is_none() && self.snapshot_of(*from).is_some()
         };
         let Some((from, last_index, offset)) = cx.raft.wanted_piece().filter(may_ask) else {
             return false;
@@ -409,3 +399,6 @@ impl Protocol {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

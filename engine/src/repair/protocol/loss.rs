@@ -44,7 +44,8 @@ impl Protocol {
             let term = cx.raft.term();
             cx.raft.give_up_doubt();
             self.memory.join_index = Index(0);
-            (self.gather.outranked, self.gather.best) = (None, None);
+            self.gather.outranked.clear();
+            self.gather.best = None;
             self.forgive(Position::open_ended(Term(term.0 - 1)), cx);
             self.outputs.events.push(RepairEvent::LossAccepted(outlook));
         }
@@ -79,14 +80,12 @@ impl Protocol {
     /// Enters a term after those of all members, in which no forgotten vote can have been given.
     /// Returns whether that is durable.
     fn outrank(&mut self, all: &BTreeMap<NodeId, Holdings>, raft: &mut Raft) -> bool {
-        // A joiner without a log does not know whom it has yet to hear.
-        if raft.membership().voters.is_empty() {
-            defensive!("loss-at-joiner-without-log");
-            return false;
-        }
-        let outranked = self.gather.outranked.get_or_insert_default();
+        let outranked = &mut self.gather.outranked;
         if all.keys().all(|id| outranked.contains(id)) {
-            return raft.promised().is_some();
+            // A joiner without a log does not know whom it has yet to hear.
+            let knows_members = !raft.membership().voters.is_empty();
+            defensive!("loss-at-joiner-without-log", !knows_members);
+            return knows_members && raft.promised().is_some();
         }
         outranked.extend(all.keys());
         let terms = self.memory.peers.values().map(|peer| peer.promised.term);
