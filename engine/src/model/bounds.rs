@@ -57,7 +57,8 @@ impl Bounds {
     }
 
     /// Whether the member's stamps carry its promises. Peers need those of an intact member only if
-    /// they have lost their term or accept a loss. Otherwise they would multiply the states.
+    /// they have lost their term or accept a loss. Otherwise they would multiply the states. Those of
+    /// a victim also tell a deposed leader that a later term has repaired the victim.
     pub fn is_remembered(&self, id: NodeId) -> bool {
         let may_lose_term = [Damage::Vote, Damage::MemberFile].map(self.damages);
         self.victims.contains(&id.0)

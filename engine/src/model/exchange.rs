@@ -198,6 +198,10 @@ impl<'a> Exchange<'a> {
         let (cluster, table) = (&mut self.cluster, &*self.table);
         let after = cluster.member(id, table);
         cluster.witnesses.restarted(&before, after, input, table);
+        // A wiped joiner sends nothing, so no cut could end the step before its wait is over.
+        self.is_cut |= after.raft.membership().voters.is_empty()
+            && cluster.witnesses.awaits(id)
+            && self.step.reach.ids().eq([id]);
         if cluster.history.is_loss_accepted || input == Input::AcceptLoss {
             cluster.accept_loss(table);
         }

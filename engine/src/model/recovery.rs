@@ -111,7 +111,7 @@ impl<'a> Continuation<'a> {
         Ok(())
     }
 
-    /// Whether its own log shows that, and has all committed entries.
+    /// Whether the member has all committed entries, and those remove it from the cluster.
     fn is_removed(&self, member: &Member) -> bool {
         let committed = self.cluster.history.committed();
         let members = member.log.membership_at(Index(committed.len() as u64));

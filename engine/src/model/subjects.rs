@@ -164,6 +164,40 @@ pub(super) const ROLLBACK: Bounds = Bounds {
     ..THREE
 };
 
+/// Member 3 has joined and has a committed entry, and member 2 has neither met it nor got that entry.
+pub(super) const WIPED_JOINER: Bounds = Bounds {
+    voters: 2,
+    opening: &[
+        "1 campaigns [1 2]",
+        "1 adds 3 [1 2]",
+        "time passes [1 3]",
+        "1 promotes 3 [1 2]",
+        "1 proposes [1 3]",
+        "3 is wiped [3]",
+    ],
+    victims: &[3],
+    limits: &[(Elections, 2), (Cuts, 2)],
+    more: &[(Restarts, 1)],
+    ..THREE
+};
+
+/// Member 2 may go back to when it was a learner, and knew only member 1, which has not heard it since.
+pub(super) const FORMER_LEARNER: Bounds = Bounds {
+    voters: 1,
+    opening: &[
+        "1 campaigns [1]",
+        "1 adds 2 [1 2]",
+        "1 adds 3 [1 3]",
+        "1 promotes 3 [1 3]",
+        "3 campaigns [1 3]",
+        "time passes [2 3], backup before 2 writes",
+        "3 promotes 2 [1 3]",
+        "3 proposes [2 3]",
+    ],
+    limits: &[(Elections, 1), (Damages, 1), (Cuts, 2)],
+    ..ROLLBACK
+};
+
 /// A backup of member 1 may have its dead tail, and the new term.
 pub(super) const ROLLBACK_OVER_TAIL: Bounds = Bounds {
     opening: &[

@@ -40,6 +40,8 @@ searches! {
     two_damages: TWO_DAMAGES,
     dead_tail: DEAD_TAIL,
     rollback: ROLLBACK,
+    wiped_joiner: WIPED_JOINER,
+    former_learner: FORMER_LEARNER,
     rollback_over_tail: ROLLBACK_OVER_TAIL,
     late_witness: LATE_WITNESS,
     reused_term: REUSED_TERM,
@@ -112,6 +114,7 @@ mod seeded {
         LostEntriesStillCountInVotes: ONE_DAMAGE => IncompleteLeader,
         ForgetfulMembersDoNotVote: ONE_DAMAGE => IncompleteLeader,
         ForgetfulMembersDoNotCount: ONE_DAMAGE => CommitsDiffer,
+        AnswersInDoubtNeverCount: ANSWER_IN_DOUBT => CommitsDiffer,
         VotesReturnAfterANewCommit: ONE_DAMAGE => IncompleteLeader,
         PeersRememberIncarnations: ONE_DAMAGE => Unnoticed,
         PeersRememberPromises: ONE_DAMAGE => Unnoticed,
@@ -121,6 +124,7 @@ mod seeded {
         SnapshotsAreGatheredWithoutALeader: TWO_DAMAGES => NoRecovery,
         FetchesKeepLastCopies: DEAD_TAIL => CopyDestroyed,
         StartsWaitForPeers: ROLLBACK => IncompleteLeader,
+        JoinersWaitForUnknownPeers: WIPED_JOINER => IncompleteLeader,
         PromisesNameTheirTerm: ROLLBACK_OVER_TAIL => Unnoticed,
         OpensAreRemembered: LATE_WITNESS => Unnoticed,
         PeersRememberRepairs: SECOND_LOSS => Unnoticed,
@@ -140,6 +144,15 @@ mod seeded {
         NonMembersGreetTheirPeers: REMOVED_WITNESS => Unnoticed,
         PeersAheadAreGreeted: ADDED_BY_STRANGER => Unnoticed,
         EmptyMembersWaitToCampaign: REUSED_ID => IncompleteLeader,
+    }
+
+    #[test]
+    fn a_former_learner_must_wait_for_unknown_peers_too() {
+        let found = find(all::JoinersWaitForUnknownPeers.broken(), FORMER_LEARNER);
+        assert!(
+            matches!(found.violation, Violation::IncompleteLeader { .. }),
+            "{found}"
+        );
     }
 
     #[test]
