@@ -104,6 +104,8 @@ pub enum LaterRule {
     ForgetfulMembersDoNotVote,
     /// Its acknowledgements do not count either.
     ForgetfulMembersDoNotCount,
+    /// They do not count at a deposed leader after a later leader has repaired the member.
+    AnswersInDoubtNeverCount,
     /// It counts again only after a new entry was committed without it.
     VotesReturnAfterANewCommit,
     /// A member notices that a peer remembers an incarnation of it which it does not.
@@ -134,6 +136,8 @@ pub enum LaterRule {
     OpensAreRemembered,
     /// A member that starts takes no message before its peers have had time to show a rollback.
     StartsWaitForPeers,
+    /// It waits for a whole election timeout if it is no voter by its own log, or the only member.
+    JoinersWaitForUnknownPeers,
     /// A member stops once as many peers have another history as make a majority of its voters.
     OutnumberedMembersStop,
     /// Two logs with different nonces for one term have forked.

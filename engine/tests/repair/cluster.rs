@@ -228,6 +228,8 @@ impl Cluster {
         let id = NodeId(self.nodes.len() as u64);
         self.open(id.0).unwrap();
         self.change(raft::Change::AddLearner(id));
+        // A joiner takes no entries in its first election timeout.
+        self.ticks(10);
         id
     }
 

@@ -50,11 +50,16 @@ impl Protocol {
     /// Whether a peer other than `except` may yet show that this disk has gone back in time. The
     /// member's own election timer runs at least as long.
     fn awaits_witness(&self, except: NodeId, raft: &Raft) -> bool {
+        let is_unheard = |id: &NodeId| *id != except && !self.is_confirmed(*id);
+        // If a peer counts such a member in a quorum, it does so by entries that the member lacks.
+        // Those may name witnesses that the member does not know.
+        let is_outsider =
+            || !raft.membership().voters.contains(&self.memory.id) || self.members(raft).is_empty();
         self.is_starting
             && self.ticks < self.timeout_ticks
             && rule!(StartsWaitForPeers)
-            && (self.peers(raft).iter().chain(self.sessions.keys()))
-                .any(|id| *id != except && !self.is_confirmed(*id))
+            && ((is_outsider() && rule!(JoinersWaitForUnknownPeers))
+                || (self.peers(raft).iter().chain(self.sessions.keys())).any(is_unheard))
     }
 
     /// Whether the envelope's content counts. Any other only takes part in a handshake.
@@ -215,8 +220,8 @@ impl Protocol {
         let is_counted = match session.recall {
             Recall::Kept => true,
             Recall::Lost => false,
-            // A later term's clearance does not vouch for what it has answered in doubt in this one.
-            Recall::Regained => !is_in_later_term,
+            // If a later leader has repaired the member, its answers in this term were given in doubt.
+            Recall::Regained => !is_in_later_term || !rule!(AnswersInDoubtNeverCount),
         };
         raft.count_member(from, is_counted);
     }

@@ -102,6 +102,8 @@ struct MemberModel {
     /// Its disk has dropped a write, and has not been found complete since.
     loses_writes: bool,
     has_gone_back: bool,
+    /// The first incarnation after its last wipe.
+    remembers_from: u64,
     /// The losses that it does not know of.
     gaps: Vec<Gap>,
     /// Those that it has learned of in this incarnation, perhaps not durably.
@@ -142,7 +144,7 @@ impl MemberModel {
         self.newest_heard.clear();
         self.opponents.heard.clear();
         self.earlier_word.raise(std::mem::take(&mut self.word));
-        self.word.incarnation = incarnation;
+        (self.word.incarnation, self.word.remembers_from) = (incarnation, self.remembers_from);
     }
 }
 
@@ -200,7 +202,8 @@ impl RepairCheck {
 
     /// Even a message that `to` does not take is part of a handshake.
     fn receives(&mut self, to: NodeId, from: NodeId, word: Word) {
-        self.member(from).lost_doubts.is_heard(word, to);
+        let heard_in = self.member(to).incarnation;
+        self.member(from).lost_doubts.is_heard(word, to, heard_in);
         let member = self.member(to);
         member.lost_doubts.meets(member.incarnation, from, word);
     }
@@ -288,6 +291,7 @@ impl RepairCheck {
         match &record.event {
             TraceEvent::Boot { incarnation } => {
                 self.review(id, model);
+                self.count_run(id);
                 self.member(id).boot(*incarnation);
                 self.forks.boots(id, *incarnation);
             }
@@ -410,19 +414,29 @@ impl RepairCheck {
             .membership
             .as_ref()
             .filter(|(at, _)| !joins || *at > Index(0));
-        let (Some(greeted_by), Some((_, members))) = (member.greeted_by.take(), known) else {
+        let is_early = member.telling.ticks < self.timeout_ticks;
+        let Some(greeted_by) = member.greeted_by.take().filter(|_| is_early) else {
             return Ok(());
         };
-        let mut peers = members.voters.iter().chain(&members.learners);
-        match peers.find(|peer| ![id, from].contains(peer) && !greeted_by.contains(peer)) {
-            Some(peer) if member.telling.ticks < self.timeout_ticks => breaks(
-                RuleId::StartAwaitsPeers,
-                format!(
-                    "it takes the word of n{from} before it has heard n{peer}, or waited for an election timeout"
-                ),
-            ),
-            _ => Ok(()),
-        }
+        let listed = known
+            .iter()
+            .flat_map(|(_, it)| it.voters.iter().chain(&it.learners));
+        let peers = Vec::from_iter(listed.filter(|peer| **peer != id));
+        let is_voter = known.is_some_and(|(_, it)| it.voters.contains(&id));
+        let too_early = match peers
+            .iter()
+            .find(|it| ***it != from && !greeted_by.contains(it))
+        {
+            Some(peer) => format!("before it has heard n{peer}, or waited for an election timeout"),
+            None if peers.is_empty() || !is_voter => {
+                "in its first election timeout, and can't know whom it has yet to hear".to_owned()
+            }
+            None => return Ok(()),
+        };
+        breaks(
+            RuleId::StartAwaitsPeers,
+            format!("it takes the word of n{from} {too_early}"),
+        )
     }
 
     /// `to` takes a message. `last`: if it asks for a vote, the end of the candidate's log.

@@ -712,4 +712,10 @@ seeded_bugs! {
         breaks "store-reads",
         "a reader does not notice that an entry was replaced by another of the same term",
         cause: "append";
+    "answer-in-doubt-counted-later" in "repair" by seed 113: Later(LaterRule::AnswersInDoubtNeverCount),
+        breaks "state-machine-safety",
+        "a deposed leader counts what a member has acknowledged in doubt, once a later leader has repaired that member";
+    "joiner-awaits-nobody" in "repair" by seed 1: Later(LaterRule::JoinersWaitForUnknownPeers),
+        breaks "start-awaits-peers",
+        "a wiped joiner votes for the first peer that it meets, before a witness that it does not know has greeted it";
 }
