@@ -16,7 +16,7 @@ use super::{faults, ratio};
 use crate::disk::{DamageKind, OpKind};
 use crate::model::plan::REPAIR;
 use crate::model::plan::disk_fault_text::damage_in;
-use crate::model::plan::{Ask, MessageKind, Workload};
+use crate::model::plan::{Ask, Handling, MessageKind, Workload};
 use crate::model::plan::{Cluster, CountFrom, Heal, Loss, NodeSetup};
 use crate::model::{Action, Plan, Side, Step, Target};
 use crate::rng::SimRng;
@@ -87,6 +87,8 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     // It is rare, because most of its runs are outside the fault model.
     if stream("fork").chance(ratio(1, 64)) {
         ordeal.late_witness();
+    } else if founders == 5 && stream("deposed").chance(ratio(1, 4)) {
+        ordeal.deposed_leader_lives_on();
     } else if has_sole_founder && ordeal.rng().chance(ratio(1, 2)) {
         ordeal.founder_goes_back();
     } else {
@@ -104,7 +106,10 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
         cluster_file: None,
         scenario: REPAIR.to_owned(),
         seed,
-        cluster,
+        cluster: Cluster {
+            election_ticks: ordeal.timeout_ms as u32 / cluster.tick_ms,
+            ..cluster
+        },
         net: draw_net(&mut stream("net")),
         disk: draw_disk(seed, &mut stream("disk")),
         workload: ordeal.workload,
@@ -298,6 +303,48 @@ impl Ordeal {
                 self.harm(at_ms + down_ms - 1, target);
             }
         }
+    }
+
+    /// A leader gives its tail to one follower, and is paused while the others go on. It wakes to meet
+    /// a member that is in doubt, and again once that member is repaired. A repair needs a majority
+    /// without these two, so this takes five voters.
+    fn deposed_leader_lives_on(&mut self) {
+        // Each attempt of a client adds to the tail.
+        (self.workload.timeout_ms, self.workload.think_ms_max) = (20, 100);
+        let (leader, others) = self.leader_and_others(1000);
+        let (old, follower, victim, rest) = (&[leader], &others[..1], &others[1..2], &others[2..]);
+        // The leader is awake for less than one timeout in all, and that must take many round trips.
+        self.timeout_ms = 480;
+        let timeout_ms = self.timeout_ms;
+        let (cut_ms, awake_ms) = (1600, self.rng().between(timeout_ms / 3, timeout_ms / 2));
+        let harmed_ms = cut_ms + self.rng().between(3 * timeout_ms, 4 * timeout_ms);
+        let meets_ms = harmed_ms + 300 + timeout_ms;
+        let parts_ms = meets_ms + awake_ms;
+        let returns_ms = parts_ms + self.rng().between(4 * timeout_ms, 7 * timeout_ms);
+        let late_ms = returns_ms + self.rng().between(1, timeout_ms / 4);
+        let deposed_ms = returns_ms + timeout_ms;
+
+        let (any, refusal) = (MessageKind::ANY, MessageKind::new("heartbeat-reply"));
+        let held = MessageKind::new("append-accepted").handled(Handling::Hold);
+        for (from_ms, until_ms, links, kind) in [
+            (cut_ms, meets_ms, (&old[..], &others[1..]), any),
+            (cut_ms, harmed_ms, (victim, old), any),
+            (cut_ms + timeout_ms / 8, late_ms, (follower, old), held),
+            (cut_ms, deposed_ms, (rest, old), any),
+            (harmed_ms, parts_ms, (rest, victim), any),
+            (parts_ms, deposed_ms, (&others[..2], old), refusal),
+        ] {
+            self.lose_messages(from_ms, links, kind, until_ms - from_ms);
+        }
+        let (paused_ms, side) = (cut_ms + timeout_ms / 4, Side::Nodes(follower.to_vec()));
+        (self.generator).cut_off(paused_ms, side, false, parts_ms - paused_ms);
+        for (from_ms, until_ms) in [(paused_ms, meets_ms), (parts_ms, returns_ms)] {
+            let (target, for_ms) = (Target::Node(leader), until_ms - from_ms);
+            (self.generator).push(from_ms, Action::Pause { target, for_ms });
+        }
+        let by_ms = harmed_ms - self.rng().between(500, 1000);
+        let loss = *self.rng().pick(&[Loss::Wipe, Loss::RollBack { by_ms }]);
+        self.lose(harmed_ms, Target::Node(victim[0]), loss);
     }
 
     /// The only intact snapshot is that of a member which can't be elected.
