@@ -79,6 +79,8 @@ enum SimEvent {
     Receive(Link),
     Connect,
     Boot(NodeId),
+    /// A power cut that is no step of the plan.
+    PowerCut(NodeId),
     /// For one [`Machine::incarnation`] of this node. It is ignored if that process has ended.
     Process(NodeId, u64, ProcessEvent),
     Client {

@@ -8,8 +8,8 @@
 //! To keep a quorum it consults `recorder.model()`, the checkers' view of all nodes. There,
 //! `members` is the newest committed membership, and *healthy* means that a disk has no damage.
 
-use afterimage_engine::NodeId;
 use afterimage_engine::raft::{Change, Refused};
+use afterimage_engine::{Membership, NodeId};
 
 use super::machine::{Duty, ProcessState};
 use super::nemesis::TOO_FEW;
@@ -154,7 +154,7 @@ impl World {
         let leader = leaders[(draw % leaders.len() as u64) as usize].id;
         let operate = match pending.ask {
             Ask::AddLearner => Operate::Change(Change::AddLearner(node)),
-            Ask::Promote if !self.recorder.model().is_healthy(node) => {
+            Ask::Promote if !self.may_promote(node) => {
                 return match self.repair() {
                     Some(_) => Attempt::Failed, // Until it has repaired itself.
                     None => Attempt::Over(pending.given_up(Some("a bad disk"))),
@@ -254,6 +254,17 @@ impl World {
             self.boot_in(node, REPLACED_US);
         }
         Done(format!("n{node}: its disk is gone"))
+    }
+
+    /// A damaged learner gets a vote only if it can repair itself, and the others are still a majority.
+    fn may_promote(&self, node: NodeId) -> bool {
+        let model = self.recorder.model();
+        let has_majority = |(_, members): &(_, Membership)| {
+            let others = || members.voters.iter().filter(|id| **id != node);
+            others().filter(|id| model.is_healthy(**id)).count() * 2 > others().count() + 1
+        };
+        model.is_healthy(node)
+            || (self.repair().is_some() && model.members.as_ref().is_some_and(has_majority))
     }
 
     /// Whether a majority of the voters has healthy disks, both with and without this node.

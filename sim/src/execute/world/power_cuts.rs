@@ -17,7 +17,7 @@ use crate::model::trace::TraceEvent;
 use crate::rng::hash;
 
 /// The downtime after a power cut that no step of the plan asked for.
-const DOWN_MS: u64 = 500;
+pub(super) const DOWN_MS: u64 = 500;
 
 impl World {
     /// Cuts a member's power at its `nth` matching file operation, or now if `nth` is 0. With

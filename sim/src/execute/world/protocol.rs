@@ -120,6 +120,7 @@ impl Members for Protocol {
             SimEvent::Receive(link) => world.receive(link),
             SimEvent::Connect => world.connect(),
             SimEvent::Boot(node) => world.boot(node),
+            SimEvent::PowerCut(node) => world.cut_power(node, None),
             SimEvent::Process(node, incarnation, event) => {
                 let machine = world.machine(node);
                 if machine.incarnation == incarnation && !machine.is_down() {

@@ -9,6 +9,7 @@ use afterimage_engine::inspect::Inspector;
 use afterimage_engine::{Error as EngineError, Index, NodeId};
 
 use super::machine::Duty;
+use super::power_cuts::DOWN_MS;
 use super::repair::engine;
 use super::{SimEvent, World, timeout_us};
 use crate::check::repair::aftermath::check_consent;
@@ -23,6 +24,8 @@ use crate::rng::hash;
 const REPLACE_US: u64 = 200_000;
 /// The time between two starts after an accepted loss is enough for an election, or far too short.
 const START_GAP_TIMEOUTS_MAX: u64 = 8;
+/// One member in so many loses power while the cluster recovers from an accepted loss.
+const POWER_CUT_EVERY: u64 = 4;
 
 impl World {
     /// Starts a member again as a joiner with an empty disk, if it has rightly stopped for good.
@@ -158,9 +161,19 @@ impl World {
             |id: NodeId, nth: u64| hash(&[seed, id.0, u64::from_le_bytes(*b"consent\0"), nth]);
         members.sort_by_key(|id| draw(*id, 0));
         let mut after_us = 0;
-        for id in members {
-            after_us += draw(id, 1) % (START_GAP_TIMEOUTS_MAX * timeout_us(&self.plan));
+        let gap_us_max = START_GAP_TIMEOUTS_MAX * timeout_us(&self.plan);
+        for &id in &members {
+            after_us += draw(id, 1) % gap_us_max;
             self.boot_in(id, after_us);
+        }
+        // The members begin to act on the consent once the last of them has started.
+        let started_us = after_us;
+        for id in members {
+            if draw(id, 2).is_multiple_of(POWER_CUT_EVERY) {
+                let cut_us = started_us + draw(id, 3) % (gap_us_max / 2);
+                self.queue_in(cut_us, SimEvent::PowerCut(id));
+                after_us = after_us.max(cut_us + DOWN_MS * 1000);
+            }
         }
         self.healed_us = Some(self.now_us + after_us);
         self.write_once_more();
