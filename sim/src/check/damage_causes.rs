@@ -15,8 +15,6 @@ use crate::model::{Finding, RuleId};
 #[derive(Clone, Default)]
 pub(super) struct DamageCauses {
     disks: BTreeMap<NodeId, Faults>,
-    /// These doubt their votes while they save a stop for good, which `stop-explained` judges.
-    stopping: BTreeSet<NodeId>,
 }
 
 /// Nothing is ever taken out, because a rollback can bring old damage back.
@@ -108,16 +106,10 @@ impl Checker for DamageCauses {
                 (Some(id), fault @ TraceEvent::Fault { .. }) => {
                     self.of(id).has_silent_loss |= DiskDamage::of(fault) >= DiskDamage::Silent;
                 }
-                (Some(id), TraceEvent::Boot { .. }) => _ = self.stopping.remove(&id),
                 _ => {}
             },
-            Observation::Repair(id, RepairFact::StopsForGood { .. }) => {
-                self.stopping.insert(id);
-            }
             Observation::Repair(id, RepairFact::Opens(doubt, _) | RepairFact::Doubts(doubt))
-                if *doubt == Some(Doubt::Votes)
-                    && !self.of(id).can_cost_votes()
-                    && !self.stopping.contains(&id) =>
+                if *doubt == Some(Doubt::Votes) && !self.of(id).can_cost_votes() =>
             {
                 let detail = format!("n{id}: it doubts its votes, and no fault can have hit them");
                 return Err(Finding::of_node(id, RuleId::DoubtExplained, detail).into());
@@ -131,7 +123,7 @@ impl Checker for DamageCauses {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::testing::{Stream, op};
+    use crate::check::testing::op;
 
     /// Whether this fault lets a member set the file aside as damaged.
     fn explains_damage(kind: OpKind, name: &str, end: u64, fault: FaultKind) -> bool {
@@ -145,18 +137,6 @@ mod tests {
             to: Some(format!("raft/damaged-1-{name}")),
             ..op(2, OpKind::Rename, &path, 0, OpOutcome::Ok)
         })
-    }
-
-    #[test]
-    fn a_stop_for_good_explains_a_doubt_until_the_next_start() {
-        let (mut causes, model) = (DamageCauses::default(), ClusterModel::default());
-        let mut passes = |seen| causes.observe(seen, &model).is_ok();
-        let doubts = Observation::Repair(NodeId(1), &RepairFact::Doubts(Some(Doubt::Votes)));
-        let stops = RepairFact::StopsForGood { voters: 3 };
-        assert!(!passes(doubts));
-        assert!(passes(Observation::Repair(NodeId(1), &stops)) && passes(doubts));
-        let start = Stream::new().boot(1).records();
-        assert!(passes(Observation::Record(&start[0])) && !passes(doubts));
     }
 
     #[test]

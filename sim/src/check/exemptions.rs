@@ -396,6 +396,14 @@ fn only_a_peer_that_remembers_a_term_after_the_repair_excuses_another_doubt() {
     doubts(&restarts(&short, 3).takes(1, 2, None)).breaks("doubt-explained");
     meets_n3(&short.takes(3, 1, None)).breaks("doubt-explained");
     doubts(&restarts(&short, 3)).breaks("doubt-explained");
+    // A wipe takes the term from n3, and an old copy of its directory brings it back.
+    let goes_back = |run: &Observed, known, incarnation| {
+        (run.is_told(3, RepairFact::GoesBack(known)))
+            .then(|it| it.push(Some(3), TraceEvent::Boot { incarnation }))
+    };
+    let wiped = goes_back(&short, 0, 2);
+    meets_n3(&wiped).breaks("doubt-explained");
+    meets_n3(&goes_back(&wiped, 1, 3)).passes();
 }
 
 #[test]

@@ -19,8 +19,11 @@ impl RepairCheck {
         member.gaps.retain(|gap| gap.resumed <= incarnation);
         member.noticed.clear();
         member.lost_doubts.lose_after(incarnation);
-        // The copy may have all earlier damage again.
+        member.opponents.short_runs = 0;
+        member.remembers_from = member.incarnation + 1;
+        // The copy may have all earlier damage again, and what the member knew before a wipe.
         if incarnation > 0 {
+            member.remembers_from = 0;
             member.faults += member.faults.saturating_sub(1);
         }
     }
@@ -138,8 +141,6 @@ impl RepairCheck {
             _ if doubt == before => return Ok(()),
             None => member.repairs += 1,
             Some(_) if member.repairs < member.faults || before.is_some() => {}
-            // It must not lead while its stop is being saved.
-            Some(_) if member.opponents.stopped_in == Some(member.incarnation) => {}
             Some(doubt) => {
                 return breaks(
                     RuleId::DoubtExplained,

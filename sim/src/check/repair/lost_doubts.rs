@@ -22,8 +22,9 @@ pub(super) struct LostDoubts {
     pub is_file_damaged: bool,
     /// The last incarnation that has had a message of a peer that may remember what no repair has made good.
     reminded: Option<u64>,
-    /// The highest durable term that has reached each peer from each incarnation.
-    told_terms: BTreeMap<(NodeId, u64), Term>,
+    /// The highest durable term that has reached each peer from each incarnation, and the last
+    /// incarnation of the peer that has heard it.
+    told_terms: BTreeMap<(NodeId, u64), (Term, u64)>,
     /// The incarnation and the term in which a leader has last restored its vote.
     pub repair: Option<(u64, Term)>,
 }
@@ -39,9 +40,9 @@ impl LostDoubts {
         self.doubting.entry(incarnation).or_default();
     }
 
-    pub fn is_heard(&mut self, word: Word, peer: NodeId) {
+    pub fn is_heard(&mut self, word: Word, peer: NodeId, peers_incarnation: u64) {
         let told = self.told_terms.entry((peer, word.incarnation)).or_default();
-        *told = word.durable_term.max(*told);
+        *told = (word.durable_term.max(told.0), peers_incarnation);
         if let Some(doubting) = self.doubting.get_mut(&word.incarnation) {
             doubting.heard_by.insert(peer);
         }
@@ -73,7 +74,7 @@ impl LostDoubts {
         };
         let knows_later_term = self.repair.is_some_and(|(repaired, term)| {
             let mut told = (self.told_terms).range((peer, oldest.min(repaired))..(peer, repaired));
-            told.any(|(_, told)| *told > term)
+            told.any(|(_, (told, heard_in))| *told > term && *heard_in >= word.remembers_from)
         });
         if knows_later_term || (word.has_heard_doubt && self.doubting.range(oldest..).any(reminds))
         {

@@ -10,6 +10,7 @@ use crate::model::RuleId;
 
 /// A peer counts as running for this many election timeouts after its last message.
 const RUNNING_TIMEOUTS: u64 = 4;
+const SHORT_RUNS_MAX: u32 = 16;
 
 #[derive(Clone, Default)]
 pub(super) struct Opponents {
@@ -18,7 +19,9 @@ pub(super) struct Opponents {
     /// Files that the member has set aside may hold entries of any log that it ever had.
     pub has_files_aside: bool,
     /// The last incarnation that has rightly stopped for good.
-    pub stopped_in: Option<u64>,
+    stopped_in: Option<u64>,
+    /// Its last incarnations in a row, on one disk, that have ended before they were well known.
+    pub short_runs: u32,
 }
 
 #[derive(Clone, Copy)]
@@ -58,9 +61,27 @@ impl RepairCheck {
         (self.members.get(&id)).is_some_and(|member| member.opponents.stopped_in.is_some())
     }
 
-    /// Whether the member has run for so long that its peers must know this incarnation.
+    /// Whether the member's present incarnation has rightly decided to stop for good.
+    pub fn is_stopping(&self, id: NodeId) -> bool {
+        (self.members.get(&id)).is_some_and(|it| it.opponents.stopped_in == Some(it.incarnation))
+    }
+
+    /// Whether the member has run for so long that its peers must know this incarnation. A member
+    /// that never runs so long is not excused for ever.
     pub fn is_well_known(&self, id: NodeId) -> bool {
+        let short_runs = (self.members.get(&id)).map_or(0, |it| it.opponents.short_runs);
+        self.has_run_long(id) || short_runs >= SHORT_RUNS_MAX
+    }
+
+    fn has_run_long(&self, id: NodeId) -> bool {
         self.ticks(id) > RUNNING_TIMEOUTS * self.timeout_ticks
+    }
+
+    /// Call this before the member starts again.
+    pub(super) fn count_run(&mut self, id: NodeId) {
+        let is_long = self.has_run_long(id);
+        let short_runs = &mut self.member(id).opponents.short_runs;
+        *short_runs = if is_long { 0 } else { *short_runs + 1 };
     }
 
     pub(super) fn drops_message(&mut self, id: NodeId, from: NodeId, incarnation: u64) {
@@ -101,8 +122,8 @@ impl RepairCheck {
 }
 
 #[test]
-fn only_the_incarnation_that_rightly_stops_may_doubt_its_votes_for_that() {
-    let doubts = |voters, restarts| {
+fn only_the_incarnation_that_rightly_stops_is_stopping() {
+    let is_stopping = |voters, restarts| {
         let (mut check, id) = (RepairCheck::new(1), NodeId(1));
         let heard = LastHeard {
             incarnation: 1,
@@ -111,10 +132,19 @@ fn only_the_incarnation_that_rightly_stops_may_doubt_its_votes_for_that() {
         check.member(id).opponents.heard.insert(NodeId(2), heard);
         assert_eq!(check.stops_for_good(id, voters).is_ok(), voters == 1);
         check.member(id).incarnation += restarts;
-        let said = check.says(id, Some(afterimage_engine::repair::Doubt::Votes));
-        said.map_err(|(rule, _)| rule)
+        check.is_stopping(id)
     };
-    assert_eq!(doubts(1, 0), Ok(()));
-    assert_eq!(doubts(1, 1), Err(RuleId::DoubtExplained));
-    assert_eq!(doubts(3, 0), Err(RuleId::DoubtExplained));
+    assert!(is_stopping(1, 0) && !is_stopping(1, 1) && !is_stopping(3, 0));
+}
+
+#[test]
+fn a_member_that_keeps_restarting_on_one_disk_is_well_known() {
+    let (mut check, id) = (RepairCheck::new(1), NodeId(1));
+    for _ in 0..SHORT_RUNS_MAX {
+        assert!(!check.is_well_known(id));
+        check.count_run(id);
+    }
+    assert!(check.is_well_known(id));
+    check.goes_back(id, 0);
+    assert!(!check.is_well_known(id));
 }

@@ -21,6 +21,8 @@ pub(crate) struct Word {
     pub(super) durable_term: Term,
     /// The oldest incarnation of the message's receiver that the sender may remember.
     pub(super) oldest_recalled: u64,
+    /// The sender was wiped before this incarnation of it, and has no memory of the earlier ones.
+    pub(super) remembers_from: u64,
     /// The sender has heard the receiver doubt its votes.
     pub(super) has_heard_doubt: bool,
     /// The message admits a loss. It may arrive after its sender has lost the record of that doubt.

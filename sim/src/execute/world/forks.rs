@@ -18,7 +18,13 @@ use crate::model::member::erased::AnyMessage;
 impl World {
     /// Shows the checker whom the member has just begun to ignore, and whether it stops for good.
     pub(super) fn observe_forks(&mut self, node: NodeId) {
-        for event in self.machine(node).env.take_repairs() {
+        let events = self.machine(node).env.take_repairs();
+        let has_doubted = (events.iter()).any(|it| matches!(it, RepairEvent::InDoubt { .. }));
+        for event in events {
+            // One hello can show a loss and a fork, and no doubt is judged after the stop.
+            if has_doubted && matches!(event, RepairEvent::Diverged { .. }) {
+                self.judge_doubt(node);
+            }
             let fact = match event {
                 RepairEvent::Forked { peer, .. } => RepairFact::Ignores(peer),
                 RepairEvent::Diverged { .. } => RepairFact::StopsForGood {

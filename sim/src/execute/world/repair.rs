@@ -75,7 +75,8 @@ impl World {
 
     pub(super) fn judge_doubt(&mut self, node: NodeId) {
         let doubt = engine(self.machine(node)).and_then(Engine::doubt);
-        if self.repair().is_some_and(|it| it.doubt(node) != doubt) {
+        // A member that stops for good has a doubt only to keep it from leading until the stop is saved.
+        if (self.repair()).is_some_and(|it| it.doubt(node) != doubt && !it.is_stopping(node)) {
             self.tell_repair(node, RepairFact::Doubts(doubt));
             self.recorder.exempt(Exemption::InDoubt(node));
             self.report_faults();
