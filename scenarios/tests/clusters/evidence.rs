@@ -71,7 +71,8 @@ fn a_crash_is_quoted_with_its_reason() {
         "n1 | the magic is wrong",
         "n1 | frame 300",
     ];
-    shell.prints(&format!("{REPLAY} --events events"), 1, &expected);
+    let text = shell.prints(&format!("{REPLAY} --events events"), 1, &expected);
+    assert!(!text.contains("No cause"), "{text}");
     let (run, _) = events(&shell);
     assert!(run["quoted"].to_string().contains("the magic is wrong"));
     assert_eq!(opening(&shell)["k"], "log");

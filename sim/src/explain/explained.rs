@@ -12,6 +12,7 @@ use crate::explain::{PassingRun, Story, Tone};
 use crate::linear::Unit;
 use crate::model::run_options::{Detail, RunOptions, Safeguard};
 use crate::model::verdict::Verdict;
+use crate::model::walkthrough::programs::LogFocus;
 use crate::model::{Outcome, Plan};
 
 /// A run with its trace and, if it failed, the explanation.
@@ -131,9 +132,10 @@ impl Explained {
             let indent = " ".repeat(first.len());
             lines.extend(wrapped(&first, &indent, &without_backticks(&note.text)));
         }
+        let quotes_reason = matches!(walkthrough.programs.focus, Some(LogFocus::Reason { .. }));
         let marks = if story.marks_a_cause() {
             "! marks the cause, x the violation."
-        } else if story.reason.is_empty() {
+        } else if story.reason.is_empty() && !quotes_reason {
             "x marks the violation. No cause was identified."
         } else {
             "x marks the violation."
