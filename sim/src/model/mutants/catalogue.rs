@@ -449,7 +449,7 @@ seeded_bugs! {
         "a truncated change stays in effect",
         source: "Camunda #57393",
         cause: "truncate";
-    "learners-count" in "membership-5" by seed 43: Rule(Rule::LearnersDoNotVote),
+    "learners-count" in "membership-5" by seed 17: Rule(Rule::LearnersDoNotVote),
         breaks "membership-safety",
         "learners vote, and what they have counts towards a quorum of the voters",
         source: "ra #427",
@@ -523,7 +523,7 @@ seeded_bugs! {
     "full-log-never-commits" in "serving" by seed 126: Later(LaterRule::FullLogsCanCommit),
         breaks "majority-serves",
         "after a restart on full disks, the new leader's first entry gets no space";
-    "damaged-tail-taken-for-torn" in "repair" by seed 15: Later(LaterRule::DamagedTailsAreNotTorn),
+    "damaged-tail-taken-for-torn" in "repair" by seed 66: Later(LaterRule::DamagedTailsAreNotTorn),
         breaks "converges",
         "a flipped bit in the last batch is taken for a torn write, and the member votes without it";
     "torn-tail-doubted" in "repair" by seed 12: Later(LaterRule::TornTailsCauseNoDoubt),
@@ -532,10 +532,10 @@ seeded_bugs! {
     "zeros-not-masked" in "repair" by seed 125: Later(LaterRule::SparseRecordsAreMasked),
         breaks "loss-admitted",
         "a damaged command of zeros looks as if it had never been written";
-    "append-grows-the-file" in "repair" by seed 191: Later(LaterRule::MembersAppendIntoAllocatedSpace),
+    "append-grows-the-file" in "repair" by seed 102: Later(LaterRule::MembersAppendIntoAllocatedSpace),
         breaks "doubt-explained",
         "after a power cut the end of the log has stale data, which looks like damage";
-    "damaged-entry-forgotten" in "repair" by seed 15: Later(LaterRule::DamagedEntriesKeepTheirIdentity),
+    "damaged-entry-forgotten" in "repair" by seed 44: Later(LaterRule::DamagedEntriesKeepTheirIdentity),
         breaks "converges",
         "a damaged entry loses its index and term, so intact copies can't make up for it";
     "damaged-file-deleted" in "repair" by seed 39: Later(LaterRule::DamagedFilesAreKept),
@@ -547,16 +547,16 @@ seeded_bugs! {
     "missing-segment-unnoticed" in "repair" by seed 24: Later(LaterRule::MembersRememberTheirLog),
         breaks "loss-admitted",
         "a member does not notice that its last segment is gone";
-    "votes-by-shortened-log" in "repair" by seed 15: Later(LaterRule::LostEntriesStillCountInVotes),
+    "votes-by-shortened-log" in "repair" by seed 39: Later(LaterRule::LostEntriesStillCountInVotes),
         breaks "doubt-limits-votes",
         "a member votes for a candidate that lacks the entries which it has lost";
     "wiped-member-votes" in "repair" by seed 8: Later(LaterRule::ForgetfulMembersDoNotVote),
         breaks "doubt-limits-votes",
         "a member votes although it may have forgotten a vote";
-    "wiped-member-counted" in "repair" by seed 25: Later(LaterRule::ForgetfulMembersDoNotCount),
+    "wiped-member-counted" in "repair" by seed 96: Later(LaterRule::ForgetfulMembersDoNotCount),
         breaks "doubt-limits-commits",
         "a leader commits with the word of a member that may have forgotten a vote";
-    "catching-up-restores-vote" in "repair" by seed 14: Later(LaterRule::VotesReturnAfterANewCommit),
+    "catching-up-restores-vote" in "repair" by seed 11: Later(LaterRule::VotesReturnAfterANewCommit),
         breaks "doubt-lasts",
         "a wiped member counts again as soon as it has the leader's log";
     "wipe-unnoticed" in "repair" by seed 5: Later(LaterRule::PeersRememberIncarnations),
@@ -577,7 +577,7 @@ seeded_bugs! {
     "state-dropped-at-damage" in "repair" by seed 58: Later(LaterRule::AppliedStatesAreSavedFirst),
         breaks "converges",
         "members whose snapshots are damaged restart, and lose the state in their memory";
-    "no-scrub" in "repair" by seed 82: Later(LaterRule::MembersScrub),
+    "no-scrub" in "repair" by seed 100: Later(LaterRule::MembersScrub),
         breaks "converges",
         "damage stays on the disk until it is needed";
     "backup-after-wipe-unnoticed" in "repair" by seed 79: Later(LaterRule::PeersRememberRepairs),
@@ -592,7 +592,7 @@ seeded_bugs! {
     "vote-not-scrubbed" in "repair" by seed 143: Later(LaterRule::VotesAreScrubbed),
         breaks "converges",
         "a damaged hard state is found only at the next start, when memory no longer has the vote";
-    "rollback-behind-dead-tail" in "repair" by seed 324: Later(LaterRule::PromisesNameTheirTerm),
+    "rollback-behind-dead-tail" in "repair" by seed 167: Later(LaterRule::PromisesNameTheirTerm),
         breaks "witness-heeded",
         "a long tail of an older term is taken for the entries that a member has acknowledged";
     "rollback-behind-restart" in "repair" by seed 23: Later(LaterRule::OpensAreRemembered),
@@ -613,7 +613,7 @@ seeded_bugs! {
     "dead-tail-blocks-fetch" in "repair" by seed 121: Later(LaterRule::DeadTailsAreGivenUp),
         breaks "converges",
         "without a leader, a member keeps a dead tail and can't fetch the entries that it needs";
-    "first-starter-wins-after-loss" in "repair" by seed 194: Later(LaterRule::TheBestLogWinsAfterALoss),
+    "first-starter-wins-after-loss" in "repair" by seed 641: Later(LaterRule::TheBestLogWinsAfterALoss),
         breaks "converges",
         "after an accepted loss the first majority to start decides, and the best log is overwritten";
     "late-message-outlives-restart" in "repair" by seed 9: Later(LaterRule::EarlierIncarnationsAreIgnored),
