@@ -226,10 +226,10 @@ fn a_run_outside_the_fault_model_fails_if_two_histories_are_joined() {
 fn a_member_that_has_just_started_need_not_have_noticed_a_fork() {
     let plan = "plan 3\nscenario dense\nseed 0xa8f32465c015d46a\n\
         cluster nodes=1 spares=2 duration_ms=3203\nworkload clients=0\n\
-        s1 @200 add_learner n2 for=150\ns2 @350 promote n2 for=0\ns3 @500 add_learner n3 for=0\n\
-        s4 @800 promote n3 for=0\ns5 @1200 remove n1 for=0\ns6 @1700 wipe n1 down=0\n\
+        s1 @200 add_learner n2 for=150\ns2 @350 promote n2 for=300\ns3 @500 add_learner n3 for=300\n\
+        s4 @800 promote n3 for=300\ns5 @1200 remove n1 for=0\ns6 @1700 wipe n1 down=0\n\
         s7 @1700 wipe n3 down=0\ns11 @1700 add_learner n3 for=207\n\
-        s13 @1700 await any until=receives:append-accepted nth=1 within=263\ns15 @2046 heal\n";
+        s13 @1700 await any until=receives:append-accepted nth=1 within=496\ns15 @2079 heal\n";
     let report = try_run(plan, false);
     assert!(
         report.outside_fault_model().is_some(),
@@ -335,13 +335,14 @@ fn a_late_message_of_a_founder_is_no_meeting_with_its_peers() {
         disk sync_us=179..379\n\
         workload clients=1 readers=2 think_ms_max=200 timeout_ms=3000\n\
         s16 @440 add_learner n2 for=0\n\
-        s17 @540 promote n2 for=0\n\
+        s17 @540 promote n2 for=400\n\
         s18 @567 add_learner n3 for=0\n\
         s20 @604 add_learner n4 for=0\n\
-        s19 @636 promote n3 for=0\n\
+        s19 @636 promote n3 for=400\n\
         s1 @1817 partition n2,n3 for=1073 flap=299\n\
         s3 @2563 crash n3 op=* nth=3 point=mid down=0 keep=none\n\
         s4 @2783 kill n3 down=48\n\
+        s5 @5650 hold n1 to=n2 kind=heartbeat for=430\n\
         s21 @5704 roll_back n1 down=202 by=5326\n\
         s22 @5704 partition n1 for=375\n\
         s7 @5704 partition n2 for=367\n";
