@@ -59,6 +59,9 @@ pub struct Cluster {
     pub nodes: Vec<Option<Node<Stateless>>>,
     /// No message gets from the first member to the second.
     cut: Option<(NodeId, NodeId)>,
+    /// The receiver of each fetched piece so far. Those beyond `pieces_max` for one member are lost.
+    pub pieces: Vec<NodeId>,
+    pub pieces_max: usize,
     /// The members with a higher ID join later.
     pub founders: u64,
     /// Otherwise the transport is one that was written for 0.1.2.
@@ -81,6 +84,8 @@ impl Cluster {
     ) -> Self {
         let mut cluster = Cluster {
             cut: None,
+            pieces: Vec::new(),
+            pieces_max: usize::MAX,
             carries_history: true,
             trailing_entries: 0,
             founders: size,
@@ -174,6 +179,12 @@ impl Cluster {
                     Vec::new()
                 };
                 let sent = parts(&bytes).unwrap().with_history(&history).unwrap();
+                if sent.name() == "fetched-piece" {
+                    if self.pieces_to(to) == self.pieces_max {
+                        continue;
+                    }
+                    self.pieces.push(to);
+                }
                 if let Some(node) = &mut self.nodes[to.0 as usize - 1]
                     && self.cut != Some((from, to))
                 {
@@ -182,6 +193,10 @@ impl Cluster {
                 }
             }
         }
+    }
+
+    pub fn pieces_to(&self, id: NodeId) -> usize {
+        self.pieces.iter().filter(|to| **to == id).count()
     }
 
     pub fn ticks(&mut self, count: u32) {

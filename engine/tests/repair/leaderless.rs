@@ -3,10 +3,10 @@
 use std::fs;
 use std::sync::Arc;
 
-use afterimage_engine::Index;
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::inspect::{Inspector, Member};
 use afterimage_engine::repair::{RepairEvent, RepairOptions};
+use afterimage_engine::{Index, NodeId};
 
 use super::cluster::Cluster;
 
@@ -117,6 +117,27 @@ fn after_an_accepted_loss_the_best_log_wins_in_any_order() {
         cluster.open(late).unwrap();
         assert_keeps(&mut cluster, last);
     }
+}
+
+#[test]
+fn a_peer_that_restarts_after_an_accepted_loss_does_not_make_a_fetch_begin_again() {
+    let [undisturbed, disturbed] = [0, 2].map(|restarts| {
+        let (mut cluster, last) = waiting();
+        accept_loss(&mut cluster);
+        cluster.pieces_max = 1;
+        open_all(&mut cluster);
+        cluster.ticks(60);
+        for _ in 0..restarts {
+            cluster.open(3).unwrap();
+            cluster.ticks(40);
+        }
+        assert_eq!(cluster.pieces_to(NodeId(2)), 1);
+        cluster.pieces_max = usize::MAX;
+        assert_keeps(&mut cluster, last);
+        cluster.pieces_to(NodeId(2))
+    });
+    assert!(undisturbed > 1);
+    assert_eq!(disturbed, undisturbed);
 }
 
 #[test]
