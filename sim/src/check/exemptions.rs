@@ -12,6 +12,7 @@ use super::intact::Intact;
 use super::repair::RepairFact;
 use super::testing::*;
 use super::{DISK_ROLLED_BACK, DISK_WIPED, Exemption, Fact, Observation};
+use crate::model::member::Claim;
 use crate::model::trace::{Contents, TraceEvent};
 
 fn at(index: u64) -> Position {
@@ -374,6 +375,38 @@ fn an_ambiguous_tail_excuses_only_one_doubt() {
     };
     doubts_again("log-4").passes();
     doubts_again("log-1").breaks("doubt-explained");
+}
+
+#[test]
+fn a_commit_is_a_promise_of_the_leader_unless_the_answers_of_the_others_suffice() {
+    let loses_commit = |answers: &[(u64, u64)]| {
+        let mut run = Observed::repairing().then(|it| {
+            (it.voted(1, 1, 1).hard_state(1, 1, Some(1)))
+                .voted(2, 1, 1)
+                .hard_state(2, 1, Some(1))
+                .hard_state(3, 1, None)
+                .role(1, 1, Leader)
+        });
+        for id in 1..=3 {
+            run = run.then(|it| it.append(id, "1/1..3").durable(id, 3));
+        }
+        for &(from, index) in answers {
+            let answer = TraceEvent::Delivered {
+                from: NodeId(from),
+                kind: "append-accepted",
+                claim: Claim::Accepts(Term(1), Index(index)),
+            };
+            run = run.then(|it| it.push(Some(1), answer));
+        }
+        (run.then(|it| it.committed(1, 3, 1)).takes(2, 1, None))
+            .is_rolled_back()
+            .starts(2)
+            .opens(None, voted(log("1/1..2"), 1, Some(1)))
+            .takes(2, 1, None)
+    };
+    loses_commit(&[(2, 3), (3, 3)]).passes();
+    loses_commit(&[(2, 3), (3, 2)]).breaks("witness-heeded");
+    loses_commit(&[(2, 3)]).breaks("witness-heeded");
 }
 
 #[test]

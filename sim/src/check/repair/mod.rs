@@ -113,6 +113,8 @@ struct MemberModel {
     earlier_word: Word,
     /// It has forgotten its votes, and no entry after these is committed yet.
     barred: Option<Ends>,
+    /// The highest acknowledgement that it has got from each peer, as a term and an index.
+    acknowledged_by: BTreeMap<NodeId, (Term, Index)>,
     /// The end of the log of the candidate that asked last.
     candidate: Position,
     /// Its rejections of appends since it last accepted one, while it lacked what it has lost.
@@ -130,6 +132,16 @@ struct MemberModel {
 }
 
 impl MemberModel {
+    fn gets(&mut self, from: NodeId, claim: Claim) {
+        if let Some(greeted_by) = &mut self.greeted_by {
+            greeted_by.insert(from);
+        }
+        if let Claim::Accepts(term, index) = claim {
+            let highest = self.acknowledged_by.entry(from).or_default();
+            *highest = (term, index).max(*highest);
+        }
+    }
+
     fn boot(&mut self, incarnation: u64) {
         let noticed = std::mem::take(&mut self.noticed);
         if self.barred.take().is_some() {
@@ -300,11 +312,7 @@ impl RepairCheck {
                 self.stops(id);
                 self.survivors.lose_memory(id);
             }
-            TraceEvent::Delivered { from, .. } => {
-                if let Some(greeted_by) = &mut self.member(id).greeted_by {
-                    greeted_by.insert(*from);
-                }
-            }
+            TraceEvent::Delivered { from, claim, .. } => self.member(id).gets(*from, *claim),
             TraceEvent::Fault { kind: "pause" } => self.is_out_of_reach(id),
             TraceEvent::Disk(op) => self.file_operation(id, op),
             TraceEvent::Engine(Event::Durable { index }) => {

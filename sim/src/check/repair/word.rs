@@ -137,7 +137,14 @@ impl RepairCheck {
             return Ok(());
         };
         self.committed = self.committed.max(Position::new(term, index));
-        self.acknowledges(id, index.min(node.store.durable_index()), model);
+        // If the answers of the others suffice, the leader may not have heard of its own sync yet.
+        let answers = &self.members[&id].acknowledged_by;
+        let has_answered = |other: NodeId| {
+            answers.get(&other) >= Some(&(term, index)) && self.doubt(other) != Some(Doubt::Votes)
+        };
+        if !is_majority(membership, has_answered) {
+            self.acknowledges(id, index.min(node.store.durable_index()), model);
+        }
         let mut unbarred = Vec::new();
         for (other, member) in &mut self.members {
             let is_new = |ends: &mut super::Ends| ends.get(&term) < Some(&index);
