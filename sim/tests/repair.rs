@@ -190,6 +190,37 @@ fn wiped_members_may_wait_only_if_the_first_voters_lack_a_majority() {
     assert_eq!(waited(3), None);
 }
 
+#[test]
+fn joiners_that_have_gone_back_may_not_wait_if_they_can_elect_one_of_them() {
+    let ends = |converge_ms| {
+        let plan = format!(
+            "plan 4\nscenario dense\nseed 1\n\
+            cluster election_ticks=20 nodes=1 spares=2 duration_ms=3950 converge_ms={converge_ms}\n\
+            workload clients=2 reads=0/1 timeout_ms=50 think_ms_max=20 value_bytes_max=0\n\
+            s1 @500 add_learner n2\ns2 @520 add_learner n3\ns3 @1000 roll_back n3 by=100 down=0\n\
+            s4 @1500 promote n2\ns5 @1700 promote n3\ns6 @2000 remove n1 stop\ns7 @2500 transfer n2\n\
+            s8 @3000 partition n2 for=1000\ns9 @3900 roll_back n2 by=895 down=0\n"
+        );
+        let report = try_run(&plan, false);
+        (report.verdict, report.waited())
+    };
+    assert_eq!(ends(10_000), (Verdict::Pass, None));
+    // No election fits into this deadline, which so stands in for a bug.
+    assert_eq!(ends(20), (Verdict::Fail(Invariant::Converges), None));
+}
+
+#[test]
+fn a_leader_that_syncs_after_its_followers_must_notice_its_rollback_too() {
+    let plan = "plan 4\nscenario dense\nseed 1\ncluster election_ticks=20 duration_ms=4000\n\
+        net latency_us=500..600\ndisk sync_us=1000..1200\n\
+        workload clients=2 reads=0/1 timeout_ms=50 think_ms_max=20 value_bytes_max=0\n\
+        s1 @1000 slow n1 factor=20 for=2000\ns2 @2500 roll_back n1 by=1000 down=0\n";
+    run(plan, false);
+    let report = run_with_bug(plan, "rollback-unnoticed");
+    let detail = report.detail();
+    assert!(detail.contains("remembers more of n1"), "{detail}");
+}
+
 const FOUNDED_ALONE: &str = "plan 3\nscenario repair\ncluster nodes=1 spares=2 duration_ms=3000\n\
     s1 @600 add_learner n2\ns2 @700 promote n2\ns3 @800 add_learner n3\ns4 @900 promote n3\n\
     s5 @1200 transfer n2\ns6 @2000 roll_back n1 by=1450\n";

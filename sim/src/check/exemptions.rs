@@ -378,7 +378,7 @@ fn an_ambiguous_tail_excuses_only_one_doubt() {
 }
 
 #[test]
-fn a_commit_is_a_promise_of_the_leader_unless_the_answers_of_the_others_suffice() {
+fn a_recent_sync_is_a_promise_of_the_leader_unless_the_answers_of_the_others_suffice() {
     let loses_commit = |answers: &[(u64, u64)]| {
         let mut run = Observed::repairing().then(|it| {
             (it.voted(1, 1, 1).hard_state(1, 1, Some(1)))
