@@ -60,7 +60,7 @@ impl fmt::Display for UnnoticedLoss {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum WaitCause {
-    /// A member is gone for good, and the others have no majority that is free of doubt.
+    /// A member or its log is gone for good, and the others can elect no leader.
     MemberGone,
     /// The faults have destroyed each copy of an entry.
     NoIntactCopy,
@@ -92,7 +92,7 @@ impl WaitCause {
 impl fmt::Display for WaitCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::MemberGone => "a member is gone, and too many of the others are in doubt",
+            Self::MemberGone => "a member or its log is gone, and the others can elect no leader",
             Self::NoIntactCopy => "an entry has no intact copy",
             Self::VotesForgotten => "no majority knows its votes",
             Self::LogEndsUnknown => "no majority knows where its log ended",

@@ -115,6 +115,8 @@ struct MemberModel {
     barred: Option<Ends>,
     /// The highest acknowledgement that it has got from each peer, as a term and an index.
     acknowledged_by: BTreeMap<NodeId, (Term, Index)>,
+    /// The end of its durable log at the last two multiples of the election timeout, the older first.
+    durable_before: [Position; 2],
     /// The end of the log of the candidate that asked last.
     candidate: Position,
     /// Its rejections of appends since it last accepted one, while it lacked what it has lost.
@@ -151,7 +153,7 @@ impl MemberModel {
             self.lost = None;
         }
         (self.incarnation, self.doubt, self.leads) = (incarnation, None, None);
-        self.telling = Telling::default();
+        (self.telling, self.durable_before) = Default::default();
         self.greeted_by = Some(BTreeSet::new());
         self.newest_heard.clear();
         self.opponents.heard.clear();
@@ -192,11 +194,15 @@ impl RepairCheck {
     }
 
     fn tick(&mut self, id: NodeId, model: &ClusterModel) {
-        let telling = &mut self.member(id).telling;
+        let member = self.members.entry(id).or_default();
         if !model.lists_as_member(id, id) {
-            telling.is_removed();
+            member.telling.is_removed();
         }
-        telling.ticks += 1;
+        member.telling.ticks += 1;
+        if member.telling.ticks.is_multiple_of(self.timeout_ticks) {
+            let durable = durable_position(&model.node(id).store);
+            member.durable_before = [member.durable_before[1], durable];
+        }
     }
 
     /// What a message from `from` can tell `to`. The sender may not have reported its `doubt` yet.

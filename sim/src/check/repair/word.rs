@@ -137,13 +137,17 @@ impl RepairCheck {
             return Ok(());
         };
         self.committed = self.committed.max(Position::new(term, index));
-        // If the answers of the others suffice, the leader may not have heard of its own sync yet.
-        let answers = &self.members[&id].acknowledged_by;
+        // If the answers of the others suffice, the leader may not have heard of its latest syncs.
+        let leader = &self.members[&id];
         let has_answered = |other: NodeId| {
-            answers.get(&other) >= Some(&(term, index)) && self.doubt(other) != Some(Doubt::Votes)
+            leader.acknowledged_by.get(&other) >= Some(&(term, index))
+                && self.doubt(other) != Some(Doubt::Votes)
         };
+        let [long_durable, _] = leader.durable_before;
         if !is_majority(membership, has_answered) {
             self.acknowledges(id, index.min(node.store.durable_index()), model);
+        } else if long_durable.term == term {
+            self.acknowledges(id, index.min(long_durable.index), model);
         }
         let mut unbarred = Vec::new();
         for (other, member) in &mut self.members {

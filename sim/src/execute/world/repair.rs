@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use afterimage_engine::raft::Body;
 use afterimage_engine::repair::{Doubt, Envelope, Position};
-use afterimage_engine::{Host, NodeId};
+use afterimage_engine::{Host, Index, NodeId};
 
 use super::machine::{Duty, Machine};
 use super::process::Process;
@@ -256,12 +256,14 @@ impl World {
         };
         let is_gone = |id: &NodeId| model.is_member(*id) && !is_there(*id);
         let (survivors, held) = (&check.survivors, self.held_with(check));
-        // A member whose disk has lost its log unnoticed has no doubt, but may know no voters, or only
-        // some that have left. If all members are like that, no witness is left who could tell them.
+        // A member whose disk has lost its log unnoticed has no doubt. But it may be no voter by what is
+        // left, or know only voters that have left. If all members are like that, none can be elected.
         let is_blank = |id: &NodeId| {
-            let is_joiner =
-                id.0 > u64::from(self.plan.cluster.nodes) || self.machines[id.0 as usize - 1].joins;
-            (is_joiner || lacks_own_voters(*id))
+            let is_voter = (model.node(*id).membership.as_ref()).is_some_and(|(at, members)| {
+                let is_known = *at > Index(0) || !self.machines[id.0 as usize - 1].joins;
+                is_known && members.voters.contains(id)
+            });
+            (!is_voter || lacks_own_voters(*id))
                 && check.has_gone_back(*id)
                 && check.doubt(*id).is_none()
         };
