@@ -426,3 +426,19 @@ fn losses_have_a_text_form_that_needs_version_2() {
     let text = text.to_owned() + &many;
     assert_eq!(text.parse::<Plan>().unwrap().to_string(), text);
 }
+
+#[test]
+fn members_without_space_for_the_mark_still_save_their_state() {
+    let mut plan = "plan 4\nscenario dense\nseed 1\n\
+        cluster nodes=3 election_ticks=10 snapshot_every=20 duration_ms=6000 reserve_bytes=65536\n\
+        workload clients=1 reads=0/1 think_ms_max=50 value_bytes_max=0 timeout_ms=100\n"
+        .to_owned();
+    for id in 1..=3 {
+        plan += &format!(
+            "s{id}1 @2000 full n{id} for=2500\ns{id}2 @2000 rot n{id} file=snapshot sector=1 bit=9\n\
+             s{id}3 @2000 evict n{id}\n"
+        );
+    }
+    assert!(!waits(&run(&plan, false)));
+    assert!(waits(&run_with_bug(&plan, "state-dropped-at-damage")));
+}

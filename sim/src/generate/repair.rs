@@ -13,10 +13,10 @@ use super::settings::{
     draw_cluster, draw_disk, draw_net, draw_node, draw_workload, with_store_options,
 };
 use super::{faults, ratio};
-use crate::disk::{DamageKind, OpKind};
+use crate::disk::{DamageKind, FailTrigger, FaultKind, OpKind};
 use crate::model::plan::REPAIR;
 use crate::model::plan::disk_fault_text::damage_in;
-use crate::model::plan::{Ask, Handling, MessageKind, Workload};
+use crate::model::plan::{Ask, Handling, MessageKind, Milestone, Workload};
 use crate::model::plan::{Cluster, CountFrom, Heal, Loss, NodeSetup};
 use crate::model::{Action, Plan, Side, Step, Target};
 use crate::rng::SimRng;
@@ -91,6 +91,8 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
         ordeal.deposed_leader_lives_on();
     } else if has_sole_founder && ordeal.rng().chance(ratio(1, 2)) {
         ordeal.founder_goes_back();
+    } else if nodes > 2 && stream("lost-write").chance(ratio(1, 16)) {
+        ordeal.finds_a_lost_write();
     } else {
         (*ordeal.rng().pick(ORDEALS))(&mut ordeal);
     }
@@ -427,6 +429,55 @@ impl Ordeal {
             }
         }
         self.harm(at_ms, majority[0]);
+    }
+
+    /// A member's last write is lost, and the member finds that itself, often in a later term. It must save
+    /// what it knows before it opens again, also if a second fault hinders that.
+    fn finds_a_lost_write(&mut self) {
+        let at_ms = self.rng().between(3500, 5000);
+        let (leader, others) = self.leader_and_others(at_ms - 1000);
+        let (target, victim) = (Target::Node(others[0]), &others[..1]);
+        let fail = |pattern: &str, fault| Action::Fail {
+            target,
+            trigger: FailTrigger {
+                pattern: pattern.parse().expect("a literal"),
+                nth: 1,
+                fault,
+            },
+        };
+        let wait = |until| Action::Await {
+            target,
+            until,
+            nth: 1,
+            within_ms: 500,
+        };
+        (self.generator).push(at_ms, fail("sync:log-*", FaultKind::Lost));
+        self.generator.push(at_ms, wait(Milestone::Durable));
+        // It must get no further entry, and must not learn that the lost one is committed.
+        self.lose_messages(at_ms, (&[leader], victim), MessageKind::ANY, 3000);
+        self.lose_messages(at_ms, (&others[1..], victim), MessageKind::APPEND, 3000);
+        let mut found_ms = at_ms;
+        if self.rng().chance(ratio(2, 3)) {
+            self.ask(at_ms, Ask::Transfer, others[1], 500);
+            found_ms += self.rng().between(10, 200);
+        }
+        let damage = damage_in("member", DamageKind::Rot);
+        let full = Action::Full {
+            target,
+            bytes: 0,
+            for_ms: 2000,
+        };
+        for hindrance in [
+            full,
+            Action::Damage { target, damage },
+            fail("open:member", FaultKind::Eio),
+            fail("read:hardstate", FaultKind::Enospc),
+        ] {
+            if self.rng().chance(ratio(1, 4)) {
+                self.generator.push(found_ms, hindrance);
+            }
+        }
+        self.generator.push(found_ms, Action::Evict { target });
     }
 
     /// A member is away while another loses its disk and is repaired.

@@ -39,11 +39,12 @@ impl RepairCheck {
         }
     }
 
-    /// Only an entry of its durable term counts: a later leader may have removed any other.
+    /// The last entry that it has acknowledged counts, unless a later leader has replaced it.
     pub(super) fn closes(&mut self, id: NodeId, model: &ClusterModel) {
         let (member, store) = (self.member(id), &model.node(id).store);
-        let promised = member.word.entry.min(durable_position(store));
-        if member.unsaved_state.is_none() && promised.term == store.hard_state().term {
+        let (acknowledged, durable) = (member.word.entry, durable_position(store));
+        let promised = acknowledged.min(durable);
+        if store.term(promised.index) == Some(acknowledged.term) {
             member.last_save.is_made(promised);
         }
     }

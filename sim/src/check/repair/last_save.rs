@@ -7,39 +7,44 @@ use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
 
 #[derive(Clone, Default)]
 pub(super) struct LastSave {
-    /// A fault of this incarnation may have poisoned the store, or hit the file `member`.
+    /// A fault of this incarnation may have prevented or undone every save.
     is_hindered: bool,
+    /// The failed operations on the file `member` since its last sync. One must not cost the save.
+    refusals: u32,
     /// The last entry that the next open must have, or doubt.
     promised: Option<Position>,
 }
 
 impl LastSave {
     pub fn boot(&mut self) {
-        self.is_hindered = false;
+        (self.is_hindered, self.refusals) = (false, 0);
     }
 
     pub fn hinder(&mut self) {
         (self.is_hindered, self.promised) = (true, None);
     }
 
+    /// Damage may destroy a save that was made, but a later save overwrites it.
+    pub fn undo(&mut self) {
+        self.promised = None;
+    }
+
     #[inline]
     pub fn observe(&mut self, op: &OpRecord) {
-        let OpOutcome::Injected(fault) = op.outcome else {
-            return;
-        };
-        let is_harmless = matches!(
-            (op.kind, fault),
-            (OpKind::Read, _)
-                | (OpKind::Create | OpKind::Allocate, FaultKind::Enospc)
-                | (_, FaultKind::Lost | FaultKind::Short)
-        );
-        if !is_harmless || op.path.contains("/member") {
-            self.hinder();
+        use FaultKind::{Erofs, Lost, Misdirected, Short};
+        let is_member = || op.path.contains("/member");
+        match op.outcome {
+            OpOutcome::Injected(Erofs | Misdirected) => self.hinder(),
+            OpOutcome::Injected(Lost) if is_member() => self.hinder(),
+            OpOutcome::Injected(Short) => {}
+            OpOutcome::Injected(_) => self.refusals += u32::from(is_member()),
+            OpOutcome::Ok if op.kind == OpKind::Sync && is_member() => self.refusals = 0,
+            _ => {}
         }
     }
 
     pub fn is_made(&mut self, promised: Position) {
-        self.promised = Some(promised).filter(|_| !self.is_hindered);
+        self.promised = Some(promised).filter(|_| !self.is_hindered && self.refusals < 2);
     }
 
     /// The promised entry, if an open with this end of the log and this doubt has forgotten it.

@@ -52,7 +52,7 @@ use self::witness::Witnesses;
 pub(crate) use self::witness::Word;
 use super::damage_causes::file_name;
 use super::{ClusterModel, DiskDamage, StoreModel, acked_durable};
-use crate::disk::{OpKind, OpOutcome, OpRecord};
+use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::model::member::Claim;
 use crate::model::trace::{Contents, Record, TraceEvent};
 use crate::model::{Finding, RuleId};
@@ -430,7 +430,7 @@ impl RepairCheck {
             member.dropped_upto = model.node(id).store.last_index();
             self.survivors.without_identities.insert(id);
         } else {
-            self.member(id).last_save.hinder();
+            self.member(id).last_save.undo();
         }
     }
 
@@ -460,6 +460,9 @@ impl RepairCheck {
                 self.witnesses.saves(id);
                 self.forks.saves(id);
             }
+            // The applied state can be saved without this mark.
+            (OpKind::Create, OpOutcome::Injected(fault))
+                if fault != FaultKind::Erofs && op.path.ends_with("/suspect") => {}
             (_, OpOutcome::Injected(_)) => self.survivors.lose_memory(id),
             _ => {}
         }
