@@ -401,4 +401,4 @@ impl Protocol {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

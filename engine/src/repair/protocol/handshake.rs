@@ -48,7 +48,7 @@ impl Protocol {
     }
 
     /// The member's own election timer runs at least as long.
-    fn may_wait(&self) -> bool {
+    pub(super) fn may_wait(&self) -> bool {
         self.is_starting && self.ticks < self.timeout_ticks && rule!(StartsWaitForPeers)
     }
 
@@ -364,5 +364,25 @@ impl Protocol {
         };
         envelope.outline.0 = Some(self.outline_for(&envelope, raft));
         self.outputs.envelopes.push(envelope);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::repair::protocol::gather::tests::Member;
+
+    #[test]
+    fn too_many_peers_displace_a_named_witness_only_after_the_wait() {
+        for is_waiting in [true, false] {
+            let mut member = Member::new(Position::default(), &[NodeId(1), NodeId(2)], false);
+            (2..20).for_each(|id| member.hears(id, 1, Recall::Kept));
+            member.protocol.sessions.entry(NodeId(99)).or_default();
+            member.protocol.is_starting = is_waiting;
+            member.saves();
+            let sessions = &member.protocol.sessions;
+            assert_eq!(sessions.contains_key(&NodeId(99)), is_waiting);
+            assert!(!sessions.contains_key(&NodeId(19)));
+        }
     }
 }

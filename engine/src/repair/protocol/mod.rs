@@ -206,6 +206,7 @@ impl Protocol {
             return Ok(None);
         }
         self.remember_history(cx.raft);
+        let may_wait = self.may_wait();
         let memory = &mut self.memory;
         memory.doubt = doubt;
         if doubt.is_none() {
@@ -220,7 +221,9 @@ impl Protocol {
             memory
                 .peers
                 .retain(|id, _| is_member(id) || leader == Some(*id));
-            self.sessions.retain(|id, _| memory.peers.contains_key(id));
+            // A witness that a peer has only named has nothing but its session.
+            let is_awaited = |session: &Session| may_wait && !session.is_confirmed;
+            (self.sessions).retain(|id, it| memory.peers.contains_key(id) || is_awaited(it));
         }
         Ok(Some(&self.memory))
     }

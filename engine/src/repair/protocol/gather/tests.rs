@@ -59,8 +59,8 @@ impl Disk for Files {
 }
 
 /// Member 1, which doubts its votes.
-struct Member {
-    protocol: Protocol,
+pub struct Member {
+    pub protocol: Protocol,
     raft: Raft,
     files: Files,
 }
@@ -75,7 +75,7 @@ fn context<'a>(raft: &'a mut Raft, files: &'a Files) -> Context<'a> {
 }
 
 impl Member {
-    fn new(end: Position, voters: &[NodeId], has_consent: bool) -> Self {
+    pub fn new(end: Position, voters: &[NodeId], has_consent: bool) -> Self {
         let (files, membership) = (Files(end), Membership::of(voters.iter().copied()));
         let meta = SnapshotMeta {
             last_index: end.index,
@@ -102,8 +102,14 @@ impl Member {
         }
     }
 
+    pub fn saves(&mut self) {
+        self.protocol.is_save_due = true;
+        let cx = &mut context(&mut self.raft, &self.files);
+        self.protocol.review(cx).unwrap();
+    }
+
     /// The peer is in this term, and has a snapshot that it does not offer.
-    fn hears(&mut self, id: u64, term: u64, recall: Recall) {
+    pub fn hears(&mut self, id: u64, term: u64, recall: Recall) {
         let (id, protocol) = (NodeId(id), &mut self.protocol);
         protocol.memory.peers.entry(id).or_default().promised.term = Term(term);
         let session = protocol.sessions.entry(id).or_default();
