@@ -169,6 +169,7 @@ fn encode_own(memory: &Memory) -> Vec<u8> {
     memory.opens.put(&mut out);
     memory.committed.put(&mut out);
     memory.join_index.put(&mut out);
+    memory.stop_index.put(&mut out);
     out
 }
 
@@ -190,7 +191,35 @@ fn decode_own(mut body: &[u8]) -> Option<Memory> {
         opens: Vec::take(bytes).filter(|opens| opens.len() <= OPENS)?,
         committed: Wire::take(bytes)?,
         join_index: Wire::take(bytes)?,
+        stop_index: Wire::take(bytes)?,
         peers: BTreeMap::new(),
         terms: Vec::new(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::Index;
+    use crate::repair::{Doubt, Outlook, Position};
+
+    #[test]
+    fn the_longest_own_part_fits_into_its_sector() {
+        let (at, index) = (Position::default(), Index(7));
+        let memory = Memory {
+            doubt: Some(Doubt::Entries(at)),
+            forgiven: Some(at),
+            agreed_index: Some(index),
+            outlook: Some(Outlook {
+                kept: index,
+                known: index,
+            }),
+            opens: vec![at; OPENS],
+            stop_index: index,
+            ..Memory::default()
+        };
+        let sector = MemberFile::missing().sector(&encode_own(&memory));
+        let body = &sector[BODY_AT..SECTOR - CRC_BYTES];
+        assert_eq!(decode_own(body), Some(memory));
+    }
 }

@@ -129,6 +129,9 @@ pub(crate) struct Memory {
     pub committed: Position,
     /// It began empty, and does not campaign until its log reaches this index. 0: it has got there.
     pub join_index: Index,
+    /// The end of its durable log, if it has stopped for damage since its last open, and otherwise 0. A
+    /// promise names no entry of an earlier term, but no leader can have replaced one after that stop.
+    pub stop_index: Index,
     pub peers: BTreeMap<NodeId, Peer>,
     /// The last terms of its log, the newest first. Damage can destroy the entries that have their nonces.
     pub terms: Vec<TermStart>,
@@ -149,6 +152,7 @@ impl Memory {
             self.opens.remove(0);
         }
         self.opens.push(disk.promised);
+        self.stop_index = Index(0);
         self.number += 1;
         self.nonces[self.number as usize % HISTORY] = random.max(1);
     }
@@ -220,8 +224,9 @@ impl Memory {
             return Some(Doubt::Votes);
         }
         let disk = Extent::new(term, last, self.doubt);
-        let is_short =
-            !disk.keeps(self.promised, !self.opens.is_empty()) || generation < self.generation;
+        let is_short = !disk.keeps(self.promised, !self.opens.is_empty())
+            || generation < self.generation
+            || (disk.last_index < self.stop_index && rule!(StopsRememberTheEnd));
         (is_short && rule!(MembersRememberTheirLog))
             .then_some(Doubt::Entries(Position::open_ended(term)))
     }

@@ -135,12 +135,14 @@ impl Store {
         let shared = self.shared.clone();
         Job::new(async move {
             let memory = memory.ok_or(Error::Misuse("the node does not repair itself"))?;
-            shared.state().check_not_poisoned()?;
-            // A full disk has no room for the mark, but the promises need none.
+            // Each part is worth trying even if an earlier one fails. A full disk has no room for the
+            // mark, but the promises need none, and the snapshot may use the reserve.
             let marked = recovery::mark_suspect(&shared.dir).await;
-            // The state is worth saving even if this fails.
-            let restored = tasks::votes::restore(&shared, &memory).await;
-            marked?;
+            let saved = tasks::votes::save_memory(&shared, &memory).await;
+            // A writer that has met the damage itself has stopped the store.
+            shared.state().check_not_poisoned()?;
+            let restored = tasks::votes::restore_hard_state(&shared, memory.number).await;
+            let restored = marked.and(saved).and(restored);
             let Some((meta, terms, data)) = state else {
                 return restored;
             };

@@ -39,27 +39,37 @@ async fn check_member(shared: &Shared) -> Result<()> {
     Err(handle.corrupt(0, Corruption::DurableRecord))
 }
 
-/// Writes the damaged ones anew, and saves the memory. No other task may run.
-pub(crate) async fn restore(shared: &Shared, memory: &Memory) -> Result<()> {
-    let (dir, env) = (&shared.dir, &*shared.host.env);
+/// Saves the memory, in a new file if `member` is damaged. No other task may run.
+pub(crate) async fn save_memory(shared: &Shared, memory: &Memory) -> Result<()> {
+    if replace_or_overwrite(shared, memory).await.is_ok() {
+        return Ok(());
+    }
+    // If the damage is a lost write, the log looks whole, and only this save shows it. So the save
+    // gets a second attempt, through the open file, which needs no descriptor, no read and no space.
+    let mut member = shared.with_member(|member| member.file.clone());
+    member.write(&shared.dir, memory).await
+}
+
+async fn replace_or_overwrite(shared: &Shared, memory: &Memory) -> Result<()> {
+    let dir = &shared.dir;
     let has_member = unless_damaged(persistently(|| check_member(shared)).await)?.is_some();
-    let has_state = unless_damaged(persistently(|| check_hard_state(shared)).await)?.is_some();
-    let hard_state = shared.state().hard_state_file.clone();
     let mut member = if has_member {
         MemberFile::read(dir).await?.0
     } else {
-        aside::link(dir, env, file::NAME, memory.number).await;
+        aside::link(dir, &*shared.host.env, file::NAME, memory.number).await;
         MemberFile::missing()
     };
-    member.log_id = hard_state.current.log_id;
-    // If the damage is a lost write, the log looks whole, and only the newest promises show it.
-    // No later save has them, so this one is worth a second attempt.
-    if member.write(dir, memory).await.is_err() {
-        member.write(dir, memory).await?;
-    }
-    if !has_state {
-        aside::link(dir, env, hard_state::NAME, memory.number).await;
+    member.log_id = shared.state().hard_state_file.current.log_id;
+    member.write(dir, memory).await
+}
+
+/// Writes `hardstate` anew if it is damaged. No other task may run.
+pub(crate) async fn restore_hard_state(shared: &Shared, incarnation: u64) -> Result<()> {
+    let (dir, env) = (&shared.dir, &*shared.host.env);
+    if unless_damaged(persistently(|| check_hard_state(shared)).await)?.is_none() {
+        aside::link(dir, env, hard_state::NAME, incarnation).await;
         let tmp = format!("{}-{:016x}.tmp", hard_state::NAME, env.random());
+        let hard_state = shared.state().hard_state_file.clone();
         hard_state.recreate(dir, &tmp).await?;
     }
     Ok(())

@@ -96,7 +96,7 @@ async fn close(workers: Workers, cause: Option<Error>) -> Result<Option<Parts>, 
     if let Err(error) = run(job.await.ok_or(Error::Panicked)?).await {
         warn!(
             node,
-            "the applied state is not saved before the repair: {error}"
+            "not all of the state in memory is saved before the repair: {error}"
         );
     }
     into_parts(workers, damage).map(Some)
