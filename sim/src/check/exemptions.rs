@@ -371,10 +371,27 @@ fn a_member_that_stops_for_damage_must_remember_its_promise_unless_a_fault_hinde
     opens(closes(&lost), Some(Doubt::Entries(at(3)))).passes();
     let full = fails(OpKind::Create, "raft/suspect", FaultKind::Enospc);
     opens(closes(&full), None).breaks("loss-admitted");
-    for hindered in [
-        fails(OpKind::Sync, "raft/log-1", FaultKind::Eio),
-        fails(OpKind::Sync, "raft/member", FaultKind::Lost),
+    let refused = fails(OpKind::Write, "raft/member", FaultKind::Eio);
+    let again =
+        |run: &Observed, kind, outcome| run.then(|it| it.disk(2, kind, "raft/member", 0, outcome));
+    let eio = OpOutcome::Injected(FaultKind::Eio);
+    for unhindered in [
+        refused.clone(),
+        lost.then(|it| it.rotten(1)),
+        again(
+            &again(&refused, OpKind::Sync, OpOutcome::Ok),
+            OpKind::Write,
+            eio,
+        ),
+        fails(OpKind::Read, "raft/hardstate", FaultKind::Eio),
         lost.then(|it| it.submitted(1, 2, None)),
+    ] {
+        opens(closes(&unhindered), None).breaks("loss-admitted");
+    }
+    for hindered in [
+        again(&refused, OpKind::Write, eio),
+        fails(OpKind::Read, "raft/hardstate", FaultKind::Erofs),
+        fails(OpKind::Sync, "raft/member", FaultKind::Lost),
     ] {
         opens(closes(&hindered), None).passes();
     }
