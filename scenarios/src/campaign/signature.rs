@@ -72,7 +72,7 @@ impl Signature {
 /// The name that `faults` in a cluster file has for a kind of step.
 fn fault_name(kind: &str) -> &str {
     match kind {
-        "crash" => "power-cut",
+        "crash" | "crash_on_ack" => "power-cut",
         "kill_after" => "kill",
         "lose" => "partition",
         "stall" => "pause",

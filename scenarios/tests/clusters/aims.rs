@@ -83,3 +83,56 @@ fn the_adapter_of_a_node_that_is_cut_off_only_reads_in_some_outages() {
         .count();
     assert!((1..8).contains(&with_writes), "{with_writes}");
 }
+
+#[test]
+fn the_power_is_cut_only_at_a_write_that_no_majority_has_synced() {
+    let shell = require!(toy());
+    let steps = "s1 @100 crash_on_ack down=50\ns2 @900 kill n1 down=20";
+    let file = |bug| cluster_file("set", 1, bug);
+    let idle = "s1 had no effect: no write was acknowledged before a majority had synced";
+    shell.replays(&file(""), steps, 0, &[idle]);
+    let story = "only 0 of 1 nodes have synced anything";
+    shell.replays(
+        &file("late-sync"),
+        steps,
+        1,
+        &["fail(elements-kept)", story],
+    );
+}
+
+#[test]
+fn after_an_early_acknowledgement_the_nodes_without_the_write_go_on_alone() {
+    let shell = require!(toy());
+    // The first node acknowledges writes that its backup has not got, and loses none of them.
+    let file = cluster_file("set", 2, "ignores-backup").replace("read 10.0.0.2", "read 10.0.0.1");
+    let steps = "s1 @100 crash_on_ack down=2000\ns2 @200 partition n2 for=9000\n\
+                 s3 @900 crash_on_ack\ns4 @900 kill n2 down=20";
+    shell.put_cluster(&file, steps);
+    let trace = shell.prints(&format!("{REPLAY} --trace"), 0, &["on 1 of 2 nodes"]);
+    let (_, later) = trace.split_once("on 1 of 2 nodes").unwrap();
+    let words = Vec::from_iter(later.split_whitespace()).join(" ");
+    let at = |part| words.find(part).unwrap_or_else(|| panic!("no `{part}`"));
+    let order = [
+        "n2 boot",
+        "n1 boot",
+        "n2 receive n1",
+        "s3 skipped: a run has only one",
+    ]
+    .map(at);
+    assert!(order.is_sorted(), "{later}");
+}
+
+#[test]
+fn adapters_rush_while_the_plan_waits_for_many_writes() {
+    let shell = require!(toy());
+    require!(program("/usr/bin/python3"));
+    shell.put("adapter.py", include_str!("adapter.py"));
+    let file = "version = 1\nmodel = 'set'\n[[node]]\ncommand = 'BUG= exec ./toy server'\n\
+                [[adapter]]\ncount = 1\ncommand = 'BUG= exec /usr/bin/python3 -S adapter.py'\n";
+    // At the usual pace, a write comes about every 100 ms.
+    for (nth, within, status) in [(100, 5000, 0), (8, 300, 3)] {
+        let steps =
+            format!("s1 @0 await any until=commits nth={nth} within={within}\ns2 @0 kill n1");
+        shell.replays(file, &steps, status, &[]);
+    }
+}

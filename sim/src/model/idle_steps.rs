@@ -35,6 +35,8 @@ enum Reason {
     Skipped(String),
     #[error("no file operation matched `{0}`")]
     NoMatch(Pattern),
+    #[error("no change of the disk matched `{0}` while the step was armed")]
+    NoLaterChange(Pattern),
     #[error("only {seen} of the {nth} file operations that it waits for came")]
     TooFewMatches { seen: u64, nth: u64 },
     #[error("a power cut strikes only at operations that change the disk")]
@@ -55,6 +57,8 @@ enum Reason {
     NothingDropped,
     #[error("it delayed nothing")]
     NothingDelayed,
+    #[error("no write was acknowledged before a majority had synced")]
+    NoEarlyAck,
     #[error("what it waits for did not happen")]
     StillWaiting,
     /// With the operator's last note.
@@ -118,12 +122,13 @@ pub fn require_effects(report: &mut Outcome) {
 }
 
 /// Whether a correct store can be the reason why the step does nothing: it leaves an eviction no
-/// difference to find, or it refuses a write, which a plan may be there to show.
+/// difference to find, it acknowledges no write early, or it refuses a write, which a plan may be there to show.
 fn may_be_idle(action: &Action) -> bool {
     use StoreOp::{Append, Evict, HardState, Sync, Truncate};
     matches!(
         action,
         Action::Evict { .. }
+            | Action::CrashOnAck { .. }
             | Action::Store(Evict | Append { .. } | Sync | Truncate { .. } | HardState { .. })
     )
 }
@@ -322,7 +327,9 @@ impl StepEffects {
             Action::Slow { .. } | Action::Pause { .. } | Action::Stall { .. } => {
                 Reason::NothingDelayed
             }
-            Action::Await { .. } | Action::KillAfter { .. } => Reason::StillWaiting,
+            Action::KillAfter { pattern, .. } => Reason::NoLaterChange(pattern.clone()),
+            Action::Await { .. } => Reason::StillWaiting,
+            Action::CrashOnAck { .. } => Reason::NoEarlyAck,
             Action::Ask { .. } => Reason::NotAccepted(note.clone()),
             Action::Act { .. } => Reason::NeverSucceeded(note.clone()),
             Action::Upgrade { .. } => Reason::NeverStarted,

@@ -31,6 +31,8 @@ pub(super) enum Followup {
     GiveUpWaiting { step_id: u32 },
     /// Copies the disks, some time before a `roll_back` step.
     BackUp { step_id: u32 },
+    /// Cuts the power for a `crash_on_ack` step. The write was `invoked` in this line of the history.
+    CrashOnAck { step_index: usize, invoked: usize },
 }
 
 const US_PER_MS: u64 = 1000;
@@ -82,6 +84,7 @@ impl World {
                 Done("the faults end here".to_owned())
             }
             Action::Act { .. } => self.queue_action(step_index),
+            Action::CrashOnAck { .. } => self.watch_acks(step_index),
             Action::Store(_) => Skipped("for a single store".to_owned()),
             action => {
                 let target = action.target();
@@ -159,6 +162,7 @@ impl World {
             Action::LoseDisk { .. } => self.lose_disk(step_index, node),
             Action::Act { .. } | Action::Upgrade { .. } => unreachable!("programs have taken it"),
             Action::Partition { .. }
+            | Action::CrashOnAck { .. }
             | Action::Lose { .. }
             | Action::Mend { .. }
             | Action::Await { .. }
@@ -226,7 +230,7 @@ impl World {
     }
 
     /// Ends what a step did to links or to a disk.
-    fn mend(&mut self, step_id: u32) -> StepNote {
+    pub(super) fn mend(&mut self, step_id: u32) -> StepNote {
         self.release(|id| id == step_id);
         if self.net.mend(step_id) {
             return Done(format!("what s{step_id} did to links is over"));
@@ -253,6 +257,10 @@ impl World {
             }
             Followup::GiveUpWaiting { step_id } => self.give_up_waiting(step_id),
             Followup::BackUp { step_id } => self.back_up(step_id),
+            Followup::CrashOnAck {
+                step_index,
+                invoked,
+            } => self.crash_on_ack(step_index, invoked),
         }
     }
 

@@ -8,7 +8,7 @@ use afterimage_engine::{Event, NodeId};
 
 use super::World;
 use super::members::Stop;
-use crate::disk::{CrashTrigger, Fates};
+use crate::disk::{CrashTrigger, Fates, Keep};
 use crate::model::Action;
 use crate::model::plan::CountFrom;
 use crate::model::run_options::Safeguard;
@@ -112,37 +112,43 @@ impl World {
     /// Cuts the power of a member, or finishes the cut if an armed one has already fired.
     /// `step_index` is the step of the plan that asked for it.
     pub(super) fn cut_power(&mut self, node: NodeId, step_index: Option<usize>) {
-        // The *fates* decide which unsynced writes survive.
         let fates = match step_index {
-            _ if self.options.safeguard == Some(Safeguard::NothingLost) => Fates::KeepAll,
             Some(step_index) => self.plan.fates(step_index),
             None => Fates::Random(hash(&[self.plan.seed, node.0, self.now_us])),
         };
         if let Some(step_index) = step_index {
             self.credit_step(step_index);
         }
-        let was_running = !self.machine(node).is_down();
-        self.members.stop(self, node, Stop::PowerCut);
-        let machine = self.machine(node);
-        let report = machine.disk.power_cut(&fates);
-        machine
-            .waiting_crash
-            .take_if(|(waiting, _)| Some(*waiting) == step_index);
-        machine.settled = true; // no unsynced writes: the next boot's recovery probe needs to know
+        (self.machine(node).waiting_crash).take_if(|(waiting, _)| Some(*waiting) == step_index);
+        let kept = self.lose_power(node, fates);
         let action = step_index.map(|index| &mut self.plan.steps[index].action);
         let down_ms = if let Some(Action::Crash { keep, down_ms, .. }) = action {
             // Write the outcome into the plan, so that a replay loses exactly the same writes.
-            *keep = Some(report.keep.clone());
+            *keep = Some(kept);
             *down_ms
         } else {
             DOWN_MS
         };
+        self.boot_in(node, down_ms * 1000);
+    }
+
+    /// The *fates* decide which unsynced writes survive. Returns those writes.
+    pub(super) fn lose_power(&mut self, node: NodeId, mut fates: Fates) -> Keep {
+        if self.options.safeguard == Some(Safeguard::NothingLost) {
+            fates = Fates::KeepAll;
+        }
+        let was_running = !self.machine(node).is_down();
+        self.members.stop(self, node, Stop::PowerCut);
+        let machine = self.machine(node);
+        let report = machine.disk.power_cut(&fates);
+        machine.settled = true; // no unsynced writes: the next boot's recovery probe needs to know
         // The recorder counts only a cut that finds unsynced writes. A user's protocol may never
         // have any between two calls, and still loses its memory.
         if self.traits.is_foreign && was_running && report.lost + report.kept == 0 {
             self.recorder.fault("power-cut");
         }
+        let kept = report.keep.clone();
         self.record(Some(node), TraceEvent::PowerCut(report));
-        self.boot_in(node, down_ms * 1000);
+        kept
     }
 }

@@ -186,6 +186,7 @@ impl Members for Protocol {
             action,
             Action::Reset { .. }
                 | Action::KillAfter { .. }
+                | Action::CrashOnAck { .. }
                 | Action::Stall { .. }
                 | Action::Act { .. }
                 | Action::Upgrade { .. }

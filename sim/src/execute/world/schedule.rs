@@ -25,7 +25,13 @@ impl Schedule {
     /// The number of steps without which the run would not be where it is, and the plan's time.
     pub fn position(&self, now_us: u64) -> (usize, u64) {
         let steps = self.begun - usize::from(self.awaited.is_some());
-        (steps, (now_us - self.waited_us) / 1000)
+        (steps, now_us.saturating_sub(self.waited_us) / 1000)
+    }
+
+    /// How many more writes the plan waits for.
+    pub fn awaited_commits(&self) -> u64 {
+        let awaited = self.awaited.as_ref();
+        (awaited.filter(|it| it.milestone == Milestone::Commits)).map_or(0, |it| it.left)
     }
 }
 
@@ -46,6 +52,15 @@ impl World {
     pub(super) fn begin_plan_now(&mut self) {
         self.schedule.waited_us = self.now_us;
         self.queue_steps(0);
+    }
+
+    /// Puts off the steps that have not begun, and the end of the faults.
+    pub(super) fn delay_plan(&mut self, by_ms: u64) {
+        self.schedule.waited_us += by_ms * 1000;
+        self.queue.reschedule(|due_us, event| match event {
+            SimEvent::Step(_) | SimEvent::Heal => due_us + by_ms * 1000,
+            _ => due_us,
+        });
     }
 
     /// Queues the steps from index `from` up to and including the next `await`.

@@ -122,6 +122,7 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
         }
         // If these take effect, the step has a second note.
         Action::KillAfter { .. }
+        | Action::CrashOnAck { .. }
         | Action::Stall { .. }
         | Action::Act { .. }
         | Action::Upgrade { .. } => return None,

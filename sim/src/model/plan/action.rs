@@ -53,6 +53,9 @@ pub enum Action {
         pattern: Pattern,
         down_ms: u64,
     },
+    /// Cuts the power of all real programs at the first write that is acknowledged before a majority can have
+    /// synced it. The nodes that may have it stay down for `down_ms`.
+    CrashOnAck { down_ms: u64 },
     /// Holds up one thread of a real program, while its other threads and processes go on. `thread`
     /// chooses among those that have run lately.
     Stall {
@@ -172,7 +175,7 @@ impl Action {
             Action::Lose { kind, .. } if kind.is_held() => NET_HOLD,
             // Counted together with the messages that the network loses at random.
             Action::Lose { .. } => "net-loss",
-            Action::Crash { .. } => "power-cut",
+            Action::Crash { .. } | Action::CrashOnAck { .. } => "power-cut",
             Action::KillAfter { .. } => "kill",
             Action::Full { .. } => "disk-full",
             Action::Slow { .. } => "disk-slow",
@@ -262,6 +265,7 @@ impl Action {
             | Action::Await { target, .. }
             | Action::LoseDisk { target } => Some(target),
             Action::Partition { .. }
+            | Action::CrashOnAck { .. }
             | Action::Lose { .. }
             | Action::Mend { .. }
             | Action::Heal

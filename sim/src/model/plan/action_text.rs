@@ -22,6 +22,7 @@ impl Action {
             Action::Kill { .. } => "kill",
             Action::Reset { .. } => "reset",
             Action::KillAfter { .. } => "kill_after",
+            Action::CrashOnAck { .. } => "crash_on_ack",
             Action::Stall { .. } => "stall",
             Action::Act { .. } => "act",
             Action::Upgrade { .. } => "upgrade",
@@ -186,7 +187,7 @@ pub(super) fn cluster_actions() -> Vec<Action> {
 }
 
 /// Those that only real programs have.
-fn program_actions(target: Target) -> [Action; 3] {
+fn program_actions(target: Target) -> [Action; 4] {
     [
         Action::Stall {
             target,
@@ -201,6 +202,7 @@ fn program_actions(target: Target) -> [Action; 3] {
             target,
             down_ms: 200,
         },
+        Action::CrashOnAck { down_ms: 10_000 },
     ]
 }
 
@@ -263,7 +265,9 @@ impl Line for Action {
                 v.number("down", down_ms, 0..=HOUR_MS);
                 v.option("keep", keep);
             }
-            Action::Kill { down_ms, .. } | Action::Upgrade { down_ms, .. } => {
+            Action::Kill { down_ms, .. }
+            | Action::Upgrade { down_ms, .. }
+            | Action::CrashOnAck { down_ms } => {
                 v.number("down", down_ms, 0..=HOUR_MS);
             }
             Action::Act { name, .. } => {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::Plan;
+use crate::model::{Action, Plan};
 
 impl Plan {
     /// Each kind of fault in the plan, and whether it had an effect in a run that `observed` these
@@ -29,7 +29,12 @@ impl Plan {
             let names = step.action.effect_names();
             if !names.is_empty() {
                 let had_effect = names.iter().any(|name| observed.contains_key(name));
-                *kinds.entry(step.action.name()).or_default() |= had_effect;
+                // The effects do not say which of the two steps has cut the power.
+                let kind = match step.action {
+                    Action::CrashOnAck { .. } => "crash",
+                    _ => step.action.name(),
+                };
+                *kinds.entry(kind).or_default() |= had_effect;
             }
         }
         kinds

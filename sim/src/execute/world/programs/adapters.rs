@@ -29,6 +29,9 @@ const WHOLE_READ_TIMEOUTS: u64 = 4;
 const REPLACE_US: u64 = 1000;
 /// Adapters that keep the same beat begin within up to 2 to the power of this many microseconds.
 const SPREAD_LOG2_MAX: u64 = 12;
+/// While the plan waits for more writes than this, an adapter hardly pauses after a success.
+const RUSH_WRITES: u64 = 8;
+const RUSH_PAUSE_US_MAX: u64 = 4000;
 const ANSWER_CHARS_MAX: usize = 400;
 
 /// Why a request is made.
@@ -339,12 +342,15 @@ impl World {
         let open = self.adapters().adapter(id).open.take();
         let (sent, purpose) = open.expect("the caller has checked that");
         self.add_to_history(id, &sent.entry(Some((done, value))), origin(&sent, purpose));
+        let is_rushed = self.schedule.awaited_commits() > RUSH_WRITES;
         let adapters = self.adapters();
         adapters.requests.follow(&sent.request, done, value);
         adapters.count(sent.request.f, done);
         let is_reading_on = purpose != Purpose::Load && done == Done::Ok;
         let due_us = if is_reading_on {
             now_us
+        } else if is_rushed && done == Done::Ok {
+            now_us + adapters.rng.between(1, RUSH_PAUSE_US_MAX)
         } else {
             adapters.next_turn_us(now_us)
         };

@@ -6,13 +6,14 @@ use std::process::ExitStatus;
 
 use afterimage_engine::NodeId;
 
+use super::early_acks::Syncs;
 use super::limits::CallBudget;
 use super::log::LogTail;
 use super::recovery::Stage;
 use super::standing::Standing;
 use super::workload::ClientState;
 use crate::check::programs::exits::{Excuse, ExitVerdict, NodeExit};
-use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
+use crate::disk::{OpKind, OpRecord, SimFs};
 use crate::execute::world::World;
 use crate::execute::world::machine::ProcessState;
 use crate::model::node_files::{NodeTimes, Start};
@@ -41,8 +42,7 @@ pub(super) struct GuestState {
     pub excuse: Excuse,
     /// The IDs of the `full` steps that excuse an exit of the present process.
     full_steps: BTreeSet<u32>,
-    /// The files that were written since their last sync. `None` stands for renames.
-    pub unsynced: BTreeSet<Option<u64>>,
+    pub syncs: Syncs,
     disk_draws: u64,
     /// The skew of the wall clock with which it ran last.
     clock_ahead_ms: i64,
@@ -69,7 +69,7 @@ impl GuestState {
             asked_us: None,
             excuse: Excuse::default(),
             full_steps: BTreeSet::new(),
-            unsynced: BTreeSet::new(),
+            syncs: Syncs::default(),
             disk_draws: 0,
             clock_ahead_ms: 0,
             stall_step: None,
@@ -78,19 +78,6 @@ impl GuestState {
             calls: CallBudget::default(),
             log: LogTail::default(),
             client: ClientState::default(),
-        }
-    }
-
-    /// `unsynced` only aims faults, so it need not know the rules of the filesystem.
-    fn follow(&mut self, op: &OpRecord) {
-        self.excuse.follow(op.outcome);
-        match (op.outcome, op.kind) {
-            (OpOutcome::Ok, OpKind::Write) => _ = self.unsynced.insert(op.file),
-            (OpOutcome::Ok, OpKind::Rename) => _ = self.unsynced.insert(None),
-            (OpOutcome::Ok, OpKind::Sync | OpKind::Unlink) => _ = self.unsynced.remove(&op.file),
-            (OpOutcome::Ok, OpKind::SyncDir) => _ = self.unsynced.remove(&None),
-            (OpOutcome::Ok, OpKind::SyncAll) => self.unsynced.clear(),
-            _ => {}
         }
     }
 }
@@ -148,7 +135,7 @@ impl World {
         let cut = guest.machine.cut_power(now_us);
         self.unless_broken(id, cut);
         self.take_file_operations(id);
-        self.guest(id).unsynced.clear();
+        self.guest(id).syncs.cut_power();
         self.programs().sites.cut_power(id, now_us);
     }
 
@@ -265,7 +252,9 @@ impl World {
             self.op_stats.count(is_opening, &op);
             self.fs_ops += 1;
             self.programs().has_written |= op.kind == OpKind::Write;
-            self.guest(node).follow(&op);
+            let lines = self.programs().history.lines;
+            self.guest(node).excuse.follow(op.outcome);
+            self.guest(node).syncs.follow(&op, lines);
             self.record(Some(node), TraceEvent::Disk(op));
         }
         ops

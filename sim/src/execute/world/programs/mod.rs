@@ -7,6 +7,7 @@ mod actions;
 mod adapter_lines;
 mod adapters;
 mod assertions;
+mod early_acks;
 mod guests;
 mod halt;
 mod health;
@@ -29,6 +30,7 @@ use afterimage_engine::NodeId;
 
 use self::actions::ActionQueue;
 use self::adapters::Adapters;
+use self::early_acks::AckWatch;
 use self::guests::GuestState;
 use self::hub::Traffic;
 use self::recovery::{Stage, Suspect};
@@ -90,6 +92,7 @@ pub(super) struct ProgramRun {
     adapters: Option<Adapters>,
     assertions: Assertions,
     traffic: Traffic,
+    ack_watch: AckWatch,
     stage: Stage,
     /// The node that the probe has named last.
     probed_leader: Option<NodeId>,
@@ -316,6 +319,7 @@ impl Members for ProgramCluster {
             | Action::Kill { .. }
             | Action::Reset { .. }
             | Action::KillAfter { .. }
+            | Action::CrashOnAck { .. }
             | Action::Stall { .. }
             | Action::Act { .. }
             | Action::Upgrade { .. }
@@ -400,6 +404,7 @@ impl World {
             adapters,
             assertions: Assertions::default(),
             traffic: Traffic::default(),
+            ack_watch: AckWatch::default(),
             stage: Stage::Starting,
             probed_leader: None,
             last_writer: None,

@@ -81,7 +81,7 @@ impl World {
             SegmentKind::Ack => "ack",
             SegmentKind::Data if !self.guest(from).role.is_node() => "request",
             SegmentKind::Data => {
-                let is_unsynced = !self.guest(from).unsynced.is_empty();
+                let is_unsynced = self.guest(from).syncs.has_unsynced();
                 match (self.guest(to).role.is_node(), is_unsynced) {
                     (true, false) => "data",
                     (true, true) => "data-unsynced",

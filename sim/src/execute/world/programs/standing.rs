@@ -128,7 +128,7 @@ impl World {
     pub(super) fn shut_down(&mut self, node: NodeId) {
         self.stop_if_running(node);
         self.machine(node).disk.power_cut(&Fates::KeepAll);
-        self.guest(node).unsynced.clear();
+        self.guest(node).syncs.cut_power();
     }
 
     /// The faults that were armed on the old disk go with it.
@@ -137,7 +137,7 @@ impl World {
         let machine = self.machine(node);
         (machine.disk, machine.armed_crash) = (disk, None);
         machine.full_steps.clear();
-        self.guest(node).unsynced.clear();
+        self.guest(node).syncs.cut_power();
     }
 
     fn wipe(&mut self, node: NodeId, down_ms: u64) -> StepNote {

@@ -204,6 +204,7 @@ impl World {
             let writer = involved.answerer.or(involved.asked.last().copied());
             self.programs().last_writer = writer;
             self.programs().early_writes += u64::from(healed_line.is_none());
+            self.review_ack(entry.invoked);
             self.reach_milestone(writer, |it| it == Milestone::Commits);
         }
         self.programs().has_served |= entry.is_write || origin.node.is_none();

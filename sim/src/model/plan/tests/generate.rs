@@ -48,7 +48,15 @@ fn a_drawn_plan_has_faults_within_its_time() {
         }
     }
     // Only plans for real programs draw the steps after `mend`.
-    let by_hand_only = ["mend", "reset", "kill_after", "stall", "act", "upgrade"];
+    let by_hand_only = [
+        "mend",
+        "reset",
+        "kill_after",
+        "stall",
+        "act",
+        "upgrade",
+        "crash_on_ack",
+    ];
     assert_eq!(never_drawn(&cluster_actions(), &names), by_hand_only.into());
 }
 
