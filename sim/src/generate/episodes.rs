@@ -5,6 +5,7 @@
 //! survived. Nothing here knows the program.
 
 mod bursts;
+mod catch_ups;
 mod lasting;
 mod operations;
 mod pivots;
@@ -30,6 +31,10 @@ pub(crate) const IDS_PER_EPISODE: u32 = 100;
 const SPAN_MS: u64 = 9000;
 /// Longer than the usual failover.
 const OUTAGE_MS_MAX: u64 = 15_000;
+/// Minutes, as in Jepsen's tests, which is more than the usual `recovery_limit`.
+const JUMP_MS_MAX: u64 = 262_144;
+/// A plan has at least so many episodes.
+const USUAL_EPISODES: u32 = 6;
 const STALLS_MAX: u64 = 8;
 /// More than the threads of most servers.
 const THREAD_CHOICES: u64 = 1000;
@@ -154,12 +159,21 @@ impl Script {
                 self.restart_limit = self.cluster.restart_limit;
             }
             mix.retain(|(class, _)| self.may(*class));
+            // Each episode has its own, so that the shrinker can remove the others.
+            if number > 1 && self.classes.contains(&FaultClass::PowerCut) {
+                self.push(Action::CrashOnAck {
+                    down_ms: OUTAGE_MS_MAX,
+                });
+            }
             let episode = match number {
                 1 => main,
                 _ if lasting_number == Some(number) => Script::outlast,
                 _ if !self.classes.iter().any(|class| self.may(*class)) => continue,
                 _ if self.at_ms < end_ms && !mix.is_empty() && self.one_in(3) => {
                     self.rng.pick(&mix).1
+                }
+                _ if number == USUAL_EPISODES && self.may(FaultClass::Clock) && self.one_in(4) => {
+                    Script::jump_together
                 }
                 _ => Script::burst,
             };
@@ -423,6 +437,25 @@ impl Script {
         } else {
             300
         }
+    }
+
+    /// Nodes that share a time server jump together. A timer on the wall clock matters only once the leader
+    /// fails, and a restart clears it, so this episode ends a plan.
+    fn jump_together(&mut self) -> u64 {
+        let (by_ms, back) = (self.spread(60_000, JUMP_MS_MAX), !self.one_in(4));
+        for target in self.all_nodes() {
+            self.push(Action::Jump {
+                target,
+                by_ms,
+                back,
+            });
+        }
+        if !self.may(FaultClass::Kill) {
+            return 300;
+        }
+        let (target, down_ms) = (Target::Leader, self.absence_ms());
+        self.push(Action::Kill { target, down_ms });
+        down_ms
     }
 
     fn slow_disk(&mut self) -> u64 {

@@ -2,8 +2,8 @@
 //! mostly hits the node that had it. The waits adapt a burst to the program's timeouts.
 
 use super::OUTAGE_MS_MAX;
-use super::script::{Script, sends};
-use super::strikes::{IN_AN_ELECTION, STRIKES, Strike, cut_all_power, isolate};
+use super::script::{Script, apart, sends};
+use super::strikes::{IN_A_WRITE, IN_AN_ELECTION, STRIKES, Strike, cut_all_power, isolate};
 use crate::model::plan::{Handling, MessageKind, Milestone};
 use crate::model::programs::FaultClass;
 use crate::model::{Action, Side, Target};
@@ -33,7 +33,10 @@ impl Script {
     pub fn burst(&mut self) -> u64 {
         let can_split = self.may(FaultClass::Partition) && self.cluster.nodes() > 2;
         let mut burst = Burst::new(self);
-        match burst.script.rng.below(if can_split { 14 } else { 1 }) {
+        match burst.script.rng.below(if can_split { 22 } else { 1 }) {
+            19.. => burst.strain_bare_majority(),
+            17.. if burst.script.may(FaultClass::SlowDisk) => burst.slow_followers(),
+            14.. => burst.interrupt_catch_up(),
             6.. => burst.turn_on_pivot(),
             0 | 1 => burst.strike_freely(),
             4 => {
@@ -89,6 +92,34 @@ impl<'a> Burst<'a> {
     fn depose_leader(&mut self) {
         self.script.wait_for(Milestone::Commits, 1, 1000);
         isolate(self, Target::Leader);
+    }
+
+    /// Each write then depends on every node that is left, so no peer covers up a bad acknowledgement.
+    fn strain_bare_majority(&mut self) {
+        let it = &mut *self.script;
+        let mut nodes = it.some_nodes(u32::MAX);
+        it.rng.shuffle(&mut nodes);
+        let majority = nodes.split_off((nodes.len() - 1) / 2);
+        nodes.sort_unstable();
+        it.push(apart(Side::Nodes(nodes), OUTAGE_MS_MAX));
+        self.open.push(it.last_id);
+        for _ in 0..self.script.rng.between(3, STRIKES_PER_BURST_MAX) {
+            let it = &mut *self.script;
+            it.wait_for(Milestone::Commits, 2, OUTAGE_MS_MAX / 5);
+            let target = Target::Node(*it.rng.pick(&majority));
+            let mut strikes = IN_A_WRITE.to_vec();
+            strikes.retain(|(class, _)| it.may(*class));
+            self.strike(&strikes, target);
+        }
+    }
+
+    /// Each write then waits for a slow disk, and further writes queue up behind its sync.
+    fn slow_followers(&mut self) {
+        let it = &mut *self.script;
+        let followers = (0..it.cluster.nodes() - 1).map(Target::Follower).collect();
+        let (factor, for_ms) = (it.spread(10, 200), it.spread(300, 2000));
+        let for_ms = it.slow_down(followers, factor, for_ms);
+        it.wait_for(Milestone::Commits, 64, for_ms);
     }
 
     /// While all messages are held, several nodes time out. Their requests for votes then arrive together.
@@ -147,7 +178,7 @@ impl<'a> Burst<'a> {
                 it.wait_for(sends("reply"), nth, patience_ms);
             }
             _ => {
-                let nth = *it.rng.pick(&[1, 1, 1, 2, 8]);
+                let nth = *it.rng.pick(&[1, 1, 1, 2, 8, 40]);
                 it.wait_for(Milestone::Commits, nth, patience_ms);
             }
         }

@@ -57,7 +57,9 @@ pub(super) const WHILE_APART: [(FaultClass, Strike); 5] = [
     (FaultClass::Pause, pause),
     (FaultClass::Kill, kill),
 ];
-pub(super) const AT_A_FILE_OPERATION: [(FaultClass, Strike); 9] = [
+pub(super) const AT_A_FILE_OPERATION: [(FaultClass, Strike); 11] = [
+    (FaultClass::SlowDisk, slow_disk),
+    (FaultClass::SlowDisk, slow_disk),
     (FaultClass::Kill, kill_at_file_operation),
     (FaultClass::Kill, kill_at_file_operation),
     (FaultClass::PowerCut, cut_at_file_operation),
@@ -67,6 +69,16 @@ pub(super) const AT_A_FILE_OPERATION: [(FaultClass, Strike); 9] = [
     (FaultClass::IoError, fail),
     (FaultClass::IoError, fail),
     (FaultClass::FullDisk, fill_disk),
+];
+/// For the node's next write or sync, which is most likely that of its log.
+pub(super) const IN_A_WRITE: [(FaultClass, Strike); 7] = [
+    (FaultClass::Kill, kill_before_sync),
+    (FaultClass::Kill, kill_before_sync),
+    (FaultClass::IoError, fail_sync),
+    (FaultClass::IoError, fail_sync),
+    (FaultClass::IoError, fail),
+    (FaultClass::FullDisk, fill_disk),
+    (FaultClass::PowerCut, cut_in_sync),
 ];
 
 impl Burst<'_> {
@@ -89,6 +101,15 @@ impl Burst<'_> {
             kind,
             for_ms,
         });
+    }
+
+    fn fail_next(&mut self, target: Target, pattern: &str, fault: FaultKind) {
+        let trigger = FailTrigger {
+            pattern: pattern.parse().expect("a literal"),
+            nth: 1,
+            fault,
+        };
+        self.script.push(Action::Fail { target, trigger });
     }
 
     /// Often so short that the election or the request under way meets the next process.
@@ -135,6 +156,23 @@ fn kill_at_file_operation(it: &mut Burst, target: Target) {
         pattern,
         down_ms,
     });
+}
+
+/// The next process reads the write from the page cache, while its client still waits.
+fn kill_before_sync(it: &mut Burst, target: Target) {
+    let (pattern, down_ms) = (
+        "write".parse().expect("a literal"),
+        it.script.rng.between(1, 5),
+    );
+    it.script.push(Action::KillAfter {
+        target,
+        pattern,
+        down_ms,
+    });
+}
+
+fn cut_in_sync(it: &mut Burst, target: Target) {
+    it.script.arm_cut(target, "sync", 1, CrashPoint::Mid, None);
 }
 
 fn cut_power(it: &mut Burst, target: Target) {
@@ -209,13 +247,12 @@ fn fail(it: &mut Burst, target: Target) {
         ("*:?", EioDone),
     ]);
     for target in it.one_or_all(target) {
-        let trigger = FailTrigger {
-            pattern: pattern.parse().expect("a literal"),
-            nth: 1,
-            fault,
-        };
-        it.script.push(Action::Fail { target, trigger });
+        it.fail_next(target, pattern, fault);
     }
+}
+
+fn fail_sync(it: &mut Burst, target: Target) {
+    it.fail_next(target, "sync", FaultKind::Eio);
 }
 
 fn fill_disk(it: &mut Burst, target: Target) {

@@ -294,3 +294,54 @@ fn a_pivots_messages_are_held_even_if_every_wait_of_the_burst_times_out() {
     }
     assert!(outlasting > 50, "{outlasting}");
 }
+
+#[test]
+fn only_the_later_episodes_of_plans_with_power_cuts_watch_the_acknowledgements() {
+    let watches = |plan: &Plan| {
+        let steps = plan.steps.iter();
+        Vec::from_iter(steps.filter_map(|it| (it.action.name() == "crash_on_ack").then_some(it.id)))
+    };
+    let ids = |faults| BTreeSet::from_iter(plans(described(3, faults)).iter().map(watches));
+    assert_eq!(ids(&[FaultClass::Kill]), [vec![]].into());
+    let each = vec![201, 301, 401, 501, 601];
+    assert_eq!(ids(&FaultClass::ALL), [vec![], each].into());
+}
+
+#[test]
+fn a_node_that_has_fallen_behind_loses_its_connections_before_it_catches_up() {
+    for seed in 0..40 {
+        let mut script = Script::new(cluster(3, &FaultClass::ALL), seed);
+        bursts::Burst::new(&mut script).interrupt_catch_up();
+        let actions = Vec::from_iter(script.steps.iter().map(|step| &step.action));
+        let [
+            Action::Partition { side, .. },
+            Action::Await { nth: 16.., .. },
+            Action::Mend { .. },
+            stop,
+            ..,
+        ] = actions[..]
+        else {
+            panic!("{actions:?}");
+        };
+        assert!(["kill", "crash"].contains(&stop.name()));
+        assert_eq!(stop.target(), Some(Target::Node(side.named()[0])));
+    }
+}
+
+#[test]
+fn some_plans_end_with_all_clocks_set_back_by_more_than_a_minute() {
+    let is_far_back = |step: &&crate::model::Step| {
+        matches!(
+            step.action,
+            Action::Jump {
+                by_ms: 60_001..,
+                back: true,
+                ..
+            }
+        )
+    };
+    let ids = |plan: &Plan| Vec::from_iter(plan.steps.iter().filter(is_far_back).map(|it| it.id));
+    let plans = plans(described(3, &[FaultClass::Clock]));
+    let seen = BTreeSet::from_iter(plans.iter().map(ids));
+    assert_eq!(seen, [vec![], vec![601, 602, 603]].into());
+}

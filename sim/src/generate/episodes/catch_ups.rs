@@ -1,0 +1,70 @@
+//! Draws a burst in which a node falls far behind, and meets faults while it catches up. A transfer of the
+//! state takes only milliseconds, so other faults seldom hit one.
+
+use super::OUTAGE_MS_MAX;
+use super::bursts::Burst;
+use super::script::{apart, sends};
+use super::strikes::{AT_A_FILE_OPERATION, AT_ONCE, isolate};
+use crate::model::plan::{Handling, MessageKind, Milestone};
+use crate::model::programs::FaultClass;
+use crate::model::{Action, Side, Target};
+
+const WRITES_BEHIND_MAX: u64 = 256;
+const PATIENCE_MS: u64 = 3000;
+
+impl Burst<'_> {
+    pub fn interrupt_catch_up(&mut self) {
+        let it = &mut *self.script;
+        let mut nodes = it.some_nodes(u32::MAX);
+        it.rng.shuffle(&mut nodes);
+        let (node, side) = (Target::Node(nodes[0]), Side::Nodes(vec![nodes[0]]));
+        let (at_once, armed) = (
+            it.draw_strikes(&AT_ONCE),
+            it.draw_strikes(&AT_A_FILE_OPERATION),
+        );
+        it.push(apart(side.clone(), OUTAGE_MS_MAX));
+        let (step, writes) = (it.last_id, it.spread(16, WRITES_BEHIND_MAX));
+        it.wait_for(Milestone::Commits, writes, 2 * PATIENCE_MS);
+        it.push(Action::Mend { step });
+        // Otherwise the node would get all that it has missed from the buffers of its connections.
+        if !at_once.is_empty() {
+            self.strike(&at_once, node);
+        } else if self.script.may(FaultClass::Reset) {
+            self.script.push(Action::Reset { target: node });
+        }
+        match self.script.rng.below(4) {
+            0 if self.script.may(FaultClass::Delay) => self.answer_late(node, side),
+            1 => {
+                let nth = self.script.spread(2, 16);
+                (self.script).wait_for_node(node, sends("data"), nth, PATIENCE_MS);
+                let target = *self.script.rng.pick(&[node, Target::Leader]);
+                self.strike(&at_once, target);
+            }
+            _ => {
+                (self.script).wait_for_node(node, sends("data"), 1, PATIENCE_MS);
+                self.strike(&armed, node);
+            }
+        }
+        let it = &mut *self.script;
+        it.wait_for_node(node, sends("data"), 32, PATIENCE_MS);
+        // The cluster then depends on what the node has received.
+        isolate(self, Target::Node(nodes[1]));
+    }
+
+    /// The others take many writes in each round trip, and may replace what is being sent.
+    fn answer_late(&mut self, node: Target, side: Side) {
+        let it = &mut *self.script;
+        for _ in 0..it.rng.between(3, 8) {
+            it.wait_for_node(node, sends("data"), 1, PATIENCE_MS);
+            it.push(Action::Lose {
+                from: side.clone(),
+                to: None,
+                kind: MessageKind::ANY.handled(Handling::Hold),
+                for_ms: PATIENCE_MS,
+            });
+            let (step, writes) = (it.last_id, it.rng.between(16, 48));
+            it.wait_for(Milestone::Commits, writes, PATIENCE_MS / 3);
+            it.push(Action::Mend { step });
+        }
+    }
+}
