@@ -98,8 +98,8 @@ pub enum LaterRule {
     LostVotesAreDoubted,
     /// A member notices that its log is shorter than it was.
     MembersRememberTheirLog,
-    /// A member that stops for damage saves where its log ends, whatever the term of that entry.
-    StopsRememberTheEnd,
+    /// A member saves where its log ends, whatever the term of that entry.
+    MembersRememberTheirEnd,
     /// A member votes as if it still had the entries that it may have lost.
     LostEntriesStillCountInVotes,
     /// A member that may have forgotten a vote does not vote.

@@ -10,7 +10,7 @@ use crate::job::run_now;
 use crate::log::segment;
 use crate::recovery::forecast::forecast;
 use crate::repair::file::{self, MemberFile};
-use crate::repair::memory::{Memory, Promised};
+use crate::repair::memory::Memory;
 use crate::repair::{Doubt, Outlook, Position, aside};
 
 /// What the file `member` says.
@@ -93,7 +93,7 @@ impl Inspector {
         if !memory.peers.is_empty() {
             memory.doubt = memory.doubt.max(Some(doubt));
         }
-        (memory.promised, memory.generation) = (Promised::default(), 0);
+        memory.forget_log();
         run_now(file.write(&self.dir, &memory))
     }
 

@@ -209,7 +209,6 @@ impl<S: StateMachine> Node<S> {
             doubt: self.doubt(),
             promised: self.raft.promised().unwrap_or(memory.promised),
             generation: self.store.last_generation(),
-            stop_index: self.raft.durable_index(),
             ..memory.clone()
         });
         self.raft.abdicate(None);

@@ -22,7 +22,6 @@ use crate::ids::{Index, Term};
 use crate::job::yield_now;
 use crate::log::segment::{self, Link, SegmentHeader};
 use crate::repair::file::{self, OUTVOTED, SUSPECT};
-use crate::repair::memory::Promised;
 use crate::repair::survey::{
     Survey, corrected, persistently, read_tolerantly, survey, unless_damaged,
 };
@@ -168,7 +167,7 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
     mark_suspect(dir).await?;
     let memory = &mut member.memory;
     memory.doubt = doubt;
-    (memory.promised, memory.generation) = (Promised::default(), 0);
+    memory.forget_log();
     // The file keeps its log ID. If it was missing or foreign, that shows even after a crash here.
     // So a first file would look foreign, and none is created unless there is a doubt to record.
     let has_record = doubt.is_some() || names.iter().any(|name| name == file::NAME);

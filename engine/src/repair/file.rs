@@ -169,7 +169,7 @@ fn encode_own(memory: &Memory) -> Vec<u8> {
     memory.opens.put(&mut out);
     memory.committed.put(&mut out);
     memory.join_index.put(&mut out);
-    memory.stop_index.put(&mut out);
+    memory.durable_index.put(&mut out);
     out
 }
 
@@ -191,7 +191,7 @@ fn decode_own(mut body: &[u8]) -> Option<Memory> {
         opens: Vec::take(bytes).filter(|opens| opens.len() <= OPENS)?,
         committed: Wire::take(bytes)?,
         join_index: Wire::take(bytes)?,
-        stop_index: Wire::take(bytes)?,
+        durable_index: Wire::take(bytes)?,
         peers: BTreeMap::new(),
         terms: Vec::new(),
     })
@@ -215,7 +215,7 @@ mod tests {
                 known: index,
             }),
             opens: vec![at; OPENS],
-            stop_index: index,
+            durable_index: index,
             ..Memory::default()
         };
         let sector = MemberFile::missing().sector(&encode_own(&memory));

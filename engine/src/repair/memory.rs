@@ -129,9 +129,9 @@ pub(crate) struct Memory {
     pub committed: Position,
     /// It began empty, and does not campaign until its log reaches this index. 0: it has got there.
     pub join_index: Index,
-    /// The end of its durable log, if it has stopped for damage since its last open, and otherwise 0. A
-    /// promise names no entry of an earlier term, but no leader can have replaced one after that stop.
-    pub stop_index: Index,
+    /// The log reaches this index as long as its last segment is that of `generation`, because each
+    /// truncation begins a new one. Unlike a promise, this outlasts the term. Only a save sets it.
+    pub durable_index: Index,
     pub peers: BTreeMap<NodeId, Peer>,
     /// The last terms of its log, the newest first. Damage can destroy the entries that have their nonces.
     pub terms: Vec<TermStart>,
@@ -152,9 +152,15 @@ impl Memory {
             self.opens.remove(0);
         }
         self.opens.push(disk.promised);
-        self.stop_index = Index(0);
+        self.durable_index = Index(0);
         self.number += 1;
         self.nonces[self.number as usize % HISTORY] = random.max(1);
+    }
+
+    /// Before files are set aside, whose loss a doubt now stands for.
+    pub fn forget_log(&mut self) {
+        (self.promised, self.generation) = (Promised::default(), 0);
+        self.durable_index = Index(0);
     }
 
     pub fn incarnation(&self) -> Incarnation {
@@ -226,7 +232,9 @@ impl Memory {
         let disk = Extent::new(term, last, self.doubt);
         let is_short = !disk.keeps(self.promised, !self.opens.is_empty())
             || generation < self.generation
-            || (disk.last_index < self.stop_index && rule!(StopsRememberTheEnd));
+            || (generation == self.generation
+                && last.index < self.durable_index
+                && rule!(MembersRememberTheirEnd));
         (is_short && rule!(MembersRememberTheirLog))
             .then_some(Doubt::Entries(Position::open_ended(term)))
     }

@@ -56,7 +56,10 @@ impl MemberStore<'_> {
 
     fn memory(&self, committed: Index) -> Memory {
         let mut memory = self.0.saved_memory();
-        memory.promised.term = self.0.hard_state().term;
+        // A poisoned store may have been given a term that never became durable.
+        if !self.0.is_poisoned() {
+            memory.promised.term = self.0.hard_state().term;
+        }
         memory.promised.committed = committed.min(self.0.durable_index());
         memory.generation = self.0.last_generation();
         memory

@@ -81,11 +81,29 @@ impl Store {
     }
 
     pub(crate) fn save_memory(&self, memory: &Memory) {
+        let due = self.with_durable_index(memory.clone());
         self.shared.with_member(|member| {
-            if member.due.is_some() || member.saved != *memory {
-                member.due = Some(memory.clone());
+            // Entries that the promise does not name can commit nothing, so they cause no save.
+            let saved = Memory {
+                durable_index: due.durable_index,
+                ..member.saved.clone()
+            };
+            if member.due.is_some() || saved != due {
+                member.due = Some(due);
             }
         });
+    }
+
+    /// The writer may have begun a segment since the caller has asked for the generation.
+    fn with_durable_index(&self, mut memory: Memory) -> Memory {
+        let state = self.shared.state();
+        let is_last = state.live.last().map(|it| it.header.generation) == Some(memory.generation);
+        memory.durable_index = if is_last {
+            state.durable_index
+        } else {
+            Index(0)
+        };
+        memory
     }
 
     pub(crate) fn last_generation(&self) -> u64 {
@@ -133,6 +151,7 @@ impl Store {
         state: Option<(SnapshotMeta, Vec<TermStart>, Box<dyn SnapshotSource>)>,
     ) -> Job<Result<()>> {
         let shared = self.shared.clone();
+        let memory = memory.map(|memory| self.with_durable_index(memory));
         Job::new(async move {
             let memory = memory.ok_or(Error::Misuse("the node does not repair itself"))?;
             // Each part is worth trying even if an earlier one fails. A full disk has no room for the

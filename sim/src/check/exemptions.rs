@@ -379,6 +379,11 @@ fn a_member_that_stops_for_damage_must_remember_its_promise_unless_a_fault_hinde
         refused.clone(),
         lost.then(|it| it.rotten(1)),
         again(
+            &fails(OpKind::Sync, "raft/member", FaultKind::Lost),
+            OpKind::Sync,
+            OpOutcome::Ok,
+        ),
+        again(
             &again(&refused, OpKind::Sync, OpOutcome::Ok),
             OpKind::Write,
             eio,
@@ -390,6 +395,7 @@ fn a_member_that_stops_for_damage_must_remember_its_promise_unless_a_fault_hinde
     }
     for hindered in [
         again(&refused, OpKind::Write, eio),
+        refused.then(|it| it.disk(2, OpKind::Write, "raft/damaged-1-member", 0, eio)),
         fails(OpKind::Read, "raft/hardstate", FaultKind::Erofs),
         fails(OpKind::Sync, "raft/member", FaultKind::Lost),
     ] {

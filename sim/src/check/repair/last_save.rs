@@ -5,11 +5,14 @@ use afterimage_engine::repair::{Doubt, Position};
 
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
 
+/// So many failed operations may prevent the save.
+const REFUSALS_MAX: u32 = 2;
+
 #[derive(Clone, Default)]
 pub(super) struct LastSave {
     /// A fault of this incarnation may have prevented or undone every save.
     is_hindered: bool,
-    /// The failed operations on the file `member` since its last sync. One must not cost the save.
+    /// The failed operations on the file `member` since its last sync. A lost write counts fully.
     refusals: u32,
     /// The last entry that the next open must have, or doubt.
     promised: Option<Position>,
@@ -32,10 +35,11 @@ impl LastSave {
     #[inline]
     pub fn observe(&mut self, op: &OpRecord) {
         use FaultKind::{Erofs, Lost, Misdirected, Short};
-        let is_member = || op.path.contains("/member");
+        // A damaged file gets a second name, which the record may have.
+        let is_member = || op.path.trim_end_matches(".tmp").ends_with("member");
         match op.outcome {
             OpOutcome::Injected(Erofs | Misdirected) => self.hinder(),
-            OpOutcome::Injected(Lost) if is_member() => self.hinder(),
+            OpOutcome::Injected(Lost) if is_member() => self.refusals = REFUSALS_MAX,
             OpOutcome::Injected(Short) => {}
             OpOutcome::Injected(_) => self.refusals += u32::from(is_member()),
             OpOutcome::Ok if op.kind == OpKind::Sync && is_member() => self.refusals = 0,
@@ -44,7 +48,8 @@ impl LastSave {
     }
 
     pub fn is_made(&mut self, promised: Position) {
-        self.promised = Some(promised).filter(|_| !self.is_hindered && self.refusals < 2);
+        self.promised =
+            Some(promised).filter(|_| !self.is_hindered && self.refusals < REFUSALS_MAX);
     }
 
     /// The promised entry, if an open with this end of the log and this doubt has forgotten it.

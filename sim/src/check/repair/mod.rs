@@ -342,6 +342,7 @@ impl RepairCheck {
                 self.forks.boots(id, *incarnation);
             }
             TraceEvent::Died { corrupt: true, .. } => self.stops(id),
+            TraceEvent::Died { error, .. } if error.contains("/suspect") => self.stops(id),
             TraceEvent::Killed | TraceEvent::PowerCut(_) | TraceEvent::Died { .. } => {
                 self.stops(id);
                 self.survivors.lose_memory(id);

@@ -544,9 +544,9 @@ seeded_bugs! {
     "damaged-vote-ignored" in "repair" by seed 24: Later(LaterRule::LostVotesAreDoubted),
         breaks "loss-admitted",
         "a member with a damaged hard state goes on with an older one";
-    "stop-forgets-the-end" in "repair" by seed 19: Later(LaterRule::StopsRememberTheEnd),
+    "end-of-log-forgotten" in "repair" by seed 19: Later(LaterRule::MembersRememberTheirEnd),
         breaks "loss-admitted",
-        "a member that stops for damage does not save where a log of an earlier term ends";
+        "a member does not notice that it has lost the last entry of an earlier term";
     "missing-segment-unnoticed" in "repair" by seed 24: Later(LaterRule::MembersRememberTheirLog),
         breaks "loss-admitted",
         "a member does not notice that its last segment is gone";
