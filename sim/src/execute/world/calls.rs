@@ -8,10 +8,11 @@ use afterimage_engine::{Event, NodeId, Term};
 
 use super::process::{CallResult, Command};
 use super::{SimEvent, World};
+use crate::check::DiskDamage;
 use crate::check::Fact;
 use crate::check::available::Condition;
 use crate::check::on_disk::stored;
-use crate::disk::{OpKind, OpOutcome, OpRecord};
+use crate::disk::{DamageKind, OpKind, OpOutcome, OpRecord};
 use crate::execute::engine::{MACHINE_TASK, READ_TASK};
 use crate::execute::watchdog::watched;
 use crate::model::blame::AfterFault;
@@ -338,7 +339,13 @@ impl World {
                 let hint = stored::hint(&self.machine(node).disk);
                 self.recorder.fact(node, Fact::WritesHint(hint));
             }
+            let seems_unreadable = self.machine(node).failed_reads.follow(&op);
             self.record(Some(node), TraceEvent::Disk(op));
+            if seems_unreadable && self.recorder.model().node(node).disk_damage == DiskDamage::None
+            {
+                let kind = DamageKind::Unreadable.observed();
+                self.record(Some(node), TraceEvent::Fault { kind });
+            }
         }
         self.ops = ops;
         duration_us

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use afterimage_engine::NodeId;
 
 use super::converge::SmallPieces;
+use super::failed_reads::FailedReads;
 use super::process::Process;
 use super::waste::Waste;
 use crate::disk::SimFs;
@@ -78,6 +79,7 @@ pub(super) struct Machine {
     /// then can `recovery_probe` cut the power during a recovery, and expect the same result.
     pub settled: bool,
     pub small_pieces: SmallPieces,
+    pub failed_reads: FailedReads,
 }
 
 /// Whether the machine is meant to run.
@@ -135,6 +137,7 @@ impl Machine {
             failed_opens: 0,
             cache_misled_open: false,
             settled: true,
+            failed_reads: FailedReads::default(),
             small_pieces: SmallPieces::default(),
         }
     }

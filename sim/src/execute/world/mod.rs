@@ -13,6 +13,7 @@ mod clients;
 mod connections;
 mod converge;
 mod effects;
+mod failed_reads;
 mod forks;
 mod health;
 mod holds;
