@@ -91,7 +91,7 @@ fn the_power_is_cut_only_at_a_write_that_no_majority_has_synced() {
     let file = |bug| cluster_file("set", 1, bug);
     let idle = "s1 had no effect: no write was acknowledged before a majority had synced";
     shell.replays(&file(""), steps, 0, &[idle]);
-    let story = "only 0 of 1 nodes have synced anything";
+    let story = "only 0 of 1 nodes seem to have synced it";
     shell.replays(
         &file("late-sync"),
         steps,

@@ -7,6 +7,7 @@
 mod bursts;
 mod catch_ups;
 mod lasting;
+mod leases;
 mod operations;
 mod pivots;
 mod script;

@@ -3,7 +3,9 @@
 
 use super::OUTAGE_MS_MAX;
 use super::script::{Script, apart, sends};
-use super::strikes::{IN_A_WRITE, IN_AN_ELECTION, STRIKES, Strike, cut_all_power, isolate};
+use super::strikes::{
+    AT_ONCE, IN_A_WRITE, IN_AN_ELECTION, STRIKES, Strike, cut_all_power, isolate,
+};
 use crate::model::plan::{Handling, MessageKind, Milestone};
 use crate::model::programs::FaultClass;
 use crate::model::{Action, Side, Target};
@@ -13,6 +15,30 @@ const STRIKES_PER_BURST_MAX: u64 = 6;
 const ELECTION_PACKETS: u64 = 100;
 /// The time for the last strike's armed faults to fire.
 const AFTERMATH_MS: u64 = 100;
+
+type Shape = fn(&mut Burst);
+
+/// For a cluster that can be split: how often each is drawn, and the further fault that it needs.
+const SHAPES: [(usize, Option<FaultClass>, Shape); 9] = [
+    (8, None, |it| it.turn_on_pivot()),
+    (3, None, |it| it.interrupt_catch_up()),
+    (3, None, |it| it.strain_bare_majority()),
+    (3, None, |it| it.strand_leader()),
+    (2, Some(FaultClass::SlowDisk), |it| it.slow_followers()),
+    (2, None, |it| it.strike_freely()),
+    (1, None, |it| {
+        it.depose_leader();
+        it.strike_freely();
+    }),
+    (2, None, |it| {
+        it.depose_leader();
+        it.chase_election();
+    }),
+    (1, Some(FaultClass::Delay), |it| {
+        it.provoke_rivals();
+        it.chase_election();
+    }),
+];
 
 pub(super) struct Burst<'a> {
     pub script: &'a mut Script,
@@ -32,26 +58,18 @@ impl Script {
 
     pub fn burst(&mut self) -> u64 {
         let can_split = self.may(FaultClass::Partition) && self.cluster.nodes() > 2;
-        let mut burst = Burst::new(self);
-        match burst.script.rng.below(if can_split { 22 } else { 1 }) {
-            19.. => burst.strain_bare_majority(),
-            17.. if burst.script.may(FaultClass::SlowDisk) => burst.slow_followers(),
-            14.. => burst.interrupt_catch_up(),
-            6.. => burst.turn_on_pivot(),
-            0 | 1 => burst.strike_freely(),
-            4 => {
-                burst.depose_leader();
-                burst.strike_freely();
-            }
-            5 if burst.script.may(FaultClass::Delay) => {
-                burst.provoke_rivals();
-                burst.chase_election();
-            }
-            _ => {
-                burst.depose_leader();
-                burst.chase_election();
+        let mut shapes = Vec::new();
+        for (weight, needs, shape) in SHAPES {
+            if can_split && needs.is_none_or(|class| self.may(class)) {
+                shapes.extend([shape].repeat(weight));
             }
         }
+        let shape = match shapes[..] {
+            [] => |it: &mut Burst| it.strike_freely(),
+            _ => *self.rng.pick(&shapes),
+        };
+        let mut burst = Burst::new(self);
+        shape(&mut burst);
         if !burst.open.is_empty() {
             burst.await_event();
             burst.mend_all();
@@ -103,14 +121,22 @@ impl<'a> Burst<'a> {
         nodes.sort_unstable();
         it.push(apart(Side::Nodes(nodes), OUTAGE_MS_MAX));
         self.open.push(it.last_id);
-        for _ in 0..self.script.rng.between(3, STRIKES_PER_BURST_MAX) {
-            let it = &mut *self.script;
-            it.wait_for(Milestone::Commits, 2, OUTAGE_MS_MAX / 5);
-            let target = Target::Node(*it.rng.pick(&majority));
-            let mut strikes = IN_A_WRITE.to_vec();
-            strikes.retain(|(class, _)| it.may(*class));
+        it.wait_for(Milestone::Commits, 2, OUTAGE_MS_MAX / 5);
+        let mut strikes = IN_A_WRITE.to_vec();
+        strikes.retain(|(class, _)| self.script.may(*class));
+        let (target, others) = (Target::Node(majority[0]), &majority[1..]);
+        for _ in 0..self.script.rng.between(2, STRIKES_PER_BURST_MAX) {
             self.strike(&strikes, target);
+            (self.script).wait_for(Milestone::Commits, 2, OUTAGE_MS_MAX / 5);
         }
+        // That node's files are then the only copy within reach.
+        let at_once = self.script.draw_strikes(&AT_ONCE);
+        self.strike(&at_once, target);
+        let mut others = others.to_vec();
+        others.sort_unstable();
+        self.mend_all();
+        self.disturb_network(|for_ms| apart(Side::Nodes(others), for_ms));
+        (self.script).wait_for(Milestone::Commits, 1, OUTAGE_MS_MAX / 5);
     }
 
     /// Each write then waits for a slow disk, and further writes queue up behind its sync.

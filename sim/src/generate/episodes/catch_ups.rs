@@ -4,7 +4,7 @@
 use super::OUTAGE_MS_MAX;
 use super::bursts::Burst;
 use super::script::{apart, sends};
-use super::strikes::{AT_A_FILE_OPERATION, AT_ONCE, isolate};
+use super::strikes::{AT_A_FILE_OPERATION, AT_ONCE, IN_AN_INSTALL, Strike, isolate};
 use crate::model::plan::{Handling, MessageKind, Milestone};
 use crate::model::programs::FaultClass;
 use crate::model::{Action, Side, Target};
@@ -18,19 +18,25 @@ impl Burst<'_> {
         let mut nodes = it.some_nodes(u32::MAX);
         it.rng.shuffle(&mut nodes);
         let (node, side) = (Target::Node(nodes[0]), Side::Nodes(vec![nodes[0]]));
-        let (at_once, armed) = (
-            it.draw_strikes(&AT_ONCE),
-            it.draw_strikes(&AT_A_FILE_OPERATION),
-        );
-        it.push(apart(side.clone(), OUTAGE_MS_MAX));
-        let (step, writes) = (it.last_id, it.spread(16, WRITES_BEHIND_MAX));
+        let at_once = it.draw_strikes(&AT_ONCE);
+        let armed = if it.one_in(2) {
+            it.draw_strikes(&IN_AN_INSTALL)
+        } else {
+            it.draw_strikes(&AT_A_FILE_OPERATION)
+        };
+        // A hung disk leaves the node in the middle of its own work.
+        let is_hung = it.may(FaultClass::SlowDisk) && it.one_in(4);
+        if is_hung {
+            self.hang(node, OUTAGE_MS_MAX);
+        } else {
+            it.push(apart(side.clone(), OUTAGE_MS_MAX));
+        }
+        let it = &mut *self.script;
+        let (step, writes) = (it.last_id, it.spread(32, WRITES_BEHIND_MAX));
         it.wait_for(Milestone::Commits, writes, 2 * PATIENCE_MS);
         it.push(Action::Mend { step });
-        // Otherwise the node would get all that it has missed from the buffers of its connections.
-        if !at_once.is_empty() {
-            self.strike(&at_once, node);
-        } else if self.script.may(FaultClass::Reset) {
-            self.script.push(Action::Reset { target: node });
+        if !is_hung {
+            self.break_connections(&at_once, node);
         }
         match self.script.rng.below(4) {
             0 if self.script.may(FaultClass::Delay) => self.answer_late(node, side),
@@ -49,6 +55,15 @@ impl Burst<'_> {
         it.wait_for_node(node, sends("data"), 32, PATIENCE_MS);
         // The cluster then depends on what the node has received.
         isolate(self, Target::Node(nodes[1]));
+    }
+
+    /// Otherwise the node would get all that it has missed from the buffers of its connections.
+    fn break_connections(&mut self, at_once: &[(FaultClass, Strike)], target: Target) {
+        if !at_once.is_empty() {
+            self.strike(at_once, target);
+        } else if self.script.may(FaultClass::Reset) {
+            self.script.push(Action::Reset { target });
+        }
     }
 
     /// The others take many writes in each round trip, and may replace what is being sent.

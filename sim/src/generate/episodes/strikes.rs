@@ -7,11 +7,13 @@ use crate::model::plan::{CountFrom, Handling, MessageKind};
 use crate::model::programs::FaultClass;
 use crate::model::{Action, Side, Target};
 
+const HUNG_FACTOR: u64 = 1_000_000;
+
 /// Adds one fault against the node.
 pub(super) type Strike = fn(&mut Burst, Target);
 
 /// One that is listed several times is drawn more often.
-pub(super) const STRIKES: [(FaultClass, Strike); 23] = [
+pub(super) const STRIKES: [(FaultClass, Strike); 24] = [
     (FaultClass::Kill, kill),
     (FaultClass::Kill, kill),
     (FaultClass::Kill, kill_at_file_operation),
@@ -32,11 +34,13 @@ pub(super) const STRIKES: [(FaultClass, Strike); 23] = [
     (FaultClass::Pause, pause),
     (FaultClass::Clock, jump),
     (FaultClass::SlowDisk, slow_disk),
+    (FaultClass::SlowDisk, hang_disk),
     (FaultClass::IoError, fail),
     (FaultClass::IoError, fail),
     (FaultClass::FullDisk, fill_disk),
 ];
-pub(super) const IN_AN_ELECTION: [(FaultClass, Strike); 6] = [
+pub(super) const IN_AN_ELECTION: [(FaultClass, Strike); 7] = [
+    (FaultClass::SlowDisk, hang_disk),
     (FaultClass::Kill, kill),
     (FaultClass::PowerCut, cut_power),
     (FaultClass::PowerCut, cut_power),
@@ -71,7 +75,9 @@ pub(super) const AT_A_FILE_OPERATION: [(FaultClass, Strike); 11] = [
     (FaultClass::FullDisk, fill_disk),
 ];
 /// For the node's next write or sync, which is most likely that of its log.
-pub(super) const IN_A_WRITE: [(FaultClass, Strike); 7] = [
+pub(super) const IN_A_WRITE: [(FaultClass, Strike); 9] = [
+    (FaultClass::Kill, kill_in_sync),
+    (FaultClass::PowerCut, cut_in_sync),
     (FaultClass::Kill, kill_before_sync),
     (FaultClass::Kill, kill_before_sync),
     (FaultClass::IoError, fail_sync),
@@ -79,6 +85,12 @@ pub(super) const IN_A_WRITE: [(FaultClass, Strike); 7] = [
     (FaultClass::IoError, fail),
     (FaultClass::FullDisk, fill_disk),
     (FaultClass::PowerCut, cut_in_sync),
+];
+/// For the change from the node's own state to one that it has received.
+pub(super) const IN_AN_INSTALL: [(FaultClass, Strike); 3] = [
+    (FaultClass::Kill, kill_after_rename),
+    (FaultClass::Kill, kill_after_rename),
+    (FaultClass::PowerCut, cut_after_rename),
 ];
 
 impl Burst<'_> {
@@ -99,6 +111,25 @@ impl Burst<'_> {
             from,
             to,
             kind,
+            for_ms,
+        });
+    }
+
+    fn kill_after(&mut self, target: Target, pattern: &str, down_ms: u64) {
+        let pattern = pattern.parse().expect("a literal");
+        self.script.push(Action::KillAfter {
+            target,
+            pattern,
+            down_ms,
+        });
+    }
+
+    /// No sync ends in this time.
+    pub fn hang(&mut self, target: Target, for_ms: u64) {
+        let factor = HUNG_FACTOR;
+        self.script.push(Action::Slow {
+            target,
+            factor,
             for_ms,
         });
     }
@@ -150,25 +181,40 @@ fn kill(it: &mut Burst, target: Target) {
 
 fn kill_at_file_operation(it: &mut Burst, target: Target) {
     let pattern = *it.script.rng.pick(&["*:?", "write"]);
-    let (pattern, down_ms) = (pattern.parse().expect("a literal"), it.down_ms());
-    it.script.push(Action::KillAfter {
-        target,
-        pattern,
-        down_ms,
-    });
+    let down_ms = it.down_ms();
+    it.kill_after(target, pattern, down_ms);
 }
 
 /// The next process reads the write from the page cache, while its client still waits.
 fn kill_before_sync(it: &mut Burst, target: Target) {
-    let (pattern, down_ms) = (
-        "write".parse().expect("a literal"),
-        it.script.rng.between(1, 5),
-    );
-    it.script.push(Action::KillAfter {
-        target,
-        pattern,
-        down_ms,
-    });
+    let down_ms = it.script.rng.between(1, 5);
+    it.kill_after(target, "write", down_ms);
+}
+
+/// While a sync hangs, the writes of all clients gather in the page cache.
+fn kill_in_sync(it: &mut Burst, target: Target) {
+    if it.script.may(FaultClass::SlowDisk) {
+        let for_ms = it.script.spread(100, 400);
+        it.hang(target, for_ms);
+        it.script.at_ms += for_ms - 1;
+    }
+    let down_ms = it.script.rng.between(2, 5);
+    it.script.push(Action::Kill { target, down_ms });
+}
+
+fn kill_after_rename(it: &mut Burst, target: Target) {
+    let (pattern, down_ms) = (*it.script.rng.pick(&["rename", "rename:?"]), it.down_ms());
+    it.kill_after(target, pattern, down_ms);
+}
+
+fn cut_after_rename(it: &mut Burst, target: Target) {
+    let pattern = *it.script.rng.pick(&["rename", "sync_dir", "unlink"]);
+    (it.script).arm_cut(target, pattern, 2, CrashPoint::After, None);
+}
+
+fn hang_disk(it: &mut Burst, target: Target) {
+    let for_ms = it.script.spread(300, 3000);
+    it.hang(target, for_ms);
 }
 
 fn cut_in_sync(it: &mut Burst, target: Target) {

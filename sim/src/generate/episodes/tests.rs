@@ -310,7 +310,12 @@ fn only_the_later_episodes_of_plans_with_power_cuts_watch_the_acknowledgements()
 #[test]
 fn a_node_that_has_fallen_behind_loses_its_connections_before_it_catches_up() {
     for seed in 0..40 {
-        let mut script = Script::new(cluster(3, &FaultClass::ALL), seed);
+        let faults = [
+            FaultClass::Partition,
+            FaultClass::Kill,
+            FaultClass::PowerCut,
+        ];
+        let mut script = Script::new(cluster(3, &faults), seed);
         bursts::Burst::new(&mut script).interrupt_catch_up();
         let actions = Vec::from_iter(script.steps.iter().map(|step| &step.action));
         let [
@@ -344,4 +349,19 @@ fn some_plans_end_with_all_clocks_set_back_by_more_than_a_minute() {
     let plans = plans(described(3, &[FaultClass::Clock]));
     let seen = BTreeSet::from_iter(plans.iter().map(ids));
     assert_eq!(seen, [vec![], vec![601, 602, 603]].into());
+}
+
+#[test]
+fn a_stranded_leader_is_cut_off_after_its_pause_begins_and_before_its_clock_jumps() {
+    let orders = (0..20).map(|seed| {
+        let mut script = Script::new(cluster(3, &FaultClass::ALL), seed);
+        bursts::Burst::new(&mut script).strand_leader();
+        let [.., first, second, _] = &script.steps[..] else {
+            panic!()
+        };
+        assert!(first.at_ms < second.at_ms);
+        [first.action.name(), second.action.name()]
+    });
+    let expected = [["pause", "partition"], ["partition", "jump"]];
+    assert_eq!(BTreeSet::from_iter(orders), expected.into());
 }

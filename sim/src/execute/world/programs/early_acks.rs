@@ -25,17 +25,25 @@ pub(super) struct Syncs {
     unsynced: BTreeMap<Option<u64>, usize>,
     /// The latest write that a sync has covered.
     synced: usize,
+    /// Until a process has received data, it writes only its own bookkeeping. A sync of that would hide
+    /// that the log is unsynced.
+    pub has_received: bool,
 }
 
 impl Syncs {
     pub fn follow(&mut self, op: &OpRecord, now: usize) {
         let mut covered = None;
         match (op.outcome, op.kind) {
-            (OpOutcome::Ok, OpKind::Write) => _ = self.unsynced.insert(op.file, now),
-            (OpOutcome::Ok, OpKind::Rename) => _ = self.unsynced.insert(None, now),
+            (OpOutcome::Ok, OpKind::Write) => {
+                let at = self.unsynced.entry(op.file).or_default();
+                if self.has_received {
+                    *at = now;
+                }
+            }
+            (OpOutcome::Ok, OpKind::Rename) => _ = self.unsynced.insert(None, 0),
             (OpOutcome::Ok, OpKind::Unlink) => _ = self.unsynced.remove(&op.file),
             (OpOutcome::Ok, OpKind::Sync) => covered = self.unsynced.remove(&op.file),
-            (OpOutcome::Ok, OpKind::SyncDir) => covered = self.unsynced.remove(&None),
+            (OpOutcome::Ok, OpKind::SyncDir) => _ = self.unsynced.remove(&None),
             (OpOutcome::Ok, OpKind::SyncAll) => {
                 covered = mem::take(&mut self.unsynced).into_values().max();
             }
@@ -117,9 +125,8 @@ impl World {
         let note = Described(
             format!("a write was acknowledged after a sync on {synced} of {all} nodes"),
             format!(
-                "A write is acknowledged, although only {synced} of {all} nodes have synced anything that \
-                 they wrote since its invocation. All nodes lose power and their unsynced data, and the \
-                 other faults end. Those that have not synced start first."
+                "A write is acknowledged when only {synced} of {all} nodes seem to have synced it. So all nodes \
+                 lose power and their unsynced data, and the other faults end. The nodes without that sync start first."
             ),
         );
         self.record_step(step.id, note);
@@ -154,7 +161,7 @@ mod tests {
         let mut syncs = Syncs::default();
         for (now, word) in (1..).zip(script.split(' ')) {
             let (kind, outcome) = match word.trim_end_matches(char::is_numeric) {
-                "write" => (OpKind::Write, OpOutcome::Ok),
+                "write" | "starts" => (OpKind::Write, OpOutcome::Ok),
                 "sync" => (OpKind::Sync, OpOutcome::Ok),
                 "failed" => (OpKind::Sync, OpOutcome::Injected(FaultKind::Eio)),
                 "all" => (OpKind::SyncAll, OpOutcome::Ok),
@@ -166,6 +173,7 @@ mod tests {
             };
             let mut op = op(1, kind, "f", 0, outcome);
             op.file = word[word.len() - 1..].parse().ok();
+            syncs.has_received = !word.starts_with("starts");
             syncs.follow(&op, now);
         }
         syncs.synced
@@ -183,6 +191,8 @@ mod tests {
             ("write1 failed1 sync1", 0),
             ("write1 failed1 write1 sync1", 3),
             ("write1 cut sync1", 0),
+            ("write1 starts2 sync2", 0),
+            ("write1 starts1 sync1", 1),
         ] {
             assert_eq!(synced_after(script), expected, "{script}");
         }

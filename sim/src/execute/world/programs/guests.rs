@@ -92,6 +92,7 @@ impl World {
         guest.started_us = Some(now_us);
         guest.excuse = Excuse::default();
         guest.full_steps.clear();
+        guest.syncs.has_received = false;
         guest.starts += 1;
         guest.last.start = Some(Start {
             role: guest.role,

@@ -220,6 +220,7 @@ impl World {
             if segment.packet.kind() == SegmentKind::Connect {
                 self.guest(to).asked_us = Some(now_us);
             }
+            self.guest(to).syncs.has_received |= segment.packet.kind() == SegmentKind::Data;
             self.guest(to).machine.receive(now_us, &*segment.packet);
             self.schedule_guest(to);
         }
