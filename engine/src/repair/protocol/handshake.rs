@@ -370,6 +370,7 @@ impl Protocol {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::repair::Position;
     use crate::repair::protocol::gather::tests::Member;
 
     #[test]
