@@ -26,7 +26,7 @@ use afterimage_engine::{
 use afterimage_testing::{StoreExt, files_in, finish, seal, segments};
 
 /// The directories, each with the version of the format that its files need.
-const DIRECTORIES: [(u32, &str); 15] = [
+const DIRECTORIES: [(u32, &str); 16] = [
     (1, "empty"),
     (1, "segments"),
     (1, "truncated"),
@@ -41,6 +41,7 @@ const DIRECTORIES: [(u32, &str); 15] = [
     (3, "member"),
     (3, "member-with-opens"),
     (3, "member-with-terms"),
+    (3, "member-with-end"),
     (4, "member-of-many-terms"),
 ];
 
@@ -120,7 +121,7 @@ fn listing(dir: &Path) -> String {
 
 /// Produces the golden directory `name` in `dir`, with the current code.
 fn write(name: &str, dir: &Path) {
-    if name == "member-with-terms" {
+    if ["member-with-terms", "member-with-end"].contains(&name) {
         return crate::repair::write_member(dir);
     }
     if name == "member-of-many-terms" {
@@ -247,7 +248,7 @@ fn directories_of_every_version_open_and_hold_what_they_did() {
             bytes += file.metadata().unwrap().len();
         }
     }
-    assert!(bytes < 100_000, "too large for the repository: {bytes}");
+    assert!(bytes < 120_000, "too large for the repository: {bytes}");
 }
 
 /// A listing without the lines that an open changes: it cuts a `torn` tail, and syncs the rest,
@@ -275,6 +276,10 @@ fn this_version_still_writes_what_its_directories_hold() {
         assert_ne!(found.remove(HARD_STATE), None);
         assert_ne!(pinned.remove(HARD_STATE), None);
         assert_eq!(newest_version(&found), version, "{name}");
+        // Their files `member` have a zero where this version has the end of the log.
+        if ["member-with-terms", "member-of-many-terms"].contains(&name) {
+            assert!(found.remove("member").is_some() && pinned.remove("member").is_some());
+        }
         assert_eq!(found, pinned, "{name}");
         assert_eq!(listing(dir.path()), expected, "{name}");
     }
