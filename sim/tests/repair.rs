@@ -440,5 +440,6 @@ fn members_without_space_for_the_mark_still_save_their_state() {
         );
     }
     assert!(!waits(&run(&plan, false)));
-    assert!(waits(&run_with_bug(&plan, "state-dropped-at-damage")));
+    let bugged = run_with_bug(&plan, "state-dropped-at-damage");
+    assert_eq!(bugged.verdict, Verdict::Fail(Invariant::Converges));
 }

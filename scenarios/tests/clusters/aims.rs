@@ -104,7 +104,8 @@ fn the_power_is_cut_only_at_a_write_that_no_majority_has_synced() {
 fn after_an_early_acknowledgement_the_nodes_without_the_write_go_on_alone() {
     let shell = require!(toy());
     // The first node acknowledges writes that its backup has not got, and loses none of them.
-    let file = cluster_file("set", 2, "ignores-backup").replace("read 10.0.0.2", "read 10.0.0.1");
+    let file = cluster_file("set", 2, "ignores-backup")
+        .replace(r#""read", "10.0.0.2""#, "'read', '10.0.0.1'");
     let steps = "s1 @100 crash_on_ack down=2000\ns2 @200 partition n2 for=9000\n\
                  s3 @900 crash_on_ack\ns4 @900 kill n2 down=20";
     shell.put_cluster(&file, steps);
@@ -116,7 +117,7 @@ fn after_an_early_acknowledgement_the_nodes_without_the_write_go_on_alone() {
         "n2 boot",
         "n1 boot",
         "n2 receive n1",
-        "s3 skipped: a run has only one",
+        "s3 skip: a run has only one",
     ]
     .map(at);
     assert!(order.is_sorted(), "{later}");

@@ -127,7 +127,7 @@ fn shrinking_leaves_the_faults_that_matter_in_the_signature() {
     let file = with_faults("'power-cut', 'clock'", "late-sync");
     shell.put("toy.toml", &file);
     let signature = |options| {
-        let campaign = format!("cluster toy.toml --first-seed 2 --seeds 1 {options}");
+        let campaign = format!("cluster toy.toml --first-seed 6 --seeds 1 {options}");
         shell.json(&campaign, 1)["failures"][0]["signature"].take()
     };
     assert_ne!(signature("--no-shrink"), LOSS);

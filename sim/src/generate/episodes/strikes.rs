@@ -7,7 +7,7 @@ use crate::model::plan::{CountFrom, Handling, MessageKind};
 use crate::model::programs::FaultClass;
 use crate::model::{Action, Side, Target};
 
-const HUNG_FACTOR: u64 = 1_000_000;
+pub(super) const HUNG_FACTOR: u64 = 1_000_000;
 
 /// Adds one fault against the node.
 pub(super) type Strike = fn(&mut Burst, Target);

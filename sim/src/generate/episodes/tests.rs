@@ -198,7 +198,8 @@ fn a_longer_plan_continues_the_usual_plan_of_its_seed() {
 fn some_plans_have_syncs_of_seconds_and_others_only_short_ones() {
     let longest_ms = |plan: &Plan| {
         let lengths = plan.steps.iter().filter_map(|step| match step.action {
-            Action::Slow { factor, for_ms, .. } => {
+            // A hung disk is a fault of its own, which any plan may have.
+            Action::Slow { factor, for_ms, .. } if factor != strikes::HUNG_FACTOR => {
                 Some(for_ms.min(factor * plan.disk.sync_us_max / 1000))
             }
             _ => None,

@@ -541,13 +541,13 @@ seeded_bugs! {
     "damaged-file-deleted" in "repair" by seed 39: Later(LaterRule::DamagedFilesAreKept),
         breaks "converges",
         "a damaged segment is deleted, with the only copies of its other entries";
-    "damaged-vote-ignored" in "repair" by seed 24: Later(LaterRule::LostVotesAreDoubted),
+    "damaged-vote-ignored" in "repair" by seed 284: Later(LaterRule::LostVotesAreDoubted),
         breaks "loss-admitted",
         "a member with a damaged hard state goes on with an older one";
     "end-of-log-forgotten" in "repair" by seed 19: Later(LaterRule::MembersRememberTheirEnd),
         breaks "loss-admitted",
         "a member does not notice that it has lost the last entry of an earlier term";
-    "missing-segment-unnoticed" in "repair" by seed 24: Later(LaterRule::MembersRememberTheirLog),
+    "missing-segment-unnoticed" in "repair" by seed 19: Later(LaterRule::MembersRememberTheirLog),
         breaks "loss-admitted",
         "a member does not notice that its last segment is gone";
     "votes-by-shortened-log" in "repair" by seed 39: Later(LaterRule::LostEntriesStillCountInVotes),
@@ -580,7 +580,7 @@ seeded_bugs! {
     "state-dropped-at-damage" in "repair" by seed 58: Later(LaterRule::AppliedStatesAreSavedFirst),
         breaks "converges",
         "members whose snapshots are damaged restart, and lose the state in their memory";
-    "no-scrub" in "repair" by seed 100: Later(LaterRule::MembersScrub),
+    "no-scrub" in "repair" by seed 61: Later(LaterRule::MembersScrub),
         breaks "converges",
         "damage stays on the disk until it is needed";
     "backup-after-wipe-unnoticed" in "repair" by seed 79: Later(LaterRule::PeersRememberRepairs),
