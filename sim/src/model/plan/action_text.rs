@@ -267,9 +267,7 @@ impl Line for Action {
             }
             Action::Kill { down_ms, .. }
             | Action::Upgrade { down_ms, .. }
-            | Action::CrashOnAck { down_ms } => {
-                v.number("down", down_ms, 0..=HOUR_MS);
-            }
+            | Action::CrashOnAck { down_ms } => v.number("down", down_ms, 0..=HOUR_MS),
             Action::Act { name, .. } => {
                 v.require("name");
                 v.key("name", name);
