@@ -1,27 +1,39 @@
-//! No program can tell a read that fails again and again from a read of an unreadable sector, so such
-//! errors count as damage.
+//! No program can tell a read that fails again and again from a read of an unreadable sector. Such errors
+//! count as damage once the member sets that file aside. Errors that it survives excuse nothing.
 
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
 
 const IN_A_ROW: u32 = 3;
 
-/// The latest read of a machine, if it has failed, and how often in a row.
+/// What the present process of a machine has failed to read.
 #[derive(Default)]
-pub(super) struct FailedReads(Option<((Option<u64>, u64), u32)>);
+pub(super) struct FailedReads {
+    /// The file, the offset and the length of the latest read, if it has failed.
+    place: Option<(Option<u64>, u64, u64)>,
+    in_a_row: u32,
+    unreadable: Vec<String>,
+}
 
 impl FailedReads {
-    /// Returns whether the data of this operation seems unreadable.
+    /// Returns whether this operation sets a file aside that seems unreadable.
     #[inline]
     pub fn follow(&mut self, op: &OpRecord) -> bool {
         if op.kind != OpKind::Read {
-            return false;
+            let is_damaged = |name: &String| name.contains("/damaged-");
+            return self.unreadable.contains(&op.path) && op.to.as_ref().is_some_and(is_damaged);
         }
-        let place = (op.file, op.offset);
-        let earlier = self.0.take().filter(|(at, _)| *at == place);
-        if op.outcome == OpOutcome::Injected(FaultKind::Eio) {
-            self.0 = Some((place, 1 + earlier.map_or(0, |(_, count)| count)));
+        let has_failed = op.outcome == OpOutcome::Injected(FaultKind::Eio);
+        let place = has_failed.then_some((op.file, op.offset, op.len));
+        self.in_a_row = if place == self.place {
+            self.in_a_row
+        } else {
+            0
+        } + u32::from(has_failed);
+        self.place = place;
+        if self.in_a_row == IN_A_ROW {
+            self.unreadable.push(op.path.clone());
         }
-        self.0.is_some_and(|(_, count)| count >= IN_A_ROW)
+        false
     }
 }
 
@@ -31,26 +43,35 @@ mod tests {
     use crate::check::testing::op;
 
     #[test]
-    fn only_three_errors_in_a_row_at_one_place_are_damage() {
-        // A digit is a failed read at that offset, and `.` a successful read.
-        for (reads, expected) in [
-            ("000", true),
-            ("1000", true),
-            ("00", false),
-            ("00.0", false),
-            ("001", false),
+    fn only_a_file_that_is_set_aside_after_three_errors_at_one_place_is_damaged() {
+        // A digit is a failed read of that length, and `.` a successful read. `!` sets the file aside, and `?` another.
+        for (script, expected) in [
+            ("111!", true),
+            ("2111.!", true),
+            ("111", false),
+            ("111?", false),
+            ("11!", false),
+            ("11.1!", false),
+            ("211!", false),
         ] {
             let mut failed = FailedReads::default();
-            let mut read = |sign: char| {
-                let outcome = match sign {
-                    '.' => OpOutcome::Ok,
-                    _ => OpOutcome::Injected(FaultKind::Eio),
+            let follow = |sign: char| {
+                let (kind, path, outcome) = match sign {
+                    '.' => (OpKind::Read, "raft/snapshot", OpOutcome::Ok),
+                    '!' => (OpKind::Rename, "raft/snapshot", OpOutcome::Ok),
+                    '?' => (OpKind::Rename, "raft/log-1", OpOutcome::Ok),
+                    _ => (
+                        OpKind::Read,
+                        "raft/snapshot",
+                        OpOutcome::Injected(FaultKind::Eio),
+                    ),
                 };
-                let mut op = op(1, OpKind::Read, "snapshot", 0, outcome);
-                op.offset = sign.to_digit(10).unwrap_or(0).into();
+                let mut op = op(1, kind, path, 0, outcome);
+                op.len = sign.to_digit(10).unwrap_or(0).into();
+                op.to = (kind == OpKind::Rename).then(|| "raft/damaged-1".to_owned());
                 failed.follow(&op)
             };
-            assert_eq!(reads.chars().any(&mut read), expected, "{reads}");
+            assert_eq!(script.chars().any(follow), expected, "{script}");
         }
     }
 }

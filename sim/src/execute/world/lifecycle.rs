@@ -4,6 +4,7 @@
 use afterimage_engine::{Host, NodeId};
 
 use super::calls::{ProcessEvent, WAKE_US};
+use super::failed_reads::FailedReads;
 use super::machine::{Duty, ProcessState};
 use super::members::Stop;
 use super::process::{CallResult, Command};
@@ -49,6 +50,7 @@ impl World {
             machine.disk.evict();
         }
         machine.known_incarnations.clear();
+        machine.failed_reads = FailedReads::default();
         machine.incarnation += 1;
         machine.state = ProcessState::Booting;
         machine.cache_misled_open = false;
