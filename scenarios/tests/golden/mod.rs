@@ -1,4 +1,4 @@
-//! Tests against the files in `v1` to `v5`, which released programs wrote (see `write`). They must
+//! Tests against the files in `v1` to `v6`, which released programs wrote (see `write`). They must
 //! keep opening, and each report must keep its fields. Never change them to make a test pass.
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
@@ -16,7 +16,10 @@ use crate::machine::recorder;
 use crate::shell::Shell;
 
 /// The sets of golden files, oldest first.
-const SETS: [&str; 5] = ["v1", "v2", "v3", "v4", "v5"];
+const SETS: [&str; 6] = ["v1", "v2", "v3", "v4", "v5", "v6"];
+/// How many of the first sets repeat the cases and files of the earlier ones. A later set has only
+/// what was new in its release.
+const FULL_SETS: usize = 5;
 /// Objects whose keys depend on what a run happened to do.
 const MAPS: [&str; 10] = [
     "assertions",
@@ -31,8 +34,9 @@ const MAPS: [&str; 10] = [
     "watermarks",
 ];
 /// Fields whose values scripts compare with a fixed word. Other texts may be reworded.
-const KEYWORDS: &str = "action by call comparison effect f format header invariant kind model \
-                        mutant name ph positions profile role scenario state type verdict";
+const KEYWORDS: &str = "action by call comparison effect f format header invariant isolation kind \
+                        model mutant name outcome ph positions profile relation role scenario \
+                        state type verdict";
 
 fn golden(name: &str) -> PathBuf {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
@@ -43,7 +47,7 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The files with this extension in a directory of each set. Each has at least one.
+/// The files with this extension in a directory of each full set. Each has at least one.
 fn files(directory: &str, extension: &str) -> Vec<PathBuf> {
     let of_set = |set| {
         let entries = fs::read_dir(golden(set).join(directory)).expect(directory);
@@ -52,7 +56,7 @@ fn files(directory: &str, extension: &str) -> Vec<PathBuf> {
         assert!(!paths.is_empty(), "no {set}/{directory}/*.{extension}");
         paths
     };
-    SETS.into_iter().flat_map(of_set).collect()
+    SETS.into_iter().take(FULL_SETS).flat_map(of_set).collect()
 }
 
 /// Runs a helper program, and returns what it printed.
@@ -127,12 +131,13 @@ fn check_cases_since(
     is_selected: impl Fn(&str) -> bool,
 ) {
     let all = read(&golden("cases.txt"));
+    let heading = |set: &str| all.find(&format!("\n[{set}]\n")).expect("its heading");
     let mut events = EventFacts::default();
     let sets = SETS.into_iter().enumerate();
     for (position, set) in sets.skip_while(|(_, set)| *set != first_set) {
-        let next = SETS.get(position + 1);
-        let end = next.map(|next| all.find(&format!("\n[{next}]\n")).expect("its heading"));
-        let cases = &all[..end.unwrap_or(all.len())];
+        let start = (position >= FULL_SETS).then(|| heading(set));
+        let end = SETS.get(position + 1).map(|next| heading(next));
+        let cases = &all[start.unwrap_or(0)..end.unwrap_or(all.len())];
         check_set(&new_shell(), set, cases, &is_selected, &mut events);
     }
     let lost: Vec<_> = events.released.difference(&events.now).collect();
@@ -264,6 +269,17 @@ fn released_seed_files_and_plans_are_read_whole() {
             assert_eq!(file.to_string(), text);
             assert_eq!(bare.parse(), Ok(file.plan));
         }
+    }
+}
+
+/// Only the command line reads the table `cluster`, so this takes the plans alone.
+#[test]
+fn released_plans_for_real_programs_are_read_whole() {
+    for name in ["adapter.toml", "generated.toml"] {
+        let text = read(&golden("v6/cluster-seeds").join(name));
+        let bare = text.split("'''\n").nth(1).expect("a plan");
+        let file: FullSeedFile = bare.parse().expect("a plan");
+        assert_eq!(file.plan.to_string(), bare);
     }
 }
 
