@@ -1,6 +1,9 @@
 //! States that serde writes, and state machines with their own data.
+#![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
+use std::fs;
 use std::io::{self, Cursor, Read};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use afterimage_server::{
@@ -108,9 +111,29 @@ struct Disk {
 
 /// Concatenates its commands, in memory that outlives the server.
 #[derive(Clone, Default)]
-struct Stored(Arc<Mutex<Disk>>);
+pub struct Stored(Arc<Mutex<Disk>>);
 
 impl Stored {
+    /// Writes the committed data into a new directory.
+    pub fn save(&self, dir: &Path) {
+        let data = &self.disk().committed;
+        fs::create_dir(dir).unwrap();
+        fs::write(dir.join("text"), &data.text).unwrap();
+        fs::write(dir.join("applied"), data.applied.0.to_string()).unwrap();
+        fs::write(dir.join("checkpoint"), &data.checkpoint).unwrap();
+    }
+
+    pub fn load(dir: &Path) -> Self {
+        let applied = fs::read_to_string(dir.join("applied")).unwrap();
+        let machine = Stored::default();
+        machine.disk().current = Data {
+            text: fs::read(dir.join("text")).unwrap(),
+            applied: Index(applied.parse().unwrap()),
+            checkpoint: fs::read(dir.join("checkpoint")).unwrap(),
+        };
+        machine
+    }
+
     fn disk(&self) -> MutexGuard<'_, Disk> {
         self.0.lock().unwrap()
     }
@@ -124,7 +147,7 @@ impl Stored {
         Ok(work(&mut disk.current))
     }
 
-    fn count(&self, name: &str) -> usize {
+    pub fn count(&self, name: &str) -> usize {
         self.disk()
             .calls
             .iter()
@@ -132,7 +155,7 @@ impl Stored {
             .count()
     }
 
-    async fn start(&self, config: Config) -> Result<Server, Error> {
+    pub async fn start(&self, config: Config) -> Result<Server, Error> {
         self.disk().calls.clear();
         Server::start_durable(config, self.clone()).await
     }

@@ -1,6 +1,9 @@
 //! The directories of a founder (`node-1`) and of a voter that joined it (`node-2`). Their snapshots
 //! have a session and the learner 3, and the log after them has another session and the learner 4.
 //!
+//! Since 0.1.4, the snapshots cover enough terms to need a trailer, and `on-disk` has the directory
+//! of a single server with the data and the checkpoint of its `DiskMachine`.
+//!
 //! With `AFTERIMAGE_WRITE_GOLDEN=DIR`, the tests keep in DIR what this version writes.
 
 use std::path::Path;
@@ -11,15 +14,21 @@ use afterimage_server::{Client, ClientConfig, Error, Index, NodeId, Server, Stat
 use super::socket::{Socket, sized};
 use super::{config, copy, golden, nowhere, patiently};
 use crate::cluster::{Chain, PATIENCE, Port};
+use crate::machines::Stored;
 
 const NODES: [&str; 2] = ["node-1", "node-2"];
+const ON_DISK_NODE: &str = "on-disk/node-1";
+const ON_DISK_MACHINE: &str = "on-disk/machine";
+/// The number of terms that fit into a snapshot's header.
+const HEADER_TERMS: usize = 17;
 const POLL: Duration = Duration::from_millis(5);
 
-/// A client's ID and sequence number, its command, and the answer of [`Chain`].
+/// A client's ID and sequence number, its command, and the answer of the state machine.
 struct Command(u8, u8, &'static str, &'static str);
 
 const IN_SNAPSHOT: Command = Command(7, 1, "in the snapshot,", "16");
 const IN_LOG: Command = Command(8, 5, " in the log", "27");
+const IN_CHECKPOINT: Command = Command(7, 1, "in the checkpoint", "in the checkpoint");
 
 struct Pair {
     ports: [Port; 2],
@@ -45,6 +54,12 @@ impl Pair {
         config.snapshot_every = snapshot_every;
         let server = Server::start_on(port.listen(), config, Chain::default()).await;
         self.servers.push(server.unwrap());
+    }
+
+    /// Starts the single server of `on-disk`.
+    async fn start_on_disk(&mut self, parent: &Path, machine: &Stored) {
+        let config = config(&parent.join("on-disk"), 1, &[self.ports[0].address()]);
+        self.servers.push(machine.start(config).await.unwrap());
     }
 
     async fn stop(&mut self) {
@@ -109,6 +124,11 @@ async fn write(parent: &Path) {
     let address = pair.ports[1].address();
     client.add_learner(NodeId(2), address).await.unwrap();
     client.promote(NodeId(2)).await.unwrap();
+    for leader in [2, 1].map(NodeId).repeat(HEADER_TERMS.div_ceil(2)) {
+        client.transfer_leadership(leader).await.unwrap();
+        // A read waits for the first entry of the new term.
+        client.read("").await.unwrap();
+    }
     let last = pair.last_index().await;
     (pair.until_all("the snapshots", |status| status.snapshot_index >= last)).await;
     pair.stop().await;
@@ -161,22 +181,59 @@ async fn check(source: &Path) {
     pair.stop().await;
 }
 
+async fn write_on_disk(parent: &Path) {
+    std::fs::create_dir(parent.join("on-disk")).unwrap();
+    let machine = Stored::default();
+    let mut pair = Pair::new();
+    pair.start_on_disk(parent, &machine).await;
+    pair.command(IN_CHECKPOINT).await;
+    pair.stop().await;
+    machine.save(&parent.join(ON_DISK_MACHINE));
+}
+
+async fn check_on_disk(source: &Path) {
+    let parent = tempfile::tempdir().unwrap();
+    copy(
+        &source.join(ON_DISK_NODE),
+        &parent.path().join(ON_DISK_NODE),
+    );
+    let machine = Stored::load(&source.join(ON_DISK_MACHINE));
+    let mut pair = Pair::new();
+    pair.start_on_disk(parent.path(), &machine).await;
+    pair.command(IN_CHECKPOINT).await;
+    assert_eq!(pair.client().read("").await.unwrap(), b"in the checkpoint");
+    // The data is not rebuilt from the log, and the retry is answered from the checkpoint.
+    assert_eq!(["reset", "apply"].map(|call| machine.count(call)), [0, 0]);
+    pair.stop().await;
+}
+
 #[tokio::test]
 async fn released_directories_keep_their_state_sessions_and_members() {
-    for set in ["v1", "v3", "v5", "v5-nonces"] {
+    for set in ["v1", "v3", "v5", "v5-nonces", "v5-terms"] {
         check(&golden(set)).await;
     }
+}
+
+#[tokio::test]
+async fn a_machine_goes_on_from_a_released_checkpoint() {
+    check_on_disk(&golden("v5-terms")).await;
 }
 
 #[tokio::test]
 async fn new_directories_have_the_same_contents() {
     let parent = tempfile::tempdir().unwrap();
     write(parent.path()).await;
+    for node in NODES {
+        let snapshot = std::fs::read(parent.path().join(node).join("snapshot")).unwrap();
+        assert_ne!(snapshot[68..72], [0; 4], "the length of the trailer");
+    }
     check(parent.path()).await;
+    write_on_disk(parent.path()).await;
+    check_on_disk(parent.path()).await;
     if let Some(kept) = std::env::var_os("AFTERIMAGE_WRITE_GOLDEN") {
         std::fs::create_dir(&kept).expect("a new directory");
-        for node in NODES {
-            copy(&parent.path().join(node), &Path::new(&kept).join(node));
+        for name in NODES.into_iter().chain([ON_DISK_NODE, ON_DISK_MACHINE]) {
+            copy(&parent.path().join(name), &Path::new(&kept).join(name));
         }
     }
 }
