@@ -25,6 +25,7 @@ const FIRST: &str = "0.1.0";
 const SECOND: &str = "0.1.1";
 const THIRD: &str = "0.1.2";
 const FOURTH: &str = "0.1.3";
+const FIFTH: &str = "0.1.4";
 
 fn released_program(version: &str) -> Result<PathBuf, &'static str> {
     let name = format!("../target/released/program-{version}");
@@ -348,6 +349,12 @@ async fn a_cluster_of_0_1_2_is_upgraded_and_repairs_wiped_members_meanwhile() {
 async fn a_cluster_of_0_1_3_is_upgraded_and_repairs_wiped_members_meanwhile() {
     require!(released_program(FOURTH));
     upgrade_with_wipes(FOURTH).await;
+}
+
+#[tokio::test]
+async fn a_cluster_of_0_1_4_is_upgraded_and_repairs_wiped_members_meanwhile() {
+    require!(released_program(FIFTH));
+    upgrade_with_wipes(FIFTH).await;
 }
 
 #[tokio::test]
