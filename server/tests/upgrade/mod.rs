@@ -21,6 +21,7 @@ use crate::cluster::{PATIENCE, Port};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const SPARE: NodeId = NodeId(4);
+const SECOND_SPARE: NodeId = NodeId(5);
 const FIRST: &str = "0.1.0";
 const SECOND: &str = "0.1.1";
 const THIRD: &str = "0.1.2";
@@ -96,7 +97,7 @@ struct Mixed {
     /// That of the old servers.
     version: &'static str,
     site: Site,
-    _ports: [Port; 4],
+    _ports: [Port; 5],
     old: BTreeMap<NodeId, Released>,
     new: BTreeMap<NodeId, Server>,
     /// The running servers that have started on an emptied directory.
@@ -108,7 +109,7 @@ struct Mixed {
 impl Mixed {
     /// Three old servers, an old writer and a new one.
     async fn start(version: &'static str, dir: &Path) -> Self {
-        let ports = [(); 4].map(|()| Port::new());
+        let ports = [(); 5].map(|()| Port::new());
         let mut cluster = Mixed {
             version,
             site: Site {
@@ -228,6 +229,28 @@ impl Mixed {
         self.lead(id).await;
     }
 
+    /// Has `leader` add `id` as a voter, lets `id` lead, and has `leader` remove it again.
+    async fn add_and_remove(&mut self, id: NodeId, leader: NodeId, as_new: bool) {
+        self.lead(leader).await;
+        self.start_as(id, as_new).await;
+        let mut client = self.site.client();
+        let address = &self.site.addresses[id.0 as usize - 1];
+        client.add_learner(id, address).await.unwrap();
+        client.promote(id).await.unwrap();
+        self.until_voters_are(&[&NODES[..], &[id]].concat()).await;
+        self.lead(id).await;
+        self.lead(leader).await;
+        client.remove(id).await.unwrap();
+        self.until_voters_are(&NODES).await;
+        self.stop(id).await;
+    }
+
+    async fn until_voters_are(&self, voters: &[NodeId]) {
+        for id in NODES {
+            (self.until(id, |status| status.membership.voters == voters)).await;
+        }
+    }
+
     async fn check_old_servers_stay_out(&mut self) {
         assert_eq!(self.start_old(SPARE).await, "started");
         let mut client = self.site.client();
@@ -325,8 +348,10 @@ async fn upgrade_with_wipes(version: &'static str) {
     cluster.restart(one, two, true).await;
     // A new member among old ones, and then an old member among new ones.
     cluster.wipe(one, two).await;
+    cluster.add_and_remove(SPARE, two, true).await;
     cluster.restart(two, one, true).await;
     cluster.wipe(three, one).await;
+    cluster.add_and_remove(SECOND_SPARE, one, false).await;
     cluster.restart(three, two, true).await;
     // What the first open in the new version has stored must cause no doubt either.
     cluster.restart(two, three, true).await;
