@@ -8,11 +8,6 @@ pub use crate::execute::caught::{is_caught, on_nodes_of};
 pub use crate::execute::{Budgets, Runner, SeedRun, fingerprint};
 pub use crate::explain::Explained;
 use crate::generate::{self, UnknownScenario};
-pub use crate::linear::collection::{Collection, CollectionHistory, CollectionVerdict};
-pub use crate::linear::live::{DataModel, ModelName};
-pub use crate::linear::transactions::{
-    Anomaly, AnomalyKind, Isolation, IsolationVerdict, TransactionHistory,
-};
 pub use crate::model::adapters::AdapterSetup;
 pub use crate::model::idle_steps::{IdleStep, idle_steps, is_hand_written, require_effects};
 pub use crate::model::memory::{RunMemory, TooLarge};

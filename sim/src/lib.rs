@@ -1,9 +1,6 @@
 #![doc = include_str!("../README.md")]
 
 // The stages of a run. Each imports only those above it: see `tests/structure.rs`.
-#[doc(hidden)]
-pub mod linear;
-
 mod model;
 
 mod generate;
@@ -29,6 +26,9 @@ pub mod __private;
 
 pub use afterimage_disk::{disk, fs, rng};
 use afterimage_disk::{numbers, panics, recording};
+
+#[doc(hidden)]
+pub use afterimage_history as linear;
 pub use campaign::{Campaign, Campaigned, Failure};
 #[doc(hidden)]
 #[allow(deprecated)]

@@ -5,8 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// In the order of a run.
-const STAGES: [&str; 11] = [
-    "linear",
+const STAGES: [&str; 10] = [
     "model",
     "generate",
     "check",
@@ -18,8 +17,16 @@ const STAGES: [&str; 11] = [
     "compat",
     "__private",
 ];
-/// What the root of the crate takes from `afterimage-disk`.
-const OF_THE_DISK: [&str; 6] = ["disk", "fs", "rng", "numbers", "panics", "recording"];
+/// What the root of the crate takes from other crates.
+const OF_OTHER_CRATES: [&str; 7] = [
+    "linear",
+    "disk",
+    "fs",
+    "rng",
+    "numbers",
+    "panics",
+    "recording",
+];
 
 fn files(path: &Path) -> Vec<PathBuf> {
     let name = path.file_stem().unwrap().to_str().unwrap();
@@ -64,7 +71,7 @@ fn later_imports(stage: &str, statement: &str) -> Vec<String> {
         words.next().unwrap().to_owned()
     });
     names
-        .filter(|name| !earlier.contains(&&**name) && !OF_THE_DISK.contains(&&**name))
+        .filter(|name| !earlier.contains(&&**name) && !OF_OTHER_CRATES.contains(&&**name))
         .collect()
 }
 

@@ -1,5 +1,5 @@
 //! `afterimage check`: reads a history of client operations, and reports whether it is
-//! linearizable. The algorithm is in `afterimage_sim::linear`, the format in `docs/histories.md`.
+//! linearizable. The algorithm is in `afterimage_history`, the format in `docs/histories.md`.
 
 mod transactions;
 
@@ -8,22 +8,21 @@ use std::path::Path;
 
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::{plural, seconds};
-use afterimage_sim::__private::{
+use afterimage_history::__private::{
     Collection, CollectionHistory, CollectionVerdict, DataModel, ModelName,
 };
-use afterimage_sim::linear::{
-    self, Call, Done, Explanation, HistoryFile, Judgement, Model, Operation, Semantics,
+use afterimage_history::{
+    self as linear, Call, Done, Explanation, HistoryFile, Judgement, Model, Operation, Semantics,
 };
 use serde::Serialize;
 
 use crate::cli::CheckArgs;
 use crate::clock::Stopwatch;
 use crate::error::Error;
-use crate::files;
-use crate::json;
 use crate::out::Out;
 use crate::out::style::{GREEN, RED, YELLOW, styled};
 use crate::status::Status;
+use crate::{files, json};
 
 pub fn check(args: &CheckArgs) -> Result<Status, Error> {
     let semantics = semantics(args)?;

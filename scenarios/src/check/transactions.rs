@@ -5,7 +5,7 @@ use std::io::Write;
 
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::{plural, seconds};
-use afterimage_sim::__private::{Isolation, IsolationVerdict, TransactionHistory};
+use afterimage_history::__private::{Isolation, IsolationVerdict, TransactionHistory};
 
 use crate::cli::CheckArgs;
 use crate::clock::Stopwatch;

@@ -6,9 +6,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 
-use afterimage_sim::__private::{
-    AdapterSetup, DataModel, FaultClass, GuestRole, ModelName, Runbook, line_of,
-};
+use afterimage_history::__private::{DataModel, ModelName};
+use afterimage_sim::__private::{AdapterSetup, FaultClass, GuestRole, Runbook, line_of};
 use serde::Deserialize;
 use toml::Spanned;
 

@@ -1,6 +1,7 @@
 //! Reads the table `[workload]` of a cluster file, which adjusts what the simulator asks of adapters.
 
-use afterimage_sim::__private::{AdapterSetup, DataModel};
+use afterimage_history::__private::DataModel;
+use afterimage_sim::__private::AdapterSetup;
 use serde::Deserialize;
 use toml::Spanned;
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use afterimage_history::{self as linear, Call, Done, History, Judgement, Model, Operation};
 use afterimage_server::simulation::{self, Simulation};
 use afterimage_server::{Error, InMemory, Index, State};
-use afterimage_sim::linear::{self, Call, Done, History, Judgement, Model, Operation};
 use serde::{Deserialize, Serialize};
 
 pub const KEYS: [&str; 3] = ["a", "b", "c"];

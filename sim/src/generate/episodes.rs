@@ -15,12 +15,12 @@ mod strikes;
 #[cfg(test)]
 mod tests;
 
+use afterimage_history::__private::{Collection, DataModel};
+
 use self::operations::DAMAGE_EPISODES;
 use self::script::{Script, Slowdown, sends};
 use super::ratio;
 use crate::disk::{CrashPoint, FailTrigger, FaultKind, Keep, Profile};
-use crate::linear::collection::Collection;
-use crate::linear::live::DataModel;
 use crate::model::plan::{CountFrom, Handling, MessageKind, Milestone};
 use crate::model::programs::{FaultClass, ProgramCluster};
 use crate::model::{Action, Plan, Side, Target};

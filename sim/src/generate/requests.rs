@@ -10,11 +10,11 @@ mod unanswered;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use afterimage_history::__private::DataModel;
 use serde_json::{Value, json};
 
 use self::unanswered::Unanswered;
 use crate::linear::Done;
-use crate::linear::live::DataModel;
 use crate::model::Plan;
 use crate::rng::{Ratio, SimRng};
 

@@ -1,10 +1,6 @@
 //! What a cluster file says about its *adapters*: client programs that perform one operation at a
 //! time, which the simulator chooses.
 
-use crate::linear::Model;
-use crate::linear::collection::Collection;
-use crate::linear::live::DataModel;
-
 #[derive(Debug, Clone)]
 pub struct AdapterSetup {
     /// The operations before the final reads.
@@ -29,19 +25,6 @@ impl AdapterSetup {
             .step_by(count)
             .copied()
             .collect()
-    }
-}
-
-impl DataModel {
-    /// The operations that a file may choose. The first is a write, and `usize` of them are the default.
-    pub fn operations(self) -> (&'static [&'static str], usize) {
-        match self {
-            DataModel::Linear(Model::Register) => (&["write", "read", "cas"], 2),
-            DataModel::Linear(Model::Kv) => (&["put", "get", "append"], 2),
-            DataModel::Collection(Collection::Set) => (&["add", "read"], 1),
-            DataModel::Collection(Collection::Queue) => (&["enqueue", "dequeue"], 2),
-            DataModel::ListAppend(_) => (&["txn"], 1),
-        }
     }
 }
 

@@ -11,10 +11,10 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 
 use afterimage_disk::recording::Frame;
+use afterimage_history::__private::DataModel;
 use serde::Deserialize;
 
 use crate::disk::SimFs;
-use crate::linear::live::DataModel;
 use crate::model::ClusterSource;
 use crate::model::adapters::AdapterSetup;
 use crate::model::node_files::NodeFiles;

@@ -1,7 +1,7 @@
 //! Checks the clients' history against its model, at the end of a run.
 
-use crate::linear::collection::CollectionVerdict;
-use crate::linear::live::Operations;
+use afterimage_history::__private::{CollectionVerdict, Operations};
+
 use crate::linear::{Judgement, Semantics, check_with};
 use crate::model::programs::excerpt;
 use crate::model::verdict::Invariant;

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 
 use afterimage_engine::NodeId;
+use afterimage_history::__private::LiveEntry;
 
 use super::contacts::Involved;
 use super::service::Unserved;
 use crate::linear::Done;
-use crate::linear::live::LiveEntry;
 
 /// A node serves side by side if the successes have come back to it this often, with no failure at
 /// that node in between. The leadership would have to move twice each time, unnoticed by the clients.

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use afterimage_engine::NodeId;
+use afterimage_history::__private::LiveEntry;
 
 use self::SinceHealing::{Succeeded, Tried, Untried};
 use crate::linear::Done;
-use crate::linear::live::LiveEntry;
 use crate::model::programs::GuestRole;
 use crate::model::{Finding, RuleId};
 

@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use afterimage_history::__private::LiveEntry;
+
 use crate::linear::Done;
-use crate::linear::live::LiveEntry;
 
 #[derive(Default)]
 pub(crate) struct UnreadSinceStart {
@@ -60,7 +61,7 @@ impl UnreadSinceStart {
 mod tests {
     use super::*;
     use crate::linear::Model;
-    use crate::linear::live::{DataModel, LiveHistory};
+    use afterimage_history::__private::{DataModel, LiveHistory};
 
     /// Each step is `restart`, or a process, a type, an operation and a value. The register has 1 before.
     fn warns(steps: &str) -> bool {

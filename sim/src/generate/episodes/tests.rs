@@ -1,8 +1,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
+use afterimage_history::__private::DataModel;
+
 use super::*;
 use crate::linear::Model;
-use crate::linear::live::DataModel;
 use crate::model::programs::{Guest, GuestFactory, GuestRole};
 
 impl GuestFactory for () {

@@ -6,13 +6,13 @@ use std::fmt;
 
 use afterimage_disk::recording::Frame;
 use afterimage_engine::NodeId;
+use afterimage_history::__private::{Anomaly, Isolation};
 use serde_json::{Value, json};
 
 use super::actors::Actors;
 use super::events::Walkthrough;
 use crate::disk::{OpRecord, VERB};
 use crate::linear::Done;
-use crate::linear::transactions::{Anomaly, Isolation};
 use crate::model::programs::GuestRole;
 
 /// What a line takes here and in a report, without its text.

@@ -1,9 +1,9 @@
 //! The lines between the simulator and an adapter, and the entries of the history that they become.
 
+use afterimage_history::__private::DataModel;
 use serde_json::{Map, Value, json};
 
 use crate::generate::requests::Request;
-use crate::linear::live::DataModel;
 use crate::linear::{Done, Model};
 
 /// A request that an adapter has got.

@@ -6,6 +6,7 @@ use std::mem;
 use std::process::ExitStatus;
 
 use afterimage_engine::NodeId;
+use afterimage_history::__private::DataModel;
 use serde_json::Value;
 
 use super::adapter_lines::Sent;
@@ -16,7 +17,6 @@ use super::{ProgramRun, REVIEW_EVERY_US};
 use crate::execute::world::World;
 use crate::generate::requests::{Request, Requests};
 use crate::linear::Done;
-use crate::linear::live::DataModel;
 use crate::model::Plan;
 use crate::model::adapters::AdapterSetup;
 use crate::model::programs::{GuestRole, ProgramCluster, excerpt};

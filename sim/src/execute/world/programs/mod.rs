@@ -27,6 +27,7 @@ mod workload;
 use std::collections::BTreeSet;
 
 use afterimage_engine::NodeId;
+use afterimage_history::__private::{DataModel, LiveHistory};
 
 use self::actions::ActionQueue;
 use self::adapters::Adapters;
@@ -45,11 +46,9 @@ use crate::check::programs::majority::MajorityWrites;
 use crate::check::programs::nodes::NodeService;
 use crate::check::programs::service::{Service, Unserved};
 use crate::disk::{DamageKind, Keep};
-use crate::execute::Runner;
 use crate::execute::recorder::Recorder;
-use crate::execute::watchdog;
+use crate::execute::{Runner, watchdog};
 use crate::linear::Model;
-use crate::linear::live::{DataModel, LiveHistory};
 use crate::model::memory::{RunMemory, TraceSink};
 use crate::model::node_files::Halt;
 use crate::model::outcome::Refusal;

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use afterimage_history::__private::Operations;
+
 use super::ProgramRun;
 use super::adapters::Adapters;
 use crate::check::programs::history::check;
 use crate::execute::world::World;
 use crate::execute::world::members::Hosted;
-use crate::linear::live::Operations;
 use crate::model::outcome::Refusal;
 use crate::model::programs::{GuestRole, ProgramFacts};
 use crate::model::verdict::Verdict;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use afterimage_engine::NodeId;
+use afterimage_history::__private::is_invocation;
 
 use super::ProgramRun;
 use super::quotes::LastSuccess;
@@ -10,7 +11,6 @@ use crate::check::programs::contacts::Contacts;
 use crate::check::programs::majority::MajorityWrites;
 use crate::execute::world::World;
 use crate::linear::Done;
-use crate::linear::live::is_invocation;
 use crate::model::plan::Milestone;
 use crate::model::programs::{GuestRole, excerpt};
 use crate::model::walkthrough::actors::Actors;

@@ -1,0 +1,228 @@
+//! Merges the lines that several clients print into one history, and validates each as it comes.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use serde_json::Value;
+
+use super::collection::{Collection, CollectionHistory};
+use super::numbers::Numbers;
+use super::parse::{Reader, name_of, outcome, process};
+use super::read::Syntax;
+use super::transactions::{Isolation, TransactionHistory};
+use super::{Call, Done, Model, Unit, Wrong};
+use crate::counts::counted;
+
+/// What a history can be checked against.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DataModel {
+    Linear(Model),
+    Collection(Collection),
+    ListAppend(Isolation),
+}
+
+impl DataModel {
+    /// The operations that a workload may choose. The first is a write, and `usize` of them are the default.
+    pub fn operations(self) -> (&'static [&'static str], usize) {
+        match self {
+            DataModel::Linear(Model::Register) => (&["write", "read", "cas"], 2),
+            DataModel::Linear(Model::Kv) => (&["put", "get", "append"], 2),
+            DataModel::Collection(Collection::Set) => (&["add", "read"], 1),
+            DataModel::Collection(Collection::Queue) => (&["enqueue", "dequeue"], 2),
+            DataModel::ListAppend(_) => (&["txn"], 1),
+        }
+    }
+}
+
+/// A model as the user names it. The isolation level is a setting of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ModelName {
+    Linear(Model),
+    Collection(Collection),
+    ListAppend,
+}
+
+impl ModelName {
+    /// An error calls the isolation level by the name of its `setting`.
+    pub fn with(self, isolation: Option<Isolation>, setting: &str) -> Result<DataModel, String> {
+        match (self, isolation) {
+            (Self::Linear(model), None) => Ok(DataModel::Linear(model)),
+            (Self::Collection(kind), None) => Ok(DataModel::Collection(kind)),
+            (Self::ListAppend, Some(level)) => Ok(DataModel::ListAppend(level)),
+            (Self::ListAppend, None) => Err(format!(
+                "the model list-append needs {setting}: {}",
+                Isolation::NAMES
+            )),
+            (_, Some(_)) => Err(format!("{setting} is for the model list-append")),
+        }
+    }
+}
+
+impl FromStr for ModelName {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        match name.to_lowercase().as_str() {
+            "set" => Ok(Self::Collection(Collection::Set)),
+            "queue" => Ok(Self::Collection(Collection::Queue)),
+            "list-append" => Ok(Self::ListAppend),
+            // Knossos's name for it.
+            "cas-register" => Ok(Self::Linear(Model::Register)),
+            name => name.parse().map(Self::Linear).map_err(|error| {
+                format!("{error}; the models are register and kv, set and queue, and list-append")
+            }),
+        }
+    }
+}
+
+pub enum Operations {
+    Linear(Reader),
+    Collection(CollectionHistory),
+    Transactions(TransactionHistory, Isolation),
+}
+
+pub struct LiveHistory {
+    pub operations: Operations,
+    /// As `afterimage check` reads it.
+    pub text: String,
+    pub lines: usize,
+    /// For each process, the line and the description of its open operation.
+    open: BTreeMap<String, (usize, String)>,
+}
+
+/// One line of the history.
+pub struct LiveEntry {
+    /// `None` for an invocation.
+    pub done: Option<Done>,
+    /// The line of the invocation.
+    pub invoked: usize,
+    /// With the name of its client, such as `c1/0`.
+    pub process: String,
+    /// `None` in a set, a queue or a transaction. A single register has the empty key.
+    pub key: Option<String>,
+    /// What a write stores, a read has seen, or a `cas` expects.
+    pub value: Option<String>,
+    /// A transaction is a write if it has an append.
+    pub is_write: bool,
+    /// It replaces the value without looking at it.
+    pub overwrites: bool,
+    /// A healthy system may fail it too: a `cas` or a `dequeue`.
+    pub is_conditional: bool,
+    /// Such as `write 7`.
+    pub description: String,
+}
+
+/// Whether a history could begin with this line, in some model.
+pub fn is_invocation(line: &str) -> bool {
+    serde_json::from_str(line).is_ok_and(|fields| matches!(outcome(&fields), Ok(None)))
+}
+
+impl LiveHistory {
+    pub fn new(model: DataModel) -> Self {
+        let numbers = Numbers::default();
+        LiveHistory {
+            operations: match model {
+                DataModel::Linear(model) => Operations::Linear(Reader::new(model, numbers)),
+                DataModel::Collection(kind) => {
+                    Operations::Collection(CollectionHistory::new(kind, numbers))
+                }
+                DataModel::ListAppend(level) => {
+                    Operations::Transactions(TransactionHistory::new(numbers, Unit::Line), level)
+                }
+            },
+            text: String::new(),
+            lines: 0,
+            open: BTreeMap::new(),
+        }
+    }
+
+    /// The line's process gets the name of its `client` as a prefix.
+    pub fn add(&mut self, client: &str, is_final: bool, line: &str) -> Result<LiveEntry, Wrong> {
+        let is_collection = matches!(self.operations, Operations::Collection(_));
+        let numbers = match &mut self.operations {
+            Operations::Linear(reader) => &mut reader.numbers,
+            Operations::Collection(history) => &mut history.numbers,
+            Operations::Transactions(history, _) => &mut history.numbers,
+        };
+        let parsed = serde_json::from_str(&numbers.extract(line, Syntax::Json));
+        let Value::Object(mut fields) = parsed.map_err(|it| Wrong::NotJson(it.to_string()))? else {
+            return Err(Wrong::NotAnObject);
+        };
+        let process = format!("{client}/{}", process(&fields, numbers)?.replace('"', "'"));
+        fields.insert("process".to_owned(), process.as_str().into());
+        if is_final {
+            fields.insert("final".to_owned(), true.into());
+        }
+        let done = outcome(&fields)?;
+        let f = name_of(&fields, "f", "the name of an operation")?;
+        let mut is_write = !matches!(f, "read" | "get" | "dequeue" | "drain");
+        let overwrites = matches!(f, "write" | "put");
+        let is_conditional = matches!(f, "cas" | "dequeue");
+        let shown = |field: &str| fields.get(field).map(|it| numbers.restore(&it.to_string()));
+        let (invoked, mut description) = self.open.remove(&process).unwrap_or_else(|| {
+            let words = [
+                Some(f.to_owned()),
+                shown("key"),
+                shown("value").filter(|_| is_write),
+            ];
+            (
+                self.lines + 1,
+                Vec::from_iter(words.into_iter().flatten()).join(" "),
+            )
+        });
+        match done {
+            None => {
+                let operation = (invoked, description.clone());
+                self.open.insert(process.clone(), operation);
+            }
+            Some(Done::Ok)
+                if is_collection
+                    && !is_write
+                    && let Some(Value::Array(all)) = fields.get("value") =>
+            {
+                // The list may be the second part of `[key, list]`.
+                let all = all.get(1).and_then(Value::as_array).unwrap_or(all);
+                description += &format!(" -> {}", counted(all.len(), "element"));
+            }
+            Some(Done::Ok) if !is_write => {
+                description += &format!(" -> {}", shown("value").unwrap_or_default());
+            }
+            Some(_) => {}
+        }
+        let entry = Value::Object(fields);
+        self.text += &(numbers.restore(&entry.to_string()) + "\n");
+        self.lines += 1;
+        let (key, value) = match &mut self.operations {
+            Operations::Linear(reader) => {
+                reader.entry(self.lines, entry)?;
+                let operation = reader.operation_at(invoked);
+                let value = match &operation.call {
+                    Call::Read { seen } => seen.clone(),
+                    Call::Write { value } | Call::Cas { from: value, .. } => Some(value.clone()),
+                    Call::Append { .. } => None,
+                };
+                (Some(operation.key.clone().unwrap_or_default()), value)
+            }
+            Operations::Collection(history) => {
+                history.entry(self.lines, entry)?;
+                (None, None)
+            }
+            Operations::Transactions(history, _) => {
+                history.entry(self.lines, &entry)?;
+                (is_write, description) = history.summary_at(invoked);
+                (None, None)
+            }
+        };
+        Ok(LiveEntry {
+            done,
+            invoked,
+            process,
+            key,
+            value,
+            is_write,
+            overwrites,
+            is_conditional,
+            description,
+        })
+    }
+}
