@@ -34,9 +34,9 @@ pub use campaign::{Campaign, Campaigned, Failure};
 #[allow(deprecated)]
 pub use compat::deprecated::litmus;
 #[doc(hidden)]
-pub use compat::modules::{run, runner, walkthrough};
+pub use compat::modules::{run, runner, walkthrough, world};
 #[doc(hidden)]
-pub use execute::{driver, explore, single, world};
+pub use execute::{driver, explore, single};
 pub use generate::Fault;
 #[doc(hidden)]
 pub use model::report;

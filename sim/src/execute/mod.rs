@@ -1,4 +1,5 @@
-//! Carries out plans: on a cluster in `world`, or on one store in `single`. The runner chooses.
+//! Carries out plans: on a cluster, whose members are in `protocol` and all else in `world`,
+//! or on one store in `single`. The runner chooses.
 
 pub(crate) mod abort;
 mod ambient;
@@ -8,6 +9,8 @@ pub(crate) mod engine;
 mod env;
 pub mod explore;
 pub mod pool;
+mod programs;
+mod protocol;
 pub(crate) mod recorder;
 mod recovery_probe;
 mod runner;
@@ -17,7 +20,7 @@ pub mod single;
 pub(crate) mod states;
 pub(crate) mod subject;
 pub(crate) mod watchdog;
-pub mod world;
+pub(crate) mod world;
 
 pub use self::runner::Runner;
 pub use self::seed_run::{Difference, SeedRun, fingerprint};

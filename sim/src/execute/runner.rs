@@ -2,9 +2,10 @@
 
 use super::subject::{Budgets, Subject};
 use crate::execute::engine::ENGINE;
+use crate::execute::programs::run_programs;
+use crate::execute::protocol::run_cluster;
 use crate::execute::single;
 use crate::execute::watchdog::{self, run_fresh};
-use crate::execute::world;
 use crate::model::memory::{RunMemory, TraceSink};
 use crate::model::mutants::MutantInfo;
 use crate::model::node_files::Halt;
@@ -160,13 +161,13 @@ impl Runner {
 
     fn execute(&self, plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>) -> Outcome {
         match self.subject {
-            Subject::Programs(cluster) => world::run_programs(cluster, plan, options, sink, self),
+            Subject::Programs(cluster) => run_programs(cluster, plan, options, sink, self),
             Subject::Protocol(protocol) if plan.is_for_a_store() && !protocol.is_foreign => {
                 single::run_store(plan, options)
             }
             Subject::Protocol(protocol) => {
                 assert!(plan.cluster_file.is_none(), "the plan needs its programs");
-                world::run_cluster(
+                run_cluster(
                     protocol,
                     plan,
                     options,

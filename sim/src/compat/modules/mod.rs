@@ -2,6 +2,11 @@
 
 pub mod run;
 
+/// Runs a plan on the members of one protocol.
+pub mod world {
+    pub use crate::compat::run::run_members as run;
+}
+
 /// Draws the plan of a seed.
 pub mod generate {
     pub use crate::compat::plan::{generate, generate_for, generate_full, generate_unbounded};

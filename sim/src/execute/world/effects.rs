@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use super::World;
+use super::{Members, World};
 use crate::model::trace::{Record, TraceEvent};
 
-impl World {
+impl<M: Members> World<M> {
     /// Notes that the step at this place in the plan had an effect.
-    pub(super) fn credit_step(&mut self, step_index: usize) {
+    pub fn credit_step(&mut self, step_index: usize) {
         self.recorder.credit_step(self.plan.steps[step_index].id);
     }
 

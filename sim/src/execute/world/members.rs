@@ -1,43 +1,63 @@
-//! The trait through which the world drives its members. `protocol.rs` implements it for the engine and
-//! for a user's protocol, and `programs/` for real programs.
+//! The trait between the world and one kind of members.
+//!
+//! An implementation owns a [`World`] and its own state. It calls the world's methods directly. The
+//! functions of the world that may stop a member or add a record call it back through this trait.
 
 use afterimage_engine::NodeId;
 
-use super::programs::ProgramRun;
-use super::protocol::ProtocolRun;
-use super::{SimEvent, World};
+use super::World;
+use super::net::{Filter, Link};
 use crate::model::plan::Naming;
 use crate::model::step_note::StepNote;
-use crate::model::{Action, Outcome};
+use crate::model::trace::TraceEvent;
 
-/// The world keeps the time, the network, the disks and the plan. All else depends on the kind of
-/// members. An implementation has no state of its own: that is in [`World::hosted`].
-pub(super) trait Members {
-    /// Starts the members and the clients, and queues the plan or waits for its time 0.
-    fn start(&self, world: &mut World);
-    /// Handles an event that is no part of the plan, such as a message or a boot.
-    fn handle(&self, world: &mut World, event: SimEvent);
+pub trait Members: Sized {
+    /// What these members keep for each machine.
+    type PerMachine;
+    /// Their own events in the world's queue.
+    type Event;
+
+    fn world(&self) -> &World<Self>;
+    fn world_mut(&mut self) -> &mut World<Self>;
+
+    /// The link and the kind of the message that this event delivers, so that a step can hold it.
+    fn message_of(event: &Self::Event) -> Option<(Link, &'static str)>;
     /// Comes before each event. Runs the member whose wake-up is due before that event.
-    fn wake(&self, world: &mut World) -> Woken;
-    /// A step of the plan may have changed when the members wake up.
-    fn after_step(&self, _world: &mut World) {}
-    /// Gives a new end to each sync under way that is no event of the queue.
-    fn move_syncs(&self, _world: &mut World, _node: NodeId, _end_us: &dyn Fn(u64) -> u64) {}
-    /// Ends a member's process. With [`Stop::PowerCut`], its peers get no notice.
-    fn stop(&self, world: &mut World, node: NodeId, how: Stop);
-    /// The faults have ended, and the members must now serve again.
-    fn await_recovery(&self, world: &mut World);
-    fn leader(&self, world: &World) -> Option<NodeId>;
-    /// Why such members can't take this step.
-    fn why_skipped(&self, action: &Action) -> Option<&'static str>;
-    /// Carries out a step for this node, if these members do that in a way of their own.
-    fn take_step(&self, _world: &mut World, _node: NodeId, _step_index: usize) -> Option<StepNote> {
-        None
+    fn wake(&mut self) -> Woken;
+    fn handle(&mut self, event: Self::Event);
+    /// Starts a member's process, unless it runs or is meant to stay off.
+    fn boot(&mut self, node: NodeId);
+    /// Ends a member's process, and calls [`World::mark_down`].
+    fn stop(&mut self, node: NodeId, how: Stop);
+    fn leader(&self) -> Option<NodeId>;
+
+    /// Skips a step that these members can't take, or carries out one that aims at no single member.
+    /// `None` leaves the step to the world.
+    fn take_step(&mut self, step_index: usize) -> Option<StepNote>;
+    /// The same for a step whose target is resolved.
+    fn take_step_on(&mut self, node: NodeId, step_index: usize) -> Option<StepNote>;
+    /// A fault has begun or ended.
+    fn after_step(&mut self);
+    /// Gives a new end to each operation that the node's disk has under way.
+    fn move_disk_waits(&mut self, node: NodeId, end_us: &dyn Fn(u64) -> u64);
+    /// Ends the faults with the functions in `healing.rs`. The members must then serve again.
+    fn end_faults(&mut self);
+
+    /// Copies the disks, some time before a `roll_back` step.
+    fn back_up(&mut self, _step_id: u32) {}
+    /// A step has delayed a message that was already on its way.
+    fn note_held(&mut self, _link: Link, _held_us: u64) {}
+    /// A step that held these links has ended early, so their connections deliver at the `sooner` time.
+    fn release_connections(&mut self, _hold: &Filter, _sooner: &dyn Fn(u64) -> u64) {}
+
+    /// Adds an event to the trace, and shows it to the checkers and to a step that waits.
+    fn record(&mut self, node: Option<NodeId>, event: TraceEvent) {
+        let world = self.world_mut();
+        world.add_record(&world.record_of(node, event));
     }
-    fn report(&self, world: World) -> Outcome;
 }
 
-pub(super) enum Woken {
+pub enum Woken {
     /// The next event is due first, or the members have no wake-ups outside the queue.
     Nobody,
     Member,
@@ -46,53 +66,18 @@ pub(super) enum Woken {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stop {
+pub enum Stop {
     Kill,
+    /// The peers get no notice.
     PowerCut,
 }
 
 /// What the world must know of its members' kind.
 #[derive(Clone, Copy)]
-pub(super) struct Traits {
+pub struct Traits {
     /// They are not the engine, so the world knows nothing of their files.
     pub is_foreign: bool,
     pub naming: Naming,
     /// Whether the plan's `duration_ms` leaves out the time in which `await` steps wait.
     pub waits_extend_plan: bool,
-}
-
-/// The state of the members.
-pub(super) enum Hosted {
-    Protocol(ProtocolRun),
-    Programs(Box<ProgramRun>),
-}
-
-impl Hosted {
-    pub fn protocol(&self) -> &ProtocolRun {
-        match self {
-            Hosted::Protocol(run) => run,
-            Hosted::Programs(_) => unreachable!("this is a run of a protocol"),
-        }
-    }
-
-    pub fn protocol_mut(&mut self) -> &mut ProtocolRun {
-        match self {
-            Hosted::Protocol(run) => run,
-            Hosted::Programs(_) => unreachable!("this is a run of a protocol"),
-        }
-    }
-
-    pub fn programs(&self) -> &ProgramRun {
-        match self {
-            Hosted::Programs(run) => run,
-            Hosted::Protocol(_) => unreachable!("this is a run of programs"),
-        }
-    }
-
-    pub fn programs_mut(&mut self) -> &mut ProgramRun {
-        match self {
-            Hosted::Programs(run) => run,
-            Hosted::Protocol(_) => unreachable!("this is a run of programs"),
-        }
-    }
 }

@@ -1,310 +1,227 @@
-//! The simulated cluster: members on simulated disks, a network, clients, and the faults of a plan,
-//! all on one thread.
+//! The simulated cluster without its members: the time, the queue of events, the network, the disks and
+//! the plan, all on one thread.
 //!
-//! The dispatcher (`World::dispatch`) handles one event after the other, from a queue ordered by
-//! simulated time: a message, a tick, a step of a disk job, a client's request, a fault. It reaches the
-//! members through the trait in `members.rs`.
+//! `run` handles one event after the other, from a queue ordered by simulated time: a step of the
+//! plan, a boot, or an event of the members, such as a message. It reaches the members through the
+//! trait in `members.rs`.
 //!
-//! A run starts in `run_cluster` or `run_programs`. After the plan's duration the faults end (the
-//! cluster is *healed*), and the members must recover. The first violation stops the run.
+//! After the plan's duration the faults end (the cluster is *healed*), and the members must recover.
+//! The first violation stops the run.
 
-mod calls;
-mod clients;
-mod connections;
-mod converge;
 mod effects;
-mod failed_reads;
-mod forks;
-mod health;
+mod healing;
 mod holds;
-mod lag;
-mod length;
-mod lifecycle;
-mod losses;
 mod machine;
-mod mail;
 mod members;
 mod nemesis;
 mod net;
-mod observe;
 mod op_stats;
-mod operator;
-mod own_rules;
 mod partitions;
 mod power_cuts;
-mod process;
-mod programs;
-mod protocol;
 mod queue;
-mod remedies;
-mod repair;
 mod schedule;
-mod waste;
+mod traffic;
 
-use std::collections::BTreeMap;
+use afterimage_engine::NodeId;
 
-use afterimage_engine::{Event, Index, Membership, NodeId};
-
-use self::calls::ProcessEvent;
-use self::clients::{Client, ClientEvent};
-use self::connections::Streams;
-use self::losses::Backup;
-use self::machine::Machine;
-use self::mail::Mail;
-use self::members::{Hosted, Members, Traits, Woken};
-use self::nemesis::Followup;
-use self::net::{Link, SimNet};
+pub use self::healing::{heal_machine, heal_network, restart_if_needed};
+pub use self::machine::{Duty, Machine, ProcessState};
+pub use self::members::{Members, Stop, Traits, Woken};
+use self::nemesis::{Followup, begin_step, follow_up};
+pub use self::nemesis::{kill, mend, record_step, resolve_target};
+pub use self::net::{Fate, Filter, Link, SimNet};
 use self::op_stats::OpStats;
-use self::operator::PendingAsk;
-pub(crate) use self::programs::run_programs;
-pub(crate) use self::protocol::run_cluster;
+pub use self::power_cuts::{DOWN_MS, cut_power, lose_power};
 use self::queue::Queue;
 use self::schedule::Schedule;
-pub use crate::compat::run::run_members as run;
-use crate::disk::OpRecord;
+pub use self::traffic::record_drop;
 use crate::execute::recorder::Recorder;
-use crate::execute::states::Watch;
-use crate::model::member::erased::AnyOut;
+use crate::model::Plan;
 use crate::model::memory::{RunMemory, TraceSink};
 use crate::model::outcome::Refusal;
-use crate::model::plan::{NodeSetup, timeout_us};
 use crate::model::run_options::RunOptions;
 use crate::model::trace::{Record, TraceEvent};
-use crate::model::{Outcome, Plan};
 
 /// An event in the queue.
 #[derive(Debug)]
-enum SimEvent {
-    Deliver(Mail),
-    /// The next message or notice of a connection arrives.
-    Receive(Link),
-    Connect,
+pub enum SimEvent<E> {
+    Own(E),
     Boot(NodeId),
-    /// A power cut that is no step of the plan.
-    PowerCut(NodeId),
-    /// For one [`Machine::incarnation`] of this node. It is ignored if that process has ended.
-    Process(NodeId, u64, ProcessEvent),
-    Client {
-        /// The client's place in `World::clients`.
-        index: usize,
-        event: ClientEvent,
-    },
     /// Begins the step at this place in the plan.
     Step(usize),
     /// A later part of a step that has begun, such as the end of a fault.
     Followup(Followup),
-    /// The simulated operator retries a request, such as a membership change.
-    Ask(PendingAsk),
     Heal,
-    CheckAvailable,
-    CheckConverged,
 }
 
-impl SimEvent {
-    /// The machine that handles this event, and delays it while it is paused or busy.
-    fn machine(&self) -> Option<NodeId> {
+impl<E> SimEvent<E> {
+    fn message<M: Members<Event = E>>(&self) -> Option<(Link, &'static str)> {
         match self {
-            SimEvent::Deliver(mail) => Some(mail.to),
-            SimEvent::Receive((_, to)) => Some(*to),
-            // The call that made these outputs is over, so they leave without a further delay.
-            SimEvent::Process(.., ProcessEvent::SendOutputs(_)) => None,
-            SimEvent::Process(node, ..)
-            | SimEvent::Client {
-                event: ClientEvent::Arrive(node, _),
-                ..
-            } => Some(*node),
+            SimEvent::Own(event) => M::message_of(event),
             _ => None,
         }
     }
 }
 
-pub(super) struct World {
+pub struct World<M: Members> {
     /// The plan. Choices made during the run, such as a fault's target, are written back into it.
-    plan: Plan,
-    options: RunOptions,
-    members: &'static dyn Members,
+    pub plan: Plan,
+    pub options: RunOptions,
     traits: Traits,
-    hosted: Hosted,
-    setup: NodeSetup,
-    checks_causes: bool,
-    now_us: u64,
-    queue: Queue<SimEvent>,
-    net: SimNet,
-    streams: Streams,
+    pub now_us: u64,
+    pub queue: Queue<SimEvent<M::Event>>,
+    pub net: SimNet,
     /// The members at the beginning, then the spares: machines that can join later.
-    machines: Vec<Machine>,
-    clients: Vec<Client>,
-    recorder: Recorder,
-    /// By the ID of their step.
-    backups: BTreeMap<u32, Backup>,
-    /// Only in a search.
-    states: Option<Box<Watch>>,
-    /// What members showed as kept when the operator accepted a loss, although part of it had no copy.
-    outdated_outlooks: BTreeMap<NodeId, Index>,
-    fs_ops: u64,
-    op_stats: OpStats,
-    schedule: Schedule,
+    pub machines: Vec<Machine<M::PerMachine>>,
+    pub recorder: Recorder,
+    pub fs_ops: u64,
+    pub op_stats: OpStats,
+    pub schedule: Schedule,
     /// When the faults ended.
-    healed_us: Option<u64>,
-    queue_len_max: u64,
-    /// With `Heal::Core`, the minimal quorum that is healed and must converge alone. `None`: all.
-    core: Option<Vec<NodeId>>,
-    is_finished: bool,
-    length: length::Length,
-    memory: RunMemory,
-    refusal: Option<Refusal>,
-    /// Buffers for what a call of a member produces. They are empty between calls, and reused.
-    events: Vec<Event>,
-    ops: Vec<OpRecord>,
-    out: AnyOut,
+    pub healed_us: Option<u64>,
+    pub queue_len_max: u64,
+    pub is_finished: bool,
+    pub memory: RunMemory,
+    pub refusal: Option<Refusal>,
 }
 
-impl World {
+/// Runs to the end or to the first violation.
+pub fn run(members: &mut impl Members) {
+    run_while(members, |members| {
+        let world = members.world();
+        !world.is_finished && world.recorder.violation().is_none()
+    });
+}
+
+pub(crate) fn run_while<M: Members>(members: &mut M, goes_on: impl Fn(&M) -> bool) {
+    while members.world().refusal.is_none() && goes_on(members) {
+        match members.wake() {
+            Woken::Nobody => {}
+            Woken::Member => continue,
+            Woken::Never => return,
+        }
+        let world = members.world_mut();
+        let Some((time_us, event)) = world.queue.pop() else {
+            unreachable!("the queue has at least the end of the faults, or the next check");
+        };
+        world.queue_len_max = world.queue_len_max.max(world.queue.len() as u64 + 1);
+        world.now_us = time_us;
+        dispatch(members, event);
+    }
+}
+
+pub(crate) fn dispatch<M: Members>(members: &mut M, event: SimEvent<M::Event>) {
+    match event {
+        SimEvent::Own(event) => return members.handle(event),
+        SimEvent::Boot(node) => return members.boot(node),
+        SimEvent::Step(step_index) => begin_step(members, step_index),
+        SimEvent::Followup(followup) => follow_up(members, followup),
+        // A step of the plan may have healed the cluster already.
+        SimEvent::Heal if members.world().is_healed() => {}
+        SimEvent::Heal => members.end_faults(),
+    }
+    members.after_step();
+}
+
+/// Kills the process and drops all that it holds. The disk's cache survives.
+pub fn end_process(members: &mut impl Members, node: NodeId, why: TraceEvent) {
+    members.stop(node, Stop::Kill);
+    members.record(Some(node), why);
+}
+
+impl<M: Members> World<M> {
     /// A world with an empty queue.
-    fn idle(
-        members: &'static dyn Members,
+    pub fn new(
         traits: Traits,
-        hosted: Hosted,
-        recorder: Recorder,
+        mut recorder: Recorder,
         plan: &Plan,
         options: &RunOptions,
         memory: RunMemory,
+        per_machine: impl Fn(NodeId) -> M::PerMachine,
     ) -> Self {
+        if let Some(walkthrough) = recorder.walkthrough() {
+            walkthrough.is_foreign = traits.is_foreign;
+        }
         let ids = (1..=u64::from(plan.cluster.nodes + plan.cluster.spares)).map(NodeId);
-        let mut world = World {
+        World {
             plan: plan.clone(),
             options: *options,
-            members,
             traits,
-            hosted,
-            setup: NodeSetup::default(),
-            checks_causes: false,
             now_us: 0,
             queue: Queue::new(),
             net: SimNet::new(plan.seed, plan.net.clone()),
-            machines: ids.map(|id| Machine::new(plan, id)).collect(),
-            clients: Vec::new(),
-            streams: Streams::new(),
+            machines: ids
+                .map(|id| Machine::new(plan, id, per_machine(id)))
+                .collect(),
             recorder,
-            backups: BTreeMap::new(),
-            states: None,
-            outdated_outlooks: BTreeMap::new(),
             fs_ops: 0,
             op_stats: OpStats::default(),
             schedule: Schedule::default(),
             healed_us: None,
             queue_len_max: 0,
-            core: None,
             is_finished: false,
-            length: length::Length::default(),
             memory,
             refusal: None,
-            events: Vec::new(),
-            ops: Vec::new(),
-            out: AnyOut::default(),
-        };
-        if let Some(walkthrough) = world.recorder.walkthrough() {
-            walkthrough.is_foreign = traits.is_foreign;
         }
-        world
     }
 
     /// With a sink, the trace keeps only its latest events.
-    fn limit_trace(&mut self, sink: Option<&TraceSink>) {
+    pub fn limit_trace(&mut self, sink: Option<&TraceSink>) {
         if let Some(sink) = sink {
             self.recorder
                 .limit_trace(self.memory.trace_bytes_max(), sink.clone());
         }
     }
 
-    /// Runs to the end or to the first violation.
-    fn run(&mut self) {
-        self.run_while(|world| !world.is_finished && world.recorder.violation().is_none());
+    pub fn ids(&self) -> Vec<NodeId> {
+        self.machines.iter().map(|machine| machine.id).collect()
     }
 
-    fn run_while(&mut self, goes_on: impl Fn(&Self) -> bool) {
-        while self.refusal.is_none() && goes_on(self) {
-            match self.members.wake(self) {
-                Woken::Nobody => {}
-                Woken::Member => continue,
-                Woken::Never => return,
-            }
-            let Some((time_us, event)) = self.queue.pop() else {
-                unreachable!("the queue has at least the end of the faults, or the next check");
-            };
-            self.queue_len_max = self.queue_len_max.max(self.queue.len() as u64 + 1);
-            self.now_us = time_us;
-            self.dispatch(event);
-        }
-    }
-
-    fn dispatch(&mut self, event: SimEvent) {
-        match event {
-            SimEvent::Step(step_index) => {
-                self.begin_step(step_index);
-                self.report_faults();
-            }
-            SimEvent::Followup(followup) => {
-                self.follow_up(followup);
-                self.report_faults();
-            }
-            // A step of the plan may have healed the cluster already.
-            SimEvent::Heal if self.is_healed() => {}
-            SimEvent::Heal => self.end_faults(),
-            event => return self.members.handle(self, event),
-        }
-        self.members.after_step(self);
-    }
-
-    fn report(self) -> Outcome {
-        self.members.report(self)
-    }
-
-    fn leader(&self) -> Option<NodeId> {
-        self.members.leader(self)
-    }
-
-    fn ids(&self) -> Vec<NodeId> {
-        self.machines.iter().map(|m| m.id).collect()
-    }
-
-    fn queue_in(&mut self, after_us: u64, event: SimEvent) {
-        self.queue.push(self.now_us + after_us, event);
-    }
-
-    /// Queues an event for the process that runs on this machine now.
-    fn queue_for(&mut self, node: NodeId, after_us: u64, event: ProcessEvent) {
-        let incarnation = self.machine(node).incarnation;
-        self.queue_in(after_us, SimEvent::Process(node, incarnation, event));
-    }
-
-    fn initial_members(&self) -> Membership {
-        Membership::of((1..=u64::from(self.plan.cluster.nodes)).map(NodeId))
-    }
-
-    fn machine(&mut self, id: NodeId) -> &mut Machine {
+    pub fn machine(&mut self, id: NodeId) -> &mut Machine<M::PerMachine> {
         &mut self.machines[id.0 as usize - 1]
     }
 
-    fn is_healed(&self) -> bool {
+    pub fn is_healed(&self) -> bool {
         self.healed_us.is_some()
     }
 
+    pub fn queue_in(&mut self, after_us: u64, event: M::Event) {
+        self.queue
+            .push(self.now_us + after_us, SimEvent::Own(event));
+    }
+
+    pub fn boot_in(&mut self, node: NodeId, after_us: u64) {
+        self.queue
+            .push(self.now_us + after_us, SimEvent::Boot(node));
+    }
+
+    /// From now on, nothing that the process does reaches the disk.
+    pub fn mark_down(&mut self, node: NodeId) {
+        let machine = self.machine(node);
+        machine.state = ProcessState::Down;
+        machine.status = Default::default();
+        machine.disk.kill();
+    }
+
     #[inline(always)] // so that the event, which is large, is built in place
-    fn record(&mut self, node: Option<NodeId>, event: TraceEvent) {
-        let record = Record {
+    pub(crate) fn record_of(&self, node: Option<NodeId>, event: TraceEvent) -> Record {
+        Record {
             time_us: self.now_us,
             node,
             event,
-        };
-        let naming = self.traits.naming;
-        self.reach_milestone(node, |awaited| awaited.matches_in(naming, &record.event));
-        self.recorder.record(&record);
-        if self.states.is_some() {
-            self.observe_state(&record);
         }
+    }
+
+    /// Only [`Members::record`] calls this, so that the members see each record.
+    #[inline]
+    pub(crate) fn add_record(&mut self, record: &Record) {
+        let naming = self.traits.naming;
+        self.reach_milestone(record.node, |awaited| {
+            awaited.matches_in(naming, &record.event)
+        });
+        self.recorder.record(record);
         if self.recorder.has_walkthrough() {
-            self.track_effects(&record);
+            self.track_effects(record);
         }
     }
 }

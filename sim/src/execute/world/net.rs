@@ -1,4 +1,4 @@
-//! The simulated network. `mail.rs` asks it whether and when each message arrives. Random faults
+//! The simulated network. The members ask it whether and when each message arrives. Random faults
 //! follow from the plan's seed, the link and the message's number on that link. So if a fault is
 //! deleted from the plan, the others still hit the same messages.
 
@@ -10,7 +10,7 @@ use crate::model::plan::{MessageKind, Naming, Net};
 use crate::rng::{Ratio, hash};
 
 #[derive(Debug, Default)]
-pub(super) struct SimNet {
+pub struct SimNet {
     seed: u64,
     /// From the plan: fault rates, latency, and bandwidth in bytes per millisecond.
     settings: Net,
@@ -32,7 +32,7 @@ struct Traffic {
 }
 
 /// The sender and the receiver.
-pub(super) type Link = (NodeId, NodeId);
+pub type Link = (NodeId, NodeId);
 
 #[derive(Debug)]
 struct Cut {
@@ -43,7 +43,7 @@ struct Cut {
 
 /// Links that lose or hold one kind of message.
 #[derive(Debug, Clone)]
-pub(super) struct Filter {
+pub struct Filter {
     pub kind: MessageKind,
     pub naming: Naming,
     pub links: BTreeSet<Link>,
@@ -58,7 +58,7 @@ impl Filter {
 
 /// What happens to a message.
 #[derive(Debug, Default)]
-pub(super) struct Fate {
+pub struct Fate {
     /// The time until it arrives. `None` if it is dropped.
     pub delay_us: Option<u64>,
     /// The time until its duplicate arrives.

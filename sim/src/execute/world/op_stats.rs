@@ -14,7 +14,7 @@ const NTH_MAX: u64 = 8;
 /// The counts, by whether the member was opening its store, the operation, and the kind of file.
 /// A fault that is planned for a recovery must aim at an operation that occurs in one.
 #[derive(Debug, Default)]
-pub(super) struct OpStats([[BTreeMap<FileKind, Seen>; OpKind::ALL.len()]; 2]);
+pub struct OpStats([[BTreeMap<FileKind, Seen>; OpKind::ALL.len()]; 2]);
 
 #[derive(Debug)]
 struct Seen {

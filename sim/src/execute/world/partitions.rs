@@ -5,159 +5,164 @@ use std::collections::BTreeSet;
 
 use afterimage_engine::NodeId;
 
-use super::World;
+use super::holds::hold_in_flight;
 use super::nemesis::Followup;
 use super::net::{Filter, Link};
+use super::{Members, World};
 use crate::model::plan::{Handling, MessageKind};
 use crate::model::step_note::StepNote::{self, Done, Skipped};
 use crate::model::trace::TraceEvent;
 use crate::model::{Action, Side};
 
-impl World {
-    pub(super) fn partition(
-        &mut self,
-        step_index: usize,
-        side: Side,
-        one_way: bool,
-        for_ms: u64,
-    ) -> StepNote {
-        let ids = self.ids();
-        let (links, note) = match side {
-            Side::Ring => (
-                cuts_for_ring(&ids),
-                Done("each hears its neighbours".to_owned()),
-            ),
-            Side::Bridge(id) => (
-                cuts_for_bridge(&ids, id),
-                Done(format!("n{id}: between two halves")),
-            ),
-            side => match self.isolate(step_index, side, one_way) {
-                Some(cut) => cut,
-                None => return Skipped("no leader now".to_owned()),
-            },
-        };
-        let step_id = self.plan.steps[step_index].id;
-        self.net.cut(step_id, links);
-        self.follow_up_in(for_ms, Followup::Mend { step_id });
-        note
-    }
+pub(super) fn partition(
+    members: &mut impl Members,
+    step_index: usize,
+    side: Side,
+    one_way: bool,
+    for_ms: u64,
+) -> StepNote {
+    let ids = members.world().ids();
+    let (links, note) = match side {
+        Side::Ring => (
+            cuts_for_ring(&ids),
+            Done("each hears its neighbours".to_owned()),
+        ),
+        Side::Bridge(id) => (
+            cuts_for_bridge(&ids, id),
+            Done(format!("n{id}: between two halves")),
+        ),
+        side => match isolate(members, step_index, side, one_way) {
+            Some(cut) => cut,
+            None => return Skipped("no leader now".to_owned()),
+        },
+    };
+    let world = members.world_mut();
+    let step_id = world.plan.steps[step_index].id;
+    world.net.cut(step_id, links);
+    world.follow_up_in(for_ms, Followup::Mend { step_id });
+    note
+}
 
-    /// The links to cut so that no message gets from this side to the other members (nor back,
-    /// unless it is `one_way`), and the step's note.
-    fn isolate(
-        &mut self,
-        step_index: usize,
-        side: Side,
-        one_way: bool,
-    ) -> Option<(BTreeSet<Link>, StepNote)> {
-        let nodes = self.resolve_side(side)?;
-        if let Action::Partition { side, .. } = &mut self.plan.steps[step_index].action {
-            *side = Side::Nodes(nodes.clone());
-        }
-        let ids = self.ids();
-        let inside = |position: usize| nodes.contains(&ids[position]);
-        let links = cuts_between(&ids, |from, to| {
-            inside(from) != inside(to) && (inside(from) || !one_way)
-        });
-        if one_way {
-            return Some((
-                links,
-                Done(format!("{}: nothing sent arrives", names(&nodes))),
-            ));
-        }
-        let leader = self.leader().filter(|id| nodes.contains(id));
-        if leader.is_some() && nodes.len() <= self.minority() {
-            // `trace/sometimes.rs` counts how often runs reach this situation.
-            let kind = "leader-in-minority";
-            self.record(leader, TraceEvent::Fault { kind });
-        }
-        Some((links, Done(format!("{}: cut off", names(&nodes)))))
+/// The links to cut so that no message gets from this side to the other members (nor back,
+/// unless it is `one_way`), and the step's note.
+fn isolate(
+    members: &mut impl Members,
+    step_index: usize,
+    side: Side,
+    one_way: bool,
+) -> Option<(BTreeSet<Link>, StepNote)> {
+    let nodes = resolve_side(members, side)?;
+    if let Action::Partition { side, .. } = &mut members.world_mut().plan.steps[step_index].action {
+        *side = Side::Nodes(nodes.clone());
     }
+    let ids = members.world().ids();
+    let inside = |position: usize| nodes.contains(&ids[position]);
+    let links = cuts_between(&ids, |from, to| {
+        inside(from) != inside(to) && (inside(from) || !one_way)
+    });
+    if one_way {
+        return Some((
+            links,
+            Done(format!("{}: nothing sent arrives", names(&nodes))),
+        ));
+    }
+    let leader = members.leader().filter(|id| nodes.contains(id));
+    if leader.is_some() && nodes.len() <= members.world().minority() {
+        // `trace/sometimes.rs` counts how often runs reach this situation.
+        let kind = "leader-in-minority";
+        members.record(leader, TraceEvent::Fault { kind });
+    }
+    Some((links, Done(format!("{}: cut off", names(&nodes)))))
+}
 
-    pub(super) fn lose(
-        &mut self,
-        step_index: usize,
-        from: Side,
-        to: Option<Side>,
-        kind: MessageKind,
-        for_ms: u64,
-    ) -> StepNote {
-        let senders = self.resolve_side(from);
-        let receivers = match to {
-            Some(to) => self.resolve_side(to),
-            None => Some(self.ids()),
+pub(super) fn lose(
+    members: &mut impl Members,
+    step_index: usize,
+    from: Side,
+    to: Option<Side>,
+    kind: MessageKind,
+    for_ms: u64,
+) -> StepNote {
+    let senders = resolve_side(members, from);
+    let receivers = match to {
+        Some(to) => resolve_side(members, to),
+        None => Some(members.world().ids()),
+    };
+    let (Some(senders), Some(receivers)) = (senders, receivers) else {
+        return Skipped("no leader now".to_owned());
+    };
+    let world = members.world_mut();
+    if let Action::Lose { from, to, .. } = &mut world.plan.steps[step_index].action {
+        *from = Side::Nodes(senders.clone());
+        *to = to.take().map(|_| Side::Nodes(receivers.clone()));
+    }
+    let links = senders
+        .iter()
+        .flat_map(|from| receivers.iter().map(|to| (*from, *to)));
+    let step_id = world.plan.steps[step_index].id;
+    let filter = Filter {
+        kind,
+        naming: world.traits.naming,
+        links: links.collect(),
+        until_us: world.now_us + for_ms * 1000,
+    };
+    if kind.1 == Handling::Hold {
+        hold_in_flight(members, step_id, &filter);
+    }
+    let world = members.world_mut();
+    world.net.filter(step_id, filter);
+    world.follow_up_in(for_ms, Followup::Mend { step_id });
+    if kind.is_held() {
+        let copies = if kind.1 == Handling::HoldCopies {
+            "a copy of "
+        } else {
+            ""
         };
-        let (Some(senders), Some(receivers)) = (senders, receivers) else {
-            return Skipped("no leader now".to_owned());
-        };
-        if let Action::Lose { from, to, .. } = &mut self.plan.steps[step_index].action {
-            *from = Side::Nodes(senders.clone());
-            *to = to.take().map(|_| Side::Nodes(receivers.clone()));
-        }
-        let links = senders
-            .iter()
-            .flat_map(|from| receivers.iter().map(|to| (*from, *to)));
-        let step_id = self.plan.steps[step_index].id;
-        let filter = Filter {
-            kind,
-            naming: self.traits.naming,
-            links: links.collect(),
-            until_us: self.now_us + for_ms * 1000,
-        };
-        if kind.1 == Handling::Hold {
-            self.hold_in_flight(step_id, &filter);
-        }
-        self.net.filter(step_id, filter);
-        self.follow_up_in(for_ms, Followup::Mend { step_id });
-        if kind.is_held() {
-            let copies = if kind.1 == Handling::HoldCopies {
-                "a copy of "
-            } else {
-                ""
-            };
-            let what = if kind.name() == "*" {
-                "message"
-            } else {
-                kind.name()
-            };
-            let (from, to) = (names(&senders), names(&receivers));
-            return Done(format!(
-                "{from}: {copies}every {what} to {to} is held for {for_ms} ms"
-            ));
-        }
-        if kind == MessageKind::ANY {
-            return Done(format!(
-                "{}: every message to {} is lost",
-                names(&senders),
-                names(&receivers)
-            ));
-        }
-        Done(format!(
-            "{}: every {} is lost",
-            names(&senders),
+        let what = if kind.name() == "*" {
+            "message"
+        } else {
             kind.name()
-        ))
-    }
-
-    /// The members of one side. `None` for a ring or a bridge, or if it needs a leader and there is
-    /// none.
-    fn resolve_side(&self, side: Side) -> Option<Vec<NodeId>> {
-        let leader = match side {
-            Side::Nodes(nodes) => return Some(nodes),
-            Side::Leader => return Some(vec![self.leader()?]),
-            Side::LeaderMinority => self.leader()?,
-            // These are not sets of members.
-            Side::Ring | Side::Bridge(_) => return None,
-            Side::AnyAnd(_) | Side::AnyBridge => unreachable!("a step begins by resolving `any`"),
         };
-        let followers = self.active().filter(|&id| id != leader);
-        let mut nodes: Vec<_> = followers.take(self.minority().saturating_sub(1)).collect();
-        nodes.push(leader);
-        // The plan's text requires ascending order.
-        nodes.sort_unstable();
-        Some(nodes)
+        let (from, to) = (names(&senders), names(&receivers));
+        return Done(format!(
+            "{from}: {copies}every {what} to {to} is held for {for_ms} ms"
+        ));
     }
+    if kind == MessageKind::ANY {
+        return Done(format!(
+            "{}: every message to {} is lost",
+            names(&senders),
+            names(&receivers)
+        ));
+    }
+    Done(format!(
+        "{}: every {} is lost",
+        names(&senders),
+        kind.name()
+    ))
+}
 
+/// The members of one side. `None` for a ring or a bridge, or if it needs a leader and there is
+/// none.
+fn resolve_side(members: &impl Members, side: Side) -> Option<Vec<NodeId>> {
+    let leader = match side {
+        Side::Nodes(nodes) => return Some(nodes),
+        Side::Leader => return Some(vec![members.leader()?]),
+        Side::LeaderMinority => members.leader()?,
+        // These are not sets of members.
+        Side::Ring | Side::Bridge(_) => return None,
+        Side::AnyAnd(_) | Side::AnyBridge => unreachable!("a step begins by resolving `any`"),
+    };
+    let world = members.world();
+    let followers = world.active().filter(|&id| id != leader);
+    let mut nodes: Vec<_> = followers.take(world.minority().saturating_sub(1)).collect();
+    nodes.push(leader);
+    // The plan's text requires ascending order.
+    nodes.sort_unstable();
+    Some(nodes)
+}
+
+impl<M: Members> World<M> {
     /// The largest number of members without which the others are still a majority.
     fn minority(&self) -> usize {
         self.active().count().saturating_sub(1) / 2

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 #[derive(Debug)]
-pub(super) struct Queue<T> {
+pub struct Queue<T> {
     /// From the highest bits down: the time (64), the order of insertion (32), and the index in
     /// `slots` (32). A heap moves and compares its entries often, and one number needs no branch.
     heap: BinaryHeap<Reverse<u128>>,

@@ -5,13 +5,13 @@
 use afterimage_engine::NodeId;
 
 use super::nemesis::Followup;
-use super::{SimEvent, World};
+use super::{Members, SimEvent, World, record_step};
 use crate::model::plan::{Loss, Milestone};
 use crate::model::step_note::StepNote::{self, Done, Skipped};
 use crate::model::{Action, Target};
 
 #[derive(Debug, Default)]
-pub(super) struct Schedule {
+pub struct Schedule {
     /// How long `await` steps have waited so far. All later steps are delayed by this time.
     waited_us: u64,
     awaited: Option<Awaited>,
@@ -47,15 +47,30 @@ struct Awaited {
     since_us: u64,
 }
 
-impl World {
+/// The timeout of an `await` step: if the step is still waiting, the plan continues without it.
+pub(super) fn give_up_waiting(members: &mut impl Members, step_id: u32) {
+    let world = members.world();
+    if let Some(awaited) = &world.schedule.awaited
+        && world.plan.steps[awaited.step_index].id == step_id
+    {
+        let note = match awaited.node {
+            None => Skipped("timed out waiting for any member".to_owned()),
+            Some(node) => Skipped(format!("timed out waiting for n{node}")),
+        };
+        record_step(members, step_id, note);
+        members.world_mut().end_wait();
+    }
+}
+
+impl<M: Members> World<M> {
     /// Makes the present the plan's time 0.
-    pub(super) fn begin_plan_now(&mut self) {
+    pub fn begin_plan_now(&mut self) {
         self.schedule.waited_us = self.now_us;
         self.queue_steps(0);
     }
 
     /// Puts off the steps that have not begun, and the end of the faults.
-    pub(super) fn delay_plan(&mut self, by_ms: u64) {
+    pub fn delay_plan(&mut self, by_ms: u64) {
         self.schedule.waited_us += by_ms * 1000;
         self.queue.reschedule(|due_us, event| match event {
             SimEvent::Step(_) | SimEvent::Heal => due_us + by_ms * 1000,
@@ -64,7 +79,7 @@ impl World {
     }
 
     /// Queues the steps from index `from` up to and including the next `await`.
-    pub(super) fn queue_steps(&mut self, from: usize) {
+    pub fn queue_steps(&mut self, from: usize) {
         let end_ms = (self.traits.waits_extend_plan).then_some(self.plan.cluster.duration_ms);
         for (step_index, step) in self.plan.steps.iter().enumerate().skip(from) {
             let time_us = step.at_ms * 1000 + self.schedule.waited_us;
@@ -145,7 +160,7 @@ impl World {
     }
 
     /// Called as an event is recorded. Ends the wait once the milestone was reached often enough.
-    pub(super) fn reach_milestone(
+    pub fn reach_milestone(
         &mut self,
         node: Option<NodeId>,
         is_reached: impl Fn(Milestone) -> bool,
@@ -162,20 +177,6 @@ impl World {
             let step_index = awaited.step_index;
             self.schedule.reached_by = node;
             self.credit_step(step_index);
-            self.end_wait();
-        }
-    }
-
-    /// The timeout of an `await` step: if the step is still waiting, the plan continues without it.
-    pub(super) fn give_up_waiting(&mut self, step_id: u32) {
-        if let Some(awaited) = &self.schedule.awaited
-            && self.plan.steps[awaited.step_index].id == step_id
-        {
-            let note = match awaited.node {
-                None => Skipped("timed out waiting for any member".to_owned()),
-                Some(node) => Skipped(format!("timed out waiting for n{node}")),
-            };
-            self.record_step(step_id, note);
             self.end_wait();
         }
     }

@@ -1,0 +1,358 @@
+//! The simulated world calls a member's process here, and then applies the effects: it charges time
+//! for the file operations, sends messages and replies, and schedules the background tasks.
+
+use std::mem;
+
+use afterimage_disk::__private::{INTERPOSER, has_failed_operation, take_escape};
+use afterimage_engine::{Event, NodeId, Term};
+
+use super::ProtocolRun;
+use super::process::{CallResult, Command};
+use crate::check::available::Condition;
+use crate::check::on_disk::stored;
+use crate::check::{DiskDamage, Fact};
+use crate::disk::{DamageKind, OpKind, OpOutcome, OpRecord};
+use crate::execute::engine::{MACHINE_TASK, READ_TASK};
+use crate::execute::watchdog::watched;
+use crate::execute::world::{self, Members};
+use crate::model::blame::AfterFault;
+use crate::model::member::erased::AnyMessage;
+use crate::model::member::{Input, Output, Status};
+use crate::model::plan::CountFrom;
+use crate::model::trace::TraceEvent;
+use crate::rng::hash;
+
+/// The time from when a background task gets work to its first step.
+pub(super) const WAKE_US: u64 = 2;
+/// The time until a task that found the disk full tries again.
+const STALLED_US: u64 = 20_000;
+
+/// An event that the world has queued for a process.
+#[derive(Debug)]
+pub(super) enum ProcessEvent {
+    Tick,
+    /// It continues to open its store.
+    BootStep,
+    /// This background task does its next file operation.
+    TaskStep(usize),
+    /// The file operations of a call are done, so its outputs can leave. Only members without
+    /// background tasks wait for this.
+    SendOutputs(Vec<Output<AnyMessage>>),
+}
+
+impl ProtocolRun {
+    pub(super) fn resume(&mut self, node: NodeId, event: ProcessEvent) {
+        match event {
+            ProcessEvent::Tick => {
+                let tick_us = self.world.machine(node).member.tick_us;
+                self.queue_for(node, tick_us, ProcessEvent::Tick);
+                self.judge_tick(node);
+                self.handle(node, Input::Tick);
+            }
+            ProcessEvent::BootStep => self.boot_step(node),
+            ProcessEvent::TaskStep(task) => {
+                self.world.machine(node).member.task_queued[task] = false;
+                let outcome = self.call(node, Command::Step(task));
+                self.after_call(node, outcome, Some(task));
+            }
+            ProcessEvent::SendOutputs(outputs) => self.send_outputs(node, outputs),
+        }
+    }
+
+    /// Calls the process under the watchdog. The outcome is not acted on here: see `after_call`.
+    pub(super) fn call(&mut self, node: NodeId, command: Command) -> CallResult {
+        if let Some(walkthrough) = self.world.recorder.walkthrough() {
+            walkthrough.call(
+                node,
+                matches!(command, Command::Handle(Input::Message { .. })),
+            );
+        }
+        let now_us = self.world.now_us;
+        let machine = &mut self.world.machines[node.0 as usize - 1];
+        machine.member.env.set_now(now_us, machine.clock_ahead_ms);
+        let mut outcome = CallResult::default();
+        watched(node, command.function(), || {
+            let call = || {
+                machine
+                    .member
+                    .process
+                    .call(&*self.factory, command, &mut self.out, &mut outcome);
+            };
+            machine.member.scope.enter(call);
+        });
+        if self.protocol.is_foreign {
+            self.assign_blame(node, &mut outcome);
+        } else if self.states.is_some() {
+            self.observe_branches(node);
+        }
+        outcome
+    }
+
+    /// An injected error can't be recognized once it has become a panic, or an errno of
+    /// `afterimage-libc`. The disk's records of this call tell instead.
+    fn assign_blame(&mut self, node: NodeId, outcome: &mut CallResult) {
+        if let Some(escape) = take_escape() {
+            self.world
+                .recorder
+                .fail(Some(node), format!("n{node}: {escape}"));
+        }
+        let text = match (&outcome.panic, &outcome.error) {
+            (Some(panic), _) if self.protocol.panics_on_io_error => panic_in_words(panic),
+            (_, Some(error)) if INTERPOSER.get().is_some() => error.to_string(),
+            _ => return,
+        };
+        let disk = &self.world.machine(node).disk;
+        if has_failed_operation(disk) && !disk.crash_fired() {
+            (outcome.panic, outcome.error) = (None, Some(AfterFault(text).into()));
+        }
+    }
+
+    pub(super) fn handle(&mut self, node: NodeId, input: Input<AnyMessage>) {
+        if let Input::Message { message, .. } = &input
+            && self.has_left_fault_model()
+            && self.is_refused(node, message)
+        {
+            return;
+        }
+        let outcome = self.call(node, Command::Handle(input));
+        self.after_call(node, outcome, None);
+    }
+
+    /// Acts on the outcome of a call: ends the process if it crashed, or else sends its outputs and
+    /// schedules its tasks. `ran` is the background task that the call stepped, if any.
+    pub(super) fn after_call(&mut self, node: NodeId, outcome: CallResult, ran: Option<usize>) {
+        let fs_ops = self.world.fs_ops;
+        let mut took_us = self.take_records(node, ran);
+        if !self.protocol.is_foreign {
+            took_us = self.charge_machine(node, ran, took_us, self.world.fs_ops > fs_ops);
+        }
+        if self.world.machine(node).disk.crash_fired() {
+            // What the process did and sent after the power cut is lost, including a panic.
+            let step_index = self.world.machine(node).armed_crash.take();
+            world::cut_power(self, node, step_index);
+            return;
+        }
+        if let Some(panic) = outcome.panic {
+            self.panicked(node, &panic);
+            return;
+        }
+        if let Some(error) = outcome.error {
+            self.died(node, &error);
+            return;
+        }
+        // A member with background tasks never waits for its
+        // disk here. One without gets no further event until `busy_until_us`.
+        if self.protocol.tasks > 0 {
+            self.send_outputs(node, outcome.outputs);
+        } else {
+            // The call took as long as its file operations.
+            let done_us =
+                (self.world.now_us + took_us).max(self.world.machine(node).member.busy_until_us);
+            self.world.machine(node).member.busy_until_us = done_us;
+            let send = ProcessEvent::SendOutputs(outcome.outputs);
+            self.queue_for(node, done_us - self.world.now_us, send);
+        }
+        let Some(status) = outcome.status else {
+            return; // still opening
+        };
+        self.update_status(node, status);
+        self.judge_doubt(node);
+        self.check_invariant(node);
+        for task in 0..self.protocol.tasks {
+            let machine = self.world.machine(node);
+            if !outcome.has_work[task] || machine.member.task_queued[task] {
+                continue;
+            }
+            machine.member.task_queued[task] = true;
+            // A step runs in zero simulated time. Its disk time is charged before the next one.
+            let delay_us = match ran {
+                Some(ran) if ran == task && outcome.is_stalled => STALLED_US,
+                Some(ran) if ran == task => took_us,
+                _ => self.draw_wake_us(node, task),
+            };
+            let lag_us = self.draw_lag_us(node, task);
+            self.queue_for(node, delay_us + lag_us, ProcessEvent::TaskStep(task));
+        }
+    }
+
+    /// Adds the time of the engine's state machine to `disk_us`, the time of the last call.
+    fn charge_machine(
+        &mut self,
+        node: NodeId,
+        ran: Option<usize>,
+        disk_us: u64,
+        used_disk: bool,
+    ) -> u64 {
+        let (machine_us, now_us) = (self.factory.take_machine_us(), self.world.now_us);
+        // The whole node waits for a state machine that it has not lent, and while it reads the
+        // entries for one that it lends.
+        let (disk_us, blocked_us) = match (ran, used_disk) {
+            (Some(MACHINE_TASK), true) if self.setup.lends_reads => (disk_us, 0),
+            (Some(MACHINE_TASK), true) => (disk_us, disk_us),
+            (Some(MACHINE_TASK), false) => (WAKE_US, 0),
+            _ => (disk_us, machine_us),
+        };
+        let machine = self.world.machine(node);
+        if blocked_us > 0 {
+            machine.member.busy_until_us = machine.member.busy_until_us.max(now_us) + blocked_us;
+        }
+        // Only a leader must apply before a call can complete.
+        if machine_us > 0 && machine.status.leader {
+            let us = machine_us;
+            self.report_condition(Condition::Waits { node, us });
+        }
+        disk_us + machine_us
+    }
+
+    /// `message` is from `panics::caught`.
+    pub(super) fn panicked(&mut self, node: NodeId, message: &str) {
+        let detail = format!("n{node} {}", panic_in_words(message));
+        self.world.recorder.fail(Some(node), detail);
+    }
+
+    fn update_status(&mut self, node: NodeId, status: Status) {
+        let before = mem::replace(&mut self.world.machine(node).status, status);
+        // A planned power cut may wait for a new term. A rise from 0 is not one: after a boot, the
+        // member only restores its old term.
+        if status.term > before.term && before.term > Term(0) {
+            self.arm_waiting_crash(node, CountFrom::NewTerm);
+        }
+        // A member that exposes its log to the Raft checkers emits its own role events.
+        let led_before = before.leader && before.term == status.term;
+        if status.leader && !led_before && !self.world.machine(node).member.shows_log {
+            let term = status.term;
+            self.record(Some(node), TraceEvent::Leads { term });
+        }
+    }
+
+    fn send_outputs(&mut self, node: NodeId, mut outputs: Vec<Output<AnyMessage>>) {
+        if outputs.is_empty() {
+            return;
+        }
+        for output in outputs.drain(..) {
+            match output {
+                Output::Uses { to, connection } => self.use_connection((node, to), connection),
+                Output::Send { to, message } => self.send(node, to, message),
+                Output::Reply {
+                    client,
+                    sequence,
+                    reply,
+                } => self.send_reply(node, client, sequence, reply),
+            }
+        }
+        self.out.0 = outputs;
+    }
+
+    /// Records what the process and its disk did. Returns how long the file operations took, in
+    /// microseconds. `ran` is the background task that made them, if any.
+    pub(super) fn take_records(&mut self, node: NodeId, ran: Option<usize>) -> u64 {
+        let machine = &self.world.machines[node.0 as usize - 1];
+        machine.member.env.swap_events(&mut self.events);
+        machine.disk.swap_ops(&mut self.ops);
+        // Without a log to compare them with, the checkers can't judge events.
+        if machine.is_up() && !machine.member.shows_log {
+            self.events.clear();
+        }
+        if !self.events.is_empty() {
+            self.record_events(node);
+        }
+        let (took_us, stalled_us) = if self.ops.is_empty() {
+            (0, 0)
+        } else {
+            let (took_us, stalled_us) = self.record_ops(node);
+            let us = took_us + stalled_us;
+            self.report_condition(Condition::Waits { node, us });
+            if stalled_us > 0 && ran == Some(READ_TASK) && !self.protocol.is_foreign {
+                let us = stalled_us;
+                self.report_condition(Condition::ReadStalls { node, us });
+            }
+            (took_us, stalled_us)
+        };
+        // Stalls are not multiplied: they could then outlast the phase of the run that has faults.
+        took_us.max(WAKE_US) * self.world.machine(node).slow_factor() + stalled_us
+    }
+
+    fn record_events(&mut self, node: NodeId) {
+        let mut events = mem::take(&mut self.events);
+        let has_decided = events
+            .iter()
+            .any(|event| matches!(event, Event::Decided { .. }));
+        for event in events.drain(..) {
+            // Arms or disarms a planned power cut that aims at a phase, such as a segment roll.
+            self.watch_phase(node, &event);
+            if self.checks_causes {
+                let disk = &self.world.machines[node.0 as usize - 1].disk;
+                self.world
+                    .recorder
+                    .check_snapshot(node, &event, disk, self.setup.sessions_max);
+            }
+            self.record(Some(node), TraceEvent::Engine(event));
+        }
+        self.events = events;
+        if has_decided {
+            self.observe_forks(node);
+        }
+    }
+
+    /// Returns the result of `draw_duration_us`.
+    fn record_ops(&mut self, node: NodeId) -> (u64, u64) {
+        let mut ops = mem::take(&mut self.ops);
+        let opening = !self.world.machine(node).is_up();
+        let duration_us = self.draw_duration_us(node, &ops);
+        self.world.fs_ops += ops.len() as u64;
+        for op in ops.drain(..) {
+            self.world.op_stats.count(opening, &op);
+            if op.outcome != OpOutcome::Ok && !opening {
+                self.world
+                    .machine(node)
+                    .member
+                    .waste
+                    .restart_after_failure(op.outcome);
+            }
+            if self.checks_causes && stored::writes_hint(&op) {
+                let hint = stored::hint(&self.world.machine(node).disk);
+                self.world.recorder.fact(node, Fact::WritesHint(hint));
+            }
+            let seems_unreadable = self.world.machine(node).member.failed_reads.follow(&op);
+            self.record(Some(node), TraceEvent::Disk(op));
+            if seems_unreadable
+                && self.world.recorder.model().node(node).disk_damage == DiskDamage::None
+            {
+                let kind = DamageKind::Unreadable.observed();
+                self.record(Some(node), TraceEvent::Fault { kind });
+            }
+        }
+        self.ops = ops;
+        duration_us
+    }
+
+    /// How long `ops`, the latest operations of this node's disk, take together, and how long the
+    /// disk stalls besides.
+    fn draw_duration_us(&mut self, node: NodeId, ops: &[OpRecord]) -> (u64, u64) {
+        let first_number = self.world.machine(node).disk.op_count() - ops.len() as u64;
+        let timing = &self.world.plan.disk;
+        let (mut took_us, mut stalled_us) = (0, 0);
+        for (op_number, op) in (first_number..).zip(ops) {
+            let (low, high) = match op.kind {
+                OpKind::Sync | OpKind::SyncDir => (timing.sync_us_min, timing.sync_us_max),
+                _ => (timing.op_us_min, timing.op_us_max),
+            };
+            let draw = |nth_draw| hash(&[self.world.plan.seed, node.0, op_number, nth_draw]);
+            took_us += low + draw(0) % (high.saturating_sub(low) + 1);
+            if !timing.stall.is_never() && !self.world.is_healed() && timing.stall.holds(draw(1)) {
+                stalled_us += draw(2) % (timing.stall_us_max + 1);
+                self.world.recorder.fault("disk-stall");
+            }
+        }
+        (took_us, stalled_us)
+    }
+}
+
+/// `panicked at FILE:LINE:COLUMN: MESSAGE`. The place is unknown if the user has replaced the hook.
+pub(super) fn panic_in_words(message: &str) -> String {
+    if message.starts_with("panicked at ") {
+        message.to_owned()
+    } else {
+        format!("panicked: {message}")
+    }
+}

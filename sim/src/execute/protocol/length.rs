@@ -1,0 +1,74 @@
+//! Tells a long run from an endless one, and ends a run that would take too much memory.
+
+use afterimage_disk::__private::allocated_bytes;
+
+use super::ProtocolRun;
+use crate::execute::watchdog;
+use crate::model::Action;
+use crate::model::outcome::Refusal;
+
+/// A run with this many events in one stretch of simulated time must be in an endless loop.
+const EVENTS_MAX: u64 = 20_000_000;
+const STRETCH_US: u64 = 10_000_000;
+/// The watchdog is told whenever this much simulated time has passed.
+const PROGRESS_US: u64 = 100_000;
+const EVENTS_PER_REVIEW: u64 = 1024;
+
+#[derive(Default)]
+pub(super) struct Length {
+    stretch: u64,
+    events_in_stretch: u64,
+}
+
+impl ProtocolRun {
+    /// Counts an event. Returns whether the run may go on.
+    #[inline]
+    pub(super) fn count_event(&mut self) -> bool {
+        self.length.events_in_stretch += 1;
+        !self
+            .length
+            .events_in_stretch
+            .is_multiple_of(EVENTS_PER_REVIEW)
+            || self.review_length()
+    }
+
+    fn review_length(&mut self) -> bool {
+        let stretch = self.world.now_us / STRETCH_US;
+        if stretch != self.length.stretch {
+            self.length = Length {
+                stretch,
+                events_in_stretch: 0,
+            };
+        } else if self.length.events_in_stretch > EVENTS_MAX {
+            self.world
+                .recorder
+                .fail(None, format!("no end after {EVENTS_MAX} events"));
+            return false;
+        }
+        watchdog::report_progress(self.world.now_us / PROGRESS_US);
+        self.world.recorder.trim_trace();
+        let operations = self.clients.iter().map(|client| client.sequence).sum();
+        let disk_bytes = self
+            .world
+            .machines
+            .iter()
+            .map(|it| allocated_bytes(&it.disk))
+            .sum();
+        let heals = self
+            .world
+            .plan
+            .steps
+            .iter()
+            .filter(|step| step.action == Action::Heal);
+        let end_ms = heals
+            .map(|step| step.at_ms)
+            .fold(self.world.plan.cluster.duration_ms, u64::min);
+        self.world.refusal = self
+            .world
+            .memory
+            .check(operations, disk_bytes, self.world.now_us, end_ms * 1000)
+            .err()
+            .map(Refusal::TooLarge);
+        self.world.refusal.is_none()
+    }
+}

@@ -1,0 +1,188 @@
+//! Carries messages between members. `send` asks the network (`world/net.rs`) for a message's
+//! *fate* (whether and when it arrives) and queues it. The event loop then calls `deliver`.
+
+use afterimage_engine::NodeId;
+
+use super::{ProtocolEvent, ProtocolRun};
+use crate::check::available::Condition;
+use crate::check::repair::Word;
+use crate::execute::world::{self, Fate, Link, Members};
+use crate::model::member::erased::AnyMessage;
+use crate::model::member::{Claim, Input, Sent};
+use crate::model::plan::timeout_us;
+use crate::model::run_options::Safeguard;
+use crate::model::trace::TraceEvent;
+use crate::model::walkthrough::events::About;
+
+/// Why a message is lost that has no connection, or whose connection broke.
+const DISCONNECTED: &str = "disconnected";
+
+/// A message on its way.
+#[derive(Debug)]
+pub(super) struct Mail {
+    pub from: NodeId,
+    pub to: NodeId,
+    pub message: AnyMessage,
+    /// Identifies the message in the trace. A duplicate has the same number.
+    pub number: u64,
+    /// The sender's incarnation: how often it had booted.
+    from_incarnation: u64,
+    /// The receiver's incarnation, as far as the sender knew it.
+    to_incarnation: Option<u64>,
+    /// What the sender had voted for and acknowledged by then.
+    word: Word,
+}
+
+impl Mail {
+    pub fn kind(&self) -> &'static str {
+        self.message.kind()
+    }
+}
+
+impl ProtocolRun {
+    pub(super) fn send(&mut self, from: NodeId, to: NodeId, message: AnyMessage) {
+        let kind = message.kind();
+        let sent = Sent {
+            from,
+            to,
+            message: message.clone(),
+            claim: self.claim(from, to, &message),
+        };
+        let number = self.world.recorder.next_message_number();
+        self.observe_send(from, &message);
+        self.world.recorder.annotate(About::Message(number));
+        self.record(Some(from), TraceEvent::Sent(sent));
+        // Also drawn if the link is cut, so that a cut does not change the fates of later messages.
+        let mut fate = self
+            .world
+            .net
+            .send(self.world.now_us, (from, to), message.bytes());
+        let is_cut = self.world.net.is_cut(from, to);
+        let is_lost = is_cut || self.world.net.loses(from, to, kind);
+        if self.protocol.ordered {
+            fate = self.fate_in_connection((from, to), fate, is_lost);
+        }
+        if is_lost {
+            let why = if is_cut { "partition" } else { "loss" };
+            world::record_drop(self, number, (from, to), kind, why);
+            return;
+        }
+        if let Some(why) = fate.dropped {
+            world::record_drop(self, number, (from, to), kind, why);
+        }
+        // Random faults delay the members through no fault of theirs, unlike an overloaded link.
+        let is_unlucky = fate.reordered
+            || fate
+                .dropped
+                .is_some_and(|why| why != "queue" && why != DISCONNECTED);
+        if is_unlucky && !kind.starts_with("heartbeat") {
+            let us = fate.delay_us.unwrap_or(timeout_us(&self.world.plan));
+            for node in [from, to] {
+                self.report_condition(Condition::Waits { node, us });
+            }
+        }
+        self.world.count_random_faults(&fate);
+        // A connection delivers each message once.
+        self.world
+            .hold((from, to), kind, !self.protocol.ordered, &mut fate);
+        let Some(delay) = fate.delay_us else {
+            return; // dropped
+        };
+        let word = self.judge_send((from, to), delay);
+        let sender = self.world.machine(from);
+        let from_incarnation = sender.member.incarnation;
+        let to_incarnation = sender.member.known_incarnations.get(&to).copied();
+        for delay in [Some(delay), fate.duplicate_us].into_iter().flatten() {
+            let mail = Mail {
+                from,
+                to,
+                message: message.clone(),
+                number,
+                from_incarnation,
+                to_incarnation,
+                word,
+            };
+            if self.protocol.ordered {
+                self.send_in_order(delay, mail);
+            } else {
+                self.world.queue_in(delay, ProtocolEvent::Deliver(mail));
+            }
+        }
+    }
+
+    /// Breaks the connection if the message is lost. One that is held back delays those after it.
+    fn fate_in_connection(&mut self, link: Link, fate: Fate, is_lost: bool) -> Fate {
+        let mut plain = Fate::default();
+        if link.0 == link.1 {
+            plain.delay_us = Some(super::calls::WAKE_US);
+            return plain;
+        }
+        if !self.is_connected(link) {
+            plain.dropped = Some(DISCONNECTED);
+            return plain;
+        }
+        if is_lost || fate.dropped.is_some() {
+            self.disconnect(link);
+        }
+        Fate {
+            duplicate_us: None,
+            ..fate
+        }
+    }
+
+    pub(super) fn drop_disconnected(&mut self, mail: &Mail) {
+        world::record_drop(
+            self,
+            mail.number,
+            (mail.from, mail.to),
+            mail.message.kind(),
+            DISCONNECTED,
+        );
+    }
+
+    /// Returns whether the message arrived.
+    pub(super) fn deliver(&mut self, mail: Mail) -> bool {
+        let (from, to, message) = (mail.from, mail.to, mail.message);
+        let kind = message.kind();
+        let incarnation = self.world.machine(to).member.incarnation;
+        // The receiver has restarted since the sender last heard from it. A campaign retries a
+        // failure without such messages (`NoOldAnswers`), to see whether they are its cause.
+        let is_stale = mail
+            .to_incarnation
+            .is_some_and(|known| known != incarnation);
+        let why = if self.world.net.is_cut(from, to) {
+            Some("partition")
+        } else if !self.world.machine(to).is_up() {
+            Some("down")
+        } else if is_stale && self.world.options.safeguard == Some(Safeguard::NoOldAnswers) {
+            Some("old")
+        } else {
+            None
+        };
+        if let Some(why) = why {
+            world::record_drop(self, mail.number, (from, to), kind, why);
+            return false;
+        }
+        self.world
+            .machine(to)
+            .member
+            .known_incarnations
+            .insert(from, mail.from_incarnation);
+        let claim = self.claim(from, to, &message);
+        let claim = self.judge_delivery((from, to), (mail.word, mail.number), &message, claim);
+        self.world.recorder.annotate(About::Message(mail.number));
+        self.record(Some(to), TraceEvent::Delivered { from, kind, claim });
+        self.handle(to, Input::Message { from, message });
+        true
+    }
+
+    /// What a message asserts about its sender, for the Raft checkers. They can verify that only if
+    /// the sender exposes its log to them.
+    fn claim(&self, from: NodeId, to: NodeId, message: &AnyMessage) -> Claim {
+        if self.world.machines[from.0 as usize - 1].member.shows_log {
+            message.claim(from, to)
+        } else {
+            Claim::Nothing
+        }
+    }
+}

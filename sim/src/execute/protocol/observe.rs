@@ -1,0 +1,90 @@
+//! Shows the checkers and the search what no record has: the contents of messages, each request and
+//! reply at a member, and the members' states.
+
+use std::any::Any;
+
+use afterimage_engine::__private::take_branch;
+use afterimage_engine::NodeId;
+use afterimage_engine::node::{Reply, Request};
+
+use super::ProtocolRun;
+use super::process::Process;
+use crate::check::Fact;
+use crate::execute::states::{Seen, Trigger};
+use crate::execute::world::Members;
+use crate::model::member::erased::AnyMessage;
+use crate::model::reached::Moment;
+use crate::model::trace::{Record, TraceEvent};
+use crate::model::walkthrough::events::About;
+
+impl ProtocolRun {
+    #[inline]
+    pub(super) fn observe_send(&mut self, from: NodeId, message: &AnyMessage) {
+        if let Some(envelope) = (&**message as &dyn Any).downcast_ref() {
+            self.world.recorder.fact(from, Fact::Sends(envelope));
+            if self.world.is_healed() {
+                self.allow_for_small_piece(envelope);
+            }
+        }
+    }
+
+    pub(super) fn observe_request(&mut self, node: NodeId, request: &Request) {
+        self.world.recorder.fact(node, Fact::Request(request));
+        self.note_state(node, Trigger::Request(request.kind));
+    }
+
+    pub(super) fn observe_reply(&mut self, node: NodeId, id: (u64, u64), reply: &Reply) {
+        if self.world.recorder.fact(node, Fact::Replies(id, reply)) {
+            // The run ends here, and its explanation begins at a record.
+            let ((client, sequence), reply) = (id, reply.clone());
+            self.world.recorder.annotate(About::AnsweredBy(node));
+            self.record(
+                None,
+                TraceEvent::Reply {
+                    client,
+                    sequence,
+                    reply,
+                },
+            );
+        }
+    }
+
+    pub(super) fn observe_state(&mut self, record: &Record) {
+        if let (Some(node), Some(watch)) = (record.node, &mut self.states)
+            && let Some(trigger) = watch.trigger(node, &record.event)
+        {
+            self.note_state(node, trigger);
+        }
+    }
+
+    /// Notes the defensive branches that the last call of this member has taken.
+    pub(super) fn observe_branches(&mut self, node: NodeId) {
+        while let Some(name) = take_branch() {
+            self.note_state(node, Trigger::Branch(name));
+        }
+    }
+
+    fn note_state(&mut self, node: NodeId, trigger: Trigger) {
+        // No step can follow the end of the faults.
+        let (Some(watch), None) = (&mut self.states, self.world.healed_us) else {
+            return;
+        };
+        let members = self.world.machines.iter().map(|machine| Seen {
+            id: machine.id,
+            status: machine.is_up().then_some(machine.status),
+        });
+        let machine = &self.world.machines[node.0 as usize - 1];
+        let own = match &machine.member.process {
+            Process::Up(member) => machine.member.scope.enter(|| member.fingerprint()),
+            _ => 0,
+        };
+        let (steps, at_ms) = self.world.schedule.position(self.world.now_us);
+        let moment = Moment {
+            events: self.world.recorder.events(),
+            steps,
+            at_ms,
+            node,
+        };
+        watch.note(moment, trigger, own, members, self.world.recorder.model());
+    }
+}

@@ -1,0 +1,209 @@
+//! What the simulated operator does when members can't repair themselves (`docs/operating.md`).
+//! It replaces the disk of a member that has stopped, and accepts a loss for a cluster that waits.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::path::Path;
+
+use afterimage_engine::inspect::Inspector;
+use afterimage_engine::{Error as EngineError, Index, NodeId};
+
+use super::repair::engine;
+use super::{ProtocolEvent, ProtocolRun};
+use crate::check::repair::aftermath::check_consent;
+use crate::check::{DISK_WIPED, Exemption};
+use crate::disk::Fates;
+use crate::execute::engine::{DIR, Engine};
+use crate::execute::world::{self, DOWN_MS, Duty, Members};
+use crate::model::blame::Blame;
+use crate::model::member::Error;
+use crate::model::plan::timeout_us;
+use crate::model::trace::{Complaint, TraceEvent};
+use crate::rng::hash;
+
+const REPLACE_US: u64 = 200_000;
+/// The time between two starts after an accepted loss is enough for an election, or far too short.
+const START_GAP_TIMEOUTS_MAX: u64 = 8;
+/// One member in so many loses power while the cluster recovers from an accepted loss.
+const POWER_CUT_EVERY: u64 = 4;
+
+impl ProtocolRun {
+    /// Starts a member again as a joiner with an empty disk, if it has rightly stopped for good.
+    /// Returns whether it has.
+    pub(super) fn replace_member(&mut self, node: NodeId, error: &Error) -> bool {
+        let Some(check) = self.repair() else {
+            return false;
+        };
+        let has_diverged = error.downcast_ref().is_some_and(EngineError::is_divergence);
+        let machine = &self.world.machines[node.0 as usize - 1];
+        // A read that has failed once may work at the next start.
+        let is_damaged = Blame::of(&**error) == Blame::Corruption
+            || (machine.member.failed_opens > 0
+                && error.downcast_ref().is_some_and(EngineError::is_damage));
+        let is_sole_founder = self.world.plan.cluster.nodes == 1 && node == NodeId(1);
+        // It refuses damage on a copy from before it had a peer.
+        let has_outgrown_disk = is_damaged
+            && !machine.is_up()
+            && is_sole_founder
+            && check.is_on_older_disk(node)
+            && !self.world.recorder.model().is_quorum(|id| id == node);
+        if !(has_diverged && check.has_rightly_stopped(node) || has_outgrown_disk) {
+            return false;
+        }
+        let stopped = TraceEvent::Died {
+            error: Complaint::of(&**error),
+            excused: true,
+            corrupt: false,
+        };
+        world::end_process(self, node, stopped);
+        self.world.recorder.fault(if is_sole_founder {
+            "founder-replaced"
+        } else {
+            "forked-member-replaced"
+        });
+        self.replace_disk(node, (self.world.plan.new_disk(node), 0), DISK_WIPED);
+        self.world.machine(node).member.joins = true;
+        self.world.boot_in(node, REPLACE_US);
+        true
+    }
+
+    /// Stops all members, accepts the loss on each, and starts them one by one. The cluster must then
+    /// converge, with each committed entry before the first that has no copy. Returns false if the
+    /// remedy does not apply.
+    pub(super) fn accept_loss(&mut self) -> bool {
+        let (Some(check), None) = (self.repair(), &self.core) else {
+            return false;
+        };
+        let model = self.world.recorder.model();
+        // A server that was removed, or whose addition is not committed, offers its data too.
+        let mut held = self.held_by(check, |_| true);
+        let covered = self
+            .world
+            .active()
+            .map(|id| model.node(id).store.snapshot_index());
+        held.covered.index = covered.fold(held.covered.index, Ord::max);
+        let first_lacked = check.survivors.first_lacked(&held);
+        let first_lost = check.first_lost(held, model);
+        // The checkers can't take a committed change of the membership back.
+        let changed_at = model.members.as_ref().map(|(index, _)| *index);
+        if first_lost.is_some() && first_lost <= changed_at {
+            return false;
+        }
+        let mut shown = self.consent_on_each_member();
+        // A figure may fall through a bug too. So the simulator must know that it was too high.
+        shown.retain(|_, kept| {
+            first_lost
+                .iter()
+                .chain(&first_lacked)
+                .any(|lost| *kept >= *lost)
+        });
+        self.outdated_outlooks = shown;
+        self.world
+            .recorder
+            .exempt(Exemption::LossAccepted { first_lost });
+        self.start_one_by_one();
+        true
+    }
+
+    /// A member that has not heard all others may have shown an older figure, and then waits for a
+    /// consent to the new one. That consent excuses no further loss. Returns whether it was given.
+    pub(super) fn accept_new_figures(&mut self) -> bool {
+        let outdated = mem::take(&mut self.outdated_outlooks);
+        let has_fallen =
+            |(id, shown): (&NodeId, &Index)| self.outlook_of(*id).is_some_and(|kept| kept < *shown);
+        let is_needed = outdated.iter().any(has_fallen);
+        if is_needed {
+            self.world.recorder.fault("loss-accepted-again");
+            self.consent_on_each_member();
+            self.start_one_by_one();
+        }
+        is_needed
+    }
+
+    /// The last entry that `afterimage log repair --accept-loss` would show as kept.
+    fn outlook_of(&self, id: NodeId) -> Option<Index> {
+        let copy = self.world.machines[id.0 as usize - 1].disk.fork();
+        copy.power_cut(&Fates::KeepAll);
+        let inspector = Inspector::open_to_repair(copy.boot(), Path::new(DIR)).ok()?;
+        Some(inspector.member().ok()??.outlook?.kept)
+    }
+
+    /// Returns what each has shown as kept.
+    fn consent_on_each_member(&mut self) -> BTreeMap<NodeId, Index> {
+        let mut shown = BTreeMap::new();
+        for id in Vec::from_iter(self.world.active()) {
+            if !self.world.machine(id).is_down() {
+                world::end_process(self, id, TraceEvent::Killed);
+            }
+            // After a fork, no one history says who the members are.
+            if !self.world.recorder.model().may_be_member(id) && !self.has_left_fault_model() {
+                continue;
+            }
+            shown.extend(self.outlook_of(id).map(|kept| (id, kept)));
+            let machine = self.world.machine(id);
+            machine.disk.power_cut(&Fates::KeepAll);
+            let accepted = Inspector::open_to_repair(machine.disk.boot(), Path::new(DIR))
+                .and_then(|inspector| inspector.accept_loss(&*machine.member.env));
+            self.take_records(id, None);
+            if let Some(violation) = check_consent(id, accepted) {
+                self.world.recorder.violate(violation);
+            }
+        }
+        self.record(
+            None,
+            TraceEvent::Fault {
+                kind: "loss-accepted",
+            },
+        );
+        shown
+    }
+
+    fn start_one_by_one(&mut self) {
+        let (mut members, seed) = (Vec::from_iter(self.world.active()), self.world.plan.seed);
+        let draw =
+            |id: NodeId, nth: u64| hash(&[seed, id.0, u64::from_le_bytes(*b"consent\0"), nth]);
+        members.sort_by_key(|id| draw(*id, 0));
+        let mut after_us = 0;
+        let gap_us_max = START_GAP_TIMEOUTS_MAX * timeout_us(&self.world.plan);
+        for &id in &members {
+            after_us += draw(id, 1) % gap_us_max;
+            self.world.boot_in(id, after_us);
+        }
+        // The members begin to act on the consent once the last of them has started.
+        let started_us = after_us;
+        for id in members {
+            if draw(id, 2).is_multiple_of(POWER_CUT_EVERY) {
+                let cut_us = started_us + draw(id, 3) % (gap_us_max / 2);
+                self.world.queue_in(cut_us, ProtocolEvent::PowerCut(id));
+                after_us = after_us.max(cut_us + DOWN_MS * 1000);
+            }
+        }
+        self.world.healed_us = Some(self.world.now_us + after_us);
+        self.write_once_more();
+        self.world.queue_in(after_us, ProtocolEvent::CheckConverged);
+    }
+
+    /// Starts the removed servers that a member names as unheard after an accepted loss, each with
+    /// an empty disk. Returns whether there were any.
+    pub(super) fn start_unheard(&mut self) -> bool {
+        if !self.repair().is_some_and(|it| it.is_loss_accepted) {
+            return false;
+        }
+        let members = self.world.machines.iter().filter_map(engine);
+        let mut unheard = BTreeSet::from_iter(members.flat_map(Engine::unheard));
+        unheard.retain(|id| self.world.machines[id.0 as usize - 1].duty != Duty::Active);
+        if unheard.is_empty() {
+            return false;
+        }
+        for id in unheard {
+            self.replace_disk(id, (self.world.plan.new_disk(id), 0), DISK_WIPED);
+            let machine = self.world.machine(id);
+            machine.end_faults();
+            (machine.duty, machine.member.joins) = (Duty::Active, true);
+            self.world.boot_in(id, 0);
+        }
+        self.world.healed_us = Some(self.world.now_us);
+        self.world.queue_in(0, ProtocolEvent::CheckConverged);
+        true
+    }
+}

@@ -1,0 +1,120 @@
+//! Carries out the steps of a plan that need to know the members' files, phases or clients.
+
+use afterimage_engine::{Event, NodeId};
+
+use super::ProtocolRun;
+use crate::disk::Damage;
+use crate::execute::world::{Filter, Members};
+use crate::generate::capacity::Needs;
+use crate::generate::{DENSE, REPAIR};
+use crate::model::plan::{CountFrom, Handling, Heal, MessageKind};
+use crate::model::step_note::StepNote::{self, Done, Skipped};
+use crate::model::trace::TraceEvent;
+use crate::model::{Action, Target};
+
+/// The reason for skipping a step that would leave no quorum of voters with healthy disks.
+pub(super) const TOO_FEW: &str = "too few healthy voters";
+
+impl ProtocolRun {
+    /// `None` if the world is to carry out the step.
+    pub(super) fn apply_to_member(&mut self, node: NodeId, step_index: usize) -> Option<StepNote> {
+        Some(match self.world.plan.steps[step_index].action.clone() {
+            Action::Full { bytes, .. } => {
+                let (needs, is_foreign) = (Needs::of(&self.world.plan), self.protocol.is_foreign);
+                let machine = self.world.machine(node);
+                machine.member.has_enough_space =
+                    !is_foreign && needs.are_met(&machine.disk, bytes);
+                return None;
+            }
+            Action::Evict { .. } => {
+                let machine = self.world.machine(node);
+                let cache_differed = machine.disk.evict();
+                // An open in progress may have read the evicted data, so its failure is excused.
+                machine.member.cache_misled_open |= cache_differed;
+                if cache_differed {
+                    self.world.credit_step(step_index);
+                }
+                Done(format!("n{node}: cache evicted"))
+            }
+            Action::Damage { damage, .. } => self.damage(step_index, node, &damage),
+            Action::LoseData { loss, down_ms, .. } => {
+                self.world.boot_in(node, down_ms * 1000);
+                self.lose_data(step_index, node, loss)
+            }
+            Action::Ask { ask, .. } => self.begin_ask(step_index, ask, node),
+            Action::LoseDisk { .. } => self.lose_disk(step_index, node),
+            _ => return None,
+        })
+    }
+
+    /// The note of a step that must not damage this member's disk.
+    pub(super) fn refuse_damage(&self, node: NodeId) -> Option<StepNote> {
+        // A cluster that must converge needs a quorum of good disks. The plan leaves one if the
+        // members are fixed. With spares they change, so it is checked here. The scenario `repair`
+        // is about the clusters that have none, and `dense` does not avoid them.
+        let may_wait = [REPAIR, DENSE].contains(&self.world.plan.scenario.as_str());
+        let must_converge = self.world.plan.cluster.heal != Heal::Nobody && !may_wait;
+        let members_change = self.world.plan.cluster.spares > 0;
+        let is_healthy = self.world.recorder.model().is_healthy(node);
+        (must_converge && members_change && is_healthy && !self.may_lose(node))
+            .then(|| Skipped(format!("{TOO_FEW} without n{node}")))
+    }
+
+    fn damage(&mut self, step_index: usize, node: NodeId, damage: &Damage) -> StepNote {
+        let draw = self.world.plan.draw_for(step_index);
+        if let Some(note) = self.refuse_damage(node) {
+            return note;
+        }
+        let Some(damage) = self.damage_disk(node, damage, draw) else {
+            return Skipped("nothing to damage".to_owned());
+        };
+        let kind = damage.kind.observed();
+        self.record(Some(node), TraceEvent::Fault { kind });
+        let note = Done(format!("n{node}: {damage}"));
+        let target = Target::Node(node);
+        self.world.plan.steps[step_index].action = Action::Damage { target, damage };
+        note
+    }
+
+    /// A power cut that waits for a phase is armed when the phase begins, and disarmed if the phase
+    /// ends before the cut. It stays in `waiting_crash`, so the next such phase arms it again.
+    pub(super) fn watch_phase(&mut self, node: NodeId, event: &Event) {
+        match event {
+            Event::Begin(phase) => self.arm_waiting_crash(node, CountFrom::Phase(*phase)),
+            Event::End(phase) => {
+                let machine = self.world.machine(node);
+                if let Some((step_index, CountFrom::Phase(awaited))) = machine.waiting_crash
+                    && awaited == *phase
+                    && machine.armed_crash == Some(step_index)
+                    && !machine.disk.crash_fired()
+                {
+                    machine.disk.disarm_crash();
+                    machine.armed_crash = None;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Arms the power cut that waits for this moment.
+    pub(super) fn arm_waiting_crash(&mut self, node: NodeId, moment: CountFrom) {
+        let machine = self.world.machine(node);
+        if let Some((step_index, awaited)) = machine.waiting_crash
+            && awaited == moment
+            && machine.armed_crash.is_none()
+        {
+            self.world.arm_crash(node, step_index);
+        }
+    }
+
+    /// For how long a step holds a copy of each kind of message on a link to this member.
+    pub(super) fn copies_held_for(&self, to: NodeId) -> Option<u64> {
+        let copies_all = MessageKind::ANY.handled(Handling::HoldCopies);
+        let holds = self.world.net.holds().map(|(_, hold)| hold);
+        let reaches = |hold: &Filter| hold.links.iter().any(|link| link.1 == to);
+        let holds = holds.filter(|hold| hold.kind == copies_all && reaches(hold));
+        holds
+            .map(|it| it.until_us.saturating_sub(self.world.now_us))
+            .max()
+    }
+}
