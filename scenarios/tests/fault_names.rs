@@ -1,7 +1,8 @@
 //! A fault has one name in plans, cluster files and `--faults`, and is stored under its older name.
 
+use afterimage_cluster::__private::FaultClass;
 use afterimage_recorder::Faults;
-use afterimage_sim::__private::{FAULT_NAMES, FaultClass};
+use afterimage_sim::__private::FAULT_NAMES;
 use afterimage_sim::plan::FullPlan;
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! What the command line needs from this crate. It is not part of the API.
+//! What the command line and `afterimage-cluster` need from this crate. It is not part of the API.
 
 pub use crate::campaign::chance::{FALSE_ALARM_MAX, ShareLimit};
 pub use crate::campaign::scenario::SHARES;
@@ -8,22 +8,20 @@ pub use crate::execute::caught::{is_caught, on_nodes_of};
 pub use crate::execute::{Budgets, Runner, SeedRun, fingerprint};
 pub use crate::explain::Explained;
 use crate::generate::{self, UnknownScenario};
-pub use crate::model::adapters::AdapterSetup;
 pub use crate::model::idle_steps::{IdleStep, idle_steps, is_hand_written, require_effects};
 pub use crate::model::memory::{RunMemory, TooLarge};
 pub use crate::model::mutants::masked::why_masked;
-pub use crate::model::node_files::{Halt, NodeFiles, NodeTimes, Start, TellingTime};
 pub use crate::model::outcome::Refusal;
 pub use crate::model::plan::fault_names::FAULT_NAMES;
 pub use crate::model::plan::stored::{StoredCluster, line_of};
-pub use crate::model::programs::*;
-pub use crate::model::runbook::*;
 pub use crate::model::user_files::{FileError, atomic, encoding, plans};
 pub use crate::model::{
     Action, ClusterSource, Finding, Outcome, Plan, RuleId, Side, Step, StoredPlan, Target,
 };
 pub use crate::search::{Progress as SearchProgress, SEARCH, Search, near};
 pub use crate::shrink::reduce::Shrunk;
+
+pub mod external;
 
 /// The plan of `seed`. With `unbounded`, any number of disks may go bad.
 pub fn plan_of_seed(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, UnknownScenario> {

@@ -237,7 +237,7 @@ impl Campaign {
                 panic!("{REPLAY}={seed}: the seed must be a decimal number");
             };
             let plan = match &search {
-                Some(search) => self.plan_of_search(protocol, runner, search, seed),
+                Some(search) => self.plan_of_search(protocol, &runner, search, seed),
                 None => self.plan(protocol, seed),
             };
             return self.conclude(runner.explain(&plan, replay_command(Some(seed))));
@@ -286,7 +286,7 @@ impl Campaign {
         campaigned.failure = match (failed, vacuous.first()) {
             (Some(run), _) => Some(Failure {
                 seed: run.seed,
-                ..self.investigate(runner, run, progress)
+                ..self.investigate(&runner, run, progress)
             }),
             (None, Some(&first)) => {
                 let (count, all) = (vacuous.len(), campaigned.seeds);
@@ -407,7 +407,7 @@ impl Campaign {
     fn plan_of_search(
         &self,
         protocol: &'static Protocol,
-        runner: Runner,
+        runner: &Runner,
         search: &Search,
         seed: u64,
     ) -> Plan {
@@ -444,7 +444,7 @@ impl Campaign {
     }
 
     /// Shrinks and explains a run that failed.
-    fn investigate(&self, runner: Runner, run: SeedRun, mut progress: Progress) -> Failure {
+    fn investigate(&self, runner: &Runner, run: SeedRun, mut progress: Progress) -> Failure {
         let can_be_repeated = run.can_be_repeated();
         // Neither a verdict nor a smaller plan means much if runs differ.
         if let Some(difference) = run.difference {

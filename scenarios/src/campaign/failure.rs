@@ -3,22 +3,20 @@
 
 use std::path::Path;
 
+use afterimage_cluster::__private::{ProgramRunner, Signature};
 use afterimage_disk::numbers::plural;
 use afterimage_sim::__private::{Outcome, Plan, RuleId};
 use afterimage_sim::shrink::StopReason;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::signature::Signature;
 use super::{Campaign, SeedRun};
 use crate::cli::{self, RunArgs};
 use crate::cluster::stored::placed;
-use crate::files;
 use crate::json::Number;
 use crate::out::progress::Progress;
 use crate::out::style::{RED, styled};
-use crate::seed;
-use crate::shrink;
+use crate::{files, seed, shrink};
 
 /// A run that broke an invariant, as the JSON report has it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -97,7 +95,7 @@ impl Failure {
             ..report.resolved.clone()
         };
         let mut path = args.out.join(seed::file::name(&named, mutant));
-        let (runner, can_be_repeated) = (run.runner, run.can_be_repeated());
+        let (runner, can_be_repeated) = (&run.runner, run.can_be_repeated());
         let save = |path: &Path, failed: &Outcome| {
             let is_there = run.is_of_a_search
                 && seed::file::peek(path).is_ok_and(|it| it.plan == failed.resolved);

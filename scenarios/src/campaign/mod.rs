@@ -14,7 +14,6 @@ mod regressions;
 pub mod report;
 pub mod run;
 mod setup;
-mod signature;
 mod slow_runs;
 mod summary;
 pub mod turns;
@@ -22,18 +21,18 @@ pub mod twice;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use afterimage_cluster::__private::{Cluster, KnownText, ProgramRunner, Triage, triage};
 use afterimage_disk::disk::Profile;
 use afterimage_disk::rng::hash;
 use afterimage_disk::shard::Shard;
-use afterimage_sim::__private::{Plan, ProgramCluster, Refusal, Runner, Search, SeedRun, Source};
+use afterimage_sim::__private::{Plan, Refusal, Runner, Search, SeedRun, Source};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::NamedPlan;
 use afterimage_sim::verdict::Verdict;
 
-use self::known::{KnownText, Triage};
 use self::turns::Shares;
 use crate::error::Error;
 use crate::interrupt;
@@ -60,7 +59,7 @@ pub struct Campaign {
     /// The part of the campaign that this machine runs.
     pub shard: Shard,
     /// The real programs of its only scenario.
-    pub cluster: Option<&'static ProgramCluster>,
+    pub cluster: Option<Arc<Cluster>>,
     /// The failures that do not count.
     pub known: Vec<KnownText>,
 }
@@ -105,7 +104,7 @@ impl Campaign {
         searches: &Searches,
         mut take: impl FnMut(SeedRun, Triage) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
-        let runner = Runner::new(self.mutant).for_programs(self.cluster);
+        let runner = Runner::new(self.mutant).for_programs(self.cluster.as_ref());
         let runner = runner.jobs(self.jobs).until(interrupt::requested);
         let source_of = |number| {
             let (turn, nth) = self.shares.turn(self.in_campaign(number));
@@ -116,7 +115,7 @@ impl Campaign {
                     nth: self.runs_in_shard(turn, number),
                     seed,
                 },
-                None if let Some(cluster) = self.cluster => {
+                None if let Some(cluster) = &self.cluster => {
                     Source::Plan(Box::new(cluster.plan_of_seed(seed, self.profile)))
                 }
                 None => Source::Plan(Box::new(draw(
@@ -139,7 +138,7 @@ impl Campaign {
             };
             // A run that does not repeat is a finding of its own.
             if !self.known.is_empty() && difference.is_none() {
-                let triage = known::triage(&self.known, run);
+                let triage = triage(&self.known, run);
                 triages().insert(run.number, triage);
             }
             Ok(difference)
@@ -176,7 +175,7 @@ impl Campaign {
 fn is_setup_wrong(run: &SeedRun) -> bool {
     matches!(
         run.report.refusal,
-        Some(Refusal::Programs { is_setup: true, .. })
+        Some(Refusal::Untestable { is_setup: true, .. })
     )
 }
 

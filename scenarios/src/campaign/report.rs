@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use afterimage_cluster::__private::ProgramOutcome;
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::shard::Shard;
 use afterimage_sim::__private::{FAULT_NAMES, SearchProgress};
@@ -147,7 +148,7 @@ pub struct ProgramTotals {
 
 impl ProgramTotals {
     fn of_run(run: &SeedRun) -> Self {
-        let facts = &run.report.programs;
+        let facts = &run.report.programs();
         ProgramTotals {
             without_effect: super::has_missed(run).into(),
             with_writes: facts.has_written.into(),

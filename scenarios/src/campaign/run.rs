@@ -3,31 +3,31 @@
 
 use std::io::Write;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
+use afterimage_cluster::__private::{Cluster, KnownText, Ruling, Triage};
 use afterimage_disk::__private::ThreadRefused;
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{ProgramCluster, Refusal, note_failure};
+use afterimage_sim::__private::{Refusal, note_failure};
 use afterimage_sim::verdict::Verdict;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::digest::CampaignDigest;
 use super::failure::Failure;
-use super::known::{self, KnownText, Ruling, Triage};
+use super::known::{self, KnownRun};
 use super::labels::{self, Reached};
 use super::report::{Budget, CampaignReport, ShardRuns, Totals};
 use super::{Campaign, SeedRun, github, junit, outside, setup, slow_runs, summary};
 use crate::cli::{self, RunArgs};
 use crate::clock::Stopwatch;
 use crate::error::{self, Error};
-use crate::files;
-use crate::interrupt;
 use crate::json::{self, Number, hex};
 use crate::junit::Junit;
 use crate::out::progress::Progress;
 use crate::out::style::{YELLOW, styled};
 use crate::out::{Out, delivered, note, sinks};
-use crate::seed;
 use crate::status::Status;
+use crate::{files, interrupt, seed};
 
 /// At most this many failures are reported in full: the first of each kind.
 const SHOWN_MAX: usize = 5;
@@ -61,7 +61,7 @@ struct Tally {
 
 pub fn run(
     args: &RunArgs,
-    cluster: Option<&'static ProgramCluster>,
+    cluster: Option<Arc<Cluster>>,
     known: Vec<KnownText>,
 ) -> Result<Status, Error> {
     let mut campaign = setup::campaign_of(args, cluster, known);
@@ -115,7 +115,10 @@ pub fn run(
         profile: campaign.profile.name.into(),
         mutant: campaign.mutant.map(|mutant| mutant.name.into()),
         unbounded: campaign.unbounded,
-        cluster: cluster.map(|it| hex(xxh3_64(it.source.text.as_bytes()))),
+        cluster: campaign
+            .cluster
+            .as_ref()
+            .map(|it| hex(xxh3_64(it.source.text.as_bytes()))),
         jobs: campaign.jobs,
         interrupted: interrupt::requested(),
         error,
@@ -178,7 +181,7 @@ impl Tally {
     ) -> Result<ControlFlow<()>, Error> {
         let own = Totals::of_run(&run);
         let restarts = own.activity.crashes + own.activity.kills;
-        if (campaign.cluster).is_some_and(|cluster| cluster.restart_limit.is_none())
+        if (campaign.cluster.as_ref()).is_some_and(|cluster| cluster.file.restart_limit.is_none())
             && let Some(hint) = slow_runs::hint(run.wall, restarts)
             && !std::mem::replace(&mut self.has_noted_slow_run, true)
         {
@@ -200,7 +203,8 @@ impl Tally {
                 run.report = *failed;
                 command = Some(command_for_plan(campaign, &run)?);
             }
-            Ruling::Suppressed(known) => {
+            Ruling::Suppressed => {
+                let known = KnownRun::of(&run, triage.matched[0].clone());
                 if let Some(junit) = &mut self.junit {
                     junit::add_known(junit, &known);
                 }
@@ -273,7 +277,10 @@ fn print_failures(out: &mut Out, not_passed: &[(&str, FailureKind, String)]) -> 
 fn command_for_plan(campaign: &Campaign, run: &SeedRun) -> Result<String, Error> {
     let plan = seed::file::pack(&run.report.resolved)?;
     let mutant = cli::option("mutant", campaign.mutant.map(|mutant| mutant.name));
-    let file = campaign.cluster.map(|it| it.source.path.to_string_lossy());
+    let file = campaign
+        .cluster
+        .as_ref()
+        .map(|it| it.source.path.to_string_lossy());
     let cluster = file.map_or(String::new(), |it| {
         format!(" --cluster {}", cli::shell_path(&it))
     });
@@ -293,7 +300,7 @@ fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> Result<String, Error>
     }
     let (program, scenario, seed) = (cli::base_name(), run.scenario, run.seed);
     // `replay` has no `--twice`.
-    let mut command = if let Some(cluster) = campaign.cluster {
+    let mut command = if let Some(cluster) = &campaign.cluster {
         let file = cli::shell_path(&cluster.source.path.to_string_lossy());
         if twice {
             format!("{program} cluster {file} --first-seed {seed:#x} --seeds 1 --twice")

@@ -1,12 +1,13 @@
 //! Turns the arguments of `afterimage run` into a campaign.
 
 use std::path::Path;
+use std::sync::Arc;
 
+use afterimage_cluster::__private::{Cluster, KnownText};
 use afterimage_disk::shard::Shard;
-use afterimage_sim::__private::{FileError, ProgramCluster, SEARCH, SHARES};
+use afterimage_sim::__private::{FileError, SEARCH, SHARES};
 use afterimage_sim::run::SCENARIOS;
 
-use super::known::KnownText;
 use super::turns::Shares;
 use super::{Campaign, Searches};
 use crate::cli::{self, RunArgs};
@@ -87,15 +88,11 @@ pub fn load_corpus(
 
 pub fn campaign_of(
     args: &RunArgs,
-    cluster: Option<&'static ProgramCluster>,
+    cluster: Option<Arc<Cluster>>,
     known: Vec<KnownText>,
 ) -> Campaign {
-    let (scenarios, shares, default_rounds) = match cluster {
-        Some(cluster) => (
-            vec![cluster.name.as_str()],
-            Shares::equal(1),
-            SEEDS_OF_PROGRAMS,
-        ),
+    let (scenarios, shares, default_rounds) = match &cluster {
+        Some(cluster) => (vec![cluster.name], Shares::equal(1), SEEDS_OF_PROGRAMS),
         None => schedule(args),
     };
     Campaign {

@@ -6,6 +6,7 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use afterimage_cluster::__private::ProgramRunner;
 use afterimage_sim::__private::{Plan, Runner, SeedRun, fingerprint};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::Heal;
@@ -103,14 +104,14 @@ pub fn again(args: &AgainArgs) -> Result<Status, Error> {
     let scenario = args.scenario.as_deref().unwrap_or_default();
     let load = |file: &PathBuf| cluster::load(file, Consent::Trusted);
     let cluster = args.cluster.as_ref().map(load).transpose()?;
-    let plan = match (&args.plan, cluster) {
+    let plan = match (&args.plan, &cluster) {
         (Some(whole), _) => load_plan(whole, None, None, &Default::default())?.plan,
         (None, Some(cluster)) => cluster.plan_of_seed(args.seed, profile),
         (None, None) => draw(scenario, args.seed, profile, args.unbounded)?,
     };
     let mut options = RunOptions::with_mutant(args.mutant);
     options.trace = args.trace.then_some(Detail::Everything);
-    let runner = Runner::new(args.mutant).for_programs(cluster);
+    let runner = Runner::new(args.mutant).for_programs(cluster.as_ref());
     let report = runner.run_with(&plan, options);
     let mut out = Out::stdout();
     writeln!(out, "{}", fingerprint(&report))?;

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use afterimage_cluster::__private::KnownText;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::shard::Shard;
 use clap::Args;
 
 use super::options::{JsonOption, JunitOption, duration, job_numbers, profile_names};
-use crate::campaign::known::KnownText;
 use crate::catalogue::ENTRIES;
 use crate::cluster::Consent;
 use crate::seed::Seed;

@@ -1,10 +1,12 @@
 //! Puts a cluster of programs into a seed file, and takes it out again.
 
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
+use afterimage_cluster::__private::Cluster;
 use afterimage_disk::__private::safe_line;
 use afterimage_sim::__private::atomic::parent_of;
-use afterimage_sim::__private::{ProgramCluster, StoredCluster, StoredPlan};
+use afterimage_sim::__private::{StoredCluster, StoredPlan};
 
 use super::Consent;
 use crate::destinations::resolved;
@@ -54,11 +56,11 @@ pub(super) fn description(text: &str, path: &Path) -> Option<(String, PathBuf)> 
 pub fn attach(
     file: &mut StoredPlan,
     path: &Path,
-    named: Option<&'static ProgramCluster>,
+    named: Option<&Arc<Cluster>>,
     consent: Consent,
-) -> Result<Option<&'static ProgramCluster>, Error> {
+) -> Result<Option<Arc<Cluster>>, Error> {
     let cluster = match (named, &file.cluster) {
-        (Some(named), _) => named,
+        (Some(named), _) => named.clone(),
         (None, None) => return Ok(None),
         (None, Some(stored)) => {
             let (name, dir) = (file.plan.scenario.clone(), base_of(path).join(&stored.dir));
@@ -75,7 +77,7 @@ pub fn attach(
             path.display()
         )));
     }
-    file.plan.scenario.clone_from(&cluster.name);
+    cluster.name.clone_into(&mut file.plan.scenario);
     file.plan.cluster_file = Some(cluster.source.clone());
     Ok(Some(cluster))
 }

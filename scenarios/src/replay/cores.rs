@@ -3,19 +3,18 @@
 
 use std::fs;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use afterimage_cluster::__private::CoreFile;
 use afterimage_disk::__private::safe_line;
-use afterimage_sim::__private::CoreFile;
 
 use crate::cli::shell_path;
 use crate::error::Error;
 use crate::out::Out;
 
-pub fn create_dir(dir: &Path) -> Result<&'static Path, Error> {
+pub fn create_dir(dir: &Path) -> Result<PathBuf, Error> {
     fs::create_dir(dir).map_err(Error::io("create", dir))?;
-    // A runner is `Copy`, and a command has one such directory.
-    Ok(Box::leak(dir.into()))
+    Ok(dir.to_owned())
 }
 
 /// Fails, after it has listed the others, if a file could not be written.

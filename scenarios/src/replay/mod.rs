@@ -10,9 +10,10 @@ mod perfetto;
 use std::io::Write;
 use std::path::Path;
 
+use afterimage_cluster::__private::{Halt, ProgramOutcome, ProgramRunner};
 use afterimage_disk::numbers::{grouped, plural, seconds};
 use afterimage_sim::__private::{
-    Explained, Halt, IdleStep, Outcome, Plan, Refusal, RuleId, Runner, idle_steps, note_failure,
+    Explained, IdleStep, Outcome, Plan, Refusal, RuleId, Runner, idle_steps, note_failure,
     require_effects,
 };
 use afterimage_sim::mutants::MutantInfo;
@@ -166,7 +167,7 @@ fn run_and_report(args: &ReplayArgs, loaded: LoadedPlan) -> Result<Status, Error
     };
     json::write(json, &json_report);
     if args.cores.is_some() {
-        cores::print(&mut out, &report.programs.cores)?;
+        cores::print(&mut out, &report.programs().cores)?;
     }
     Ok(Status::of(report.verdict))
 }
@@ -240,16 +241,16 @@ fn print_notes(
     mutant: Option<&MutantInfo>,
     report: &Outcome,
 ) -> Result<(), Error> {
-    if let Some(served) = served_in_words(&report.programs.served) {
+    if let Some(served) = served_in_words(&report.programs().served) {
         writeln!(out, "  served    {served}")?;
     }
-    for (name, text) in assertion_rows(&report.programs.assertions) {
+    for (name, text) in assertion_rows(&report.programs().assertions) {
         writeln!(out, "  {name:<9} {text}")?;
     }
-    for name in &report.programs.refused_calls {
+    for name in &report.programs().refused_calls {
         writeln!(out, "  refused   {name}")?;
     }
-    for warning in &report.programs.warnings {
+    for warning in &report.programs().warnings {
         writeln!(out, "  warning   {warning}")?;
     }
     let nodes = loaded.plan.cluster.nodes;
@@ -306,7 +307,7 @@ fn same_command(args: &ReplayArgs, plan: &Plan) -> String {
 
 fn write_history(sink: Option<Sink>, report: &Outcome) {
     let own = report.history.as_ref().map(ToString::to_string);
-    if let (Some(sink), Some(text)) = (sink, own.as_ref().or(report.programs.history.as_ref())) {
+    if let (Some(sink), Some(text)) = (sink, own.as_ref().or(report.programs().history.as_ref())) {
         sink.write(text.as_bytes());
     }
 }

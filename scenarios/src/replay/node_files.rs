@@ -8,11 +8,14 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
+use afterimage_cluster::__private::{
+    Halt, NodeFiles, ProgramOutcome, ProgramRunner, Start, TellingTime, millis, telling_time,
+};
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::disk::Kind;
 use afterimage_disk::recording::Rights;
 use afterimage_recorder::__private::lay_out_entries;
-use afterimage_sim::__private::{Halt, NodeFiles, Outcome, Refusal, Start, TellingTime, millis};
+use afterimage_sim::__private::{Outcome, Refusal};
 use afterimage_sim::run::{Detail, RunOptions};
 
 use crate::cli::ReplayArgs;
@@ -34,13 +37,13 @@ pub fn write_out(args: &ReplayArgs, loaded: &LoadedPlan, into: &Path) -> Result<
         "The files at {}{occasion}:",
         millis(run.simulated_us)
     )];
-    for files in &run.programs.files {
+    for files in &run.programs().files {
         let dir = into.join(files.role.to_string());
         write_node(files, &dir).map_err(Error::io("write to", &dir))?;
         let state = describe(files, run.simulated_us);
         lines.push(format!("{}: {state}", dir.display()));
     }
-    if let Some(history) = run.programs.history.as_ref().filter(|it| !it.is_empty()) {
+    if let Some(history) = run.programs().history.as_ref().filter(|it| !it.is_empty()) {
         let path = into.join(HISTORY_FILE);
         let written = File::create_new(&path).and_then(|mut it| it.write_all(history.as_bytes()));
         written.map_err(Error::io("write", &path))?;
@@ -69,7 +72,7 @@ fn chosen_run(args: &ReplayArgs, loaded: &LoadedPlan) -> Result<(Outcome, String
         return Ok((run, String::new()));
     }
     let whole = run_until(args, loaded, None, None)?;
-    let (at_us, telling) = whole.telling_time();
+    let (at_us, telling) = telling_time(&whole);
     let verdict = whole.headline();
     let mut at_start = None;
     let occasion = match telling {
@@ -85,7 +88,7 @@ fn chosen_run(args: &ReplayArgs, loaded: &LoadedPlan) -> Result<(Outcome, String
     }
     let part = run_until(args, loaded, Some(at_us), at_start)?;
     let [whole_history, part_history] =
-        [&whole, &part].map(|run| run.programs.history.as_deref().unwrap_or_default());
+        [&whole, &part].map(|run| run.programs().history.as_deref().unwrap_or_default());
     if part.simulated_us != at_us || !whole_history.starts_with(part_history) {
         return Err(Error::Other(format!(
             "the programs do not repeat their run, so their files at {} can't be made again",
@@ -114,7 +117,7 @@ fn run_until(
     });
     let run = runner.run_bounded(&loaded.plan, options, |_| {});
     match &run.refusal {
-        Some(Refusal::Programs { .. }) | None if !run.programs.files.is_empty() => Ok(run),
+        Some(Refusal::Untestable { .. }) | None if !run.programs().files.is_empty() => Ok(run),
         Some(refusal) => Err(Error::Refused(refusal.clone())),
         None => Err(Error::Other("the run has left no files".to_owned())),
     }

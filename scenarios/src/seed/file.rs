@@ -3,13 +3,13 @@
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use afterimage_cluster::__private::Cluster;
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::disk::Profile;
 use afterimage_sim::__private::plans::{self, Listing, text_of};
-use afterimage_sim::__private::{
-    FileError, Outcome, Plan, ProgramCluster, StoredPlan, is_hand_written,
-};
+use afterimage_sim::__private::{FileError, Outcome, Plan, StoredPlan, is_hand_written};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::is_known;
@@ -25,7 +25,7 @@ use crate::out::{Out, packed};
 pub struct PlanFile {
     pub file: StoredPlan,
     /// The real programs that are the plan's members.
-    pub cluster: Option<&'static ProgramCluster>,
+    pub cluster: Option<Arc<Cluster>>,
     /// Whether a step without an effect makes its run vacuous.
     pub is_hand_written: bool,
 }
@@ -33,7 +33,7 @@ pub struct PlanFile {
 /// A `named` cluster takes the place of the file's own members.
 pub fn read(
     path: &Path,
-    named: Option<&'static ProgramCluster>,
+    named: Option<&Arc<Cluster>>,
     consent: Consent,
 ) -> Result<PlanFile, Error> {
     parse(&text_of(path)?, path, named, consent)
@@ -92,7 +92,7 @@ pub fn pack(plan: &Plan) -> Result<String, Error> {
 /// Decodes a seed file packed into one command-line argument, as printed for other machines.
 pub fn unpack(
     word: &str,
-    named: Option<&'static ProgramCluster>,
+    named: Option<&Arc<Cluster>>,
     consent: Consent,
 ) -> Result<PlanFile, Error> {
     let name = Path::new("the plan");
@@ -103,7 +103,7 @@ pub fn unpack(
 fn parse(
     text: &str,
     path: &Path,
-    named: Option<&'static ProgramCluster>,
+    named: Option<&Arc<Cluster>>,
     consent: Consent,
 ) -> Result<PlanFile, Error> {
     let bad = |what: String| Error::in_file(path, what);

@@ -82,7 +82,8 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
         goal.others.push((None, Verdict::Pass));
     }
     let budget = args.budget.unwrap_or(runner.budgets().shrink_alone);
-    let smallest = smallest_with_progress(runner, &goal, failed, cli::jobs(args.jobs), budget);
+    let smallest =
+        smallest_with_progress(runner.clone(), &goal, failed, cli::jobs(args.jobs), budget);
 
     let detail = smallest.report.detail();
     let plan = &smallest.report.resolved;

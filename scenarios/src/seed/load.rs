@@ -2,9 +2,11 @@
 //! the path of a seed file, or a whole seed file packed into one word.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
+use afterimage_cluster::__private::{Cluster, ProgramRunner};
 use afterimage_disk::disk::Profile;
-use afterimage_sim::__private::{Plan, ProgramCluster, Runner, Search, plan_of_seed};
+use afterimage_sim::__private::{Plan, Runner, Search, plan_of_seed};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::SCENARIOS;
@@ -18,7 +20,7 @@ use crate::error::Error;
 /// A plan to run, and where it came from.
 pub struct LoadedPlan {
     pub plan: Plan,
-    cluster: Option<&'static ProgramCluster>,
+    cluster: Option<Arc<Cluster>>,
     pub seed: Seed,
     pub file: Option<PathBuf>,
     /// The seed file's description, and the verdicts that it expects. Both are empty for a seed.
@@ -33,7 +35,7 @@ pub struct LoadedPlan {
 impl LoadedPlan {
     /// The runner with the plan's members.
     pub fn runner(&self, mutant: Option<&'static MutantInfo>) -> Runner {
-        let runner = Runner::new(mutant).for_programs(self.cluster);
+        let runner = Runner::new(mutant).for_programs(self.cluster.as_ref());
         runner.until(crate::interrupt::requested)
     }
 }
@@ -65,8 +67,11 @@ pub fn load_plan(
         },
         path,
     ) = match source {
-        SeedOrFile::File(path) => (file::read(path, named, consent)?, Some(path.clone())),
-        SeedOrFile::Packed(word) => (file::unpack(word, named, consent)?, None),
+        SeedOrFile::File(path) => (
+            file::read(path, named.as_ref(), consent)?,
+            Some(path.clone()),
+        ),
+        SeedOrFile::Packed(word) => (file::unpack(word, named.as_ref(), consent)?, None),
         SeedOrFile::Seed(seed) => {
             let scenario = scenario.unwrap_or(SCENARIOS[0].name);
             let (profile, unbounded) = (
@@ -74,7 +79,7 @@ pub fn load_plan(
                 false,
             );
             return Ok(LoadedPlan {
-                plan: match named {
+                plan: match &named {
                     Some(cluster) => cluster.plan_of_seed(seed.value(), profile),
                     None => draw(scenario, seed.value(), profile, unbounded)?,
                 },

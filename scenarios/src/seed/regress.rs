@@ -5,6 +5,7 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use afterimage_cluster::__private::{ProgramOutcome, ProgramRunner};
 use afterimage_disk::numbers::plural;
 use afterimage_sim::__private::{
     IdleStep, Outcome, Plan, Runner, StoredPlan, idle_steps, note_failure, on_nodes_of,
@@ -191,7 +192,7 @@ pub(super) fn verdict_of(
         if !matches!(expected, Verdict::Fail(_)) {
             options = options.traced(Detail::Story);
         }
-        let runner = Runner::new(mutant).for_programs(file.cluster);
+        let runner = Runner::new(mutant).for_programs(file.cluster.as_ref());
         let mut report = runner.run_bounded(plan, options, |_| {});
         if file.is_hand_written {
             require_effects(&mut report);
@@ -226,7 +227,7 @@ pub(super) fn verdict_of(
         missed,
         is_refused: report.refusal.is_some(),
         idle: idle_steps(&report),
-        warnings: report.programs.warnings,
+        warnings: report.programs().warnings.clone(),
     }
 }
 

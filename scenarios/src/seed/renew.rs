@@ -5,6 +5,7 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::Path;
 
+use afterimage_cluster::__private::ProgramRunner;
 use afterimage_disk::numbers::plural;
 use afterimage_sim::__private::atomic::{parent_of, sync_dir};
 use afterimage_sim::__private::plans::replace_plan;
@@ -135,7 +136,9 @@ fn renew_file(
         }
     }
     let reaches = &file.file.reaches;
-    let budgets = Runner::new(None).for_programs(file.cluster).budgets();
+    let budgets = Runner::new(None)
+        .for_programs(file.cluster.as_ref())
+        .budgets();
     let budget = args.budget.unwrap_or(budgets.renew);
     let jobs = cli::jobs(args.jobs);
     if !reaches.is_empty() && (misses_points || goal.is_some()) {
@@ -164,7 +167,7 @@ fn renew_file(
     let Some((tried, failed)) = find(file, &all, budget, jobs) else {
         return Ok(Err(not_found(&format!("fails with {invariant}"), budget)));
     };
-    let runner = Runner::new(mutant).for_programs(file.cluster);
+    let runner = Runner::new(mutant).for_programs(file.cluster.as_ref());
     let shrunk = smallest_with_progress(runner, &goal, failed, jobs, budgets.shrink_renewed);
     let plan = shrunk.report.resolved.clone();
     replace_plan(path, &plan)?;
@@ -189,7 +192,7 @@ fn find(
     let reaches = &file.file.reaches;
     let try_plan = |number: u64| {
         let seed = number + 1;
-        let new = || match file.cluster {
+        let new = || match &file.cluster {
             Some(cluster) => Some(cluster.plan_of_seed(seed / NEW_EVERY, old.disk.profile)),
             None => draw(&old.scenario, seed / NEW_EVERY, old.disk.profile, false).ok(),
         };
@@ -198,7 +201,7 @@ fn find(
             .flatten();
         let plan = plan.unwrap_or_else(|| near(old, seed));
         let run = |plan: &Plan, &(mutant, verdict): &(_, Verdict)| {
-            let runner = Runner::new(mutant).for_programs(file.cluster);
+            let runner = Runner::new(mutant).for_programs(file.cluster.as_ref());
             let report = runner.run_with(plan, RunOptions::with_mutant(mutant));
             let is_reached =
                 mutant.is_some() || regress::missed_points(reaches, &report).is_empty();

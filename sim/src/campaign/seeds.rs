@@ -4,8 +4,7 @@ use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use crate::execute::pool;
-use crate::execute::{Difference, Runner, SeedRun, fingerprint};
+use crate::execute::{Difference, Runner, SeedRun, fingerprint, pool};
 use crate::model::outcome::Refusal;
 use crate::model::run_options::Detail;
 use crate::model::trace::first_difference;
@@ -40,7 +39,7 @@ impl Runner {
     /// Runs the plans of `source_of(0)`, `source_of(1)` and so on. Hands each run to `take` in that
     /// order, whatever the number of threads. Ends at `Break` or an error, after `runs` runs, when
     /// `time` is up, or when interrupted. Runs under way are finished, unless they are of
-    /// programs and a signal has come.
+    /// external members and a signal has come.
     ///
     /// `repeat` is called for each run, on its thread: see [`Runner::spot_check`].
     #[allow(clippy::disallowed_methods)] // The limit is in real time, and no run reads it.
@@ -67,7 +66,7 @@ impl Runner {
             let collects_states = search.is_some();
             let report = Runner {
                 collects_states,
-                ..*self
+                ..self.clone()
             }
             .run(&plan);
             if matches!(report.refusal, Some(Refusal::Interrupted)) {
@@ -78,13 +77,13 @@ impl Runner {
                 scenario,
                 seed: seed.unwrap_or(plan.seed),
                 report,
-                runner: *self,
+                runner: self.clone(),
                 wall: began.elapsed(),
                 difference: None,
                 is_of_a_search: search.is_some(),
             };
             // A repetition that a signal has cut short differs for that reason alone.
-            let is_cut_short = || plan.cluster_file.is_some() && (self.is_interrupted)();
+            let is_cut_short = || self.external().is_some() && (self.is_interrupted)();
             run.difference = repeat(&plan, &run)?.filter(|_| !is_cut_short());
             std::mem::forget(unwinding);
             Ok(Some((run, search)))
@@ -116,16 +115,16 @@ impl Runner {
         stopped.unwrap_or(Ok(()))
     }
 
-    /// Repeats the run in this process if it failed, or is in the sample of a user's protocol or programs.
+    /// Repeats the run in this process if it failed, or is in the sample of its subject.
     pub fn spot_check(&self, plan: &Plan, run: &SeedRun) -> Option<Difference> {
         let is_sample = self.subject.is_sample(run.number) && run.report.refusal.is_none();
         let has_failed = matches!(run.report.verdict, Verdict::Fail(_));
         if !(is_sample || has_failed) || !run.can_be_repeated() {
             return None;
         }
-        let repeating = Runner {
-            is_failure_confirmed: has_failed,
-            ..run.runner
+        let repeating = match run.runner.external() {
+            Some(subject) if has_failed => subject.repeating_failure(&run.runner),
+            _ => run.runner.clone(),
         };
         let Ok(difference) = repeating.compare(plan, &run.report, |trace| {
             let mut options = self.options();

@@ -62,12 +62,12 @@ impl Checkers {
     pub fn of_a_store() -> Self {
         Checkers {
             of_stores: Some(StoreCheckers::default()),
-            ..Checkers::of_programs()
+            ..Checkers::none()
         }
     }
 
-    /// The records of real programs show neither logs nor operations. `programs/` checks such a run.
-    pub(crate) fn of_programs() -> Self {
+    /// For members whose records show neither logs nor operations. They bring their own checkers.
+    pub(crate) fn none() -> Self {
         Checkers {
             of_stores: None,
             of_cluster: None,

@@ -37,7 +37,6 @@ pub(crate) mod on_disk;
 pub(crate) mod one_store;
 pub(crate) mod own_invariant;
 mod persist_before_send;
-pub(crate) mod programs;
 mod recovery_available;
 mod recovery_idempotent;
 pub(crate) mod repair;
@@ -51,20 +50,19 @@ mod stored;
 #[cfg(test)]
 pub(crate) mod testing;
 
-pub use crate::compat::checkers::Checkers;
-pub(crate) use crate::model::plan::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
-pub use model::{ClusterModel, Committed, DISK_LOST, DiskDamage, NodeModel, NodeState};
-pub(crate) use observation::{Exemption, Fact, Observation};
-pub use span::Span;
-pub use store_model::{Snapshot, StoreModel};
-
 use afterimage_engine::NodeId;
 use xxhash_rust::xxh3::Xxh3;
 
 use self::detail::{CheckResult, ViolationDetail, broken};
+pub use crate::compat::checkers::Checkers;
+pub(crate) use crate::model::plan::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
 use crate::model::trace::{Contents, Record, TraceEvent};
 use crate::model::verdict::Invariant;
 use crate::model::{Finding, RuleId};
+pub use model::{ClusterModel, Committed, DISK_LOST, DiskDamage, NodeModel, NodeState};
+pub(crate) use observation::{Exemption, Fact, Observation};
+pub use span::Span;
+pub use store_model::{Snapshot, StoreModel};
 
 type Checked = Result<(), Box<Finding>>;
 

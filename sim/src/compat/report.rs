@@ -158,7 +158,7 @@ impl From<RunReport> for Outcome {
         };
         Self {
             refusal: None,
-            programs: Default::default(),
+            annex: None,
             outside_fault_model: it.outside_fault_model(),
             waited: it.waited(),
             unchecked: Vec::new(),
@@ -213,6 +213,6 @@ impl PassingRun {
     /// Reruns the plan without the seeded bug or, if there is none, without each step in turn.
     /// Returns the passing run that diverges last. `None` if none passes, or with too many steps.
     pub fn nearest(failed: &RunReport, mutant: Option<&'static MutantInfo>) -> Option<PassingRun> {
-        PassingRun::nearest_by(Runner::new(mutant), &failed.clone().into(), mutant)
+        PassingRun::nearest_by(&Runner::new(mutant), &failed.clone().into(), mutant)
     }
 }

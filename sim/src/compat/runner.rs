@@ -10,60 +10,76 @@ use super::report::RunReport;
 use super::shrink::Shrunk;
 use crate::campaign::seeds::Source;
 use crate::execute::Difference;
+use crate::execute::subject::Subject;
 use crate::execute::watchdog::CALL_MAX;
 use crate::model::fault_model::UnnoticedLoss;
+use crate::model::memory::RunMemory;
 use crate::model::mutants::MutantInfo;
 use crate::model::plan::NodeSetup;
+use crate::model::protocol::Protocol;
 use crate::model::run_options::{Detail, RunOptions};
 use crate::model::verdict::Verdict;
 use crate::model::{self, Outcome};
 
 /// Runs plans with the members of one protocol, and one seeded bug or none.
 #[derive(Debug, Clone, Copy)]
-pub struct Runner(crate::execute::Runner, NodeSetup);
+pub struct Runner {
+    protocol: &'static Protocol,
+    mutant: Option<&'static MutantInfo>,
+    memory: RunMemory,
+    jobs: usize,
+    is_interrupted: fn() -> bool,
+    node: NodeSetup,
+}
 
 impl Runner {
     /// For the protocol of this program: the engine, unless `run::set_protocol` was called.
     pub fn new(mutant: Option<&'static MutantInfo>) -> Self {
-        Runner(crate::execute::Runner::new(mutant), NodeSetup::default())
+        Runner::of(&crate::execute::Runner::new(mutant), NodeSetup::default())
     }
 
     /// The number of threads. No result depends on it.
     pub fn jobs(self, jobs: usize) -> Self {
-        Runner(self.0.jobs(jobs), self.1)
+        Runner::of(&self.inner().jobs(jobs), self.node)
     }
 
     /// No further run is started once this returns true.
     pub fn until(self, is_interrupted: fn() -> bool) -> Self {
-        Runner(self.0.until(is_interrupted), self.1)
+        Runner {
+            is_interrupted,
+            ..self
+        }
     }
 
     /// Takes over what `plan` has beyond its base. Each [`Plan`] is then run, shrunk and explained
     /// together with that.
     pub fn for_plan(self, plan: &FullPlan) -> Self {
-        Runner(self.0, plan.node)
+        Runner {
+            node: plan.node,
+            ..self
+        }
     }
 
     /// The whole plan that this runner carries out for `base`.
     pub fn full_plan(&self, base: &Plan) -> FullPlan {
-        let (base, node) = (base.clone(), self.1);
+        let (base, node) = (base.clone(), self.node);
         FullPlan { base, node }
     }
 
     /// Carries out a plan on a thread of its own. `options` says which bug is seeded.
     pub fn run_with(&self, plan: &Plan, options: RunOptions) -> RunReport {
-        self.0.run_with(&self.plan(plan), options).into()
+        self.inner().run_with(&self.plan(plan), options).into()
     }
 
     /// Runs the plan with its trace, and explains the run.
     pub fn explain(&self, plan: &Plan, replay: String) -> Explained {
-        self.0.explain(&self.plan(plan), replay).into()
+        self.inner().explain(&self.plan(plan), replay).into()
     }
 
     /// `report` must include the trace.
     pub fn explain_report(&self, report: RunReport, replay: String) -> Explained {
-        let report = outcome(report, self.1);
-        self.0.explain_report(report, replay).into()
+        let report = outcome(report, self.node);
+        self.inner().explain_report(report, replay).into()
     }
 
     /// Resets the keys of the section `node`, if the run fails in the same way without them.
@@ -72,8 +88,9 @@ impl Runner {
         failed: RunReport,
         others: &[(Option<&'static MutantInfo>, Verdict)],
     ) -> (Runner, RunReport) {
-        let simplest = self.0.simplest(self.with_rule(failed), others);
-        (Runner(self.0, simplest.resolved.node), simplest.into())
+        let simplest = self.inner().simplest(self.with_rule(failed), others);
+        let node = simplest.resolved.node;
+        (Runner { node, ..self }, simplest.into())
     }
 
     /// Shrinks the plan of a failed run, trying at most `budget` candidates. A candidate must fail
@@ -86,7 +103,9 @@ impl Runner {
         on_progress: impl FnMut(usize),
     ) -> Shrunk {
         let failed = self.with_rule(failed);
-        self.0.smallest(failed, others, budget, on_progress).into()
+        self.inner()
+            .smallest(failed, others, budget, on_progress)
+            .into()
     }
 
     /// Runs `plan_of(0)`, `plan_of(1)` and so on, and hands each run to `take` in that order.
@@ -99,7 +118,7 @@ impl Runner {
         repeat: impl Fn(&Plan, &SeedRun) -> Result<Option<Difference>, E> + Sync,
         mut take: impl FnMut(SeedRun) -> Result<ControlFlow<()>, E>,
     ) -> Result<(), E> {
-        self.0.campaign_with_searches(
+        self.inner().campaign_with_searches(
             &[],
             runs,
             time,
@@ -124,7 +143,7 @@ impl Runner {
 
     /// Repeats the run in this process if it failed, or is one of the first of a user's protocol.
     pub fn spot_check(&self, plan: &Plan, run: &SeedRun) -> Option<Difference> {
-        self.0.spot_check(&run.runner.plan(plan), &run.into())
+        self.inner().spot_check(&run.runner.plan(plan), &run.into())
     }
 
     /// Compares a run with its repetition. `again` repeats it with this much of a trace, and returns
@@ -136,7 +155,34 @@ impl Runner {
         again: impl Fn(Option<Detail>) -> Result<(String, String), E>,
     ) -> Result<Option<Difference>, E> {
         let report = report.clone().into();
-        self.0.compare(&self.plan(plan), &report, again)
+        self.inner().compare(&self.plan(plan), &report, again)
+    }
+
+    /// The released runner is `Copy`, so it can't hold the runner that it stands for.
+    fn of(inner: &crate::execute::Runner, node: NodeSetup) -> Self {
+        let Subject::Protocol(protocol) = inner.subject else {
+            unreachable!("the released API runs only protocols");
+        };
+        Runner {
+            protocol,
+            mutant: inner.mutant,
+            memory: inner.memory,
+            jobs: inner.jobs,
+            is_interrupted: inner.is_interrupted,
+            node,
+        }
+    }
+
+    fn inner(&self) -> crate::execute::Runner {
+        crate::execute::Runner {
+            subject: Subject::Protocol(self.protocol),
+            deadline_us: None,
+            collects_states: false,
+            mutant: self.mutant,
+            memory: self.memory,
+            jobs: self.jobs,
+            is_interrupted: self.is_interrupted,
+        }
     }
 
     fn plan(&self, base: &Plan) -> model::Plan {
@@ -145,9 +191,9 @@ impl Runner {
 
     /// Shrinking must keep the rule, which a released report lacks. A repetition of the run names it.
     fn with_rule(&self, failed: RunReport) -> Outcome {
-        let mut failed = outcome(failed, self.1);
+        let mut failed = outcome(failed, self.node);
         if let Some(found) = &mut failed.violation
-            && let Some(rule) = self.0.run(&failed.resolved).rule()
+            && let Some(rule) = self.inner().run(&failed.resolved).rule()
             && rule.invariant() == found.rule.invariant()
             && rule.breaks_expectation() == found.rule.breaks_expectation()
         {
@@ -218,7 +264,7 @@ impl From<&crate::execute::SeedRun> for SeedRun {
             is_of_a_search: it.is_of_a_search,
             difference: it.difference.as_ref().map(copy_of),
             report: it.report.clone().into(),
-            runner: Runner(it.runner, it.report.resolved.node),
+            runner: Runner::of(&it.runner, it.report.resolved.node),
         }
     }
 }
@@ -232,8 +278,8 @@ impl From<&SeedRun> for crate::execute::SeedRun {
             wall: it.wall,
             is_of_a_search: it.is_of_a_search,
             difference: it.difference.as_ref().map(copy_of),
-            report: outcome(it.report.clone(), it.runner.1),
-            runner: it.runner.0,
+            report: outcome(it.report.clone(), it.runner.node),
+            runner: it.runner.inner(),
         }
     }
 }

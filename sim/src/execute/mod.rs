@@ -9,7 +9,6 @@ pub(crate) mod engine;
 mod env;
 pub mod explore;
 pub mod pool;
-mod programs;
 mod protocol;
 pub(crate) mod recorder;
 mod recovery_probe;
@@ -20,7 +19,7 @@ pub mod single;
 pub(crate) mod states;
 pub(crate) mod subject;
 pub(crate) mod watchdog;
-pub(crate) mod world;
+pub mod world;
 
 pub use self::runner::Runner;
 pub use self::seed_run::{Difference, SeedRun, fingerprint};

@@ -22,10 +22,9 @@ use crate::model::trace::text::line;
 use crate::model::trace::{Digest, History, Record, Sometimes, Style, TraceEvent, Watermarks};
 use crate::model::verdict::{Invariant, Verdict};
 use crate::model::walkthrough::events::{About, Walkthrough};
-use crate::model::walkthrough::programs::ProgramLine;
 use crate::model::{Finding, Outcome, Plan, RuleId, Step};
 
-pub(crate) struct Recorder {
+pub struct Recorder {
     digest: Digest,
     /// The counters so far. [`Recorder::into_report`] fills in the rest.
     report: Outcome,
@@ -78,6 +77,19 @@ impl Recorder {
         }
     }
 
+    /// For members of another crate, which keep and check their history themselves.
+    pub fn of_external_members(options: &RunOptions) -> Self {
+        let options = RunOptions {
+            history: false,
+            ..*options
+        };
+        let mut recorder = Recorder::new(&options, Style::CLUSTER, Checkers::none());
+        if let Some(walkthrough) = &mut recorder.walkthrough {
+            walkthrough.is_external = true;
+        }
+        recorder
+    }
+
     pub fn limit_trace(&mut self, bytes_max: u64, sink: TraceSink) {
         self.trace_limit = Some(TraceLimit {
             bytes_max,
@@ -88,13 +100,22 @@ impl Recorder {
 
     /// Gives up the older half of a trace that has outgrown its limit.
     pub fn trim_trace(&mut self) {
+        self.trim_trace_with(|_| None);
+    }
+
+    /// `trim_lines` does the same for the lines of external members. It gets the limit in bytes, and
+    /// returns the time up to which it has dropped lines.
+    pub fn trim_trace_with(&mut self, trim_lines: impl FnOnce(u64) -> Option<u64>) {
         let (Some(limit), Some(walkthrough), Some(text)) =
             (&mut self.trace_limit, &mut self.walkthrough, &mut self.text)
         else {
             return;
         };
         let has_dropped = walkthrough.bytes > limit.bytes_max && walkthrough.drop_older_half();
-        if walkthrough.programs.trim(limit.bytes_max) || has_dropped {
+        let dropped_until_us = trim_lines(limit.bytes_max);
+        walkthrough.lines_dropped_until_us =
+            dropped_until_us.or(walkthrough.lines_dropped_until_us);
+        if dropped_until_us.is_some() || has_dropped {
             let older = &text.as_bytes()[..text.len() / 2];
             let len = older
                 .iter()
@@ -114,8 +135,8 @@ impl Recorder {
         if self.text.is_some()
             && let Some(line) = line(record, &self.style)
         {
-            // Real programs choose the names of their files. Only a power cut has more lines, which are indented.
-            if (self.walkthrough.as_ref()).is_some_and(Walkthrough::is_of_programs) {
+            // External members choose the names of their files. Only a power cut has more lines, which are indented.
+            if (self.walkthrough.as_ref()).is_some_and(|trace| trace.is_external) {
                 self.add_line(&Vec::from_iter(line.split("\n ").map(safe_line)).join("\n "));
             } else {
                 self.add_line(&line);
@@ -134,11 +155,11 @@ impl Recorder {
         self.digest.add(value);
     }
 
-    pub fn add_program_line(&mut self, line: ProgramLine) {
-        self.add_line(&line.to_string());
-        if let Some(walkthrough) = &mut self.walkthrough {
-            walkthrough.add_program_line(line);
-        }
+    /// Adds a line that external members keep themselves. Returns the number of events before it.
+    pub fn add_external_line(&mut self, line: &str) -> u64 {
+        self.add_line(line);
+        let trace = self.walkthrough.as_ref();
+        trace.map_or(0, |trace| trace.omitted + trace.events.len() as u64)
     }
 
     pub fn count_client_operation(&mut self) {
@@ -153,19 +174,19 @@ impl Recorder {
         self.checkers.check_damage_causes();
     }
 
-    pub fn check_availability(&mut self, resources: Resources) {
+    pub(crate) fn check_availability(&mut self, resources: Resources) {
         self.checkers.check_availability(resources);
     }
 
     /// Passes an observation other than a record to the checkers. Returns whether it shows a violation,
     /// whose explanation needs a record next.
     #[inline(always)]
-    pub fn observe(&mut self, seen: Observation) -> bool {
+    pub(crate) fn observe(&mut self, seen: Observation) -> bool {
         self.checkers.observe(seen)
     }
 
     #[inline]
-    pub fn fact(&mut self, node: NodeId, fact: Fact) -> bool {
+    pub(crate) fn fact(&mut self, node: NodeId, fact: Fact) -> bool {
         self.observe(Observation::Fact(node, fact, self.last_message_number))
     }
 
@@ -186,7 +207,7 @@ impl Recorder {
         );
     }
 
-    pub fn exempt(&mut self, exemption: Exemption) {
+    pub(crate) fn exempt(&mut self, exemption: Exemption) {
         self.observe(Observation::Exemption(exemption));
     }
 
@@ -248,7 +269,7 @@ impl Recorder {
     }
 
     /// The account of what the plan's steps have done, if the events are kept.
-    pub fn step_effects(&mut self) -> Option<&mut StepEffects> {
+    pub(crate) fn step_effects(&mut self) -> Option<&mut StepEffects> {
         Some(&mut self.walkthrough.as_mut()?.effects)
     }
 

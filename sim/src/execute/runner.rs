@@ -1,22 +1,21 @@
 //! Carries out one plan, with the right kind of members.
 
-use super::subject::{Budgets, Subject};
+use std::sync::Arc;
+
+use super::subject::{Budgets, ExternalSubject, Subject};
 use crate::execute::engine::ENGINE;
-use crate::execute::programs::run_programs;
 use crate::execute::protocol::run_cluster;
 use crate::execute::single;
 use crate::execute::watchdog::{self, run_fresh};
 use crate::model::memory::{RunMemory, TraceSink};
 use crate::model::mutants::MutantInfo;
-use crate::model::node_files::Halt;
 use crate::model::outcome::Refusal;
-use crate::model::programs::ProgramCluster;
 use crate::model::protocol::{self, Protocol};
 use crate::model::run_options::{Detail, RunOptions};
 use crate::model::{Outcome, Plan};
 
 /// Runs plans on one subject, with one seeded bug or none.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Runner {
     pub(crate) subject: Subject,
     /// Within which a healthy majority of a user's members must answer.
@@ -24,16 +23,9 @@ pub struct Runner {
     /// Whether an outcome has the abstract states that its run has reached.
     pub(crate) collects_states: bool,
     pub(crate) mutant: Option<&'static MutantInfo>,
-    pub(crate) memory: RunMemory,
+    pub memory: RunMemory,
     pub(crate) jobs: usize,
-    pub(crate) is_interrupted: fn() -> bool,
-    pub(crate) halt: Halt,
-    /// In a run of programs, a sync follows each operation of this site.
-    pub(crate) synced_site: Option<u64>,
-    /// A run without faults has shown that no mistake of a client explains the failure of these programs.
-    pub(crate) is_failure_confirmed: bool,
-    /// Whether the explanation of a failure of programs may take further runs.
-    pub(crate) seeks_cause: bool,
+    pub is_interrupted: fn() -> bool,
 }
 
 impl Runner {
@@ -47,10 +39,6 @@ impl Runner {
             memory: RunMemory::from_env().unwrap_or_else(|error| panic!("{error}")),
             jobs: 1,
             is_interrupted: || false,
-            halt: Halt::default(),
-            synced_site: None,
-            is_failure_confirmed: false,
-            seeks_cause: true,
         }
     }
 
@@ -66,10 +54,17 @@ impl Runner {
         }
     }
 
-    /// If there is a `cluster`, its programs take the place of the protocol.
-    pub fn for_programs(mut self, cluster: Option<&'static ProgramCluster>) -> Self {
-        self.subject = cluster.map_or(self.subject, Subject::Programs);
+    /// These members take the place of the protocol.
+    pub fn for_external(mut self, subject: Arc<dyn ExternalSubject>) -> Self {
+        self.subject = Subject::External(subject);
         self
+    }
+
+    pub fn external(&self) -> Option<&dyn ExternalSubject> {
+        match &self.subject {
+            Subject::Protocol(_) => None,
+            Subject::External(subject) => Some(&**subject),
+        }
     }
 
     pub fn budgets(&self) -> &'static Budgets {
@@ -82,32 +77,19 @@ impl Runner {
         self
     }
 
-    /// No further run is started once this returns true, and a run of programs is given up.
+    /// No further run is started once this returns true, and a run of external members is given up.
     pub fn until(mut self, is_interrupted: fn() -> bool) -> Self {
         self.is_interrupted = is_interrupted;
         self
     }
 
-    /// Only a run of programs follows it.
-    pub fn halting(mut self, halt: Halt) -> Self {
-        self.halt = halt;
-        self
-    }
-
-    /// For the explanation of a run that has failed. Only a run of programs follows `seeks_cause`.
-    pub fn for_failure(mut self, seeks_cause: bool) -> Self {
-        self.is_failure_confirmed = true;
-        self.seeks_cause = seeks_cause;
-        self
-    }
-
-    pub(crate) fn options(&self) -> RunOptions {
+    pub fn options(&self) -> RunOptions {
         RunOptions::with_mutant(self.mutant)
     }
 
     /// Carries out a plan on a thread of its own. `options` says which bug is seeded.
     pub fn run_with(&self, plan: &Plan, options: RunOptions) -> Outcome {
-        let runner = *self;
+        let runner = self.clone();
         let run =
             move |plan: &Plan, options: &RunOptions, _: &TraceSink| runner.run_here(plan, options);
         run_fresh(run, plan, options, &mut |_| {}).unwrap_or_else(|why| self.given_up(plan, why))
@@ -121,19 +103,19 @@ impl Runner {
         options: RunOptions,
         mut on_text: impl FnMut(&str),
     ) -> Outcome {
-        let runner = *self;
+        let runner = self.clone();
         let run = move |plan: &Plan, options: &RunOptions, sink: &TraceSink| {
             runner.execute(plan, options, Some(sink))
         };
         run_fresh(run, plan, options, &mut on_text).unwrap_or_else(|why| self.given_up(plan, why))
     }
 
-    /// The outcome of a run that has panicked or hung. Real programs run in processes of their own, so
+    /// The outcome of a run that has panicked or hung. External members run in processes of their own, so
     /// they can't be the cause.
     fn given_up(&self, plan: &Plan, why: String) -> Outcome {
         match self.subject {
             Subject::Protocol(_) => watchdog::failed(plan, why),
-            Subject::Programs(_) => {
+            Subject::External(_) => {
                 let why = format!("the simulation was given up: {why}");
                 Outcome::refused(plan.clone(), Refusal::of_setup(why, Vec::new()))
             }
@@ -150,8 +132,15 @@ impl Runner {
     ) -> Option<Outcome> {
         let memory = self.memory.for_whole_trace();
         let trace = bounded.walkthrough.as_ref()?;
-        (bounded.omitted_events() > 0 && trace.whole_bytes_min() <= memory.trace_bytes_max())
-            .then(|| Runner { memory, ..*self }.run_bounded(plan, options, |_| {}))
+        (bounded.omitted_events() > 0 && trace.whole_bytes_min() <= memory.trace_bytes_max()).then(
+            || {
+                Runner {
+                    memory,
+                    ..self.clone()
+                }
+                .run_bounded(plan, options, |_| {})
+            },
+        )
     }
 
     /// The run is reproducible only on a new thread, because std seeds its hash maps per thread.
@@ -160,13 +149,13 @@ impl Runner {
     }
 
     fn execute(&self, plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>) -> Outcome {
-        match self.subject {
-            Subject::Programs(cluster) => run_programs(cluster, plan, options, sink, self),
+        match &self.subject {
+            Subject::External(subject) => subject.run(self, plan, options, sink),
             Subject::Protocol(protocol) if plan.is_for_a_store() && !protocol.is_foreign => {
                 single::run_store(plan, options)
             }
             Subject::Protocol(protocol) => {
-                assert!(plan.cluster_file.is_none(), "the plan needs its programs");
+                assert!(plan.cluster_file.is_none(), "the plan needs its cluster");
                 run_cluster(
                     protocol,
                     plan,
@@ -180,11 +169,62 @@ impl Runner {
         }
     }
 
-    pub(crate) fn run(&self, plan: &Plan) -> Outcome {
+    pub fn run(&self, plan: &Plan) -> Outcome {
         self.run_with(plan, self.options())
     }
 
     pub(crate) fn traced(&self, plan: &Plan, detail: Detail) -> Outcome {
         self.run_with(plan, self.options().traced(detail))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+    use crate::model::story::{Account, Story};
+    use crate::model::verdict::Verdict;
+
+    #[derive(Debug)]
+    struct Panicking;
+
+    impl ExternalSubject for Panicking {
+        fn run(&self, _: &Runner, _: &Plan, _: &RunOptions, _: Option<&TraceSink>) -> Outcome {
+            panic!("no machine")
+        }
+
+        fn budgets(&self) -> &'static Budgets {
+            Runner::new(None).budgets()
+        }
+
+        fn is_sample(&self, _: u64) -> bool {
+            false
+        }
+
+        fn repeating_failure(&self, runner: &Runner) -> Runner {
+            runner.clone()
+        }
+
+        fn explain(&self, _: &Runner, _: &Outcome) -> Option<Account> {
+            None
+        }
+
+        fn complete_document(
+            &self,
+            _: &Outcome,
+            _: Option<&Story>,
+            _: &mut Value,
+            _: &mut Vec<Value>,
+        ) {
+        }
+    }
+
+    #[test]
+    fn a_panic_of_the_simulator_is_no_verdict_on_external_members() {
+        let runner = Runner::new(None).for_external(Arc::new(Panicking));
+        let outcome = runner.run(&Plan::default());
+        assert_eq!(outcome.verdict, Verdict::Vacuous);
+        assert!(outcome.refusal.unwrap().to_string().contains("no machine"));
     }
 }

@@ -1,13 +1,54 @@
 //! What a runner tests, and how many runs it can afford for that.
 
-use crate::model::programs::ProgramCluster;
-use crate::model::protocol::Protocol;
+use std::any::Any;
+use std::fmt::Debug;
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
 
-#[derive(Debug, Clone, Copy)]
+use serde_json::Value;
+
+use super::Runner;
+use crate::model::memory::TraceSink;
+use crate::model::protocol::Protocol;
+use crate::model::run_options::RunOptions;
+use crate::model::story::{Account, Story};
+use crate::model::{Outcome, Plan};
+
+#[derive(Debug, Clone)]
 pub(crate) enum Subject {
     /// The engine, or a user's protocol.
     Protocol(&'static Protocol),
-    Programs(&'static ProgramCluster),
+    External(Arc<dyn ExternalSubject>),
+}
+
+/// Members that another crate implements, on a [`World`](super::world::World) of their own. They run
+/// outside of this process, so a panic or a hang of their run is no verdict on them.
+///
+/// The bounds are those of the released types that hold a runner.
+pub trait ExternalSubject: Any + Debug + Send + Sync + RefUnwindSafe {
+    /// Carries out the plan on this thread. With a sink, the trace keeps only its latest events.
+    fn run(
+        &self,
+        runner: &Runner,
+        plan: &Plan,
+        options: &RunOptions,
+        sink: Option<&TraceSink>,
+    ) -> Outcome;
+    fn budgets(&self) -> &'static Budgets;
+    /// Whether a campaign repeats its run with this number to check for determinism.
+    fn is_sample(&self, number: u64) -> bool;
+    /// The runner that repeats a failed run of `runner`.
+    fn repeating_failure(&self, runner: &Runner) -> Runner;
+    /// `None` if the run has not failed, or has no trace.
+    fn explain(&self, runner: &Runner, failed: &Outcome) -> Option<Account>;
+    /// Adds to the two parts of the document that `docs/events.md` describes.
+    fn complete_document(
+        &self,
+        outcome: &Outcome,
+        story: Option<&Story>,
+        run: &mut Value,
+        events: &mut Vec<Value>,
+    );
 }
 
 /// The numbers of further runs that a failure gets. They are counts and not times, so that a report
@@ -25,17 +66,20 @@ pub struct Budgets {
     /// For shrinking that plan.
     pub shrink_renewed: u64,
     /// A cause is named only if the plan passes without its hazard with this many seeds.
-    pub(crate) timings: u64,
-    pub(crate) strategies: Strategies,
+    pub timings: u64,
+    pub strategies: Strategies,
 }
 
 /// Which ways to make a plan smaller are worth their runs.
 #[derive(Debug, Clone, Copy)]
 pub enum Strategies {
     All,
-    /// Only the ways that remove much at once, for runs that take seconds.
-    Coarse,
+    /// Only the ways that remove much at once, for runs that take seconds. The subject's own come first.
+    Coarse(&'static [CoarseWay]),
 }
+
+/// The smaller plans that follow from a failed run.
+pub type CoarseWay = fn(&Outcome) -> Vec<Plan>;
 
 /// A run of a protocol takes milliseconds.
 const OF_PROTOCOLS: Budgets = Budgets {
@@ -48,35 +92,22 @@ const OF_PROTOCOLS: Budgets = Budgets {
     strategies: Strategies::All,
 };
 
-/// A run of real programs takes seconds.
-const OF_PROGRAMS: Budgets = Budgets {
-    shrink_first: 30,
-    shrink_later: 4,
-    shrink_alone: 100,
-    renew: 100,
-    shrink_renewed: 30,
-    timings: 3,
-    strategies: Strategies::Coarse,
-};
-
 /// This many runs at the start of a campaign of a user's protocol are repeated.
 const REPEATED_RUNS: u64 = 2;
-/// Of real programs, the first run and then one in so many is repeated.
-const RUNS_PER_SAMPLE: u64 = 16;
 
 impl Subject {
-    pub fn budgets(self) -> &'static Budgets {
+    pub fn budgets(&self) -> &'static Budgets {
         match self {
             Subject::Protocol(_) => &OF_PROTOCOLS,
-            Subject::Programs(_) => &OF_PROGRAMS,
+            Subject::External(subject) => subject.budgets(),
         }
     }
 
     /// Whether a campaign repeats its run with this number to check for determinism.
-    pub fn is_sample(self, number: u64) -> bool {
+    pub fn is_sample(&self, number: u64) -> bool {
         match self {
             Subject::Protocol(protocol) => protocol.is_foreign && number < REPEATED_RUNS,
-            Subject::Programs(_) => number.is_multiple_of(RUNS_PER_SAMPLE),
+            Subject::External(subject) => subject.is_sample(number),
         }
     }
 }

@@ -39,7 +39,7 @@ struct Calls {
 }
 
 /// The run on this thread is not hung as long as `position` keeps changing.
-pub(crate) fn report_progress(position: u64) {
+pub fn report_progress(position: u64) {
     CALLS.with_borrow(|calls| calls.progress.store(position, Ordering::Relaxed));
 }
 

@@ -98,10 +98,6 @@ impl Walkthrough {
         });
         let facts = story.map(|story| self.facts(report, story));
         document["run"]["facts"] = json!(facts.unwrap_or_default());
-        if self.is_of_programs() {
-            document["run"]["opens"] = json!(story.map(|story| self.opening(story)));
-            self.merge_programs(&mut document["run"], &mut events);
-        }
         // `json!` would copy them.
         document["events"] = Value::Array(events);
         document

@@ -1,18 +1,15 @@
 //! Presents a simulated run to the user: as a *story* (the few events that explain a failure) for
 //! the terminal, and as a JSON document with all events for the HTML page and other tools.
 
-use afterimage_disk::__private::safe_line;
 use afterimage_disk::lines::wrapped;
 use serde_json::Value;
 
 use super::page;
 use crate::execute::Runner;
-use crate::execute::subject::Subject;
-use crate::explain::{PassingRun, Story, Tone};
-use crate::linear::Unit;
+use crate::explain::{PassingRun, Tone};
 use crate::model::run_options::{Detail, RunOptions, Safeguard};
+use crate::model::story::Account;
 use crate::model::verdict::Verdict;
-use crate::model::walkthrough::programs::LogFocus;
 use crate::model::{Outcome, Plan};
 
 /// A run with its trace and, if it failed, the explanation.
@@ -22,9 +19,8 @@ pub struct Explained {
     /// The command that repeats the run.
     pub replay: String,
     /// `None` if the run did not fail.
-    story: Option<Story>,
+    account: Option<Account>,
     pub(crate) hint: Option<&'static str>,
-    source_lines: Vec<String>,
     runner: Runner,
 }
 
@@ -33,7 +29,7 @@ impl Runner {
     pub fn explain(&self, plan: &Plan, replay: String) -> Explained {
         let options = self.options().traced(Detail::Story);
         // Even after a signal, a failure that was found is worth one more run.
-        let finishing = self.until(|| false);
+        let finishing = self.clone().until(|| false);
         let mut report = finishing.run_bounded(plan, options, |_| {});
         if report.violation.is_some() {
             report = finishing
@@ -50,27 +46,39 @@ impl Runner {
 
     /// `report` must include the trace.
     pub fn explain_report(&self, report: Outcome, replay: String) -> Explained {
-        let walkthrough = report.walkthrough.as_ref();
-        let mut story = walkthrough.and_then(|walkthrough| walkthrough.story_of(&report));
-        let (mut hint, mut source_lines) = (None, Vec::new());
-        if let (Subject::Programs(_), Some(story)) = (self.subject, &mut story) {
-            source_lines = self.blame_lost_writes(&report, story);
-        } else if let (Some(walkthrough), Some(story)) = (walkthrough, &mut story) {
-            let mut suspects = walkthrough.suspects(&report, story).into_iter();
-            if let Some(cause) = suspects.find(|it| self.depends_on(&report, it.safeguard)) {
-                hint = Some(cause.hint);
-                source_lines.extend(cause.source_line(&walkthrough.callers));
-                cause.blame(story);
-            }
-        }
+        let (account, hint) = match self.external() {
+            Some(subject) => (subject.explain(self, &report), None),
+            None => self.account_of(&report).unzip(),
+        };
         Explained {
             report,
             replay,
-            story,
-            hint,
-            source_lines,
-            runner: *self,
+            account,
+            hint: hint.flatten(),
+            runner: self.clone(),
         }
+    }
+
+    /// Explains the failure of a protocol. If a rerun proves a common mistake, there is a hint too.
+    fn account_of(&self, report: &Outcome) -> Option<(Account, Option<&'static str>)> {
+        let walkthrough = report.walkthrough.as_ref()?;
+        let mut story = walkthrough.story_of(report)?;
+        let (mut hint, mut source_lines) = (None, Vec::new());
+        let mut suspects = walkthrough.suspects(report, &story).into_iter();
+        if let Some(cause) = suspects.find(|it| self.depends_on(report, it.safeguard)) {
+            hint = Some(cause.hint);
+            source_lines.extend(cause.source_line(&walkthrough.callers));
+            cause.blame(&mut story);
+        }
+        let events = story.notes.iter().map(|note| &walkthrough.events[note.at]);
+        let account = Account {
+            times_us: events.map(|event| event.record.time_us).collect(),
+            story,
+            source_lines,
+            quotations: Vec::new(),
+            quotes_reason: false,
+        };
+        Some((account, hint))
     }
 
     /// Whether the failure needs the hazard that `safeguard` removes.
@@ -104,7 +112,7 @@ impl Explained {
 
     /// What broke, and why.
     fn finding(&self) -> Option<String> {
-        let story = self.story.as_ref()?;
+        let story = &self.account.as_ref()?.story;
         Some(without_backticks(&format!(
             "{} {}",
             story.finding, story.reason
@@ -114,12 +122,12 @@ impl Explained {
     /// The story, and the fix or the facts, as lines for a terminal. Events are numbered as on the HTML
     /// page. `!` marks the cause, `x` the event at which the violation was detected.
     fn story(&self) -> Vec<String> {
-        let (Some(story), Some(walkthrough)) = (&self.story, &self.report.walkthrough) else {
+        let (Some(account), Some(walkthrough)) = (&self.account, &self.report.walkthrough) else {
             return Vec::new();
         };
+        let story = &account.story;
         let mut lines = Vec::new();
-        for (number, note) in (1..).zip(&story.notes) {
-            let (time_us, _) = walkthrough.moment(note.at);
+        for ((number, note), time_us) in (1..).zip(&story.notes).zip(&account.times_us) {
             let mark = match note.tone {
                 Tone::Mistake => '!',
                 Tone::Symptom => 'x',
@@ -132,10 +140,9 @@ impl Explained {
             let indent = " ".repeat(first.len());
             lines.extend(wrapped(&first, &indent, &without_backticks(&note.text)));
         }
-        let quotes_reason = matches!(walkthrough.programs.focus, Some(LogFocus::Reason { .. }));
         let marks = if story.marks_a_cause() {
             "! marks the cause, x the violation."
-        } else if story.reason.is_empty() && !quotes_reason {
+        } else if story.reason.is_empty() && !account.quotes_reason {
             "x marks the violation. No cause was identified."
         } else {
             "x marks the violation."
@@ -143,20 +150,9 @@ impl Explained {
         lines.push(String::new());
         let legend = format!("{marks} {}", story.notation_in(walkthrough));
         lines.extend(wrapped("", "", legend.trim_end()));
-        if let Some((_, anomaly)) = &walkthrough.programs.conflict.anomaly {
+        for quotation in account.quotations.iter().filter(|lines| !lines.is_empty()) {
             lines.push(String::new());
-            let report = anomaly.lines(Unit::Line);
-            lines.extend(report.iter().map(|line| format!("    {}", safe_line(line))));
-        }
-        if !walkthrough.programs.quoted.is_empty() {
-            lines.push(String::new());
-            lines.extend(
-                walkthrough
-                    .programs
-                    .quoted
-                    .iter()
-                    .map(|line| format!("    {line}")),
-            );
+            lines.extend(quotation.iter().map(|line| format!("    {line}")));
         }
         for group in walkthrough.facts(&self.report, story) {
             lines.extend([String::new(), format!("{}:", group.title)]);
@@ -180,7 +176,11 @@ impl Explained {
             return Vec::new();
         };
         let mut lines = wrapped("", "", &finding);
-        lines.extend(self.source_lines.clone());
+        lines.extend(
+            self.account
+                .iter()
+                .flat_map(|account| account.source_lines.clone()),
+        );
         lines.push(String::new());
         lines.extend(self.story());
         lines.push(String::new());
@@ -192,20 +192,26 @@ impl Explained {
         let mutant = self.runner.mutant;
         let nothing = Default::default();
         let walkthrough = self.report.walkthrough.as_ref().unwrap_or(&nothing);
-        let passing_run = match (&self.story, self.runner.subject) {
-            (Some(_), Subject::Protocol(_)) => {
-                PassingRun::nearest_by(self.runner, &self.report, mutant)
-            }
+        let story = self.account.as_ref().map(|account| &account.story);
+        let passing_run = match (story, self.runner.external()) {
+            (Some(_), None) => PassingRun::nearest_by(&self.runner, &self.report, mutant),
             _ => None,
         };
         let planted = mutant.map(|mutant| mutant.name);
-        walkthrough.document(
+        let mut document = walkthrough.document(
             &self.report,
-            self.story.as_ref(),
+            story,
             passing_run.as_ref(),
             &self.replay,
             planted,
-        )
+        );
+        if let Some(subject) = self.runner.external()
+            && let Value::Array(mut events) = document["events"].take()
+        {
+            subject.complete_document(&self.report, story, &mut document["run"], &mut events);
+            document["events"] = Value::Array(events);
+        }
+        document
     }
 
     /// The HTML report. `run.js` draws it from `document`, the result of [`Explained::document`].

@@ -5,7 +5,7 @@ use crate::disk::{CrashReport, OpKind, OpRecord};
 use crate::model::trace::names::short;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Fate {
+pub struct Fate {
     pub kept: bool,
     /// The number of the file operation; `None` if an earlier, killed process made it.
     pub op: Option<u64>,

@@ -3,28 +3,31 @@
 
 mod data;
 pub(crate) mod explained;
-mod fate;
-mod lost_writes;
+pub(crate) mod fate;
 pub mod page;
 mod passing_run;
 mod spans;
-mod story;
+pub(crate) mod story;
 
 pub use self::explained::Explained;
+use crate::model::Outcome;
+use crate::model::trace::TraceEvent;
 pub use crate::model::walkthrough::events::{About, TraceLine, Walkthrough};
 pub use passing_run::PassingRun;
 pub(crate) use story::{FactGroup, Suspect};
 pub use story::{Note, Story, Tone};
 
-use crate::model::Outcome;
-use crate::model::trace::TraceEvent;
+/// The event that has broken a rule, or else the last one.
+pub fn failed_event(trace: &Walkthrough) -> Option<usize> {
+    let last = trace.events.len().checked_sub(1)?;
+    Some(trace.broken_at.unwrap_or(last))
+}
 
 impl Walkthrough {
     /// The events that explain the failure of this run; `None` if it did not fail.
     pub(crate) fn story_of(&self, report: &Outcome) -> Option<Story> {
         let violation = report.violation.as_ref()?;
-        let last = self.events.len().checked_sub(1)?;
-        let end = self.broken_at.unwrap_or(last);
+        let end = failed_event(self)?;
         Some(story::tell(self, end, violation, &report.resolved))
     }
 

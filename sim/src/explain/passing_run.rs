@@ -30,7 +30,7 @@ impl PassingRun {
     /// Reruns the plan without the planted bug or, if there is none, without each step in turn.
     /// Returns the passing run that diverges last. `None` if none passes, or with too many steps.
     pub(crate) fn nearest_by(
-        runner: Runner,
+        runner: &Runner,
         failed: &Outcome,
         mutant: Option<&'static MutantInfo>,
     ) -> Option<PassingRun> {
@@ -60,7 +60,7 @@ impl PassingRun {
 
     /// Runs `plan` without a planted bug. `None` if that fails, or does not differ from `failing`.
     fn run(
-        runner: Runner,
+        runner: &Runner,
         without: String,
         failing: &Walkthrough,
         plan: &Plan,

@@ -13,7 +13,6 @@ mod crashes;
 mod damage;
 mod dense;
 mod disks;
-pub(crate) mod episodes;
 mod faults;
 mod generator;
 mod kind;
@@ -23,7 +22,6 @@ mod openings;
 mod partitions;
 mod protocol;
 mod repair;
-pub(crate) mod requests;
 mod rivals;
 mod serving;
 mod settings;
@@ -35,18 +33,17 @@ mod swarm;
 mod workload;
 
 pub(crate) use self::dense::{DENSE, Vocabulary};
-pub use self::protocol::Fault;
-pub(crate) use self::protocol::{add_lasting_faults, generate_with};
-pub use self::storm::STORM;
-pub(crate) use crate::model::plan::{REPAIR, SERVING};
-
 use self::generator::Focus;
 use self::kind::Kind;
+pub use self::protocol::Fault;
+pub(crate) use self::protocol::{add_lasting_faults, generate_with};
 use self::settings::{
     draw_cluster, draw_disk, draw_net, draw_node, draw_workload, with_store_options,
 };
+pub use self::storm::STORM;
 use crate::model::Plan;
 use crate::model::plan::{Heal, MEMBER_STORE, NamedPlan, STORE, STORIES, WORKLOADS};
+pub(crate) use crate::model::plan::{REPAIR, SERVING};
 use crate::model::protocol::{Protocol, custom};
 use crate::rng::{Ratio, SimRng};
 
@@ -164,7 +161,7 @@ fn draw_plan(scenario: &str, seed: u64, nodes: u32, more_kinds: &[Kind], unbound
 }
 
 /// A probability or a factor.
-const fn ratio(numerator: u32, denominator: u32) -> Ratio {
+pub const fn ratio(numerator: u32, denominator: u32) -> Ratio {
     Ratio {
         numerator,
         denominator,

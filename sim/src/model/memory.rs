@@ -63,7 +63,7 @@ impl RunMemory {
     }
 
     /// The clients have begun `operations` by `now_us`, and go on until `end_us`.
-    pub(crate) fn check(
+    pub fn check(
         self,
         operations: u64,
         disk_bytes: u64,
@@ -85,7 +85,7 @@ impl RunMemory {
 }
 
 /// Takes the pieces of a trace's text that a run does not keep, each with its offset in the text.
-pub(crate) type TraceSink = Arc<dyn Fn(usize, String) + Send + Sync>;
+pub type TraceSink = Arc<dyn Fn(usize, String) + Send + Sync>;
 
 #[cfg(test)]
 mod tests {

@@ -3,7 +3,6 @@
 //! The types that this file lists are not part of the API, so they can change. The public modules
 //! export released types of the same names, from `compat`.
 
-pub(crate) mod adapters;
 pub(crate) mod blame;
 mod contents;
 pub mod fault_model;
@@ -12,17 +11,15 @@ pub mod kv;
 pub mod member;
 pub(crate) mod memory;
 pub mod mutants;
-pub(crate) mod node_files;
 pub(crate) mod outcome;
 pub mod plan;
-pub(crate) mod programs;
 pub(crate) mod protocol;
 pub(crate) mod reached;
 pub mod report;
 pub(crate) mod rule;
 pub(crate) mod run_options;
-pub(crate) mod runbook;
 pub(crate) mod step_note;
+pub(crate) mod story;
 pub mod trace;
 pub(crate) mod user_files;
 pub mod verdict;

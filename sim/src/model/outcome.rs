@@ -1,6 +1,10 @@
 //! The result of one simulated run.
 
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
 
 use afterimage_engine::NodeId;
 
@@ -8,7 +12,6 @@ use crate::linear::History;
 use crate::model::Plan;
 use crate::model::fault_model::{UnnoticedLoss, WaitCause};
 use crate::model::memory::TooLarge;
-use crate::model::programs::ProgramFacts;
 use crate::model::reached::Reached;
 use crate::model::report::Activity;
 use crate::model::rule::RuleId;
@@ -25,14 +28,14 @@ pub struct Finding {
 
 impl Finding {
     #[cold]
-    pub(crate) fn of_node(id: NodeId, rule: RuleId, detail: String) -> Self {
+    pub fn of_node(id: NodeId, rule: RuleId, detail: String) -> Self {
         let mut found = Finding::new(rule, detail);
         found.about.node = Some(id);
         found
     }
 
     #[cold]
-    pub(crate) fn new(rule: impl Into<RuleId>, detail: impl Into<String>) -> Self {
+    pub fn new(rule: impl Into<RuleId>, detail: impl Into<String>) -> Self {
         Finding {
             rule: rule.into(),
             detail: detail.into(),
@@ -46,9 +49,9 @@ impl Finding {
 pub enum Refusal {
     #[error(transparent)]
     TooLarge(TooLarge),
-    /// Real programs could not be tested. If `is_setup`, other seeds would end in the same way.
+    /// The members could not be tested. If `is_setup`, other seeds would end in the same way.
     #[error("{why}")]
-    Programs {
+    Untestable {
         why: String,
         log: Vec<String>,
         is_setup: bool,
@@ -58,8 +61,8 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    pub(crate) fn of_setup(why: String, log: Vec<String>) -> Self {
-        Refusal::Programs {
+    pub fn of_setup(why: String, log: Vec<String>) -> Self {
+        Refusal::Untestable {
             why,
             log,
             is_setup: true,
@@ -70,12 +73,15 @@ impl Refusal {
     pub fn with_log(&self) -> String {
         match self {
             Refusal::TooLarge(_) | Refusal::Interrupted => self.to_string(),
-            Refusal::Programs { why, log, .. } => log
+            Refusal::Untestable { why, log, .. } => log
                 .iter()
                 .fold(why.clone(), |text, line| text + "\n    " + line),
         }
     }
 }
+
+/// The bounds are those of the released types that hold an outcome.
+pub trait Annex: Any + Debug + Send + Sync + RefUnwindSafe {}
 
 #[derive(Debug, Clone)]
 pub struct Outcome {
@@ -113,7 +119,8 @@ pub struct Outcome {
     pub unchecked: Vec<&'static str>,
     /// Why the run was not carried out to its end. The `verdict` is then `Vacuous`.
     pub refusal: Option<Refusal>,
-    pub programs: ProgramFacts,
+    /// What members of another crate report besides.
+    pub annex: Option<Arc<dyn Annex>>,
     /// The engine's defensive branches that the run has taken. A search has them in `reached` instead.
     pub branches: Vec<&'static str>,
     /// Empty unless a search has asked for it.
@@ -140,14 +147,14 @@ impl Outcome {
             outside_fault_model: None,
             waited: None,
             refusal: None,
-            programs: ProgramFacts::default(),
+            annex: None,
             unchecked: Vec::new(),
             branches: Vec::new(),
             reached: Reached::default(),
         }
     }
 
-    pub(crate) fn refused(plan: Plan, why: Refusal) -> Self {
+    pub fn refused(plan: Plan, why: Refusal) -> Self {
         Outcome {
             refusal: Some(why),
             ..Outcome::empty(plan, Verdict::Vacuous)

@@ -3,7 +3,7 @@
 use crate::model::trace::TraceEvent;
 
 #[derive(Debug, Clone)]
-pub(crate) enum StepNote {
+pub enum StepNote {
     Done(String),
     /// Also has the sentence with which an explanation describes the step.
     Described(String, String),

@@ -7,7 +7,7 @@ use crate::model::Plan;
 const ONE_BY_ONE_MAX: u64 = 32;
 
 /// A copy of the plan with one change.
-pub(super) fn edited(plan: &Plan, edit: impl FnOnce(&mut Plan)) -> Plan {
+pub fn edited(plan: &Plan, edit: impl FnOnce(&mut Plan)) -> Plan {
     let mut copy = plan.clone();
     edit(&mut copy);
     copy

@@ -9,9 +9,8 @@
 //! The caller decides how a plan is run, and what counts as the same failure: see [`shrink`].
 //! The result depends only on the plan and on the caller's answers.
 
-mod candidate;
+pub(crate) mod candidate;
 mod details;
-mod episodes;
 mod fates;
 mod log;
 mod members;

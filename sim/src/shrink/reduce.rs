@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use super::size::Size;
-use super::{StopReason, details, episodes, fates, log, members, settings, steps, time};
+use super::{StopReason, details, fates, log, members, settings, steps, time};
 use crate::execute::Strategies;
 use crate::model::plan::NodeSetup;
 use crate::model::{Outcome, Plan};
@@ -62,6 +62,7 @@ pub fn shrink(
 ///
 /// When a candidate replaces the plan, the list is made again, and the search continues at the same
 /// index: the candidates before that have just been tried.
+#[derive(Clone, Copy)]
 enum Way {
     Each(fn(&Outcome) -> Vec<Plan>),
     /// The second argument is the number of steps to leave out at once: first all, then half of
@@ -88,11 +89,8 @@ const WAYS: &[Way] = &[
 /// Tried only when `WAYS` find nothing more: there are many candidates, and few of them fail.
 const LAST_WAYS: &[Way] = &[Way::Each(steps::ranges_and_pairs)];
 
+/// They follow a subject's own ways.
 const COARSE_WAYS: &[Way] = &[
-    Way::Each(episodes::first_only),
-    Way::Each(episodes::last_only),
-    Way::Each(episodes::nothing_kept),
-    Way::Each(episodes::fewer_adapters),
     Way::Chunks(steps::fewer),
     Way::Each(settings::default_settings),
 ];
@@ -112,7 +110,11 @@ impl Search<'_> {
     fn shrink(&mut self, strategies: Strategies) -> ControlFlow<StopReason> {
         match strategies {
             Strategies::All => while self.follow_all(WAYS)? || self.follow_all(LAST_WAYS)? {},
-            Strategies::Coarse => while self.follow_all(COARSE_WAYS)? {},
+            Strategies::Coarse(own) => {
+                let own = own.iter().map(|way| Way::Each(*way));
+                let ways = Vec::from_iter(own.chain(COARSE_WAYS.iter().copied()));
+                while self.follow_all(&ways)? {}
+            }
         }
         ControlFlow::Continue(())
     }

@@ -3,7 +3,7 @@
 use afterimage_engine::{Event, Index};
 
 use super::history::{EventIndex, History};
-use super::note::{Note, Tone};
+use super::{Note, Tone};
 use crate::disk::{CrashPoint, FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::model::trace::TraceEvent;
 use crate::model::trace::names::{EntryName, role_name, short, short_all};

@@ -4,7 +4,7 @@ use afterimage_engine::{Event, NodeId};
 
 use super::actions::action_note;
 use super::history::{EventIndex, Events, History};
-use super::note::{Note, Tone};
+use super::{Note, Tone};
 use crate::model::trace::TraceEvent;
 use crate::model::trace::names::short_all;
 

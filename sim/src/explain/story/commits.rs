@@ -2,8 +2,8 @@
 
 use super::election::election_notes;
 use super::history::{EventIndex, Events, History, Request, commits};
-use super::note::{Note, Tone};
 use super::words::names;
+use super::{Note, Tone};
 use crate::model::member::Claim;
 use crate::model::trace::names::EntryName;
 

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use afterimage_engine::{Event, NodeId, Role, Term, Why};
 
 use super::history::{EventIndex, Events, History};
-use super::note::{Note, Tone};
 use super::words::names;
+use super::{Note, Tone};
 use crate::model::trace::TraceEvent;
 use crate::model::trace::names::EntryName;
 

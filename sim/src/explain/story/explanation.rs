@@ -1,6 +1,6 @@
 //! What the searches of this module return. `mod.rs` makes the story of a failed run from it.
 
-use super::note::Note;
+use super::Note;
 use crate::model::trace::names::EntryName;
 
 /// One failure, explained. The fields that [`Story`](super::Story) also has go there unchanged.

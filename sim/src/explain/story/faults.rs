@@ -5,8 +5,8 @@
 use afterimage_engine::NodeId;
 
 use super::history::{EventIndex, Events, History, power_cut};
-use super::note::{Note, Tone};
 use super::words::names;
+use super::{Note, Tone};
 use crate::disk::{CrashReport, FailTrigger, FaultKind, OpOutcome, OpRecord};
 use crate::explain::fate::Fate;
 use crate::model::plan::Loss;
@@ -206,7 +206,7 @@ pub(super) fn io_error_note(
 }
 
 /// What a power cut lost, in a few words.
-pub(super) fn losses(report: &CrashReport) -> String {
+pub fn losses(report: &CrashReport) -> String {
     if report.lost == 0 && report.kept > 0 {
         return "All unsynced writes reached the disk, so that alone lost nothing.".to_owned();
     }

@@ -358,7 +358,7 @@ fn has_entry(contents: &Contents, entry: EntryName) -> bool {
     contents.entries.iter().any(|id| entry == id.into())
 }
 
-pub(super) fn power_cut(event: &TraceEvent) -> Option<&CrashReport> {
+pub fn power_cut(event: &TraceEvent) -> Option<&CrashReport> {
     match event {
         TraceEvent::PowerCut(report) => Some(report),
         _ => None,

@@ -3,9 +3,9 @@
 
 use afterimage_engine::{Event, Role};
 
+use super::Note;
 use super::actions::action_note;
 use super::history::{Events, History};
-use super::note::Note;
 use crate::model::RuleId;
 use crate::model::member::Claim;
 use crate::model::trace::TraceEvent;

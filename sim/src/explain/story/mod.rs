@@ -17,9 +17,7 @@ mod history;
 mod leaders;
 mod log;
 mod messages;
-mod note;
 mod outside;
-mod programs;
 mod reads;
 mod recovery;
 mod selection;
@@ -29,45 +27,27 @@ mod suspects;
 mod unsynced;
 mod words;
 
-pub(crate) use self::facts::FactGroup;
-pub use self::note::{Note, Tone};
-pub(crate) use self::suspects::Suspect;
-
 use self::explanation::Explanation;
+pub(crate) use self::facts::FactGroup;
+pub use self::faults::losses;
+pub use self::history::power_cut;
 use self::history::{EventIndex, History};
-use self::words::{capital, ordinal};
+pub(crate) use self::suspects::Suspect;
+pub use self::words::capital;
+use self::words::ordinal;
 use super::Walkthrough;
-use crate::model::trace::names::EntryName;
+pub use crate::model::story::{Note, Story, Tone};
 use crate::model::verdict::Invariant;
 use crate::model::{Finding, Plan, RuleId};
-
-/// Why a run failed, for human readers. File names and similar words are in backticks.
-#[derive(Debug, Clone)]
-pub struct Story {
-    /// What broke.
-    pub finding: String,
-    /// Why, in another sentence; empty unless a cause is proved.
-    pub reason: String,
-    /// What to do about it; empty unless a cause is proved.
-    pub fix: &'static str,
-    /// The events in their order.
-    pub notes: Vec<Note>,
-    /// The entry that the failure is about.
-    pub entry: Option<EntryName>,
-    /// The failure is about the contents of a disk, not about what the logs say.
-    pub on_disk: bool,
-    /// The event that broke the rule.
-    pub end: usize,
-}
 
 impl Story {
     pub(crate) fn marks_a_cause(&self) -> bool {
         self.notes.iter().any(|note| note.tone == Tone::Mistake)
     }
 
-    /// A real program's values and files only look like the engine's.
+    /// An external member's values and files only look like the engine's.
     pub(crate) fn notation_in(&self, trace: &Walkthrough) -> String {
-        if trace.is_of_programs() {
+        if trace.is_external {
             return String::new();
         }
         self.notation()
@@ -116,9 +96,6 @@ pub(super) fn tell(
     violation: &Finding,
     plan: &Plan,
 ) -> Story {
-    if walkthrough.is_of_programs() {
-        return programs::tell(walkthrough, failed_at, violation, plan);
-    }
     let run = &History::new(walkthrough, failed_at, plan);
     if let Some(omission) = walkthrough.omission() {
         return context::tell_the_end(run, violation, &omission);
@@ -154,6 +131,11 @@ pub(super) fn tell(
     faults.extend(faults::power_cut_on_copy(run));
     story.notes = selection::select(run, faults, &notes, context::subject(run, violation));
     story
+}
+
+/// A note for each step of the plan that had an effect before the event `failed_at`.
+pub fn step_notes(walkthrough: &Walkthrough, failed_at: EventIndex, plan: &Plan) -> Vec<Note> {
+    faults::step_notes(&History::new(walkthrough, failed_at, plan))
 }
 
 pub(super) fn facts(

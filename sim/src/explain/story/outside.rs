@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::election::election_notes;
 use super::explanation::Explanation;
 use super::history::{EventIndex, Events, History, Request, stops_process};
-use super::note::{Note, Tone};
+use super::{Note, Tone};
 use crate::model::Finding;
 use crate::model::kv::Operation;
 use crate::model::trace::TraceEvent;

@@ -7,7 +7,7 @@ use super::commits::commit_notes;
 use super::election::election_notes;
 use super::explanation::Explanation;
 use super::history::{History, Request};
-use super::note::{Note, Tone};
+use super::{Note, Tone};
 
 pub(super) fn explain_stale_read(run: &History) -> Option<Explanation> {
     let requests = run.answered_requests(run.failed_at + 1);

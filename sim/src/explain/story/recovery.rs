@@ -5,9 +5,9 @@ use afterimage_engine::NodeId;
 use super::actions::action_note;
 use super::explanation::Explanation;
 use super::history::{Events, History, stops_process};
-use super::note::{Note, Tone};
 use super::unsynced::{Acknowledgement, TracedFile};
 use super::words::sentence;
+use super::{Note, Tone};
 use crate::model::Finding;
 use crate::model::trace::{Complaint, Contents, TraceEvent};
 

@@ -7,7 +7,7 @@ use afterimage_engine::NodeId;
 use super::background::origin_notes;
 use super::faults::executed_steps;
 use super::history::{EventIndex, History};
-use super::note::{Note, Tone};
+use super::{Note, Tone};
 use crate::model::Target;
 
 const NOTES_MAX: usize = 16;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::faults::{Executed, executed_steps, io_error_note, losses};
 use super::history::{EventIndex, History};
-use super::note::{Note, Tone};
+use super::{Note, Tone};
 use crate::execute::single::ABANDONED;
 use crate::model::Action;
 use crate::model::plan::{NODE, StoreOp};

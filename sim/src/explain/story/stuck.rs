@@ -6,8 +6,8 @@ use afterimage_engine::{Event, NodeId, Role};
 
 use super::actions::action_note;
 use super::history::{EventIndex, Events, History};
-use super::note::{Note, Tone};
 use super::words::ordinal;
+use super::{Note, Tone};
 use crate::model::trace::TraceEvent;
 
 /// A message is shown if it was sent at least this often.

@@ -7,9 +7,8 @@ use std::collections::BTreeSet;
 use afterimage_disk::__private::{Callers, Topic};
 use afterimage_engine::NodeId;
 
-use super::Story;
 use super::history::{EventIndex, Events, History, power_cut, syncs};
-use super::note::{Note, Tone};
+use super::{Note, Story, Tone};
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::explain::fate::Fate;
 use crate::model::run_options::Safeguard;

@@ -7,7 +7,7 @@ use afterimage_engine::{Event, NodeId};
 
 use super::explanation::Cause;
 use super::history::{EventIndex, Events, FileNumber, History, appended, power_cut, syncs};
-use super::note::{Note, Tone};
+use super::{Note, Tone};
 use crate::check::on_disk::copies::SECTOR;
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::explain::fate::Fate;

@@ -5,7 +5,7 @@ use afterimage_engine::NodeId;
 use crate::model::trace::names::{node_names, short_all};
 
 /// The text with a capital letter at its beginning.
-pub(super) fn capital(text: String) -> String {
+pub fn capital(text: String) -> String {
     let mut rest = text.chars();
     match rest.next() {
         Some(first) => first.to_uppercase().chain(rest).collect(),

@@ -8,27 +8,25 @@ mod command;
 pub(crate) mod erased;
 mod journal;
 mod service;
-mod wire;
+pub(crate) mod wire;
 
 use std::collections::BTreeMap;
 use std::future::Future;
 
-use afterimage_engine::raft::{Change, Refused};
-
 pub use afterimage_engine::job::yield_now;
 pub use afterimage_engine::node::{Reply, Request, RequestKind};
+use afterimage_engine::raft::{Change, Refused};
 pub use afterimage_engine::{EntryId, Event, HardState, Host, Index, NodeId, Role, Step, Term};
 
+use crate::model::kv;
 pub use crate::model::mutants::MutantInfo;
+use crate::model::plan::Cluster;
 pub use crate::model::trace::Contents;
 pub use command::Command;
 pub use journal::Journal;
 pub use service::Service;
 pub(crate) use wire::interned;
 pub use wire::{Claim, Sent, Wire};
-
-use crate::model::kv;
-use crate::model::plan::Cluster;
 
 /// Why a member gave up. `?` turns an [`std::io::Error`] into this type.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;

@@ -129,7 +129,7 @@ fn variant_name(value: &dyn fmt::Debug) -> &'static str {
 
 /// The same text with a `'static` lifetime. Its memory is never freed, so use this only where there
 /// are few different texts.
-pub(crate) fn interned(name: &str) -> &'static str {
+pub fn interned(name: &str) -> &'static str {
     static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(known) = names.get(name) {

@@ -7,7 +7,7 @@ use super::loss::Loss;
 use super::milestone::{MessageKind, Milestone};
 use super::store_op::StoreOp;
 use crate::disk::{CrashPoint, Damage, FailTrigger, FaultKind, Keep, Pattern};
-use crate::model::runbook::ActionName;
+use crate::model::plan::action_name::ActionName;
 
 /// The kind of fault under which a run counts the messages that are held.
 pub(crate) const NET_HOLD: &str = "net-hold";
@@ -144,7 +144,7 @@ pub enum Action {
 
 impl Action {
     /// What survives this step's power cut, if it has one and the plan says so.
-    pub(crate) fn keep(&self) -> Option<&Keep> {
+    pub fn keep(&self) -> Option<&Keep> {
         match self {
             Action::Crash { keep, .. }
             | Action::Store(StoreOp::Crash { keep, .. } | StoreOp::Cut { keep }) => keep.as_ref(),
@@ -307,7 +307,7 @@ pub enum Side {
 
 impl Side {
     /// The members that it names by their ids.
-    pub(crate) fn named(&self) -> &[NodeId] {
+    pub fn named(&self) -> &[NodeId] {
         match self {
             Side::Nodes(ids) | Side::AnyAnd(ids) => ids,
             Side::Bridge(id) => std::slice::from_ref(id),

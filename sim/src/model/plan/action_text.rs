@@ -51,7 +51,7 @@ impl Action {
     }
 
     /// The words of its text after the name.
-    pub(crate) fn words(&self) -> Vec<String> {
+    pub fn words(&self) -> Vec<String> {
         fields::print(self)
     }
 
@@ -182,12 +182,12 @@ pub(super) fn cluster_actions() -> Vec<Action> {
             down_ms: 200,
         },
     ];
-    actions.extend(program_actions(target));
+    actions.extend(external_actions(target));
     actions
 }
 
 /// Those that only real programs have.
-fn program_actions(target: Target) -> [Action; 4] {
+fn external_actions(target: Target) -> [Action; 4] {
     [
         Action::Stall {
             target,

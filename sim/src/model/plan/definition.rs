@@ -57,7 +57,7 @@ impl Plan {
     }
 
     /// The empty disk of a node.
-    pub(crate) fn new_disk(&self, node: NodeId) -> SimFs {
+    pub fn new_disk(&self, node: NodeId) -> SimFs {
         let disk = SimFs::with_profile(hash(&[self.seed, node.0]), self.disk.profile);
         disk.record_ops(true);
         disk.short_io(self.disk.short);
@@ -69,7 +69,7 @@ impl Plan {
     }
 
     /// The random number for this step's open choices, from the seed and the step's id.
-    pub(crate) fn draw_for(&self, step_index: usize) -> u64 {
+    pub fn draw_for(&self, step_index: usize) -> u64 {
         hash(&[self.seed, u64::from(self.steps[step_index].id)])
     }
 

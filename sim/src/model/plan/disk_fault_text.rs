@@ -7,7 +7,7 @@ use super::words::NTH_MAX;
 use crate::disk::{Damage, DamageKind, FailTrigger, FaultKind, OpKind, Pattern};
 
 /// Damage at any place of a file whose name matches.
-pub(crate) fn damage_in(file: &str, kind: DamageKind) -> Damage {
+pub fn damage_in(file: &str, kind: DamageKind) -> Damage {
     Damage {
         kind,
         file: file.to_string(),

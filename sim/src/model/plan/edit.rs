@@ -7,6 +7,7 @@
 use super::fields::{self, Bounds, Line, Number, Visit};
 use super::words::Word;
 use super::{Limits, NodeSetup};
+use crate::disk::Keep;
 use crate::model::{Action, Plan};
 
 /// A field of a section. `section` is 0 to 3, for `cluster`, `net`, `disk` and `workload`.
@@ -18,6 +19,15 @@ pub(crate) struct Setting {
 }
 
 impl Plan {
+    /// The same plan, whose power cuts lose all unsynced changes.
+    pub fn with_nothing_kept(&self) -> Plan {
+        let mut plan = self.clone();
+        for step in &mut plan.steps {
+            step.action.set_keep(Some(Keep::default()));
+        }
+        plan
+    }
+
     /// The settings that differ from their defaults, except those named in `except`.
     pub(crate) fn settings(&self, except: &[&str]) -> Vec<Setting> {
         let sections = [

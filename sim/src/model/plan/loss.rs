@@ -8,7 +8,7 @@ use crate::model::member::interned;
 use crate::model::{Action, Target};
 
 // The kinds of faults that report a loss.
-pub(crate) const DISK_WIPED: &str = "disk-wiped";
+pub const DISK_WIPED: &str = "disk-wiped";
 pub(crate) const DISK_ROLLED_BACK: &str = "disk-rolled-back";
 pub(crate) const FILE_DELETED: &str = "file-deleted";
 

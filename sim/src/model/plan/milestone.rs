@@ -87,7 +87,7 @@ pub struct MessageKind(&'static str, pub(crate) Handling);
 /// What a step does with the messages of its kind. `Action` is released and can get no variant, so
 /// `hold` is an [`Action::Lose`](super::Action::Lose) whose kind says this.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Handling {
+pub enum Handling {
     Lose,
     /// They arrive when the step ends.
     Hold,
@@ -97,7 +97,7 @@ pub(crate) enum Handling {
 
 /// How the kinds of a run are named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Naming {
+pub enum Naming {
     /// The protocol chooses the names of its messages.
     Messages,
     /// A real program's packet keeps its plain kind while its sender has unsynced writes.

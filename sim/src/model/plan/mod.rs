@@ -11,6 +11,7 @@ pub mod seed_file;
 pub mod text;
 
 pub(crate) mod action;
+pub(crate) mod action_name;
 mod action_text;
 pub(crate) mod definition;
 pub(crate) mod disk_fault_text;
@@ -20,8 +21,8 @@ mod fields;
 mod host;
 mod kinds;
 mod limits;
-mod loss;
-mod milestone;
+pub(crate) mod loss;
+pub(crate) mod milestone;
 mod named;
 mod node;
 mod problem;
@@ -37,12 +38,12 @@ mod tests;
 pub(crate) use action::NET_HOLD;
 pub use action::{Ask, CountFrom};
 pub(crate) use definition::timeout_us;
-pub(crate) use disk_fault_text::damage_in;
 pub(crate) use host::HostSetup;
 pub(crate) use limits::{Limits, LimitsGuard};
 pub(crate) use loss::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED, Loss};
 pub(crate) use milestone::{Handling, Naming};
 pub use milestone::{MessageKind, Milestone};
+
 #[doc(hidden)]
 pub use named::{NamedPlan, STORIES, WORKLOADS};
 pub(crate) use node::NodeKind;

@@ -8,7 +8,7 @@ use afterimage_engine::{Index, NodeId, Phase, Term};
 
 use super::{CountFrom, StoreEntry};
 use crate::disk::{CrashPoint, FaultKind, Keep, Pattern, Profile};
-use crate::model::runbook::ActionName;
+use crate::model::plan::action_name::ActionName;
 use crate::model::{Side, Target};
 use crate::rng::Ratio;
 

@@ -9,7 +9,6 @@ use afterimage_disk::__private::Callers;
 use afterimage_engine::NodeId;
 
 use super::calls::Calls;
-use super::programs::ProgramTrace;
 use crate::model::RuleId;
 use crate::model::idle_steps::StepEffects;
 use crate::model::step_note::StepNote;
@@ -71,7 +70,11 @@ pub struct Walkthrough {
     pub(crate) callers: Vec<(NodeId, Callers)>,
     pub(crate) calls: Calls,
     pub(crate) effects: StepEffects,
-    pub(crate) programs: ProgramTrace,
+    /// The members are those of another crate. They keep lines of their own beside the events, and
+    /// choose the names of their files.
+    pub(crate) is_external: bool,
+    /// Those lines were dropped up to this time.
+    pub(crate) lines_dropped_until_us: Option<u64>,
     /// By the index of their event.
     pub(crate) step_notes: BTreeMap<usize, StepNote>,
     /// An estimate of the memory that `events` take.

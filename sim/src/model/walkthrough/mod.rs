@@ -1,8 +1,6 @@
 //! The events of a run as data, from which `explain` makes a story. They are kept only if a trace is
 //! asked for, not in the ordinary runs of a campaign.
 
-pub(crate) mod actors;
 pub(crate) mod calls;
 pub(crate) mod events;
-pub(crate) mod programs;
 pub(crate) mod window;

@@ -58,9 +58,9 @@ impl Walkthrough {
         let mut latest = BTreeMap::new();
         latest.extend(older.filter_map(|(at, line)| Some((subject_of(&line.record)?, at))));
         let broken_at = self.broken_at.filter(|at| *at < half);
-        // The explanation for real programs consists of little else than their power cuts.
+        // The explanation for external members consists of little else than their power cuts.
         let is_cut = |at: &usize| matches!(self.events[*at].record.event, TraceEvent::PowerCut(_));
-        let cuts = (0..half).filter(|at| !self.programs.lines.is_empty() && is_cut(at));
+        let cuts = (0..half).filter(|at| self.is_external && is_cut(at));
         let kept = Vec::from_iter(BTreeSet::from_iter(
             latest.into_values().chain(broken_at).chain(cuts),
         ));
@@ -102,7 +102,7 @@ impl Walkthrough {
 
     /// Tells the reader of a report what it lacks.
     pub(crate) fn omission(&self) -> Option<String> {
-        if let (0, Some(us)) = (self.omitted, self.programs.dropped_until_us) {
+        if let (0, Some(us)) = (self.omitted, self.lines_dropped_until_us) {
             return Some(format!(
                 "The logs before {} ms are left out; a higher AFTERIMAGE_RUN_MEMORY_MIB keeps more.",
                 us.div_ceil(1000)

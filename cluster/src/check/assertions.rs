@@ -1,0 +1,173 @@
+//! Follows the programs' own assertions, which the Antithesis SDKs write as lines of JSON.
+
+use std::collections::BTreeMap;
+
+use afterimage_engine::NodeId;
+use afterimage_sim::__private::external::interned;
+use afterimage_sim::__private::{Finding, RuleId};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::model::{GuestRole, excerpt};
+
+const NAME_CHARS_MAX: usize = 200;
+const DETAIL_CHARS_MAX: usize = 600;
+/// A program that puts values into its messages would have no end of them.
+const POINTS_MAX: usize = 10_000;
+
+#[derive(Deserialize)]
+struct Line {
+    antithesis_assert: Option<Assertion>,
+}
+
+#[derive(Deserialize)]
+struct Assertion {
+    assert_type: AssertType,
+    message: String,
+    /// False if the line only declares the assertion.
+    hit: bool,
+    must_hit: bool,
+    condition: bool,
+    #[serde(default)]
+    location: Value,
+    #[serde(default)]
+    details: Value,
+}
+
+#[derive(Deserialize, PartialEq, Clone, Copy)]
+#[serde(rename_all = "lowercase")]
+enum AssertType {
+    Always,
+    Sometimes,
+    Reachability,
+}
+
+pub(crate) enum Heard {
+    /// A declaration, or another event of the SDK.
+    Other,
+    /// The assertion with this name was evaluated.
+    Evaluated(String),
+    Broken(Finding),
+}
+
+#[derive(Default)]
+pub(crate) struct Assertions {
+    /// What the programs expect to reach at some time, and whether they have.
+    pub points: BTreeMap<String, bool>,
+    pub has_dropped_points: bool,
+    /// An assertion that can fail was evaluated, or declared as unreachable.
+    pub can_fail: bool,
+}
+
+impl Assertions {
+    /// The error says why the line can't be read. It may have been a failure.
+    pub fn follow(&mut self, role: GuestRole, line: &str) -> Result<Heard, String> {
+        // Python writes these words for floats, although they are not JSON.
+        let of_python = |error| {
+            let words = ["-Infinity", "Infinity", "NaN"];
+            let line = (words.iter()).fold(line.to_owned(), |line, it| line.replace(it, "null"));
+            serde_json::from_str(&line).or(Err(error))
+        };
+        let parsed: Result<Line, _> = serde_json::from_str(line).or_else(of_python);
+        let Some(it) = parsed.map_err(|it| it.to_string())?.antithesis_assert else {
+            return Ok(Heard::Other);
+        };
+        let name = excerpt(&it.message, NAME_CHARS_MAX);
+        let is_unreachable = it.assert_type == AssertType::Reachability && !it.must_hit;
+        let is_always = it.assert_type == AssertType::Always;
+        self.can_fail |= is_unreachable || is_always && it.hit;
+        if it.must_hit {
+            let is_reached = it.hit && (it.condition || it.assert_type != AssertType::Sometimes);
+            if self.points.len() < POINTS_MAX || self.points.contains_key(&name) {
+                *self.points.entry(name.clone()).or_default() |= is_reached;
+            } else {
+                self.has_dropped_points = true;
+            }
+        }
+        Ok(if !it.hit {
+            Heard::Other
+        } else if is_unreachable {
+            Heard::Broken(it.violation(&name, role, "has reached what is unreachable"))
+        } else if is_always && !it.condition {
+            Heard::Broken(it.violation(&name, role, "has failed its assertion"))
+        } else {
+            Heard::Evaluated(name)
+        })
+    }
+}
+
+impl Assertion {
+    fn violation(&self, name: &str, role: GuestRole, what: &str) -> Finding {
+        let mut detail = format!("{role} {what}");
+        if let Some(file) = self.location["file"].as_str() {
+            detail += &format!(" at {file}:{}", self.location["begin_line"]);
+        }
+        if !self.details.is_null() && self.details != serde_json::json!({}) {
+            detail += &format!(", with {}", self.details);
+        }
+        let (rule, detail) = (
+            RuleId::Own(interned(name)),
+            excerpt(&detail, DETAIL_CHARS_MAX),
+        );
+        match role {
+            GuestRole::Node(number) => Finding::of_node(NodeId(number.into()), rule, detail),
+            _ => Finding::new(rule, detail),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether the line is a failure, and what it says of its coverage point.
+    fn read(kind: &str, must_hit: bool, hit: bool, condition: bool) -> (bool, Option<bool>) {
+        let line = format!(
+            r#"{{"antithesis_assert": {{"assert_type": "{kind}", "must_hit": {must_hit}, "hit": {hit},
+                "condition": {condition}, "message": "m", "details": {{"ratio": NaN}}}}}}"#
+        );
+        let mut assertions = Assertions::default();
+        let heard = assertions.follow(GuestRole::Node(1), &line).unwrap();
+        (
+            matches!(heard, Heard::Broken(_)),
+            assertions.points.remove("m"),
+        )
+    }
+
+    #[test]
+    fn each_kind_of_assertion_has_its_documented_meaning() {
+        // The results are those of a declaration, of a false condition and of a true one.
+        let (yes, no) = (Some(true), Some(false));
+        for (kind, must_hit, expected) in [
+            ("always", true, [(false, no), (true, yes), (false, yes)]),
+            (
+                "always",
+                false,
+                [(false, None), (true, None), (false, None)],
+            ),
+            ("sometimes", true, [(false, no), (false, no), (false, yes)]),
+            (
+                "reachability",
+                true,
+                [(false, no), (false, yes), (false, yes)],
+            ),
+            (
+                "reachability",
+                false,
+                [(false, None), (true, None), (true, None)],
+            ),
+        ] {
+            let found = [(false, false), (true, false), (true, true)]
+                .map(|(hit, condition)| read(kind, must_hit, hit, condition));
+            assert_eq!(found, expected, "{kind}, {must_hit}");
+        }
+    }
+
+    #[test]
+    fn an_assertion_that_cannot_be_read_is_an_error() {
+        let follow = |line| Assertions::default().follow(GuestRole::Final, line);
+        assert!(follow(r#"{"antithesis_assert": {"hit": true}}"#).is_err());
+        assert!(follow("half a line").is_err());
+        assert!(follow(r#"{"antithesis_setup": {"status": "complete"}}"#).is_ok());
+    }
+}

@@ -1,0 +1,14 @@
+//! The rules for real programs, of which a run sees only what their clients print, their own
+//! assertions, their packets and their exits.
+//! `run` passes those on, and acts on the answers.
+
+pub(crate) mod assertions;
+pub(crate) mod contacts;
+pub(crate) mod exits;
+pub(crate) mod history;
+pub(crate) mod majority;
+pub(crate) mod nodes;
+pub(crate) mod service;
+mod unread;
+
+pub(crate) use self::unread::UnreadSinceStart;

@@ -1,0 +1,159 @@
+//! Finds the files of this machine that a cluster's commands name.
+
+#![allow(clippy::disallowed_methods)] // The user's programs are real files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+
+use super::{ClusterFile, MachineCommand};
+
+pub fn search_path() -> String {
+    std::env::var("PATH").unwrap_or_else(|_| "/usr/bin:/bin".to_owned())
+}
+
+impl MachineCommand {
+    fn search_path(&self) -> String {
+        self.env.get("PATH").cloned().unwrap_or_else(search_path)
+    }
+
+    /// As its shell in `dir` finds it. Links stay, because a program may look at the name by which it was started.
+    pub fn executable(&self, name: &str, dir: &Path) -> Option<PathBuf> {
+        let places = if name.contains('/') {
+            String::new()
+        } else {
+            self.search_path()
+        };
+        let mut candidates = places.split(':').map(|place| dir.join(place).join(name));
+        candidates.find(|path| {
+            path.metadata()
+                .is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
+        })
+    }
+
+    /// The words of its arguments and variables that are files, directories or programs, with their paths.
+    pub fn named_paths(&self, dir: &Path) -> BTreeMap<String, PathBuf> {
+        let is_separator = |c: char| c.is_whitespace() || "=:,;&|<>()'\"`".contains(c);
+        let mut words = BTreeSet::new();
+        for text in self.args.iter().chain(self.env.values()) {
+            words.extend(
+                text.split(is_separator)
+                    .chain([text.as_str()])
+                    .map(str::to_owned),
+            );
+            words.extend(shlex::split(text).unwrap_or_default());
+        }
+        let found = words
+            .into_iter()
+            .filter(|word| !word.is_empty())
+            .filter_map(|word| {
+                let (file, program) = (
+                    Some(dir.join(&word)).filter(|it| it.exists()),
+                    self.executable(&word, dir),
+                );
+                let is_file = word != self.args[0] && file.as_ref().is_some_and(|it| it.is_file());
+                Some((word, if is_file { file } else { program.or(file) }?))
+            });
+        found.filter(|(_, path)| !self.is_private(path)).collect()
+    }
+
+    /// Whether the program means its machine's own directory, and not the host's.
+    fn is_private(&self, path: &Path) -> bool {
+        path.starts_with(&self.data_dir)
+            || ["/", "/tmp", "/var", "/var/tmp", "/run", "/dev/shm"]
+                .map(Path::new)
+                .contains(&path)
+            || ["/proc", "/sys", "/dev"]
+                .iter()
+                .any(|it| path.starts_with(it))
+                && !path.starts_with("/dev/shm")
+    }
+
+    /// What must stay readable even below `/tmp`. Libraries are beside a file, or beside its `bin`.
+    pub fn visible_paths(&self, dir: &Path) -> Vec<PathBuf> {
+        let mut paths = Vec::from_iter(self.named_paths(dir).into_values());
+        paths.extend(
+            self.search_path()
+                .split(':')
+                .map(PathBuf::from)
+                .filter(|it| it.is_absolute() && it.is_dir()),
+        );
+        let targets = Vec::from_iter(paths.iter().filter_map(|path| path.canonicalize().ok()));
+        let paths = Vec::from_iter(paths.iter().flat_map(|path| chain_of_links(path)));
+        let mut visible = BTreeSet::from([dir.to_owned()]);
+        for path in paths.iter().chain(&targets) {
+            let holder = path.parent().filter(|_| path.is_file()).unwrap_or(path);
+            let prefix = holder
+                .parent()
+                .filter(|_| holder.ends_with("bin") || holder.ends_with("sbin"));
+            let widest = prefix
+                .into_iter()
+                .chain([holder, path])
+                .find(|it| !self.is_private(it));
+            visible.extend(widest.map(|it| it.components().collect()));
+        }
+        let is_outermost = |path: &&PathBuf| {
+            !path
+                .ancestors()
+                .skip(1)
+                .any(|it| visible.contains(it) && !self.is_private(it))
+        };
+        visible.iter().filter(is_outermost).cloned().collect()
+    }
+}
+
+/// The path and each further one to which its link leads. The kernel needs them all.
+fn chain_of_links(path: &Path) -> impl Iterator<Item = PathBuf> {
+    const LINUX_MAX_LINKS: usize = 40;
+    let follow = |it: &PathBuf| without_parents(&it.parent()?.join(it.read_link().ok()?));
+    std::iter::successors(without_parents(path), follow).take(LINUX_MAX_LINKS + 1)
+}
+
+/// Resolves the path up to its last `..`, and keeps the links after that.
+fn without_parents(path: &Path) -> Option<PathBuf> {
+    let Some(head) = path.ancestors().find(|it| it.ends_with("..")) else {
+        return Some(path.to_owned());
+    };
+    Some(
+        head.canonicalize()
+            .ok()?
+            .join(path.strip_prefix(head).ok()?),
+    )
+}
+
+impl ClusterFile {
+    /// The files and directories that the commands name.
+    pub fn named_paths(&self, dir: &Path) -> Vec<PathBuf> {
+        let named = self.all_commands().map(|command| command.named_paths(dir));
+        named.flat_map(BTreeMap::into_values).collect()
+    }
+
+    /// By the words that name the files. `$PATH` is among them, because each program gets it.
+    pub fn hashes(&self, dir: &Path) -> BTreeMap<String, String> {
+        let hex = |hash: u64| format!("{hash:#018x}");
+        let mut files = BTreeMap::from_iter(self.all_commands().flat_map(|it| it.named_paths(dir)));
+        files.retain(|_, path| path.is_file());
+        let hashes = files
+            .into_iter()
+            .map(|(word, path)| (word, hash_of(&path).map_or("unreadable".to_owned(), hex)));
+        hashes
+            .chain([("$PATH".to_owned(), hex(xxh3_64(search_path().as_bytes())))])
+            .collect()
+    }
+}
+
+fn hash_of(path: &Path) -> io::Result<u64> {
+    let (mut file, mut hash) = (
+        BufReader::with_capacity(1 << 20, File::open(path)?),
+        Xxh3::new(),
+    );
+    while !file.fill_buf()?.is_empty() {
+        hash.update(file.buffer());
+        file.consume(file.buffer().len());
+    }
+    Ok(hash.digest())
+}

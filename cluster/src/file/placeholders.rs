@@ -1,0 +1,54 @@
+//! Fills in the placeholders of a cluster file, and finds misspelt ones. Those can't be refused,
+//! because a command may have braces of its own.
+
+use std::ops::Range;
+
+use afterimage_sim::__private::line_of;
+
+use crate::model::GuestRole;
+
+const KNOWN: [&str; 5] = ["name", "id", "address", "data", "nodes"];
+const WORD_BYTES_MAX: usize = 30;
+
+pub fn fill(word: &str, role: GuestRole, id: u8, data: &str, nodes: &str) -> String {
+    let (name, id, address) = (role.to_string(), id.to_string(), role.address().to_string());
+    let values: [&str; KNOWN.len()] = [&name, &id, &address, data, nodes];
+    (KNOWN.iter().zip(values)).fold(word.to_owned(), |word, (name, value)| {
+        word.replace(&format!("{{{name}}}"), value)
+    })
+}
+
+/// A warning for each single word in braces within this part of the file, unless it is a placeholder,
+/// a variable of the shell or a part of a template.
+pub fn warnings(text: &str, span: Range<usize>) -> Vec<String> {
+    let part = &text[span.clone()];
+    let unknown = part.match_indices('{').filter_map(|(at, _)| {
+        let (word, _) = part[at + 1..].split_once('}')?;
+        let is_word = word.len() <= WORD_BYTES_MAX
+            && word.starts_with(|c: char| c.is_ascii_alphabetic())
+            && word
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
+        let is_foreign = part[..at].ends_with(['$', '{', '%']);
+        (is_word && !is_foreign && !KNOWN.contains(&word)).then_some((at, word))
+    });
+    let warning = |(at, word)| {
+        format!(
+            "line {}: `{{{word}}}` stays as it is; the placeholders are {{{}}}",
+            line_of(text, span.start + at),
+            KNOWN.join("}, {"),
+        )
+    };
+    unknown.map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_a_single_unknown_word_is_a_misspelt_placeholder() {
+        let text = "{name} ${HOME} {{x}} %{pid} {} {1} {a,b} {print $1}\n{adress}:1 {Data} {é";
+        let found = super::warnings(text, 0..text.len());
+        let starts = Vec::from_iter(found.iter().map(|it| it.split(" stays").next().unwrap()));
+        assert_eq!(starts, ["line 2: `{adress}`", "line 2: `{Data}`"]);
+    }
+}

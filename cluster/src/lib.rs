@@ -1,0 +1,42 @@
+#![doc = include_str!("../README.md")]
+// Elsewhere a cluster file is only read, and reports of other machines are merged.
+#![cfg_attr(
+    not(all(target_os = "linux", target_arch = "x86_64")),
+    allow(dead_code)
+)]
+
+// The stages of a run. Each imports only those above it.
+mod model;
+
+mod known;
+
+mod file;
+
+mod generate;
+
+mod check;
+
+#[cfg_attr(
+    not(all(target_os = "linux", target_arch = "x86_64")),
+    path = "run/unsupported.rs"
+)]
+mod run;
+
+mod explain;
+
+mod shrink;
+
+mod subject;
+
+/// What the command line needs. It is outside of the promise of compatibility.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::explain::telling_time;
+    pub use crate::file::ClusterFile;
+    pub use crate::known::{KnownText, Ruling, Signature, Triage, signature_groups, triage};
+    pub use crate::model::{
+        CoreFile, FaultClass, Halt, NodeFiles, ProgramFacts, ProgramOutcome, Start, TellingTime,
+        millis,
+    };
+    pub use crate::subject::{Cluster, ProgramRunner};
+}

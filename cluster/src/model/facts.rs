@@ -1,0 +1,67 @@
+//! What a run of programs adds to the simulator's outcome.
+
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::process::ExitStatus;
+use std::sync::LazyLock;
+
+use afterimage_sim::__private::Outcome;
+use afterimage_sim::__private::external::Annex;
+
+use super::{GuestRole, NodeFiles, ProgramTrace};
+
+#[derive(Debug, Clone)]
+pub struct CoreFile {
+    pub role: GuestRole,
+    pub path: PathBuf,
+    /// The executable, or why the file could not be written.
+    pub program: Result<PathBuf, String>,
+    /// `None` if the process was still running.
+    pub end: Option<ExitStatus>,
+}
+
+/// What only a run of programs reports.
+#[derive(Debug, Clone, Default)]
+pub struct ProgramFacts {
+    /// A node has written to its data directory.
+    pub has_written: bool,
+    pub refused_calls: BTreeSet<String>,
+    /// Reasons for which the run has tested less than the user may think.
+    pub warnings: Vec<String>,
+    /// The successful operations, by the name of the node that answered them.
+    pub served: BTreeMap<String, u64>,
+    /// What the programs' own assertions expect to be reached, and whether it was.
+    pub assertions: BTreeMap<String, bool>,
+    /// The number of adapters that have run.
+    pub adapters: u32,
+    /// The lines that say why the node of the violation has exited or hangs. Its exit status alone tells
+    /// few bugs apart.
+    pub last_words: Vec<String>,
+    /// What a node that exits or hangs has logged since its latest start. After a lack of service, all nodes.
+    pub node_logs: Vec<String>,
+    /// The clients' history as JSON lines, if asked for.
+    pub history: Option<String>,
+    /// Of each node, if asked for. It is empty if the simulation has gone wrong.
+    pub files: Vec<NodeFiles>,
+    pub cores: Vec<CoreFile>,
+    /// It is empty unless a trace was asked for.
+    pub(crate) trace: ProgramTrace,
+}
+
+impl Annex for ProgramFacts {}
+
+pub trait ProgramOutcome {
+    /// They are empty unless the members were real programs.
+    fn programs(&self) -> &ProgramFacts;
+}
+
+impl ProgramOutcome for Outcome {
+    fn programs(&self) -> &ProgramFacts {
+        static NONE: LazyLock<ProgramFacts> = LazyLock::new(ProgramFacts::default);
+        let annex = self.annex.as_deref();
+        annex
+            .and_then(|annex| (annex as &dyn Any).downcast_ref())
+            .unwrap_or(&NONE)
+    }
+}

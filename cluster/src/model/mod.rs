@@ -1,0 +1,26 @@
+//! The data that all stages share.
+
+mod actors;
+mod adapters;
+mod facts;
+mod faults;
+mod node_files;
+mod role;
+mod runbook;
+mod settings;
+mod text;
+mod trace;
+
+pub(crate) use self::actors::{Actors, Contact};
+pub use self::adapters::AdapterSetup;
+pub use self::facts::{CoreFile, ProgramFacts, ProgramOutcome};
+pub use self::faults::FaultClass;
+pub use self::node_files::{Halt, NodeFiles, NodeTimes, Start, TellingTime};
+pub use self::role::GuestRole;
+pub use self::runbook::{ActionStep, ActionTarget, Runbook, RunbookAction};
+pub use self::settings::RunSettings;
+pub(crate) use self::text::excerpt;
+pub use self::text::millis;
+pub(crate) use self::trace::{
+    Conflict, LineKind, LogFocus, ProgramLine, ProgramTrace, UnsyncedCall,
+};

@@ -1,0 +1,59 @@
+//! Passes the programs' own assertions to their checker, and follows a cluster that has no other model.
+
+use afterimage_disk::disk::{OpKind, OpRecord};
+use afterimage_engine::NodeId;
+use afterimage_sim::plan::Milestone;
+
+use super::ProgramRun;
+use crate::check::assertions::Heard;
+use crate::model::{LineKind, excerpt};
+
+const LINE_CHARS_MAX: usize = 400;
+
+impl ProgramRun {
+    /// Without a history, any reply may be an acknowledgement.
+    pub(super) fn guess_commit(&mut self, node: NodeId) {
+        if self.cluster.model.is_none() {
+            self.world
+                .reach_milestone(Some(node), |it| it == Milestone::Commits);
+        }
+    }
+
+    /// Without clients, a sync takes the place of a reply.
+    pub(super) fn note_syncs(&mut self, node: NodeId, ops: &[OpRecord]) {
+        let machines = &self.cluster.machines;
+        let is_sync = |op: &OpRecord| op.kind == OpKind::Sync;
+        if !machines.iter().any(|role| role.is_client()) && ops.iter().any(is_sync) {
+            self.guess_commit(node);
+        }
+    }
+
+    pub(super) fn take_assertion(&mut self, id: NodeId, line: &str) {
+        self.world.recorder.add_to_digest(&line);
+        let (role, is_running) = (self.guest(id).role, self.guest(id).started_us.is_some());
+        match self.assertions.follow(role, line) {
+            Ok(Heard::Other) => {}
+            Ok(Heard::Evaluated(name)) => {
+                self.trace_program(id, LineKind::Log, "assert", || name);
+                // Without a model, nothing else shows that the programs are at work.
+                if self.cluster.model.is_none() && is_running {
+                    self.mark_up(id);
+                    self.has_served = true;
+                    self.begin_faults_if_ready();
+                }
+            }
+            Ok(Heard::Broken(violation)) => {
+                self.trace_program(id, LineKind::Log, "assert", || {
+                    format!("{}: {}", violation.rule, violation.detail)
+                });
+                self.violate_quoting(violation, &[id]);
+            }
+            // A kill has cut the line short.
+            Err(_) if !is_running => {}
+            Err(wrong) => {
+                let why = format!("{role} has written a bad assertion ({wrong}): {line}");
+                self.give_up(excerpt(&why, LINE_CHARS_MAX), &[id]);
+            }
+        }
+    }
+}

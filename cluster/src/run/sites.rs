@@ -1,0 +1,90 @@
+//! Remembers which calls had not been synced at each power cut, and adds the syncs of a rerun that
+//! suspects one of them. Only that rerun proves anything, so this need not know the filesystem's rules.
+
+use std::collections::BTreeMap;
+
+use afterimage_disk::__private::SyncTarget;
+use afterimage_disk::disk::{OpKind, OpOutcome, OpRecord};
+use afterimage_engine::NodeId;
+
+use super::ProgramRun;
+use super::guests::GuestState;
+use crate::model::UnsyncedCall;
+
+#[derive(Default)]
+pub(super) struct Sites {
+    /// A sync follows each operation of this site.
+    synced: Option<u64>,
+    /// The latest operation of each site on each target since its last sync, and its time.
+    pending: BTreeMap<(NodeId, SyncTarget, u64), (u64, OpRecord)>,
+    /// Without their stacks.
+    at_cuts: Vec<UnsyncedCall>,
+}
+
+impl Sites {
+    fn follow(&mut self, node: NodeId, now_us: u64, op: &OpRecord, site: Option<u64>) {
+        let (pending, target) = (&mut self.pending, SyncTarget::of(op));
+        match (op.kind, target, site) {
+            (OpKind::SyncAll, ..) => pending.retain(|(id, ..), _| *id != node),
+            (OpKind::Sync | OpKind::SyncDir, Some(synced), _) => {
+                pending.retain(|(id, target, _), _| (*id, target) != (node, &synced));
+            }
+            (_, Some(target), Some(site)) => {
+                pending.insert((node, target, site), (now_us, op.clone()));
+            }
+            _ => {}
+        }
+    }
+
+    pub fn cut_power(&mut self, node: NodeId, cut_us: u64) {
+        let lost = self.pending.extract_if(.., |(id, ..), _| *id == node);
+        let call = |((_, _, site), (time_us, op))| UnsyncedCall {
+            node,
+            time_us,
+            cut_us,
+            op,
+            site,
+            stack: Vec::new(),
+        };
+        self.at_cuts.extend(lost.map(call));
+    }
+
+    pub fn into_named(mut self, guests: &[GuestState]) -> Vec<UnsyncedCall> {
+        let mut stacks = BTreeMap::new();
+        for call in &mut self.at_cuts {
+            let machine = &guests[call.node.0 as usize - 1].machine;
+            let of_node = stacks.entry(call.node).or_insert_with(|| machine.stacks());
+            call.stack = of_node.get(&call.site).cloned().unwrap_or_default();
+        }
+        self.at_cuts
+    }
+}
+
+impl ProgramRun {
+    /// Only an explanation needs the sites, and unwinding costs time.
+    pub(super) fn prepare_sites(&mut self, synced: Option<u64>) {
+        self.sites.synced = synced;
+        if synced.is_some() || self.world.recorder.has_walkthrough() {
+            for node in self.world.ids() {
+                self.guest(node).machine.find_sites();
+            }
+        }
+    }
+
+    /// `ops` are those of the node's latest `run`.
+    pub(super) fn follow_sites(&mut self, node: NodeId, ops: &[OpRecord]) {
+        let now_us = self.world.now_us;
+        let is_change = |op: &&OpRecord| op.outcome == OpOutcome::Ok && op.kind.mutates();
+        for op in ops.iter().filter(is_change) {
+            let site = self.guest(node).machine.site_of(op.n);
+            let sites = &mut self.sites;
+            sites.follow(node, now_us, op, site);
+            if site.is_some()
+                && site == sites.synced
+                && let Some(target) = SyncTarget::of(op)
+            {
+                target.sync(&self.world.machine(node).disk);
+            }
+        }
+    }
+}

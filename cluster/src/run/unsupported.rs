@@ -1,0 +1,31 @@
+//! Takes the place of the module `run` where `afterimage-guest` has no machines.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use afterimage_sim::__private::external::TraceSink;
+use afterimage_sim::__private::{Outcome, Plan, Runner};
+use afterimage_sim::run::RunOptions;
+
+use crate::file::ClusterFile;
+use crate::model::RunSettings;
+
+#[derive(Debug)]
+pub enum Machines {}
+
+impl Machines {
+    pub fn find(_: &Arc<ClusterFile>, _: &Path) -> Result<Self, String> {
+        Err("a cluster of programs can be simulated only on Linux on x86-64".to_owned())
+    }
+
+    pub fn run(
+        &self,
+        _: &Runner,
+        _: &RunSettings,
+        _: &Plan,
+        _: &RunOptions,
+        _: Option<&TraceSink>,
+    ) -> Outcome {
+        match *self {}
+    }
+}

@@ -1,0 +1,170 @@
+//! Makes the outcome of a run of programs.
+
+use std::collections::BTreeMap;
+
+use afterimage_history::__private::Operations;
+use afterimage_sim::__private::{Outcome, Refusal, RuleId};
+use afterimage_sim::verdict::Verdict;
+
+use super::ProgramRun;
+use super::adapters::Adapters;
+use crate::check::history::check;
+use crate::model::{GuestRole, ProgramFacts};
+
+/// A shorter run may be a single failover.
+const SPARSE_FROM_S: u64 = 30;
+const CALM_WARNING: &str =
+    "no fault was planned, so a pass shows only that the system works without faults";
+
+impl ProgramRun {
+    fn warnings(&self) -> Vec<String> {
+        let mut all = vec![(
+            !self.has_written && self.world.refusal.is_none(),
+            "no node wrote to its data directory, so no disk was tested",
+        )];
+        if self.world.is_finished {
+            let has_probe = self.cluster.machines.contains(&GuestRole::Probe);
+            let has_unseen = matches!(&self.history.operations, Operations::Collection(it) if it.has_unseen_elements());
+            let faulty_s = self.world.healed_us.unwrap_or(0) / 1_000_000;
+            let is_sparse = faulty_s >= SPARSE_FROM_S && self.early_writes < faulty_s;
+            all.extend([
+                (
+                    is_sparse && self.cluster.model.is_some(),
+                    "less than one write a second succeeded during the faults; perhaps the cluster was mostly down",
+                ),
+                (
+                    self.unread_since_start.has_overwritten,
+                    "after a restart, some keys were overwritten before they were read",
+                ),
+                (
+                    !self.unread_keys.is_empty(),
+                    "some written keys were not read after the faults",
+                ),
+                (
+                    (self.required_nodes().iter()).any(|id| !self.world.machines[id.0 as usize - 1].is_up()),
+                    "a node has sent nothing since its last restart",
+                ),
+                (
+                    (self.majority.as_ref()).is_some_and(|it| !it.is_tested),
+                    "no write succeeded in a fault that had lasted for `available_within` beside a healthy majority, so that limit was not tested",
+                ),
+                (
+                    has_probe && self.probed_leader.is_none(),
+                    "[leader] never named a node",
+                ),
+                (
+                    self.cluster.model.is_none() && !self.assertions.can_fail,
+                    "the file has no `model`, and no assertion that can fail was evaluated",
+                ),
+                (
+                    self.assertions.has_dropped_points,
+                    "the assertions have too many names, so some are not counted",
+                ),
+                (
+                    has_unseen,
+                    "dequeues with an unknown outcome may hide a loss",
+                ),
+            ]);
+        }
+        let general = all.into_iter().filter(|(applies, _)| *applies);
+        let of_adapters = self.adapters.iter().flat_map(Adapters::warnings);
+        let of_machines = (self
+            .nodes
+            .warnings()
+            .chain(of_adapters)
+            .chain(self.operator_warnings()))
+        .filter(|_| self.world.is_finished);
+        (general.map(|(_, text)| text.to_owned()).chain(of_machines)).collect()
+    }
+
+    /// Such a run is meant to show that the system works at all, so it can pass.
+    fn is_calm(&self) -> bool {
+        self.world.plan.steps.is_empty() && self.world.plan.kinds(&BTreeMap::new()).is_empty()
+    }
+
+    pub(super) fn report(mut self) -> (Outcome, ProgramFacts) {
+        let cores = self.write_cores();
+        let files = self.stop_guests();
+        let warnings = self.warnings();
+        let is_calm = self.is_calm();
+        let mut facts = ProgramFacts {
+            has_written: self.has_written,
+            warnings,
+            files,
+            cores,
+            assertions: self.assertions.points,
+            adapters: self.adapters.iter().flat_map(Adapters::ids).count() as u32,
+            served: (self.nodes.successes())
+                .map(|(id, count)| (format!("n{id}"), count))
+                .collect(),
+            ..ProgramFacts::default()
+        };
+        let rule = self.world.recorder.violation().map(|found| found.rule);
+        let is_unserved = matches!(rule, Some(RuleId::ServesAgain | RuleId::MajorityWrites));
+        let stopped = (self.world.recorder.violation())
+            .filter(|found| matches!(found.rule, RuleId::NodeRestarts | RuleId::NodeStaysUp))
+            .and_then(|found| found.about.node);
+        for guest in &self.guests {
+            if (is_unserved && guest.role.is_node()) || stopped == Some(guest.id) {
+                facts.node_logs.extend(guest.log.texts());
+            }
+            self.world.recorder.add_to_digest(&guest.machine.digest());
+            if stopped == Some(guest.id) {
+                facts.last_words = guest.log.last_words();
+            }
+            facts.refused_calls.extend(guest.log.refused_calls.clone());
+        }
+        facts.history = self.world.options.history.then_some(self.history.text);
+        let mut violation = self
+            .world
+            .recorder
+            .violation()
+            .filter(|_| self.is_trustworthy)
+            .cloned();
+        // The beginning of a history may lack the reads that find its elements.
+        if self.is_trustworthy && !self.is_halted {
+            match check(self.history.operations, self.history.lines) {
+                // A wrong answer came before whatever has ended the run.
+                Ok(Some((found, ends))) => {
+                    violation = Some(found);
+                    if self.world.recorder.has_walkthrough() {
+                        self.trace.conflict = ends;
+                        self.trace.quoted.clear();
+                        self.trace.focus = None;
+                    }
+                }
+                Err(why) if violation.is_none() && self.world.refusal.is_none() => {
+                    self.world.refusal = Some(Refusal::Untestable {
+                        why,
+                        log: Vec::new(),
+                        is_setup: false,
+                    });
+                }
+                Ok(None) | Err(_) => {}
+            }
+        }
+        if self.world.recorder.has_walkthrough() && violation.is_some() {
+            self.trace.unsynced = self.sites.into_named(&self.guests);
+        }
+        facts.trace = self.trace;
+        let mut outcome =
+            self.world
+                .recorder
+                .into_report(self.world.plan, self.world.fs_ops, self.world.now_us);
+        let refusal = self.world.refusal.filter(|_| violation.is_none());
+        outcome.verdict = match &violation {
+            Some(found) => Verdict::Fail(found.rule.invariant()),
+            None if refusal.is_some() => Verdict::Vacuous,
+            None if is_calm => {
+                facts.warnings.push(CALM_WARNING.to_owned());
+                Verdict::Pass
+            }
+            None => outcome.verdict,
+        };
+        // These describe the engine.
+        outcome.sometimes.clear();
+        outcome.watermarks.clear();
+        (outcome.violation, outcome.refusal) = (violation, refusal);
+        (outcome, facts)
+    }
+}

@@ -1,0 +1,165 @@
+//! A cluster of real programs as the subject of the simulator's runner.
+
+use std::any::Any;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use afterimage_disk::disk::Profile;
+use afterimage_sim::__private::external::{
+    Account, ExternalSubject, Strategies, TraceSink, interned,
+};
+use afterimage_sim::__private::{Budgets, ClusterSource, Outcome, Plan, Runner};
+use afterimage_sim::run::RunOptions;
+use afterimage_sim::walkthrough::Story;
+use serde_json::Value;
+
+use crate::explain::Reruns;
+use crate::file::ClusterFile;
+use crate::model::{Halt, RunSettings};
+use crate::run::Machines;
+use crate::{explain, generate, shrink};
+
+/// A run of real programs takes seconds.
+const BUDGETS: Budgets = Budgets {
+    shrink_first: 30,
+    shrink_later: 4,
+    shrink_alone: 100,
+    renew: 100,
+    shrink_renewed: 30,
+    timings: 3,
+    strategies: Strategies::Coarse(shrink::WAYS),
+};
+/// The first run and then one in so many is repeated, to check for determinism.
+const RUNS_PER_SAMPLE: u64 = 16;
+
+/// A cluster file whose programs were found on this machine.
+#[derive(Debug)]
+pub struct Cluster {
+    /// The scenario of its plans.
+    pub name: &'static str,
+    pub source: Arc<ClusterSource>,
+    pub file: Arc<ClusterFile>,
+    machines: Machines,
+}
+
+impl Cluster {
+    /// `file` is what `text` says. `path` is the cluster file, or the seed file that contains it, and
+    /// `dir` is the programs' working directory, without links.
+    pub fn new(
+        name: &str,
+        path: &Path,
+        text: String,
+        dir: PathBuf,
+        file: ClusterFile,
+    ) -> Result<Self, String> {
+        let file = Arc::new(file);
+        Ok(Cluster {
+            name: interned(name),
+            machines: Machines::find(&file, &dir)?,
+            source: Arc::new(ClusterSource {
+                path: path.to_owned(),
+                text,
+                hashes: file.hashes(&dir),
+                dir,
+            }),
+            file,
+        })
+    }
+
+    pub fn plan_of_seed(&self, seed: u64, profile: Profile) -> Plan {
+        Plan {
+            scenario: self.name.to_owned(),
+            cluster_file: Some(self.source.clone()),
+            ..generate::plan_of_seed(&self.file, seed, profile)
+        }
+    }
+}
+
+/// The settings of a runner that only real programs follow.
+pub trait ProgramRunner {
+    /// If there is a `cluster`, its programs take the place of the protocol.
+    fn for_programs(self, cluster: Option<&Arc<Cluster>>) -> Self;
+    fn halting(&self, halt: Halt) -> Self;
+    /// For the explanation of a run that has failed. If it `seeks_cause`, that takes further runs.
+    fn for_failure(&self, seeks_cause: bool) -> Self;
+}
+
+impl ProgramRunner for Runner {
+    fn for_programs(self, cluster: Option<&Arc<Cluster>>) -> Self {
+        let Some(cluster) = cluster.cloned() else {
+            return self;
+        };
+        let settings = RunSettings::default();
+        self.for_external(Arc::new(Programs { cluster, settings }))
+    }
+
+    fn halting(&self, halt: Halt) -> Self {
+        with_settings(self, |settings| settings.halt = halt)
+    }
+
+    fn for_failure(&self, seeks_cause: bool) -> Self {
+        with_settings(self, |settings| {
+            settings.is_failure_confirmed = true;
+            settings.skips_cause = !seeks_cause;
+        })
+    }
+}
+
+fn with_settings(runner: &Runner, change: impl FnOnce(&mut RunSettings)) -> Runner {
+    let subject = runner.external();
+    let Some(programs) =
+        subject.and_then(|subject| (subject as &dyn Any).downcast_ref::<Programs>())
+    else {
+        return runner.clone();
+    };
+    let mut changed = programs.clone();
+    change(&mut changed.settings);
+    runner.clone().for_external(Arc::new(changed))
+}
+
+#[derive(Debug, Clone)]
+struct Programs {
+    cluster: Arc<Cluster>,
+    settings: RunSettings,
+}
+
+impl ExternalSubject for Programs {
+    fn run(
+        &self,
+        runner: &Runner,
+        plan: &Plan,
+        options: &RunOptions,
+        sink: Option<&TraceSink>,
+    ) -> Outcome {
+        let machines = &self.cluster.machines;
+        machines.run(runner, &self.settings, plan, options, sink)
+    }
+
+    fn budgets(&self) -> &'static Budgets {
+        &BUDGETS
+    }
+
+    fn is_sample(&self, number: u64) -> bool {
+        number.is_multiple_of(RUNS_PER_SAMPLE)
+    }
+
+    fn repeating_failure(&self, runner: &Runner) -> Runner {
+        with_settings(runner, |settings| settings.is_failure_confirmed = true)
+    }
+
+    fn explain(&self, runner: &Runner, failed: &Outcome) -> Option<Account> {
+        let syncing = &|site| with_settings(runner, |settings| settings.synced_site = Some(site));
+        let reruns = Reruns { runner, syncing };
+        explain::account(failed, (!self.settings.skips_cause).then_some(&reruns))
+    }
+
+    fn complete_document(
+        &self,
+        outcome: &Outcome,
+        story: Option<&Story>,
+        run: &mut Value,
+        events: &mut Vec<Value>,
+    ) {
+        explain::complete_document(outcome, story, run, events);
+    }
+}
