@@ -6,7 +6,14 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::history::{Call, Done, History, Model, Operation};
-use super::{CONFIGURATIONS_MAX, GaveUp, Part, Semantics, Unit, unwritten};
+use super::part::Part;
+use super::problem::Problem;
+use super::search::{GaveUp, Search};
+use super::{Semantics, Unit, unwritten};
+
+/// The search for one key gives up after this many configurations, which take a few seconds and a
+/// few hundred megabytes. A very long history gets eight for each operation.
+pub const CONFIGURATIONS_MAX: u64 = 2_000_000;
 
 /// An explanation takes many searches, so each one gives up after this many search states.
 const QUICK_SEARCH_MAX: u64 = 50_000;
@@ -159,5 +166,15 @@ impl fmt::Display for Explanation {
         }
         let stuck: Vec<String> = self.stuck.iter().map(|o| o.describe(self.model)).collect();
         write!(f, "cannot be ordered: {}", stuck.join("; "))
+    }
+}
+
+impl Part<'_> {
+    fn linearizable(&self, limit: u64) -> Result<bool, GaveUp> {
+        // A shortcut: a read returned a value that no operation can have written.
+        if unwritten::first_line(self).is_some() {
+            return Ok(false);
+        }
+        Search::new(&Problem::new(self), limit).run()
     }
 }

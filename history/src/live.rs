@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::collection::{Collection, CollectionHistory};
 use super::numbers::Numbers;
 use super::parse::{Reader, name_of, outcome, process};
-use super::read::Syntax;
+use super::syntax::Syntax;
 use super::transactions::{Isolation, TransactionHistory};
 use super::{Call, Done, Model, Unit, Wrong};
 use crate::counts::counted;

@@ -5,7 +5,7 @@
 use clojure_reader::edn::{self, Edn};
 use serde_json::Number;
 
-use super::read::Syntax;
+use super::syntax::Syntax;
 
 /// An integer with up to this many digits stays in the text.
 const SMALL_DIGITS_MAX: usize = 15;

@@ -9,7 +9,7 @@ use serde_json::{Number, Value};
 use super::Unit;
 use super::history::{Call, Done, History, Model, Operation};
 use super::numbers::{Numbers, is_integer};
-use super::read::Syntax;
+use super::syntax::Syntax;
 
 /// A line that is not part of a valid history, and why.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

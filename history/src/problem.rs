@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::Part;
 use super::history::{Call, Done};
+use super::part::Part;
 use super::space::{OTHER, Space, State};
 
 #[derive(Debug)]

@@ -36,10 +36,14 @@
 
 use std::collections::BTreeSet;
 
-use super::GaveUp;
 use super::config::{Bits, Config, Visited};
 use super::problem::{Action, Problem};
 use super::space::{OTHER, State};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct GaveUp {
+    pub configurations: u64,
+}
 
 pub(super) struct Search<'a> {
     problem: &'a Problem,

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::history::Model;
 use super::numbers::Numbers;
 use super::parse::register_value;
-use super::read::Syntax;
+use super::syntax::Syntax;
 
 /// How [`check_with`](super::check_with) interprets a history.
 #[derive(Debug, Clone, PartialEq, Eq)]

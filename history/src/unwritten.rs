@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Part;
 use super::history::{Call, Done};
+use super::part::Part;
 
 /// The first line at which it is certain that an operation saw a value that was never written. A
 /// compare-and-swap that succeeded has seen its `from`. `part` has the operations to consider.

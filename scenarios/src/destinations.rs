@@ -8,17 +8,17 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::recording;
-use afterimage_sim::__private::atomic::{links_from, parent_of};
 use afterimage_sim::__private::plans;
 
 use crate::cli::{
-    Command, CrashCheckArgs, JsonOption, KeepArgs, LogCommand, LogRepairArgs, SearchArgs,
+    ClusterArgs, Command, CrashCheckArgs, JsonOption, KeepArgs, LogCommand, LogRepairArgs,
+    SearchArgs, SeedOrFile,
 };
 use crate::cluster;
 use crate::error::Error;
+use crate::files::resolved;
 use crate::out::is_descriptor;
 use crate::program::named_paths;
-use crate::seed::SeedOrFile;
 
 /// An HTML report names its maker after its fonts.
 const HEAD_BYTES: u64 = 1 << 20;
@@ -36,6 +36,18 @@ struct Files<'a> {
 pub fn check(command: &Command) -> Result<(), Error> {
     let mut files = Files::default();
     files.add(command);
+    refuse_overlaps(&files)
+}
+
+/// `named` are the files that the commands of the cluster file name.
+pub fn check_cluster(args: &ClusterArgs, named: Vec<PathBuf>) -> Result<(), Error> {
+    let mut files = Files::default();
+    files.report(&args.json, named.into_iter().chain([args.file.clone()]));
+    files.output("--junit", &args.junit.path);
+    refuse_overlaps(&files)
+}
+
+fn refuse_overlaps(files: &Files) -> Result<(), Error> {
     for (number, &(option, given)) in files.outputs.iter().enumerate() {
         let path = given.to_owned();
         let mut earlier = files.outputs[..number].iter();
@@ -76,10 +88,8 @@ impl<'a> Files<'a> {
                 );
                 self.output("--junit", &args.junit.path);
             }
-            Command::Cluster(args) => {
-                self.report(&args.json, cluster::inputs(&args.file));
-                self.output("--junit", &args.junit.path);
-            }
+            // That command calls `check_cluster` once it has read its file.
+            Command::Cluster(_) => {}
             Command::Replay(args) => {
                 let files = file_of(&args.seed_or_file)
                     .into_iter()
@@ -223,20 +233,6 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
 /// Two names of one terminal or pipe do no harm.
 fn is_same_place(one: &Path, other: &Path) -> bool {
     one == other || (one.is_file() || !one.exists()) && resolved(one) == resolved(other)
-}
-
-/// The path without links and dots, as it will be once its directories are created.
-pub fn resolved(path: &Path) -> PathBuf {
-    let mut resolved = Path::new(".").canonicalize().unwrap_or_default();
-    for part in &links_from(path).last().unwrap_or_default() {
-        let next = if part == ".." {
-            parent_of(&resolved).to_owned()
-        } else {
-            resolved.join(part)
-        };
-        resolved = next.canonicalize().unwrap_or(next);
-    }
-    resolved
 }
 
 /// Whether the file is empty, or begins like an output of `test`, `record` or `log`.

@@ -3,11 +3,6 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use afterimage_disk::lines::safe_for_logs;
-
-use crate::out;
-use crate::out::style::RED;
-
 /// An error ends the process with status 2. A test that fails is not an error, but a `Status`.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -83,13 +78,6 @@ impl Error {
             source,
         }
     }
-}
-
-/// Prints an error message on standard error, as a single line.
-pub fn print(message: &str) {
-    // The message may quote a check's output, or a file name from a recording.
-    let message = safe_for_logs(&one_line(message));
-    out::note(&format!("{RED}afterimage{RED:#}: {message}"));
 }
 
 /// Puts a message of several lines (such as that of a parser) on one line.

@@ -1,9 +1,9 @@
 //! Reads and writes the files of commands, with errors that name them.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use afterimage_sim::__private::atomic::{self, Replacement};
+use afterimage_sim::__private::atomic::{self, Replacement, links_from, parent_of};
 pub use afterimage_sim::__private::encoding::{decode, decode_leniently};
 
 use crate::error::Error;
@@ -41,4 +41,18 @@ pub fn read(path: &Path) -> Result<Vec<u8>, Error> {
 
 pub fn read_text(path: &Path) -> Result<String, Error> {
     decode(read(path)?).map_err(|what| Error::in_file(path, what))
+}
+
+/// The path without links and dots, as it will be once its directories are created.
+pub fn resolved(path: &Path) -> PathBuf {
+    let mut resolved = Path::new(".").canonicalize().unwrap_or_default();
+    for part in &links_from(path).last().unwrap_or_default() {
+        let next = if part == ".." {
+            parent_of(&resolved).to_owned()
+        } else {
+            resolved.join(part)
+        };
+        resolved = next.canonicalize().unwrap_or(next);
+    }
+    resolved
 }

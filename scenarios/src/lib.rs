@@ -23,7 +23,6 @@ mod merge;
 mod mutants;
 mod openraft;
 mod out;
-mod page;
 mod program;
 #[cfg(test)]
 mod released_commands;
@@ -31,6 +30,8 @@ mod replay;
 mod seed;
 mod shrink;
 mod status;
+mod systems;
+mod trust;
 
 use std::process::ExitCode;
 
@@ -39,6 +40,7 @@ use afterimage_recorder::cause as causes;
 use afterimage_sim::__private::{RunMemory, set_program_name};
 use afterimage_sim::member::Member;
 use afterimage_sim::run::set_protocol;
+
 use cli::Command;
 use error::Error;
 use interrupt::OnSignal;
@@ -84,7 +86,7 @@ pub fn main() -> ExitCode {
         Ok(Status::Ok | Status::Unproven) if out::is_any_lost() => Status::Usage.into(),
         Ok(status) => status.into(),
         Err(error) => {
-            error::print(&error.to_string());
+            out::print_error(&error.to_string());
             Status::Usage.into()
         }
     }
@@ -104,8 +106,8 @@ fn dispatch(command: Command) -> Result<Status, Error> {
         Command::Test(args) => program::test(&args),
         Command::Record(args) => program::record(&args),
         Command::Kill(args) => program::kill(&args),
-        Command::Run(args) => campaign::run::run(&args, None, Vec::new()),
-        Command::Cluster(args) => cluster::cluster(args),
+        Command::Run(args) => campaign::commands::run(&args),
+        Command::Cluster(args) => campaign::commands::cluster(&args),
         Command::Catalogue(args) => catalogue::catalogue(&args),
         Command::Merge(args) => merge::merge(&args),
         Command::Replay(args) => replay::replay(&args),

@@ -14,7 +14,7 @@ use anstyle::Style;
 use clap::ValueEnum;
 use serde_json::{Value, json};
 
-use crate::cli::{Kind, ListArgs};
+use crate::cli::{Kind, ListArgs, openraft_scenario};
 use crate::error::Error;
 use crate::openraft;
 use crate::out::Out;
@@ -59,7 +59,7 @@ fn print(out: &mut Out, kind: Kind) -> Result<(), Error> {
     match kind {
         Kind::Scenarios => {
             let drawn = scenarios(|name| !is_story(name) && !is_workload(name));
-            let openraft = openraft::name().map(|name| [name, openraft::ABOUT, ""]);
+            let openraft = openraft_scenario().map(|name| [name, openraft::ABOUT, ""]);
             let title = "generated scenarios, a different plan for each seed: run --scenario NAME";
             section(out, title, drawn.chain(openraft))?;
             let title = "scripted scenarios: run --scenario NAME";
@@ -139,7 +139,7 @@ fn json_report() -> Value {
     let own = SCENARIOS
         .iter()
         .map(|s| scenario(s.name, &s.about, s.default));
-    let openraft = openraft::name().map(|name| scenario(name, openraft::ABOUT, false));
+    let openraft = openraft_scenario().map(|name| scenario(name, openraft::ABOUT, false));
     let profiles = Profile::ALL
         .iter()
         .map(|p| json!({"name": p.name, "about": p.about}));

@@ -10,11 +10,10 @@ use serde::Serialize;
 
 use crate::cli::LitmusArgs;
 use crate::error::Error;
-use crate::files;
-use crate::json;
 use crate::out::Out;
 use crate::out::style::{GREEN, RED, YELLOW, styled};
 use crate::status::Status;
+use crate::{files, json};
 
 pub fn litmus(args: &LitmusArgs) -> Result<Status, Error> {
     let text = files::read_text(&args.file)?;
@@ -49,7 +48,7 @@ pub fn litmus(args: &LitmusArgs) -> Result<Status, Error> {
     };
     json::write(json, &report);
     if is_empty {
-        crate::error::print("the file has no observed outcomes, so nothing was compared");
+        crate::out::print_error("the file has no observed outcomes, so nothing was compared");
         return Ok(Status::Unproven);
     }
     Ok(Status::broken_if(missing > 0))

@@ -9,30 +9,21 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use afterimage_sim::run::is_known;
-
-use crate::cli;
+use crate::cli::SeedOrFile;
 use crate::error::Error;
-use crate::out;
-use crate::seed::{SeedOrFile, file};
+use crate::seed::file;
 use crate::status::Status;
+use crate::{cli, out};
 
-pub const NAME: &str = "openraft-3";
 const PROGRAM: &str = "afterimage-openraft-sim";
 pub const ABOUT: &str = "three members of OpenRaft on this engine, with the same checkers; \
                          built when it is first run";
 const NEEDS_CHECKOUT: &str = "this scenario is built from source, and needs Rust and a checkout \
                               of Afterimage: run `cargo sim` there, with the same arguments";
 
-/// The scenario's name. `None` in a user's program that tests its own protocol instead of ours.
-pub fn name() -> Option<&'static str> {
-    let has_our_scenarios = is_known("raft-3");
-    has_our_scenarios.then_some(NAME)
-}
-
 /// Whether `--scenario` or a seed file names an OpenRaft scenario. Fails if any other is named too.
 pub fn is_requested(args: &[OsString]) -> Result<bool, Error> {
-    if name().is_none() {
+    if cli::openraft_scenario().is_none() {
         return Ok(false);
     }
     let mut scenarios: Vec<Cow<str>> = scenarios_of_files(args).map(Cow::from).collect();

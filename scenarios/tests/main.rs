@@ -11,6 +11,7 @@ mod fault_model;
 mod fault_names;
 mod golden;
 mod idle_steps;
+mod imports;
 mod input;
 mod log;
 mod long_plans;

@@ -1,4 +1,4 @@
-//! The two rules for the layout of the crate, which ARCHITECTURE.md states.
+//! The rules for the layout of the crate, which ARCHITECTURE.md states.
 #![allow(clippy::disallowed_methods)] // The crate's own sources.
 
 use std::fs;
@@ -107,4 +107,35 @@ fn only_the_checkers_raise_a_rule() {
     assert!(checkers.len() > 10);
     // This file defines the type.
     assert_eq!(others, [Path::new("model/outcome.rs")]);
+}
+
+/// The names in the statement that belong to real programs. Text in quotes has no names.
+fn names_of_real_programs(statement: &str) -> Vec<&str> {
+    const PARTS: [&str; 5] = [
+        "program",
+        "guest",
+        "runbook",
+        "adapters",
+        "afterimage_cluster",
+    ];
+    // These are about the simulator's own executable.
+    const OWN: [&str; 3] = ["program", "PROGRAM_NAME", "set_program_name"];
+    let code = statement.split('"').step_by(2);
+    let names = code.flat_map(|code| code.split(|c: char| !c.is_alphanumeric() && c != '_'));
+    let has_part = |name: &&str| PARTS.iter().any(|part| name.to_lowercase().contains(part));
+    names
+        .filter(has_part)
+        .filter(|name| !OWN.contains(name))
+        .collect()
+}
+
+#[test]
+fn the_simulator_names_nothing_of_real_programs() {
+    let example = r#"let run: ProgramRun = guest_of(program, "only for real programs")"#;
+    assert_eq!(names_of_real_programs(example), ["ProgramRun", "guest_of"]);
+    for (path, statements) in sources() {
+        let code = statements.join(";").replace("'\"'", "").replace("\\\"", "");
+        let names = names_of_real_programs(&code);
+        assert!(names.is_empty(), "{}: {names:?}", path.display());
+    }
 }

@@ -5,14 +5,12 @@ mod edn;
 mod log;
 mod sequence;
 
-use std::fmt;
-
 use serde_json::Value;
 
 use super::history::{History, Model, Operation};
 use super::numbers::Numbers;
 use super::parse::{Reader, Wrong};
-pub(super) use sequence::Syntax;
+use super::syntax::{Syntax, Unit, is_blank};
 
 /// A history, and how it relates to the text that it was read from.
 #[derive(Debug, Clone)]
@@ -25,16 +23,6 @@ pub struct HistoryFile {
     pub nemesis_entries: usize,
     /// Lines of a log that hold other messages than operations.
     pub other_lines: usize,
-}
-
-/// What the position of an invocation or a completion counts, from 1.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Unit {
-    /// The line on which its entry begins.
-    Line,
-    /// Entries, because several begin on one line.
-    Entry,
 }
 
 /// Why a text is not a history that can be checked.
@@ -143,25 +131,6 @@ impl HistoryFile {
     }
 }
 
-impl Unit {
-    /// `lines` or `entries`.
-    pub fn plural(self) -> &'static str {
-        match self {
-            Unit::Line => "lines",
-            Unit::Entry => "entries",
-        }
-    }
-}
-
-impl fmt::Display for Unit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Unit::Line => "line",
-            Unit::Entry => "entry",
-        })
-    }
-}
-
 impl ReadError {
     fn in_line(line: usize, what: impl Into<String>) -> Self {
         ReadError {
@@ -170,9 +139,4 @@ impl ReadError {
             what: what.into(),
         }
     }
-}
-
-/// Whitespace, or a byte order mark: files that were concatenated have one at each joint.
-fn is_blank(c: char) -> bool {
-    c.is_whitespace() || c == '\u{feff}'
 }

@@ -5,25 +5,7 @@ use serde_json::Value;
 
 use super::edn::{self, EdnReader};
 use super::{Entry, ReadError, is_blank};
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Syntax {
-    Json,
-    Edn,
-}
-
-impl Syntax {
-    /// `None` if the text begins like neither. A log may begin with `[main]` or `[2026-01-01`.
-    pub fn of(text: &str) -> Option<Syntax> {
-        let mut chars = text.chars().filter(|c| !is_blank(*c)).peekable();
-        chars.next_if_eq(&'[');
-        match (chars.next(), chars.next()) {
-            (Some('{'), Some(':' | ';' | ',')) | (Some('(' | '#' | ';'), _) => Some(Syntax::Edn),
-            (Some('{' | '[' | ']') | None, _) => Some(Syntax::Json),
-            _ => None,
-        }
-    }
-}
+use crate::syntax::Syntax;
 
 pub(super) fn entries(text: &str, syntax: Syntax) -> Result<Vec<Entry>, ReadError> {
     let mut cursor = Cursor {

@@ -10,13 +10,13 @@ use afterimage_sim::shrink::StopReason;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::run::Handling;
 use super::{Campaign, SeedRun};
-use crate::cli::{self, RunArgs};
 use crate::cluster::stored::placed;
 use crate::json::Number;
 use crate::out::progress::Progress;
 use crate::out::style::{RED, styled};
-use crate::{files, seed, shrink};
+use crate::{cli, files, seed, shrink};
 
 /// A run that broke an invariant, as the JSON report has it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -78,7 +78,7 @@ impl Failure {
     pub fn keep(
         &mut self,
         campaign: &Campaign,
-        args: &RunArgs,
+        handling: &Handling,
         run: &SeedRun,
         first: bool,
         progress: &mut Progress,
@@ -94,7 +94,7 @@ impl Failure {
             },
             ..report.resolved.clone()
         };
-        let mut path = args.out.join(seed::file::name(&named, mutant));
+        let mut path = handling.out.join(seed::file::name(&named, mutant));
         let (runner, can_be_repeated) = (&run.runner, run.can_be_repeated());
         let save = |path: &Path, failed: &Outcome| {
             let is_there = run.is_of_a_search
@@ -106,7 +106,7 @@ impl Failure {
         };
         self.file = save(&path, &report).unwrap_or_default();
 
-        if can_be_repeated && !args.no_shrink && !self.file.is_empty() {
+        if can_be_repeated && handling.shrinks && !self.file.is_empty() {
             let budget = if first {
                 runner.budgets().shrink_first
             } else {
@@ -140,7 +140,7 @@ impl Failure {
         if can_be_repeated && first {
             progress.set_note(|| ", explaining a failure".to_owned());
             let replay = cli::replay_command(&path, mutant.map(|mutant| mutant.name));
-            let runner = runner.for_failure(/* seeks_cause */ !args.no_shrink);
+            let runner = runner.for_failure(/* seeks_cause */ handling.shrinks);
             let explained = runner.explain(&report.resolved, replay);
             let page = path.with_extension("html");
             self.story = explained.text();

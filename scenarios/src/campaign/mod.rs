@@ -1,7 +1,9 @@
 //! A *campaign* simulates many seeds of some scenarios, on several threads, until all are done or
-//! the time is up. This file says which plans the simulator's runner gets; `run.rs` is the command
-//! that reports on them.
+//! the time is up. This file says which plans the simulator's runner gets; `run.rs` reports on
+//! them, for the two commands in `commands.rs`.
 
+pub mod commands;
+mod corpus;
 pub mod digest;
 pub mod excess;
 mod failure;
@@ -12,8 +14,7 @@ pub mod labels;
 pub mod outside;
 mod regressions;
 pub mod report;
-pub mod run;
-mod setup;
+mod run;
 mod slow_runs;
 mod summary;
 pub mod turns;

@@ -1,11 +1,11 @@
-//! `afterimage run`: runs a campaign (many simulated runs, one for each scenario and seed), shows
+//! Runs a campaign (many simulated runs, one for each scenario and seed), shows
 //! its progress, and then writes the summary, the failures and the JSON and JUnit reports.
 
 use std::io::Write;
 use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
 
-use afterimage_cluster::__private::{Cluster, KnownText, Ruling, Triage};
+use afterimage_cluster::__private::{Ruling, Triage};
 use afterimage_disk::__private::ThreadRefused;
 use afterimage_disk::numbers::plural;
 use afterimage_sim::__private::{Refusal, note_failure};
@@ -17,8 +17,7 @@ use super::failure::Failure;
 use super::known::{self, KnownRun};
 use super::labels::{self, Reached};
 use super::report::{Budget, CampaignReport, ShardRuns, Totals};
-use super::{Campaign, SeedRun, github, junit, outside, setup, slow_runs, summary};
-use crate::cli::{self, RunArgs};
+use super::{Campaign, SeedRun, corpus, github, junit, outside, slow_runs, summary};
 use crate::clock::Stopwatch;
 use crate::error::{self, Error};
 use crate::json::{self, Number, hex};
@@ -27,7 +26,7 @@ use crate::out::progress::Progress;
 use crate::out::style::{YELLOW, styled};
 use crate::out::{Out, delivered, note, sinks};
 use crate::status::Status;
-use crate::{files, interrupt, seed};
+use crate::{cli, files, interrupt, seed};
 
 /// At most this many failures are reported in full: the first of each kind.
 const SHOWN_MAX: usize = 5;
@@ -59,25 +58,34 @@ struct Tally {
     has_noted_slow_run: bool,
 }
 
-pub fn run(
-    args: &RunArgs,
-    cluster: Option<Arc<Cluster>>,
-    known: Vec<KnownText>,
-) -> Result<Status, Error> {
-    let mut campaign = setup::campaign_of(args, cluster, known);
+/// What a command does with the runs of its campaign.
+pub struct Handling<'a> {
+    pub keeps_going: bool,
+    pub shrinks: bool,
+    pub prints_stats: bool,
+    /// The report is for `merge`.
+    pub is_shard: bool,
+    pub corpus: Option<&'a Path>,
+    /// The directory for the files of failures.
+    pub out: &'a Path,
+    pub json: &'a Option<PathBuf>,
+    pub junit: &'a Option<PathBuf>,
+}
+
+pub fn run(mut campaign: Campaign, handling: &Handling) -> Result<Status, Error> {
     let budget = Budget {
         rounds: campaign.rounds.map(Number),
-        time_ms: args
+        time_ms: campaign
             .time
             .map(|time| Number(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))),
     };
-    files::prepare_dir(&args.out)?;
+    files::prepare_dir(handling.out)?;
     let searches = campaign.searches();
-    let skipped = match &args.corpus {
-        Some(dir) => setup::load_corpus(dir, &mut campaign, &searches)?,
+    let skipped = match handling.corpus {
+        Some(dir) => corpus::load(dir, &mut campaign, &searches)?,
         None => Vec::new(),
     };
-    let ([json, junit], mut out) = sinks([&args.json.path, &args.junit.path])?;
+    let ([json, junit], mut out) = sinks([handling.json, handling.junit])?;
     let skipped = seed::file::print_skipped(&mut out, &skipped)?;
 
     let mut tally = Tally {
@@ -90,7 +98,7 @@ pub fn run(
     // An error ends the campaign, but the runs before it keep their verdicts.
     let ended = ThreadRefused::caught(|| {
         campaign.run(&searches, |run, triage| {
-            tally.take(&campaign, args, run, triage, &mut progress, &mut out)
+            tally.take(&campaign, handling, run, triage, &mut progress, &mut out)
         })
     });
     drop(progress);
@@ -125,20 +133,20 @@ pub fn run(
         inconclusive: Vec::new(),
         skipped,
         unmatched_known: tally.unmatched_known,
-        shard: args.shard.map(|shard| ShardRuns {
-            shard,
+        shard: handling.is_shard.then(|| ShardRuns {
+            shard: campaign.shard,
             runs: tally.run_digests,
             reached: campaign.must_reach_labels().then_some(tally.reached),
             budget: Some(budget),
         }),
     };
     report.inconclusive = report.gaps();
-    summary::print(&mut out, &campaign, &report, args.stats)?;
+    summary::print(&mut out, &campaign, &report, handling.prints_stats)?;
     if let Some(first) = tally.first_outside {
         let replay = command_for_seed(&campaign, &first)?;
         writeln!(out, "\nThe first run outside the fault model:")?;
         let page = ThreadRefused::caught(|| {
-            outside::write_page(&args.out, &first, replay.clone(), &report)
+            outside::write_page(handling.out, &first, replay.clone(), &report)
         });
         if let Some(page) = delivered(page.map_err(Error::from)).flatten() {
             writeln!(out, "  report    {page}")?;
@@ -173,7 +181,7 @@ impl Tally {
     fn take(
         &mut self,
         campaign: &Campaign,
-        args: &RunArgs,
+        handling: &Handling,
         mut run: SeedRun,
         triage: Triage,
         progress: &mut Progress,
@@ -192,7 +200,7 @@ impl Tally {
         let of_scenario = self.reached.entry(run.scenario.into()).or_default();
         of_scenario.extend(labels.map(|(&label, _)| label.into()));
         self.digest.add(run.scenario, run.seed, run.report.digest);
-        if args.shard.is_some() {
+        if handling.is_shard {
             self.run_digests.push((run.number, hex(run.report.digest)));
         }
         (self.unmatched_known).retain(|text| !triage.matched.contains(text));
@@ -216,7 +224,7 @@ impl Tally {
         }
         let text = record_run(
             campaign,
-            args,
+            handling,
             &run,
             command,
             &mut self.totals,
@@ -227,7 +235,7 @@ impl Tally {
             junit::add_run(junit, &run, &text);
         }
         let has_failed = matches!(run.verdict(), Verdict::Fail(_));
-        let must_stop = has_failed && !args.keep_going || super::is_setup_wrong(&run);
+        let must_stop = has_failed && !handling.keeps_going || super::is_setup_wrong(&run);
         if let Some(first) = text.lines().next() {
             if !has_failed {
                 progress.suspend(|| writeln!(out, "{first}"))?;
@@ -325,7 +333,7 @@ fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> Result<String, Error>
 /// a pass, and for a run that proves nothing by chance. `command` repeats the run, if its seed does not.
 fn record_run(
     campaign: &Campaign,
-    args: &RunArgs,
+    handling: &Handling,
     run: &SeedRun,
     command: Option<String>,
     totals: &mut Totals,
@@ -347,7 +355,8 @@ fn record_run(
             // Shrinking takes a while, and the job may be killed meanwhile.
             progress.suspend(|| writeln!(out, "{}", failure.headline()))?;
             note_failure();
-            let kept = ThreadRefused::caught(|| failure.keep(campaign, args, run, first, progress));
+            let kept =
+                ThreadRefused::caught(|| failure.keep(campaign, handling, run, first, progress));
             delivered(kept.map_err(Error::from));
             let text = failure.text(mutant);
             totals.failures.push(failure);

@@ -14,8 +14,8 @@ use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::runner::Difference;
 use afterimage_sim::verdict::Verdict;
 
-use crate::cli::AgainArgs;
-use crate::cluster::{self, Consent};
+use crate::cli::{AgainArgs, Consent};
+use crate::cluster;
 use crate::error::Error;
 use crate::out::Out;
 use crate::seed::file;

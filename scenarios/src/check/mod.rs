@@ -90,7 +90,7 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
     };
     json::write(json, &json_report);
     if operations == 0 {
-        crate::error::print("the history has no operations, so nothing was checked");
+        crate::out::print_error("the history has no operations, so nothing was checked");
     }
     Ok(match failure {
         None if !conclusive => Status::Unproven,

@@ -8,10 +8,9 @@ use afterimage_disk::disk::Profile;
 use afterimage_disk::shard::Shard;
 use clap::Args;
 
+use super::Seed;
 use super::options::{JsonOption, JunitOption, duration, job_numbers, profile_names};
-use crate::catalogue::ENTRIES;
-use crate::cluster::Consent;
-use crate::seed::Seed;
+use crate::systems::ENTRIES;
 
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
@@ -85,6 +84,17 @@ pub struct TrustOption {
     /// Run the commands in a seed file whose cluster file you have not run on this machine
     #[arg(long)]
     trust_cluster: bool,
+}
+
+/// Why the commands of a cluster may run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Consent {
+    /// The user has named the cluster file, which also counts for its seed files from now on.
+    Named,
+    /// `--trust-cluster`.
+    Trusted,
+    /// Only if the user has named the same file before.
+    Earlier,
 }
 
 impl TrustOption {

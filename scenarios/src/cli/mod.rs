@@ -9,23 +9,11 @@ pub mod manual;
 mod options;
 mod programs;
 mod recorder;
+mod seed;
 mod shell;
 mod simulation;
 mod storage;
 mod tools;
-
-pub use cluster::{CatalogueArgs, ClusterArgs, ClusterOption, TrustOption};
-pub use compare::{CompareArgs, CopyArgs, HomeArgs, OldOrNewArgs};
-pub use faults::FaultArgs;
-pub use options::{JsonOption, MutantOption};
-pub use programs::*;
-pub use recorder::RecorderArgs;
-pub use shell::{
-    base_name, command_line, option, program_name, replay_command, shell_path, shell_word,
-};
-pub use simulation::*;
-pub use storage::{LimitArgs, StorageArgs};
-pub use tools::*;
 
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
@@ -35,8 +23,21 @@ use afterimage_sim::run::SCENARIOS;
 use clap::error::ErrorKind;
 use clap::{FromArgMatches, Parser, Subcommand};
 
-use crate::error;
+use crate::out;
 use crate::status::Status;
+pub use cluster::{CatalogueArgs, ClusterArgs, ClusterOption, Consent, TrustOption};
+pub use compare::{CompareArgs, CopyArgs, HomeArgs, OldOrNewArgs};
+pub use faults::FaultArgs;
+pub use options::{JsonOption, openraft_scenario};
+pub use programs::*;
+pub use recorder::RecorderArgs;
+pub use seed::{PACKED_PREFIX, Seed, SeedOrFile};
+pub use shell::{
+    base_name, command_line, option, program_name, replay_command, shell_path, shell_word,
+};
+pub use simulation::*;
+pub use storage::{LimitArgs, StorageArgs};
+pub use tools::*;
 
 /// Deterministic simulation testing and crash-consistency testing.
 ///
@@ -137,7 +138,7 @@ impl Stop {
                 _ => Status::Ok.into(),
             },
             _ => {
-                error::print(&one_line(&self.0.render().to_string()));
+                out::print_error(&one_line(&self.0.render().to_string()));
                 Status::Usage.into()
             }
         }
@@ -200,7 +201,6 @@ mod tests {
     use clap::CommandFactory;
 
     use super::*;
-    use crate::seed::Seed;
 
     #[test]
     fn run_is_the_default_command_and_takes_its_options() {

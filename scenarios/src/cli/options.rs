@@ -8,12 +8,11 @@ use std::time::Duration;
 use afterimage_disk::disk::Profile;
 use afterimage_sim::mutants::{self, MutantInfo};
 use afterimage_sim::plan::WORKLOADS;
-use afterimage_sim::run::SCENARIOS;
+use afterimage_sim::run::{SCENARIOS, is_known};
 use clap::builder::{PossibleValue, PossibleValuesParser, RangedU64ValueParser, TypedValueParser};
 use clap::{Arg, Args, Command};
 
 use crate::error::Error;
-use crate::openraft;
 use crate::out::{Out, Sink, sinks};
 
 #[derive(Debug, Args)]
@@ -91,10 +90,16 @@ pub fn scenario_names() -> Names {
     Names::new(SCENARIOS.iter().map(|scenario| scenario.name))
 }
 
+/// The name of OpenRaft's scenario. `None` in a user's program that tests its own protocol instead of ours.
+pub fn openraft_scenario() -> Option<&'static str> {
+    let has_our_scenarios = is_known("raft-3");
+    has_our_scenarios.then_some("openraft-3")
+}
+
 /// The scenarios and `openraft-3`, which is handed over to a separate program.
 pub fn runnable_names() -> Names {
     let planned = SCENARIOS.iter().map(|scenario| scenario.name);
-    Names::new(planned.chain(openraft::name()))
+    Names::new(planned.chain(openraft_scenario()))
 }
 
 /// Accepts the name of a workload, or the path of a recording (an existing file, or any text with

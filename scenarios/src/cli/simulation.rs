@@ -14,8 +14,7 @@ use super::options::{
     JsonOption, JunitOption, MutantOption, duration, job_numbers, known_bugs, mutant_names,
     profile_names, runnable_names, scenario_names,
 };
-use super::{ClusterOption, TrustOption};
-use crate::seed::{Seed, SeedOrFile};
+use super::{ClusterOption, Seed, SeedOrFile, TrustOption};
 
 #[derive(Debug, Args)]
 pub struct RunArgs {

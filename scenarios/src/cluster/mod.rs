@@ -1,4 +1,4 @@
-//! `afterimage cluster`: a campaign whose nodes and clients are real programs.
+//! Loads a cluster of real programs from its file or from a seed file, if the user agrees to run them.
 
 pub mod stored;
 
@@ -10,51 +10,12 @@ use afterimage_disk::__private::safe_line;
 use afterimage_disk::disk::Profile;
 use afterimage_sim::__private::atomic::parent_of;
 
-use crate::cli::{ClusterArgs, MutantOption, RunArgs};
+use crate::cli::Consent;
 use crate::error::Error;
-use crate::program::trust;
-use crate::status::Status;
-use crate::{campaign, files, out};
+use crate::{files, out, trust};
 
 pub const DEFAULT_PROFILE: Profile = Profile::EXT4_ORDERED;
 pub const SCENARIO_PREFIX: &str = "cluster-";
-
-/// Why the commands of a cluster may run.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Consent {
-    /// The user has named the cluster file, which also counts for its seed files from now on.
-    Named,
-    /// `--trust-cluster`.
-    Trusted,
-    /// Only if the user has named the same file before.
-    Earlier,
-}
-
-pub fn cluster(args: ClusterArgs) -> Result<Status, Error> {
-    let cluster = load(&args.file, Consent::Named)?;
-    let known = [cluster.file.known.clone(), args.known].concat();
-    let args = RunArgs {
-        scenario: Vec::new(),
-        seeds: args.seeds,
-        full: false,
-        first_seed: args.first_seed,
-        time: args.time,
-        jobs: args.jobs,
-        profile: args.profile.or(Some(DEFAULT_PROFILE)),
-        planted: MutantOption { mutant: None },
-        unbounded: false,
-        keep_going: args.keep_going,
-        no_shrink: args.no_shrink,
-        twice: args.twice,
-        stats: args.stats,
-        shard: args.shard,
-        corpus: None,
-        out: args.out,
-        json: args.json,
-        junit: args.junit,
-    };
-    campaign::run::run(&args, Some(cluster), known)
-}
 
 fn text_of(path: &Path) -> Result<String, Error> {
     // The file is read more than once, and its directory is that of the programs.

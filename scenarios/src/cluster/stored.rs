@@ -8,9 +8,9 @@ use afterimage_disk::__private::safe_line;
 use afterimage_sim::__private::atomic::parent_of;
 use afterimage_sim::__private::{StoredCluster, StoredPlan};
 
-use super::Consent;
-use crate::destinations::resolved;
+use crate::cli::Consent;
 use crate::error::Error;
+use crate::files::resolved;
 use crate::out;
 
 /// The directory from which a seed file names that of its programs. A pipe has the working directory.

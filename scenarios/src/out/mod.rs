@@ -9,9 +9,11 @@ use std::fmt;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub use sink::{Sink, Stream, is_descriptor, sinks};
+use afterimage_disk::lines::safe_for_logs;
 
-use crate::error::{self, Error};
+use self::style::RED;
+use crate::error::{Error, one_line};
+pub use sink::{Sink, Stream, is_descriptor, sinks};
 
 static IS_ANY_LOST: AtomicBool = AtomicBool::new(false);
 
@@ -20,7 +22,7 @@ static IS_ANY_LOST: AtomicBool = AtomicBool::new(false);
 pub fn delivered<T>(written: Result<T, Error>) -> Option<T> {
     let report = |error: Error| {
         IS_ANY_LOST.store(true, Ordering::Relaxed);
-        error::print(&error.to_string());
+        print_error(&error.to_string());
     };
     written.map_err(report).ok()
 }
@@ -75,4 +77,11 @@ fn accept_closed_pipe(result: io::Result<()>) -> io::Result<()> {
 /// Prints a line on standard error. If that fails, there is no place left to report it.
 pub fn note(line: &str) {
     let _ = writeln!(anstream::stderr(), "{line}");
+}
+
+/// Prints an error message on standard error, as a single line.
+pub fn print_error(message: &str) {
+    // The message may quote a check's output, or a file name from a recording.
+    let message = safe_for_logs(&one_line(message));
+    note(&format!("{RED}afterimage{RED:#}: {message}"));
 }

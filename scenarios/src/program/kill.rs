@@ -28,7 +28,7 @@ pub fn kill(args: &KillArgs) -> Result<Status, Error> {
         }
         Killed::Ended { operations, .. } => {
             let made = plural(operations.into(), "file operation");
-            crate::error::print(&format!("it made {made} and was not killed"));
+            crate::out::print_error(&format!("it made {made} and was not killed"));
             Ok(Status::Unproven)
         }
     }

@@ -6,17 +6,11 @@ mod faults;
 mod junit;
 mod kill;
 mod named_files;
+mod page;
 mod replay;
 mod reporter;
 mod resume;
 mod settings;
-pub mod trust;
-
-pub use junit::write_junit;
-pub use kill::kill;
-pub use named_files::named_paths;
-pub use replay::replay;
-pub use reporter::{replay_command, status, text_options};
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -28,11 +22,15 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cli::{ExploreArgs, RecordArgs, TestArgs};
 use crate::error::Error;
-use crate::files;
-use crate::interrupt;
 use crate::out::Sink;
 use crate::status::Status;
+use crate::{files, interrupt, trust};
+pub use junit::write_junit;
+pub use kill::kill;
+pub use named_files::named_paths;
+pub use replay::replay;
 use reporter::{Outputs, Reporter};
+pub use reporter::{replay_command, status, text_options};
 use resume::{Definition, ResumeFile};
 use settings::Setters;
 
@@ -189,9 +187,9 @@ fn record_program(runner: &Runner<'_>) -> Result<Result<BackedRecording, Status>
         Ok(()) => Ok(Ok(recording)),
         Err(nothing @ TestError::Nothing(_)) => {
             for note in recording.notes.keys() {
-                crate::error::print(note);
+                crate::out::print_error(note);
             }
-            crate::error::print(&nothing.to_string());
+            crate::out::print_error(&nothing.to_string());
             Ok(Err(Status::Unproven))
         }
         Err(error) => Err(Error::Other(error.to_string())),
@@ -210,7 +208,7 @@ fn plain_name(program: &[OsString]) -> String {
 
 /// Reports a recording that could not be saved. The verdict stands without it.
 fn if_saved(saved: Result<PathBuf, Error>) -> Option<PathBuf> {
-    let report = |error| crate::error::print(&format!("the recording was not kept: {error}"));
+    let report = |error| crate::out::print_error(&format!("the recording was not kept: {error}"));
     saved.map_err(report).ok()
 }
 

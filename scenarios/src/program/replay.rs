@@ -16,9 +16,9 @@ use afterimage_recorder::recording::{Recording, named};
 use afterimage_recorder::{Limits, lay_out_without_set_id};
 
 use super::{change_disks, load};
+use crate::cli::SeedOrFile;
 use crate::error::Error;
 use crate::out::{Out, note};
-use crate::seed::SeedOrFile;
 use crate::status::Status;
 
 #[allow(clippy::disallowed_methods)] // The user's own files are real.

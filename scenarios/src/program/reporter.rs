@@ -13,7 +13,7 @@ use afterimage_recorder::{Outcome, TestError, TestReport, TestResult, Trouble};
 
 use super::junit::{SUITE, write_junit};
 use super::resume::{Definition, ResumeFile};
-use super::{faults, if_saved, save_under_own_name};
+use super::{faults, if_saved, page, save_under_own_name};
 use crate::cli::{self, CrashCheckArgs, SearchArgs};
 use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
@@ -21,7 +21,6 @@ use crate::interrupt;
 use crate::junit::Junit;
 use crate::out::progress::Progress;
 use crate::out::{Out, Sink, delivered, sinks, style};
-use crate::page;
 use crate::status::Status;
 
 /// Where the results go.
@@ -83,7 +82,7 @@ impl Reporter<'_> {
         let (mut result, fault_runs) = match searched {
             Ok(searched) => searched,
             Err(TestError::Trouble(trouble @ Trouble::Flaky(_))) => {
-                crate::error::print(&format!("{trouble}{}", self.remedy_for_clashes()));
+                crate::out::print_error(&format!("{trouble}{}", self.remedy_for_clashes()));
                 outputs.give_up(&trouble.to_string());
                 return Ok(Status::Unproven);
             }
@@ -151,7 +150,9 @@ impl Reporter<'_> {
                 Ok(path) => report.resume_file = Some(text(path)),
                 // The verdict stands without it.
                 Err(error) => {
-                    crate::error::print(&format!("the incomplete search was not kept: {error}"));
+                    crate::out::print_error(&format!(
+                        "the incomplete search was not kept: {error}"
+                    ));
                 }
             }
         }

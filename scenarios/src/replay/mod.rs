@@ -24,7 +24,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::campaign::report::{assertion_rows, served_in_words};
-use crate::cli::{self, ReplayArgs};
+use crate::cli::{self, PACKED_PREFIX, ReplayArgs, Seed, SeedOrFile};
 use crate::clock::Stopwatch;
 use crate::cluster::stored::placed;
 use crate::error::Error;
@@ -32,10 +32,9 @@ use crate::files::{self, DEFAULT_DIR};
 use crate::json::{self, hex};
 use crate::out::style::{GREEN, RED, YELLOW, styled};
 use crate::out::{Out, Sink, delivered, note, packed, sinks};
-use crate::program;
 use crate::seed::load::{LoadedPlan, load_plan};
-use crate::seed::{self, PACKED_PREFIX, Seed, SeedOrFile};
 use crate::status::Status;
+use crate::{program, seed};
 
 pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     if let (Some(crash), Some(into)) = (&args.crash, args.into.as_ref().or(args.out.as_ref())) {

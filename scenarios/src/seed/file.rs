@@ -15,8 +15,8 @@ use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::is_known;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{PACKED_PREFIX, SeedOrFile};
-use crate::cluster::{self, Consent};
+use crate::cli::{Consent, PACKED_PREFIX, SeedOrFile};
+use crate::cluster;
 use crate::error::{Error, one_line};
 use crate::out::style::{YELLOW, styled};
 use crate::out::{Out, packed};

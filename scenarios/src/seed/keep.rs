@@ -21,7 +21,7 @@ use crate::cli::{self, ClusterOption, JsonOption, KeepArgs};
 use crate::cluster::stored::placed;
 use crate::error::Error;
 use crate::files;
-use crate::shrink::search::{Goal, smallest_with_progress};
+use crate::seed::smallest::{Goal, smallest_with_progress};
 use crate::status::Status;
 
 /// With the argument `-`, finds the failure in a campaign's output on standard input.
@@ -163,7 +163,7 @@ fn find_duplicate(dir: &Path, file: &StoredPlan) -> Result<Option<PathBuf>, Erro
             Ok(other) => other,
             // The new failure is worth keeping, whatever is wrong with an older file.
             Err(error) => {
-                crate::error::print(&error.to_string());
+                crate::out::print_error(&error.to_string());
                 continue;
             }
         };

@@ -11,10 +11,10 @@ use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::SCENARIOS;
 
+use super::file;
 use super::file::PlanFile;
-use super::{Seed, SeedOrFile, file};
-use crate::cli::ClusterOption;
-use crate::cluster::{self, Consent};
+use crate::cli::{ClusterOption, Consent, Seed, SeedOrFile};
+use crate::cluster;
 use crate::error::Error;
 
 /// A plan to run, and where it came from.

@@ -25,7 +25,7 @@ use crate::cli::{self, RenewArgs};
 use crate::error::Error;
 use crate::interrupt::{self, Interruption};
 use crate::out::progress::Progress;
-use crate::shrink::search::{Goal, smallest_with_progress};
+use crate::seed::smallest::{Goal, smallest_with_progress};
 use crate::status::Status;
 
 /// One plan in this many is a new one of the file's scenario, for a bug that has moved far away.

@@ -1,17 +1,17 @@
-//! Turns the arguments of `afterimage run` into a campaign.
+//! `afterimage run` and `afterimage cluster`, which turn their arguments into a campaign.
 
-use std::path::Path;
-use std::sync::Arc;
-
-use afterimage_cluster::__private::{Cluster, KnownText};
 use afterimage_disk::shard::Shard;
-use afterimage_sim::__private::{FileError, SEARCH, SHARES};
+use afterimage_sim::__private::{SEARCH, SHARES};
 use afterimage_sim::run::SCENARIOS;
 
+use super::Campaign;
+use super::run::{self, Handling};
 use super::turns::Shares;
-use super::{Campaign, Searches};
-use crate::cli::{self, RunArgs};
+use crate::cli::{self, ClusterArgs, Consent, RunArgs};
+use crate::cluster::{self, DEFAULT_PROFILE};
+use crate::destinations;
 use crate::error::Error;
+use crate::status::Status;
 
 /// Seeds of each scenario that is named, and the rounds of the default campaign.
 const SEEDS_DEFAULT: u64 = 300;
@@ -53,49 +53,9 @@ fn schedule(args: &RunArgs) -> (Vec<&'static str>, Shares, u64) {
     (scenarios, shares, rounds)
 }
 
-/// The stored plans are run in addition to the campaign's seeds. Returns the files that are skipped.
-pub fn load_corpus(
-    dir: &Path,
-    campaign: &mut Campaign,
-    searches: &Searches,
-) -> Result<Vec<FileError>, Error> {
-    if searches.is_empty() {
-        let what = "--corpus needs a search among the scenarios; see `list scenarios`";
-        return Err(Error::Other(what.to_owned()));
-    }
-    let (mut more, mut skipped) = (0, Vec::new());
-    for (turn, name) in campaign.scenarios.iter().enumerate() {
-        let Some(search) = searches.get(name) else {
-            continue;
-        };
-        let new_plans = campaign
-            .total()
-            .map(|runs| campaign.runs_in_shard(turn, runs));
-        let (stored, others) = search.load(dir, campaign.mutant.map(|it| it.name), new_plans)?;
-        skipped.extend(others);
-        // A shard's turns repeat after as many rounds as there are shards. It may have none of the search.
-        let turns = campaign.runs_in_shard(turn, campaign.shares.round());
-        if turns > 0 {
-            more = stored
-                .div_ceil(turns)
-                .saturating_mul(campaign.shard.of)
-                .max(more);
-        }
-    }
-    campaign.rounds = campaign.rounds.map(|rounds| rounds.saturating_add(more));
-    Ok(skipped)
-}
-
-pub fn campaign_of(
-    args: &RunArgs,
-    cluster: Option<Arc<Cluster>>,
-    known: Vec<KnownText>,
-) -> Campaign {
-    let (scenarios, shares, default_rounds) = match &cluster {
-        Some(cluster) => (vec![cluster.name], Shares::equal(1), SEEDS_OF_PROGRAMS),
-        None => schedule(args),
-    };
-    Campaign {
+pub fn run(args: &RunArgs) -> Result<Status, Error> {
+    let (scenarios, shares, default_rounds) = schedule(args);
+    let campaign = Campaign {
         scenarios,
         shares,
         first_seed: args.first_seed.value(),
@@ -107,7 +67,51 @@ pub fn campaign_of(
         twice: args.twice,
         unbounded: args.unbounded,
         shard: args.shard.unwrap_or(Shard::ALL),
-        cluster,
-        known,
-    }
+        cluster: None,
+        known: Vec::new(),
+    };
+    let handling = Handling {
+        keeps_going: args.keep_going,
+        shrinks: !args.no_shrink,
+        prints_stats: args.stats,
+        is_shard: args.shard.is_some(),
+        corpus: args.corpus.as_deref(),
+        out: &args.out,
+        json: &args.json.path,
+        junit: &args.junit.path,
+    };
+    run::run(campaign, &handling)
+}
+
+pub fn cluster(args: &ClusterArgs) -> Result<Status, Error> {
+    let cluster = cluster::load(&args.file, Consent::Named)?;
+    destinations::check_cluster(args, cluster.file.named_paths(&cluster.source.dir))?;
+    let campaign = Campaign {
+        scenarios: vec![cluster.name],
+        shares: Shares::equal(1),
+        first_seed: args.first_seed.value(),
+        rounds: args
+            .seeds
+            .or(args.time.is_none().then_some(SEEDS_OF_PROGRAMS)),
+        time: args.time,
+        jobs: cli::jobs(args.jobs),
+        profile: args.profile.unwrap_or(DEFAULT_PROFILE),
+        mutant: None,
+        twice: args.twice,
+        unbounded: false,
+        shard: args.shard.unwrap_or(Shard::ALL),
+        known: [&cluster.file.known[..], &args.known].concat(),
+        cluster: Some(cluster),
+    };
+    let handling = Handling {
+        keeps_going: args.keep_going,
+        shrinks: !args.no_shrink,
+        prints_stats: args.stats,
+        is_shard: args.shard.is_some(),
+        corpus: None,
+        out: &args.out,
+        json: &args.json.path,
+        junit: &args.junit.path,
+    };
+    run::run(campaign, &handling)
 }

@@ -2,8 +2,6 @@
 
 #![allow(clippy::disallowed_methods)] // The user's programs and directories are real.
 
-mod entries;
-
 use std::env;
 use std::fs::{self, File};
 use std::io::Write;
@@ -13,12 +11,11 @@ use std::process::Command;
 
 use afterimage_disk::__private::safe_line;
 
-pub use self::entries::ENTRIES;
-use self::entries::{CatalogueEntry, Need, PYTHON};
 use crate::cli::{self, CatalogueArgs};
 use crate::error::Error;
 use crate::out::Out;
 use crate::status::Status;
+use crate::systems::{CatalogueEntry, ENTRIES, Need, PYTHON};
 
 pub fn catalogue(args: &CatalogueArgs) -> Result<Status, Error> {
     let (mut out, program) = (Out::stdout(), cli::base_name());

@@ -1,8 +1,6 @@
 //! `afterimage shrink`: reduces the plan of a failed simulation while it still fails in the same
 //! way. The result is written as a seed file: a plan with its expected verdict for each mutant.
 
-pub mod search;
-
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,18 +14,17 @@ use afterimage_sim::shrink::StopReason;
 use afterimage_sim::verdict::Verdict;
 use serde::Serialize;
 
-use self::search::{Goal, Mutant, smallest_with_progress};
-use crate::cli::{self, ShrinkArgs};
+use crate::cli::{self, Seed, ShrinkArgs};
 use crate::clock::Stopwatch;
 use crate::cluster::stored::placed;
 use crate::error::Error;
 use crate::files::{DEFAULT_DIR, names_a_dir};
-use crate::json;
 use crate::out::style::{RED, styled};
 use crate::out::{Out, Sink, note};
 use crate::seed::load::{LoadedPlan, load_plan};
-use crate::seed::{self, Seed};
+use crate::seed::smallest::{Goal, Mutant, smallest_with_progress};
 use crate::status::Status;
+use crate::{json, seed};
 
 pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
     let loaded = load_plan(

@@ -23,7 +23,7 @@ use crate::error::Error;
 /// failure is only reported.
 pub fn remember(file: &Path) {
     if let Err(error) = marker(file).and_then(create) {
-        crate::error::print(&format!(
+        crate::out::print_error(&format!(
             "cannot note {} as your own ({error}); `explore` will run its command only with \
              --trust-recording",
             file.display()
@@ -53,7 +53,7 @@ pub fn require_own(file: &Path, recording: &Recording) -> Result<(), Error> {
 /// Notes that this user has asked to run the cluster file with this `text` in `dir`.
 pub fn remember_cluster(dir: &Path, text: &str) {
     if let Err(error) = cluster_marker(dir, text).and_then(create) {
-        crate::error::print(&format!(
+        crate::out::print_error(&format!(
             "cannot note the cluster as your own ({error}); its seed files will need --trust-cluster"
         ));
     }

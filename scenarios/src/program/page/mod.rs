@@ -1,5 +1,6 @@
 //! Builds the HTML report for a recorded program: what a power cut does to its files, and which
-//! sync is missing. The data is embedded as JSON, which `program.js` renders.
+//! sync is missing. The data is embedded as JSON, which `program.js` renders. The frame that it shares
+//! with the report of a simulated run is in `afterimage_sim::runner::page`.
 
 use afterimage_disk::__private::PLAIN;
 use afterimage_disk::explain::Report;
@@ -9,8 +10,8 @@ use afterimage_recorder::TestResult;
 use afterimage_sim::runner::page::Page;
 use serde_json::json;
 
+use super::{replay_command, text_options};
 use crate::error::Error;
-use crate::program::{replay_command, text_options};
 
 const PAGE: Page = Page::new(
     include_str!("program.html"),

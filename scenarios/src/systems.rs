@@ -54,7 +54,7 @@ macro_rules! entry {
         CatalogueEntry {
             name: $name,
             summary: $summary,
-            files: &[$(($file, include_str!(concat!("../../catalogue/", $name, "/", $file)))),*],
+            files: &[$(($file, include_str!(concat!("../catalogue/", $name, "/", $file)))),*],
             needs: &$needs,
         }
     };
