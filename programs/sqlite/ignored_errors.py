@@ -1,4 +1,4 @@
-"""Confirms the findings of docs/bugs.md on real files, with strace's fault injection.
+"""Confirms the findings of README.md on real files, with strace's fault injection.
 
 python3 ignored_errors.py [SQLITE3]
 """
