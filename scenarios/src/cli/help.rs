@@ -1,15 +1,18 @@
 //! The parts of `--help` that doc comments cannot express: the groups of the top-level help, and
-//! the examples at the end of each command's help.
+//! the exit statuses and examples at the end of each command's help.
+
+use std::collections::BTreeMap;
 
 use clap::{Command, CommandFactory};
 
 use super::Cli;
+use crate::status::Status;
 
 /// The headings of the top-level help, each with its commands.
 const GROUPS: [(&str, &[&str]); 5] = [
     (
-        "Test a program, a cluster of servers or a protocol",
-        &["test", "cluster", "catalogue", "run"],
+        "Test a program or a cluster of servers",
+        &["test", "cluster", "catalogue"],
     ),
     (
         "Work on a failure",
@@ -22,7 +25,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Reference", &["list", "completions", "man"]),
     (
         "Afterimage's own engine and tests",
-        &["log", "mutants", "renew", "litmus"],
+        &["run", "log", "mutants", "renew", "litmus"],
     ),
 ];
 
@@ -146,7 +149,7 @@ pub fn command(program: &str) -> Command {
         .help_template(template)
         .after_help(examples(program, TOP_LEVEL_EXAMPLES))
         .mut_subcommands(with_option_groups)
-        .mut_subcommands(|command| with_examples(command, program, ""))
+        .mut_subcommands(|command| with_after_help(command, program, ""))
 }
 
 /// clap orders the headings by their first option, and `mut_arg` moves an option to the end.
@@ -187,14 +190,146 @@ fn top_level_template(command: &Command, program: &str) -> String {
 }
 
 /// `parents` has the names of the commands above this one, each followed by a space.
-fn with_examples(command: Command, program: &str, parents: &str) -> Command {
+fn with_after_help(command: Command, program: &str, parents: &str) -> Command {
     let path = format!("{parents}{} ", command.get_name());
     let own = EXAMPLES
         .into_iter()
         .filter(|example| format!("{example} ").starts_with(&path));
+    let statuses = exit_statuses(path.trim_end());
     command
-        .after_help(examples(program, own))
-        .mut_subcommands(|command| with_examples(command, program, &path))
+        .after_help(format!("{statuses}\n\n{}", examples(program, own)))
+        .mut_subcommands(|command| with_after_help(command, program, &path))
+}
+
+/// What the statuses of the command at `path` mean, apart from [`SHARED_STATUSES`].
+fn own_statuses(path: &str) -> &'static [(Status, &'static str)] {
+    match path {
+        "test" | "explore" => &[
+            (Status::Ok, "Nothing was found"),
+            (Status::Broken, "A crash state or a fault fails the check"),
+            (
+                Status::Unproven,
+                "Nothing was tested, or the search is incomplete despite --require-complete",
+            ),
+        ],
+        "run" | "cluster" => &[
+            (Status::Ok, "No run failed"),
+            (Status::Broken, "A run failed"),
+            (
+                Status::Unproven,
+                "No run failed, but too little was tested; the output says why",
+            ),
+        ],
+        "merge" => &[
+            (Status::Ok, "No shard found a failure"),
+            (Status::Broken, "A shard found a failure"),
+            (
+                Status::Unproven,
+                "A shard is missing or unfinished, or the shards tested too little",
+            ),
+        ],
+        "replay" => &[
+            (
+                Status::Ok,
+                "The run passes, or the files of --into or --crash are written",
+            ),
+            (Status::Broken, "The run fails"),
+            (
+                Status::Unproven,
+                "The run is vacuous, nondeterministic, outside the fault model or stopped by --until",
+            ),
+        ],
+        "shrink" | "keep" => &[
+            (Status::Ok, "The failing plan is saved"),
+            (
+                Status::Usage,
+                "The run does not fail, or an argument, an input or an output is unusable",
+            ),
+        ],
+        "regress" => &[
+            (Status::Ok, "Each file has its expected result"),
+            (Status::Broken, "A file has another result"),
+        ],
+        "renew" => &[
+            (Status::Ok, "Each file now has its expected result"),
+            (Status::Broken, "A file could not be renewed"),
+        ],
+        "mutants" => &[
+            (Status::Ok, "Each seeded bug was caught"),
+            (Status::Broken, "A seeded bug survived"),
+        ],
+        "record" => &[
+            (Status::Ok, "The recording is saved"),
+            (
+                Status::Usage,
+                "The program fails, or an argument, an input or an output is unusable",
+            ),
+            (Status::Unproven, "The program changed no file"),
+        ],
+        "kill" => &[
+            (Status::Ok, "The program was killed"),
+            (Status::Unproven, "The program ended before that operation"),
+        ],
+        "check" => &[
+            (Status::Ok, "The history is valid"),
+            (Status::Broken, "The history has a violation"),
+            (Status::Unproven, "The history proves nothing"),
+        ],
+        "litmus" => &[
+            (Status::Ok, "The profiles permit each observed outcome"),
+            (
+                Status::Broken,
+                "A profile does not permit an observed outcome",
+            ),
+            (Status::Unproven, "The file has no observed outcome"),
+        ],
+        "log" => &[
+            (Status::Ok, "The command succeeded"),
+            (
+                Status::Broken,
+                "`verify` found a problem, or `repair` left one",
+            ),
+        ],
+        "log dump" => &[(
+            Status::Ok,
+            "The directory is printed, even if it is damaged",
+        )],
+        "log verify" => &[
+            (Status::Ok, "The directory has no problem"),
+            (Status::Broken, "The directory has a problem"),
+        ],
+        "log repair" => &[
+            (Status::Ok, "The files needed no repair, or are repaired"),
+            (
+                Status::Broken,
+                "A problem remains, also if only --yes was missing",
+            ),
+        ],
+        _ => &[(Status::Ok, "The command succeeded")],
+    }
+}
+
+/// The statuses of every command. A command's own text for a status replaces the text here.
+const SHARED_STATUSES: [(Status, &str); 3] = [
+    (
+        Status::Usage,
+        "An argument, an input or an output is unusable, or the command can't run here",
+    ),
+    (Status::Interrupted, "Interrupted by Ctrl-C"),
+    (Status::Terminated, "Interrupted by SIGTERM"),
+];
+
+fn exit_statuses(path: &str) -> String {
+    let mut meanings = BTreeMap::new();
+    for &(status, meaning) in SHARED_STATUSES.iter().chain(own_statuses(path)) {
+        meanings.insert(status.code(), meaning);
+    }
+    let header = *clap::builder::Styles::default().get_header();
+    let mut text = format!("{header}Exit status:{header:#}");
+    for (code, meaning) in meanings {
+        text += &format!("\n  {code:<3}  {meaning}");
+    }
+    text
 }
 
 fn examples<'a>(program: &str, examples: impl IntoIterator<Item = &'a str>) -> String {
@@ -261,6 +396,25 @@ mod tests {
                 let is_out = option.get_long() == Some("out");
                 assert_eq!(option.get_short() == Some('o'), is_out, "{command}");
             }
+        }
+    }
+
+    #[test]
+    fn each_help_states_its_exit_statuses() {
+        let without_a_verdict = ["catalogue", "list", "completions", "man"];
+        for path in paths(&Cli::command(), "") {
+            let help = help(&path);
+            assert!(help.contains("\nExit status:\n  0 "), "{help}");
+            assert!(
+                help.contains("\n  2 ") && help.contains("\n  143 "),
+                "{help}"
+            );
+            let has_own = own_statuses(&path) != own_statuses("");
+            assert_eq!(
+                has_own,
+                !without_a_verdict.contains(&path.as_str()),
+                "{path}"
+            );
         }
     }
 

@@ -73,7 +73,9 @@ pub struct KillArgs {
 
 #[derive(Debug, Args)]
 pub struct ExploreArgs {
-    /// Built-in storage workloads, or one recording of a program [default: all workloads]
+    /// Built-in storage workloads, or one recording of a program [default: all workloads]. The
+    /// defaults below are for a recording. Workloads have --profile posix-worst, --level 3,
+    /// --depth 2 and no time limit
     #[arg(value_name = "SCENARIO|FILE", value_parser = workload_or_file)]
     pub scenarios: Vec<String>,
     #[command(flatten)]
@@ -138,16 +140,14 @@ impl CrashCheckArgs {
 /// How far to search the crashes of a program.
 #[derive(Debug, Args)]
 pub struct SearchArgs {
-    /// Filesystem to simulate [default for a program: ext4-ordered, then what only POSIX
-    /// permits; for a workload: posix-worst]
+    /// Filesystem to simulate [default: ext4-ordered, then what only POSIX permits]
     #[arg(long, value_name = "P", value_parser = profile_names())]
     pub profile: Option<Profile>,
     /// Which unsynced changes persist. 1: prefixes; 2: prefixes with up to two exceptions; 3: also
-    /// writes torn at every sector; 4: all subsets [default: 2 for a program, 3 for a workload]
+    /// writes torn at every sector; 4: all subsets [default: 2]
     #[arg(long, value_name = "1..4")]
     pub level: Option<Level>,
-    /// Number of crashes in a row: 2 also cuts the power during recovery [default: 1 for a
-    /// program, 2 for a workload]
+    /// Number of crashes in a row: 2 also cuts the power during recovery [default: 1]
     #[arg(long, value_name = "D", value_parser = clap::value_parser!(u32).range(1..=9))]
     pub depth: Option<u32>,
     /// Number of checks to run in parallel [default: one per core]
@@ -163,8 +163,7 @@ pub struct SearchArgs {
     /// With --observe, do not run the program again after a crash to test what it saves then
     #[arg(long)]
     pub no_later_saves: bool,
-    /// Time limit of the search; checks that are running then may finish [default: 60s for a
-    /// program]
+    /// Time limit of the search; checks that are running then may finish [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub time: Option<Duration>,
     /// Resume an interrupted search from its checkpoint file
