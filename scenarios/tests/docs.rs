@@ -199,6 +199,19 @@ pub fn check_readme_example(command: &str, printed: &str) {
     assert!(shows(shown, printed), "{shown}--- but ---\n{printed}");
 }
 
+/// The arguments of the bare command are empty.
+fn arguments_of_cargo_sim(command: &str) -> Option<&str> {
+    let rest = command.strip_prefix("cargo sim")?;
+    (rest.is_empty() || rest.starts_with(' ')).then_some(rest)
+}
+
+#[test]
+fn a_bare_cargo_sim_is_a_command() {
+    assert_eq!(arguments_of_cargo_sim("cargo sim"), Some(""));
+    assert_eq!(arguments_of_cargo_sim("cargo sim list"), Some(" list"));
+    assert_eq!(arguments_of_cargo_sim("cargo simulate"), None);
+}
+
 #[test]
 fn commands_print_what_the_pages_show() {
     let mut all = pages(&root().join("docs"));
@@ -213,7 +226,7 @@ fn commands_print_what_the_pages_show() {
                 if !file.contains('/') {
                     shell.put(file, shown);
                 }
-            } else if let Some(arguments) = command.strip_prefix("cargo sim ") {
+            } else if let Some(arguments) = arguments_of_cargo_sim(command) {
                 let output = shell.run(arguments);
                 let printed = String::from_utf8_lossy(&output.stdout);
                 assert!(
