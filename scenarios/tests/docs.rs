@@ -133,6 +133,41 @@ fn every_page_is_in_the_book() {
     assert!(missing.is_empty(), "not in docs/SUMMARY.md: {missing:?}");
 }
 
+/// The words that look like a commit's hash. A hash within a URL, a name or `project@hash` is no word.
+fn commit_hashes(text: &str) -> Vec<&str> {
+    let words = text.split(|c: char| !c.is_alphanumeric() && !"@:/-_".contains(c));
+    let is_hash = |word: &&str| {
+        (7..=40).contains(&word.len())
+            && word.chars().all(|c| matches!(c, '0'..='9' | 'a'..='f'))
+            && word.contains(|c: char| c.is_ascii_digit())
+            && word.contains(|c: char| c.is_ascii_lowercase())
+    };
+    let words = words.map(|word| word.trim_end_matches(':'));
+    words.filter(is_hash).collect()
+}
+
+/// The manual describes today's product, so it has no figures of older commits.
+#[test]
+fn only_the_page_on_compatibility_names_commits() {
+    let sample = "At 0c2eed42: `ccdee6f`, not elle@ccdee6f, defaced, 3000003 or 0x1b59abc.";
+    assert_eq!(commit_hashes(sample), ["0c2eed42", "ccdee6f"]);
+
+    let mut named = Vec::new();
+    for page in pages(&root()) {
+        if page.ends_with("docs/compatibility.md") {
+            continue;
+        }
+        let text = fs::read_to_string(&page).expect("a text");
+        for hash in commit_hashes(&text) {
+            named.push(format!("{}: {hash}", page.display()));
+        }
+    }
+    assert!(
+        named.is_empty(),
+        "name a release, or write another project's commit as project@hash: {named:#?}"
+    );
+}
+
 /// A line of the code map begins with names, which are inside the nearest less indented name above.
 #[test]
 fn each_module_of_the_code_map_exists() {
