@@ -1,9 +1,9 @@
 //! Proposes smaller plans for real programs, whose runs are too slow for the other strategies.
 
 use afterimage_sim::__private::external::{CoarseWay, edited};
+use afterimage_sim::__private::script::IDS_PER_EPISODE;
 use afterimage_sim::__private::{Outcome, Plan, Step};
 
-use crate::generate::IDS_PER_EPISODE;
 use crate::model::ProgramOutcome;
 
 /// A long plan is first cut into at most so many parts. Each cut costs five of a campaign's 30 runs.

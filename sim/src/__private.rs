@@ -23,6 +23,14 @@ pub use crate::shrink::reduce::Shrunk;
 
 pub mod external;
 
+/// What another crate needs to draw plans that have bursts.
+pub mod script {
+    pub use crate::generate::fault_class::FaultClass;
+    pub use crate::generate::script::{
+        IDS_PER_EPISODE, JUMP_MS_MAX, OUTAGE_MS_MAX, Script, Slowdown, apart, sends, side_of,
+    };
+}
+
 /// The plan of `seed`. With `unbounded`, any number of disks may go bad.
 pub fn plan_of_seed(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, UnknownScenario> {
     generate::plan_of_seed(scenario, seed, unbounded)

@@ -1,16 +1,17 @@
 //! Draws the episode that tests a cluster file's `available_within`.
 
 use afterimage_sim::__private::external::{Handling, every_message};
+use afterimage_sim::__private::script::{apart, side_of};
 use afterimage_sim::__private::{Action, Side, Target};
 
-use super::script::{Script, apart, side_of};
+use super::episodes::Episodes;
 use crate::model::FaultClass;
 
 /// What a client with its own workload is taken to wait for an answer.
 const CLIENT_TIMEOUT_MS: u64 = 5000;
 const STEP_MS_MAX: u64 = 1_800_000;
 
-impl Script {
+impl Episodes {
     /// A fault of one node that lasts until the others have had their time to go on without it.
     pub fn outlast(&mut self) -> u64 {
         let limit_ms = self.cluster.available_within_ms.unwrap_or(0);

@@ -4,15 +4,10 @@
 //! any faults. Each then waits until writes succeed again, and leaves the clients time to read what has
 //! survived. Nothing here knows the program.
 
-mod bursts;
-mod catch_ups;
+mod episodes;
 mod lasting;
-mod leases;
 mod operations;
-mod pivots;
 pub mod requests;
-mod script;
-mod strikes;
 #[cfg(test)]
 mod tests;
 
@@ -22,22 +17,19 @@ use afterimage_disk::disk::{CrashPoint, FailTrigger, FaultKind, Keep, Profile};
 use afterimage_disk::rng::{Ratio, SimRng};
 use afterimage_history::__private::{Collection, DataModel};
 use afterimage_sim::__private::external::{Handling, every_message, message_kind, ratio};
+use afterimage_sim::__private::script::{
+    IDS_PER_EPISODE, JUMP_MS_MAX, OUTAGE_MS_MAX, Slowdown, sends,
+};
 use afterimage_sim::__private::{Action, Plan, Side, Target};
 use afterimage_sim::plan::{CountFrom, Milestone};
 
+use self::episodes::Episodes;
 use self::operations::DAMAGE_EPISODES;
-use self::script::{Script, Slowdown, sends};
 use crate::file::ClusterFile;
 use crate::model::FaultClass;
 
-/// The steps of the second episode are s201, s202 and so on, so that a reader and the shrinker see them as one.
-pub(crate) const IDS_PER_EPISODE: u32 = 100;
 /// An episode that begins later than this after the first is a burst.
 const SPAN_MS: u64 = 9000;
-/// Longer than the usual failover.
-const OUTAGE_MS_MAX: u64 = 15_000;
-/// Minutes, as in Jepsen's tests, which is more than the usual `recovery_limit`.
-const JUMP_MS_MAX: u64 = 262_144;
 /// A plan has at least so many episodes.
 const USUAL_EPISODES: u32 = 6;
 const STALLS_MAX: u64 = 8;
@@ -47,40 +39,40 @@ const THREAD_CHOICES: u64 = 1000;
 const CALM_MS: u64 = 5000;
 
 /// Adds its steps, and returns for how long their faults last.
-type Episode = fn(&mut Script) -> u64;
+type Episode = fn(&mut Episodes) -> u64;
 
 /// Consecutive seeds take these in turn as their main episode, so a short campaign has each of them. An
 /// episode that is listed several times comes that much more often.
 const EPISODES: [(FaultClass, Episode); 24] = [
-    (FaultClass::Kill, Script::kill),
-    (FaultClass::PowerCut, Script::blackout),
-    (FaultClass::Partition, Script::isolate_leader),
-    (FaultClass::PowerCut, Script::cut_at_file_operation),
-    (FaultClass::Pause, Script::pause),
-    (FaultClass::PowerCut, Script::cut_after_send),
-    (FaultClass::IoError, Script::fail_operation),
-    (FaultClass::Pause, Script::stall),
-    (FaultClass::Partition, Script::isolate_leader),
-    (FaultClass::PowerCut, Script::blackout),
-    (FaultClass::PowerCut, Script::cut_last_copy),
-    (FaultClass::Delay, Script::hold),
-    (FaultClass::PowerCut, Script::cut_in_recovery),
-    (FaultClass::Kill, Script::kill_at_file_operation),
-    (FaultClass::FullDisk, Script::fill_disk),
-    (FaultClass::Partition, Script::split),
-    (FaultClass::PowerCut, Script::cut_at_rename),
-    (FaultClass::Kill, Script::kill_last_copy),
-    (FaultClass::Reset, Script::reset),
-    (FaultClass::Partition, Script::isolate_leader),
-    (FaultClass::PowerCut, Script::cut_in_election),
-    (FaultClass::Clock, Script::jump),
-    (FaultClass::PowerCut, Script::cut_last_copy),
-    (FaultClass::SlowDisk, Script::slow_disk),
+    (FaultClass::Kill, Episodes::kill),
+    (FaultClass::PowerCut, Episodes::blackout),
+    (FaultClass::Partition, Episodes::isolate_leader),
+    (FaultClass::PowerCut, Episodes::cut_at_file_operation),
+    (FaultClass::Pause, Episodes::pause),
+    (FaultClass::PowerCut, Episodes::cut_after_send),
+    (FaultClass::IoError, Episodes::fail_operation),
+    (FaultClass::Pause, Episodes::stall),
+    (FaultClass::Partition, Episodes::isolate_leader),
+    (FaultClass::PowerCut, Episodes::blackout),
+    (FaultClass::PowerCut, Episodes::cut_last_copy),
+    (FaultClass::Delay, Episodes::hold),
+    (FaultClass::PowerCut, Episodes::cut_in_recovery),
+    (FaultClass::Kill, Episodes::kill_at_file_operation),
+    (FaultClass::FullDisk, Episodes::fill_disk),
+    (FaultClass::Partition, Episodes::split),
+    (FaultClass::PowerCut, Episodes::cut_at_rename),
+    (FaultClass::Kill, Episodes::kill_last_copy),
+    (FaultClass::Reset, Episodes::reset),
+    (FaultClass::Partition, Episodes::isolate_leader),
+    (FaultClass::PowerCut, Episodes::cut_in_election),
+    (FaultClass::Clock, Episodes::jump),
+    (FaultClass::PowerCut, Episodes::cut_last_copy),
+    (FaultClass::SlowDisk, Episodes::slow_disk),
 ];
 
 /// The plan has neither a scenario nor the text of its file.
 pub fn plan_of_seed(cluster: &Arc<ClusterFile>, seed: u64, profile: Profile) -> Plan {
-    let mut script = Script::new(cluster, seed);
+    let mut script = Episodes::new(cluster, seed);
     let episodes = EPISODES.into_iter().chain(DAMAGE_EPISODES);
     let allowed = Vec::from_iter(episodes.filter(|(class, _)| script.may(*class)));
     let mut plan = Plan {
@@ -101,7 +93,7 @@ pub fn plan_of_seed(cluster: &Arc<ClusterFile>, seed: u64, profile: Profile) -> 
     }
     if script.has_operations() && (allowed.is_empty() || script.one_in(6)) {
         script.operate_alone();
-        (plan.cluster.duration_ms, plan.steps) = (script.at_ms + 1, script.steps);
+        (plan.cluster.duration_ms, plan.steps) = (script.at_ms + 1, script.into_steps());
         return plan;
     }
     if allowed.is_empty() {
@@ -141,11 +133,11 @@ pub fn plan_of_seed(cluster: &Arc<ClusterFile>, seed: u64, profile: Profile) -> 
     };
     script.add_episodes(seed, mix);
     script.perhaps_finish_upgrade();
-    (plan.cluster.duration_ms, plan.steps) = (script.at_ms + 1, script.steps);
+    (plan.cluster.duration_ms, plan.steps) = (script.at_ms + 1, script.into_steps());
     plan
 }
 
-impl Script {
+impl Episodes {
     /// The first of `mix` is the main episode.
     fn add_episodes(&mut self, seed: u64, mut mix: Vec<(FaultClass, Episode)>) {
         let (main_class, main) = mix[0];
@@ -169,15 +161,15 @@ impl Script {
             }
             let episode = match number {
                 1 => main,
-                _ if lasting_number == Some(number) => Script::outlast,
+                _ if lasting_number == Some(number) => Episodes::outlast,
                 _ if !self.classes.iter().any(|class| self.may(*class)) => continue,
                 _ if self.at_ms < end_ms && !mix.is_empty() && self.one_in(3) => {
                     self.rng.pick(&mix).1
                 }
                 _ if number == USUAL_EPISODES && self.may(FaultClass::Clock) && self.one_in(4) => {
-                    Script::jump_together
+                    Episodes::jump_together
                 }
-                _ => Script::burst,
+                _ => |it: &mut Episodes| it.burst(),
             };
             // An operation in each episode would end every plan with all nodes upgraded.
             let lasts_ms = if self.has_operations() && (number == 1 || self.one_in(3)) {
@@ -198,7 +190,7 @@ impl Script {
 }
 
 /// The episodes.
-impl Script {
+impl Episodes {
     fn blackout(&mut self) -> u64 {
         let milestone = if self.one_in(4) {
             sends("reply-unsynced")

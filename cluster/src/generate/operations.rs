@@ -4,20 +4,21 @@
 use afterimage_disk::disk::DamageKind;
 use afterimage_engine::NodeId;
 use afterimage_sim::__private::external::{Loss, damage_in};
+use afterimage_sim::__private::script::IDS_PER_EPISODE;
 use afterimage_sim::__private::{Action, Target};
 use afterimage_sim::plan::Milestone;
 
-use super::script::Script;
-use super::{Episode, IDS_PER_EPISODE};
+use super::Episode;
+use super::episodes::Episodes;
 use crate::file::ClusterFile;
 use crate::model::FaultClass;
 
 /// They follow the usual episodes, and only a cluster file that names their faults has them.
 pub(super) const DAMAGE_EPISODES: [(FaultClass, Episode); 4] = [
-    (FaultClass::Wipe, Script::wipe),
-    (FaultClass::BitFlip, Script::flip_bits),
-    (FaultClass::Wipe, Script::wipe),
-    (FaultClass::BitFlip, Script::flip_bits),
+    (FaultClass::Wipe, Episodes::wipe),
+    (FaultClass::BitFlip, Episodes::flip_bits),
+    (FaultClass::Wipe, Episodes::wipe),
+    (FaultClass::BitFlip, Episodes::flip_bits),
 ];
 
 /// About how long an action takes if no fault holds it up.
@@ -40,7 +41,7 @@ impl Agenda {
     }
 }
 
-impl Script {
+impl Episodes {
     pub fn has_operations(&self) -> bool {
         let runbook = &self.cluster.runbook;
         !runbook.actions.is_empty() || !runbook.upgrades.is_empty()
@@ -62,7 +63,8 @@ impl Script {
     pub fn with_operations(&mut self, episode: Episode) -> u64 {
         // A plan has only a few episodes, so their faults must meet each stage of an upgrade.
         if self.steps.is_empty() {
-            for _ in 0..self.rng.below(self.agenda.not_upgraded.len().max(1) as u64) {
+            let stages = self.agenda.not_upgraded.len().max(1) as u64;
+            for _ in 0..self.rng.below(stages) {
                 let down_ms = self.upgrade_next();
                 self.settle(down_ms);
             }
@@ -112,7 +114,8 @@ impl Script {
     }
 
     fn upgrade_next(&mut self) -> u64 {
-        let index = self.rng.below(self.agenda.not_upgraded.len() as u64);
+        let count = self.agenda.not_upgraded.len() as u64;
+        let index = self.rng.below(count);
         let target = Target::Node(self.agenda.not_upgraded.remove(index as usize));
         let down_ms = self.spread(20, 2000);
         self.push(Action::Upgrade { target, down_ms });

@@ -3,7 +3,6 @@
 mod actors;
 mod adapters;
 mod facts;
-mod faults;
 mod node_files;
 mod role;
 mod runbook;
@@ -11,10 +10,11 @@ mod settings;
 mod text;
 mod trace;
 
+pub use afterimage_sim::__private::script::FaultClass;
+
 pub(crate) use self::actors::{Actors, Contact};
 pub use self::adapters::AdapterSetup;
 pub use self::facts::{CoreFile, ProgramFacts, ProgramOutcome};
-pub use self::faults::FaultClass;
 pub use self::node_files::{Halt, NodeFiles, NodeTimes, Start, TellingTime};
 pub use self::role::GuestRole;
 pub use self::runbook::{ActionStep, ActionTarget, Runbook, RunbookAction};

@@ -5,11 +5,12 @@
 
 use afterimage_engine::NodeId;
 
+use super::dense_striker::DenseStriker;
 use super::generator::{FaultGenerator, Focus};
 use super::openings::{OPENINGS, Opening, two_histories};
 use super::protocol::{add_lasting_faults, generate_with, keep_chosen_rates};
 use super::settings::{draw_disk, draw_net, draw_node, draw_sometimes};
-use super::strikes::{self, Strike, Striker};
+use super::strikes::{self, DenseStrike, Striker};
 use super::{Fault, ratio, rivals};
 use crate::disk::Profile;
 use crate::model::plan::{Cluster, Disk, Heal, MessageKind, Milestone, Net, NodeSetup, Workload};
@@ -228,11 +229,12 @@ impl Vocabulary {
         self.strike(plan, striker, at_ms, Some(Target::Any), faults);
     }
 
-    fn striker(&self, rng: SimRng, cluster: &Cluster) -> Striker<'_> {
-        Striker {
+    fn striker(&self, rng: SimRng, cluster: &Cluster) -> DenseStriker {
+        DenseStriker {
             generator: FaultGenerator::new(rng, cluster, Focus::None),
             timeout_ms: timeout_ms(cluster),
-            messages: &self.messages,
+            messages: self.messages.clone(),
+            at_ms: 0,
         }
     }
 
@@ -344,7 +346,7 @@ impl Vocabulary {
     fn strike(
         &self,
         plan: &mut Plan,
-        mut striker: Striker,
+        mut striker: DenseStriker,
         mut at_ms: u64,
         focus: Option<Target>,
         faults: u64,
@@ -364,7 +366,8 @@ impl Vocabulary {
                 .filter(|_| generator.rng.chance(ratio(3, 5)))
                 .unwrap_or(other);
             if !kinds.is_empty() {
-                (*generator.rng.pick(&kinds))(&mut striker, at_ms, target);
+                let strike = *generator.rng.pick(&kinds);
+                striker.strike(strike, at_ms, target);
             }
             last = Some(target);
             at_ms += striker.gap_ms();
@@ -392,7 +395,7 @@ impl Vocabulary {
     }
 
     /// Each plan has only some kinds of faults (swarm testing).
-    fn draw_strikes(&self, rng: &mut SimRng, cluster: &Cluster) -> Vec<Strike> {
+    fn draw_strikes(&self, rng: &mut SimRng, cluster: &Cluster) -> Vec<DenseStrike> {
         let mut all = Vec::new();
         for (fault, strike) in strikes::OF_ANY_PROTOCOL {
             let needs_two = matches!(fault, Fault::Partition | Fault::Messages);

@@ -8,11 +8,14 @@
 //! own. So a change of one concern does not change the others.
 
 mod aims;
+mod bursts;
 pub(crate) mod capacity;
 mod crashes;
 mod damage;
 mod dense;
+mod dense_striker;
 mod disks;
+pub(crate) mod fault_class;
 mod faults;
 mod generator;
 mod kind;
@@ -23,6 +26,7 @@ mod partitions;
 mod protocol;
 mod repair;
 mod rivals;
+pub(crate) mod script;
 mod serving;
 mod settings;
 mod small_disks;

@@ -4,6 +4,7 @@
 use afterimage_engine::NodeId;
 
 use super::aims::aim;
+use super::dense_striker::DenseStriker;
 use super::ratio;
 use super::strikes::{self, Striker};
 use crate::disk::{FaultKind, OpKind};
@@ -12,7 +13,7 @@ use crate::model::{Action, Plan, Side, Target};
 
 /// Adds its steps from this time on, and changes the settings that it depends on. Returns the time at
 /// which the cluster is in the situation, and `any` the member that it is about.
-pub(super) type Opening = fn(&mut Striker, &mut Plan, u64) -> u64;
+pub(super) type Opening = fn(&mut DenseStriker, &mut Plan, u64) -> u64;
 
 /// One that is listed several times is drawn more often.
 pub(super) const OPENINGS: [Opening; 14] = [
@@ -36,7 +37,7 @@ const IT: Target = Target::Any;
 const SNAPSHOT: MessageKind = MessageKind::new("snapshot");
 
 /// A member receives or restores a snapshot, perhaps while the leader changes.
-fn behind_a_snapshot(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+fn behind_a_snapshot(it: &mut DenseStriker, plan: &mut Plan, mut at_ms: u64) -> u64 {
     purge_often(it, plan);
     let (side, for_ms) = (it.member(), it.timeouts(1, 3));
     it.generator.cut_off(at_ms, side, false, for_ms);
@@ -45,16 +46,16 @@ fn behind_a_snapshot(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
     let until = *it.rng().pick(&[receives, receives, Milestone::Installs]);
     it.wait(at_ms, IT, until);
     if it.rng().chance(ratio(1, 2)) {
-        strikes::slow(it, at_ms, IT);
+        it.strike(strikes::slow, at_ms, IT);
     }
     if it.rng().chance(ratio(1, 2)) {
-        strikes::transfer(it, at_ms, Target::Leader);
+        it.strike(strikes::transfer, at_ms, Target::Leader);
     }
     at_ms
 }
 
 /// A deposed leader returns with entries that nobody else has. The last may be a change of members.
-fn dead_tail(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+fn dead_tail(it: &mut DenseStriker, plan: &mut Plan, mut at_ms: u64) -> u64 {
     // Each attempt of a client adds to the tail.
     (plan.workload.clients, plan.workload.timeout_ms) = (3, 30);
     if it.rng().chance(ratio(2, 3)) {
@@ -66,7 +67,7 @@ fn dead_tail(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
     at_ms += for_ms - 1;
     if it.rng().chance(ratio(1, 2)) {
         let target = it.generator.target();
-        strikes::CHANGE(it, at_ms, target);
+        it.strike(strikes::CHANGE, at_ms, target);
     }
     let for_ms = it.timeouts(2, 4);
     it.generator.cut_off(at_ms, Side::Leader, false, for_ms);
@@ -81,7 +82,7 @@ fn dead_tail(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
 }
 
 /// Each new leader is cut off before, or just after, its first entry has left.
-fn rival_leaders(it: &mut Striker, _: &mut Plan, mut at_ms: u64) -> u64 {
+fn rival_leaders(it: &mut DenseStriker, _: &mut Plan, mut at_ms: u64) -> u64 {
     for _ in 0..it.rng().between(1, 3) {
         let for_ms = it.timeouts(2, 3);
         it.generator.cut_off(at_ms, Side::Leader, false, for_ms);
@@ -92,21 +93,21 @@ fn rival_leaders(it: &mut Striker, _: &mut Plan, mut at_ms: u64) -> u64 {
 }
 
 /// One change of members is under way, after another.
-fn changing_members(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+fn changing_members(it: &mut DenseStriker, plan: &mut Plan, mut at_ms: u64) -> u64 {
     if it.rng().chance(ratio(1, 2)) {
         purge_often(it, plan);
     }
     for _ in 0..2 {
         at_ms += it.timeouts(0, 1);
         let target = it.generator.target();
-        strikes::CHANGE(it, at_ms, target);
+        it.strike(strikes::CHANGE, at_ms, target);
     }
     it.wait(at_ms, IT, Milestone::Appends);
     at_ms
 }
 
 /// A member loses data that only a bare majority had, and the rest of that majority goes away.
-fn last_copies(it: &mut Striker, _: &mut Plan, mut at_ms: u64) -> u64 {
+fn last_copies(it: &mut DenseStriker, _: &mut Plan, mut at_ms: u64) -> u64 {
     let mut members = Vec::from_iter((1..=it.generator.nodes).map(NodeId));
     it.rng().shuffle(&mut members);
     let victim = Target::Node(members.remove(0));
@@ -124,7 +125,7 @@ fn last_copies(it: &mut Striker, _: &mut Plan, mut at_ms: u64) -> u64 {
 }
 
 /// A member goes back in time, and then loses more. The peer that knew most of it returns last.
-fn late_witness(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+fn late_witness(it: &mut DenseStriker, plan: &mut Plan, mut at_ms: u64) -> u64 {
     at_ms += it.timeouts(1, 2);
     it.wait(
         at_ms,
@@ -137,7 +138,7 @@ fn late_witness(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
     let down_ms = it.timeouts(0, 1);
     (it.generator).push(at_ms, Loss::RollBack { by_ms }.action(IT, down_ms));
     let soon_ms = at_ms + it.gap_ms();
-    strikes::DAMAGE(it, soon_ms, IT);
+    it.strike(strikes::DAMAGE, soon_ms, IT);
     // So its first repair is still under way.
     let (all, for_ms) = (it.everybody(), it.timeouts(0, 8));
     it.lose_all(at_ms, all, MessageKind::APPEND, 1 + for_ms);
@@ -146,7 +147,7 @@ fn late_witness(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
 
 /// A bare majority commits alone. A part of it goes back in time, and commits other entries with the
 /// members that were behind. Then the rest returns. This leaves the fault model, so it is not in [`OPENINGS`].
-pub(super) fn two_histories(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+pub(super) fn two_histories(it: &mut DenseStriker, plan: &mut Plan, mut at_ms: u64) -> u64 {
     if it.rng().chance(ratio(1, 2)) {
         purge_often(it, plan);
     }
@@ -162,7 +163,11 @@ pub(super) fn two_histories(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -
     (it.generator).cut_off(at_ms, Side::Nodes(behind.to_vec()), false, by_ms);
     // With a new leader on each side, a term is used twice.
     if it.rng().chance(ratio(1, 2)) {
-        strikes::transfer(it, at_ms + by_ms / 2, Target::Node(forgetful[0]));
+        it.strike(
+            strikes::transfer,
+            at_ms + by_ms / 2,
+            Target::Node(forgetful[0]),
+        );
     }
     at_ms += by_ms;
     let away_ms = it.timeouts(3, 7);
@@ -173,7 +178,7 @@ pub(super) fn two_histories(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -
     at_ms += away_ms - 1;
     match it.rng().below(4) {
         0 => it.generator.cut_power(at_ms, Target::Node(witnesses[0]), 0),
-        1 => strikes::DAMAGE(it, at_ms, Target::Node(witnesses[0])),
+        1 => it.strike(strikes::DAMAGE, at_ms, Target::Node(witnesses[0])),
         2 => return scatter(it, at_ms),
         _ => {}
     }
@@ -181,24 +186,24 @@ pub(super) fn two_histories(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -
 }
 
 /// Another situation, which a member meets with little free space but for its reserve.
-fn short_of_space(it: &mut Striker, plan: &mut Plan, at_ms: u64) -> u64 {
+fn short_of_space(it: &mut DenseStriker, plan: &mut Plan, at_ms: u64) -> u64 {
     plan.cluster.reserve_bytes = 1 << 15;
     let opening: Opening = *it
         .rng()
         .pick(&[behind_a_snapshot, dead_tail, scattered_damage]);
     let at_ms = opening(it, plan, at_ms);
-    strikes::fill(it, at_ms, IT);
+    it.strike(strikes::fill, at_ms, IT);
     at_ms
 }
 
 /// Each member loses another entry, so they must fetch from each other before any can lead.
-fn scattered_damage(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+fn scattered_damage(it: &mut DenseStriker, plan: &mut Plan, mut at_ms: u64) -> u64 {
     plan.cluster.snapshot_every = plan.cluster.snapshot_every.max(20);
     at_ms += it.timeouts(1, 2);
     scatter(it, at_ms)
 }
 
-fn scatter(it: &mut Striker, at_ms: u64) -> u64 {
+fn scatter(it: &mut DenseStriker, at_ms: u64) -> u64 {
     let mut places = [0, 1, 2, 3, 4, 5];
     it.rng().shuffle(&mut places);
     for (id, place) in (1..=it.generator.nodes).zip(places) {
@@ -211,7 +216,7 @@ fn scatter(it: &mut Striker, at_ms: u64) -> u64 {
 }
 
 /// Waits for a message of the repair, which may be lost.
-fn disturb_one_of(it: &mut Striker, kinds: &[&'static str], at_ms: u64) -> u64 {
+fn disturb_one_of(it: &mut DenseStriker, kinds: &[&'static str], at_ms: u64) -> u64 {
     let kind = MessageKind::new(it.rng().pick::<&str>(kinds));
     if it.rng().chance(ratio(1, 2)) {
         let (all, for_ms) = (it.everybody(), it.timeouts(2, 4));
@@ -222,7 +227,7 @@ fn disturb_one_of(it: &mut Striker, kinds: &[&'static str], at_ms: u64) -> u64 {
 }
 
 /// The only snapshot is that of a member which can't be elected, so the others must fetch it.
-fn last_snapshot(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+fn last_snapshot(it: &mut DenseStriker, plan: &mut Plan, mut at_ms: u64) -> u64 {
     purge_often(it, plan);
     at_ms += it.timeouts(1, 2);
     let holder = it.rng().between(1, plan.cluster.nodes.into());
@@ -242,7 +247,7 @@ fn last_snapshot(it: &mut Striker, plan: &mut Plan, mut at_ms: u64) -> u64 {
 }
 
 /// All members are damaged while their logs differ.
-fn damage_in_another_situation(it: &mut Striker, plan: &mut Plan, at_ms: u64) -> u64 {
+fn damage_in_another_situation(it: &mut DenseStriker, plan: &mut Plan, at_ms: u64) -> u64 {
     let opening: Opening = *it
         .rng()
         .pick(&[dead_tail, dead_tail, rival_leaders, changing_members]);
@@ -251,7 +256,7 @@ fn damage_in_another_situation(it: &mut Striker, plan: &mut Plan, at_ms: u64) ->
 }
 
 /// A member starts with whole sectors missing from the middle of a segment.
-fn hole_in_the_log(it: &mut Striker, plan: &mut Plan, at_ms: u64) -> u64 {
+fn hole_in_the_log(it: &mut DenseStriker, plan: &mut Plan, at_ms: u64) -> u64 {
     (plan.cluster.segment_bytes, plan.workload.value_bytes_max) = (16_384, 2000);
     let target = Target::Node(NodeId(it.rng().between(1, plan.cluster.nodes.into())));
     let trigger = aim(OpKind::Sync, "log-*", 1).failure(1, FaultKind::Lost);
@@ -264,7 +269,7 @@ fn hole_in_the_log(it: &mut Striker, plan: &mut Plan, at_ms: u64) -> u64 {
     at_ms + down_ms
 }
 
-fn purge_often(it: &mut Striker, plan: &mut Plan) {
+fn purge_often(it: &mut DenseStriker, plan: &mut Plan) {
     let Plan {
         cluster, workload, ..
     } = plan;
@@ -273,7 +278,7 @@ fn purge_often(it: &mut Striker, plan: &mut Plan) {
     workload.think_ms_max = workload.think_ms_max.min(30);
 }
 
-impl Striker<'_> {
+impl DenseStriker {
     /// A time between so many election timeouts, in milliseconds.
     fn timeouts(&mut self, least: u64, most: u64) -> u64 {
         let timeout_ms = self.timeout_ms;

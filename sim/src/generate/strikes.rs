@@ -1,21 +1,46 @@
-//! The faults of a dense plan. Each *strike* is one or a few steps against a given member, and lasts
-//! for a few election timeouts at most, so that it overlaps with the next ones.
+//! The faults that dense plans and bursts are made of. Each *strike* is one or a few steps against a given
+//! member. A new one takes any [`Striker`], and goes into the lists of both.
+//!
+//! A strike that is listed several times is drawn more often.
 
 use afterimage_engine::{NodeId, Phase};
 
 use super::aims::{ANY_OP, FAILURES, OPENING, SYNCS, WORK};
-use super::generator::FaultGenerator;
+use super::dense_striker::DenseStriker;
+use super::fault_class::FaultClass;
+use super::script::Script;
 use super::{Fault, ratio};
-use crate::disk::FaultKind;
-use crate::model::plan::{Ask, CountFrom, Handling, MessageKind};
+use crate::disk::{CrashPoint, FaultKind};
+use crate::model::plan::{Ask, CountFrom, Handling};
 use crate::model::{Action, Side, Target};
 use crate::rng::SimRng;
 
-/// Adds the steps of a fault, at this time and against this member.
-pub(super) type Strike = fn(&mut Striker, u64, Target);
+/// A generator of strikes. It chooses their sizes, which depend on what it knows of the members' timeouts.
+pub(super) trait Striker {
+    fn rng(&mut self) -> &mut SimRng;
+    fn push(&mut self, action: Action);
+    /// For how long a member that was stopped stays down.
+    fn down_ms(&mut self) -> u64;
+    /// For how long a fault lasts. The bounds are for members whose timeouts are unknown.
+    fn lasting_ms(&mut self, low: u64, high: u64) -> u64;
+    /// How far a clock jumps.
+    fn jump_ms(&mut self) -> u64;
+    /// By which factor a disk is slow, and for how long.
+    fn slowdown(&mut self) -> (u64, u64);
+    /// What a full disk still takes.
+    fn free_bytes(&mut self) -> u64;
+    /// The members whose disks meet the fault of the target's disk.
+    fn sharing_with(&mut self, target: Target) -> Vec<Target>;
+    fn cut_power(&mut self, target: Target, down_ms: u64);
+    fn cut_off(&mut self, target: Target);
+    /// Loses or holds the messages on some of the target's links.
+    fn filter(&mut self, target: Target, handling: Handling);
+}
 
-/// One that is listed several times is drawn more often.
-pub(super) const OF_ANY_PROTOCOL: &[(Fault, Strike)] = &[
+pub(super) type DenseStrike = fn(&mut DenseStriker, Target);
+pub(super) type BurstStrike = fn(&mut Script, Target);
+
+pub(super) const OF_ANY_PROTOCOL: &[(Fault, DenseStrike)] = &[
     (Fault::Kill, kill),
     (Fault::Kill, kill),
     (Fault::PowerCut, cut_power),
@@ -41,133 +66,175 @@ pub(super) const OF_ANY_PROTOCOL: &[(Fault, Strike)] = &[
     (Fault::IoError, fail),
     (Fault::IoError, fail_a_sync),
 ];
-pub(super) const OF_THE_ENGINE: [Strike; 4] = [transfer, crash_in_a_phase, hit_all_disks, CHANGE];
-pub(super) const CHANGE: Strike = change;
-pub(super) const DAMAGE: Strike = |it, at_ms, target| _ = it.generator.harm(at_ms, target);
+pub(super) const OF_THE_ENGINE: [DenseStrike; 4] =
+    [transfer, crash_in_a_phase, hit_all_disks, CHANGE];
+pub(super) const CHANGE: DenseStrike = change;
+pub(super) const DAMAGE: DenseStrike = |it, target| _ = it.generator.harm(it.at_ms, target);
 
-pub(super) struct Striker<'a> {
-    pub generator: FaultGenerator,
-    /// The shortest election timeout.
-    pub timeout_ms: u64,
-    pub messages: &'a [MessageKind],
+pub(super) const OF_A_BURST: [(FaultClass, BurstStrike); 24] = [
+    (FaultClass::Kill, kill),
+    (FaultClass::Kill, kill),
+    (FaultClass::Kill, kill_at_file_operation),
+    (FaultClass::PowerCut, cut_power),
+    (FaultClass::PowerCut, cut_power),
+    (FaultClass::PowerCut, cut_all_power_leaving_one),
+    (FaultClass::PowerCut, cut_all_power_leaving_one),
+    (FaultClass::PowerCut, cut_at_file_operation),
+    (FaultClass::PowerCut, cut_in_recovery),
+    (FaultClass::Partition, isolate),
+    (FaultClass::Partition, isolate),
+    (FaultClass::Partition, isolate),
+    (FaultClass::Partition, isolate),
+    (FaultClass::Partition, lose),
+    (FaultClass::Delay, hold),
+    (FaultClass::Delay, hold),
+    (FaultClass::Reset, reset),
+    (FaultClass::Pause, pause),
+    (FaultClass::Clock, jump),
+    (FaultClass::SlowDisk, slow),
+    (FaultClass::SlowDisk, hang_disk),
+    (FaultClass::IoError, fail_next_operation),
+    (FaultClass::IoError, fail_next_operation),
+    (FaultClass::FullDisk, fill),
+];
+pub(super) const IN_AN_ELECTION: [(FaultClass, BurstStrike); 7] = [
+    (FaultClass::SlowDisk, hang_disk),
+    (FaultClass::Kill, kill),
+    (FaultClass::PowerCut, cut_power),
+    (FaultClass::PowerCut, cut_power),
+    (FaultClass::Partition, isolate),
+    (FaultClass::Delay, hold),
+    (FaultClass::Pause, pause),
+];
+pub(super) const AT_ONCE: [(FaultClass, BurstStrike); 3] = [
+    (FaultClass::Kill, kill),
+    (FaultClass::PowerCut, cut_power),
+    (FaultClass::PowerCut, cut_power),
+];
+/// For a node that was just cut off, and may still hold a lease or a request.
+pub(super) const WHILE_APART: [(FaultClass, BurstStrike); 5] = [
+    (FaultClass::Clock, jump),
+    (FaultClass::Clock, jump),
+    (FaultClass::Reset, reset),
+    (FaultClass::Pause, pause),
+    (FaultClass::Kill, kill),
+];
+pub(super) const AT_A_FILE_OPERATION: [(FaultClass, BurstStrike); 11] = [
+    (FaultClass::SlowDisk, slow),
+    (FaultClass::SlowDisk, slow),
+    (FaultClass::Kill, kill_at_file_operation),
+    (FaultClass::Kill, kill_at_file_operation),
+    (FaultClass::PowerCut, cut_at_file_operation),
+    (FaultClass::PowerCut, cut_at_file_operation),
+    (FaultClass::PowerCut, cut_in_recovery),
+    (FaultClass::IoError, fail_next_operation),
+    (FaultClass::IoError, fail_next_operation),
+    (FaultClass::IoError, fail_next_operation),
+    (FaultClass::FullDisk, fill),
+];
+/// For the node's next write or sync, which is most likely that of its log.
+pub(super) const IN_A_WRITE: [(FaultClass, BurstStrike); 9] = [
+    (FaultClass::Kill, kill_in_sync),
+    (FaultClass::PowerCut, cut_in_sync),
+    (FaultClass::Kill, kill_before_sync),
+    (FaultClass::Kill, kill_before_sync),
+    (FaultClass::IoError, fail_next_sync),
+    (FaultClass::IoError, fail_next_sync),
+    (FaultClass::IoError, fail_next_operation),
+    (FaultClass::FullDisk, fill),
+    (FaultClass::PowerCut, cut_in_sync),
+];
+/// For the change from the node's own state to one that it has received.
+pub(super) const IN_AN_INSTALL: [(FaultClass, BurstStrike); 3] = [
+    (FaultClass::Kill, kill_after_rename),
+    (FaultClass::Kill, kill_after_rename),
+    (FaultClass::PowerCut, cut_after_rename),
+];
+
+fn kill(it: &mut impl Striker, target: Target) {
+    let down_ms = it.down_ms();
+    it.push(Action::Kill { target, down_ms });
 }
 
-impl Striker<'_> {
-    pub fn rng(&mut self) -> &mut SimRng {
-        &mut self.generator.rng
-    }
+fn cut_power(it: &mut impl Striker, target: Target) {
+    let down_ms = it.down_ms();
+    it.cut_power(target, down_ms);
+}
 
-    /// The time until the next strike: none, a few round trips, or an election.
-    pub fn gap_ms(&mut self) -> u64 {
-        let most = [0, 10, self.timeout_ms, 3 * self.timeout_ms];
-        let most = *self.rng().pick(&most);
-        self.rng().between(0, most)
-    }
+pub(super) fn isolate(it: &mut impl Striker, target: Target) {
+    it.cut_off(target);
+}
 
-    /// Too short for an election, about as long as one, or enough to fall far behind.
-    fn for_ms(&mut self) -> u64 {
-        let timeout_ms = self.timeout_ms;
-        let (low, high) = *self.rng().pick(&[(0, 1), (1, 3), (1, 3), (3, 8)]);
-        self.rng().between(1 + low * timeout_ms, high * timeout_ms)
-    }
+fn lose(it: &mut impl Striker, target: Target) {
+    it.filter(target, Handling::Lose);
+}
 
-    /// Often so short that messages to the last process are still on their way.
-    fn down_ms(&mut self) -> u64 {
-        if self.rng().chance(ratio(1, 3)) {
-            self.rng().below(5)
-        } else {
-            self.for_ms()
-        }
-    }
+fn hold(it: &mut impl Striker, target: Target) {
+    it.filter(target, Handling::Hold);
+}
 
-    pub fn member(&mut self) -> Side {
-        let machines = self.generator.machines;
-        Side::Nodes(vec![NodeId(self.rng().between(1, machines))])
-    }
+fn hold_copies(it: &mut impl Striker, target: Target) {
+    it.filter(target, Handling::HoldCopies);
+}
 
-    pub fn everybody(&self) -> Side {
-        Side::Nodes((1..=self.generator.machines).map(NodeId).collect())
-    }
+fn pause(it: &mut impl Striker, target: Target) {
+    let for_ms = it.lasting_ms(300, 6000);
+    it.push(Action::Pause { target, for_ms });
+}
 
-    /// A side can't name a follower.
-    fn side(&mut self, target: Target) -> Side {
-        match target {
-            Target::Node(id) => Side::Nodes(vec![id]),
-            Target::Any => Side::AnyAnd(Vec::new()),
-            Target::Leader => Side::Leader,
-            Target::Follower(_) => self.member(),
-        }
-    }
+fn jump(it: &mut impl Striker, target: Target) {
+    let (by_ms, back) = (it.jump_ms(), it.rng().chance(ratio(1, 2)));
+    it.push(Action::Jump {
+        target,
+        by_ms,
+        back,
+    });
+}
 
-    /// Some of the member's links, in one direction.
-    fn filter(&mut self, at_ms: u64, target: Target, handling: Handling) {
-        let (side, other) = (self.side(target), self.member());
-        let all = self.everybody();
-        let (from, to) = match self.rng().below(4) {
-            0 => (side, None),
-            1 => (all, Some(side)),
-            2 => (side, Some(other)),
-            _ => (other, Some(side)),
-        };
-        let messages = self.messages;
-        let is_of_one_kind = !messages.is_empty() && self.rng().chance(ratio(1, 2));
-        let kind = if is_of_one_kind {
-            *self.rng().pick(messages)
-        } else {
-            MessageKind::ANY
-        };
-        let (kind, for_ms) = (kind.handled(handling), self.for_ms());
-        self.generator.push(
-            at_ms,
-            Action::Lose {
-                from,
-                to,
-                kind,
-                for_ms,
-            },
-        );
-    }
-
-    fn ask(&mut self, at_ms: u64, ask: Ask, target: Target) {
-        let action = Action::Ask {
-            ask,
+pub(super) fn slow(it: &mut impl Striker, target: Target) {
+    let (factor, for_ms) = it.slowdown();
+    for target in it.sharing_with(target) {
+        it.push(Action::Slow {
             target,
-            stop: ask == Ask::Remove && self.rng().chance(ratio(1, 4)),
-            for_ms: 3 * self.for_ms(),
-        };
-        self.generator.push(at_ms, action);
+            factor,
+            for_ms,
+        });
     }
 }
 
-fn kill(it: &mut Striker, at_ms: u64, target: Target) {
-    let down_ms = it.down_ms();
-    it.generator.push(at_ms, Action::Kill { target, down_ms });
+pub(super) fn fill(it: &mut impl Striker, target: Target) {
+    let (bytes, for_ms) = (it.free_bytes(), it.lasting_ms(200, 2000));
+    for target in it.sharing_with(target) {
+        it.push(Action::Full {
+            target,
+            bytes,
+            for_ms,
+        });
+    }
 }
 
-fn cut_power(it: &mut Striker, at_ms: u64, target: Target) {
-    let down_ms = it.down_ms();
-    it.generator.cut_power(at_ms, target, down_ms);
-}
+// The next strikes use what only a dense plan knows: the engine's files, phases and requests.
 
-fn crash(it: &mut Striker, at_ms: u64, target: Target) {
+fn crash(it: &mut DenseStriker, target: Target) {
     let down_ms = it.down_ms();
     if it.rng().chance(ratio(1, 2)) {
-        return it.generator.crash(at_ms, target, WORK, None, down_ms);
+        return it.generator.crash(it.at_ms, target, WORK, None, down_ms);
     }
     let trigger = (it.rng().between(1, 6), it.generator.point());
     it.generator
-        .push_crash(at_ms, target, &ANY_OP, trigger, None, down_ms);
+        .push_crash(it.at_ms, target, &ANY_OP, trigger, None, down_ms);
 }
 
 /// The second time during the recovery.
-fn crash_twice(it: &mut Striker, at_ms: u64, target: Target) {
+fn crash_twice(it: &mut DenseStriker, target: Target) {
     let (during, down_ms) = (Some(CountFrom::Recovery), it.down_ms());
-    it.generator.crash(at_ms, target, OPENING, during, down_ms);
-    let first: Strike = *it.rng().pick(&[kill, crash]);
-    first(it, at_ms, target);
+    it.generator
+        .crash(it.at_ms, target, OPENING, during, down_ms);
+    let first: DenseStrike = *it.rng().pick(&[kill, crash]);
+    first(it, target);
 }
 
-fn crash_in_a_phase(it: &mut Striker, at_ms: u64, target: Target) {
+fn crash_in_a_phase(it: &mut DenseStriker, target: Target) {
     use Phase::{Clean, HardState, Roll, SnapshotInstall, SnapshotSave, Truncate};
     let phase = *it.rng().pick(&[
         Roll,
@@ -181,33 +248,28 @@ fn crash_in_a_phase(it: &mut Striker, at_ms: u64, target: Target) {
     let (trigger, down_ms) = ((it.rng().between(1, 6), it.generator.point()), it.down_ms());
     let during = Some(CountFrom::Phase(phase));
     it.generator
-        .push_crash(at_ms, target, &ANY_OP, trigger, during, down_ms);
+        .push_crash(it.at_ms, target, &ANY_OP, trigger, during, down_ms);
 }
 
-fn cut_all_power(it: &mut Striker, at_ms: u64, _: Target) {
+fn cut_all_power(it: &mut DenseStriker, _: Target) {
     for id in 1..=it.generator.machines {
-        cut_power(it, at_ms, Target::Node(NodeId(id)));
+        cut_power(it, Target::Node(NodeId(id)));
     }
 }
 
 /// Members that share their storage or their load meet the same fault together.
-fn hit_all_disks(it: &mut Striker, at_ms: u64, _: Target) {
-    let strike: Strike = *it
-        .rng()
-        .pick(&[fill, fill, slow, fail, fail_a_sync, crash_in_a_phase]);
-    let seed = it.rng().next_u64();
+fn hit_all_disks(it: &mut DenseStriker, _: Target) {
+    let strike: DenseStrike =
+        *it.rng()
+            .pick(&[fill, fill, slow, fail, fail_a_sync, crash_in_a_phase]);
+    let (seed, at_ms) = (it.rng().next_u64(), it.at_ms);
     for id in 1..=it.generator.machines {
         *it.rng() = SimRng::new(seed, "dense/all-disks");
-        strike(it, at_ms, Target::Node(NodeId(id)));
+        it.strike(strike, at_ms, Target::Node(NodeId(id)));
     }
 }
 
-fn isolate(it: &mut Striker, at_ms: u64, target: Target) {
-    let (side, one_way, for_ms) = (it.side(target), it.rng().chance(ratio(1, 4)), it.for_ms());
-    it.generator.cut_off(at_ms, side, one_way, for_ms);
-}
-
-fn split(it: &mut Striker, at_ms: u64, _: Target) {
+fn split(it: &mut DenseStriker, _: Target) {
     let machines = it.generator.machines;
     let side = match it.rng().below(3) {
         0 => Side::Bridge(NodeId(it.rng().between(1, machines))),
@@ -215,96 +277,40 @@ fn split(it: &mut Striker, at_ms: u64, _: Target) {
         _ => Side::LeaderMinority,
     };
     let for_ms = it.for_ms();
-    it.generator.cut_off(at_ms, side, false, for_ms);
+    it.generator.cut_off(it.at_ms, side, false, for_ms);
 }
 
-fn lose(it: &mut Striker, at_ms: u64, target: Target) {
-    it.filter(at_ms, target, Handling::Lose);
-}
-
-fn hold(it: &mut Striker, at_ms: u64, target: Target) {
-    it.filter(at_ms, target, Handling::Hold);
-}
-
-fn hold_copies(it: &mut Striker, at_ms: u64, target: Target) {
-    it.filter(at_ms, target, Handling::HoldCopies);
-}
-
-fn pause(it: &mut Striker, at_ms: u64, target: Target) {
-    let for_ms = it.for_ms();
-    it.generator.push(at_ms, Action::Pause { target, for_ms });
-}
-
-fn jump(it: &mut Striker, at_ms: u64, target: Target) {
-    let (by_ms, back) = (
-        *it.rng().pick(&[50, 1000, 3_600_000]),
-        it.rng().chance(ratio(1, 2)),
-    );
-    it.generator.push(
-        at_ms,
-        Action::Jump {
-            target,
-            by_ms,
-            back,
-        },
-    );
-}
-
-pub(super) fn slow(it: &mut Striker, at_ms: u64, target: Target) {
-    let (factor, for_ms) = (*it.rng().pick(&[5, 30, 200]), it.for_ms());
-    it.generator.push(
-        at_ms,
-        Action::Slow {
-            target,
-            factor,
-            for_ms,
-        },
-    );
-}
-
-pub(super) fn fill(it: &mut Striker, at_ms: u64, target: Target) {
-    let (bytes, for_ms) = (*it.rng().pick(&[0, 512, 1024, 4096]), it.for_ms());
-    it.generator.push(
-        at_ms,
-        Action::Full {
-            target,
-            bytes,
-            for_ms,
-        },
-    );
-}
-
-fn fail(it: &mut Striker, at_ms: u64, target: Target) {
+fn fail(it: &mut DenseStriker, target: Target) {
     let (aim, fault) = it.rng().pick(FAILURES);
     let trigger = aim.failure(aim.nth(it.rng()), *fault);
-    it.generator.push(at_ms, Action::Fail { target, trigger });
+    it.push(Action::Fail { target, trigger });
 }
 
 /// The next open may then find data that only the cache has.
-fn fail_a_sync(it: &mut Striker, at_ms: u64, target: Target) {
+fn fail_a_sync(it: &mut DenseStriker, target: Target) {
     let aim = it.rng().pick(SYNCS);
     let trigger = aim.failure(aim.nth(it.rng()), FaultKind::Eio);
-    it.generator.push(at_ms, Action::Fail { target, trigger });
-    let later_ms = at_ms + it.for_ms();
+    it.push(Action::Fail { target, trigger });
+    it.at_ms += it.for_ms();
     match it.rng().below(3) {
-        0 => it.generator.push(later_ms, Action::Evict { target }),
-        1 => cut_power(it, later_ms, target),
+        0 => it.push(Action::Evict { target }),
+        1 => cut_power(it, target),
         _ => {}
     }
 }
 
-pub(super) fn transfer(it: &mut Striker, at_ms: u64, target: Target) {
+pub(super) fn transfer(it: &mut DenseStriker, target: Target) {
     let target = if target == Target::Leader {
         it.generator.any_machine()
     } else {
         target
     };
-    it.ask(at_ms, Ask::Transfer, target);
+    it.ask(Ask::Transfer, target);
 }
 
-fn change(it: &mut Striker, at_ms: u64, target: Target) {
+fn change(it: &mut DenseStriker, target: Target) {
     if it.rng().chance(ratio(2, 5)) {
-        return it.ask(at_ms, Ask::Remove, target);
+        return it.ask(Ask::Remove, target);
     }
     let (nodes, machines) = (it.generator.nodes, it.generator.machines);
     let first = if machines > nodes && it.rng().chance(ratio(3, 4)) {
@@ -313,9 +319,105 @@ fn change(it: &mut Striker, at_ms: u64, target: Target) {
         1
     };
     let target = Target::Node(NodeId(it.rng().between(first, machines)));
-    it.ask(at_ms, Ask::AddLearner, target);
+    it.ask(Ask::AddLearner, target);
     if it.rng().chance(ratio(5, 6)) {
-        let at_ms = at_ms + it.gap_ms();
-        it.ask(at_ms, Ask::Promote, target);
+        it.at_ms += it.gap_ms();
+        it.ask(Ask::Promote, target);
     }
+}
+
+// The next strikes aim at the kinds of file operations alone, and may wait in between.
+
+fn kill_at_file_operation(it: &mut Script, target: Target) {
+    let pattern = *it.rng.pick(&["*:?", "write"]);
+    let down_ms = it.down_ms();
+    it.kill_after(target, pattern, down_ms);
+}
+
+/// The next process reads the write from the page cache, while its client still waits.
+fn kill_before_sync(it: &mut Script, target: Target) {
+    let down_ms = it.rng.between(1, 5);
+    it.kill_after(target, "write", down_ms);
+}
+
+/// While a sync hangs, the writes of all clients gather in the page cache.
+fn kill_in_sync(it: &mut Script, target: Target) {
+    if it.may(FaultClass::SlowDisk) {
+        let for_ms = it.spread(100, 400);
+        it.hang(target, for_ms);
+        it.at_ms += for_ms - 1;
+    }
+    let down_ms = it.rng.between(2, 5);
+    it.push(Action::Kill { target, down_ms });
+}
+
+fn kill_after_rename(it: &mut Script, target: Target) {
+    let (pattern, down_ms) = (*it.rng.pick(&["rename", "rename:?"]), it.down_ms());
+    it.kill_after(target, pattern, down_ms);
+}
+
+fn cut_after_rename(it: &mut Script, target: Target) {
+    let pattern = *it.rng.pick(&["rename", "sync_dir", "unlink"]);
+    it.arm_cut(target, pattern, 2, CrashPoint::After, None);
+}
+
+fn hang_disk(it: &mut Script, target: Target) {
+    let for_ms = it.spread(300, 3000);
+    it.hang(target, for_ms);
+}
+
+fn cut_in_sync(it: &mut Script, target: Target) {
+    it.arm_cut(target, "sync", 1, CrashPoint::Mid, None);
+}
+
+/// The target may be the only node with a write, so the others often come back without it.
+pub(super) fn cut_all_power_leaving_one(it: &mut Script, target: Target) {
+    let (away_ms, keep) = (it.absence_ms(), it.keep());
+    it.cut_now(target, away_ms, keep.clone());
+    let down_ms = it.spread(2, 100);
+    for target in it.all_nodes() {
+        it.cut_now(target, down_ms, keep.clone());
+    }
+}
+
+fn cut_at_file_operation(it: &mut Script, target: Target) {
+    let point = *it.rng.pick(&CrashPoint::ALL);
+    for target in it.sharing_with(target) {
+        it.arm_cut(target, "*:?", 3, point, None);
+    }
+}
+
+fn cut_in_recovery(it: &mut Script, target: Target) {
+    let (nth_max, point) = (it.spread(2, 32), *it.rng.pick(&CrashPoint::ALL));
+    it.arm_cut(target, "*", nth_max, point, Some(CountFrom::Recovery));
+    if it.may(FaultClass::Kill) && it.one_in(2) {
+        kill(it, target);
+    } else {
+        cut_power(it, target);
+    }
+}
+
+fn reset(it: &mut Script, target: Target) {
+    it.push(Action::Reset { target });
+}
+
+fn fail_next_operation(it: &mut Script, target: Target) {
+    use FaultKind::{Eio, EioDone, Enospc, Short};
+    let (pattern, fault) = *it.rng.pick(&[
+        ("sync", Eio),
+        ("sync:?", Eio),
+        ("write", Eio),
+        ("write:?", Eio),
+        ("write:?", Enospc),
+        ("write:?", Short),
+        ("*:?", Eio),
+        ("*:?", EioDone),
+    ]);
+    for target in it.sharing_with(target) {
+        it.fail_next(target, pattern, fault);
+    }
+}
+
+fn fail_next_sync(it: &mut Script, target: Target) {
+    it.fail_next(target, "sync", FaultKind::Eio);
 }

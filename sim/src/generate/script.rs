@@ -1,36 +1,39 @@
-//! The steps of a plan while it is drawn, and the parts that its episodes share.
+//! The steps of a plan while its *episodes* are drawn. An episode is a few faults, and the waits between
+//! them. The times suit members that elect a leader within seconds.
 
-use std::sync::Arc;
-
-use afterimage_disk::disk::{CrashPoint, Keep, Pattern};
-use afterimage_disk::rng::SimRng;
 use afterimage_engine::NodeId;
-use afterimage_sim::__private::external::message_kind;
-use afterimage_sim::__private::{Action, Side, Step, Target};
-use afterimage_sim::plan::{CountFrom, Milestone};
 
-use super::operations::Agenda;
-use super::{Episode, OUTAGE_MS_MAX};
-use crate::file::ClusterFile;
-use crate::model::FaultClass;
+use crate::disk::{CrashPoint, Keep, Pattern};
+use crate::generate::fault_class::FaultClass;
+use crate::model::plan::{CountFrom, MessageKind, Milestone};
+use crate::model::{Action, Side, Step, Target};
+use crate::rng::SimRng;
 
-pub(super) struct Script {
-    pub cluster: Arc<ClusterFile>,
+/// The steps of the second episode are s201, s202 and so on, so that a reader and the shrinker see them as one.
+pub const IDS_PER_EPISODE: u32 = 100;
+/// Longer than the usual failover.
+pub const OUTAGE_MS_MAX: u64 = 15_000;
+/// Minutes, as in Jepsen's tests, which is more than the usual `recovery_limit`.
+pub const JUMP_MS_MAX: u64 = 262_144;
+
+pub struct Script {
+    pub nodes: u32,
     /// What the next episodes may do.
     pub classes: Vec<FaultClass>,
-    /// The cluster's own, from the second episode on.
+    /// After so many steps that may restart a node, no more of them are drawn.
     pub restart_limit: Option<u32>,
     pub rng: SimRng,
     pub steps: Vec<Step>,
     pub last_id: u32,
     pub at_ms: u64,
-    pub agenda: Agenda,
     /// If set, it replaces each slowdown of a disk in this plan.
     pub hang: Option<Slowdown>,
+    /// The steps whose faults of the network last until their burst ends them.
+    pub(super) open: Vec<u32>,
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Slowdown {
+pub struct Slowdown {
     pub factor: u64,
     pub for_ms: u64,
 }
@@ -47,12 +50,12 @@ impl Slowdown {
     }
 }
 
-pub(super) fn sends(kind: &'static str) -> Milestone {
-    Milestone::Sends(message_kind(kind))
+pub fn sends(kind: &'static str) -> Milestone {
+    Milestone::Sends(MessageKind::new(kind))
 }
 
 /// A side can't name a follower.
-pub(super) fn side_of(target: Target) -> Side {
+pub fn side_of(target: Target) -> Side {
     match target {
         Target::Node(id) => Side::Nodes(vec![id]),
         Target::Leader => Side::Leader,
@@ -60,7 +63,7 @@ pub(super) fn side_of(target: Target) -> Side {
     }
 }
 
-pub(super) fn apart(side: Side, for_ms: u64) -> Action {
+pub fn apart(side: Side, for_ms: u64) -> Action {
     Action::Partition {
         side,
         one_way: false,
@@ -70,23 +73,23 @@ pub(super) fn apart(side: Side, for_ms: u64) -> Action {
 }
 
 impl Script {
-    pub fn new(cluster: &Arc<ClusterFile>, seed: u64) -> Self {
+    pub fn new(nodes: u32, classes: Vec<FaultClass>, seed: u64) -> Self {
         Script {
-            cluster: cluster.clone(),
-            classes: cluster.faults.clone(),
+            nodes,
+            classes,
             restart_limit: None,
             rng: SimRng::new(seed, "plan/episodes"),
             steps: Vec::new(),
             last_id: 0,
             at_ms: 0,
-            agenda: Agenda::of(cluster),
             hang: None,
+            open: Vec::new(),
         }
     }
 
     pub fn may(&self, class: FaultClass) -> bool {
         self.classes.contains(&class)
-            && class.fits(self.cluster.nodes())
+            && class.fits(self.nodes)
             && !(class.may_restart() && self.has_enough_restarts())
     }
 
@@ -139,15 +142,6 @@ impl Script {
         });
     }
 
-    /// Now and then, the next episode begins in the middle of this one instead.
-    pub fn calm_down(&mut self, lasts_ms: u64) {
-        if self.cluster.nodes() > 1 && self.one_in(5) {
-            self.at_ms += self.rng.between(0, lasts_ms);
-        } else {
-            self.settle(lasts_ms);
-        }
-    }
-
     /// Waits for the end of what lasts so long, and then until writes succeed.
     pub fn settle(&mut self, lasts_ms: u64) {
         self.at_ms += lasts_ms;
@@ -157,7 +151,7 @@ impl Script {
 
     /// So many different nodes, in ascending order.
     pub fn some_nodes(&mut self, count: u32) -> Vec<NodeId> {
-        let mut nodes = Vec::from_iter((1..=self.cluster.nodes().into()).map(NodeId));
+        let mut nodes = Vec::from_iter((1..=self.nodes.into()).map(NodeId));
         while nodes.len() > count as usize {
             nodes.remove(self.rng.below(nodes.len() as u64) as usize);
         }
@@ -189,7 +183,7 @@ impl Script {
 
     /// Long enough, at times, for the other nodes to go on without the node.
     pub fn absence_ms(&mut self) -> u64 {
-        if self.cluster.nodes() > 1 && self.one_in(2) {
+        if self.nodes > 1 && self.one_in(2) {
             self.spread(1000, 6000)
         } else {
             self.spread(20, 300)
@@ -248,67 +242,6 @@ impl Script {
                 for_ms,
             });
         }
-        for_ms
-    }
-
-    /// Cuts the power of the node that reaches the milestone, and of `count` nodes that may include it. The
-    /// first may be the only node that has a write, so the others often come back without it.
-    pub fn cut_after(&mut self, milestone: Milestone, count: u32) -> u64 {
-        let (mut patience_ms, first_id) = (1000, self.last_id + 1);
-        if self.may(FaultClass::SlowDisk) && self.one_in(3) {
-            let followers = (0..self.cluster.nodes() - 1).map(Target::Follower);
-            let targets = if followers.len() == 0 || self.one_in(3) {
-                vec![Target::Leader]
-            } else {
-                followers.collect()
-            };
-            // If each write times out, the cut must still come while the disks are slow.
-            patience_ms = patience_ms.max(self.slow_down(targets, 10, 400) * 3 / 4);
-            self.at_ms += self.spread(50, 300);
-        }
-        let slowdowns = first_id..=self.last_id;
-        self.wait_for(milestone, 1, patience_ms);
-        let (down_ms, others_ms, keep) = (self.absence_ms(), self.spread(20, 300), self.keep());
-        self.cut_now(Target::Any, down_ms, keep.clone());
-        for node in self.some_nodes(if self.cluster.nodes() > 1 { count } else { 0 }) {
-            self.cut_now(Target::Node(node), others_ms, keep.clone());
-        }
-        // A hung disk would last into the next episodes.
-        for step in slowdowns {
-            self.push(Action::Mend { step });
-        }
-        down_ms.max(others_ms)
-    }
-
-    /// A node that loses a write usually gets it back from its peers. So a minority first misses some writes.
-    /// Then `strike` stops one node briefly, and `stop` keeps the others away until that node and the
-    /// minority have had time to go on alone.
-    pub fn last_copy(&mut self, stop: fn(&mut Self, Target, u64), strike: Episode) -> u64 {
-        let minority = (self.cluster.nodes() - 1) / 2;
-        if minority == 0 {
-            return strike(self);
-        }
-        let behind_ms = self.spread(1000, 4000);
-        for follower in 0..minority {
-            stop(self, Target::Follower(follower), behind_ms);
-        }
-        self.wait_for(Milestone::Commits, 3, behind_ms);
-        strike(self);
-        let away_ms = behind_ms + self.spread(2000, 8000);
-        for target in self.all_nodes() {
-            stop(self, target, away_ms);
-        }
-        away_ms
-    }
-
-    pub fn partition(&mut self, side: Side, for_ms: u64, flap_ms: u64) -> u64 {
-        let one_way = !matches!(side, Side::Ring | Side::Bridge(_)) && self.one_in(6);
-        self.push(Action::Partition {
-            side,
-            one_way,
-            for_ms,
-            flap_ms,
-        });
         for_ms
     }
 }

@@ -1,4 +1,4 @@
-//! The kinds of faults that a cluster file can allow.
+//! The kinds of faults that a script can be allowed to draw, by their names in a cluster file.
 
 use serde::Deserialize;
 

@@ -3,15 +3,12 @@
 //! talks to one side at a time, and the faults hit it. Its peers then seldom cover up what it forgets.
 
 use afterimage_engine::NodeId;
-use afterimage_sim::__private::external::{Handling, every_message};
-use afterimage_sim::__private::{Action, Side, Target};
-use afterimage_sim::plan::Milestone;
 
-use super::bursts::Burst;
-use super::script::sends;
-use super::strikes::{AT_A_FILE_OPERATION, AT_ONCE, Strike, WHILE_APART};
-use super::{IDS_PER_EPISODE, OUTAGE_MS_MAX};
-use crate::model::FaultClass;
+use crate::generate::fault_class::FaultClass;
+use crate::generate::script::{IDS_PER_EPISODE, OUTAGE_MS_MAX, Script, sends};
+use crate::generate::strikes::{AT_A_FILE_OPERATION, AT_ONCE, BurstStrike, WHILE_APART};
+use crate::model::plan::{Handling, MessageKind, Milestone};
+use crate::model::{Action, Side, Target};
 
 const TURNS_MAX: u64 = 6;
 /// Room for one more turn, the end of the burst and an operation.
@@ -20,71 +17,68 @@ const PATIENCE_MS: u64 = 5000;
 /// Longer than a burst in which every wait times out.
 const HOLD_MS: u64 = (TURNS_MAX + 1) * 3 * PATIENCE_MS;
 
-impl Burst<'_> {
-    pub fn turn_on_pivot(&mut self) {
-        let it = &mut *self.script;
-        let mut nodes = it.some_nodes(u32::MAX);
-        it.rng.shuffle(&mut nodes);
+impl Script {
+    pub(super) fn turn_on_pivot(&mut self) {
+        let mut nodes = self.some_nodes(u32::MAX);
+        self.rng.shuffle(&mut nodes);
         let minority = (nodes.len() - 1) / 2;
         let (mut near, rest) = nodes.split_at(minority);
         let (mut far, pivots) = rest.split_at(minority);
         let pivot = Target::Node(pivots[0]);
-        let is_about_votes = it.one_in(3);
-        let at_once = it.draw_strikes(&AT_ONCE);
-        let armed = it.draw_strikes(&AT_A_FILE_OPERATION);
+        let is_about_votes = self.one_in(3);
+        let at_once = self.draw_strikes(&AT_ONCE);
+        let armed = self.draw_strikes(&AT_A_FILE_OPERATION);
         let between = [self.block(near, far), self.block(far, near)];
         let mut blocked = [self.block(pivots, far), self.block(far, pivots)];
-        if is_about_votes && self.script.one_in(2) {
+        if is_about_votes && self.one_in(2) {
             // Both sides then ask for votes in the same term.
             self.strike(&at_once, Target::Leader);
         }
-        for _ in 0..self.script.rng.between(2, TURNS_MAX) {
-            if self.script.last_id % IDS_PER_EPISODE + IDS_IN_RESERVE > IDS_PER_EPISODE {
+        for _ in 0..self.rng.between(2, TURNS_MAX) {
+            if self.last_id % IDS_PER_EPISODE + IDS_IN_RESERVE > IDS_PER_EPISODE {
                 break;
             }
             self.await_promise(pivot, is_about_votes);
             let mut is_struck = false;
-            if !is_about_votes && !armed.is_empty() && !self.script.one_in(4) {
+            if !is_about_votes && !armed.is_empty() && !self.one_in(4) {
                 is_struck = self.strike_disk(&armed, pivot);
             }
-            if !is_struck && !self.script.one_in(3) {
+            if !is_struck && !self.one_in(3) {
                 self.strike(&at_once, pivot);
             }
             let mut links = [(pivots, near), (near, pivots)];
-            self.script.rng.shuffle(&mut links);
+            self.rng.shuffle(&mut links);
             let first = self.block(links[0].0, links[0].1);
             self.lag();
             let second = self.block(links[1].0, links[1].1);
-            if self.script.one_in(2) {
+            if self.one_in(2) {
                 self.strike(&WHILE_APART, Target::Node(near[0]));
             }
             self.unblock(std::mem::replace(&mut blocked, [first, second]));
             (near, far) = (far, near);
         }
-        self.script.wait_for(Milestone::Commits, 2, PATIENCE_MS);
+        self.wait_for(Milestone::Commits, 2, PATIENCE_MS);
         self.unblock(blocked);
         self.unblock(between);
     }
 
     /// Waits until the pivot has probably voted, or acknowledged a write.
     fn await_promise(&mut self, pivot: Target, is_about_votes: bool) {
-        let it = &mut *self.script;
-        if is_about_votes && !it.one_in(4) {
-            let nth = it.spread(2, 64);
-            it.wait_for_node(pivot, sends("data"), nth, PATIENCE_MS);
+        if is_about_votes && !self.one_in(4) {
+            let nth = self.spread(2, 64);
+            self.wait_for_node(pivot, sends("data"), nth, PATIENCE_MS);
         } else {
-            let nth = *it.rng.pick(&[1, 1, 2, 4]);
-            it.wait_for(Milestone::Commits, nth, PATIENCE_MS);
+            let nth = *self.rng.pick(&[1, 1, 2, 4]);
+            self.wait_for(Milestone::Commits, nth, PATIENCE_MS);
         }
     }
 
     /// Returns whether the turn ends with this fault. Otherwise the pivot first promises more.
-    fn strike_disk(&mut self, among: &[(FaultClass, Strike)], pivot: Target) -> bool {
+    fn strike_disk(&mut self, among: &[(FaultClass, BurstStrike)], pivot: Target) -> bool {
         self.strike(among, pivot);
-        let it = &mut *self.script;
-        let ends_turn = it.one_in(3);
+        let ends_turn = self.one_in(3);
         let within_ms = if ends_turn { PATIENCE_MS } else { 500 };
-        it.wait_for_node(pivot, Milestone::Dies, 1, within_ms);
+        self.wait_for_node(pivot, Milestone::Dies, 1, within_ms);
         if !ends_turn {
             self.await_promise(pivot, false);
         }
@@ -93,8 +87,7 @@ impl Burst<'_> {
 
     /// Returns the step. Held messages reach a node that has moved on since.
     fn block(&mut self, from: &[NodeId], to: &[NodeId]) -> u32 {
-        let it = &mut *self.script;
-        let is_held = it.may(FaultClass::Delay) && !it.one_in(4);
+        let is_held = self.may(FaultClass::Delay) && !self.one_in(4);
         // TCP doubles its timeout with each loss, so a longer outage would last into the final checks.
         let (handling, for_ms) = if is_held {
             (Handling::Hold, HOLD_MS)
@@ -106,29 +99,28 @@ impl Burst<'_> {
             nodes.sort_unstable();
             Side::Nodes(nodes)
         };
-        it.push(Action::Lose {
+        self.push(Action::Lose {
             from: side(from),
             to: Some(side(to)),
-            kind: every_message(handling),
+            kind: MessageKind::ANY.handled(handling),
             for_ms,
         });
-        it.last_id
+        self.last_id
     }
 
     fn unblock(&mut self, mut steps: [u32; 2]) {
-        self.script.rng.shuffle(&mut steps);
-        self.script.push(Action::Mend { step: steps[0] });
+        self.rng.shuffle(&mut steps);
+        self.push(Action::Mend { step: steps[0] });
         self.lag();
-        self.script.push(Action::Mend { step: steps[1] });
+        self.push(Action::Mend { step: steps[1] });
     }
 
     /// While a link works in one direction only, requests arrive without their answers.
     fn lag(&mut self) {
-        let it = &mut *self.script;
-        it.at_ms += match it.rng.below(3) {
+        self.at_ms += match self.rng.below(3) {
             0 => 0,
-            1 => it.spread(4, 32),
-            _ => it.spread(100, 400),
+            1 => self.spread(4, 32),
+            _ => self.spread(100, 400),
         };
     }
 }
