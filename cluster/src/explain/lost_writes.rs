@@ -8,7 +8,7 @@ use afterimage_disk::__private::{SyncTarget, safe_line};
 use afterimage_disk::disk::CrashReport;
 use afterimage_disk::explain::user_frame;
 use afterimage_disk::recording::Frame;
-use afterimage_sim::__private::external::{Fate, keeping_all_writes};
+use afterimage_sim::__private::external::{Fate, fates_at, keeping_all_writes};
 use afterimage_sim::__private::{Finding, Plan, Runner};
 use afterimage_sim::run::RunOptions;
 use afterimage_sim::verdict::Verdict;
@@ -101,9 +101,9 @@ fn suspects<'a>(
     cuts: &[(usize, &CrashReport)],
 ) -> Vec<(&'a UnsyncedCall, &'a Frame)> {
     let is_lost = |call: &&UnsyncedCall| {
-        cuts.iter().any(|(at, cut)| {
+        cuts.iter().any(|(at, _)| {
             (trace.events[*at].record.node, trace.moment(*at).0) == (Some(call.node), call.cut_us)
-                && Fate::all(cut).any(|fate| !fate.kept && fate.is_of(&call.op))
+                && Fate::lost(fates_at(trace.walkthrough, *at)).any(|fate| fate.is_of(&call.op))
         })
     };
     let mut calls = Vec::from_iter(trace.programs.unsynced.iter().filter(is_lost));

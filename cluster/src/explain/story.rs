@@ -1,8 +1,10 @@
 //! The explanation of a failure of real programs: the faults, and the operations in conflict.
 
-use afterimage_disk::__private::safe_line;
+use afterimage_disk::__private::{Effect, FateRow, safe_line};
 use afterimage_disk::disk::CrashReport;
-use afterimage_sim::__private::external::{Fate, capital, losses, omission, power_cut, step_notes};
+use afterimage_sim::__private::external::{
+    Fate, capital, fates_at, losses, omission, power_cut, step_notes,
+};
 use afterimage_sim::__private::{Finding, Plan};
 use afterimage_sim::verdict::Invariant;
 use afterimage_sim::walkthrough::{Note, Story, Tone};
@@ -78,7 +80,8 @@ pub(super) fn tell(
         trace
             .power_cuts()
             .take_while(|(at, _)| *at <= last_event)
-            .filter_map(|(at, cut)| {
+            .filter_map(|(at, _)| {
+                let cut = fates_at(trace.walkthrough, at);
                 let text = format!(
                     "The power of n{} is cut. {}{}",
                     trace.events[at].record.node?,
@@ -123,20 +126,22 @@ fn note(at: usize, tone: Tone, text: String) -> Note {
 }
 
 /// Names a file of which the power cut has lost some data, and kept other data or the length.
-fn tear(cut: &CrashReport) -> Option<String> {
-    let fates = Fate::all(cut);
-    let (kept, lost): (Vec<_>, Vec<_>) = fates.partition(|it| it.kept);
-    let torn = kept.iter().find(|kept| {
-        (kept.span.is_some() || kept.what == "size")
-            && lost
-                .iter()
-                .any(|it| it.span.is_some() && it.file == kept.file)
-    })?;
-    let part = torn.span.map_or("its new length", |_| "a part of the data");
-    Some(format!(
-        " `{}` is torn: {part} has reached the disk.",
-        torn.file
-    ))
+fn tear(cut: &[FateRow]) -> Option<String> {
+    let has_lost_data = |path: &str| {
+        Fate::lost(cut).any(|it| matches!(it.0.effect, Effect::Data { .. }) && it.0.path == path)
+    };
+    let mut kept = Fate::all(cut).filter(|it| it.0.kept && has_lost_data(&it.0.path));
+    kept.find_map(|torn| {
+        let part = match torn.0.effect {
+            Effect::Data { .. } => "a part of the data",
+            Effect::Size => "its new length",
+            Effect::Name { .. } => return None,
+        };
+        Some(format!(
+            " `{}` is torn: {part} has reached the disk.",
+            torn.file()
+        ))
+    })
 }
 
 impl WholeTrace<'_> {

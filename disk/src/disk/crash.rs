@@ -16,7 +16,7 @@ use super::keep::{OpId, Part, Unit};
 use super::operate::Draw;
 use super::pending::{Chain, FilePending, Pending};
 use super::profile::{FreshBlock, MetadataLog};
-use super::report::{CrashReport, ReportWriter, SectorFate};
+use super::report::{CrashReport, FateRow, ReportWriter, SectorFate, ZEROED};
 use super::resolve::{FileSurvivors, Survivors};
 use super::state::State;
 use super::tree::{Name, Node, Tree};
@@ -27,7 +27,7 @@ const NAMELESS: &str = "nameless";
 
 impl State {
     /// Cuts the power. The report is empty unless `with_report` is true.
-    pub fn power_cut(&mut self, fates: &Fates, with_report: bool) -> CrashReport {
+    pub fn power_cut(&mut self, fates: &Fates, with_report: bool) -> (CrashReport, Vec<FateRow>) {
         // After an error has made the filesystem read-only, nothing pending reaches the disk.
         let fates = if self.read_only { &Fates::Lose } else { fates };
         let pending = Pending::of(self);
@@ -63,7 +63,7 @@ impl State {
         mut tree: Tree,
         new_paths: &[(u64, Paths)],
         with_report: bool,
-    ) -> CrashReport {
+    ) -> (CrashReport, Vec<FateRow>) {
         let mut report = ReportWriter::new(self.boot, with_report);
         let cached = self.names.cache.clone();
         for (op, kept) in self.names.pending.iter().zip(&survivors.names) {
@@ -268,7 +268,7 @@ impl FileCut<'_> {
         let note = match pick {
             None => "past the end",
             Some(Pick::Garbage(_)) => "garbage",
-            _ if content.as_ref().is_none_or(|data| data.is_zero()) => "zeroed",
+            _ if content.as_ref().is_none_or(|data| data.is_zero()) => ZEROED,
             _ => "",
         };
         file.disk.set(chain.sector, content);

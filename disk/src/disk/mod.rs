@@ -98,6 +98,7 @@ pub(crate) use paging::{Extents, PagedIn, Pager};
 pub use process::Process;
 pub use profile::{FailedSync, FreshBlock, Growth, MetadataLog, NameOrder, Profile, Tear};
 pub use report::CrashReport;
+
 #[doc(hidden)]
 pub use text::VERB;
 pub(crate) use trigger::can_be_short;
@@ -174,7 +175,7 @@ impl SimFs {
     ///
     /// After [`FaultKind::Erofs`], all pending effects are lost, whatever the fates.
     pub fn power_cut(&self, fates: &Fates) -> CrashReport {
-        self.disk.state().power_cut(fates, /* with_report */ true)
+        report::power_cut_with_rows(self, fates).0
     }
 
     /// The same without the report, in about half the time.

@@ -1,12 +1,12 @@
 //! The report on a power cut: which pending (unsynced) effects became durable, and which were lost.
 //! `crash.rs` fills in the report.
 
-use super::OpKind;
 use super::image::start_of;
 use super::inode::Version;
 use super::keep::{Keep, OpId, Part, Unit};
 use super::names::NameOp;
 use super::tree::Tree;
+use super::{Fates, OpKind, SimFs};
 
 /// What a power cut did.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -38,6 +38,43 @@ pub struct CrashReport {
     pub torn: Vec<String>,
 }
 
+/// A line of [`CrashReport::fates`] as data, for which the released report can get no field.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FateRow {
+    pub kept: bool,
+    /// Its `boot` is 0 for the process that was running.
+    pub op: OpId,
+    pub path: String,
+    pub effect: Effect,
+    pub line: String,
+}
+
+/// What an operation has changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Effect {
+    Name {
+        kind: OpKind,
+        /// The second name of a rename, a link or an exchange.
+        other: Option<String>,
+    },
+    Size,
+    Data {
+        offset: u64,
+        len: u64,
+        sectors: usize,
+        /// The sectors read as zeros instead of the lost data.
+        is_zeroed: bool,
+    },
+}
+
+/// Cuts the power as [`SimFs::power_cut`] does.
+pub fn power_cut_with_rows(disk: &SimFs, fates: &Fates) -> (CrashReport, Vec<FateRow>) {
+    disk.disk.state().power_cut(fates, /* with_report */ true)
+}
+
+/// The note on a lost sector that reads as zeros.
+pub(super) const ZEROED: &str = "zeroed";
+
 /// Collects a report while the power cut is carried out.
 #[derive(Debug)]
 pub(super) struct ReportWriter {
@@ -46,7 +83,7 @@ pub(super) struct ReportWriter {
     boot: u32,
     /// If false, the report stays empty. Writing its lines takes longer than the power cut.
     is_wanted: bool,
-    lines: Vec<(Unit, String)>,
+    rows: Vec<(Unit, FateRow)>,
     report: CrashReport,
 }
 
@@ -62,7 +99,7 @@ impl ReportWriter {
         ReportWriter {
             boot,
             is_wanted,
-            lines: Vec::new(),
+            rows: Vec::new(),
             report: CrashReport::default(),
         }
     }
@@ -85,24 +122,24 @@ impl ReportWriter {
             return;
         }
         let change = &pending.change;
-        let mut detail = names.path(&change.first.name);
-        if let Some(second) = &change.second {
-            let arrow = match change.kind {
-                OpKind::Exchange => "<->",
-                _ => "->",
-            };
-            detail += &format!(" {arrow} {}", names.path(&second.name));
-        }
-        self.add_line(pending.unit(), 1, kept, change.kind.as_str(), &detail);
+        let (kind, path) = (change.kind, names.path(&change.first.name));
+        let other = change.second.as_ref().map(|it| names.path(&it.name));
+        let detail = match (kind, &other) {
+            (_, None) => String::new(),
+            (OpKind::Exchange, Some(other)) => format!(" <-> {other}"),
+            (_, Some(other)) => format!(" -> {other}"),
+        };
+        let (what, effect) = (kind.as_str(), Effect::Name { kind, other });
+        self.add_row(pending.unit(), kept, &path, effect, what, &detail);
     }
 
     pub fn add_length(&mut self, op: OpId, name: &str, from: u64, to: u64, kept: bool, note: &str) {
         if !self.is_wanted {
             return;
         }
-        let detail = format!("{name} {from} -> {to}{}", as_suffix(note));
+        let detail = format!(" {from} -> {to}{}", as_suffix(note));
         let part = Part::Size;
-        self.add_line(Unit { op, part }, 1, kept, "size", &detail);
+        self.add_row(Unit { op, part }, kept, name, Effect::Size, "size", &detail);
     }
 
     /// All pending versions of the file's sectors, in any order.
@@ -123,30 +160,60 @@ impl ReportWriter {
             };
             let offset = start_of(first.sector) + u64::from(first.from);
             let len: u64 = run.iter().map(|fate| u64::from(fate.version.len)).sum();
-            let detail = format!("{name} @{offset}+{len}{}", as_suffix(run[0].note));
-            self.add_line(first.unit(), run.len(), run[0].kept, &what, &detail);
+            let detail = format!(" @{offset}+{len}{}", as_suffix(run[0].note));
+            let effect = Effect::Data {
+                offset,
+                len,
+                sectors: run.len(),
+                is_zeroed: run[0].note == ZEROED,
+            };
+            self.add_row(first.unit(), run[0].kept, name, effect, &what, &detail);
         }
     }
 
-    fn add_line(&mut self, unit: Unit, effects: usize, kept: bool, what: &str, detail: &str) {
+    /// `what` and `detail` are the words before and after the path.
+    fn add_row(
+        &mut self,
+        unit: Unit,
+        kept: bool,
+        path: &str,
+        effect: Effect,
+        what: &str,
+        detail: &str,
+    ) {
         let (fate, count) = if kept {
             ("kept", &mut self.report.kept)
         } else {
             ("lost", &mut self.report.lost)
         };
-        *count += effects;
-        let op = match unit.for_plans(self.boot).op {
+        *count += match effect {
+            Effect::Data { sectors, .. } => sectors,
+            _ => 1,
+        };
+        let op = unit.for_plans(self.boot).op;
+        let number = match op {
             OpId { boot: 0, n } => format!(".{n}"),
             earlier => earlier.to_string(),
         };
-        let line = format!("{fate:<5} {op:<5} {what:<13} {detail}");
-        self.lines.push((unit, line));
+        let line = format!("{fate:<5} {number:<5} {what:<13} {path}{detail}");
+        let path = path.to_owned();
+        self.rows.push((
+            unit,
+            FateRow {
+                kept,
+                op,
+                path,
+                effect,
+                line,
+            },
+        ));
     }
 
-    pub fn finish(mut self) -> CrashReport {
-        self.lines.sort_by_key(|(unit, _)| *unit);
-        self.report.fates = self.lines.into_iter().map(|(_, line)| line).collect();
-        self.report
+    pub fn finish(mut self) -> (CrashReport, Vec<FateRow>) {
+        self.rows.sort_by_key(|(unit, _)| *unit);
+        let rows = Vec::from_iter(self.rows.into_iter().map(|(_, row)| row));
+        self.report.fates = rows.iter().map(|row| row.line.clone()).collect();
+        (self.report, rows)
     }
 }
 
@@ -155,15 +222,4 @@ fn as_suffix(note: &str) -> String {
         "" => String::new(),
         note => format!(" {note}"),
     }
-}
-
-/// The rows of the report that say what was lost, each with its operation. A released report
-/// can get no field for them, so this reads the columns that `add_line` writes.
-pub fn lost_rows(report: &CrashReport) -> impl Iterator<Item = (OpId, &str)> {
-    report.fates.iter().filter_map(|row| {
-        let op = row.strip_prefix("lost ")?.split_whitespace().next()?;
-        let (boot, n) = op.split_once('.')?;
-        let (boot, n) = (boot.parse().unwrap_or(0), n.parse().ok()?);
-        Some((OpId { boot, n }, row.as_str()))
-    })
 }

@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 
-use afterimage_disk::__private::Callers;
+use afterimage_disk::__private::{Callers, FateRow, power_cut_with_rows};
 use afterimage_disk::disk::{CrashReport, Fates, OpRecord, Profile, SimFs};
 use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::rng::hash;
@@ -141,11 +141,12 @@ impl Host {
         let (first, nth) = (self.changes.len(), self.cuts.len() as u64 + 1);
         let ops = self.fs.take_ops().into_iter();
         self.changes.extend(ops.filter(|op| op.kind.mutates()));
-        let report = self.fs.power_cut(&Fates::Random(hash(&[self.seed, nth])));
-        for (op, row) in afterimage_disk::__private::lost_rows(&report) {
+        let fates = Fates::Random(hash(&[self.seed, nth]));
+        let (report, rows) = power_cut_with_rows(&self.fs, &fates);
+        for FateRow { op, line, .. } in rows.into_iter().filter(|row| !row.kept) {
             let site =
                 (first..self.changes.len()).find(|at| self.changes[*at].n == u64::from(op.n));
-            self.losses.push((format!("power cut {nth}: {row}"), site));
+            self.losses.push((format!("power cut {nth}: {line}"), site));
         }
         self.cuts.push(report);
     }

@@ -1,14 +1,20 @@
 //! Cuts the power of one disk, and loses only what the run's plan allows.
 
+use afterimage_disk::__private::{FateRow, power_cut_with_rows};
 use afterimage_disk::disk::{CrashReport, Fates, OpId, Part, SimFs};
 use afterimage_disk::rng::SimRng;
 
 use super::plan::{Choice, Plan};
 
-pub(super) fn power_cut(fs: &SimFs, seed: u64, cut: &str, plan: &Plan) -> CrashReport {
+pub(super) fn power_cut(
+    fs: &SimFs,
+    seed: u64,
+    cut: &str,
+    plan: &Plan,
+) -> (CrashReport, Vec<FateRow>) {
     let drawn = Fates::Random(SimRng::new(seed, cut).next_u64());
     if plan.allows(&Choice::Losses { cut: cut.into() }) {
-        return fs.power_cut(&drawn);
+        return power_cut_with_rows(fs, &drawn);
     }
     let mut keep = fs.fork().power_cut(&drawn).keep;
     for unit in fs.pending() {
@@ -18,7 +24,7 @@ pub(super) fn power_cut(fs: &SimFs, seed: u64, cut: &str, plan: &Plan) -> CrashR
             _ => keep.insert(unit),
         }
     }
-    fs.power_cut(&Fates::Explicit(keep))
+    power_cut_with_rows(fs, &Fates::Explicit(keep))
 }
 
 pub(super) fn loss(cut: &str, op: OpId) -> Choice {

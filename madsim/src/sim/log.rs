@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use afterimage_disk::__private::{Stacks, lost_rows};
+use afterimage_disk::__private::{FateRow, Stacks};
 use afterimage_disk::disk::{CrashReport, OpId, OpOutcome, OpRecord};
 use afterimage_disk::lines::safe_for_logs;
 use madsim::task::NodeId;
@@ -144,18 +144,18 @@ impl Log {
         now: Duration,
         node: NodeId,
         cut: &str,
-        report: &CrashReport,
+        (report, rows): (&CrashReport, &[FateRow]),
         site_of: impl Fn(OpId) -> Site,
     ) {
         self.mix((node, report));
         let (lost, pending) = (report.lost, report.lost + report.kept);
         let is_whole = lost > 0 && self.take(Choice::Losses { cut: cut.into() });
-        let rows: Vec<_> = lost_rows(report).collect();
+        let rows = Vec::from_iter(rows.iter().filter(|row| !row.kept));
         let mut losses = Vec::new();
-        for rows in rows.chunk_by(|a, b| a.0 == b.0) {
-            let (choice, site) = (cut::loss(cut, rows[0].0), site_of(rows[0].0));
+        for rows in rows.chunk_by(|a, b| a.op == b.op) {
+            let (choice, site) = (cut::loss(cut, rows[0].op), site_of(rows[0].op));
             if is_whole || self.take(choice.clone()) {
-                let rows = rows.iter().map(|(_, row)| (*row).to_owned()).collect();
+                let rows = rows.iter().map(|row| row.line.clone()).collect();
                 losses.push(Loss { choice, rows, site });
             }
         }

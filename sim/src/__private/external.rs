@@ -2,6 +2,8 @@
 //!
 //! A released type can get no public method for this, so functions stand in for such methods.
 
+use afterimage_disk::__private::FateRow;
+
 pub use crate::execute::recorder::Recorder;
 pub use crate::execute::subject::{CoarseWay, ExternalSubject, Strategies};
 pub use crate::execute::watchdog::report_progress;
@@ -28,6 +30,11 @@ pub use crate::shrink::candidate::edited;
 /// Tells the reader of a report what a long trace lacks.
 pub fn omission(trace: &Walkthrough) -> Option<String> {
     trace.omission()
+}
+
+/// What the power cut at this index has kept and lost.
+pub fn fates_at(trace: &Walkthrough, at: usize) -> &[FateRow] {
+    trace.fates_at(at)
 }
 
 /// With these options, a power cut loses nothing.

@@ -2,7 +2,7 @@
 //! digest (a hash of the run), the checkers, the counters and the trace. At the end it makes the
 //! report. It is unrelated to the crate `afterimage-recorder`, which records real programs.
 
-use afterimage_disk::__private::safe_line;
+use afterimage_disk::__private::{power_cut_with_rows, safe_line};
 use afterimage_engine::__private::take_branch;
 use afterimage_engine::repair::Position;
 use afterimage_engine::{Event, NodeId, Role};
@@ -11,7 +11,7 @@ use crate::check::all::Checkers;
 use crate::check::available::Resources;
 use crate::check::on_disk::stored::durable_snapshot;
 use crate::check::{ClusterModel, Exemption, Fact, Observation};
-use crate::disk::{OpOutcome, SimFs};
+use crate::disk::{CrashReport, Fates, OpOutcome, SimFs};
 use crate::model::fault_model::{UNNOTICED_LOSS, UnnoticedLoss, WAITS_FOR_REPAIR, WaitCause};
 use crate::model::idle_steps::StepEffects;
 use crate::model::memory::TraceSink;
@@ -283,6 +283,15 @@ impl Recorder {
     /// Whether details are kept with which a failure can be explained.
     pub fn has_walkthrough(&self) -> bool {
         self.walkthrough.is_some()
+    }
+
+    /// Cuts the power of the disk. The caller must record the report before any other power cut.
+    pub fn cut_power(&mut self, disk: &SimFs, fates: &Fates) -> CrashReport {
+        let (report, rows) = power_cut_with_rows(disk, fates);
+        if let Some(walkthrough) = &mut self.walkthrough {
+            walkthrough.about_power_cut(rows);
+        }
+        report
     }
 
     /// Adds the events of a *probe*, a trial recovery on a copy of a disk, to the walkthrough. The

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use afterimage_disk::__private::{Effect, FateRow};
 use afterimage_engine::node::Reply;
 use afterimage_engine::{EntryId, Event, Index, Term, Why};
 use serde_json::{Value, json};
@@ -37,7 +38,7 @@ impl Walkthrough {
         let mut events = Vec::new();
         let mut nodes = BTreeSet::new();
         for (at, line) in self.events.iter().enumerate() {
-            let mut event = event_json(line, &links);
+            let mut event = event_json(line, self.fates_at(at), &links);
             if !self.timed {
                 // Without simulated time, the events are drawn a millisecond apart.
                 event["t"] = json!(at * 1000);
@@ -160,13 +161,13 @@ fn note_json(note: &Note) -> Value {
     json!({"i": note.at, "text": note.text, "tone": note.tone.name(), "also": note.related})
 }
 
-fn event_json(line: &TraceLine, links: &Links) -> Value {
+fn event_json(line: &TraceLine, fates: &[FateRow], links: &Links) -> Value {
     let (record, message) = (&line.record, line.message());
     let of_its_kind = match &record.event {
         TraceEvent::Engine(event) => engine_json(event),
         TraceEvent::Disk(op) => file_operation_json(op),
         TraceEvent::PowerCut(report) => {
-            let fates: Vec<Value> = report.fates.iter().filter_map(|f| fate_json(f)).collect();
+            let fates = Vec::from_iter(Fate::all(fates).map(fate_json));
             json!({"k": "crash", "lost": report.lost, "kept": report.kept, "fates": fates})
         }
         TraceEvent::Boot { incarnation } => json!({"inc": incarnation}),
@@ -342,25 +343,35 @@ fn file_operation_json(op: &OpRecord) -> Value {
     fields
 }
 
-/// Converts one line of a power cut's report, which says whether an unsynced change was kept.
-fn fate_json(line: &str) -> Option<Value> {
-    let fate = Fate::parse(line)?;
+fn fate_json(fate: Fate) -> Value {
+    let row = fate.0;
     let mut fields = json!({
-        "kept": fate.kept,
-        "op": fate.op,
-        "what": fate.what,
-        "file": fate.file,
-        "to": fate.to,
-        "x": line.split_whitespace().collect::<Vec<_>>().join(" "),
+        "kept": row.kept,
+        "op": fate.op(),
+        "what": match row.effect {
+            Effect::Name { kind, .. } => kind.as_str(),
+            Effect::Size => "size",
+            Effect::Data { sectors: 1, .. } => "sector",
+            Effect::Data { .. } => "sectors",
+        },
+        "file": fate.file(),
+        "to": fate.to(),
+        "x": row.line.split_whitespace().collect::<Vec<_>>().join(" "),
     });
-    if let Some((at, len)) = fate.span {
-        fields["at"] = json!(at);
+    if let Effect::Data {
+        offset,
+        len,
+        is_zeroed,
+        ..
+    } = row.effect
+    {
+        fields["at"] = json!(offset);
         fields["len"] = json!(len);
+        if is_zeroed {
+            fields["zeroed"] = json!(true);
+        }
     }
-    if fate.zeroed {
-        fields["zeroed"] = json!(true);
-    }
-    Some(fields)
+    fields
 }
 
 fn contents_json(contents: &Contents) -> Value {

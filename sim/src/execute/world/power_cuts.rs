@@ -88,8 +88,8 @@ pub fn lose_power(members: &mut impl Members, node: NodeId, mut fates: Fates) ->
     let was_running = !members.world_mut().machine(node).is_down();
     members.stop(node, Stop::PowerCut);
     let world = members.world_mut();
-    let machine = world.machine(node);
-    let report = machine.disk.power_cut(&fates);
+    let disk = world.machine(node).disk.clone();
+    let report = world.recorder.cut_power(&disk, &fates);
     // The recorder counts only a cut that finds unsynced writes. A user's protocol may never
     // have any between two calls, and still loses its memory.
     if world.traits.is_foreign && was_running && report.lost + report.kept == 0 {

@@ -2,12 +2,13 @@
 //! shrunk plan, all of them are needed for the failure. `store.rs` does the same for a single
 //! store.
 
+use afterimage_disk::__private::FateRow;
 use afterimage_engine::NodeId;
 
 use super::history::{EventIndex, Events, History, power_cut};
 use super::words::names;
 use super::{Note, Tone};
-use crate::disk::{CrashReport, FailTrigger, FaultKind, OpOutcome, OpRecord};
+use crate::disk::{FailTrigger, FaultKind, OpOutcome, OpRecord};
 use crate::explain::fate::Fate;
 use crate::model::plan::Loss;
 use crate::model::step_note::StepNote;
@@ -136,8 +137,8 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
 /// The power cut in a trial recovery on a copy of the disk. That is no step of the plan.
 pub(super) fn power_cut_on_copy(run: &History) -> Option<Note> {
     let mut cuts = run.events(0..run.failed_at).pick(power_cut);
-    let (at, report) = cuts.find(|(at, _)| run.is_on_copy(*at))?;
-    let (node, losses) = (run.node(at)?, losses(report));
+    let (at, _) = cuts.find(|(at, _)| run.is_on_copy(*at))?;
+    let (node, losses) = (run.node(at)?, losses(run.walkthrough.fates_at(at)));
     let text = format!(
         "The simulator tries the same open on a copy of n{node}'s disk, and cuts the power there. \
          {losses}"
@@ -151,8 +152,11 @@ fn power_cut_note(run: &History, node: NodeId, step_at: EventIndex) -> Option<No
     let previous = run.latest(node, step_at, power_cut);
     let immediate = previous.filter(|(at, _)| run.time_us(*at) == run.time_us(step_at));
     let later = run.events_of(node, step_at..run.failed_at + 1);
-    let (at, report) = immediate.or_else(|| later.pick(power_cut).next())?;
-    let text = format!("The power of n{node} is cut. {}", losses(report));
+    let (at, _) = immediate.or_else(|| later.pick(power_cut).next())?;
+    let text = format!(
+        "The power of n{node} is cut. {}",
+        losses(run.walkthrough.fates_at(at))
+    );
     Some(Note::new(at, Tone::Fault, text).related_to([step_at]))
 }
 
@@ -206,15 +210,14 @@ pub(super) fn io_error_note(
 }
 
 /// What a power cut lost, in a few words.
-pub fn losses(report: &CrashReport) -> String {
-    if report.lost == 0 && report.kept > 0 {
-        return "All unsynced writes reached the disk, so that alone lost nothing.".to_owned();
-    }
-    if report.lost == 0 {
+pub fn losses(rows: &[FateRow]) -> String {
+    if rows.is_empty() {
         return "Nothing was waiting to be written, so that alone lost nothing.".to_owned();
     }
-    let fates = Fate::all(report);
-    let mut lost: Vec<Fate> = fates.filter(|fate| !fate.kept).collect();
+    let mut lost = Vec::from_iter(Fate::lost(rows));
+    if lost.is_empty() {
+        return "All unsynced writes reached the disk, so that alone lost nothing.".to_owned();
+    }
     // The most important loss comes first.
     lost.sort_by_key(Fate::rank);
     let mut things: Vec<String> = Vec::new();

@@ -30,6 +30,7 @@ pub(super) struct History<'a> {
     /// See `Walkthrough::is_foreign`.
     pub is_foreign: bool,
     pub step_notes: &'a BTreeMap<EventIndex, StepNote>,
+    pub walkthrough: &'a Walkthrough,
     events: &'a [TraceLine],
     /// See `Walkthrough::whole_from`.
     whole_from: EventIndex,
@@ -82,6 +83,7 @@ impl<'a> History<'a> {
         let mut history = History {
             failed_at,
             plan,
+            walkthrough,
             is_foreign: walkthrough.is_foreign,
             step_notes: &walkthrough.step_notes,
             events,

@@ -190,19 +190,17 @@ fn old_answer(run: &History, calls: &Calls, story: &Story) -> Option<Suspect> {
 /// change. Of several such outputs, one that the story is about is preferred.
 fn early_output(run: &History, calls: &Calls, story: &Story) -> Option<Suspect> {
     let mut found = Vec::new();
-    for (cut_at, report) in run.events(0..run.failed_at).pick(power_cut) {
+    for (cut_at, _) in run.events(0..run.failed_at).pick(power_cut) {
         let Some(node) = run.node(cut_at).filter(|_| !run.is_on_copy(cut_at)) else {
             continue;
         };
         let previous_cut_at = run.latest(node, cut_at, power_cut).map_or(0, |(at, _)| at);
-        let fates = Fate::all(report);
-        let lost: BTreeSet<EventIndex> = fates
-            .filter(|fate| !fate.kept)
+        let lost: BTreeSet<EventIndex> = Fate::lost(run.walkthrough.fates_at(cut_at))
             .filter_map(|fate| {
                 let operations = run.operations(node, previous_cut_at..cut_at);
                 // Several killed processes may have used one number.
                 operations.last_that(|op| {
-                    fate.is_of(op) && (fate.op.is_some() || short(&op.path) == fate.file)
+                    fate.is_of(op) && (fate.op().is_some() || short(&op.path) == fate.file())
                 })
             })
             .collect();

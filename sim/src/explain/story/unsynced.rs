@@ -350,10 +350,11 @@ impl<'a> TracedFile<'a> {
             return None;
         };
         let later = self.run.events_of(self.node, at..self.run.failed_at);
-        let (cut_at, cut) = later.pick(power_cut).next()?;
+        let (cut_at, _) = later.pick(power_cut).next()?;
         let names = [short(&op.path).into_owned(), self.name()];
-        let is_lost = |fate: Fate| !fate.kept && fate.is_of(op) && names.contains(&fate.file);
-        Fate::all(cut).any(is_lost).then_some(cut_at)
+        Fate::lost(self.run.walkthrough.fates_at(cut_at))
+            .any(|fate| fate.is_of(op) && names.contains(&fate.file()))
+            .then_some(cut_at)
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_disk::__private::Callers;
+use afterimage_disk::__private::{Callers, FateRow};
 use afterimage_engine::NodeId;
 
 use super::calls::Calls;
@@ -77,6 +77,10 @@ pub struct Walkthrough {
     pub(crate) lines_dropped_until_us: Option<u64>,
     /// By the index of their event.
     pub(crate) step_notes: BTreeMap<usize, StepNote>,
+    /// What each power cut has kept and lost, by the index of its event.
+    pub(crate) fates: BTreeMap<usize, Vec<FateRow>>,
+    /// The same for the next power cut, which may be one on a copy.
+    next_fates: Vec<FateRow>,
     /// An estimate of the memory that `events` take.
     pub(crate) bytes: u64,
     /// The number of events that `window.rs` has dropped.
@@ -101,14 +105,16 @@ impl Walkthrough {
             // The events on a copy are kept only if its recovery broke a rule.
             if broken && self.broken_at.is_none() {
                 for event in copy {
-                    self.events.extend(line_of_copy(record, event));
+                    if let Some(line) = line_of_copy(record, event) {
+                        self.push(line);
+                    }
                 }
             }
         }
         if let Some(line) = line(record, &Style::CLUSTER) {
             self.bytes += super::window::bytes_of(record);
             self.calls.record(self.events.len(), record);
-            self.events.push(TraceLine {
+            self.push(TraceLine {
                 record: record.clone(),
                 about,
                 text: without_margin(&line, record),
@@ -117,6 +123,24 @@ impl Walkthrough {
         if broken && self.broken_at.is_none() {
             self.broken_at = self.events.len().checked_sub(1);
         }
+    }
+
+    fn push(&mut self, line: TraceLine) {
+        if matches!(line.record.event, TraceEvent::PowerCut(_)) {
+            let rows = std::mem::take(&mut self.next_fates);
+            self.fates.insert(self.events.len(), rows);
+        }
+        self.events.push(line);
+    }
+
+    /// Adds the rows to the next power cut.
+    pub(crate) fn about_power_cut(&mut self, rows: Vec<FateRow>) {
+        self.next_fates = rows;
+    }
+
+    /// Empty unless the event is a power cut.
+    pub(crate) fn fates_at(&self, at: usize) -> &[FateRow] {
+        self.fates.get(&at).map_or(&[], Vec::as_slice)
     }
 
     /// A step of a plan for one store. `text` is its line in the plan.
