@@ -1,4 +1,4 @@
-//! Compares what a member of the engine keeps with what its options allow. `world/waste.rs` measures it.
+//! Compares what a member of the engine keeps with what its options allow. `protocol/waste.rs` measures it.
 
 use afterimage_engine::format::parse_segment_name;
 use afterimage_engine::{Index, NodeId};

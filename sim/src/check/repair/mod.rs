@@ -1,5 +1,5 @@
 //! Checks members that repair themselves. `docs/repair.md`
-//! states the guarantees. `world/repair.rs` supplies what only the simulator knows: what it has
+//! states the guarantees. `protocol/repair.rs` supplies what only the simulator knows: what it has
 //! destroyed, and each member's [`Doubt`].
 //!
 //! - `doubts`: each loss is covered by a doubt, and there is no doubt without a fault.
@@ -342,7 +342,11 @@ impl RepairCheck {
                 self.forks.boots(id, *incarnation);
             }
             TraceEvent::Died { corrupt: true, .. } => self.stops(id),
-            TraceEvent::Died { error, .. } if error.contains("/suspect") => self.stops(id),
+            TraceEvent::Died { error, .. }
+                if error.blamed.as_ref().is_some_and(|it| is_mark(&it.path)) =>
+            {
+                self.stops(id)
+            }
             TraceEvent::Killed | TraceEvent::PowerCut(_) | TraceEvent::Died { .. } => {
                 self.stops(id);
                 self.survivors.lose_memory(id);
@@ -463,7 +467,7 @@ impl RepairCheck {
             }
             // The applied state can be saved without this mark.
             (OpKind::Create, OpOutcome::Injected(fault))
-                if fault != FaultKind::Erofs && op.path.ends_with("/suspect") => {}
+                if fault != FaultKind::Erofs && is_mark(&op.path) => {}
             (_, OpOutcome::Injected(_)) => self.survivors.lose_memory(id),
             _ => {}
         }
@@ -477,4 +481,9 @@ impl RepairCheck {
         self.is_of_newest(to, from, word.incarnation)?;
         self.takes_word(to, from, word)
     }
+}
+
+/// Whether this is the file that makes the next open read everything.
+fn is_mark(path: &str) -> bool {
+    file_name(path) == "suspect"
 }
