@@ -1,5 +1,6 @@
 //! Generates the plans for a user's protocol, with the kinds of faults that the user has chosen.
 
+use super::bursts::protocol as bursts;
 use super::generator::{FaultGenerator, Focus};
 use super::kind::{self, Kind};
 use super::{draw_plan, faults, ratio, rivals};
@@ -9,6 +10,8 @@ use crate::rng::{Ratio, SimRng};
 
 /// The seeds that are multiples of this have the steps of `rivals.rs`.
 const RIVALS_EVERY: u64 = 4;
+/// Of so many seeds, one has bursts. It is even, because odd ones may get lasting faults at their end.
+const BURSTS_EVERY: u64 = 8;
 /// Lasting faults are drawn until all are of the chosen kinds, but there may be no such kind.
 const LASTING_DRAWS_MAX: usize = 100;
 /// By this time after the usual faults, the last of them has ended and the lasting ones have begun.
@@ -94,7 +97,9 @@ pub(crate) fn generate_with(
     let scenario = format!("{protocol}-{members}");
     let mut plan = draw_plan(&scenario, seed, members, &[], /* unbounded */ false);
     keep_chosen_rates(&mut plan, chosen);
-    if !seed.is_multiple_of(RIVALS_EVERY) || !rivals::fit(members, has_leader, chosen) {
+    if seed % BURSTS_EVERY == 6 && bursts::fit(members, chosen) {
+        bursts::draw(&mut plan, chosen);
+    } else if !seed.is_multiple_of(RIVALS_EVERY) || !rivals::fit(members, has_leader, chosen) {
         draw_series(&mut plan, chosen);
     } else if has_leader {
         rivals::draw(&mut plan, chosen);
@@ -190,6 +195,28 @@ fn draw_series(plan: &mut Plan, chosen: &[Fault]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_seed_in_eight_has_bursts_of_the_chosen_faults() {
+        let (mut kinds, mut with_bursts) = (std::collections::BTreeSet::new(), 0);
+        let chosen = [Fault::Partition, Fault::Kill, Fault::Messages];
+        for seed in 0..240 {
+            let plan = generate_with("own", true, 3, seed, &chosen);
+            if plan
+                .steps
+                .last()
+                .is_some_and(|it| it.action == Action::Heal)
+            {
+                assert_eq!(plan.to_string().parse().as_ref(), Ok(&plan));
+                assert!(plan.steps.is_sorted_by_key(|step| step.at_ms));
+                kinds.extend(plan.steps.iter().map(|step| step.action.name()));
+                with_bursts += 1;
+            }
+        }
+        assert_eq!(with_bursts, 30);
+        let expected = ["await", "heal", "hold", "kill", "lose", "mend", "partition"];
+        assert_eq!(kinds, expected.into());
+    }
 
     #[test]
     fn a_plan_has_the_chosen_faults_and_no_others() {

@@ -4,6 +4,7 @@
 mod catch_ups;
 mod leases;
 mod pivots;
+pub(super) mod protocol;
 mod striker;
 #[cfg(test)]
 mod tests;
