@@ -50,6 +50,10 @@ impl History {
         }
     }
 
+    pub(crate) fn lines(&self) -> usize {
+        self.events
+    }
+
     /// The whole history, at the end of the run.
     pub fn finish(mut self) -> linear::History {
         let clients: Vec<u64> = self.clients.keys().copied().collect();
