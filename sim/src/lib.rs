@@ -24,6 +24,8 @@ mod compat;
 #[doc(hidden)]
 pub mod __private;
 
+#[cfg(unix)]
+pub use afterimage_disk::std_fs;
 pub use afterimage_disk::{disk, fs, rng};
 use afterimage_disk::{numbers, panics, recording};
 

@@ -101,14 +101,6 @@ impl<const CLAIMS_LEADER: bool> Member for Abd<CLAIMS_LEADER> {
         Ok(())
     }
 
-    fn status(&self) -> Status {
-        Status::default()
-    }
-
-    fn digest(&self) -> u64 {
-        0
-    }
-
     /// A put reaches a majority, but need not reach all.
     fn converged(members: &Members<'_, Self>) -> Result<(), String> {
         let newest = members.values().map(|member| member.copy(0)).max();

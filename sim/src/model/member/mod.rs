@@ -60,8 +60,8 @@ pub trait Member: Sized + 'static {
     const MUTANTS: &'static [MutantInfo] = &[];
 
     /// Whether one member leads. If so, a cluster has converged only once all follow that member
-    /// and have applied the same commands. If not, [`Member::status`] and [`Member::digest`] may
-    /// return defaults, and faults that aim at the leader hit a member that serves a client.
+    /// and have applied the same commands. If not, [`Member::status`] and [`Member::digest`] are
+    /// optional, and faults that aim at the leader hit a member that serves a client.
     const HAS_LEADER: bool = true;
 
     /// Whether it applies a put only once, however often and at whichever members the client
@@ -118,11 +118,29 @@ pub trait Member: Sized + 'static {
         Ok(())
     }
 
-    /// Its role, its term, and how far its log is committed and applied.
-    fn status(&self) -> Status;
+    /// Its role, its term, and how far its log is committed and applied. Only a member without
+    /// [a leader](Member::HAS_LEADER) may leave this out.
+    fn status(&self) -> Status {
+        const {
+            assert!(
+                !Self::HAS_LEADER,
+                "a member with a leader must implement `status`"
+            )
+        };
+        Status::default()
+    }
 
     /// A hash of its replicated state. Members that applied the same commands have the same hash.
-    fn digest(&self) -> u64;
+    /// Only a member without [a leader](Member::HAS_LEADER) may leave this out.
+    fn digest(&self) -> u64 {
+        const {
+            assert!(
+                !Self::HAS_LEADER,
+                "a member with a leader must implement `digest`"
+            )
+        };
+        0
+    }
 
     /// What a [search](crate::Campaign::search) should tell apart besides its [`Status`], such as
     /// the phase of its recovery. It should have few values: no term, index or member's ID.
