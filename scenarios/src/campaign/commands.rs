@@ -16,6 +16,8 @@ use crate::status::Status;
 /// Seeds of each scenario that is named, and the rounds of the default campaign.
 const SEEDS_DEFAULT: u64 = 300;
 const ROUNDS_DEFAULT: u64 = 50;
+/// About half a minute on two cores.
+const ROUNDS_OF_A_FIRST_LOOK: u64 = 20;
 /// A run of real programs takes seconds.
 const SEEDS_OF_PROGRAMS: u64 = 40;
 /// A search's runs are short.
@@ -54,7 +56,11 @@ fn schedule(args: &RunArgs) -> (Vec<&'static str>, Shares, u64) {
 }
 
 pub fn run(args: &RunArgs) -> Result<Status, Error> {
-    let (scenarios, shares, default_rounds) = schedule(args);
+    let (scenarios, shares, mut default_rounds) = schedule(args);
+    let is_first_look = args.is_bare && scenarios.contains(&SEARCH);
+    if is_first_look {
+        default_rounds = ROUNDS_OF_A_FIRST_LOOK;
+    }
     let campaign = Campaign {
         scenarios,
         shares,
@@ -75,6 +81,7 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
         shrinks: !args.no_shrink,
         prints_stats: args.stats,
         is_shard: args.shard.is_some(),
+        is_first_look,
         corpus: args.corpus.as_deref(),
         out: &args.out,
         json: &args.json.path,
@@ -108,6 +115,7 @@ pub fn cluster(args: &ClusterArgs) -> Result<Status, Error> {
         shrinks: !args.no_shrink,
         prints_stats: args.stats,
         is_shard: args.shard.is_some(),
+        is_first_look: false,
         corpus: None,
         out: &args.out,
         json: &args.json.path,

@@ -156,13 +156,13 @@ impl Failure {
             && signatures.is_none_or(|(own, later)| own.covers(later))
     }
 
-    pub fn headline(&self) -> String {
+    pub fn title(&self) -> String {
         let (scenario, seed, rule) = (&self.scenario, self.seed.0, self.rule());
-        format!(
-            "{} {scenario} {seed:#x} {rule}: {}",
-            styled(RED, "FAIL"),
-            self.detail
-        )
+        format!("{} {scenario} {seed:#x} {rule}", styled(RED, "FAIL"))
+    }
+
+    pub fn headline(&self) -> String {
+        format!("{}: {}", self.title(), self.detail)
     }
 
     pub fn rule(&self) -> &str {

@@ -13,6 +13,11 @@ use super::report::CampaignReport;
 use crate::files;
 use crate::json::Number;
 
+pub const MEANING: &str = "\
+A few runs outside the fault model are normal. The campaign destroys data on
+purpose, and in those runs no member could notice that. No protocol survives
+it, so they neither pass nor fail. See docs/fault-model.md.";
+
 /// One such run, as the JSON report has it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct OutsideRun {

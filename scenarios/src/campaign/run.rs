@@ -65,6 +65,8 @@ pub struct Handling<'a> {
     pub prints_stats: bool,
     /// The report is for `merge`.
     pub is_shard: bool,
+    /// The reader is new, and is told what to try next.
+    pub is_first_look: bool,
     pub corpus: Option<&'a Path>,
     /// The directory for the files of failures.
     pub out: &'a Path,
@@ -143,8 +145,12 @@ pub fn run(mut campaign: Campaign, handling: &Handling) -> Result<Status, Error>
     report.inconclusive = report.gaps();
     summary::print(&mut out, &campaign, &report, handling.prints_stats)?;
     if let Some(first) = tally.first_outside {
-        let replay = command_for_seed(&campaign, &first)?;
-        writeln!(out, "\nThe first run outside the fault model:")?;
+        let replay = short_command(&campaign, handling, &first)?;
+        writeln!(
+            out,
+            "\n{}\nThe first run outside the fault model:",
+            outside::MEANING
+        )?;
         let page = ThreadRefused::caught(|| {
             outside::write_page(handling.out, &first, replay.clone(), &report)
         });
@@ -158,6 +164,9 @@ pub fn run(mut campaign: Campaign, handling: &Handling) -> Result<Status, Error>
     }
     print_failures(&mut out, &tally.not_passed)?;
     known::print_signatures(&mut out, &report)?;
+    if handling.is_first_look && report.status() == Status::Ok && report.early_end().is_none() {
+        summary::print_next_steps(&mut out, &report)?;
+    }
     let texts = tally.not_passed.iter().map(|(.., text)| text.clone());
     let gaps = report
         .inconclusive
@@ -251,7 +260,7 @@ impl Tally {
         }
         progress.advance(|| failures_so_far(&self.totals));
         if self.first_vacuous.is_none() && super::has_missed(&run) {
-            self.first_vacuous = Some(command_for_seed(campaign, &run)?);
+            self.first_vacuous = Some(short_command(campaign, handling, &run)?);
         }
         if run.outside_fault_model().is_some() {
             self.first_outside.get_or_insert(run);
@@ -275,7 +284,7 @@ fn print_failures(out: &mut Out, not_passed: &[(&str, FailureKind, String)]) -> 
     }
     match not_passed.len() - kinds.len() {
         0 => (),
-        more => writeln!(out, "\nand {more} more, each listed above in one line")?,
+        more => writeln!(out, "\nand {more} more, each listed above")?,
     }
     out.flush()?;
     Ok(())
@@ -298,12 +307,32 @@ fn command_for_plan(campaign: &Campaign, run: &SeedRun) -> Result<String, Error>
     ))
 }
 
+/// Whether `replay` can't draw the run's plan from its seed.
+fn needs_plan(campaign: &Campaign, run: &SeedRun) -> bool {
+    run.is_of_a_search || campaign.unbounded && run.verdict() != Verdict::Nondeterministic
+}
+
+/// The command that repeats a run on this machine. A plan goes into a file, to keep the line short.
+fn short_command(campaign: &Campaign, handling: &Handling, run: &SeedRun) -> Result<String, Error> {
+    let plan = &run.report.resolved;
+    // The seed of a search stands for another plan each night.
+    let hash = xxh3_64(plan.to_string().as_bytes());
+    let path = (handling.out).join(format!("{}-{hash:016x}.plan", run.scenario));
+    if needs_plan(campaign, run) && files::attach(&path, plan).is_some() {
+        return Ok(cli::replay_command(
+            &path,
+            campaign.mutant.map(|mutant| mutant.name),
+        ));
+    }
+    command_for_seed(campaign, run)
+}
+
 /// The command that repeats a run on any machine, from its seed alone. It has the whole plan
 /// instead if `replay` can't draw that from the seed.
 fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> Result<String, Error> {
     let mutant = cli::option("mutant", campaign.mutant.map(|mutant| mutant.name));
     let twice = run.verdict() == Verdict::Nondeterministic;
-    if run.is_of_a_search || campaign.unbounded && !twice {
+    if needs_plan(campaign, run) {
         return command_for_plan(campaign, run);
     }
     let (program, scenario, seed) = (cli::base_name(), run.scenario, run.seed);
@@ -353,11 +382,21 @@ fn record_run(
             let mut failure = Failure::new(run, rule, command()?);
             let first = !totals.failures.iter().any(|it| it.is_like(&failure));
             // Shrinking takes a while, and the job may be killed meanwhile.
-            progress.suspend(|| writeln!(out, "{}", failure.headline()))?;
+            let will_shrink = handling.shrinks && run.can_be_repeated();
+            let line = if will_shrink {
+                failure.title()
+            } else {
+                failure.headline()
+            };
+            progress.suspend(|| writeln!(out, "{line}"))?;
             note_failure();
             let kept =
                 ThreadRefused::caught(|| failure.keep(campaign, handling, run, first, progress));
             delivered(kept.map_err(Error::from));
+            // Only the shrunk run is described, because that is the one which the files replay.
+            if will_shrink {
+                progress.suspend(|| writeln!(out, "  {}", failure.detail))?;
+            }
             let text = failure.text(mutant);
             totals.failures.push(failure);
             text

@@ -13,6 +13,7 @@ use anstyle::Style;
 use super::labels::Name;
 use super::report::{CampaignReport, Counts, Planned, Totals};
 use super::{Campaign, excess, known, outside};
+use crate::cli;
 use crate::out::style::{RED, YELLOW, styled};
 
 /// The width of the column with the names of the rows.
@@ -109,6 +110,18 @@ pub fn print(
     }
     row("digest", &report.digest)?;
     out.flush()
+}
+
+/// The end of a first look that has passed.
+pub fn print_next_steps(out: &mut impl Write, report: &CampaignReport) -> io::Result<()> {
+    let (seeds, program) = (plural(report.totals.seeds, "seed"), cli::program_name());
+    writeln!(
+        out,
+        "\nPASS: this first look found no bug in the Raft engine, in {seeds}.\n\
+         Run the whole campaign:\n  {program} run\n\
+         Or give the engine a bug, and see how that is reported:\n  \
+         {program} run --mutant snapshot-renamed-before-sync"
+    )
 }
 
 fn print_stats(

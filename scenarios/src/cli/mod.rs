@@ -41,7 +41,8 @@ pub use tools::*;
 
 /// Deterministic simulation testing and crash-consistency testing.
 ///
-/// Without a command, it runs a campaign and takes the options of `run`.
+/// Without any argument, it takes a first look: a short campaign against Afterimage's own engine.
+/// With options but no command, it is `run`.
 #[derive(Debug, Parser)]
 #[command(name = "afterimage", version, args_conflicts_with_subcommands = true)]
 pub struct Cli {
@@ -169,8 +170,10 @@ fn is_a_catalogue(line: &str) -> bool {
 
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, Stop> {
     let command = help::command(&base_name());
-    let matches = command.try_get_matches_from(args).map_err(Stop)?;
-    let cli = Cli::from_arg_matches(&matches).map_err(Stop)?;
+    let args = Vec::from_iter(args);
+    let matches = command.try_get_matches_from(&args).map_err(Stop)?;
+    let mut cli = Cli::from_arg_matches(&matches).map_err(Stop)?;
+    cli.run.is_bare = args.len() == 1;
     Ok(cli.command.unwrap_or(Command::Run(cli.run)))
 }
 
@@ -210,6 +213,16 @@ mod tests {
             };
             assert_eq!(args.seeds, Some(7));
             assert_eq!(args.first_seed, Seed::Number(1));
+        }
+    }
+
+    #[test]
+    fn only_a_command_line_without_arguments_is_bare() {
+        for line in ["afterimage", "afterimage run", "afterimage --jobs 2"] {
+            let Ok(Command::Run(args)) = parse(line.split(' ').map(OsString::from)) else {
+                panic!("`{line}` is a run");
+            };
+            assert_eq!(args.is_bare, line == "afterimage");
         }
     }
 

@@ -18,6 +18,9 @@ use super::{ClusterOption, Seed, SeedOrFile, TrustOption};
 
 #[derive(Debug, Args)]
 pub struct RunArgs {
+    /// The command line has no argument at all.
+    #[arg(skip)]
+    pub is_bare: bool,
     /// Scenarios to run, separated by commas (see `list scenarios`) [default: raft-3, raft-5,
     /// membership-5, swarm, serving, repair and store; without --seeds also search and member-store]
     #[arg(long, value_name = "NAME", value_parser = runnable_names(), hide_possible_values = true,
