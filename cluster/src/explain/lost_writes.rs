@@ -103,7 +103,7 @@ fn suspects<'a>(
     let is_lost = |call: &&UnsyncedCall| {
         cuts.iter().any(|(at, _)| {
             (trace.events[*at].record.node, trace.moment(*at).0) == (Some(call.node), call.cut_us)
-                && Fate::lost(fates_at(trace.walkthrough, *at)).any(|fate| fate.is_of(&call.op))
+                && Fate::lost(&fates_at(trace.walkthrough, *at)).any(|fate| fate.is_of(&call.op))
         })
     };
     let mut calls = Vec::from_iter(trace.programs.unsynced.iter().filter(is_lost));

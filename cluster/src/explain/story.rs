@@ -81,7 +81,7 @@ pub(super) fn tell(
             .power_cuts()
             .take_while(|(at, _)| *at <= last_event)
             .filter_map(|(at, _)| {
-                let cut = fates_at(trace.walkthrough, at);
+                let cut = &fates_at(trace.walkthrough, at);
                 let text = format!(
                     "The power of n{} is cut. {}{}",
                     trace.events[at].record.node?,

@@ -33,7 +33,7 @@ pub fn omission(trace: &Walkthrough) -> Option<String> {
 }
 
 /// What the power cut at this index has kept and lost.
-pub fn fates_at(trace: &Walkthrough, at: usize) -> &[FateRow] {
+pub fn fates_at(trace: &Walkthrough, at: usize) -> Vec<FateRow> {
     trace.fates_at(at)
 }
 

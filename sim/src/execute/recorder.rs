@@ -285,11 +285,11 @@ impl Recorder {
         self.walkthrough.is_some()
     }
 
-    /// Cuts the power of the disk. The caller must record the report before any other power cut.
+    /// Cuts the power of the disk. The caller records the report.
     pub fn cut_power(&mut self, disk: &SimFs, fates: &Fates) -> CrashReport {
         let (report, rows) = power_cut_with_rows(disk, fates);
         if let Some(walkthrough) = &mut self.walkthrough {
-            walkthrough.about_power_cut(rows);
+            walkthrough.keep_fates(rows);
         }
         report
     }

@@ -38,7 +38,7 @@ impl Walkthrough {
         let mut events = Vec::new();
         let mut nodes = BTreeSet::new();
         for (at, line) in self.events.iter().enumerate() {
-            let mut event = event_json(line, self.fates_at(at), &links);
+            let mut event = event_json(line, &self.fates_at(at), &links);
             if !self.timed {
                 // Without simulated time, the events are drawn a millisecond apart.
                 event["t"] = json!(at * 1000);

@@ -138,7 +138,7 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
 pub(super) fn power_cut_on_copy(run: &History) -> Option<Note> {
     let mut cuts = run.events(0..run.failed_at).pick(power_cut);
     let (at, _) = cuts.find(|(at, _)| run.is_on_copy(*at))?;
-    let (node, losses) = (run.node(at)?, losses(run.walkthrough.fates_at(at)));
+    let (node, losses) = (run.node(at)?, losses(&run.walkthrough.fates_at(at)));
     let text = format!(
         "The simulator tries the same open on a copy of n{node}'s disk, and cuts the power there. \
          {losses}"
@@ -155,7 +155,7 @@ fn power_cut_note(run: &History, node: NodeId, step_at: EventIndex) -> Option<No
     let (at, _) = immediate.or_else(|| later.pick(power_cut).next())?;
     let text = format!(
         "The power of n{node} is cut. {}",
-        losses(run.walkthrough.fates_at(at))
+        losses(&run.walkthrough.fates_at(at))
     );
     Some(Note::new(at, Tone::Fault, text).related_to([step_at]))
 }

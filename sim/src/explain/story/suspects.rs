@@ -195,7 +195,7 @@ fn early_output(run: &History, calls: &Calls, story: &Story) -> Option<Suspect> 
             continue;
         };
         let previous_cut_at = run.latest(node, cut_at, power_cut).map_or(0, |(at, _)| at);
-        let lost: BTreeSet<EventIndex> = Fate::lost(run.walkthrough.fates_at(cut_at))
+        let lost: BTreeSet<EventIndex> = Fate::lost(&run.walkthrough.fates_at(cut_at))
             .filter_map(|fate| {
                 let operations = run.operations(node, previous_cut_at..cut_at);
                 // Several killed processes may have used one number.

@@ -77,10 +77,8 @@ pub struct Walkthrough {
     pub(crate) lines_dropped_until_us: Option<u64>,
     /// By the index of their event.
     pub(crate) step_notes: BTreeMap<usize, StepNote>,
-    /// What each power cut has kept and lost, by the index of its event.
-    pub(crate) fates: BTreeMap<usize, Vec<FateRow>>,
-    /// The same for the next power cut, which may be one on a copy.
-    next_fates: Vec<FateRow>,
+    /// The data behind each line of the power cuts' reports.
+    pub(crate) fates: BTreeMap<String, FateRow>,
     /// An estimate of the memory that `events` take.
     pub(crate) bytes: u64,
     /// The number of events that `window.rs` has dropped.
@@ -105,16 +103,14 @@ impl Walkthrough {
             // The events on a copy are kept only if its recovery broke a rule.
             if broken && self.broken_at.is_none() {
                 for event in copy {
-                    if let Some(line) = line_of_copy(record, event) {
-                        self.push(line);
-                    }
+                    self.events.extend(line_of_copy(record, event));
                 }
             }
         }
         if let Some(line) = line(record, &Style::CLUSTER) {
             self.bytes += super::window::bytes_of(record);
             self.calls.record(self.events.len(), record);
-            self.push(TraceLine {
+            self.events.push(TraceLine {
                 record: record.clone(),
                 about,
                 text: without_margin(&line, record),
@@ -125,22 +121,17 @@ impl Walkthrough {
         }
     }
 
-    fn push(&mut self, line: TraceLine) {
-        if matches!(line.record.event, TraceEvent::PowerCut(_)) {
-            let rows = std::mem::take(&mut self.next_fates);
-            self.fates.insert(self.events.len(), rows);
-        }
-        self.events.push(line);
+    pub(crate) fn keep_fates(&mut self, rows: Vec<FateRow>) {
+        (self.fates).extend(rows.into_iter().map(|row| (row.line.clone(), row)));
     }
 
-    /// Adds the rows to the next power cut.
-    pub(crate) fn about_power_cut(&mut self, rows: Vec<FateRow>) {
-        self.next_fates = rows;
-    }
-
-    /// Empty unless the event is a power cut.
-    pub(crate) fn fates_at(&self, at: usize) -> &[FateRow] {
-        self.fates.get(&at).map_or(&[], Vec::as_slice)
+    /// What the power cut at this index has kept and lost. Empty for another event.
+    pub(crate) fn fates_at(&self, at: usize) -> Vec<FateRow> {
+        let TraceEvent::PowerCut(report) = &self.events[at].record.event else {
+            return Vec::new();
+        };
+        let rows = report.fates.iter().filter_map(|line| self.fates.get(line));
+        rows.cloned().collect()
     }
 
     /// A step of a plan for one store. `text` is its line in the plan.

@@ -50,12 +50,6 @@ fn subject_of(record: &Record) -> Option<Subject> {
     }
 }
 
-fn renumber<T>(by_event: &mut BTreeMap<usize, T>, moved: impl Fn(usize) -> Option<usize>) {
-    for (at, value) in mem::take(by_event) {
-        by_event.extend(moved(at).map(|at| (at, value)));
-    }
-}
-
 impl Walkthrough {
     /// Returns whether any event was dropped.
     pub(crate) fn drop_older_half(&mut self) -> bool {
@@ -85,8 +79,13 @@ impl Walkthrough {
         self.events
             .retain(|_| indexes.next().and_then(moved).is_some());
         self.broken_at = self.broken_at.and_then(moved);
-        renumber(&mut self.step_notes, moved);
-        renumber(&mut self.fates, moved);
+        let notes = mem::take(&mut self.step_notes).into_iter();
+        self.step_notes = notes
+            .filter_map(|(at, note)| Some((moved(at)?, note)))
+            .collect();
+        let rows = Vec::from_iter((0..self.events.len()).flat_map(|at| self.fates_at(at)));
+        self.fates.clear();
+        self.keep_fates(rows);
         // These only serve the search for a cause, which needs the whole run.
         self.calls = Calls::default();
         for (_, callers) in &self.callers {
