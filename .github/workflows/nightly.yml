@@ -1,4 +1,4 @@
-# The template docs/campaigns/github.yml. A test keeps the two the same.
+# The template docs/campaigns/github.yml, and then the job `long`. A test keeps the two the same.
 name: nightly campaign
 on:
   schedule: [{ cron: "17 2 * * *" }]
@@ -60,3 +60,11 @@ jobs:
       - uses: actions/upload-artifact@v4
         if: always()
         with: { name: campaign, path: campaign.json, overwrite: true }
+
+  long:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+      # Clusters of real programs need user namespaces.
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/long

@@ -134,8 +134,8 @@ fn this_repository_runs_the_github_template() {
         let text = fs::read_to_string(root().join(path)).expect(path);
         Vec::from_iter(text.lines().skip_while(|line| line.starts_with('#'))).join("\n")
     };
-    assert_eq!(
-        below_header(".github/workflows/nightly.yml"),
-        below_header("docs/campaigns/github.yml")
-    );
+    let nightly = below_header(".github/workflows/nightly.yml");
+    let (campaign, long) = nightly.split_once("\n\n  long:").unwrap();
+    assert_eq!(campaign, below_header("docs/campaigns/github.yml"));
+    assert!(long.ends_with(".ci/long"), "{long}");
 }
