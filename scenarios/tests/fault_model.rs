@@ -86,3 +86,14 @@ fn a_campaign_counts_such_runs_and_tolerates_a_few() {
     shell.text(&format!("{alone} --seeds 2 --shard 0/2"), 0);
     shell.text(&format!("{alone} --seeds 1"), 3);
 }
+
+#[test]
+fn a_search_names_a_file_for_its_first_such_run() {
+    let shell = Shell::new();
+    let text = shell.text("run --scenario search --seeds 100", 0);
+    assert!(text.contains("neither pass nor fail"), "{text}");
+    assert!(text.lines().all(|line| line.len() < 200), "{text}");
+    let (_, replay) = text.trim_end().rsplit_once(" replay ").unwrap();
+    let replayed = shell.text(&format!("replay {replay}"), 3);
+    assert!(replayed.contains("outside-fault-model"), "{replayed}");
+}

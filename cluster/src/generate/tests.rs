@@ -39,7 +39,7 @@ fn kinds(nodes: u8, faults: &[FaultClass]) -> String {
     let mut kinds = BTreeSet::new();
     for seed in 0..100 {
         let plan = Plan {
-            cluster_file: None,
+            scenario: "cluster-toy".to_owned(),
             ..plan_of_seed(&cluster, seed, Profile::EXT4_ORDERED)
         };
         assert!(

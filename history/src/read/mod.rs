@@ -102,13 +102,13 @@ impl HistoryFile {
     /// syntax is recognised by the beginning of the text.
     ///
     /// ```
-    /// use afterimage_sim::linear::{HistoryFile, Judgement, Model, Semantics, check_with};
+    /// use afterimage_history::{HistoryFile, Judgement, Model, Semantics, check_with};
     ///
     /// let text = "[{:process 0, :type :invoke, :f :write, :value 1}
     ///              {:process 0, :type :ok, :f :write, :value 1}]";
     /// let file = HistoryFile::read(text, Model::Register)?;
     /// assert_eq!(check_with(&file.history, &Semantics::jepsen()), Judgement::Linearizable);
-    /// # Ok::<(), afterimage_sim::linear::ReadError>(())
+    /// # Ok::<(), afterimage_history::ReadError>(())
     /// ```
     pub fn read(text: &str, model: Model) -> Result<Self, ReadError> {
         let (entries, numbers) = Entries::read(text)?;

@@ -144,20 +144,8 @@ pub fn run(mut campaign: Campaign, handling: &Handling) -> Result<Status, Error>
     };
     report.inconclusive = report.gaps();
     summary::print(&mut out, &campaign, &report, handling.prints_stats)?;
-    if let Some(first) = tally.first_outside {
-        let replay = short_command(&campaign, handling, &first)?;
-        writeln!(
-            out,
-            "\n{}\nThe first run outside the fault model:",
-            outside::MEANING
-        )?;
-        let page = ThreadRefused::caught(|| {
-            outside::write_page(handling.out, &first, replay.clone(), &report)
-        });
-        if let Some(page) = delivered(page.map_err(Error::from)).flatten() {
-            writeln!(out, "  report    {page}")?;
-        }
-        writeln!(out, "  replay    {replay}")?;
+    if let Some(first) = &tally.first_outside {
+        print_first_outside(&mut out, &campaign, handling, first, &report)?;
     }
     if let Some(replay) = tally.first_vacuous {
         writeln!(out, "\nThe first vacuous run:\n  replay    {replay}")?;
@@ -271,6 +259,28 @@ impl Tally {
             ControlFlow::Continue(())
         })
     }
+}
+
+fn print_first_outside(
+    out: &mut Out,
+    campaign: &Campaign,
+    handling: &Handling,
+    first: &SeedRun,
+    report: &CampaignReport,
+) -> Result<(), Error> {
+    let replay = short_command(campaign, handling, first)?;
+    writeln!(
+        out,
+        "\n{}\nThe first run outside the fault model:",
+        outside::MEANING
+    )?;
+    let page =
+        ThreadRefused::caught(|| outside::write_page(handling.out, first, replay.clone(), report));
+    if let Some(page) = delivered(page.map_err(Error::from)).flatten() {
+        writeln!(out, "  report    {page}")?;
+    }
+    writeln!(out, "  replay    {replay}")?;
+    Ok(())
 }
 
 /// Prints the first failure of each kind (scenario and verdict) in full.

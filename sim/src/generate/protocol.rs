@@ -221,10 +221,13 @@ mod tests {
     #[test]
     fn a_plan_has_the_chosen_faults_and_no_others() {
         let cases: [(&[Fault], &[&str]); 6] = [
-            (&[Fault::Kill, Fault::Partition], &["kill", "partition"]),
+            (
+                &[Fault::Kill, Fault::Partition],
+                &["kill", "lose", "partition"],
+            ),
             (
                 &[Fault::PowerCut, Fault::Partition],
-                &["crash", "partition"],
+                &["crash", "lose", "partition"],
             ),
             (
                 &[Fault::Messages],

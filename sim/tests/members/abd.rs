@@ -101,6 +101,14 @@ impl<const CLAIMS_LEADER: bool> Member for Abd<CLAIMS_LEADER> {
         Ok(())
     }
 
+    fn status(&self) -> Status {
+        Status::default()
+    }
+
+    fn digest(&self) -> u64 {
+        0
+    }
+
     /// A put reaches a majority, but need not reach all.
     fn converged(members: &Members<'_, Self>) -> Result<(), String> {
         let newest = members.values().map(|member| member.copy(0)).max();
@@ -237,6 +245,12 @@ fn a_stale_read_is_found_without_versions() {
         .failure
         .unwrap();
     assert_eq!(failure.verdict.to_string(), "fail(linearizable)");
+    let what = &failure.what;
+    assert!(
+        what.starts_with("on k0, these cannot be ordered: c"),
+        "{what}"
+    );
+    assert!(what.ends_with(" ms") && !what.contains("line"), "{what}");
     let explanation = failure.explanation().unwrap();
     assert!(explanation.contains("had been acknowledged"), "{failure}");
     assert_eq!(failure.hint, None, "{failure}");

@@ -54,7 +54,7 @@ use super::damage_causes::file_name;
 use super::{ClusterModel, DiskDamage, StoreModel, acked_durable};
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::model::member::Claim;
-use crate::model::trace::{Contents, Record, TraceEvent};
+use crate::model::trace::{Complaint, Contents, Record, TraceEvent};
 use crate::model::{Finding, RuleId};
 
 /// A leader that answers each rejection with the same append would flood the run with messages.
@@ -342,11 +342,7 @@ impl RepairCheck {
                 self.forks.boots(id, *incarnation);
             }
             TraceEvent::Died { corrupt: true, .. } => self.stops(id),
-            TraceEvent::Died { error, .. }
-                if error.blamed.as_ref().is_some_and(|it| is_mark(&it.path)) =>
-            {
-                self.stops(id)
-            }
+            TraceEvent::Died { error, .. } if blames_mark(error) => self.stops(id),
             TraceEvent::Killed | TraceEvent::PowerCut(_) | TraceEvent::Died { .. } => {
                 self.stops(id);
                 self.survivors.lose_memory(id);
@@ -486,4 +482,8 @@ impl RepairCheck {
 /// Whether this is the file that makes the next open read everything.
 fn is_mark(path: &str) -> bool {
     file_name(path) == "suspect"
+}
+
+fn blames_mark(error: &Complaint) -> bool {
+    error.blamed.as_ref().is_some_and(|it| is_mark(&it.path))
 }

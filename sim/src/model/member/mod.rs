@@ -125,7 +125,7 @@ pub trait Member: Sized + 'static {
             assert!(
                 !Self::HAS_LEADER,
                 "a member with a leader must implement `status`"
-            )
+            );
         };
         Status::default()
     }
@@ -137,7 +137,7 @@ pub trait Member: Sized + 'static {
             assert!(
                 !Self::HAS_LEADER,
                 "a member with a leader must implement `digest`"
-            )
+            );
         };
         0
     }

@@ -130,14 +130,6 @@ impl<const ORDERED: bool, const RESTARTS: bool> Member for Counter<ORDERED, REST
             .all(|member| members.keys().all(|peer| hears(member, peer)));
         all.then_some(()).ok_or("not connected".into())
     }
-
-    fn status(&self) -> Status {
-        Status::default()
-    }
-
-    fn digest(&self) -> u64 {
-        0
-    }
 }
 
 /// The first failure of generated plans.
