@@ -2,7 +2,7 @@
 // Elsewhere a cluster file is only read, and reports of other machines are merged.
 #![cfg_attr(
     not(all(target_os = "linux", target_arch = "x86_64")),
-    allow(dead_code)
+    allow(dead_code, unused_imports)
 )]
 
 // The stages of a run. Each imports only those above it.

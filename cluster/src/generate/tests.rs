@@ -70,7 +70,7 @@ fn plans_have_the_faults_that_the_cluster_allows_and_no_others() {
 fn plans(cluster: ClusterFile) -> Vec<Plan> {
     let cluster = Arc::new(cluster);
     let plans = (0..100).map(|seed| Plan {
-        cluster_file: None,
+        scenario: "cluster-toy".to_owned(),
         ..plan_of_seed(&cluster, seed, Profile::EXT4_ORDERED)
     });
     let is_valid = |plan: &Plan| {
