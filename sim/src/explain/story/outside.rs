@@ -1,6 +1,7 @@
 //! Explains a failure of a user's protocol by what can be seen from outside: the clients' answers,
 //! the leaders and the restarts. It names no cause, because it does not know the protocol's rules.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::election::election_notes;
@@ -77,7 +78,8 @@ impl<'a> Order<'a> {
         }
     }
 
-    /// An answer from before the read began, with a newer value than the read's.
+    /// An answer from before the read began, with a newer value than the read's. It has the highest
+    /// version, which is the one that the checker's message names.
     fn newer_than(&self, read: &Request) -> Option<&'a Request> {
         let is_newer = |other: &&Request| match (other.value, read.value) {
             (None, _) => false,
@@ -90,7 +92,8 @@ impl<'a> Order<'a> {
             .requests
             .iter()
             .take_while(|other| !read.is_put && other.answered_at < read.invoked_at);
-        earlier.filter(|other| other.key == read.key).find(is_newer)
+        let newer = earlier.filter(|other| other.key == read.key && is_newer(other));
+        newer.min_by_key(|other| Reverse(other.version))
     }
 }
 
