@@ -77,8 +77,8 @@ pub(super) const OF_A_BURST: [(FaultClass, BurstStrike); 24] = [
     (FaultClass::Kill, kill_at_file_operation),
     (FaultClass::PowerCut, cut_power),
     (FaultClass::PowerCut, cut_power),
-    (FaultClass::PowerCut, cut_all_power_leaving_one),
-    (FaultClass::PowerCut, cut_all_power_leaving_one),
+    (FaultClass::PowerCut, cut_all_power_unevenly),
+    (FaultClass::PowerCut, cut_all_power_unevenly),
     (FaultClass::PowerCut, cut_at_file_operation),
     (FaultClass::PowerCut, cut_in_recovery),
     (FaultClass::Partition, isolate),
@@ -371,7 +371,7 @@ fn cut_in_sync(it: &mut Script, target: Target) {
 }
 
 /// The target may be the only node with a write, so the others often come back without it.
-pub(super) fn cut_all_power_leaving_one(it: &mut Script, target: Target) {
+pub(super) fn cut_all_power_unevenly(it: &mut Script, target: Target) {
     let (away_ms, keep) = (it.absence_ms(), it.keep());
     it.cut_now(target, away_ms, keep.clone());
     let down_ms = it.spread(2, 100);

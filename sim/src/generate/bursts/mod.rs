@@ -12,8 +12,7 @@ mod tests;
 use crate::generate::fault_class::FaultClass;
 use crate::generate::script::{OUTAGE_MS_MAX, Script, apart, sends};
 use crate::generate::strikes::{
-    AT_ONCE, BurstStrike, IN_A_WRITE, IN_AN_ELECTION, OF_A_BURST, cut_all_power_leaving_one,
-    isolate,
+    AT_ONCE, BurstStrike, IN_A_WRITE, IN_AN_ELECTION, OF_A_BURST, cut_all_power_unevenly, isolate,
 };
 use crate::model::plan::{Handling, MessageKind, Milestone};
 use crate::model::{Action, Side, Target};
@@ -176,7 +175,7 @@ impl Script {
             let nth = *self.rng.pick(&[1, 1, 3, 8]);
             self.wait_for(Milestone::Commits, nth, OUTAGE_MS_MAX);
             let target = self.target();
-            cut_all_power_leaving_one(self, target);
+            cut_all_power_unevenly(self, target);
         }
     }
 
