@@ -94,7 +94,7 @@ pub enum LaterRule {
     DoubtsAreRecordedFirst,
     /// The intact records of a damaged file stay available.
     DamagedFilesAreKept,
-    /// A member whose hard state is damaged doubts its votes.
+    /// A member whose hard state is damaged or missing doubts its votes, unless it founds its cluster.
     LostVotesAreDoubted,
     /// A member notices that its log is shorter than it was.
     MembersRememberTheirLog,
@@ -164,13 +164,11 @@ pub enum LaterRule {
     NonMembersGreetTheirPeers,
     /// A member greets a peer whose promise is beyond the end of its own log.
     PeersAheadAreGreeted,
-    /// A member that began empty does not campaign until it has reached a peer's commit index.
-    EmptyMembersWaitToCampaign,
     /// A checkpoint counts only if the log's entry has the same nonce.
     CheckpointsNameTheirLeader,
     /// A message counts only if it is of its sender's newest known incarnation.
     EarlierIncarnationsAreIgnored,
-    /// A doubt ends only when the entries that make it good are durable.
+    /// A doubt ends only when that is durable: the entries that make it good, and the file `member`.
     DoubtsEndWhenDurable,
     /// A member that takes a snapshot without a leader also takes its sender's term.
     GatheredSnapshotsRaiseTheTerm,

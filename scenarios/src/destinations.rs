@@ -133,6 +133,7 @@ impl<'a> Files<'a> {
             }
             Command::Check(args) => self.report(&args.json, [args.file.clone()]),
             Command::Litmus(args) => self.report(&args.json, [args.file.clone()]),
+            Command::Log(LogCommand::MarkRestored(_)) => {}
             Command::Log(
                 LogCommand::Dump(log)
                 | LogCommand::Verify(log)

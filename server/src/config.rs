@@ -57,7 +57,8 @@ pub struct Config {
     /// every server, and begin a cluster with [`found`](crate::found). Default: `false`.
     pub joins: bool,
     /// Whether a server without `joins` founds a cluster on an empty directory. Otherwise it refuses
-    /// to start, which also shows a disk that is not mounted. Default: `true`.
+    /// to start, which also shows a disk that is not mounted. No guarantee covers the lost disk of a
+    /// server that founds again. Default: `true`.
     pub may_found: bool,
     /// Where to listen. Default: this server's address in `members`.
     pub listen: Option<String>,

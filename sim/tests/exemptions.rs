@@ -75,13 +75,13 @@ fn faults_without(seed_file: &str, steps: &[u32]) -> Vec<&'static str> {
 fn only_a_founder_on_an_older_disk_is_replaced_for_its_damage() {
     let file = include_str!("../../seeds/founder-damaged-before-its-first-open.toml");
     assert!(faults_without(file, &[]).contains(&"founder-replaced"));
-    // Without the wipe and the rollback, the founder must repair the damage itself.
+    // Without the rollbacks, the founder must repair the damage itself.
     assert!(!faults_without(file, &[28, 30]).contains(&"founder-replaced"));
 }
 
 #[test]
-fn wiped_joiners_may_wait_only_if_no_voter_has_kept_its_log() {
-    let file = include_str!("../../seeds/all-voters-wiped.toml");
+fn former_learners_may_wait_only_if_no_voter_has_kept_its_log() {
+    let file = include_str!("../../seeds/all-voters-back-to-learners.toml");
     assert!(faults_without(file, &[]).contains(&"member-gone"));
     for spared in [21, 22] {
         assert!(!faults_without(file, &[spared]).contains(&"member-gone"));
@@ -89,8 +89,8 @@ fn wiped_joiners_may_wait_only_if_no_voter_has_kept_its_log() {
 }
 
 #[test]
-fn the_consent_to_a_loss_explains_the_doubt_of_a_joiner() {
-    // n4 gets its join index late, and entry 17 before that index is lost everywhere.
+fn a_joiner_that_lacks_a_lost_entry_takes_part_in_the_accepted_loss() {
+    // n4 has begun to catch up, and entry 17 is lost everywhere.
     let text = "plan 4\nscenario repair\nseed 1\n\
         cluster nodes=3 spares=1 duration_ms=3000 append_bytes_max=256 inflight_max=1 snapshot_every=100000\n\
         workload clients=1 reads=0/1 think_ms_max=20\n\
@@ -98,16 +98,9 @@ fn the_consent_to_a_loss_explains_the_doubt_of_a_joiner() {
         s3 @1300 await n4 until=receives:append nth=6\n\
         s4 @1300 lose n1,n2,n3 to=n4 kind=append for=5000\n\
         s5 @1400 wipe n1 down=100\ns6 @1400 wipe n2 down=100\ns7 @1400 rot_entries n3 mask=1024 down=100";
-    let options = RunOptions::default().traced(Detail::Story);
-    let run = Runner::new(None).run_with(&text.parse().unwrap(), options);
+    let run = Runner::new(None).run_with(&text.parse().unwrap(), RunOptions::default());
     assert_eq!(run.headline(), "pass");
-    let trace = run.trace.unwrap();
-    let (before, after) = trace.split_once("loss-accepted").unwrap();
-    let doubts = "n4       decide     this member may have lost entries";
-    assert!(
-        !before.contains(doubts) && after.contains(doubts),
-        "{trace}"
-    );
+    assert!(run.faults.contains_key("loss-accepted"));
 }
 
 /// The error is armed before the disk fills up, so the checks of the reserve are on when it strikes.

@@ -172,8 +172,23 @@ fn a_rollback_that_no_peer_in_reach_remembers_is_outside_the_fault_model() {
     run(&plan.replace("roll_back n2 by=500", "wipe n2"), false);
 }
 
+/// n3 has never met n2, so only the empty disk shows the loss.
 #[test]
-fn wiped_members_may_wait_only_if_the_first_voters_lack_a_majority() {
+fn an_empty_disk_needs_no_witness_and_excuses_no_loss() {
+    let plan = "plan 4\nscenario repair\nseed 1\ncluster duration_ms=3000\n\
+        s1 @0 partition n3 for=1500\ns2 @1500 partition n1 for=1400\ns3 @1500 wipe n2\n";
+    run(plan, false);
+    for bug in ["damaged-vote-ignored", "forgetful-member-votes"] {
+        let verdict = run_with_bug(plan, bug).verdict;
+        assert!(matches!(verdict, Verdict::Fail(_)), "{bug}: {verdict:?}");
+    }
+    // A server that founds on any empty disk is back before its first start.
+    let founds_again = try_run(&plan.replace("wipe n2", "roll_back n2 by=1500"), false);
+    assert!(founds_again.outside_fault_model().is_some());
+}
+
+#[test]
+fn members_that_found_again_may_wait_only_if_the_first_voters_lack_a_majority() {
     let waited = |founders| {
         let plan = format!(
             "plan 3\nscenario repair\ncluster nodes={founders} spares=1 duration_ms=3000\n\
@@ -181,7 +196,7 @@ fn wiped_members_may_wait_only_if_the_first_voters_lack_a_majority() {
             s3 @1200 remove n1 stop\n{wipes}",
             joiner = founders + 1,
             wipes = String::from_iter(
-                (2..=founders + 1).map(|id| format!("s1{id} @2000 wipe n{id} down=0\n"))
+                (2..=founders + 1).map(|id| format!("s1{id} @2000 roll_back n{id} down=0 by=2000\n"))
             ),
         );
         try_run(&plan, false).waited()
@@ -258,7 +273,7 @@ fn a_member_that_has_just_started_need_not_have_noticed_a_fork() {
     let plan = "plan 3\nscenario dense\nseed 0xa8f32465c015d46a\n\
         cluster nodes=1 spares=2 duration_ms=3203\nworkload clients=0\n\
         s1 @200 add_learner n2 for=150\ns2 @350 promote n2 for=300\ns3 @500 add_learner n3 for=300\n\
-        s4 @800 promote n3 for=300\ns5 @1200 remove n1 for=0\ns6 @1700 wipe n1 down=0\n\
+        s4 @800 promote n3 for=300\ns5 @1200 remove n1 for=0\ns6 @1700 roll_back n1 down=0 by=1700\n\
         s7 @1700 wipe n3 down=0\ns11 @1700 add_learner n3 for=207\n\
         s13 @1700 await any until=receives:append-accepted nth=1 within=496\ns15 @2079 heal\n";
     let report = try_run(plan, false);
@@ -295,18 +310,18 @@ fn a_founder_is_checked_against_entries_that_all_members_have_purged() {
         cluster nodes=1 spares=2 snapshot_every=5 duration_ms=4000\n\
         workload clients=1 reads=1/2 think_ms_max=300 timeout_ms=100\n\
         s1 @400 add_learner n2\ns4 @450 promote n2\ns5 @500 add_learner n3\ns6 @550 promote n3\n\
-        s2 @2500 wipe n1 down=0\ns3 @2500 partition n1 for=450\n";
+        s2 @2500 roll_back n1 down=0 by=2500\ns3 @2500 partition n1 for=450\n";
     let report = try_run(plan, false);
     assert!(report.detail().starts_with("n1: 1/1 is two entries"));
     let cause = report.outside_fault_model();
     assert_eq!(cause, Some(UnnoticedLoss::FounderAlone));
 }
 
-/// n1 is wiped while its first append stalls, so it has sent and committed nothing.
+/// n1 loses its disk while its first append stalls, so it has sent and committed nothing.
 #[test]
 fn a_founder_can_lose_its_vote_for_itself() {
     let plan = "plan 3\nscenario repair\nseed 4\ncluster nodes=1 duration_ms=398\n\
-        disk stall=1/100\nworkload clients=2\ns12 @342 wipe n1 down=0\n";
+        disk stall=1/100\nworkload clients=2\ns12 @342 roll_back n1 down=0 by=342\n";
     let report = try_run(plan, false);
     assert!(report.detail().contains("lost its votes up to term 1, and"));
     let cause = report.outside_fault_model();
@@ -319,7 +334,8 @@ fn an_election_that_is_itself_the_violation_is_explained_by_its_voters_losses() 
     let plan = "plan 3\nscenario repair\nseed 0xd65\ncluster duration_ms=6043\n\
         node backlog_max=16 checkpoint_every=1\nworkload clients=2\n\
         s3 @2212 crash n1 down=0 keep=none\ns6 @2212 partition n3 for=3751\n\
-        s8 @5573 partition n1 for=533\ns12 @5573 wipe n2 down=0\ns13 @5573 wipe n3 down=0\n";
+        s8 @5573 partition n1 for=533\ns12 @5573 roll_back n2 down=0 by=5573\n\
+        s13 @5573 roll_back n3 down=0 by=5573\n";
     let report = try_run(plan, false);
     assert_eq!(
         report.detail().split(';').next(),

@@ -29,7 +29,7 @@ pub struct Member {
     pub outlook: Option<Outlook>,
     /// [`Inspector::accept_loss`] was called, and the member has yet to hear all others.
     pub accepts_loss: bool,
-    /// [`Inspector::accept_loss`] would change it: it is in doubt, or it began empty and has not caught up.
+    /// [`Inspector::accept_loss`] would change it: it is in doubt, and has no consent yet.
     pub lacks_consent: bool,
     /// It opens no more: see [`Error::is_divergence`].
     pub is_diverged: bool,
@@ -142,6 +142,27 @@ impl Inspector {
             return Err(Error::divergence(self.dir.path()));
         }
         memory.consent();
+        run_now(file.write(&self.dir, &memory))
+    }
+
+    /// Says that the directory is a copy from an earlier time, such as a volume's snapshot. The member
+    /// then opens in doubt, and does not vote until a leader has repaired it. Without this call, only a
+    /// peer that remembers more of the member can show the rollback.
+    ///
+    /// The inspector must come from [`Inspector::open_to_repair`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Misuse`] if the file `member` is missing; [`Error::Io`].
+    pub fn mark_restored(&self) -> Result<()> {
+        let (mut file, memory) = self.read_member()?.ok_or(Error::Misuse(
+            "it has no file `member`: if it is a member's, empty it, and start the member as one that joins",
+        ))?;
+        // A member whose file is damaged doubts everything anyway.
+        let Some(mut memory) = memory else {
+            return Ok(());
+        };
+        memory.mark_restored();
         run_now(file.write(&self.dir, &memory))
     }
 }

@@ -67,7 +67,9 @@ impl Choices<'_> {
             let mut damages = Damage::all(member.files(), backup.map(|(_, files)| files));
             // Without a peer, an open refuses damaged files.
             let has_peers = !member.saved().peers.is_empty();
-            damages.retain(|it| (self.bounds.damages)(*it) && (has_peers || it.is_silent()));
+            damages
+                .retain(|it| (self.bounds.damages)(*it) && (has_peers || it.leaves_valid_files()));
+            damages.retain(|it| *it != Damage::Refound || member.is_founder());
             if self.bounds.spares_last_nonce && !member.files().aside.is_empty() {
                 damages.retain(|it| *it != Damage::MemberFile);
             }

@@ -8,12 +8,17 @@ use crate::ids::{Index, NodeId};
 use crate::raft::LogView;
 use crate::repair::memory::{Extent, Memory, Promised};
 use crate::repair::{Doubt, Position};
+use crate::rule::rule;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Damage {
     Wipe,
+    /// A wipe of a founder that founds its cluster on any empty directory.
+    Refound,
     /// To this backup.
     RollBack(Key),
+    /// A rollback that the operator has declared.
+    Restore(Key),
     /// The last entry is gone, as if it had never been written.
     LastWrite,
     /// This entry keeps only its index and term. Those after it are set aside.
@@ -28,9 +33,17 @@ pub(super) enum Damage {
 }
 
 impl Damage {
-    /// Whether it leaves valid files.
+    /// Whether nothing on the disk shows it.
     pub fn is_silent(self) -> bool {
-        matches!(self, Damage::Wipe | Damage::RollBack(_) | Damage::LastWrite)
+        matches!(
+            self,
+            Damage::Refound | Damage::RollBack(_) | Damage::LastWrite
+        )
+    }
+
+    /// Whether it leaves valid files, which may lack an incarnation that a peer remembers.
+    pub fn leaves_valid_files(self) -> bool {
+        self.is_silent() || matches!(self, Damage::Wipe | Damage::Restore(_))
     }
 
     /// Whether the member still knows its votes, and where its log ended.
@@ -40,8 +53,14 @@ impl Damage {
 
     /// All that these files can suffer.
     pub fn all(files: &Files, backup: Option<Key>) -> Vec<Damage> {
-        let mut all = vec![Damage::Wipe, Damage::Vote, Damage::MemberFile];
+        let mut all = vec![
+            Damage::Wipe,
+            Damage::Refound,
+            Damage::Vote,
+            Damage::MemberFile,
+        ];
         all.extend(backup.map(Damage::RollBack));
+        all.extend(backup.map(Damage::Restore));
         all.extend(files.log.snapshot.as_ref().map(|_| Damage::Snapshot));
         all.extend(files.log.entries.last().map(|_| Damage::LastWrite));
         for index in files.log.entries.iter().map(|entry| entry.index.0 as u8) {
@@ -54,7 +73,19 @@ impl Damage {
     pub fn strike(self, files: &mut Files, backups: &Pool<Files>) -> Option<Doubt> {
         let end = files.log.end();
         match self {
-            Damage::Wipe => *files = Files::default(),
+            Damage::Wipe => {
+                *files = Files::default();
+                return doubt_of_empty_directory();
+            }
+            Damage::Refound => *files = Files::default(),
+            Damage::Restore(backup) => {
+                *files = backups[backup].clone();
+                files
+                    .memory
+                    .as_mut()
+                    .expect("an open writes it")
+                    .mark_restored();
+            }
             Damage::RollBack(backup) => *files = backups[backup].clone(),
             Damage::LastWrite => drop(files.log.cut(end.index)),
             Damage::Entry(index) => {
@@ -82,6 +113,11 @@ impl Damage {
         }
         None
     }
+}
+
+/// That of a member that does not found its cluster.
+pub(super) fn doubt_of_empty_directory() -> Option<Doubt> {
+    rule!(LostVotesAreDoubted).then_some(Doubt::Votes)
 }
 
 fn set_aside(files: &mut Files, from: Index, is_first_intact: bool) {

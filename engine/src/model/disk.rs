@@ -177,10 +177,6 @@ impl Disk for Files {
         self.memory.as_ref()?.doubt
     }
 
-    fn saved_join_index(&self) -> Index {
-        (self.memory.as_ref()).map_or(Index(0), |memory| memory.join_index)
-    }
-
     fn spans_aside(&self) -> Vec<Span> {
         let span = |record: &Record| Span {
             term: record.entry.term,

@@ -208,6 +208,8 @@ fn describe_event((id, input): Event, table: &Table) -> String {
         Input::AcceptLoss => "accepts the loss",
         Input::Rejoin => "is emptied and joins",
         Input::Damage(Damage::Wipe) => "is wiped",
+        Input::Damage(Damage::Refound) => "is wiped and founds again",
+        Input::Damage(Damage::Restore(_)) => "is restored and marked",
         Input::Damage(Damage::RollBack(_)) => "is rolled back",
         Input::Damage(Damage::LastWrite) => "loses its last write",
         Input::Damage(Damage::Entry(index)) => &format!("loses entry {index}"),

@@ -99,6 +99,35 @@ pub(super) const GROWTH: Bounds = Bounds {
     ..THREE
 };
 
+/// A sole founder adds its second voter, whose writes may stall and be lost.
+pub(super) const SECOND_VOTER: Bounds = Bounds {
+    members: 2,
+    voters: 1,
+    opening: &["1 campaigns [1]"],
+    steps: 3,
+    limits: &[(Changes, 2), (Stalls, 1), (Restarts, 1)],
+    more: &[(Elections, 1), (Cuts, 1)],
+    ..THREE
+};
+
+/// Member 4 has replaced member 2 while member 3 was away, and may lose its disk or get an old copy.
+pub(super) const REPLACEMENT: Bounds = Bounds {
+    members: 4,
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 adds 4 [1 2 4]",
+        "1 promotes 4 [1 2 4]",
+        "1 removes 2 [1 2 4]",
+        "time passes [1 3]",
+        "1 proposes [1 4], backup before 4 writes",
+    ],
+    victims: &[4],
+    damages: |it| matches!(it, Damage::Wipe | Damage::Restore(_)),
+    limits: &[(Damages, 1), (Elections, 1)],
+    more: &[(Restarts, 1)],
+    ..THREE
+};
+
 /// Member 3 lacks a committed entry, and member 2 suffers any damage.
 pub(super) const ONE_DAMAGE: Bounds = Bounds {
     opening: &[
@@ -165,13 +194,14 @@ pub(super) const ROLLBACK: Bounds = Bounds {
 };
 
 /// Member 3 has joined and has a committed entry, and member 2 has neither met it nor got that entry.
-/// Here and in the next search no peer names the witness, so only the whole wait protects the member.
+/// No witness need be in reach after its wipe.
 pub(super) const WIPED_JOINER: Bounds = Bounds {
-    names_members: false,
     voters: 2,
     opening: &[
         "1 campaigns [1 2]",
         "1 adds 3 [1 2]",
+        "time passes [1 3]",
+        "time passes [1 2]",
         "time passes [1 3]",
         "1 promotes 3 [1 2]",
         "1 proposes [1 3]",
@@ -184,6 +214,7 @@ pub(super) const WIPED_JOINER: Bounds = Bounds {
 };
 
 /// Member 2 may go back to when it was a learner, and knew only member 1, which has not heard it since.
+/// No peer names the witness, so only the whole wait protects the member.
 pub(super) const FORMER_LEARNER: Bounds = Bounds {
     names_members: false,
     voters: 1,
@@ -268,7 +299,7 @@ pub(super) const REUSED_TERM: Bounds = Bounds {
 pub(super) const DAMAGED_FORK: Bounds = Bounds {
     steps: 2,
     victims: &[1, 2, 3],
-    damages: |it| !it.is_silent(),
+    damages: |it| !it.leaves_valid_files(),
     spares_last_nonce: true,
     limits: &[(Damages, 2), (Consents, 1)],
     more: &[(Consents, 1), (Elections, 1)],
@@ -328,7 +359,7 @@ pub(super) const OLDER_SNAPSHOT: Bounds = Bounds {
     ],
     steps: 2,
     victims: &[2],
-    damages: |it| !it.is_silent(),
+    damages: |it| !it.leaves_valid_files(),
     limits: &[(Damages, 1), (Elections, 1), (Restarts, 1), (Stalls, 1)],
     more: &[],
     more_steps: 0,
@@ -343,7 +374,7 @@ pub(super) const SECOND_LOSS: Bounds = Bounds {
         "1 proposes [1 2 3], backup before 2 writes",
     ],
     victims: &[2],
-    damages: Damage::is_silent,
+    damages: Damage::leaves_valid_files,
     limits: &[(Damages, 2)],
     more: &[(Elections, 1), (Restarts, 1)],
     ..THREE
@@ -372,7 +403,7 @@ pub(super) const FOUNDER: Bounds = Bounds {
         "1 promotes 3 [1 2 3]",
     ],
     victims: &[1],
-    damages: Damage::is_silent,
+    damages: Damage::leaves_valid_files,
     limits: &[(Elections, 1), (Damages, 1), (Restarts, 1)],
     more: &[(Proposals, 1)],
     ..THREE
@@ -455,12 +486,12 @@ pub(super) const DIVERGED_FOUNDER: Bounds = Bounds {
         "1 promotes 2 [1 2]",
         "1 adds 3 [1 2 3]",
         "1 promotes 3 [1 2 3]",
-        "1 is wiped [1]",
+        "1 is wiped and founds again [1]",
         "1 campaigns [1]",
         "1 proposes [1]",
     ],
     victims: &[1],
-    damages: Damage::is_silent,
+    damages: Damage::leaves_valid_files,
     has_late_witnesses: true,
     limits: &[(Elections, 2), (Proposals, 1), (Restarts, 1)],
     ..THREE
@@ -582,7 +613,7 @@ pub(super) const ADDED_AGAIN: Bounds = Bounds {
     ],
     steps: 3,
     victims: &[1],
-    damages: Damage::is_silent,
+    damages: Damage::leaves_valid_files,
     limits: &[(Changes, 1), (Cuts, 1), (Damages, 1)],
     more: &[(Elections, 1), (Restarts, 1)],
     ..THREE
@@ -614,7 +645,7 @@ pub(super) const ADDED_BY_STRANGER: Bounds = Bounds {
         "3 adds 2 [3], backup before 3 writes",
     ],
     victims: &[3],
-    damages: Damage::is_silent,
+    damages: Damage::leaves_valid_files,
     limits: &[(Cuts, 1), (Damages, 1)],
     more: &[(Elections, 1), (Restarts, 1)],
     ..THREE

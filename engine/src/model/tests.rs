@@ -36,6 +36,8 @@ searches! {
     changes: CHANGES,
     stand_in: STAND_IN,
     growth: GROWTH,
+    second_voter: SECOND_VOTER,
+    replacement: REPLACEMENT,
     one_damage: ONE_DAMAGE,
     two_damages: TWO_DAMAGES,
     dead_tail: DEAD_TAIL,
@@ -125,7 +127,7 @@ mod seeded {
         SnapshotsAreGatheredWithoutALeader: TWO_DAMAGES => NoRecovery,
         FetchesKeepLastCopies: DEAD_TAIL => CopyDestroyed,
         StartsWaitForPeers: ROLLBACK => IncompleteLeader,
-        JoinersWaitForUnknownPeers: WIPED_JOINER => IncompleteLeader,
+        JoinersWaitForUnknownPeers: FORMER_LEARNER => IncompleteLeader,
         NamedMembersAreAwaited: UNKNOWN_WITNESS => IncompleteLeader,
         PromisesNameTheirTerm: ROLLBACK_OVER_TAIL => Unnoticed,
         OpensAreRemembered: LATE_WITNESS => Unnoticed,
@@ -145,16 +147,19 @@ mod seeded {
         UncommittedRemovalsAreAwaited: DEAD_REMOVAL => IncompleteLeader,
         NonMembersGreetTheirPeers: REMOVED_WITNESS => Unnoticed,
         PeersAheadAreGreeted: ADDED_BY_STRANGER => Unnoticed,
-        EmptyMembersWaitToCampaign: REUSED_ID => IncompleteLeader,
+        LostVotesAreDoubted: REPLACEMENT => IncompleteLeader,
+        DoubtsEndWhenDurable: SECOND_VOTER => NoRecovery,
     }
 
     #[test]
-    fn a_former_learner_must_wait_for_unknown_peers_too() {
-        let found = find(all::JoinersWaitForUnknownPeers.broken(), FORMER_LEARNER);
-        assert!(
-            matches!(found.violation, Violation::IncompleteLeader { .. }),
-            "{found}"
-        );
+    fn a_wiped_joiner_and_a_reused_id_need_the_doubt_of_an_empty_directory_too() {
+        for bounds in [WIPED_JOINER, REUSED_ID] {
+            let found = find(all::LostVotesAreDoubted.broken(), bounds);
+            assert!(
+                matches!(found.violation, Violation::IncompleteLeader { .. }),
+                "{found}"
+            );
+        }
     }
 
     #[test]

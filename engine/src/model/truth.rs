@@ -54,6 +54,9 @@ pub(super) struct Truth {
     pub told: Told,
     /// The entries, with their indexes, that it had before a damage which is not repaired yet.
     pub had: Vec<(usize, Digest)>,
+    /// It has joined on an empty directory, and is not repaired yet. That is no damage: it must never
+    /// keep the cluster from recovering.
+    pub is_new: bool,
     /// The damage that it has suffered since its last repair.
     pub is_damaged: bool,
     pub lacks_bound: bool,
@@ -86,13 +89,18 @@ impl Truth {
     pub fn suffers(&mut self, damage: Damage, before: &Files) {
         self.is_damaged = true;
         self.lacks_bound |= !damage.leaves_bound();
-        self.has_silent_loss |= damage.is_silent();
+        self.has_silent_loss |= damage.leaves_valid_files();
         self.had.extend((1..).zip(before.log.digests.clone()));
         self.had.sort_unstable();
         self.had.dedup();
     }
 
+    pub fn explains_doubt(&self) -> bool {
+        self.is_new || self.is_damaged || self.has_silent_loss
+    }
+
     pub fn is_repaired(&mut self) {
+        self.is_new = false;
         (self.is_damaged, self.lacks_bound) = (false, false);
         self.had.clear();
     }
@@ -123,13 +131,16 @@ impl Witnesses {
         let is_silent = match input {
             // The file `member` may show it.
             Input::Damage(Damage::LastWrite) => after.doubt() <= before.doubt(),
-            // A removed server may be added again on an empty directory, without any witness.
-            Input::Damage(Damage::Wipe) if before.raft.is_removed() && !after.counts_in(id) => {
-                false
-            }
             Input::Damage(damage) => damage.is_silent(),
-            _ => input == Input::Rejoin,
+            _ => false,
         };
+        if matches!(
+            input,
+            Input::Rejoin | Input::Damage(Damage::Wipe | Damage::Restore(_))
+        ) {
+            // The new directory's doubt stands for each earlier loss too.
+            self.awaited[place(id)] = None;
+        }
         let is_broken = |promise: Promise| promise.is_broken(after.files());
         // If it is of an earlier term, the loss of an entry has no witness.
         let (ever, log) = (before.truth.ever, &after.files().log);

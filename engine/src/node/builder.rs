@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use super::replica::{Replica, Restore};
+use super::session::Limits;
+use super::{Node, NodeConfig, StateMachine};
 use crate::error::Result;
 use crate::host::Host;
 use crate::job::{Job, yield_now};
@@ -12,10 +15,6 @@ use crate::repair::RepairOptions;
 use crate::repair::aside::Aside;
 use crate::rule::rule;
 use crate::store::{Report, Store};
-
-use super::replica::{Replica, Restore};
-use super::session::Limits;
-use super::{Node, NodeConfig, StateMachine};
 
 /// Opens a [`Node`] with settings that a [`NodeConfig`] has no field for. Each is off until its
 /// method is called, so a host that knows none of them keeps its behaviour.
@@ -28,6 +27,7 @@ pub struct NodeBuilder {
     snapshot_bytes: Option<u64>,
     session_limits: Limits,
     pub(super) repair: Option<RepairOptions>,
+    may_found: bool,
 }
 
 /// The node that `afterimage-server` runs, and that the simulator therefore runs by default.
@@ -84,6 +84,7 @@ impl NodeBuilder {
             snapshot_bytes: None,
             session_limits: Limits::DEFAULT,
             repair: None,
+            may_found: true,
         }
     }
 
@@ -150,6 +151,17 @@ impl NodeBuilder {
         self
     }
 
+    /// Whether a node that [repairs itself](NodeBuilder::repair_itself) founds its cluster on an empty
+    /// directory, with the configured membership. Default: true, for which no guarantee covers a lost disk.
+    ///
+    /// Pass true until the first open of a new cluster's founder has succeeded, and false ever after.
+    /// A node that does not found, or has no configured voters, begins in [doubt](Node::doubt) on an
+    /// empty directory, and does not vote until a leader has repaired it.
+    pub fn may_found(mut self, may_found: bool) -> Self {
+        self.may_found = may_found;
+        self
+    }
+
     /// Like [`Node::open`].
     pub fn open<S: StateMachine>(
         self,
@@ -162,7 +174,12 @@ impl NodeBuilder {
             let mut replica = Replica::new(machine, self.session_limits);
             let id = self.config.raft.id;
             let began_alone = self.config.raft.membership == Membership::of([id]);
-            let role = self.repair.map(|_| Role { id, began_alone });
+            let founds = self.may_found && !self.config.raft.membership.voters.is_empty();
+            let role = self.repair.map(|_| Role {
+                id,
+                began_alone,
+                founds,
+            });
             let mut may_retry = role.is_some();
             let (store, report, raft) = loop {
                 let options = self.config.store.clone();

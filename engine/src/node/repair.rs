@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use super::reads::{Found, Reads, Wanted};
+use super::{Loan, Node, NodeBuilder, Output, StateMachine};
 use crate::defensive::defensive;
 use crate::entry::Entry;
 use crate::error::{Error, Result};
@@ -17,9 +19,6 @@ use crate::repair::protocol::{Context, Disk, Protocol};
 use crate::repair::{Doubt, Envelope, Position, RepairOptions, RepairStatus, Span};
 use crate::rule::rule;
 use crate::store::Store;
-
-use super::reads::{Found, Reads, Wanted};
-use super::{Loan, Node, NodeBuilder, Output, StateMachine};
 
 const SCRUB_PAUSE_TIMEOUTS: u64 = 10;
 
@@ -56,10 +55,6 @@ impl Disk for Files<'_> {
 
     fn possible_doubt(&self) -> Option<Doubt> {
         self.store.possible_doubt()
-    }
-
-    fn saved_join_index(&self) -> Index {
-        self.store.saved_join_index()
     }
 
     fn spans_aside(&self) -> Vec<Span> {

@@ -71,8 +71,6 @@ pub struct Raft {
     pub(super) doubt: Option<Doubt>,
     pub(super) nonce: Option<u64>,
     pub(crate) history: History,
-    /// It began empty, and still lacks committed entries: see `repair/protocol/joining.rs`.
-    pub(crate) is_joining: bool,
     /// The terms of the snapshot that is arriving.
     pub(crate) offered_terms: Vec<TermStart>,
     /// See [`Raft::begin_incarnation`].
@@ -165,7 +163,6 @@ impl Raft {
             doubt: None,
             nonce: None,
             history,
-            is_joining: false,
             offered_terms: Vec::new(),
             withheld_term: None,
             term_from: None,

@@ -336,8 +336,6 @@ impl Raft {
         };
         match quorum::tally(self.membership(), votes) {
             Tally::Won if self.role() == Role::Candidate => self.become_leader(log)?,
-            // It asks for pre-votes only so that a leader tells it if it was removed.
-            Tally::Won if self.is_joining => {}
             Tally::Won => self.start_election(Why::Majority, log)?,
             Tally::Lost => {
                 defensive!("campaign-lost");

@@ -93,7 +93,7 @@ impl Raft {
             "timeout-now-at-unfit-member",
             asked_by_leader && !self.may_campaign()
         );
-        if asked_by_leader && self.may_campaign() && !self.is_joining {
+        if asked_by_leader && self.may_campaign() {
             self.start_election(Why::Handover, log)?;
         }
         Ok(())

@@ -1,5 +1,5 @@
 //! What an open adds for a cluster's member that repairs itself: it does not refuse damage but
-//! salvages the rest, and it begins a new incarnation.
+//! salvages the rest, it doubts an empty directory, and it begins a new incarnation.
 
 use super::notes::Notes;
 use super::{Survey, find, salvage};
@@ -11,6 +11,7 @@ use crate::ids::{Index, NodeId, Term};
 use crate::repair::file::{self, MemberFile};
 use crate::repair::memory::{Extent, Memory};
 use crate::repair::{Doubt, Position, aside};
+use crate::rule::rule;
 
 /// The member for which a store is opened.
 #[derive(Debug, Clone, Copy)]
@@ -18,6 +19,8 @@ pub(crate) struct Role {
     pub id: NodeId,
     /// It has founded its cluster alone. Until it has met a peer, it refuses damage.
     pub began_alone: bool,
+    /// An empty directory is its first one. Otherwise the member may have lost another.
+    pub founds: bool,
 }
 
 /// The file `member`, and what it is to say.
@@ -100,15 +103,15 @@ pub(super) async fn find_or_salvage(
     host: &Host,
     files: &Pool,
     names: Vec<String>,
-    Role { id, began_alone }: Role,
+    role: Role,
 ) -> Result<(Survey, Notes, Member)> {
     let dir = files.dir();
-    let mut member = Member::read(host, dir, &names, id).await?;
+    let mut member = Member::read(host, dir, &names, role.id).await?;
     if member.memory.is_diverged {
         return Err(crate::Error::divergence(dir.path()));
     }
     let had_file = names.iter().any(|name| name == file::NAME);
-    let is_alone = began_alone && member.knows_no_peer();
+    let is_alone = role.began_alone && member.knows_no_peer();
     let mut intact = None;
     if !is_suspect(&names) {
         let mut notes = Notes::of_member(host.env.clone());
@@ -127,11 +130,20 @@ pub(super) async fn find_or_salvage(
         (found, notes)
     };
     let (memory, slot) = (&mut member.memory, found.hard_state.current);
-    if had_file && member.file.log_id != slot.log_id || !had_file && notes.has_member_segments {
-        // The file is not this log's, or is missing. It may have held a doubt.
+    let is_empty = found.log.end.index == Index(1);
+    let has_lost_file = if had_file {
+        member.file.log_id != slot.log_id
+    } else {
+        // Only a member writes these.
+        let has_terms = (found.snapshot.as_ref()).is_some_and(|it| !it.terms().is_empty());
+        notes.has_member_segments || has_terms
+    };
+    let may_have_lost_all = !had_file && is_empty && !role.founds && rule!(LostVotesAreDoubted);
+    // A lost file may have held a doubt.
+    if has_lost_file || may_have_lost_all {
         memory.doubt = Some(Doubt::Votes);
     } else if !had_file {
-        memory.is_upgrading = slot.hard_state.term > Term(0) || found.log.end.index > Index(1);
+        memory.is_upgrading = slot.hard_state.term > Term(0) || !is_empty;
     }
     member.file.log_id = slot.log_id;
     memory.generation = found.log.live.last().map_or(0, |s| s.header.generation);

@@ -83,7 +83,10 @@ impl fmt::Display for RepairEvent {
                 write!(f, "this member {doubt}, and repairs itself from its peers")
             }
             RepairEvent::PeerInDoubt { id } => {
-                write!(f, "member {id} may have lost data, and is being repaired")
+                write!(
+                    f,
+                    "member {id} is new or may have lost data, and is being repaired"
+                )
             }
             RepairEvent::Fetched { from, first, last } => {
                 write!(f, "took the entries {first} to {last} from member {from}")

@@ -5,8 +5,6 @@
 //! Sectors 2 and 3 have the peers, and as many terms as fit after them. The file is overwritten in
 //! place, which needs no free space, and after a crash each sector may be old or new.
 
-use std::collections::BTreeMap;
-
 use super::memory::{Memory, OPENS, Peer};
 use super::survey::read_tolerantly;
 use super::wire::Wire;
@@ -14,8 +12,9 @@ use crate::bytes::{CRC_BYTES, SECTOR, Sector, VERSION_MEMBER, fields, seal};
 use crate::dir::{Dir, Handle};
 use crate::error::Result;
 use crate::fs::SyncMode;
-use crate::ids::NodeId;
+use crate::ids::{Index, NodeId};
 use crate::raft::history::TermStart;
+use crate::repair::Doubt;
 
 pub(crate) const NAME: &str = "member";
 const TMP: &str = "member.tmp";
@@ -151,6 +150,9 @@ impl MemberFile {
     }
 }
 
+/// Only release 0.1.4 writes another value into this field: the index that a new member had to reach.
+const NO_JOIN_INDEX: Index = Index(0);
+
 fn encode_own(memory: &Memory) -> Vec<u8> {
     let mut out = Vec::new();
     memory.id.put(&mut out);
@@ -168,14 +170,14 @@ fn encode_own(memory: &Memory) -> Vec<u8> {
     memory.outlook.put(&mut out);
     memory.opens.put(&mut out);
     memory.committed.put(&mut out);
-    memory.join_index.put(&mut out);
+    NO_JOIN_INDEX.put(&mut out);
     memory.durable_index.put(&mut out);
     out
 }
 
 fn decode_own(mut body: &[u8]) -> Option<Memory> {
     let bytes = &mut body;
-    Some(Memory {
+    let mut memory = Memory {
         id: Wire::take(bytes)?,
         lineage: Wire::take(bytes)?,
         number: u64::take(bytes).filter(|number| *number <= crate::ids::NUMBER_MAX)?,
@@ -190,18 +192,20 @@ fn decode_own(mut body: &[u8]) -> Option<Memory> {
         outlook: Wire::take(bytes)?,
         opens: Vec::take(bytes).filter(|opens| opens.len() <= OPENS)?,
         committed: Wire::take(bytes)?,
-        join_index: Wire::take(bytes)?,
-        durable_index: Wire::take(bytes)?,
-        peers: BTreeMap::new(),
-        terms: Vec::new(),
-    })
+        ..Memory::default()
+    };
+    if Index::take(bytes)? != NO_JOIN_INDEX {
+        // The member began empty under release 0.1.4, and has not caught up.
+        memory.doubt = Some(Doubt::Votes);
+    }
+    memory.durable_index = Wire::take(bytes)?;
+    Some(memory)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::Index;
-    use crate::repair::{Doubt, Outlook, Position};
+    use crate::repair::{Outlook, Position};
 
     #[test]
     fn the_longest_own_part_fits_into_its_sector() {

@@ -127,8 +127,6 @@ pub(crate) struct Memory {
     pub opens: Vec<Position>,
     /// The last entry that it knew to be committed. Unlike its promise, this outlasts restarts.
     pub committed: Position,
-    /// It began empty, and does not campaign until its log reaches this index. 0: it has got there.
-    pub join_index: Index,
     /// The log reaches this index as long as its last segment is that of `generation`, because each
     /// truncation begins a new one. Unlike a promise, this outlasts the term. Only a save sets it.
     pub durable_index: Index,
@@ -197,19 +195,19 @@ impl Memory {
 
     /// Whether the member would wait for ever if the entries that it lacks had no copy.
     pub fn lacks_consent(&self) -> bool {
-        (self.doubt.is_some() || self.join_index > Index(0)) && !self.accepts_loss()
+        self.doubt.is_some() && !self.accepts_loss()
     }
 
-    /// An operator agrees to the loss. A member below its join index knows that it lacks committed
-    /// entries, like a member that has lost them, so it gives them up in the same way.
+    /// An operator agrees to the loss.
     pub fn consent(&mut self) {
-        if self.join_index > Index(0) {
-            let newest = self.terms.first().map_or(Term(0), |start| start.term);
-            let lacked = Position::new(self.promised.term.max(newest), self.join_index);
-            self.doubt.get_or_insert(Doubt::Entries(lacked));
-        }
         let shown = self.outlook.map_or(Index(0), |outlook| outlook.kept);
         self.agreed_index = self.doubt.map(|_| shown);
+    }
+
+    /// An operator says that the directory is an old copy. A consent in that copy was given to another loss.
+    pub fn mark_restored(&mut self) {
+        self.doubt = Some(Doubt::Votes);
+        (self.agreed_index, self.outlook) = (None, None);
     }
 
     /// Whether an operator has agreed to the loss, as far as that is known.

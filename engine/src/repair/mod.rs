@@ -5,7 +5,8 @@
 //! | step | where |
 //! |---|---|
 //! | find damage | any read; `tasks/upkeep.rs` scrubs; `recovery/member.rs` at an open |
-//! | notice a wipe or a rollback | `memory.rs`, with the handshake in `protocol/` |
+//! | doubt an empty directory | `recovery/member.rs` |
+//! | notice a rollback | `memory.rs`, with the handshake in `protocol/` |
 //! | set the damage aside, and record a [`Doubt`] | `recovery/salvage.rs`, `survey.rs`, `aside.rs` |
 //! | vote as if nothing were lost, and end the doubt | `raft/doubt.rs`, `protocol/` |
 //! | gather entries and snapshots without a leader | `protocol/`, `holdings.rs` |
@@ -27,7 +28,6 @@ pub use self::doubt::{Doubt, Position};
 pub use self::envelope::Envelope;
 pub use self::event::{Outlook, RepairEvent, RepairStatus};
 pub use self::holdings::{Holdings, Span};
-
 use crate::error::{Corruption, Error, Op};
 
 /// The settings of a member that repairs itself. Begin with the default, and assign fields.

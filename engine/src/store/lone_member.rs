@@ -24,7 +24,11 @@ impl MemberStore<'_> {
         began_alone: bool,
         snapshot_bytes: u64,
     ) -> Result<(Store, Report)> {
-        let role = Some(Role { id, began_alone });
+        let role = Some(Role {
+            id,
+            began_alone,
+            founds: true,
+        });
         let (store, report) = Store::open_as(host, dir, options, role).await?;
         store.follow_space(snapshot_bytes).await;
         Ok((store, report))

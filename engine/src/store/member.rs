@@ -71,10 +71,6 @@ impl Store {
         member.saved.doubt.max(member.unsettled_doubt)
     }
 
-    pub(crate) fn saved_join_index(&self) -> Index {
-        self.shared.with_member(|member| member.saved.join_index)
-    }
-
     pub(crate) fn saved_commit(&self) -> Index {
         self.shared
             .with_member(|member| member.saved.promised.committed)

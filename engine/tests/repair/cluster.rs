@@ -64,6 +64,7 @@ pub struct Cluster {
     pub pieces_max: usize,
     /// The members with a higher ID join later.
     pub founders: u64,
+    pub may_found: bool,
     /// Otherwise the transport is one that was written for 0.1.2.
     pub carries_history: bool,
     pub trailing_entries: u64,
@@ -89,6 +90,7 @@ impl Cluster {
             carries_history: true,
             trailing_entries: 0,
             founders: size,
+            may_found: true,
             errors: Vec::new(),
             dir: tempfile::tempdir().unwrap(),
             env: Arc::default(),
@@ -141,7 +143,7 @@ impl Cluster {
             snapshot_every: 1000,
         });
         if let Some(options) = self.options {
-            builder = builder.repair_itself(options);
+            builder = builder.repair_itself(options).may_found(self.may_found);
         }
         let dir = self.close(id);
         self.nodes[id as usize - 1] = Some(builder.open(self.host(), &dir, Stateless).run()?.0);
@@ -243,7 +245,7 @@ impl Cluster {
         let id = NodeId(self.nodes.len() as u64);
         self.open(id.0).unwrap();
         self.change(raft::Change::AddLearner(id));
-        // A joiner takes no entries in its first election timeout.
+        // A joiner is in doubt until a new entry is committed.
         self.ticks(10);
         id
     }

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
 mod cluster;
+mod empty;
 mod forks;
 mod founder;
 mod leaderless;

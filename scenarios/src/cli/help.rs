@@ -91,7 +91,7 @@ const GROUPS_OF_REPLAY: OptionGroups = &[
 
 /// A command shows the examples that begin with its name. They name no scenario and no seeded bug,
 /// because a program that calls `main_of` has its own.
-const EXAMPLES: [&str; 41] = [
+const EXAMPLES: [&str; 42] = [
     "run --seeds 1000 --keep-going --json report.json",
     "run --time 10m --first-seed nightly-42 --profile ext4",
     "run --full --time 1h --corpus corpus",
@@ -126,6 +126,7 @@ const EXAMPLES: [&str; 41] = [
     "log verify data/raft",
     "log repair data/raft",
     "log repair data/raft --yes",
+    "log mark-restored data/raft",
     "list",
     "list rules",
     "litmus disk/tests/data/litmus.json",
@@ -356,7 +357,13 @@ const OWN_STATUSES: [(&[&str], StatusMeanings); 17] = [
         ],
     ),
     (
-        &["catalogue", "list", "completions", "man"],
+        &[
+            "catalogue",
+            "list",
+            "completions",
+            "man",
+            "log mark-restored",
+        ],
         &[(Status::Ok, "The command succeeded")],
     ),
 ];

@@ -74,6 +74,14 @@ pub enum LogCommand {
     Verify(LogArgs),
     /// Show how the log would be repaired and what would be lost; with --yes, repair it
     Repair(LogRepairArgs),
+    /// Say that a member's directory is an old copy, so that the member does not vote until it is repaired
+    MarkRestored(LogMarkArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct LogMarkArgs {
+    /// The member's directory; its server must not have run on it since the restore
+    pub dir: PathBuf,
 }
 
 #[derive(Debug, Args)]

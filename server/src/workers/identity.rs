@@ -5,12 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use afterimage_engine::fs::Fs;
+use afterimage_engine::inspect::Inspector;
 use afterimage_engine::store::Store;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::lanes::Kind;
-use super::open::{host, is_new};
+use super::open::is_new;
 use super::{Thread, Workers};
 use crate::correction::Correction;
 use crate::identity::{FORMAT, Identity};
@@ -113,12 +114,13 @@ pub async fn correct(workers: &Workers, correction: Correction) -> Result<(), Er
     let corrected = rt::blocking(move || {
         let failed = || Error::io(format!("set up {} again", dir.display()));
         let mut identity = Identity::find(&*fs, &dir)?;
+        // First: after a crash, the old identity brings about the same correction. The next open
+        // finds the directory empty, and begins in doubt.
+        remove_empty_store(&*fs, &dir).map_err(failed())?;
         let origin = &mut identity.origin;
         match correction {
             Correction::Founders(founders) => origin.founders = founders,
             Correction::Cluster(id) => {
-                // First: after a crash, the old identity brings about the same correction.
-                remove_empty_store(&*fs, &dir).map_err(failed())?;
                 (origin.founders, origin.cluster_id, origin.format) =
                     (Vec::new(), Some(id), FORMAT);
             }
@@ -167,9 +169,10 @@ pub async fn forget_if_new(shared: Arc<Shared>) -> Result<(), Error> {
     let forget = async move {
         let fs = rt::disk().await;
         rt::blocking(move || {
-            let (config, host) = (&shared.config, host(&shared, fs.clone()));
-            let (_lock, report) = Store::open(host, &config.dir, config.store.clone()).run()?;
-            if is_new(&report) {
+            let config = &shared.config;
+            // A store refuses a directory that is in doubt, as a joiner's is.
+            let locked = Inspector::open_to_repair(fs.clone(), &config.dir)?;
+            if is_new(&locked.verify()?.opens?) {
                 let what = format!("remove the identity of {}", config.dir.display());
                 Identity::remove(&*fs, &config.dir).map_err(Error::io(what))?;
             }

@@ -318,6 +318,6 @@ fn a_server_that_began_empty_does_not_lead_alone() {
 fn seeded_bugs_are_detected() {
     let bug = LaterRule::CheckpointsNameTheirLeader;
     small::detect(bug, 0, "joins two histories", || run(return_late));
-    let bug = LaterRule::EmptyMembersWaitToCampaign;
+    let bug = LaterRule::LostVotesAreDoubted;
     small::detect(bug, 0, "leads alone", || run(add_the_founder_again));
 }

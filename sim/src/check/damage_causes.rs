@@ -25,6 +25,8 @@ struct Faults {
     has_stray_write: bool,
     /// A witness may remember more than the disk has.
     has_silent_loss: bool,
+    /// A new member can't tell its first disk from the replacement of a lost one.
+    has_begun_empty: bool,
 }
 
 pub(super) fn file_name(path: &str) -> &str {
@@ -43,7 +45,10 @@ impl Faults {
     }
 
     fn can_cost_votes(&self) -> bool {
-        self.has_silent_loss || self.has_hit("hardstate") || self.has_hit("member")
+        self.has_silent_loss
+            || self.has_begun_empty
+            || self.has_hit("hardstate")
+            || self.has_hit("member")
     }
 
     /// Returns whether the operation sets a file aside as damaged that no fault has hit.
@@ -108,6 +113,7 @@ impl Checker for DamageCauses {
                 }
                 _ => {}
             },
+            Observation::Repair(id, RepairFact::BeginsEmpty) => self.of(id).has_begun_empty = true,
             Observation::Repair(id, RepairFact::Opens(doubt, _) | RepairFact::Doubts(doubt))
                 if *doubt == Some(Doubt::Votes) && !self.of(id).can_cost_votes() =>
             {

@@ -287,6 +287,19 @@ fn a_witness_may_take_only_the_late_word_that_was_sent_in_doubt() {
 }
 
 #[test]
+fn an_empty_disk_excuses_no_open_and_explains_one_doubt() {
+    let doubting = (Observed::repairing().is_told(1, RepairFact::BeginsEmpty)).starts(2);
+    doubting.opens(None, empty()).breaks("loss-admitted");
+    let doubting = doubting.opens(Some(Doubt::Votes), empty());
+    doubting.passes();
+    // No restart may forget the doubt, however many opens have failed in between.
+    (doubting.starts(3).starts(4).opens(None, empty())).breaks("loss-admitted");
+    let repaired = (doubting.accepts_loss(None)).is_told(1, RepairFact::Doubts(None));
+    repaired.starts(3).opens(None, empty()).passes();
+    (repaired.is_told(1, RepairFact::Doubts(Some(Doubt::Votes)))).breaks("doubt-explained");
+}
+
+#[test]
 fn a_rollback_excuses_only_the_next_open() {
     let back = committed()
         .is_rolled_back()

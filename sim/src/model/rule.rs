@@ -144,7 +144,7 @@ rules! {
     LostEntriesResent = "lost-entries-resent" under CorruptionReported, Other:
         "A leader sends a member the entries that the member has lost.",
     StartAwaitsPeers = "start-awaits-peers" under CorruptionReported, Other:
-        "A member that starts hears from each peer first, or waits for an election timeout.",
+        "A member that starts with its votes hears from each peer first, or waits for an election timeout.",
     OldMessagesIgnored = "old-messages-ignored" under CorruptionReported, Other:
         "A member that knows of a peer's restart takes no message from before the restart.",
     PeersTold = "peers-told" under CorruptionReported, Other:

@@ -98,7 +98,9 @@ pub(super) struct Member {
 
 impl Member {
     /// A member with an empty directory. It greets its peers with its first input.
-    pub fn new(id: NodeId, membership: Membership, truth: Truth) -> Self {
+    pub fn new(id: NodeId, membership: Membership, mut truth: Truth) -> Self {
+        truth.is_new = membership.voters.is_empty();
+        let doubt = damage::doubt_of_empty_directory().filter(|_| truth.is_new);
         let config = Config {
             id,
             membership,
@@ -108,7 +110,7 @@ impl Member {
             append_bytes_max: 1,
             inflight_max: 4,
         };
-        let started = Member::start(config, Files::default(), None, 0, truth);
+        let started = Member::start(config, Files::default(), doubt, 0, truth);
         started.expect("an empty directory opens")
     }
 
@@ -147,6 +149,10 @@ impl Member {
             truth,
             has_stale_read: false,
         })
+    }
+
+    pub fn is_founder(&self) -> bool {
+        !self.config.membership.voters.is_empty()
     }
 
     pub fn id(&self) -> NodeId {
@@ -265,7 +271,7 @@ impl Member {
         };
         if self.has_stale_read {
             Err(Violation::StaleRead(self.id()))
-        } else if self.doubt().is_some() && !self.truth.is_damaged && !self.truth.has_silent_loss {
+        } else if self.doubt().is_some() && !self.truth.explains_doubt() {
             Err(Violation::DoubtWithoutDamage(self.id()))
         } else if used.into_iter().any(is_wrong) {
             Err(Violation::WrongMembership(self.id()))

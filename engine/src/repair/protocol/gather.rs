@@ -109,7 +109,9 @@ impl Protocol {
             self.send_note(to, Note::Holdings(holdings.clone()), cx.raft);
         }
         self.review_loss(cx);
-        if now - self.gather.advanced_tick >= PATIENCE_TIMEOUTS * timeout {
+        // A new server that nobody has added yet has no cluster to report on.
+        let knows_cluster = !self.peers(cx.raft).is_empty() || cx.raft.is_member();
+        if knows_cluster && now - self.gather.advanced_tick >= PATIENCE_TIMEOUTS * timeout {
             let status = self.status(cx.raft, cx.raft.doubt().max(cx.disk.saved_doubt()));
             if self.gather.reported.replace(status.clone()).as_ref() != Some(&status) {
                 self.outputs.events.push(RepairEvent::Waiting(status));
@@ -154,10 +156,10 @@ impl Protocol {
     /// Asks for the next entries or piece, unless some are on their way to this member or to its
     /// disk. Returns whether it has. The host calls this when all batches have become durable.
     pub fn fetch(&mut self, cx: &mut Context<'_>) -> Result<bool> {
+        let could_be_elected = cx.raft.doubt() != Some(Doubt::Votes) || self.memory.accepts_loss();
         let may_fetch = !self.gather.holdings.is_empty()
             && self.gather.asked.is_none()
-            // It could not be elected with them.
-            && (cx.raft.doubt() != Some(Doubt::Votes) || self.memory.accepts_loss())
+            && could_be_elected
             && cx.raft.may_adopt(cx.log)
             && rule!(EntriesAreGatheredWithoutALeader);
         let Some(ends) = (if may_fetch { term_ends(cx)? } else { None }) else {
@@ -282,6 +284,10 @@ impl Protocol {
             defensive!("fetched-entries-no-longer-wanted");
             return Ok(());
         };
+        assert!(
+            first.index > cx.raft.commit_index(),
+            "a fetch replaces a committed entry"
+        );
         entries.retain(|entry| entry.index <= wanted.last);
         cx.raft.adopt(wanted.target_term, &entries, cx.log)?;
         self.gather.advanced_tick = self.ticks;

@@ -1,5 +1,5 @@
-//! The handshake between two incarnations, by which a member notices that its disk was wiped or has
-//! gone back in time.
+//! The handshake between two incarnations, by which a member notices that its disk has gone back
+//! in time.
 //!
 //! A member *admits* a peer's new incarnation once that peer has compared the member's memory of it
 //! with its own disk. Any other message counts only if its sender and its receiver have admitted
@@ -68,7 +68,11 @@ impl Protocol {
         // Those may name witnesses that the member does not know.
         let is_outsider =
             || !raft.membership().voters.contains(&self.memory.id) || self.members(raft).is_empty();
+        // A witness could only cause the doubt that the member has. But a member that accepts a loss
+        // must hear of every peer that may have a better log.
+        let needs_no_witness = self.recall == Recall::Lost && !self.memory.accepts_loss();
         self.may_wait()
+            && !needs_no_witness
             && ((is_outsider() && rule!(JoinersWaitForUnknownPeers))
                 || self.named_witnesses(envelope).iter().any(is_unheard)
                 || (self.peers(raft).iter().chain(self.sessions.keys())).any(is_unheard))
@@ -86,7 +90,6 @@ impl Protocol {
                 };
                 (self.is_in_session(envelope.from, stamp) || takes_any())
                     && !self.awaits_witness(envelope, raft)
-                    && !self.awaits_join_index(envelope, raft)
             }
             // An older leader would count the answers of a member that has forgotten its votes.
             None => raft.doubt() != Some(Doubt::Votes),
@@ -109,6 +112,7 @@ impl Protocol {
             cx.raft.offered_terms = history.unwrap_or_default();
         }
         let Some(stamp) = envelope.stamp else {
+            self.join_leader_without_repair(&envelope, cx);
             let is_accepted = self.accepts(&envelope, cx.raft);
             return Ok(envelope.into_message().filter(|_| is_accepted));
         };
@@ -130,7 +134,6 @@ impl Protocol {
         let is_in_session = self.is_in_session(from, &stamp);
         if is_in_session {
             self.hear(from, &stamp, cx.raft);
-            self.note_join_index(&envelope, cx.raft);
         }
         if !is_in_session || hello.is_some_and(|hello| hello.wants_reply) {
             let compared = hello.and_then(|hello| hello.remembered);
@@ -161,8 +164,12 @@ impl Protocol {
         let is_alone = cx.raft.membership().voters == [self.memory.id];
         let own_log = is_alone.then_some(&cx.raft.history);
         let has_forgotten = |it: Peer| self.memory.has_forgotten(&it, self.at_open, own_log);
+        if !hello.remembered.is_some_and(has_forgotten) {
+            return;
+        }
+        self.has_met_witness = true;
         // One repair makes up for all earlier incarnations.
-        if self.recall == Recall::Kept && hello.remembered.is_some_and(has_forgotten) {
+        if self.recall == Recall::Kept {
             defensive!("peer-remembers-forgotten-promise");
             self.lose_votes(envelope, cx);
         }
@@ -255,15 +262,16 @@ impl Protocol {
         if session.hellos > HELLOS_PER_TICK {
             return;
         }
+        // The peer forgets what it remembers once that is checked, so this member must not.
+        let is_doubt_durable = cx.raft.doubt() <= cx.disk.saved_doubt();
         let hello = Hello {
             incarnation: Incarnation {
                 // The memory follows only in `review`.
-                doubts_votes: self.recall == Recall::Lost,
+                doubts_votes: cx.raft.doubt() == Some(Doubt::Votes) && self.recall == Recall::Lost,
                 ..self.memory.incarnation()
             },
             remembered: self.memory.peers.get(&to).copied(),
-            // The peer then forgets what it remembers, so this member must not.
-            checked: compared.filter(|_| cx.raft.doubt() <= cx.disk.saved_doubt()),
+            checked: compared.filter(|_| is_doubt_durable),
             wants_reply,
         };
         self.send_note(to, Note::Hello(hello), cx.raft);

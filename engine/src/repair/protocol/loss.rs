@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::{Context, Protocol};
 use crate::defensive::defensive;
-use crate::ids::{Index, NodeId, Term};
+use crate::ids::{NodeId, Term};
 use crate::raft::Raft;
 use crate::repair::holdings::{Salvage, known_upto};
 use crate::repair::{Holdings, Outlook, Position, RepairEvent};
@@ -41,9 +41,9 @@ impl Protocol {
         let has_best = all[&own].end() == Some(best.end) && cx.raft.may_adopt(cx.log);
         defensive!("loss-awaits-best-log", !has_best);
         if self.outrank(&all, cx.raft) && has_best && self.suits_all(&best, &all) {
+            assert!(self.memory.accepts_loss() || is_hasty);
             let term = cx.raft.term();
             cx.raft.give_up_doubt();
-            self.memory.join_index = Index(0);
             self.gather.outranked.clear();
             self.gather.best = None;
             self.forgive(Position::open_ended(Term(term.0 - 1)), cx);

@@ -5,16 +5,16 @@
 //! |---|---|
 //! | `handshake` | whose messages count, and whether this disk has gone back in time |
 //! | `forks` | whether a peer has another history, and whether this member must stop |
-//! | `joining` | when a member that began empty may campaign |
 //! | `clearance` | when a doubt ends under a leader |
 //! | `gather` | what to fetch while there is no leader |
 //! | `loss` | what the cluster would lose, and when a doubt ends that an operator has given up |
+//! | `invariants` | nothing: it asserts what holds after each step |
 
 mod clearance;
 mod forks;
 mod gather;
 mod handshake;
-mod joining;
+mod invariants;
 mod loss;
 #[cfg(test)]
 mod untimed;
@@ -29,7 +29,7 @@ use super::memory::{Extent, Memory};
 use super::{Doubt, Envelope, Position, RepairEvent, RepairStatus, Span};
 use crate::entry::Entry;
 use crate::error::Result;
-use crate::ids::{Index, NodeId, Term};
+use crate::ids::{NodeId, Term};
 use crate::knob::{Knob, Limit};
 use crate::raft::history::TermStart;
 use crate::raft::{Config, LogView, Raft, SnapshotRead};
@@ -47,7 +47,6 @@ pub(crate) trait Disk {
     fn possible_doubt(&self) -> Option<Doubt> {
         self.saved_doubt()
     }
-    fn saved_join_index(&self) -> Index;
     /// The entries in the files that were set aside.
     fn spans_aside(&self) -> Vec<Span>;
     /// The terms whose first entry is intact among those.
@@ -100,7 +99,8 @@ pub(crate) struct Protocol {
     is_repairing: bool,
     /// It still waits for peers that may know of a rollback.
     is_starting: bool,
-    is_wait_saved: bool,
+    /// A peer remembers an incarnation or a promise that this disk lacks.
+    has_met_witness: bool,
     sessions: BTreeMap<NodeId, Session>,
     /// The terms of the entries in the files that were set aside.
     terms_aside: Vec<TermStart>,
@@ -129,7 +129,7 @@ impl Protocol {
             is_save_due: false,
             is_repairing: memory.doubt.is_some(),
             is_starting: true,
-            is_wait_saved: false,
+            has_met_witness: false,
             sessions: BTreeMap::new(),
             terms_aside: Vec::new(),
             gather: Gather::default(),
@@ -140,7 +140,6 @@ impl Protocol {
             memory,
         };
         protocol.recall_terms(cx);
-        protocol.review_joining(cx);
         let doubt = protocol.memory.doubt;
         cx.raft.begin_incarnation(last, doubt);
         let noticed_by = None;
@@ -148,6 +147,7 @@ impl Protocol {
         protocol.outputs.events.extend(event);
         protocol.finish_upgrade(cx.raft);
         protocol.tick_sessions(cx);
+        protocol.assert_invariants(cx);
         Ok(protocol)
     }
 
@@ -180,6 +180,7 @@ impl Protocol {
         }
         self.tick_gather(cx)?;
         self.tick_sessions(cx);
+        self.assert_invariants(cx);
         Ok(())
     }
 
@@ -193,8 +194,9 @@ impl Protocol {
     #[inline]
     pub fn review(&mut self, cx: &mut Context<'_>) -> Result<Option<&Memory>> {
         cx.raft.review_doubt(cx.log)?;
-        self.review_joining(cx);
+        self.review_recall(cx);
         self.ask_for_next_piece(cx);
+        self.assert_invariants(cx);
         // A member that stops because of a fork has lost nothing by that.
         let doubt = if self.memory.is_diverged {
             self.memory.doubt

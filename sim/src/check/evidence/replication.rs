@@ -61,7 +61,8 @@ pub(super) struct Replication {
 
 impl Replication {
     pub fn takes(&mut self, envelope: &Envelope, cx: Context) {
-        self.is_in_repair |= envelope.message().is_none() && envelope.name() != "hello";
+        self.is_in_repair |=
+            !matches!(envelope.name(), "hello" | "clearance") && envelope.message().is_none();
         let Some(Message {
             from, term, body, ..
         }) = envelope.message().filter(|it| it.term >= cx.term)

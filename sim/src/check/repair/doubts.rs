@@ -6,21 +6,35 @@ use afterimage_engine::NodeId;
 use afterimage_engine::repair::{Doubt, Position};
 
 use super::unnoticed::Gap;
-use super::{Judged, RepairCheck, breaks, durable_position};
+use super::{Judged, MemberModel, RepairCheck, breaks, durable_position};
 use crate::check::{ClusterModel, DiskDamage, acked_durable};
 use crate::model::RuleId;
 use crate::model::trace::Contents;
 
+impl MemberModel {
+    fn forgets_after(&mut self, incarnation: u64) {
+        self.gaps.retain(|gap| gap.resumed <= incarnation);
+        self.noticed.clear();
+        self.lost_doubts.lose_after(incarnation);
+        self.opponents.short_runs = 0;
+        self.remembers_from = self.incarnation + 1;
+    }
+}
+
 impl RepairCheck {
-    /// The member's disk was replaced by the one of this incarnation; 0: by an empty one.
+    /// The member can see that its disk is empty, so this loss is never a silent one.
+    pub(super) fn begins_empty(&mut self, id: NodeId) {
+        let member = self.member(id);
+        member.forgets_after(0);
+        (member.silently_back_to, member.must_doubt_votes) = (None, true);
+        member.faults = member.faults.max(member.repairs + 1);
+    }
+
+    /// The member's disk was replaced by the one of this incarnation.
     pub(super) fn goes_back(&mut self, id: NodeId, incarnation: u64) {
         let member = self.member(id);
-        member.silently_back_to = Some(incarnation);
-        member.gaps.retain(|gap| gap.resumed <= incarnation);
-        member.noticed.clear();
-        member.lost_doubts.lose_after(incarnation);
-        member.opponents.short_runs = 0;
-        member.remembers_from = member.incarnation + 1;
+        member.forgets_after(incarnation);
+        (member.silently_back_to, member.must_doubt_votes) = (Some(incarnation), false);
         // The copy may have all earlier damage again, and what the member knew before a wipe.
         if incarnation > 0 {
             member.remembers_from = 0;
@@ -79,13 +93,21 @@ impl RepairCheck {
                 format!("it has stopped for damage, and now neither has nor doubts {entry}"),
             );
         }
+        if member.must_doubt_votes && doubt != Some(Doubt::Votes) {
+            return breaks(
+                RuleId::LossAdmitted,
+                "it has begun on an empty disk, and does not doubt its votes".to_owned(),
+            );
+        }
+        // A consent can end the doubt at any time.
+        member.must_doubt_votes &= !self.is_loss_accepted;
         member.word.durable_term = contents.hard_state.term;
         member.lost_doubts.opens(doubt == Some(Doubt::Votes));
         let back_to = member.silently_back_to.take();
         let has_less =
             lost.is_some() || contents.snapshot_index() < store.snapshot_index() || doubt.is_some();
         // Without damage, the other checkers demand that nothing is lost.
-        if damage == DiskDamage::None && doubt.is_none() {
+        if damage == DiskDamage::None && (doubt.is_none() || member.ambiguous_tails.is_empty()) {
             return self.says(id, doubt).map(|()| false);
         }
         member.lost = member.lost.max(lost);

@@ -45,7 +45,9 @@ pub(crate) enum RepairFact<'a> {
     StopsForGood {
         voters: usize,
     },
-    /// Its disk is replaced by that of this incarnation; 0: by an empty disk.
+    /// It starts on an empty disk, and does not found the cluster: it is new, or was wiped.
+    BeginsEmpty,
+    /// Its disk is replaced by that of this incarnation; 0: by the one before its first start.
     GoesBack(u64),
     LosesFile(&'a str),
     LosesSnapshot,
@@ -72,7 +74,7 @@ impl Checker for RepairCheck {
                 return Ok(());
             }
             Observation::Exemption(Exemption::LossAccepted { .. }) => {
-                self.accept_loss(model);
+                self.accept_loss();
                 return Ok(());
             }
             Observation::Fact(id, Fact::FileIsDamaged(path, _), _)
@@ -137,6 +139,7 @@ impl RepairCheck {
             }
             RepairFact::Ignores(peer) => self.ignores(id, peer)?,
             RepairFact::StopsForGood { voters } => self.stops_for_good(id, voters)?,
+            RepairFact::BeginsEmpty => self.begins_empty(id),
             RepairFact::GoesBack(incarnation) => self.goes_back(id, incarnation),
             RepairFact::LosesFile(name) => self.loses_file(id, name),
             RepairFact::LosesSnapshot => {

@@ -99,7 +99,9 @@ struct MemberModel {
     doubt: Option<Doubt>,
     /// What it has really lost, and not yet made good.
     lost: Option<Doubt>,
-    /// Each fault can explain one repair.
+    /// It has begun on an empty disk, and no entry has been committed since without it.
+    must_doubt_votes: bool,
+    /// Each fault can explain one repair, and so can a start as a new member.
     faults: u32,
     /// Each of these segments counts as one fault.
     ambiguous_tails: BTreeSet<String>,
@@ -304,12 +306,10 @@ impl RepairCheck {
         self.survivors.first_missing(self.committed, &held)
     }
 
-    fn accept_loss(&mut self, model: &ClusterModel) {
+    fn accept_loss(&mut self) {
         self.is_loss_accepted = true;
-        for (id, member) in &mut self.members {
-            // The consent explains the doubt of a member that has yet to receive committed entries.
-            let is_behind = model.node(*id).store.durable_index() < self.committed.index;
-            member.faults = member.faults.max(member.repairs + u32::from(is_behind));
+        for member in self.members.values_mut() {
+            member.must_doubt_votes = false;
             (member.lost, member.barred, member.lost_doubts.repair) = (None, None, None);
             member.gaps.clear();
             member.last_save.hinder();

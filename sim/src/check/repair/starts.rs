@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use afterimage_engine::repair::Doubt;
 use afterimage_engine::{Index, Membership, NodeId};
 
 use super::{Judged, RepairCheck, breaks};
@@ -54,7 +55,8 @@ impl RepairCheck {
     ) -> Judged {
         let member = self.members.entry(id).or_default();
         let is_early = member.telling.ticks < self.timeout_ticks;
-        let Some(start) = member.start.as_ref().filter(|_| is_early) else {
+        let needs_witness = is_early && member.doubt != Some(Doubt::Votes);
+        let Some(start) = member.start.as_ref().filter(|_| needs_witness) else {
             return Ok(());
         };
         let known = known_members(id, joins, model);

@@ -1,4 +1,4 @@
-//! A wipe, a rollback or a lost write can be noticed only by a peer that was told more: a *witness*.
+//! A rollback or a lost write can be noticed only by a peer that was told more: a *witness*.
 //! This tracks the least that each member must remember of the others.
 
 use std::collections::BTreeMap;

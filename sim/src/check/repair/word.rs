@@ -152,7 +152,10 @@ impl RepairCheck {
         let mut unbarred = Vec::new();
         for (other, member) in &mut self.members {
             let is_new = |ends: &mut super::Ends| ends.get(&term) < Some(&index);
-            unbarred.extend(member.barred.take_if(is_new).map(|_| *other));
+            if member.barred.take_if(is_new).is_some() {
+                member.must_doubt_votes = false;
+                unbarred.push(*other);
+            }
             if member.doubt == Some(Doubt::Votes) && member.barred.is_none() {
                 member.lost_doubts.repair = Some((member.incarnation, term));
             }

@@ -1,6 +1,7 @@
 //! Opens the engine's nodes with the settings of a plan.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -8,7 +9,7 @@ use afterimage_engine::__private::ServerPreset;
 use afterimage_engine::node::session::Limits;
 use afterimage_engine::node::{NodeBuilder, NodeConfig};
 use afterimage_engine::repair::RepairOptions;
-use afterimage_engine::{Membership, raft};
+use afterimage_engine::{Membership, NodeId, raft};
 
 use super::checkpoints::{Checkpoints, StoredCheckpoints};
 use super::detached::Detached;
@@ -26,6 +27,8 @@ pub(super) struct EngineFactory {
     checkpoints: StoredCheckpoints,
     machine_time: MachineTime,
     has_stepped_down: Rc<Cell<bool>>,
+    /// The members that may not found the cluster.
+    wiped: Rc<RefCell<BTreeSet<NodeId>>>,
 }
 
 impl EngineFactory {
@@ -35,13 +38,16 @@ impl EngineFactory {
             checkpoints: StoredCheckpoints::default(),
             machine_time: MachineTime::default(),
             has_stepped_down: Rc::default(),
+            wiped: Rc::default(),
         }
     }
 
     async fn open_node(self, start: Start) -> Result<Engine, Error> {
         let setup = self.setup;
         let machine = TimedKv::new(&setup, self.machine_time);
+        let may_found = !self.wiped.borrow().contains(&start.id);
         let (node, _report) = builder(config(&start, &setup), setup)
+            .may_found(may_found)
             .open(start.host, Path::new(DIR), machine.clone())
             .await?;
         let mut engine = Engine {
@@ -90,6 +96,15 @@ impl MemberFactory for EngineFactory {
             time.take_us();
             Ok(contents.expect("the open has read them"))
         })
+    }
+
+    fn set_may_found(&self, id: NodeId, may_found: bool) {
+        let mut wiped = self.wiped.borrow_mut();
+        if may_found {
+            wiped.remove(&id);
+        } else {
+            wiped.insert(id);
+        }
     }
 
     fn take_machine_us(&self) -> u64 {

@@ -6,8 +6,10 @@ use afterimage_engine::{Host, NodeId};
 use super::ProtocolRun;
 use super::calls::{ProcessEvent, WAKE_US};
 use super::failed_reads::FailedReads;
+use super::member_state::Founding;
 use super::process::{CallResult, Command};
 use crate::check::on_disk::stored;
+use crate::check::repair::RepairFact;
 use crate::check::{DiskDamage, Fact};
 use crate::execute::recovery_probe::RecoveryProbe;
 use crate::execute::scope::DiskScope;
@@ -68,7 +70,12 @@ impl ProtocolRun {
             env: machine.member.env.clone(),
         };
         machine.member.scope = Self::scope_of(protocol, &host);
+        let may_found = machine.member.founding == Founding::Founds;
+        self.factory.set_may_found(node, may_found);
         let start = self.start_parameters(node, host);
+        if incarnation == 1 && start.members.is_empty() {
+            self.tell_repair(node, RepairFact::BeginsEmpty);
+        }
         // Until the faults end, each boot arms the next power cut that the plan aims at a recovery.
         if !self.world.is_healed()
             && let Some(step_index) = self.world.machine(node).recovery_crashes.pop_front()
@@ -123,7 +130,7 @@ impl ProtocolRun {
         Start {
             id,
             members: if id.0 <= u64::from(self.world.plan.cluster.nodes)
-                && !self.world.machines[id.0 as usize - 1].member.joins
+                && !self.world.machines[id.0 as usize - 1].member.joins()
             {
                 self.initial_members().voters
             } else {

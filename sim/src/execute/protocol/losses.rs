@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use afterimage_engine::NodeId;
 use afterimage_engine::repair::Position;
+use afterimage_engine::{Index, NodeId};
 
 use super::ProtocolRun;
+use super::member_state::Founding;
 use crate::check::on_disk::copies::{
     HEADER, SECTOR, copies, has_intact_header, lasting_copies, names,
 };
@@ -21,17 +22,23 @@ use crate::model::step_note::StepNote::{self, Described, Done};
 use crate::model::trace::TraceEvent;
 use crate::rng::hash;
 
-/// The disks for a `roll_back` step, each with its machine's incarnation.
-pub(super) type Backup = Vec<(SimFs, u64)>;
+/// The disks for a `roll_back` step.
+pub(super) type Backup = Vec<DiskCopy>;
+
+pub(super) struct DiskCopy {
+    disk: SimFs,
+    incarnation: u64,
+    founding: Founding,
+}
 
 impl ProtocolRun {
     /// All disks are copied, because the step may not know its target yet.
     pub(super) fn copy_disks(&mut self, step_id: u32) {
-        let copies = self
-            .world
-            .machines
-            .iter()
-            .map(|m| (m.disk.fork(), m.member.incarnation));
+        let copies = self.world.machines.iter().map(|machine| DiskCopy {
+            disk: machine.disk.fork(),
+            incarnation: machine.member.incarnation,
+            founding: machine.member.founding,
+        });
         self.backups.insert(step_id, copies.collect());
     }
 
@@ -48,17 +55,27 @@ impl ProtocolRun {
         machine.disk.power_cut(&Fates::KeepAll);
         match loss {
             Loss::Wipe => {
-                self.replace_disk(node, (self.world.plan.new_disk(node), 0), DISK_WIPED);
+                // No peer tells a server that it has founded the cluster alone.
+                let members = &self.world.recorder.model().members;
+                let has_changed = members.as_ref().is_some_and(|(at, _)| *at > Index(0));
+                let joins = self.world.plan.cluster.nodes == 1 && has_changed;
+                self.wipe(
+                    node,
+                    if joins {
+                        Founding::Joins
+                    } else {
+                        Founding::KnowsFounders
+                    },
+                );
                 stopped(node, "its disk is wiped")
             }
             Loss::RollBack { by_ms } => {
                 let step_id = self.world.plan.steps[step_index].id;
                 let mut backup = self.backups.remove(&step_id).expect("it is queued first");
-                self.replace_disk(
-                    node,
-                    backup.swap_remove(node.0 as usize - 1),
-                    DISK_ROLLED_BACK,
-                );
+                let copy = backup.swap_remove(node.0 as usize - 1);
+                self.world.machine(node).member.founding = copy.founding;
+                let goes_back = RepairFact::GoesBack(copy.incarnation);
+                self.replace_disk(node, copy.disk, DISK_ROLLED_BACK, goes_back);
                 Done(format!("n{node}: its disk goes back {by_ms} ms"))
             }
             Loss::Delete { file } => self.delete_file(node, file, draw),
@@ -66,12 +83,16 @@ impl ProtocolRun {
         }
     }
 
-    pub(super) fn replace_disk(
-        &mut self,
-        node: NodeId,
-        (disk, known): (SimFs, u64),
-        kind: &'static str,
-    ) {
+    pub(super) fn wipe(&mut self, node: NodeId, founding: Founding) {
+        // A node that does not repair itself is started as before.
+        if self.repair().is_some() {
+            self.world.machine(node).member.founding = founding;
+        }
+        let empty = self.world.plan.new_disk(node);
+        self.replace_disk(node, empty, DISK_WIPED, RepairFact::BeginsEmpty);
+    }
+
+    fn replace_disk(&mut self, node: NodeId, disk: SimFs, kind: &'static str, fact: RepairFact) {
         let (before, short) = (self.held(), self.world.plan.disk.short);
         disk.power_cut(&Fates::KeepAll);
         disk.record_ops(true);
@@ -81,7 +102,7 @@ impl ProtocolRun {
         let machine = self.world.machine(node);
         (machine.disk, machine.armed_crash) = (disk, None);
         self.record(Some(node), TraceEvent::Fault { kind });
-        self.tell_repair(node, RepairFact::GoesBack(known));
+        self.tell_repair(node, fact);
         self.count_survivors(node, &before, "snapshot", /* is_identified */ false);
     }
 

@@ -27,8 +27,8 @@ pub(super) struct MemberState {
     /// For each other member, the incarnation that sent the last message received from it.
     /// `Safeguard::NoOldAnswers` drops the messages to a member that has restarted since.
     pub known_incarnations: BTreeMap<NodeId, u64>,
-    /// It was a founder, and now starts without members, like a spare.
-    pub joins: bool,
+    /// It belongs to the disk, as the server's file `identity` does.
+    pub founding: Founding,
     pub waste: Waste,
     /// Whether `Member::contents` returns a log, which the Raft checkers need.
     pub shows_log: bool,
@@ -62,7 +62,7 @@ impl MemberState {
             scope: DiskScope::default(),
             incarnation: 0,
             known_incarnations: BTreeMap::new(),
-            joins: false,
+            founding: Founding::Founds,
             waste: Waste::default(),
             shows_log: false,
             task_queued: Default::default(),
@@ -97,4 +97,21 @@ fn tick_us(plan: &Plan, id: NodeId) -> u64 {
     let drift_us_max = tick_us * u64::from(drift.numerator) / u64::from(drift.denominator);
     let draw = hash(&[plan.seed, id.0, u64::from_le_bytes(*b"drift\0\0\0")]);
     (tick_us - drift_us_max + draw % (2 * drift_us_max + 1)).max(1)
+}
+
+/// What one of the first members is told at its start. A spare is never told the founders.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Founding {
+    Founds,
+    /// It has lost its first disk. The server learns the founders from its peers then.
+    KnowsFounders,
+    /// It has lost its first disk, and learns the members from a leader's log.
+    Joins,
+}
+
+impl MemberState {
+    /// Whether it was a founder, and is no longer told the first members.
+    pub fn joins(&self) -> bool {
+        self.founding == Founding::Joins
+    }
 }

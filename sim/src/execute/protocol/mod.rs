@@ -470,6 +470,9 @@ impl ProtocolRun {
 
     /// If no protocol could have prevented the run's violation, the forks must still stay apart.
     fn go_on_outside_fault_model(&mut self) {
+        if !self.world.plan.may_lose_data_silently() {
+            return;
+        }
         let violation = self
             .world
             .recorder

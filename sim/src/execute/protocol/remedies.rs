@@ -8,10 +8,11 @@ use std::path::Path;
 use afterimage_engine::inspect::Inspector;
 use afterimage_engine::{Error as EngineError, Index, NodeId};
 
+use super::member_state::Founding;
 use super::repair::engine;
 use super::{ProtocolEvent, ProtocolRun};
+use crate::check::Exemption;
 use crate::check::repair::aftermath::check_consent;
-use crate::check::{DISK_WIPED, Exemption};
 use crate::disk::Fates;
 use crate::execute::engine::{DIR, Engine};
 use crate::execute::world::{self, DOWN_MS, Duty, Members};
@@ -61,8 +62,7 @@ impl ProtocolRun {
         } else {
             "forked-member-replaced"
         });
-        self.replace_disk(node, (self.world.plan.new_disk(node), 0), DISK_WIPED);
-        self.world.machine(node).member.joins = true;
+        self.wipe(node, Founding::Joins);
         self.world.boot_in(node, REPLACE_US);
         true
     }
@@ -196,10 +196,10 @@ impl ProtocolRun {
             return false;
         }
         for id in unheard {
-            self.replace_disk(id, (self.world.plan.new_disk(id), 0), DISK_WIPED);
+            self.wipe(id, Founding::Joins);
             let machine = self.world.machine(id);
             machine.end_faults();
-            (machine.duty, machine.member.joins) = (Duty::Active, true);
+            machine.duty = Duty::Active;
             self.world.boot_in(id, 0);
         }
         self.world.healed_us = Some(self.world.now_us);

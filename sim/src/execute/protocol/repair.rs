@@ -71,7 +71,7 @@ impl ProtocolRun {
                 .recorder
                 .exempt(Exemption::StoreRestarts(node, contents));
         }
-        if doubt.is_some() {
+        if doubt.is_some() && self.repair().is_some_and(|it| it.open_has_lost) {
             self.world.recorder.fact(node, Fact::StartsInDoubt);
             self.world.recorder.exempt(Exemption::InDoubt(node));
         }
@@ -168,7 +168,7 @@ impl ProtocolRun {
             } => Some(Position::new(last_term, last_index)),
             _ => None,
         });
-        let joins = self.world.machine(to).member.joins;
+        let joins = self.world.machine(to).member.joins();
         self.tell_repair(
             to,
             RepairFact::Takes {
@@ -274,7 +274,7 @@ impl ProtocolRun {
         let is_blank = |id: &NodeId| {
             let known = known_members(
                 *id,
-                self.world.machines[id.0 as usize - 1].member.joins,
+                self.world.machines[id.0 as usize - 1].member.joins(),
                 model,
             );
             let is_voter = known.is_some_and(|it| it.voters.contains(id));

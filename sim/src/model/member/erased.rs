@@ -50,6 +50,8 @@ pub(crate) trait MemberFactory {
     fn converged(&self, _: &AnyMembers) -> Result<(), String> {
         Ok(())
     }
+    /// Whether the member's next opens may found its cluster on an empty disk.
+    fn set_may_found(&self, _: NodeId, _may_found: bool) {}
     /// The simulated time that state machines have taken since the last call.
     fn take_machine_us(&self) -> u64 {
         0

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use afterimage_engine::NodeId;
 
-use super::{Cluster, Disk, MEMBER_STORE, NODES_MAX, Net, NodeSetup, STORE, StoreOp, Workload};
+use super::{
+    Cluster, Disk, Loss, MEMBER_STORE, NODES_MAX, Net, NodeSetup, STORE, StoreOp, Workload,
+};
 use crate::disk::{Fates, SimFs};
 use crate::model::Action;
 use crate::rng::hash;
@@ -49,6 +51,19 @@ impl Plan {
 
     pub(crate) fn damages_its_store(&self) -> bool {
         self.store_ops().any(|op| matches!(op, StoreOp::Damage(_)))
+    }
+
+    /// Whether a step can make a disk go back in time, or drop what it has synced, without a trace.
+    /// No run of any other plan is outside the fault model.
+    pub(crate) fn may_lose_data_silently(&self) -> bool {
+        self.steps.iter().any(|step| match &step.action {
+            // Nothing may show the loss of a file that is new.
+            Action::LoseData { loss, .. } => {
+                matches!(loss, Loss::RollBack { .. } | Loss::Delete { .. })
+            }
+            Action::Fail { trigger, .. } => trigger.fault.is_latent(),
+            _ => false,
+        })
     }
 
     /// Whether its steps drive one store, without a cluster.

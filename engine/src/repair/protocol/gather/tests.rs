@@ -44,9 +44,6 @@ impl Disk for Files {
     fn saved_doubt(&self) -> Option<Doubt> {
         Some(Doubt::Votes)
     }
-    fn saved_join_index(&self) -> Index {
-        Index(0)
-    }
     fn spans_aside(&self) -> Vec<Span> {
         Vec::new()
     }
