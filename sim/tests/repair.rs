@@ -178,7 +178,7 @@ fn an_empty_disk_needs_no_witness_and_excuses_no_loss() {
     let plan = "plan 4\nscenario repair\nseed 1\ncluster duration_ms=3000\n\
         s1 @0 partition n3 for=1500\ns2 @1500 partition n1 for=1400\ns3 @1500 wipe n2\n";
     run(plan, false);
-    for bug in ["damaged-vote-ignored", "forgetful-member-votes"] {
+    for bug in ["damaged-vote-ignored", "wiped-member-votes"] {
         let verdict = run_with_bug(plan, bug).verdict;
         assert!(matches!(verdict, Verdict::Fail(_)), "{bug}: {verdict:?}");
     }
@@ -190,15 +190,13 @@ fn an_empty_disk_needs_no_witness_and_excuses_no_loss() {
 #[test]
 fn members_that_found_again_may_wait_only_if_the_first_voters_lack_a_majority() {
     let waited = |founders| {
-        let plan = format!(
-            "plan 3\nscenario repair\ncluster nodes={founders} spares=1 duration_ms=3000\n\
-            workload clients=0\ns1 @600 add_learner n{joiner}\ns2 @900 promote n{joiner}\n\
-            s3 @1200 remove n1 stop\n{wipes}",
-            joiner = founders + 1,
-            wipes = String::from_iter(
-                (2..=founders + 1).map(|id| format!("s1{id} @2000 roll_back n{id} down=0 by=2000\n"))
-            ),
+        let mut plan = format!(
+            "plan 3\nscenario repair\ncluster nodes={founders} duration_ms=3000\n\
+            workload clients=0\ns1 @600 remove n1 stop\n"
         );
+        for id in 2..=founders {
+            plan += &format!("s1{id} @2000 roll_back n{id} down=200 by=2000\n");
+        }
         try_run(&plan, false).waited()
     };
     assert_eq!(waited(2), Some(WaitCause::MemberGone));

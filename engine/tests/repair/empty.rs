@@ -138,7 +138,7 @@ fn a_wiped_member_that_has_met_a_witness_follows_no_leader_without_repair() {
 /// Release 0.1.4 wrote this directory for member 2, which had heard a leader and had no entry yet.
 #[test]
 fn a_stored_join_index_opens_as_a_doubt() {
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/joiner-of-0.1.4");
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/joiner-of-0.1.4");
     let mut cluster = Cluster::new(1, Some(RepairOptions::default()));
     copy_files(&golden, &cluster.path(2));
     let member = inspect(&cluster.path(2)).member().unwrap().unwrap();

@@ -120,7 +120,7 @@ async fn harm(world: &World, id: NodeId) {
     narrate(format_args!("nemesis: {seen:?} at node {id}, {file}"));
     world.monitor.count(seen);
     match seen {
-        Seen::Wiped => disk.wipe(),
+        Seen::Wiped => world.wipe(id),
         Seen::RolledBack => {
             let copy = disk.copy();
             sleep_ms(10..600).await;
@@ -203,7 +203,7 @@ async fn harm_the_only_other_copy(world: &World) {
     majority[1..].iter().for_each(clog);
     let disk = NodeDisk::of(world.machine(majority[0]));
     if draw(0..2) == 0 {
-        disk.wipe();
+        world.wipe(majority[0]);
     } else {
         kill(&majority[0]);
         let last = last_index(&disk);

@@ -40,6 +40,8 @@ pub struct World {
     pub clients: Mutex<Vec<Machine>>,
     /// The handles of the servers that run.
     pub handles: Mutex<BTreeMap<NodeId, Server>>,
+    /// The founders that are now started with `joins`.
+    rejoining: Mutex<BTreeSet<NodeId>>,
     is_calm: AtomicBool,
 }
 
@@ -80,6 +82,7 @@ impl World {
             servers: Mutex::default(),
             clients: Mutex::default(),
             handles: Mutex::default(),
+            rejoining: Mutex::default(),
             is_calm: AtomicBool::new(false),
         });
         for id in world.ids() {
@@ -102,6 +105,15 @@ impl World {
 
     pub fn machine(&self, id: NodeId) -> Machine {
         self.servers.lock().unwrap()[&id]
+    }
+
+    /// Empties a server's disk. A server with an odd ID returns with `joins`, as the manual says. The
+    /// others found again, as a program with the default settings does.
+    pub fn wipe(&self, id: NodeId) {
+        NodeDisk::of(self.machine(id)).wipe();
+        if id.0 % 2 == 1 {
+            self.rejoining.lock().unwrap().insert(id);
+        }
     }
 
     /// Whether the faults and the workload have ended.
@@ -206,6 +218,7 @@ async fn start(world: &Arc<World>, config: Config) -> Result<Server, Error> {
 /// Runs a server as a supervisor would: it starts it again whenever it has stopped.
 async fn serve(world: Arc<World>, mut config: Config) {
     let (id, monitor) = (config.id, &world.monitor);
+    config.joins |= world.rejoining.lock().unwrap().contains(&id);
     monitor.state().health.faults.start(id, now());
     world.handles.lock().unwrap().remove(&id);
     monitor.state().health.trouble(id);
