@@ -116,6 +116,9 @@ mutate *args:
     .ci/check python
     target/lint/bin/python .ci/mutate {{args}}
 
+# The default campaign against 20 model-written bugs on which it is not tuned.
+unseen-bugs: (mutate "--count 0 --bugs .ci/unseen-bugs.json")
+
 # The lines of the engine that the default campaign never runs. Needs LLVM's tools.
 coverage:
     .ci/coverage
