@@ -92,7 +92,10 @@ impl Env for ServerEnv {
             _ => {}
         }
         match event {
-            RepairEvent::Repaired | RepairEvent::Fetched { .. } => info!(node, "{event}"),
+            RepairEvent::Repaired
+            | RepairEvent::Fetched { .. }
+            | RepairEvent::BeganEmpty
+            | RepairEvent::CaughtUp => info!(node, "{event}"),
             _ => warn!(node, "{event}"),
         }
         if let Some(observer) = &self.observer {

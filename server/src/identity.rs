@@ -5,7 +5,11 @@
 //! server needs before it can apply its log. A directory keeps version 1 until that ID is drawn.
 //!
 //! No peer can say whose directory this is, so the file has a copy beside it.
+//!
+//! The empty file `identity.opened` says that the directory has had a store. Without it, a founder
+//! that has lost the store's files would look like one that has never started.
 
+use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
@@ -16,6 +20,7 @@ use crate::{Config, Error, NodeId};
 
 const NAME: &str = "identity";
 const COPY_NAME: &str = "identity.copy";
+const OPENED_NAME: &str = "identity.opened";
 /// An open of the store removes what ends in `.tmp`.
 pub const TMP_NAME: &str = "identity.tmp";
 const PROGRAM: &str = "afterimage-server ";
@@ -116,8 +121,30 @@ impl Identity {
         {
             return Ok(());
         }
+        Identity::mark_opened(fs, dir)?;
         self.create(fs, dir)?;
         fs.sync_dir(dir)
+    }
+
+    /// Whether an empty store would be this directory's first one. `names`: its files.
+    pub fn may_found(&self, names: &[OsString]) -> bool {
+        self.origin.cluster_id.is_none() && !names.iter().any(|name| name == OPENED_NAME)
+    }
+
+    /// Its directory entry is not durable yet.
+    pub fn mark_opened(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
+        match fs.create_new(&dir.join(OPENED_NAME)) {
+            // The next start tries again. A full disk must not keep this one from serving.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::AlreadyExists | ErrorKind::StorageFull
+                ) =>
+            {
+                Ok(())
+            }
+            created => created.map(drop),
+        }
     }
 
     /// Writes each of the two files anew unless it says this. `damaged` gets the new path of one
@@ -163,7 +190,7 @@ impl Identity {
     }
 
     pub fn remove(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
-        for name in [COPY_NAME, NAME] {
+        for name in [OPENED_NAME, COPY_NAME, NAME] {
             match fs.unlink(&dir.join(name)) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 _ => {}

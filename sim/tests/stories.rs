@@ -448,7 +448,7 @@ fn abandoned_snapshot() {
 #[test]
 fn missed_repair() {
     let expected = [
-        Then("n3 decide this member may have forgotten its votes"),
+        Then("n3 decide the directory was wiped"),
         Then("n3 decide this member is repaired"),
         Then("n3 killed"),
         Then("n2 up"),

@@ -156,7 +156,7 @@ impl Inspector {
     /// [`Error::Misuse`] if the file `member` is missing; [`Error::Io`].
     pub fn mark_restored(&self) -> Result<()> {
         let (mut file, memory) = self.read_member()?.ok_or(Error::Misuse(
-            "it has no file `member`: if it is a member's, empty it, and start the member as one that joins",
+            "it has no file `member` to mark. If other members have the cluster's data, start this one on an empty directory, as one that joins",
         ))?;
         // A member whose file is damaged doubts everything anyway.
         let Some(mut memory) = memory else {

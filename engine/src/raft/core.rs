@@ -199,8 +199,13 @@ impl Raft {
         if self.is_leader() {
             self.tick_leader();
             self.tick_serving(log);
-        } else if self.timer.elapsed_ticks >= self.timer.timeout_ticks && self.may_campaign() {
-            self.start_pre_vote(log)?;
+        } else if self.timer.elapsed_ticks >= self.timer.timeout_ticks {
+            if self.may_campaign() {
+                self.start_pre_vote(log)?;
+            } else if self.doubt.is_some() && self.leader.is_some() {
+                // It begins no election, and its status would name a dead leader for ever.
+                self.become_follower(self.term(), None, Why::Silence);
+            }
         }
         Ok(())
     }

@@ -26,7 +26,7 @@ pub enum RepairEvent {
         doubt: Doubt,
         noticed_by: Option<NodeId>,
     },
-    /// A peer says that it is in doubt.
+    /// A peer that this member has met before says that it is in doubt.
     #[non_exhaustive]
     PeerInDoubt { id: NodeId },
     /// Without a leader, entries were taken from a peer, or from this member's files set aside.
@@ -56,6 +56,11 @@ pub enum RepairEvent {
     /// messages from each other.
     #[non_exhaustive]
     Forked { peer: NodeId, index: Index },
+    /// This member has no entry, and doubts its votes because it may have lost a directory. It is
+    /// new, unless a peer's memory of it leads to `InDoubt`.
+    BeganEmpty,
+    /// The doubt of `BeganEmpty` has ended, and no `InDoubt` came in between.
+    CaughtUp,
 }
 
 impl fmt::Display for RepairEvent {
@@ -85,7 +90,7 @@ impl fmt::Display for RepairEvent {
             RepairEvent::PeerInDoubt { id } => {
                 write!(
                     f,
-                    "member {id} is new or may have lost data, and is being repaired"
+                    "member {id} may have lost data, and is being repaired"
                 )
             }
             RepairEvent::Fetched { from, first, last } => {
@@ -108,6 +113,10 @@ impl fmt::Display for RepairEvent {
             }
             RepairEvent::Waiting(status) => write!(f, "the cluster waits for a repair: {status}"),
             RepairEvent::Repaired => f.write_str("this member is repaired, and counts again"),
+            RepairEvent::BeganEmpty => f.write_str(
+                "this member has an empty directory, and does not vote until a leader has filled it",
+            ),
+            RepairEvent::CaughtUp => f.write_str("this member has caught up, and counts now"),
             RepairEvent::Scrubbed { bytes } => write!(f, "scrubbed {bytes} bytes"),
         }
     }

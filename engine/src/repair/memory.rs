@@ -14,10 +14,13 @@ pub(crate) const HISTORY: usize = 16;
 /// It knows what its disk had at the open of this many.
 pub(crate) const OPENS: usize = 8;
 
+/// These bits of a lineage stay when its member is repaired.
+const DIRECTORY_BITS: u64 = !0 << 32;
+
 /// One run of a member, from an open to its end.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Incarnation {
-    /// Random. It is drawn with the directory, and again when the member has regained its vote.
+    /// Random. It is drawn with the directory, and its lower half again when the member has regained its vote.
     pub lineage: u64,
     /// Counts the opens.
     pub number: u64,
@@ -172,8 +175,9 @@ impl Memory {
 
     /// Peers that were away still remember the lost incarnations, and must not start the repair
     /// again. The new lineage tells those incarnations from later ones.
-    pub fn forgive(&mut self, upto: Position, lineage: u64) {
-        (self.forgiven, self.lineage) = (Some(upto), lineage);
+    pub fn forgive(&mut self, upto: Position, random: u64) {
+        self.forgiven = Some(upto);
+        self.lineage = self.lineage & DIRECTORY_BITS | random & !DIRECTORY_BITS;
         self.opens.fill(Position::open_ended(Term(u64::MAX)));
     }
 
@@ -208,6 +212,8 @@ impl Memory {
     pub fn mark_restored(&mut self) {
         self.doubt = Some(Doubt::Votes);
         (self.agreed_index, self.outlook) = (None, None);
+        // Such a memory would put its peer in doubt again, if that peer has lost a disk since.
+        self.peers.retain(|_, peer| !peer.incarnation.doubts_votes);
     }
 
     /// Whether an operator has agreed to the loss, as far as that is known.
@@ -251,8 +257,10 @@ impl Memory {
         } = remembered;
         let is_own_lineage = then.lineage == self.lineage;
         let age = self.number.saturating_sub(then.number);
+        // Each new member is repaired once, and a peer may have been away since before that.
+        let is_own_directory = (then.lineage ^ self.lineage) & DIRECTORY_BITS == 0;
         let is_known =
-            self.nonces.contains(&then.nonce) || (is_own_lineage && age >= HISTORY as u64);
+            self.nonces.contains(&then.nonce) || (is_own_directory && age >= HISTORY as u64);
         let case = [
             then.nonce == self.incarnation().nonce,
             is_known,
@@ -548,6 +556,21 @@ mod tests {
         assert!(!later.has_forgotten(&met(&lost, promised(3, 9, 9)), disk, None));
         assert!(later.has_forgotten(&met(&lost, promised(4, 0, 0)), disk, None));
         assert!(restored.has_forgotten(&met(&later, promised(3, 0, 0)), disk, None));
+    }
+
+    #[test]
+    fn a_memory_from_before_a_repair_causes_no_doubt_after_any_number_of_restarts() {
+        let new = opened(Memory::new(NodeId(1), 7 << 32, Some(Doubt::Votes)), 101);
+        let in_doubt = met(&new, new.announced());
+        let mut now = new.clone();
+        now.doubt = None;
+        now.forgive(at(3, 10), u64::MAX);
+        let mut other = Memory::new(NodeId(1), 8 << 32, None);
+        for nonce in 200..240 {
+            (now, other) = (opened(now, nonce), opened(other, nonce));
+            assert!(!now.has_forgotten(&in_doubt, found(), None));
+            assert!(other.has_forgotten(&in_doubt, found(), None));
+        }
     }
 
     #[test]

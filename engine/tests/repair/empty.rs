@@ -109,6 +109,31 @@ fn a_server_that_waits_to_be_added_reports_no_waiting_cluster() {
 }
 
 #[test]
+fn only_a_member_that_a_peer_remembers_reports_a_repair() {
+    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let reports = |cluster: &Cluster| {
+        let mut events = cluster.take_events();
+        events.retain(|event| !matches!(event, RepairEvent::Scrubbed { .. }));
+        events
+    };
+    cluster.add_learner();
+    assert_eq!(
+        reports(&cluster),
+        [RepairEvent::BeganEmpty, RepairEvent::CaughtUp]
+    );
+    fs::remove_dir_all(cluster.close(4)).unwrap();
+    cluster.open(4).unwrap();
+    cluster.ticks(30);
+    let events = reports(&cluster);
+    assert!(
+        events
+            .iter()
+            .any(|event| matches!(event, RepairEvent::InDoubt { .. }))
+    );
+    assert_eq!(events.last(), Some(&RepairEvent::Repaired));
+}
+
+#[test]
 fn a_new_member_joins_a_leader_without_repair() {
     let mut cluster = Cluster::new(1, None);
     cluster.options = Some(RepairOptions::default());

@@ -174,7 +174,10 @@ pub async fn forget_if_new(shared: Arc<Shared>) -> Result<(), Error> {
             let locked = Inspector::open_to_repair(fs.clone(), &config.dir)?;
             if is_new(&locked.verify()?.opens?) {
                 let what = format!("remove the identity of {}", config.dir.display());
-                Identity::remove(&*fs, &config.dir).map_err(Error::io(what))?;
+                // The store too: its file `member` says whether this start has founded a cluster.
+                remove_empty_store(&*fs, &config.dir)
+                    .and_then(|()| Identity::remove(&*fs, &config.dir))
+                    .map_err(Error::io(what))?;
             }
             Ok(())
         })

@@ -165,12 +165,9 @@ fn open_node(
     }
     rt::create_private_dir(dir).map_err(Error::io(format!("create {}", dir.display())))?;
     let names = outvoted::keep_state(&*fs, config)?;
-    // A stored ID or a peer's correction shows that the cluster exists.
-    let may_found =
-        identity.origin.cluster_id.is_none() && !shared.cluster.corrections.has_finished_any();
     let (mut node, report) = preset(config)
         .builder(config.for_node(&identity.founders()))
-        .may_found(may_found)
+        .may_found(identity.may_found(&names))
         .open(host(shared, fs.clone()), dir, machine)
         .run()?;
     if outvoted::is_among(&names) {
@@ -200,6 +197,7 @@ fn open_node(
     // Also if the file was there: the process that renamed it may have died before this sync.
     let what = format!("write the identity of {}", dir.display());
     created
+        .and_then(|()| Identity::mark_opened(&*fs, dir))
         .and_then(|()| fs.sync_dir(dir))
         .map_err(Error::io(what))?;
 

@@ -54,6 +54,7 @@ const REPEATS_MAX: u32 = 50;
 fn check_log() {
     let repeats = RefCell::new(BTreeMap::new());
     let has_damage = Resources::has_damage();
+    let new_members = RefCell::new(Vec::new());
     logs::capture(move |line| {
         narrate(format_args!("{line}"));
         let mut repeats = repeats.borrow_mut();
@@ -72,7 +73,19 @@ fn check_log() {
         // Otherwise a repair would hide a bug that loses or corrupts data.
         let signs = ["is corrupt", "is kept as", "repairs itself from its peers"];
         let is_repair = signs.iter().any(|sign| line.contains(sign));
-        assert!(has_damage || !is_repair, "a repair without damage: {line}");
+        // A new member that restarts before it has caught up can't tell that it is new.
+        let mut new_members = new_members.borrow_mut();
+        let node = line.rsplit_once(" node=").map(|(_, id)| id.to_owned());
+        if line.contains("has an empty directory") {
+            new_members.push(node.clone());
+        } else if line.contains("has caught up") || line.contains("is repaired") {
+            new_members.retain(|new| *new != node);
+        }
+        let resumes_joining = line.starts_with("this member may") && new_members.contains(&node);
+        assert!(
+            has_damage || !is_repair || resumes_joining,
+            "a repair without damage: {line}"
+        );
     });
 }
 
@@ -183,9 +196,9 @@ fn a_handover_ends_if_its_successor_restarts() {
     pass(508..509, &mut Coverage::default());
 }
 
-/// In this seed a founder is removed while it is away, before it has reached its join index.
+/// In this seed a founder is removed while it is away, before it has caught up.
 #[test]
-fn a_member_that_may_not_campaign_learns_of_its_removal() {
+fn a_founder_that_has_just_begun_learns_of_its_removal() {
     pass(94_100_612..94_100_613, &mut Coverage::default());
 }
 

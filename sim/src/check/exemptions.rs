@@ -570,11 +570,10 @@ fn only_a_peer_that_remembers_a_lost_doubt_excuses_another_one() {
     let again = doubts(&restarts(&meets(&twice, 2), 5).takes(1, 2, None));
     again.passes();
     doubts(&repairs(&again)).breaks("doubt-explained");
-    // Damage of one copy loses nothing, but sixteen restarts do.
+    // Damage of one copy loses nothing, and neither do many restarts.
     let damaged = once.fact(1, Fact::FileIsDamaged("raft/member", Some(0)));
     meets(&damaged, 2).breaks("doubt-explained");
-    doubts(&restarts(&once, 17).takes(1, 2, None)).breaks("doubt-explained");
-    doubts(&restarts(&once, 18).takes(1, 2, None)).passes();
+    doubts(&restarts(&once, 18).takes(1, 2, None)).breaks("doubt-explained");
 }
 
 #[test]

@@ -52,14 +52,14 @@ impl Protocol {
     /// A leader without repair gives no clearance, so a new member could never join its cluster. Such
     /// a member follows that leader as it would without repair, unless a witness shows that it is not new.
     pub(super) fn join_leader_without_repair(&mut self, envelope: &Envelope, cx: &mut Context<'_>) {
-        let seems_new = self.has_only_begun_empty(cx) && !self.may_wait();
-        if seems_new && envelope.is_from_leader(cx.raft.term()) {
+        let may_join = self.has_only_begun_empty(cx) && self.ticks >= self.timeout_ticks;
+        if may_join && envelope.is_from_leader(cx.raft.term()) {
             cx.raft.give_up_doubt();
             self.forgive(Position::default(), cx);
         }
     }
 
-    fn has_only_begun_empty(&self, cx: &Context<'_>) -> bool {
+    pub(super) fn has_only_begun_empty(&self, cx: &Context<'_>) -> bool {
         let has_no_entry = cx.raft.history.last == Index(0) && cx.disk.spans_aside().is_empty();
         cx.raft.doubt() == Some(Doubt::Votes) && has_no_entry && !self.has_met_witness
     }

@@ -28,6 +28,8 @@ pub(super) struct Session {
     pub recall: Recall,
     pub needs_clearance: bool,
     pub fork: Option<Fork>,
+    /// No earlier incarnation of the peer is remembered, so its doubt may be that of a new member.
+    is_stranger: bool,
     hellos: u32,
     /// When the peer gets a hello, unless another message goes to it first.
     pub greet_tick: u64,
@@ -164,14 +166,16 @@ impl Protocol {
         let is_alone = cx.raft.membership().voters == [self.memory.id];
         let own_log = is_alone.then_some(&cx.raft.history);
         let has_forgotten = |it: Peer| self.memory.has_forgotten(&it, self.at_open, own_log);
-        if !hello.remembered.is_some_and(has_forgotten) {
+        let Some(remembered) = hello.remembered.filter(|it| has_forgotten(*it)) else {
             return;
-        }
+        };
         self.has_met_witness = true;
         // One repair makes up for all earlier incarnations.
         if self.recall == Recall::Kept {
             defensive!("peer-remembers-forgotten-promise");
             self.lose_votes(envelope, cx);
+        } else if self.seems_new && !self.memory.nonces.contains(&remembered.incarnation.nonce) {
+            self.report_witness(envelope.from);
         }
     }
 
@@ -184,9 +188,14 @@ impl Protocol {
         }
         (self.recall, self.has_clearance, self.is_repairing) = (Recall::Lost, false, true);
         raft.raise_doubt(Some(Doubt::Votes));
+        self.report_witness(envelope.from);
+    }
+
+    fn report_witness(&mut self, witness: NodeId) {
+        self.seems_new = false;
         self.outputs.events.push(RepairEvent::InDoubt {
             doubt: Doubt::Votes,
-            noticed_by: Some(envelope.from),
+            noticed_by: Some(witness),
         });
     }
 
@@ -216,7 +225,11 @@ impl Protocol {
                 return;
             }
             _ => {
-                self.sessions.insert(from, Session::default());
+                let session = Session {
+                    is_stranger: known.is_none(),
+                    ..Session::default()
+                };
+                self.sessions.insert(from, session);
                 self.is_save_due = true;
                 self.gather.forget(from);
                 cx.raft.member_restarted(from, cx.log);
@@ -235,7 +248,7 @@ impl Protocol {
         session.is_confirmed = true;
         defensive!("stamp-with-outdated-recall", stamp.recall < session.recall);
         if stamp.recall >= session.recall {
-            if stamp.needs_clearance && !session.needs_clearance {
+            if stamp.needs_clearance && !session.needs_clearance && !session.is_stranger {
                 (self.outputs.events).push(RepairEvent::PeerInDoubt { id: from });
             }
             (session.recall, session.needs_clearance) = (stamp.recall, stamp.needs_clearance);

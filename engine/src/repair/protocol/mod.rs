@@ -97,6 +97,8 @@ pub(crate) struct Protocol {
     is_save_due: bool,
     /// A doubt was reported, and its end was not.
     is_repairing: bool,
+    /// Nothing but an empty directory has caused that doubt. This changes only what is reported.
+    seems_new: bool,
     /// It still waits for peers that may know of a rollback.
     is_starting: bool,
     /// A peer remembers an incarnation or a promise that this disk lacks.
@@ -128,6 +130,7 @@ impl Protocol {
             has_clearance: false,
             is_save_due: false,
             is_repairing: memory.doubt.is_some(),
+            seems_new: false,
             is_starting: true,
             has_met_witness: false,
             sessions: BTreeMap::new(),
@@ -142,8 +145,13 @@ impl Protocol {
         protocol.recall_terms(cx);
         let doubt = protocol.memory.doubt;
         cx.raft.begin_incarnation(last, doubt);
+        protocol.seems_new = protocol.has_only_begun_empty(cx);
         let noticed_by = None;
-        let event = doubt.map(|doubt| RepairEvent::InDoubt { doubt, noticed_by });
+        let event = if protocol.seems_new {
+            Some(RepairEvent::BeganEmpty)
+        } else {
+            doubt.map(|doubt| RepairEvent::InDoubt { doubt, noticed_by })
+        };
         protocol.outputs.events.extend(event);
         protocol.finish_upgrade(cx.raft);
         protocol.tick_sessions(cx);
@@ -171,7 +179,13 @@ impl Protocol {
         }
         if self.is_repairing && cx.raft.doubt().max(cx.disk.possible_doubt()).is_none() {
             self.is_repairing = false;
-            self.outputs.events.push(RepairEvent::Repaired);
+            self.outputs
+                .events
+                .push(if std::mem::take(&mut self.seems_new) {
+                    RepairEvent::CaughtUp
+                } else {
+                    RepairEvent::Repaired
+                });
         }
         if self.ticks.is_multiple_of(self.timeout_ticks) {
             self.is_save_due = true;

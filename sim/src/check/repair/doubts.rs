@@ -42,11 +42,10 @@ impl RepairCheck {
         }
     }
 
-    /// A file is missing. The member can tell by its file `member`, unless that is behind or gone.
+    /// A file is missing. The member can tell by its file `member`, unless that is behind.
     pub(super) fn loses_file(&mut self, id: NodeId, name: &str) {
         let member = self.member(id);
         if name == "member" {
-            member.silently_back_to = Some(0);
             member.lost_doubts.lose_after(0);
         } else if member.new_files.contains(name) {
             member.silently_back_to.get_or_insert(member.incarnation);

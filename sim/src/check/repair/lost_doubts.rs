@@ -11,9 +11,6 @@ use afterimage_engine::{NodeId, Term};
 
 use super::Word;
 
-/// The manual promises that a member knows this many of its incarnations.
-const INCARNATIONS_KNOWN: u64 = 16;
-
 /// The incarnations of one member that have doubted their votes.
 #[derive(Clone, Default)]
 pub(super) struct LostDoubts {
@@ -69,9 +66,7 @@ impl LostDoubts {
     /// The incarnation `now` gets a message of this peer.
     pub fn meets(&mut self, now: u64, peer: NodeId, word: Word) {
         let oldest = word.oldest_recalled;
-        let reminds = |(then, it): (&u64, &Doubting)| {
-            it.heard_by.contains(&peer) && (it.is_lost || then + INCARNATIONS_KNOWN <= now)
-        };
+        let reminds = |(_, it): (&u64, &Doubting)| it.heard_by.contains(&peer) && it.is_lost;
         let knows_later_term = self.repair.is_some_and(|(repaired, term)| {
             let mut told = (self.told_terms).range((peer, oldest.min(repaired))..(peer, repaired));
             told.any(|(_, (told, heard_in))| *told > term && *heard_in >= word.remembers_from)

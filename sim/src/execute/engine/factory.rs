@@ -28,7 +28,7 @@ pub(super) struct EngineFactory {
     machine_time: MachineTime,
     has_stepped_down: Rc<Cell<bool>>,
     /// The members that may not found the cluster.
-    wiped: Rc<RefCell<BTreeSet<NodeId>>>,
+    not_founding: Rc<RefCell<BTreeSet<NodeId>>>,
 }
 
 impl EngineFactory {
@@ -38,14 +38,14 @@ impl EngineFactory {
             checkpoints: StoredCheckpoints::default(),
             machine_time: MachineTime::default(),
             has_stepped_down: Rc::default(),
-            wiped: Rc::default(),
+            not_founding: Rc::default(),
         }
     }
 
     async fn open_node(self, start: Start) -> Result<Engine, Error> {
         let setup = self.setup;
         let machine = TimedKv::new(&setup, self.machine_time);
-        let may_found = !self.wiped.borrow().contains(&start.id);
+        let may_found = !self.not_founding.borrow().contains(&start.id);
         let (node, _report) = builder(config(&start, &setup), setup)
             .may_found(may_found)
             .open(start.host, Path::new(DIR), machine.clone())
@@ -99,11 +99,11 @@ impl MemberFactory for EngineFactory {
     }
 
     fn set_may_found(&self, id: NodeId, may_found: bool) {
-        let mut wiped = self.wiped.borrow_mut();
+        let mut not_founding = self.not_founding.borrow_mut();
         if may_found {
-            wiped.remove(&id);
+            not_founding.remove(&id);
         } else {
-            wiped.insert(id);
+            not_founding.insert(id);
         }
     }
 

@@ -180,6 +180,9 @@ impl ProtocolRun {
         let machine = self.world.machine(node);
         machine.state = ProcessState::Up;
         machine.member.failed_opens = 0;
+        if machine.member.founding == Founding::Founds {
+            machine.member.founding = Founding::KnowsFounders;
+        }
         // A member without background tasks blocks on its disk.
         if tasks == 0 {
             machine.member.busy_until_us = now_us + took_us;

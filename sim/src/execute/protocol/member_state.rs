@@ -102,8 +102,9 @@ fn tick_us(plan: &Plan, id: NodeId) -> u64 {
 /// What one of the first members is told at its start. A spare is never told the founders.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Founding {
+    /// No open has succeeded yet.
     Founds,
-    /// It has lost its first disk. The server learns the founders from its peers then.
+    /// On an empty disk, the server learns the founders from its peers.
     KnowsFounders,
     /// It has lost its first disk, and learns the members from a leader's log.
     Joins,
