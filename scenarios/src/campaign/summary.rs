@@ -5,7 +5,6 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use afterimage_disk::__private::safe_line;
-use afterimage_disk::disk::Profile;
 use afterimage_disk::lines::WIDTH;
 use afterimage_disk::numbers::{grouped, plural, seconds};
 use anstyle::Style;
@@ -40,16 +39,13 @@ pub fn print(
     };
     writeln!(
         out,
-        "{}: {} from {:#x}, in {}, {}{}{}",
+        "{}: {} from {:#x}, in {}, {}, on {}{}",
         scenarios,
         plural(totals.seeds, "seed"),
         campaign.first_seed,
         seconds(wall),
         plural(campaign.jobs as u64, "job"),
-        match campaign.profile {
-            Profile::POSIX_WORST => String::new(),
-            profile => format!(", on {profile}"),
-        },
+        campaign.profile,
         match campaign.mutant {
             Some(mutant) => format!(", with seeded bug {}", mutant.name),
             None => String::new(),

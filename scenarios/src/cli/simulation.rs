@@ -89,7 +89,7 @@ pub struct ReplayArgs {
         "scenario", "profile", "mutant", "trace", "html", "events", "perfetto", "history", "json", "cluster"])]
     pub crash: Option<Crash>,
     /// New directory for the files that the crash leaves, or for those of each node of a cluster
-    /// of programs at its failure or at --until
+    /// of programs at its failure or at --until. Can't be combined with --cores
     #[arg(long, value_name = "DIR", conflicts_with_all = [
         "trace", "html", "events", "perfetto", "history", "json"])]
     pub into: Option<PathBuf>,

@@ -1,10 +1,11 @@
 //! Shows the progress of long commands on stderr: a bar on a terminal, otherwise periodic lines.
 
+use std::fmt;
 use std::io::IsTerminal;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
 
 use crate::clock::Stopwatch;
 use crate::out;
@@ -77,7 +78,8 @@ impl Progress {
                 _ = printed.send(());
                 *due = now + LINE_EVERY;
                 let of = self.total.map_or(String::new(), |n| format!(" of {n}"));
-                let (done, what, s) = (self.done, self.what, now.as_secs());
+                let what = counted(self.what, self.total.unwrap_or(done));
+                let s = now.as_secs();
                 out::note(&format!("{s:>5} s  {done}{of} {what}{}", note()));
             }
             Show::Lines { .. } => {}
@@ -98,6 +100,15 @@ impl Drop for Progress {
         if let Show::Bar(bar) = &self.show {
             bar.finish_and_clear();
         }
+    }
+}
+
+/// The plural `what` as it follows this number.
+fn counted(what: &str, number: u64) -> String {
+    match (number, what.strip_suffix("ies"), what.strip_suffix('s')) {
+        (1, Some(stem), _) => format!("{stem}y"),
+        (1, None, Some(singular)) => singular.to_owned(),
+        _ => what.to_owned(),
     }
 }
 
@@ -123,17 +134,27 @@ fn break_silence(what: &'static str) -> mpsc::Sender<()> {
     sender
 }
 
-fn bar(what: &str, total: Option<u64>) -> ProgressBar {
+fn bar(what: &'static str, total: Option<u64>) -> ProgressBar {
     // Text that does not fit into a narrow terminal is cut: a bar of two lines would leave traces
     // when it is drawn again.
     let template = match total {
-        Some(_) => {
-            format!("{{elapsed:>4}} {{bar:16}} {{pos}}/{{len}} {what}, {{eta}} left{{wide_msg}}")
-        }
-        None => format!("{{elapsed:>4}} {{spinner}} {{pos}} {what}{{wide_msg}}"),
+        Some(_) => "{elapsed:>4} {bar:16} {pos}/{len} {what}, {eta} left{wide_msg}",
+        None => "{elapsed:>4} {spinner} {pos} {what}{wide_msg}",
     };
-    let style = ProgressStyle::with_template(&template).expect("a literal template");
-    let bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::stderr()).with_style(style);
+    let noun = move |state: &ProgressState, out: &mut dyn fmt::Write| {
+        // The bar is drawn into a string, which takes any text.
+        _ = out.write_str(&counted(what, total.unwrap_or(state.pos())));
+    };
+    let style = ProgressStyle::with_template(template).expect("a literal template");
+    let bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::stderr())
+        .with_style(style.with_key("what", noun));
     bar.enable_steady_tick(TICK);
     bar
+}
+
+#[test]
+fn one_item_is_named_in_the_singular() {
+    assert_eq!(counted("seeds", 1), "seed");
+    assert_eq!(counted("recoveries", 1), "recovery");
+    assert_eq!([0, 2].map(|number| counted("seeds", number)), ["seeds"; 2]);
 }
