@@ -42,6 +42,11 @@ pub mod __private {
         disk.allocated_bytes()
     }
 
+    /// The last names of the deleted files that take space because they are still open.
+    pub fn deleted_open_files(disk: &crate::disk::SimFs) -> Vec<String> {
+        disk.deleted_open_files()
+    }
+
     /// The size of all versions of sectors that the disk keeps until their sync.
     pub fn unsynced_bytes(disk: &crate::disk::SimFs) -> u64 {
         disk.unsynced_bytes()

@@ -121,6 +121,10 @@ impl SimFs {
         self.disk.state().allocated() * image::SECTOR as u64
     }
 
+    pub(crate) fn deleted_open_files(&self) -> Vec<String> {
+        self.disk.state().deleted_open_files()
+    }
+
     /// An empty disk. `seed` determines the order of `list`, where short reads and writes end, and
     /// the content of garbage.
     pub fn new(seed: u64) -> Self {

@@ -129,6 +129,13 @@ impl State {
         in_use.map(|(_, file)| file.allocated()).sum()
     }
 
+    /// The last names of the deleted files that take space because they are still open.
+    pub fn deleted_open_files(&self) -> Vec<String> {
+        let open = self.open.keys().filter_map(|id| self.inodes.get(id));
+        let deleted = open.filter(|file| file.links == 0 && file.allocated() > 0);
+        deleted.map(|file| file.name.entry.to_string()).collect()
+    }
+
     /// Leaves `bytes` of free space from now on. `None` removes the limit.
     pub fn limit_space(&mut self, bytes: Option<u64>) {
         self.sector_limit = bytes.map(|bytes| self.allocated() + bytes / SECTOR as u64);

@@ -57,7 +57,7 @@ pub(crate) struct IdleMember {
     /// It leads a member that is not healed, and may keep entries and a snapshot for that member.
     pub has_lagging_follower: bool,
     pub may_pause_saves: bool,
-    pub has_deleted_file_open: bool,
+    pub deleted_open_files: Vec<String>,
     pub cached_bytes: u64,
     /// `None` if damage may have destroyed it.
     pub hint: Option<Index>,
@@ -135,6 +135,11 @@ pub(crate) fn wasted_at_rest(member: &IdleMember, cluster: &Cluster) -> Option<S
             ));
         }
     }
+    if let Some(name) = member.deleted_open_files.first()
+        && !member.has_lagging_follower
+    {
+        return Some(format!("a deleted file open, whose name was `{name}`"));
+    }
     let every = cluster.commit_hint_every;
     let problems = [
         (
@@ -148,10 +153,6 @@ pub(crate) fn wasted_at_rest(member: &IdleMember, cluster: &Cluster) -> Option<S
         (
             member.cached_bytes > cluster.cache_bytes,
             "a cache above `cache_bytes`",
-        ),
-        (
-            member.has_deleted_file_open && !member.has_lagging_follower,
-            "a deleted file open",
         ),
         (
             applied.0.saturating_sub(covered.0) >= cluster.snapshot_every
@@ -186,7 +187,7 @@ mod tests {
             is_leader: false,
             may_pause_saves: false,
             has_lagging_follower: false,
-            has_deleted_file_open: false,
+            deleted_open_files: Vec::new(),
             cached_bytes: 0,
             hint: None,
         };
@@ -261,7 +262,9 @@ mod tests {
         assert!(!wastes(None, |it| it.hint = Some(Index(16))));
         assert!(wastes(None, |it| it.hint = Some(Index(15))));
         assert!(wastes(None, |it| it.cached_bytes = 6));
-        assert!(wastes(None, |it| it.has_deleted_file_open = true));
+        let leaks = member(None, |it| it.deleted_open_files.push("snapshot".to_owned()));
+        let problem = wasted_at_rest(&leaks, &cluster);
+        assert!(problem.is_some_and(|text| text.contains("`snapshot`")));
     }
 
     #[test]

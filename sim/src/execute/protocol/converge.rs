@@ -268,7 +268,9 @@ impl ProtocolRun {
         let model = self.world.recorder.model();
         let members = || self.world.machines.iter().filter(|m| self.must_agree(m.id));
         if let Some(down) = members().find(|m| !m.is_up()) {
-            return Err(format!("n{} is not up", down.id).into());
+            let why = down.member.open_error.as_ref();
+            let why = why.map_or(String::new(), |error| format!(", and can't open: {error}"));
+            return Err(format!("n{} is not up{why}", down.id).into());
         }
         let leader = self.leader().filter(|_| self.protocol.has_leader);
         if self.protocol.has_leader && leader.is_none() {

@@ -173,6 +173,7 @@ impl ProtocolRun {
         let machine = self.world.machine(node);
         machine.state = ProcessState::Up;
         machine.member.failed_opens = 0;
+        machine.member.open_error = None;
         // A member without background tasks blocks on its disk.
         if tasks == 0 {
             machine.member.busy_until_us = now_us + took_us;
@@ -207,6 +208,7 @@ impl ProtocolRun {
             blame => blame,
         };
         world::end_process(self, node, blame::open_failed(&**error, blame));
+        self.world.machine(node).member.open_error = Some(error.to_string());
         if blame == Blame::Corruption && self.repair().is_none() {
             return; // The next open would fail in the same way: the disk must be replaced.
         }

@@ -44,6 +44,8 @@ pub(super) struct MemberState {
     pub tick_us: u64,
     /// The number of opens that failed in a row.
     pub failed_opens: u32,
+    /// The error of the last of them.
+    pub open_error: Option<String>,
     /// Since the boot, cached data was evicted that differed from the disk. The open may have read
     /// it, so a failure of the open is not blamed on the member.
     pub cache_misled_open: bool,
@@ -71,6 +73,7 @@ impl MemberState {
             busy_until_us: 0,
             tick_us: tick_us(plan, id),
             failed_opens: 0,
+            open_error: None,
             cache_misled_open: false,
             settled: true,
             small_pieces: SmallPieces::default(),

@@ -1,6 +1,6 @@
 //! Checks that a member of the engine does not keep more on its disk than its options allow.
 
-use afterimage_disk::__private::allocated_bytes;
+use afterimage_disk::__private::deleted_open_files;
 use afterimage_engine::NodeId;
 
 use super::ProtocolRun;
@@ -101,9 +101,7 @@ impl ProtocolRun {
             is_leader: machine.status.leader,
             has_lagging_follower: machine.status.leader && self.world.ids().into_iter().any(lags),
             may_pause_saves: machine.member.waste.may_pause_saves,
-            // No file is open on a copy of the disk.
-            has_deleted_file_open: allocated_bytes(&machine.disk)
-                > allocated_bytes(&machine.disk.fork()),
+            deleted_open_files: deleted_open_files(&machine.disk),
             cached_bytes: status.cached_bytes as u64,
             hint: has_hint.then(|| stored::hint(&machine.disk)),
         })
