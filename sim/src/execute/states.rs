@@ -1,7 +1,7 @@
 //! Reduces what happens in a run to *abstract states*, so that a search can tell whether a plan has
 //! reached a new one. No state depends on a member's ID, or on the value of a term or an index.
 //!
-//! There are three kinds. Each defensive branch of the engine is a state.
+//! There are three kinds. Each defensive branch of the engine is a state, and so are two in a row.
 //! A member's state is an input or event, with how that member stands to the
 //! others. The cluster's has each member's role, and whether its term, its log's last term or its
 //! membership is behind, or its log behind a snapshot.
@@ -16,9 +16,12 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::check::{ClusterModel, NodeModel};
 use crate::model::member::Status;
-use crate::model::reached::{BRANCHES, Moment, Reached};
+use crate::model::reached::{BRANCH_PAIRS, BRANCHES, Moment, Reached};
 use crate::model::trace::TraceEvent;
 use crate::rng::hash;
+
+/// A branch makes a pair with each of so many before it, because one cause often takes several.
+const PAIRED_BRANCHES: usize = 2;
 
 /// What has happened at a member.
 #[derive(Clone, Copy)]
@@ -52,6 +55,8 @@ struct Doing {
 pub(crate) struct Watch {
     pub reached: Reached,
     doing: BTreeMap<NodeId, Doing>,
+    /// The branches that each member has taken, in the order of their first times.
+    branches: BTreeMap<NodeId, Vec<u64>>,
 }
 
 impl Watch {
@@ -116,11 +121,7 @@ impl Watch {
             Trigger::Request(kind) => (1, kind).hash(&mut state),
             Trigger::Engine(kind) => (2, kind).hash(&mut state),
             Trigger::Life(kind) => (3, kind).hash(&mut state),
-            Trigger::Branch(name) => {
-                let state = (BRANCHES, xxh3_64(name.as_bytes()));
-                self.reached.states.entry(state).or_insert(moment);
-                return;
-            }
+            Trigger::Branch(name) => return self.note_branch(moment, name),
         }
         let kind = state.finish();
         own.hash(&mut state);
@@ -154,6 +155,22 @@ impl Watch {
             let state = self.cluster_state(members, model);
             self.reached.states.entry((0, state)).or_insert(moment);
         }
+    }
+
+    /// Only a member's first time counts. The common branches come early, and would otherwise
+    /// stand between any two rare ones.
+    fn note_branch(&mut self, moment: Moment, name: &str) {
+        let branch = xxh3_64(name.as_bytes());
+        let taken = self.branches.entry(moment.node).or_default();
+        if taken.contains(&branch) {
+            return;
+        }
+        let earlier = taken.iter().rev().take(PAIRED_BRANCHES);
+        let pairs = earlier.map(|earlier| (BRANCH_PAIRS, hash(&[*earlier, branch])));
+        for state in pairs.chain([(BRANCHES, branch)]) {
+            self.reached.states.entry(state).or_insert(moment);
+        }
+        taken.push(branch);
     }
 
     fn cluster_state(

@@ -16,6 +16,8 @@ pub(crate) struct Needs {
     configured_bytes: u64,
     /// The largest snapshot.
     state_bytes: u64,
+    /// The largest entry.
+    entry_bytes: u64,
 }
 
 impl Needs {
@@ -27,12 +29,19 @@ impl Needs {
             reserve_bytes: 32 * entry_bytes.max(plan.cluster.append_bytes_max),
             configured_bytes: plan.cluster.reserve_bytes,
             state_bytes: u64::from(workload.keys) * entry_bytes + sessions_bytes,
+            entry_bytes,
         }
     }
 
     /// The least disk. The engine holds back at most a quarter of it.
     pub fn disk_bytes(&self) -> u64 {
         (4 * self.configured_bytes).max(self.for_state())
+    }
+
+    /// How many entries a full log is sure to take before a commit. It may use a quarter of the
+    /// reserve, and half of that is left for the headers of segments and the first entries of terms.
+    pub fn entries_from_reserve(&self) -> u64 {
+        self.configured_bytes / 8 / self.entry_bytes
     }
 
     fn for_state(&self) -> u64 {

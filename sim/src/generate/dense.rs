@@ -7,11 +7,11 @@ use afterimage_engine::NodeId;
 
 use super::dense_striker::DenseStriker;
 use super::generator::{FaultGenerator, Focus};
-use super::openings::{OPENINGS, Opening, two_histories};
+use super::openings::{OPENINGS, Opening, SEQUELS, two_histories};
 use super::protocol::{add_lasting_faults, generate_with, keep_chosen_rates};
 use super::settings::{draw_disk, draw_net, draw_node, draw_sometimes};
 use super::strikes::{self, DenseStrike, Striker};
-use super::{Fault, ratio, rivals};
+use super::{Fault, aftermath, ratio, rivals};
 use crate::disk::Profile;
 use crate::model::plan::{Cluster, Disk, Heal, MessageKind, Milestone, Net, NodeSetup, Workload};
 use crate::model::{Action, Plan, Step, Target};
@@ -198,6 +198,7 @@ impl Vocabulary {
             plan.node.snapshot_bytes = *rng.pick(&[1024, 4096]);
             plan.node.limits.aside_bytes_max = Some(*rng.pick(&[0, 2048]));
         }
+        plan.node.server_calls = rng.chance(ratio(1, 2));
         if plan.cluster.nodes >= 3 && rng.chance(ratio(2, 3)) {
             self.begin_with_one_of(&OPENINGS, &mut plan, rng);
         }
@@ -341,6 +342,22 @@ impl Vocabulary {
     ) {
         let striker = self.striker(rng, &plan.cluster);
         self.strike(plan, striker, at_ms, focus.map(Target::Node), faults);
+    }
+
+    /// Like [`Vocabulary::extend`], after `node` has taken a defensive branch of the engine: the member
+    /// goes through its [`aftermath`], or the cluster through a second rare situation.
+    pub fn follow_up(&self, plan: &mut Plan, rng: SimRng, at_ms: u64, node: NodeId) {
+        let mut striker = self.striker(rng, &plan.cluster);
+        let (at_ms, focus) = if plan.cluster.nodes >= 3 && striker.rng().chance(ratio(1, 3)) {
+            let sequel: Opening = *striker.rng().pick(&SEQUELS);
+            // With other settings, the run would not get to the branch.
+            (sequel(&mut striker, &mut plan.clone(), at_ms), Target::Any)
+        } else {
+            let end_ms = aftermath::draw(&mut striker, node, at_ms);
+            (end_ms, Target::Node(node))
+        };
+        let faults = striker.rng().below(2);
+        self.strike(plan, striker, at_ms, Some(focus), faults);
     }
 
     fn strike(

@@ -7,6 +7,7 @@
 //! Each concern (the network, the workload, one kind of fault) draws from a random stream of its
 //! own. So a change of one concern does not change the others.
 
+mod aftermath;
 mod aims;
 mod bursts;
 pub(crate) mod capacity;

@@ -5,10 +5,10 @@ use afterimage_engine::NodeId;
 
 use super::aims::aim;
 use super::dense_striker::DenseStriker;
-use super::ratio;
 use super::strikes::{self, Striker};
+use super::{ratio, small_disks};
 use crate::disk::{FaultKind, OpKind};
-use crate::model::plan::{Loss, MessageKind, Milestone};
+use crate::model::plan::{Loss, MessageKind, Milestone, NodeSetup};
 use crate::model::{Action, Plan, Side, Target};
 
 /// Adds its steps from this time on, and changes the settings that it depends on. Returns the time at
@@ -16,7 +16,7 @@ use crate::model::{Action, Plan, Side, Target};
 pub(super) type Opening = fn(&mut DenseStriker, &mut Plan, u64) -> u64;
 
 /// One that is listed several times is drawn more often.
-pub(super) const OPENINGS: [Opening; 14] = [
+pub(super) const OPENINGS: [Opening; 17] = [
     behind_a_snapshot,
     behind_a_snapshot,
     behind_a_snapshot,
@@ -31,7 +31,24 @@ pub(super) const OPENINGS: [Opening; 14] = [
     hole_in_the_log,
     last_snapshot,
     damage_in_another_situation,
+    leaders_on_full_disks,
+    one_after_another,
+    one_after_another,
 ];
+
+/// Those that can follow any situation.
+pub(super) const SEQUELS: [Opening; 7] = [
+    behind_a_snapshot,
+    dead_tail,
+    rival_leaders,
+    changing_members,
+    last_copies,
+    scattered_damage,
+    last_snapshot,
+];
+
+/// So many entries of the mean size take three times the least reserve: see `capacity.rs`.
+const ENTRIES_OF_A_FULL_DISK: u64 = 220;
 
 const IT: Target = Target::Any;
 const SNAPSHOT: MessageKind = MessageKind::new("snapshot");
@@ -196,6 +213,56 @@ fn short_of_space(it: &mut DenseStriker, plan: &mut Plan, at_ms: u64) -> u64 {
     at_ms
 }
 
+/// The logs have filled all disks for good, and leaders change before they can commit. So entries
+/// that wait for space are replaced, and terms and votes wait behind them.
+fn leaders_on_full_disks(it: &mut DenseStriker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+    small_disks::large_commands(plan, &mut it.generator);
+    let value_bytes_max = u64::from(plan.workload.value_bytes_max);
+    // A restart frees the preallocated segment, so a large one leaves room.
+    plan.cluster.segment_bytes = (value_bytes_max * *it.rng().pick(&[1, 1, 2])).max(1024);
+    plan.cluster.snapshot_every = 100_000;
+    plan.cluster.trailing_entries = *it.rng().pick(&[0, 5000]);
+    small_disks::impatient_clients(plan, &mut it.generator);
+    // Whatever else would slow the logs down, or purge them.
+    plan.node.snapshot_bytes = NodeSetup::server().snapshot_bytes;
+    (plan.node.lag_us_max, plan.node.read_us_max) = (0, 0);
+    if it.rng().chance(ratio(3, 4)) {
+        small_disks::without_ways_out(plan);
+    }
+    let fills_the_disk = Action::Await {
+        target: Target::Leader,
+        until: Milestone::Appends,
+        nth: ENTRIES_OF_A_FULL_DISK,
+        within_ms: 20 * it.timeout_ms,
+    };
+    it.generator.push(at_ms, fills_the_disk);
+    if it.rng().chance(ratio(1, 4)) {
+        // The leader has a tail on its disk that the others lack.
+        let for_ms = it.timeouts(0, 1) + 1;
+        it.lose_all(at_ms, Side::Leader, MessageKind::APPEND, for_ms);
+        at_ms += for_ms - 1;
+    }
+    // After a restart, a member does not know what is committed, and can save no snapshot.
+    let restarts = *it.rng().pick(&[ratio(1, 1), ratio(1, 1), ratio(2, 3)]);
+    for target in small_disks::members(plan) {
+        let bytes = *it.rng().pick(&[0, 0, 0, 4096]);
+        it.generator.push(at_ms, small_disks::left(target, bytes));
+        if it.rng().chance(restarts) {
+            let down_ms = it.timeouts(0, 1);
+            it.generator.push(at_ms, Action::Kill { target, down_ms });
+        }
+    }
+    small_disks::depose_leaders(&mut it.generator, it.timeout_ms, at_ms)
+}
+
+/// A second situation arises while the cluster is in the first.
+fn one_after_another(it: &mut DenseStriker, plan: &mut Plan, at_ms: u64) -> u64 {
+    let first: Opening = *it.rng().pick(&SEQUELS);
+    let at_ms = first(it, plan, at_ms) + it.gap_ms();
+    let second: Opening = *it.rng().pick(&SEQUELS);
+    second(it, plan, at_ms)
+}
+
 /// Each member loses another entry, so they must fetch from each other before any can lead.
 fn scattered_damage(it: &mut DenseStriker, plan: &mut Plan, mut at_ms: u64) -> u64 {
     plan.cluster.snapshot_every = plan.cluster.snapshot_every.max(20);
@@ -280,7 +347,7 @@ fn purge_often(it: &mut DenseStriker, plan: &mut Plan) {
 
 impl DenseStriker {
     /// A time between so many election timeouts, in milliseconds.
-    fn timeouts(&mut self, least: u64, most: u64) -> u64 {
+    pub fn timeouts(&mut self, least: u64, most: u64) -> u64 {
         let timeout_ms = self.timeout_ms;
         self.rng().between(least * timeout_ms, most * timeout_ms)
     }
@@ -298,7 +365,7 @@ impl DenseStriker {
         );
     }
 
-    fn lose_all(&mut self, at_ms: u64, from: Side, kind: MessageKind, for_ms: u64) {
+    pub fn lose_all(&mut self, at_ms: u64, from: Side, kind: MessageKind, for_ms: u64) {
         self.generator.push(
             at_ms,
             Action::Lose {
@@ -337,7 +404,8 @@ mod tests {
     #[test]
     fn each_opening_leads_to_its_situation_more_often_than_chance() {
         let by_chance = traces(|_, _, at_ms| at_ms);
-        let signs: [(Opening, &str); 10] = [
+        let signs: [(Opening, &str); 11] = [
+            (leaders_on_full_disks, "set_len reserve.tmp"),
             (two_histories, "has another history"),
             (behind_a_snapshot, "snapshot-wanted"),
             (dead_tail, "truncate"),

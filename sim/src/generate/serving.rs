@@ -63,8 +63,12 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
         plan.cluster.heal = Heal::Nobody;
     }
     plan.steps = faults::numbered(generator.planned, plan.cluster.duration_ms);
+    if small_disks::deposes_leaders(seed) {
+        return plan;
+    }
     let mut node = NodeSetup {
         backlog_max: 16,
+        stays_full: plan.node.stays_full,
         ..draw_node(seed)
     };
     if has_slow_machine {

@@ -7,9 +7,9 @@ use super::generator::FaultGenerator;
 use super::kind::Kind;
 use super::ratio;
 use crate::generate::capacity::Needs;
-use crate::model::plan::Workload;
 use crate::model::plan::words::HOUR_MS;
-use crate::model::{Action, Plan, Target};
+use crate::model::plan::{MessageKind, Milestone, NodeSetup, Workload, timeout_us};
+use crate::model::{Action, Plan, Side, Target};
 use crate::rng::Ratio;
 
 /// The load writes several times what a disk holds. The state takes up to a quarter of a disk.
@@ -57,6 +57,12 @@ pub(super) fn filled(plan: &mut Plan, generator: &mut FaultGenerator) {
             generator.cut_power(at_ms, target, down_ms);
         }
     }
+    if deposes_leaders(plan.seed) {
+        impatient_clients(plan, generator);
+        without_ways_out(plan);
+        plan.cluster.duration_ms = at_ms + 3000;
+        depose_leaders(generator, timeout_us(plan) / 1000, at_ms);
+    }
     // While they make room.
     for _ in 0..generator.rng.below(4) {
         let at_ms = at_ms + generator.rng.between(200, 700);
@@ -64,7 +70,60 @@ pub(super) fn filled(plan: &mut Plan, generator: &mut FaultGenerator) {
     }
 }
 
-fn large_commands(plan: &mut Plan, generator: &mut FaultGenerator) {
+/// Whether leaders change on the disks of [`filled`]. Such a plan has nodes of its own.
+pub(super) fn deposes_leaders(seed: u64) -> bool {
+    seed % 20 == 16
+}
+
+/// Turns off what would tell a restarted member the commit index, turn clients away, or save a snapshot early.
+pub(super) fn without_ways_out(plan: &mut Plan) {
+    plan.cluster.commit_hint_every = 0;
+    plan.node = NodeSetup {
+        stays_full: true,
+        ..NodeSetup::server()
+    };
+}
+
+/// Each attempt adds an entry, so a leader that commits nothing soon has more than a reserve takes.
+pub(super) fn impatient_clients(plan: &mut Plan, generator: &mut FaultGenerator) {
+    plan.workload.clients = 8;
+    plan.workload.timeout_ms = *generator.rng.pick(&[30, 60]);
+}
+
+/// Each new leader collects entries that it can't commit, and is cut off. `timeout_ms` is the
+/// election timeout. Returns about when the last one is replaced.
+pub(super) fn depose_leaders(
+    generator: &mut FaultGenerator,
+    timeout_ms: u64,
+    mut at_ms: u64,
+) -> u64 {
+    for _ in 0..generator.rng.between(1, 3) {
+        let rng = &mut generator.rng;
+        let kind = *rng.pick(&[MessageKind::APPEND, MessageKind::new("append-accepted")]);
+        let mut timeouts = |least, most| rng.between(least * timeout_ms, most * timeout_ms);
+        let lost = Action::Lose {
+            from: Side::Nodes((1..=generator.nodes).map(NodeId).collect()),
+            to: None,
+            kind,
+            for_ms: timeouts(5, 11),
+        };
+        let (leads_ms, away_ms, gap_ms) = (timeouts(0, 2), timeouts(2, 5), timeouts(0, 3));
+        generator.push(at_ms, lost);
+        let elected = Action::Await {
+            target: Target::Any,
+            until: Milestone::Leads,
+            nth: 1,
+            within_ms: 4 * timeout_ms,
+        };
+        generator.push(at_ms, elected);
+        generator.cut_off(at_ms + leads_ms, Side::Leader, false, away_ms);
+        at_ms += leads_ms + gap_ms;
+    }
+    at_ms
+}
+
+pub(super) fn large_commands(plan: &mut Plan, generator: &mut FaultGenerator) {
+    plan.node.stays_full = true;
     let rng = &mut generator.rng;
     let value_bytes_max = *rng.pick(&[1000, 2000, 4000]);
     plan.workload = Workload {
@@ -91,11 +150,11 @@ fn large_commands(plan: &mut Plan, generator: &mut FaultGenerator) {
     generator.machines = generator.nodes;
 }
 
-fn members(plan: &Plan) -> impl Iterator<Item = Target> + use<> {
+pub(super) fn members(plan: &Plan) -> impl Iterator<Item = Target> + use<> {
     (1..=plan.cluster.nodes).map(|n| Target::Node(NodeId(n.into())))
 }
 
-fn left(target: Target, bytes: u64) -> Action {
+pub(super) fn left(target: Target, bytes: u64) -> Action {
     Action::Full {
         target,
         bytes,

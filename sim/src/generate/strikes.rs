@@ -151,12 +151,12 @@ pub(super) const IN_AN_INSTALL: [(FaultClass, BurstStrike); 3] = [
     (FaultClass::PowerCut, cut_after_rename),
 ];
 
-fn kill(it: &mut impl Striker, target: Target) {
+pub(super) fn kill(it: &mut impl Striker, target: Target) {
     let down_ms = it.down_ms();
     it.push(Action::Kill { target, down_ms });
 }
 
-fn cut_power(it: &mut impl Striker, target: Target) {
+pub(super) fn cut_power(it: &mut impl Striker, target: Target) {
     let down_ms = it.down_ms();
     it.cut_power(target, down_ms);
 }
@@ -215,7 +215,7 @@ pub(super) fn fill(it: &mut impl Striker, target: Target) {
 
 // The next strikes use what only a dense plan knows: the engine's files, phases and requests.
 
-fn crash(it: &mut DenseStriker, target: Target) {
+pub(super) fn crash(it: &mut DenseStriker, target: Target) {
     let down_ms = it.down_ms();
     if it.rng().chance(ratio(1, 2)) {
         return it.generator.crash(it.at_ms, target, WORK, None, down_ms);

@@ -9,6 +9,8 @@ pub(crate) type State = (u64, u64);
 
 /// The kind of the states that stand for the engine's defensive branches.
 pub(crate) const BRANCHES: u64 = 1;
+/// The kind of the states that stand for two such branches that one member has taken in a row.
+pub(crate) const BRANCH_PAIRS: u64 = 2;
 
 /// What one run has reached.
 #[derive(Debug, Clone, Default)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::model::Plan;
-use crate::model::reached::{BRANCHES, Moment, State};
+use crate::model::reached::{BRANCH_PAIRS, BRANCHES, Moment, State};
 use crate::rng::SimRng;
 
 /// A state that takes longer to reach is not worth going on from.
@@ -14,8 +14,9 @@ const STEPS_MAX: usize = 40;
 const AT_MS_MAX: u64 = 2500;
 /// The best of so many random states is chosen.
 const CANDIDATES: usize = 16;
-/// One choice in so many is among the defensive branches.
-const BRANCH_EVERY: u64 = 4;
+/// The kinds of states that get a fixed share of the choices: a quarter and an eighth.
+const FAVOURED: [u64; 3] = [BRANCHES, BRANCHES, BRANCH_PAIRS];
+const FAVOURED_OF: u64 = 8;
 /// About what a run costs after the moment from which it goes on.
 const EVENTS_AFTER: u64 = 2000;
 
@@ -37,6 +38,8 @@ impl Entry {
 pub(super) struct Way {
     pub entry: Arc<Entry>,
     pub moment: Moment,
+    /// The state is a defensive branch, or a pair of them.
+    pub is_to_a_branch: bool,
 }
 
 #[derive(Debug)]
@@ -65,6 +68,7 @@ impl Corpus {
             let way = || Way {
                 entry: entry.clone(),
                 moment,
+                is_to_a_branch: FAVOURED.contains(&state.0),
             };
             if let Some(&place) = self.places.get(&state) {
                 let known = &mut self.states[place];
@@ -93,11 +97,9 @@ impl Corpus {
     /// as any other, or those with the most states would get nearly all runs.
     pub fn choose(&mut self, rng: &mut SimRng) -> Option<Way> {
         let nth = rng.below(self.kinds.len().max(1) as u64) as usize;
-        let branches = self
-            .kinds
-            .get(&BRANCHES)
-            .filter(|_| rng.below(BRANCH_EVERY) == 0);
-        let kind = branches.or(self.kinds.values().nth(nth))?;
+        let favoured = FAVOURED.get(rng.below(FAVOURED_OF) as usize);
+        let favoured = favoured.and_then(|kind| self.kinds.get(kind));
+        let kind = favoured.or(self.kinds.values().nth(nth))?;
         let cost = |state: &Known| state.visits * (state.way.moment.events + EVENTS_AFTER);
         let candidates = (0..CANDIDATES).map(|_| *rng.pick(kind));
         let place = candidates.min_by_key(|place| cost(&self.states[*place]))?;

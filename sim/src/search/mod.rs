@@ -305,6 +305,7 @@ impl Learner {
             (Some(way), 80..) if let Some(other) = self.corpus.choose(&mut rng) => {
                 mutate::spliced(&way, &other, vocabulary, rng)
             }
+            (Some(way), 55..) if way.is_to_a_branch => mutate::followed_up(&way, vocabulary, rng),
             (Some(way), _) => mutate::extended(&way, vocabulary, rng),
         }
     }

@@ -20,6 +20,13 @@ pub(super) fn extended(way: &Way, vocabulary: &Vocabulary, mut rng: SimRng) -> P
     plan
 }
 
+/// The moment is that of a defensive branch, and what follows relies on its result.
+pub(super) fn followed_up(way: &Way, vocabulary: &Vocabulary, mut rng: SimRng) -> Plan {
+    let (mut plan, at_ms) = (prefix(way), after(way, &mut rng));
+    vocabulary.follow_up(&mut plan, rng, at_ms, way.moment.node);
+    plan
+}
+
 /// After the moment come the last steps that led to another state.
 pub(super) fn spliced(way: &Way, other: &Way, vocabulary: &Vocabulary, mut rng: SimRng) -> Plan {
     let (mut plan, donor) = (prefix(way), prefix(other).steps);

@@ -14,6 +14,7 @@ use super::checkpoints::{Checkpoints, StoredCheckpoints};
 use super::detached::Detached;
 use super::fitness::Fitness;
 use super::machine::{MachineTime, TimedKv};
+use super::server_calls::ServerCalls;
 use super::{DIR, Engine, recover, store_options};
 use crate::model::member::erased::{AnyMember, MemberFactory, Recovery};
 use crate::model::member::{Contents, Error, Start};
@@ -41,6 +42,8 @@ impl EngineFactory {
     async fn open_node(self, start: Start) -> Result<Engine, Error> {
         let setup = self.setup;
         let machine = TimedKv::new(&setup, self.machine_time);
+        let server_calls = (setup.server_calls && setup.is_server())
+            .then(|| ServerCalls::new(&start, self.has_stepped_down.clone()));
         let (node, _report) = builder(config(&start, &setup), setup)
             .open(start.host, Path::new(DIR), machine.clone())
             .await?;
@@ -48,6 +51,7 @@ impl EngineFactory {
             detached: setup
                 .detached
                 .then(|| Detached::new(&node, self.has_stepped_down)),
+            server_calls,
             setup,
             node,
             machine,

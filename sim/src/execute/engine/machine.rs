@@ -1,7 +1,7 @@
 //! The key-value state machine, with calls that take simulated time.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use afterimage_engine::Index;
@@ -36,6 +36,7 @@ impl MachineTime {
 pub(super) struct TimedKv {
     kv: Arc<Mutex<Kv>>,
     commands: Arc<AtomicU64>,
+    is_half_restored: Arc<AtomicBool>,
     apply_us: u64,
     time: MachineTime,
     /// Counts the snapshots, if some of them are to fail.
@@ -62,6 +63,7 @@ impl TimedKv {
         TimedKv {
             kv: Arc::new(Mutex::new(Kv::new())),
             commands: Arc::default(),
+            is_half_restored: Arc::default(),
             apply_us: setup.apply_us,
             snapshots: setup.detached.then(Arc::default),
             time,
@@ -75,6 +77,10 @@ impl TimedKv {
     /// How many it has applied.
     pub fn commands(&self) -> u64 {
         self.commands.load(Relaxed)
+    }
+
+    pub fn is_half_restored(&self) -> bool {
+        self.is_half_restored.load(Relaxed)
     }
 
     fn spend(&self, commands: u64) {
@@ -101,12 +107,15 @@ impl StateMachine for TimedKv {
         }
     }
     fn reset(&mut self) {
+        self.is_half_restored.store(false, Relaxed);
         self.kv().reset();
     }
     fn restore(&mut self, piece: &[u8]) {
+        self.is_half_restored.store(true, Relaxed);
         self.kv().restore(piece);
     }
     fn restored(&mut self) -> Result<(), String> {
+        self.is_half_restored.store(false, Relaxed);
         self.kv().restored()
     }
 }

@@ -7,6 +7,7 @@ mod factory;
 mod fitness;
 mod machine;
 mod message;
+mod server_calls;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +28,7 @@ use self::detached::{Detached, LOCAL_CLIENT};
 use self::factory::EngineFactory;
 use self::fitness::Fitness;
 use self::machine::TimedKv;
+use self::server_calls::ServerCalls;
 use crate::model::member::erased::{AnyMember, AnyMessage, AnyOut, TASKS_MAX};
 use crate::model::member::{Answer, Error, Input, Operate, Status};
 pub(crate) use crate::model::plan::DIR;
@@ -68,6 +70,7 @@ pub struct Engine {
     /// With whether it has been run.
     read_loan: Option<(ReadLoan, bool)>,
     detached: Option<Detached>,
+    server_calls: Option<ServerCalls>,
     checkpoints: Checkpoints,
     /// What the open has read back, on a node that repairs itself.
     contents: Option<Contents>,
@@ -155,6 +158,9 @@ impl Engine {
     }
 
     fn tick(&mut self) -> afterimage_engine::Result<()> {
+        if let Some(calls) = &mut self.server_calls {
+            calls.tick(&mut self.node)?;
+        }
         self.node.handle(node::Input::Tick)?;
         if let Some(host) = &mut self.detached {
             host.tick(&mut self.node)?;
@@ -173,6 +179,13 @@ impl Engine {
             self.node.take_machine_back(loan)?;
             return Ok(Step::Ran);
         }
+        if self.loan.is_none()
+            && let Some(calls) = &mut self.server_calls
+            && let Some(loan) = calls.lend_for_query(&mut self.node)
+        {
+            self.loan = Some((loan, 0));
+            return Ok(Step::Ran);
+        }
         if self.loan.is_none() {
             self.loan = self.node.lend_machine()?.map(|loan| (loan, LOAN_STEPS_MAX));
         }
@@ -181,6 +194,16 @@ impl Engine {
         };
         *steps = if loan.step() { *steps - 1 } else { 0 };
         Ok(Step::Ran)
+    }
+
+    fn step_cleaner(&mut self) -> afterimage_engine::Result<Step> {
+        let Some(calls) = &self.server_calls else {
+            return self.node.step(Task::Cleaner);
+        };
+        let first = self.node.store().status().first_index;
+        let step = self.node.step(Task::Cleaner)?;
+        calls.check_purge(&self.node, first);
+        Ok(step)
     }
 
     /// Like the state machine's loan, that of an install is given back only in the next step.
@@ -226,13 +249,22 @@ impl Engine {
             let (name, from) = (envelope.name(), envelope.sender());
             panic!("it refuses the {name} of n{from}: {why}");
         }
+        if self.server_calls.is_some() {
+            ServerCalls::check_received(&self.node, &envelope);
+        }
         self.node.handle_envelope(envelope)
     }
 
     fn pass_on_outputs(&mut self, out: &mut AnyOut) {
         for envelope in self.node.drain_envelopes() {
             message::check_encoding(&envelope);
+            if let Some(calls) = &mut self.server_calls {
+                calls.check_sent(&envelope);
+            }
             out.send(envelope.receiver(), Arc::new(envelope));
+        }
+        if let Some(calls) = &mut self.server_calls {
+            calls.end_call();
         }
         for output in self.node.drain_outputs() {
             match output {
@@ -304,7 +336,12 @@ impl AnyMember for Engine {
             Some(Task::Hint) if let Some(host) = &self.detached => host.upkeep.has_work(),
             Some(task) => self.node.has_work(*task),
             None if task == READ_TASK => self.read_loan.is_some() || self.node.has_read_work(),
-            None if task == MACHINE_TASK => self.loan.is_some() || self.node.has_machine_work(),
+            None if task == MACHINE_TASK => {
+                let has_query = |calls: &ServerCalls| calls.has_query(&self.node);
+                self.loan.is_some()
+                    || self.node.has_machine_work()
+                    || self.server_calls.as_ref().is_some_and(has_query)
+            }
             None => self
                 .detached
                 .as_ref()
@@ -313,6 +350,9 @@ impl AnyMember for Engine {
     }
 
     fn step(&mut self, task: usize, out: &mut AnyOut) -> Result<Step, Error> {
+        if let Some(calls) = &mut self.server_calls {
+            calls.note_space(&self.node);
+        }
         let step = match Task::ALL.get(task) {
             _ if self.closing.is_some() && task == 0 => return self.step_closing(),
             _ if self.closing.is_some() => Ok(Step::Idle),
@@ -324,6 +364,7 @@ impl AnyMember for Engine {
                 host.step_save(&mut self.node)
             }
             Some(Task::Hint) if let Some(host) = &mut self.detached => host.upkeep.step(),
+            Some(Task::Cleaner) => self.step_cleaner(),
             Some(task) => self.node.step(*task),
             None if task == HINT_TASK
                 && let Some(host) = &mut self.detached =>
@@ -359,6 +400,9 @@ impl AnyMember for Engine {
                 .transfer_leadership(to)
                 .map(|it| it.map(|()| None)),
         };
+        if let (Some(calls), Ok(Ok(Some(position)))) = (&mut self.server_calls, &answer) {
+            calls.proposed_change(*position);
+        }
         self.finish(answer, out)
     }
 }

@@ -59,6 +59,7 @@ impl ProtocolRun {
         if let Some(core) = &core {
             self.world.net.sever(self.links_to_sever(core));
         }
+        self.keep_disks_full();
         for id in self.world.ids() {
             if !self.is_in_core(id) {
                 self.leave_unhealed(id);
@@ -117,7 +118,7 @@ impl ProtocolRun {
                     self.count_as_repaired(id);
                 }
             }
-        } else if self.start_unheard() {
+        } else if self.start_unheard() || self.give_space() {
             return;
         } else if let Some(cause) = self.wait_cause() {
             self.world.recorder.wait_for_operator(cause);

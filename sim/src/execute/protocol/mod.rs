@@ -20,6 +20,7 @@ mod own_rules;
 mod process;
 mod remedies;
 mod repair;
+mod small_disks;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -115,6 +116,8 @@ struct ProtocolRun {
     outdated_outlooks: BTreeMap<NodeId, Index>,
     /// With `Heal::Core`, the minimal quorum that is healed and must converge alone. `None`: all.
     core: Option<Vec<NodeId>>,
+    /// When the faults ended, a majority lacked more entries than their full disks are sure to take.
+    may_need_space: bool,
     length: Length,
     /// Buffers for what a call of a member produces. They are empty between calls, and reused.
     events: Vec<Event>,
@@ -391,6 +394,7 @@ impl ProtocolRun {
             states: None,
             outdated_outlooks: BTreeMap::new(),
             core: None,
+            may_need_space: false,
             length: Length::default(),
             events: Vec::new(),
             ops: Vec::new(),

@@ -22,6 +22,10 @@ pub(super) struct Waste {
 }
 
 impl Waste {
+    pub fn note_full_disk(&mut self) {
+        self.may_pause_saves = true;
+    }
+
     pub fn restart_after_failure(&mut self, outcome: OpOutcome) {
         self.lasting.restart();
         self.has_failed = true;

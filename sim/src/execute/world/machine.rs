@@ -30,6 +30,8 @@ pub struct Machine<M> {
     pub waiting_crash: Option<(usize, CountFrom)>,
     /// The ids of the `full` steps in force. The disk has space again when the last one ends.
     pub full_steps: BTreeSet<u32>,
+    /// The end of the faults does not give the disk more space.
+    pub stays_full: bool,
     /// The `slow` steps in force: each one's id, and how many times slower it makes the disk.
     pub slow_steps: BTreeMap<u32, u64>,
     /// The machine is paused until this time, in microseconds.
@@ -77,6 +79,7 @@ impl<M> Machine<M> {
             recovery_crashes: VecDeque::new(),
             waiting_crash: None,
             full_steps: BTreeSet::new(),
+            stays_full: false,
             slow_steps: BTreeMap::new(),
             paused_until_us: 0,
             pause_recorded: true,
@@ -112,7 +115,9 @@ impl<M> Machine<M> {
         self.paused_until_us = 0;
         self.disk.disarm_crash();
         self.disk.disarm_fails();
-        self.disk.limit_space(None);
+        if !self.stays_full {
+            self.disk.limit_space(None);
+        }
         self.disk.short_io(Ratio::NEVER);
         self.armed_crash = None;
         self.armed_kill = None;

@@ -37,6 +37,10 @@ pub struct NodeSetup {
     pub(crate) read_us_max: u64,
     /// The host runs the writer and the saves outside the node, and makes the server's other calls.
     pub(crate) detached: bool,
+    /// The host also makes the calls that the engine has only for the server.
+    pub(crate) server_calls: bool,
+    /// The end of the faults gives no space to a disk with which the engine promises to go on.
+    pub(crate) stays_full: bool,
     pub(crate) kind: NodeKind,
     /// The sections `limits` and `host`, which a released `Runner` must hold too.
     pub(crate) limits: Limits,
@@ -80,6 +84,8 @@ impl NodeSetup {
             lag_us_max: 0,
             read_us_max: 0,
             detached: false,
+            server_calls: false,
+            stays_full: false,
             limits: Limits::default(),
             host: HostSetup::default(),
             kind: NodeKind::Server,
@@ -129,7 +135,11 @@ impl NodeSetup {
 
     /// Whether it has a setting that older versions of the text lack.
     pub(super) fn needs_version_4(&self) -> bool {
-        self.read_us_max > 0 || self.detached || (self.limits, self.host) != Default::default()
+        self.read_us_max > 0
+            || self.detached
+            || self.server_calls
+            || self.stays_full
+            || (self.limits, self.host) != Default::default()
     }
 
     pub(crate) fn is_server(&self) -> bool {
@@ -161,6 +171,8 @@ impl Line for NodeSetup {
             v.number("lag_us_max", &mut self.lag_us_max, 0..=1_000_000);
             v.number("read_us_max", &mut self.read_us_max, 0..=10_000_000);
             v.flag("detached", &mut self.detached);
+            v.flag("server_calls", &mut self.server_calls);
+            v.flag("stays_full", &mut self.stays_full);
         }
     }
 }
