@@ -168,6 +168,9 @@ fn draw_steps(plan: &Plan, unsynced: bool) -> Vec<StoreOp> {
     if unsynced && !has_decay {
         generator.decay_before_a_roll();
         generator.steps.extend(LAST_STEPS);
+    } else if plan.cluster.reserve_bytes > 0 && !has_decay {
+        generator.fail_the_reserve();
+        generator.steps.extend(LAST_STEPS);
     }
     generator.steps
 }

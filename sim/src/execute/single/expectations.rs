@@ -14,6 +14,7 @@ use afterimage_engine::{Error, Event, HardState, Index, Op, Step};
 
 use super::data::meta;
 use super::{NODE, Single};
+use crate::check::on_disk::file_sizes::FileSizes;
 use crate::check::on_disk::stored;
 use crate::check::one_store::files;
 use crate::check::{DiskDamage, StoreModel};
@@ -102,9 +103,9 @@ impl Single {
         }
     }
 
-    /// Called when the disk becomes full. Only a store that holds back its whole reserve at this
-    /// time must be able to go on: `reserved` turns on the checks for that. They end with an open,
-    /// with new space, when the plan arms an I/O error, or when one hits the reserve itself.
+    /// Called while the disk is full. Only a store that holds back its whole reserve at this time
+    /// must be able to go on: `reserved` turns on the checks for that. They end with new space. An
+    /// open or an I/O error of the reserve suspends them until it is whole again.
     pub(super) fn note_reserve(&mut self) {
         let status = self.up.as_ref().map(|up| up.store().status());
         let held = status.map_or(0, |status| status.reserved_bytes);
@@ -112,21 +113,44 @@ impl Single {
         self.reserved = is_whole.then_some(held);
     }
 
-    /// On a full disk, the log may take entries only while the whole reserve is held back, unless
-    /// they are the first after the snapshot.
-    pub(super) fn expect_reserve(&mut self, expected: &Expected) {
-        let (Some(up), Some(all), Some(first)) = (&self.up, self.reserved, expected.first) else {
+    /// On a full disk, and after an error of the reserve, the log may take entries only while the
+    /// whole reserve is held back, unless they are the first after the snapshot. `has_failed`: an
+    /// operation has failed during this batch, which must not wait for a reserve that has just failed.
+    pub(super) fn expect_reserve(&mut self, expected: &Expected, has_failed: bool) {
+        let (Some(up), Some(first)) = (&self.up, expected.first) else {
             return;
         };
-        let held = up.store().status().reserved_bytes;
+        let (held, all) = (
+            up.store().status().reserved_bytes,
+            self.plan.cluster.reserve_bytes,
+        );
+        let must_restore = self.has_reserve_failed && self.opened_with_space && !has_failed;
         let snapshot_index = up.store().snapshot().map_or(Index(0), |s| s.last_index);
+        let is_waiting_alone = up.is_stalled() && up.unfinished_snapshots() == 0;
         let may_take = held == all || first.prev() <= snapshot_index;
-        let has_taken = !up.is_stalled();
-        if has_taken && !may_take {
+        if (self.reserved.is_some() || must_restore) && !up.is_stalled() && !may_take {
+            let why = if must_restore {
+                "the reserve has failed earlier"
+            } else {
+                "the disk is full"
+            };
             self.expectation_failed(format!(
-                "the disk is full, and the log took entry {first}: it must refuse while less than \
+                "{why}, and the log took entry {first}: it must refuse while less than \
                  {all} bytes are reserved for a snapshot, and only {held} are"
             ));
+        }
+        if must_restore && is_waiting_alone {
+            // Space that the file has beyond what the store knows of would never be lent.
+            let on_disk = FileSizes::read(&self.disk).map(|files| files.bytes_of("reserve.tmp"));
+            self.report_problem(on_disk.filter(|bytes| *bytes != held).map(|bytes| {
+                format!("the log waits for space, and its reserve has {bytes} bytes, not {held}")
+            }));
+        }
+        if held == all && !has_failed {
+            self.has_reserve_failed = false;
+            if self.is_space_limited {
+                self.note_reserve();
+            }
         }
     }
 
@@ -323,6 +347,7 @@ impl Single {
                 let is_full_disk = fault == FaultKind::Enospc && op.kind != OpKind::SetLen;
                 if op.path.ends_with("reserve.tmp") && !is_full_disk {
                     self.reserved = None;
+                    self.has_reserve_failed = true;
                 }
                 self.failed_ops += 1;
                 self.attempt_may_fail = true;

@@ -61,6 +61,8 @@ impl Single {
         self.had_io_error = false;
         // If the store had all its reserved space when the disk filled up, it must be able to open.
         let had_reserve = self.reserved.take().is_some();
+        self.opened_with_space = !self.is_space_limited;
+        self.has_reserve_failed = false;
         let incarnation = self.incarnation;
         let mutant = self.options.mutant;
         let options = store_options(&self.plan);

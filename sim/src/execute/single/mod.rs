@@ -132,6 +132,10 @@ struct Single {
     /// The space that the store held back when its disk became full. With it, the store must be
     /// able to save a snapshot and go on.
     reserved: Option<u64>,
+    /// The disk had space at the last open, so the reserve has the size of its option.
+    opened_with_space: bool,
+    /// An I/O error has hit the reserve's file, and the store has not had its whole reserve since.
+    has_reserve_failed: bool,
     step_id: u32,
     /// The place of the current step in the plan, counted from 1; 0 before the first.
     step_number: usize,
@@ -185,6 +189,8 @@ impl Single {
             rng: SimRng::new(plan.seed, "host"),
             _limits: plan.node.limits.apply(),
             reserved: None,
+            opened_with_space: false,
+            has_reserve_failed: false,
             step_id: 0,
             step_number: 0,
             armed_crash: None,

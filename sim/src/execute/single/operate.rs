@@ -95,8 +95,6 @@ impl Single {
             StoreOp::Fail(trigger) => {
                 self.armed_enospc.arm(&trigger);
                 self.disk.arm_fail(trigger);
-                // Turns off the checks that the reserve lets the store go on with a full disk.
-                self.reserved = None;
             }
             StoreOp::Full { bytes } => {
                 self.disk.limit_space(Some(bytes));
@@ -254,6 +252,7 @@ impl Single {
                     return Ok(());
                 }
                 let strikes = self.armed_enospc.strikes;
+                let failed_ops = self.failed_ops;
                 self.run_to_end(Task::Writer);
                 if strikes == self.armed_enospc.strikes
                     && self
@@ -267,7 +266,7 @@ impl Single {
                 }
                 self.expect_written(&expected);
                 if !is_saving {
-                    self.expect_reserve(&expected);
+                    self.expect_reserve(&expected, self.failed_ops > failed_ops);
                 }
             }
             Err(Error::Misuse(why)) => return Err(why),

@@ -331,6 +331,52 @@ impl StoreGenerator {
         }
     }
 
+    /// An operation on the reserve fails once: in an open, or while a snapshot borrows from it or
+    /// returns the loan. The store must still get out of its full disk, each time.
+    pub(super) fn fail_the_reserve(&mut self) {
+        self.cut_and_reopen();
+        self.push(StoreOp::Heal);
+        let kinds = [
+            OpKind::Create,
+            OpKind::Allocate,
+            OpKind::Allocate,
+            OpKind::SetLen,
+        ];
+        let kind = *self.rng.pick(&kinds);
+        let fault = *self.rng.pick(&[FaultKind::Eio, FaultKind::EioDone]);
+        let fails = StoreOp::Fail(aim(kind, "reserve.tmp", 1).failure(1, fault));
+        let is_in_the_open = kind == OpKind::Create || self.rng.chance(ratio(1, 3));
+        if is_in_the_open {
+            self.push(fails.clone());
+        }
+        self.push(StoreOp::Restart);
+        self.appends(2, 4);
+        self.push(StoreOp::Sync);
+        let mut durable = self.apply_synced();
+        self.push(StoreOp::Full { bytes: 0 });
+        if !is_in_the_open {
+            self.push(fails);
+        }
+        for round in 0..3 {
+            self.appends(1, 3);
+            // The second round repeats the first snapshot, which may have failed.
+            if round == 2 {
+                durable = self.apply_synced();
+            }
+            if let Some(upto) = durable {
+                self.push(StoreOp::Save {
+                    upto,
+                    bytes: 3000,
+                    background: false,
+                });
+            }
+            self.push(StoreOp::Clean { background: false });
+            self.push(StoreOp::Sync);
+        }
+        self.push(StoreOp::Heal);
+        self.appends(1, 2);
+    }
+
     /// Picks one of `aims`. Returns its pattern, and at which matching operation the fault fires.
     fn draw_aim(&mut self, aims: &[Aim]) -> (Pattern, u64) {
         let aim = self.rng.pick(aims);
