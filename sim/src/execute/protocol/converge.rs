@@ -97,6 +97,7 @@ impl ProtocolRun {
             unreachable!("the first check is queued when the faults end");
         };
         let since_us = self.world.now_us - healed_us;
+        self.note_leader_on_full_disks(since_us);
         let unmet = self.converged().err();
         let has_converged = unmet.is_none();
         let goes_on = if has_converged {

@@ -40,6 +40,7 @@ use self::losses::Backup;
 use self::mail::Mail;
 use self::member_state::{Machine, MemberState};
 use self::operator::PendingAsk;
+use self::small_disks::SpaceNeed;
 use crate::check::all::Checkers;
 use crate::check::available::DEADLINE_TIMEOUTS;
 use crate::check::repair::RepairCheck;
@@ -116,8 +117,7 @@ struct ProtocolRun {
     outdated_outlooks: BTreeMap<NodeId, Index>,
     /// With `Heal::Core`, the minimal quorum that is healed and must converge alone. `None`: all.
     core: Option<Vec<NodeId>>,
-    /// When the faults ended, a majority lacked more entries than their full disks are sure to take.
-    may_need_space: bool,
+    space_need: SpaceNeed,
     length: Length,
     /// Buffers for what a call of a member produces. They are empty between calls, and reused.
     events: Vec<Event>,
@@ -394,7 +394,7 @@ impl ProtocolRun {
             states: None,
             outdated_outlooks: BTreeMap::new(),
             core: None,
-            may_need_space: false,
+            space_need: SpaceNeed::default(),
             length: Length::default(),
             events: Vec::new(),
             ops: Vec::new(),

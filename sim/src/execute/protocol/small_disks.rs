@@ -10,6 +10,19 @@ use super::{ProtocolEvent, ProtocolRun};
 use crate::check::StoreModel;
 use crate::execute::world::Members;
 use crate::generate::capacity::Needs;
+use crate::model::plan::timeout_us;
+
+/// A leader from before the end of the faults has stepped down after so many election timeouts, if it is going to.
+const SETTLING_TIMEOUTS: u64 = 10;
+
+/// What shows that the members need the operator's space.
+#[derive(Default)]
+pub(super) struct SpaceNeed {
+    /// When the faults ended, a majority lacked more entries than their full disks are sure to take.
+    was_far_behind: bool,
+    /// The last leader since then. It may have resigned because it can't commit.
+    leader: Option<NodeId>,
+}
 
 impl ProtocolRun {
     /// Called before the members are healed: marks those that have to go on without more space.
@@ -28,15 +41,25 @@ impl ProtocolRun {
         self.world.recorder.raise("disks-full-to-the-end", kept);
         let entries_max = Needs::of(&self.world.plan).entries_from_reserve();
         let is_far_ahead = |id| self.majority_lacks(id, entries_max + 1);
-        self.may_need_space = kept > 0 && self.world.active().any(is_far_ahead);
+        self.space_need.was_far_behind = kept > 0 && self.world.active().any(is_far_ahead);
+    }
+
+    /// Called at each check for convergence, so long after the end of the faults.
+    pub(super) fn note_leader_on_full_disks(&mut self, since_us: u64) {
+        if since_us >= SETTLING_TIMEOUTS * timeout_us(&self.world.plan) {
+            self.space_need.leader = self.leader().or(self.space_need.leader);
+        }
     }
 
     /// Called when the time to converge is over. Returns whether the operator has given the members
     /// space, after which the time begins again.
     pub(super) fn give_space(&mut self) -> bool {
-        // Votes need no space, so even then there is a leader.
-        let waits_for_majority = self.leader().is_some_and(|id| self.majority_lacks(id, 1));
-        if !std::mem::take(&mut self.may_need_space) || !waits_for_majority {
+        let SpaceNeed {
+            was_far_behind,
+            leader,
+        } = std::mem::take(&mut self.space_need);
+        // Votes need no space, so even then a leader is elected.
+        if !was_far_behind || !leader.is_some_and(|id| self.majority_lacks(id, 1)) {
             return false;
         }
         for machine in self.world.machines.iter_mut().filter(|it| it.stays_full) {
