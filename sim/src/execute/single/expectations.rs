@@ -25,7 +25,7 @@ use crate::execute::engine::DIR;
 /// What must hold once the writer has carried out a batch or a truncation.
 #[derive(Default)]
 pub(super) struct Expected {
-    /// The index of the batch's first entry.
+    /// The index of the first entry of the batch, or of those that it may be written with.
     pub first: Option<Index>,
     /// The size of each of its entries.
     pub sizes: Vec<(Index, u64)>,

@@ -233,18 +233,21 @@ impl Single {
         let submitted = submit(up.store());
         self.take_records();
         match submitted {
-            Ok(expected) => {
+            Ok(mut expected) => {
+                let pipelines = self.plan.node.host.pipelines;
                 let up = self.require_up()?;
+                if pipelines {
+                    // The batch may be written together with those that are still on their way.
+                    let first_waiting = up.store().durable_index().next();
+                    expected.first = expected.first.map(|first| first.min(first_waiting));
+                }
                 if let Some(from) = expected.ends_before {
                     up.mirror.truncate(from);
                 }
                 up.mirror.submit(expected.persisted.max(expected.written));
                 up.entry_bytes.extend(expected.sizes.iter().copied());
                 up.last_synced = up.last_synced.max(expected.persisted);
-                if self.plan.node.host.pipelines
-                    && expected.changes_the_store()
-                    && self.rng.below(2) == 0
-                {
+                if pipelines && expected.changes_the_store() && self.rng.below(2) == 0 {
                     for _ in 0..self.rng.below(5) {
                         self.step(Task::Writer);
                     }
