@@ -24,6 +24,8 @@ pub enum LaterRule {
     TrailsFollowFreeSpace,
     /// A full log takes the entries that a commit needs, from the reserve.
     FullLogsCanCommit,
+    /// A full log writes no entries that are replaced, or that hold up a term or a vote.
+    FullLogsCanVote,
 
     // --- Raft
     /// A leader whose own log is stalled hands over to a follower that is ahead of it.

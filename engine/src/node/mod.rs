@@ -219,8 +219,9 @@ impl<S: StateMachine> Node<S> {
                 self.backlog.tick();
                 self.install_lent_ticks = self.install_lent_ticks.map(|ticks| ticks + 1);
                 self.save_delay_ticks = self.save_delay_ticks.saturating_sub(1);
-                self.watch_space()?;
                 self.raft.tick(&self.store, self.host.env.random())?;
+                // After the core's tick, which may have ended the lease of its leader.
+                self.watch_space()?;
                 self.retain_log();
                 if self.repairer.is_some() {
                     self.drain()?;

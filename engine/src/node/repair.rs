@@ -161,7 +161,6 @@ impl<S: StateMachine> Node<S> {
     /// Takes what a peer has sent, in place of [`Input::Message`](super::Input::Message). An error
     /// is fatal for this node.
     pub fn handle_envelope(&mut self, envelope: Envelope) -> Result<()> {
-        self.space.hears(&envelope);
         let outline = self.holds_appends().then(|| envelope.outline.clone());
         let message = if self.repairer.is_some() {
             self.ask_protocol(|protocol, cx| protocol.receive(envelope, cx))?

@@ -72,6 +72,30 @@ impl Raft {
         Ok(())
     }
 
+    /// For a host whose log has no space: drops the entries that are neither durable nor committed,
+    /// if a term waits behind them or a vote soon may. That is safe because a crash may do the same.
+    /// Returns the first of them, from which the host must truncate `log`.
+    pub(crate) fn drop_unwritten(&mut self, log: &dyn LogView) -> Option<Index> {
+        let from = self.durable_index().max(self.commit_index).next();
+        let holds_up_vote = self.durability.hard_state_waits_for().is_some() || !self.is_in_lease();
+        // A member in doubt does not vote, and its repair counts on the entries that it has fetched.
+        if from > log.last_index() || !holds_up_vote || self.is_leader() || self.doubt.is_some() {
+            return None;
+        }
+        assert!(self.fresh.is_empty(), "the host has all entries");
+        if matches!(self.state, State::Candidate(_)) {
+            // It has asked for votes with the longer log.
+            self.become_follower(self.term(), None, None);
+        }
+        self.durability.truncate_suffix(from);
+        self.members.truncate_suffix(from);
+        self.history.truncate_suffix(from);
+        self.verified_index = self.verified_index.min(from.prev());
+        self.term_from = self.term_from.filter(|first| *first < from);
+        self.report_membership();
+        Some(from)
+    }
+
     /// Whether this node's log equals the leader's up to `prev_index`.
     fn matches(&self, prev_index: Index, prev_term: Term, log: &dyn LogView) -> Result<bool> {
         // Every leader has all committed entries. So if the entry at `prev_index` was purged

@@ -79,7 +79,7 @@ impl History {
     pub fn append(&mut self, entries: &[Entry]) {
         for entry in entries {
             if entry.index <= self.last {
-                self.starts.truncate(self.count_upto(entry.index.prev()));
+                self.truncate_suffix(entry.index);
             }
             if self.starts.last().is_none_or(|it| it.term != entry.term) {
                 let (first, term) = (entry.index, entry.term);
@@ -88,6 +88,11 @@ impl History {
             }
             self.last = entry.index;
         }
+    }
+
+    pub fn truncate_suffix(&mut self, from: Index) {
+        self.starts.truncate(self.count_upto(from.prev()));
+        self.last = from.prev();
     }
 
     pub fn snapshot_saved(&mut self, last: Index) {

@@ -23,7 +23,6 @@
 use std::sync::Arc;
 
 use super::{Shared, space};
-use crate::bytes::SECTOR;
 use crate::dir::Handle;
 use crate::error::{Error, Result};
 use crate::ids::Index;
@@ -62,23 +61,18 @@ pub(crate) struct Reserve {
 /// quarter, so the snapshot can still borrow half.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Overdraft {
-    /// For the entries up to the first one of the current term.
-    NewTerm,
-    /// For the entries that hold up an election. It leaves up to an eighth for two groups: the copy
-    /// that a restart makes, and the next term's first entry.
-    Election,
+    /// For what a commit waits for: the entries up to the first one of the current term, and the
+    /// writes before a vote.
+    Commit,
     /// For the segment that lets a purge follow a snapshot, which may have taken its half already.
     Purge,
 }
 
 impl Overdraft {
-    /// What must stay of a reserve of this size, for a group of `bytes`.
-    fn floor(self, size: u64, bytes: u64) -> u64 {
-        // Each group begins a segment with a header, and a single batch can exceed a group's limit.
-        let group = SECTOR as u64 + bytes.max(size / GROUP_DIVISOR);
+    /// What must stay of a reserve of this size.
+    fn floor(self, size: u64) -> u64 {
         match self {
-            Overdraft::NewTerm => size - size / 4,
-            Overdraft::Election => size - size / 4 + (2 * group).min(size / 8),
+            Overdraft::Commit => size - size / 4,
             Overdraft::Purge => size / OPEN_DIVISOR,
         }
     }
@@ -155,16 +149,12 @@ pub(crate) async fn begin(shared: &Shared) -> Result<()> {
     }
 }
 
-/// Brings the file to its full size before `bytes` of entries are appended at `base`.
+/// Brings the file to its full size before entries are appended at `base`.
 ///
 /// # Errors
 ///
 /// There is no space for that: the log has to wait.
-pub(crate) async fn refill_before_append(
-    shared: &Shared,
-    base: Index,
-    bytes: impl FnOnce() -> u64,
-) -> Result<()> {
+pub(crate) async fn refill_before_append(shared: &Shared, base: Index) -> Result<()> {
     let (size, overdraft) = {
         let mut state = shared.state();
         let overdraft = state.reserve.overdraft.take();
@@ -173,7 +163,7 @@ pub(crate) async fn refill_before_append(
         let is_exempt = state.active.is_none() && follows_snapshot;
         sometimes!(BegunAfterSnapshot, is_exempt && !state.reserve.is_whole());
         let size = if is_exempt { 0 } else { state.reserve.size };
-        let floor = overdraft.map(|overdraft| overdraft.floor(state.reserve.size, bytes()));
+        let floor = overdraft.map(|overdraft| overdraft.floor(state.reserve.size));
         (size, floor)
     };
     let Some(floor) = overdraft else {

@@ -1,6 +1,7 @@
 //! Combines the batches in a store's queue into a group, which `writer.rs` writes with at most one
 //! round of syncs. Nothing here touches the disk.
 
+use crate::defensive::defensive;
 use crate::entry::{Entry, HardState};
 use crate::ids::Index;
 use crate::knob::{Knob, Limit};
@@ -35,6 +36,8 @@ pub(super) struct Group {
     /// recovery can tell damage from a torn write. It is a copy of the store's durable index,
     /// which a truncation that is queued meanwhile would lower.
     pub floor: Index,
+    /// An attempt that found the disk full may have left some of the entries in a segment.
+    pub may_be_in_segment: bool,
     /// The writer's buffer for the encoded records.
     pub frames: Vec<u8>,
 }
@@ -81,6 +84,33 @@ impl Group {
         }
         state.is_writing = true; // until the writer has completed the group
         Some(group)
+    }
+
+    /// On a nearly full disk, takes in the batches up to the last one that replaces entries of this
+    /// group, or all entries after it. The replaced entries are then never written, and take no space.
+    pub fn skip_replaced(&mut self, shared: &Shared) {
+        let mut state = shared.state();
+        let is_short = state.stalled.is_some() || state.reserve.group_bytes().is_some();
+        if !is_short || !rule!(FullLogsCanVote) {
+            return;
+        }
+        let (Some(first), Some(last)) = (self.entries.first(), self.entries.last()) else {
+            return;
+        };
+        let (first, end) = (first.index, last.index.next());
+        let replaces = |batch: &QueuedBatch| batch.truncate_from.is_some_and(|from| from <= end);
+        let Some(position) = state.queue.iter().rposition(replaces) else {
+            return;
+        };
+        defensive!("replaced-entries-skipped");
+        let written_index = state.written_index;
+        for batch in state.queue.drain(..=position) {
+            self.add(batch, written_index);
+        }
+        if self.entries.is_empty() && self.may_be_in_segment {
+            // Only a new segment keeps the next open from finding them.
+            self.cut = self.cut.or(Some(first));
+        }
     }
 
     fn is_empty(&self) -> bool {

@@ -81,6 +81,7 @@ impl Writer {
                 return Ok(Step::Idle);
             };
             sometimes!(GroupAfterStall, self.shared.state().stalled.is_some());
+            group.skip_replaced(&self.shared);
             group.frames = std::mem::take(&mut self.spare);
             let shared = self.shared.clone();
             self.running = Some(Job::new(async move {
@@ -213,7 +214,7 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
         (state.active.clone(), segment_bytes)
     };
     // Fails with a shortage if the space that is held back for a snapshot can't be allocated.
-    reserve::refill_before_append(shared, base, || bytes_on_disk(&group.entries)).await?;
+    reserve::refill_before_append(shared, base).await?;
     match active {
         Some(active) if group.cut.is_none() && active.end.offset < segment_bytes => {
             shared.observe(Event::Begin(Phase::Append));
@@ -322,6 +323,7 @@ async fn append(shared: &Shared, active: Active, group: &mut Group) -> Result<()
             segment.file.allocate(allocated, end - allocated).await?;
         }
     }
+    group.may_be_in_segment = true;
     let early_writeback = || EarlyWriteback::new(start.offset, WRITE_BACK.get());
     let mut frames = Frames {
         seed: Seed::new(segment.header.nonce),

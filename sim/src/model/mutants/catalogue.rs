@@ -523,6 +523,9 @@ seeded_bugs! {
     "full-log-never-commits" in "serving" by seed 126: Later(LaterRule::FullLogsCanCommit),
         breaks "majority-serves",
         "after a restart on full disks, the new leader's first entry gets no space";
+    "term-waits-for-space" in "serving" by seed 16: Later(LaterRule::FullLogsCanVote),
+        breaks "converges" or "majority-serves" or "member-catches-up" or "request-answered",
+        "on a full disk, a new term or a vote waits behind entries that never get space";
     "damaged-tail-taken-for-torn" in "repair" by seed 66: Later(LaterRule::DamagedTailsAreNotTorn),
         breaks "converges",
         "a flipped bit in the last batch is taken for a torn write, and the member votes without it";
