@@ -26,6 +26,8 @@ pub enum LaterRule {
     FullLogsCanCommit,
     /// A full log writes no entries that are replaced, or that hold up a term or a vote.
     FullLogsCanVote,
+    /// After an I/O error of the reserve, the next append tries to restore it.
+    FailedReservesAreRestored,
 
     // --- Raft
     /// A leader whose own log is stalled hands over to a follower that is ahead of it.

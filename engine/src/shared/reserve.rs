@@ -12,17 +12,20 @@
 //! 3. An open removes the file, as it does every unfinished one, and creates it again once the
 //!    last records are written.
 //!
-//! Rule 1 has two exceptions:
+//! Rule 1 has three exceptions:
 //!
 //! - The entry right after the snapshot, if it begins a new segment. The last segment is never
 //!   purged, so only a new one lets the purge free the space of the old one.
 //! - An [`Overdraft`]: a snapshot covers only committed entries, and a commit may need a write.
+//! - A group for which the file could not be restored because of an I/O error. The next one tries again.
 //!
 //! [`Options::reserve_bytes`]: crate::store::Options::reserve_bytes
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use super::{Shared, space};
+use crate::defensive::defensive;
 use crate::dir::Handle;
 use crate::error::{Error, Result};
 use crate::ids::Index;
@@ -45,8 +48,10 @@ pub(crate) struct Reserve {
     file: Option<Handle>,
     /// The size that the file should have, in bytes.
     size: u64,
-    /// The size that the file has.
+    /// The size that the file has. While `has_failed`, it may be larger.
     held: u64,
+    /// The last attempt to create or resize the file has failed, perhaps after it took effect.
+    has_failed: bool,
     /// A [`Claim`] exists.
     is_claimed: bool,
     /// The number of [`Loan`]s that have borrowed: a save and an install can run at once.
@@ -181,18 +186,18 @@ pub(crate) async fn refill_before_append(shared: &Shared, base: Index) -> Result
 
 /// Gives up what the file has above `to`. Returns whether that was anything. Needs the [`Claim`].
 async fn shrink(shared: &Shared, to: u64) -> Result<bool> {
-    let (file, held) = {
+    let (file, held, has_failed) = {
         let reserve = &shared.state().reserve;
-        (reserve.file.clone(), reserve.held)
+        (reserve.file.clone(), reserve.held, reserve.has_failed)
     };
-    let Some(file) = file.filter(|_| held > to) else {
+    let Some(file) = file.filter(|_| held > to || has_failed) else {
         return Ok(false);
     };
     // Recorded before `set_len`, because the job may be dropped at that `await`.
-    shared.state().reserve.held = to;
-    let result = file.set_len(to).await;
-    result.inspect_err(|_| shared.state().reserve.held = held)?;
-    Ok(true)
+    shared.state().reserve.held = held.min(to);
+    let result = file.set_len(held.min(to)).await;
+    shared.state().reserve.has_failed = result.is_err();
+    result.map(|()| true)
 }
 
 /// Grows the file towards `size`. Fails with "no space" if that can't be reached now.
@@ -205,6 +210,30 @@ async fn refill(shared: &Shared, size: u64) -> Result<()> {
         return Err(no_space());
     }
     let _claim = Claim::new(shared).ok_or_else(no_space)?;
+    let had_failed = shared.state().reserve.has_failed;
+    defensive!("reserve-restored-after-error", had_failed);
+    match grow(shared, size).await {
+        Err(e) if !e.is_shortage() => {
+            let mut state = shared.state();
+            state.reserve.has_failed = true;
+            if !rule!(FailedReservesAreRestored) {
+                state.reserve.size = 0;
+            }
+            // No acknowledged entry depends on the reserve. An error that lasts is reported once.
+            if had_failed {
+                return state.check_not_poisoned();
+            }
+            drop(state);
+            shared.or_stall(Err(e)).map(drop)
+        }
+        result => result,
+    }
+}
+
+/// Needs the [`Claim`].
+async fn grow(shared: &Shared, size: u64) -> Result<()> {
+    // After an error, this frees what the file has beyond its recorded size.
+    shrink(shared, size).await?;
     let (file, held) = {
         let reserve = &shared.state().reserve;
         (reserve.file.clone(), reserve.held)
@@ -214,38 +243,41 @@ async fn refill(shared: &Shared, size: u64) -> Result<()> {
     }
     let free = shared.dir.free_space().unwrap_or(0);
     let to = size.min(held.saturating_add(free));
-    if to < size && to - held < size / GROUP_DIVISOR {
-        return Err(no_space()); // too little to be worth an attempt
+    // Less than this is not worth an attempt.
+    if to == size || to - held >= size / GROUP_DIVISOR {
+        extend(shared, file, held, to).await?;
     }
-    match extend(shared, file, held, to).await {
-        Ok(()) if to == size => Ok(()),
-        Ok(()) => Err(no_space()),
-        Err(e) if e.is_shortage() => Err(e),
-        Err(e) => {
-            // No acknowledged entry depends on the reserve. The next open tries again.
-            shared.state().reserve.size = 0;
-            // Reports the error as an event, and returns `Ok` unless the store is poisoned.
-            shared.or_stall(Err(e)).map(drop)
-        }
+    if to < size {
+        return Err(shared.dir.no_space(NAME));
     }
+    Ok(())
 }
 
 async fn extend(shared: &Shared, file: Option<Handle>, from: u64, to: u64) -> Result<()> {
     let file = if let Some(file) = file {
         file
     } else {
-        let file = shared.dir.create_new(NAME).await?;
+        let file = match shared.dir.create_new(NAME).await {
+            // An earlier attempt has created it, and reported an error.
+            Err(Error::Io { source, .. }) if source.kind() == ErrorKind::AlreadyExists => {
+                shared.dir.open(NAME).await?
+            }
+            created => created?,
+        };
         shared.state().reserve.file = Some(file.clone());
         file
     };
     if let Err(e) = file.allocate(from, to - from).await {
         // Some filesystems keep a partial allocation until the file is truncated.
-        file.set_len(from).await?;
-        return Err(e);
+        let undone = file.set_len(from).await;
+        shared.state().reserve.has_failed |= undone.is_err();
+        return undone.and(Err(e));
     }
     sometimes!(ReserveHeld);
     // The file is never synced: if a power cut removes it, its space is free again.
-    shared.state().reserve.held = to;
+    let reserve = &mut shared.state().reserve;
+    reserve.held = to;
+    reserve.has_failed = false;
     Ok(())
 }
 

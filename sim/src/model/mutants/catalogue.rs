@@ -526,6 +526,10 @@ seeded_bugs! {
     "term-waits-for-space" in "serving" by seed 16: Later(LaterRule::FullLogsCanVote),
         breaks "converges" or "majority-serves" or "member-catches-up" or "request-answered",
         "on a full disk, a new term or a vote waits behind entries that never get space";
+    "failed-reserve-given-up" in "store" by seed 2: Later(LaterRule::FailedReservesAreRestored),
+        breaks "store-obeys",
+        "after one I/O error of the reserve, the log takes entries without it until the next open",
+        cause: "append";
     "damaged-tail-taken-for-torn" in "repair" by seed 66: Later(LaterRule::DamagedTailsAreNotTorn),
         breaks "converges",
         "a flipped bit in the last batch is taken for a torn write, and the member votes without it";
