@@ -5,6 +5,7 @@ mod available;
 mod deprecated;
 mod exemptions;
 mod explore;
+mod full_disks;
 mod inspect;
 mod members;
 mod missing_sync;

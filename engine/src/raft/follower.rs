@@ -3,6 +3,9 @@
 //! It compares the leader's entries with its own, replaces those that differ, and acknowledges what
 //! is durable. A `rule!` is always true in production: see `rule.rs`.
 
+#[cfg(test)]
+mod tests;
+
 use super::core::{Raft, State};
 use super::{Body, LogView};
 use crate::defensive::defensive;

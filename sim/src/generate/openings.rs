@@ -4,6 +4,7 @@
 use afterimage_engine::NodeId;
 
 use super::aims::aim;
+use super::capacity::Needs;
 use super::dense_striker::DenseStriker;
 use super::strikes::{self, Striker};
 use super::{ratio, small_disks};
@@ -16,7 +17,7 @@ use crate::model::{Action, Plan, Side, Target};
 pub(super) type Opening = fn(&mut DenseStriker, &mut Plan, u64) -> u64;
 
 /// One that is listed several times is drawn more often.
-pub(super) const OPENINGS: [Opening; 17] = [
+pub(super) const OPENINGS: [Opening; 18] = [
     behind_a_snapshot,
     behind_a_snapshot,
     behind_a_snapshot,
@@ -32,6 +33,7 @@ pub(super) const OPENINGS: [Opening; 17] = [
     last_snapshot,
     damage_in_another_situation,
     leaders_on_full_disks,
+    one_segment_fills_the_disk,
     one_after_another,
     one_after_another,
 ];
@@ -255,6 +257,32 @@ fn leaders_on_full_disks(it: &mut DenseStriker, plan: &mut Plan, mut at_ms: u64)
     small_disks::depose_leaders(&mut it.generator, it.timeout_ms, at_ms)
 }
 
+/// The disks are so small that the log never rolls. The last segment is never purged, so a member has
+/// to begin another on a full disk.
+fn one_segment_fills_the_disk(it: &mut DenseStriker, plan: &mut Plan, at_ms: u64) -> u64 {
+    small_disks::large_commands(plan, &mut it.generator);
+    small_disks::impatient_clients(plan, &mut it.generator);
+    small_disks::without_ways_out(plan);
+    (plan.workload.value_bytes_max, plan.cluster.append_bytes_max) = (1000, 1000);
+    plan.cluster.snapshot_every = 100_000;
+    plan.cluster.reserve_bytes = Needs::of(plan).reserve_bytes;
+    let disk_bytes = Needs::of(plan).disk_bytes();
+    // The engine shortens its segments on a small disk, but to no less than a 32nd.
+    plan.cluster.segment_bytes = 32 * disk_bytes;
+    for target in small_disks::members(plan) {
+        let bytes = disk_bytes + it.rng().below(disk_bytes / 8);
+        it.generator.push(0, small_disks::left(target, bytes));
+    }
+    let is_full = Action::Await {
+        target: IT,
+        until: *it.rng().pick(&[Milestone::Stalls, Milestone::Saves]),
+        nth: 1,
+        within_ms: 20 * it.timeout_ms,
+    };
+    it.generator.push(at_ms, is_full);
+    at_ms
+}
+
 /// A second situation arises while the cluster is in the first.
 fn one_after_another(it: &mut DenseStriker, plan: &mut Plan, at_ms: u64) -> u64 {
     let first: Opening = *it.rng().pick(&SEQUELS);
@@ -404,7 +432,8 @@ mod tests {
     #[test]
     fn each_opening_leads_to_its_situation_more_often_than_chance() {
         let by_chance = traces(|_, _, at_ms| at_ms);
-        let signs: [(Opening, &str); 11] = [
+        let signs: [(Opening, &str); 12] = [
+            (one_segment_fills_the_disk, "stalled no space"),
             (leaders_on_full_disks, "set_len reserve.tmp"),
             (two_histories, "has another history"),
             (behind_a_snapshot, "snapshot-wanted"),

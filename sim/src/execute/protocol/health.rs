@@ -132,6 +132,7 @@ impl ProtocolRun {
             return;
         }
         self.report_faults();
+        self.compare_full_logs();
         self.report_condition(Condition::Timeout);
         let Some(availability) = self.world.recorder.checkers().availability() else {
             unreachable!("the first check is queued together with the checker");

@@ -4,8 +4,9 @@
 //! No snapshot frees space until a new leader has committed its whole log. So the manual asks the
 //! operator for space in one case: a majority lacks more of that log than their reserves take.
 
-use afterimage_engine::{Index, NodeId};
+use afterimage_engine::Index;
 
+use super::member_state::Machine;
 use super::{ProtocolEvent, ProtocolRun};
 use crate::check::StoreModel;
 use crate::execute::world::Members;
@@ -18,10 +19,12 @@ const SETTLING_TIMEOUTS: u64 = 10;
 /// What shows that the members need the operator's space.
 #[derive(Default)]
 pub(super) struct SpaceNeed {
-    /// When the faults ended, a majority lacked more entries than their full disks are sure to take.
+    /// During the faults, a majority has lacked more entries than their full disks are sure to take.
     was_far_behind: bool,
-    /// The last leader since then. It may have resigned because it can't commit.
-    leader: Option<NodeId>,
+    /// When the faults ended.
+    committed: Index,
+    /// A member has led since then. It may have resigned because it can't commit.
+    has_had_leader: bool,
 }
 
 impl ProtocolRun {
@@ -30,36 +33,48 @@ impl ProtocolRun {
         if !self.setup.stays_full || !self.setup.is_server() {
             return;
         }
+        self.compare_full_logs();
+        self.space_need.committed = self.world.recorder.model().committed.last();
         let mut kept = 0;
-        for machine in &mut self.world.machines {
-            if !machine.full_steps.is_empty() && machine.member.has_enough_space {
-                machine.stays_full = true;
-                machine.member.waste.note_full_disk();
-                kept += 1;
-            }
+        for machine in self.world.machines.iter_mut().filter(|it| is_small(it)) {
+            machine.stays_full = true;
+            machine.member.waste.note_full_disk();
+            kept += 1;
         }
         self.world.recorder.raise("disks-full-to-the-end", kept);
+    }
+
+    /// Called once per election timeout during the faults. A member may spend its reserve on a long
+    /// log that is replaced before they end.
+    pub(super) fn compare_full_logs(&mut self) {
+        if !self.setup.stays_full || !self.world.machines.iter().any(is_small) {
+            return;
+        }
         let entries_max = Needs::of(&self.world.plan).entries_from_reserve();
-        let is_far_ahead = |id| self.majority_lacks(id, entries_max + 1);
-        self.space_need.was_far_behind = kept > 0 && self.world.active().any(is_far_ahead);
+        let model = self.world.recorder.model();
+        let is_far_ahead = |leader| {
+            let is_close =
+                |id| lacks(&model.node(id).store, &model.node(leader).store) <= entries_max;
+            !model.is_quorum(|id| self.is_in_core(id) && is_close(id))
+        };
+        let is_far_behind = self.world.active().any(is_far_ahead);
+        self.space_need.was_far_behind |= is_far_behind;
     }
 
     /// Called at each check for convergence, so long after the end of the faults.
     pub(super) fn note_leader_on_full_disks(&mut self, since_us: u64) {
-        if since_us >= SETTLING_TIMEOUTS * timeout_us(&self.world.plan) {
-            self.space_need.leader = self.leader().or(self.space_need.leader);
-        }
+        let has_settled = since_us >= SETTLING_TIMEOUTS * timeout_us(&self.world.plan);
+        self.space_need.has_had_leader |= has_settled && self.leader().is_some();
     }
 
     /// Called when the time to converge is over. Returns whether the operator has given the members
     /// space, after which the time begins again.
     pub(super) fn give_space(&mut self) -> bool {
-        let SpaceNeed {
-            was_far_behind,
-            leader,
-        } = std::mem::take(&mut self.space_need);
-        // Votes need no space, so even then a leader is elected.
-        if !was_far_behind || !leader.is_some_and(|id| self.majority_lacks(id, 1)) {
+        let need = std::mem::take(&mut self.space_need);
+        let has_committed = self.world.recorder.model().committed.last() > need.committed;
+        let is_full = self.world.machines.iter().any(|it| it.stays_full);
+        // Votes need no space, so a cluster that elects nobody has another problem.
+        if !is_full || !need.was_far_behind || !need.has_had_leader || has_committed {
             return false;
         }
         for machine in self.world.machines.iter_mut().filter(|it| it.stays_full) {
@@ -71,13 +86,11 @@ impl ProtocolRun {
         self.world.queue_in(0, ProtocolEvent::CheckConverged);
         true
     }
+}
 
-    /// Whether each healed quorum has a member that lacks at least so many entries of `leader`.
-    fn majority_lacks(&self, leader: NodeId, entries: u64) -> bool {
-        let model = self.world.recorder.model();
-        let is_close = |id| lacks(&model.node(id).store, &model.node(leader).store) < entries;
-        !model.is_quorum(|id| self.is_in_core(id) && is_close(id))
-    }
+/// Whether its space is limited, and yet enough to go on.
+fn is_small(machine: &Machine) -> bool {
+    !machine.full_steps.is_empty() && machine.member.has_enough_space
 }
 
 /// How many durable entries of the leader the follower has yet to write.
