@@ -342,7 +342,7 @@ fn an_election_leaves_room_for_batches_that_are_large_for_the_reserve() {
 
 /// Followers that are as full would have to take each further entry.
 #[test]
-fn a_deposed_leader_uses_its_reserve_only_once_it_hears_a_peer() {
+fn a_deposed_leader_writes_no_entry_until_it_hears_a_peer() {
     let plan = "plan 4
         scenario dense
         seed 1
@@ -359,6 +359,13 @@ fn a_deposed_leader_uses_its_reserve_only_once_it_hears_a_peer() {
     let (while_full, _) = trace.split_once("healed").unwrap();
     let (_, after_stall) = while_full.split_once(" stalled ").unwrap();
     let (cut_off, linked) = after_stall.split_once(" s4 ").unwrap();
-    assert!(!cut_off.contains(" durable "), "{cut_off}");
+    // It drops the entries that wait. That truncation reports the durable index once more.
+    let count = |word| cut_off.matches(word).count();
+    assert_eq!(
+        (count(" truncated "), count(" durable ")),
+        (1, 1),
+        "{cut_off}"
+    );
+    assert!(!cut_off.contains("reserve.tmp"), "{cut_off}");
     assert!(linked.contains(" durable "), "{linked}");
 }

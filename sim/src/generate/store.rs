@@ -14,6 +14,9 @@ use crate::model::plan::{
 };
 use crate::rng::SimRng;
 
+/// Only a plan with fewer steps goes on with a failure of the reserve, which takes about 40.
+const SHORT_PLAN_STEPS: usize = 100;
+
 /// Every plan ends by checking all acknowledged data: after a restart, and after a power cut.
 const LAST_STEPS: [StoreOp; 9] = [
     StoreOp::Space, // in case the disk is still full
@@ -168,7 +171,10 @@ fn draw_steps(plan: &Plan, unsynced: bool) -> Vec<StoreOp> {
     if unsynced && !has_decay {
         generator.decay_before_a_roll();
         generator.steps.extend(LAST_STEPS);
-    } else if plan.cluster.reserve_bytes > 0 && !has_decay {
+    } else if plan.cluster.reserve_bytes > 0
+        && !has_decay
+        && generator.steps.len() < SHORT_PLAN_STEPS
+    {
         generator.fail_the_reserve();
         generator.steps.extend(LAST_STEPS);
     }
