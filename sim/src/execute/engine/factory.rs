@@ -15,6 +15,7 @@ use super::checkpoints::{Checkpoints, StoredCheckpoints};
 use super::detached::Detached;
 use super::fitness::Fitness;
 use super::machine::{MachineTime, TimedKv};
+use super::server_calls::ServerCalls;
 use super::{DIR, Engine, recover, store_options};
 use crate::model::member::erased::{AnyMember, MemberFactory, Recovery};
 use crate::model::member::{Contents, Error, Start};
@@ -46,6 +47,8 @@ impl EngineFactory {
         let setup = self.setup;
         let machine = TimedKv::new(&setup, self.machine_time);
         let may_found = !self.not_founding.borrow().contains(&start.id);
+        let server_calls = (setup.server_calls && setup.is_server())
+            .then(|| ServerCalls::new(&start, self.has_stepped_down.clone()));
         let (node, _report) = builder(config(&start, &setup), setup)
             .may_found(may_found)
             .open(start.host, Path::new(DIR), machine.clone())
@@ -54,6 +57,7 @@ impl EngineFactory {
             detached: setup
                 .detached
                 .then(|| Detached::new(&node, self.has_stepped_down)),
+            server_calls,
             setup,
             node,
             machine,

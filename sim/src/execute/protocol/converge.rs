@@ -59,6 +59,7 @@ impl ProtocolRun {
         if let Some(core) = &core {
             self.world.net.sever(self.links_to_sever(core));
         }
+        self.keep_disks_full();
         for id in self.world.ids() {
             if !self.is_in_core(id) {
                 self.leave_unhealed(id);
@@ -96,6 +97,7 @@ impl ProtocolRun {
             unreachable!("the first check is queued when the faults end");
         };
         let since_us = self.world.now_us - healed_us;
+        self.note_leader_on_full_disks(since_us);
         let unmet = self.converged().err();
         let has_converged = unmet.is_none();
         let goes_on = if has_converged {
@@ -117,7 +119,7 @@ impl ProtocolRun {
                     self.count_as_repaired(id);
                 }
             }
-        } else if self.start_unheard() {
+        } else if self.start_unheard() || self.give_space() {
             return;
         } else if let Some(cause) = self.wait_cause() {
             self.world.recorder.wait_for_operator(cause);
@@ -268,7 +270,9 @@ impl ProtocolRun {
         let model = self.world.recorder.model();
         let members = || self.world.machines.iter().filter(|m| self.must_agree(m.id));
         if let Some(down) = members().find(|m| !m.is_up()) {
-            return Err(format!("n{} is not up", down.id).into());
+            let why = down.member.open_error.as_ref();
+            let why = why.map_or(String::new(), |error| format!(", and can't open: {error}"));
+            return Err(format!("n{} is not up{why}", down.id).into());
         }
         let leader = self.leader().filter(|_| self.protocol.has_leader);
         if self.protocol.has_leader && leader.is_none() {

@@ -183,6 +183,7 @@ impl ProtocolRun {
         if machine.member.founding == Founding::Founds {
             machine.member.founding = Founding::KnowsFounders;
         }
+        machine.member.open_error = None;
         // A member without background tasks blocks on its disk.
         if tasks == 0 {
             machine.member.busy_until_us = now_us + took_us;
@@ -217,6 +218,7 @@ impl ProtocolRun {
             blame => blame,
         };
         world::end_process(self, node, blame::open_failed(&**error, blame));
+        self.world.machine(node).member.open_error = Some(error.to_string());
         if blame == Blame::Corruption && self.repair().is_none() {
             return; // The next open would fail in the same way: the disk must be replaced.
         }
