@@ -220,10 +220,18 @@ pub enum LaterRule {
     FutileHandoversBackOff,
     /// Commands, linearizable reads and stale reads get equal shares of the state machine.
     CallsShareTheMachine,
-    /// A leader proposes no more commands than its state machine applies in an election timeout.
+    /// A leader proposes only the commands that its state machine will soon have time for.
     ProposalsFollowTheMachine,
+    /// A leader proposes no faster than a majority of the voters applies.
+    ProposalsFollowAMajority,
     /// A call that would wait too long is refused.
     OverloadIsRefused,
+    /// A queue that has failed a caller stays short while the overload lasts.
+    OverloadedQueuesAreShort,
+    /// A call whose caller has left does not reach the state machine.
+    AbandonedCallsAreDropped,
+    /// Under overload, a call is refused if its answer would come after its deadline.
+    LateCallsAreRefused,
     /// A leader chooses no successor whose state machine is behind its own.
     SuccessorsHaveApplied,
     /// A server that can't work does not announce that it leads.

@@ -20,6 +20,11 @@ pub fn can_query<S: StateMachine>(node: &Node<S>) -> bool {
     node.can_lend_idle_machine()
 }
 
+/// Whether a snapshot is replacing the node's log or its state.
+pub fn is_restoring<S: StateMachine>(node: &Node<S>) -> bool {
+    !node.receiving.may_apply()
+}
+
 /// The server schedules its queries itself, because a fair share of time needs a clock. It does not
 /// step this loan.
 pub fn lend_for_queries<S: StateMachine>(node: &mut Node<S>) -> Option<Loan<S>> {

@@ -15,8 +15,10 @@ mod disaster;
 mod durable;
 mod forks;
 mod founding;
+mod impatience;
 mod insight;
 mod kv;
+mod lagging;
 #[path = "../logs.rs"]
 mod logs;
 mod machine_faults;

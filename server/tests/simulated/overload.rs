@@ -18,13 +18,13 @@ use madsim::time::sleep;
 
 use crate::small::{self, ELECTION_TIMEOUT, Met, pick};
 
-const SERVERS: [u64; 3] = [1, 2, 3];
-const LONG: Duration = Duration::from_secs(10);
+pub const SERVERS: [u64; 3] = [1, 2, 3];
+pub const LONG: Duration = Duration::from_secs(10);
 /// The longest wait in a queue, and twice the time for eight commands in a third of the machine.
 const ANSWER_TIME: Duration = ELECTION_TIMEOUT.saturating_mul(14);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+pub enum Kind {
     Command,
     Read,
     StaleRead,
@@ -33,7 +33,7 @@ enum Kind {
 const KINDS: [Kind; 3] = [Kind::Command, Kind::Read, Kind::StaleRead];
 
 impl Kind {
-    fn body(self, cost: Duration) -> [u8; 3] {
+    pub fn body(self, cost: Duration) -> [u8; 3] {
         let [low, high] = (cost.as_millis() as u16).to_le_bytes();
         [self as u8, low, high]
     }
@@ -41,21 +41,22 @@ impl Kind {
 
 /// Which state machine takes ten times as long for a command.
 #[derive(Clone, Copy, Default, PartialEq)]
-enum Limping {
+pub enum Limping {
     #[default]
     None,
     Server(u64),
     WhicheverLeads,
+    AllBut(u64),
 }
 
 #[derive(Clone, Default)]
-struct Cluster(Arc<Mutex<Records>>);
+pub struct Cluster(Arc<Mutex<Records>>);
 
 #[derive(Default)]
-struct Records {
+pub struct Records {
     servers: BTreeMap<u64, Server>,
-    machines: BTreeMap<u64, madsim::task::NodeId>,
-    limping: Limping,
+    pub machines: BTreeMap<u64, madsim::task::NodeId>,
+    pub limping: Limping,
     /// The time of each state machine, by the kind of call.
     spent: BTreeMap<(u64, Kind), Duration>,
     last_applied_at: Duration,
@@ -68,8 +69,12 @@ impl Costly {
         let (kind, mut records) = (KINDS[usize::from(body[0])], self.1.get());
         let leads =
             (records.servers.get(&self.0)).is_some_and(|own| own.leadership().borrow().is_leader);
-        let limps = records.limping == Limping::Server(self.0)
-            || (records.limping == Limping::WhicheverLeads && leads);
+        let limps = match records.limping {
+            Limping::None => false,
+            Limping::Server(id) => id == self.0,
+            Limping::WhicheverLeads => leads,
+            Limping::AllBut(id) => id != self.0,
+        };
         let cost_ms = u16::from_le_bytes([body[1], body[2]]);
         let cost = Duration::from_millis(cost_ms.into()) * if limps { 10 } else { 1 };
         *records.spent.entry((self.0, kind)).or_default() += cost;
@@ -99,12 +104,12 @@ impl StateMachine for Costly {
 }
 
 impl Cluster {
-    fn get(&self) -> MutexGuard<'_, Records> {
+    pub fn get(&self) -> MutexGuard<'_, Records> {
         self.0.lock().unwrap()
     }
 
     /// Returns once server 1 leads.
-    async fn start(&self) {
+    pub async fn start(&self) {
         for id in SERVERS {
             let weak = Arc::downgrade(&self.0);
             let serve = move || Cluster(weak.upgrade().unwrap()).serve(id);
@@ -127,11 +132,17 @@ impl Cluster {
         panic!("node {id} has stopped: {:?}", server.stopped().await);
     }
 
-    fn server(&self, id: u64) -> Server {
+    pub fn server(&self, id: u64) -> Server {
         self.get().servers[&id].clone()
     }
 
-    fn term(&self) -> Term {
+    /// The time that the state machine of server `id` has spent on one kind of call.
+    pub fn spent(&self, id: u64, kind: Kind) -> Duration {
+        let spent = self.get().spent.get(&(id, kind)).copied();
+        spent.unwrap_or_default()
+    }
+
+    pub fn term(&self) -> Term {
         self.server(1).leadership().borrow().term
     }
 }
@@ -142,6 +153,10 @@ fn load(kind: Kind, callers: u64, cost: Duration) {
         Kind::StaleRead => &SERVERS[..1],
         Kind::Command | Kind::Read => &SERVERS,
     };
+    load_at(servers, kind, callers, cost);
+}
+
+pub fn load_at(servers: &[u64], kind: Kind, callers: u64, cost: Duration) {
     let config = small::client_config(servers, 10 * ELECTION_TIMEOUT, 2 * ELECTION_TIMEOUT);
     let client = SharedClient::new(config).unwrap();
     for _ in 0..callers {
@@ -216,8 +231,7 @@ async fn share_the_machine(cluster: Cluster) -> Met {
         );
     }
     for kind in loaded.iter().copied() {
-        let spent = cluster.get().spent.get(&(1, kind)).copied();
-        let share = spent.unwrap_or_default().div_duration_f64(LENGTH);
+        let share = cluster.spent(1, kind).div_duration_f64(LENGTH);
         let fair_share = 1.0 / loaded.len() as f64;
         assert!(share > 0.6 * fair_share, "{kind:?}s starve: {share:.2}");
     }
@@ -301,7 +315,7 @@ async fn follow_a_long_command(cluster: Cluster) -> Met {
     Met::new()
 }
 
-async fn run<F: Future<Output = Met> + Send + 'static>(episode: fn(Cluster) -> F) -> Met {
+pub async fn run<F: Future<Output = Met> + Send + 'static>(episode: fn(Cluster) -> F) -> Met {
     let (cluster, machine) = (Cluster::default(), small::client_machine(1));
     let met = machine.spawn(episode(cluster.clone())).await.unwrap();
     // The servers' handles refer to the cluster.
