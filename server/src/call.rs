@@ -59,6 +59,10 @@ pub enum Call {
     // From version 5 on.
     /// Has the leader commit the marker of a comparison, whose index is the answer.
     Compare,
+    // From version 6 on.
+    /// Nobody waits any longer for the call with this number on a shared connection. That call still
+    /// gets its one answer, and this gets none.
+    Withdraw(u64),
 }
 
 impl Call {
@@ -136,6 +140,7 @@ impl Call {
         match self {
             Call::Command { .. } | Call::Read(_) | Call::Status => Version::V1,
             Call::Compare => Version::V5,
+            Call::Withdraw(_) => Version::V6,
             _ if self.is_change() => Version::V1,
             _ if self.needs_sessions() => Version::V2,
             _ => Version::V4,

@@ -1,18 +1,29 @@
 //! Where the answer to a call goes, and how the state machine's bytes become that answer.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
 use crate::Index;
 use crate::buffers::{Buffers, Held};
 use crate::call::{Answer, Call};
+use crate::deadline::Deadline;
 use crate::machine::{Machine, Outcome};
+
+/// What is known of a caller at the other end of a connection.
+#[derive(Clone, Copy)]
+pub struct Remote<'a> {
+    /// Its answer takes its memory from these.
+    pub buffers: &'a Arc<Buffers>,
+    pub deadline: Option<Deadline>,
+}
 
 pub struct Caller {
     sender: oneshot::Sender<Held>,
     /// `None` for the server's own handle, which takes its answer at once, whatever its size.
     buffers: Option<Arc<Buffers>>,
+    deadline: Option<Deadline>,
     /// For a read, until the query runs.
     pub query: Option<Vec<u8>>,
     /// Any other member could serve the call too.
@@ -24,11 +35,12 @@ pub struct Caller {
 }
 
 impl Caller {
-    pub fn new(call: &Call, buffers: Option<&Arc<Buffers>>) -> (Self, oneshot::Receiver<Held>) {
+    pub fn new(call: &Call, remote: Option<Remote<'_>>) -> (Self, oneshot::Receiver<Held>) {
         let (sender, receiver) = oneshot::channel();
         let caller = Caller {
             sender,
-            buffers: buffers.cloned(),
+            buffers: remote.map(|remote| remote.buffers.clone()),
+            deadline: remote.and_then(|remote| remote.deadline),
             query: None,
             is_for_any_member: matches!(call, Call::ReadHere(_) | Call::ReadAfter(..)),
             read_index: None,
@@ -37,8 +49,12 @@ impl Caller {
         (caller, receiver)
     }
 
-    pub fn has_left(&self) -> bool {
-        self.sender.is_closed()
+    /// For how much longer it waits at most. Zero if it has left.
+    pub fn time_left(&self) -> Duration {
+        if self.sender.is_closed() {
+            return Duration::ZERO;
+        }
+        self.deadline.map_or(Duration::MAX, Deadline::time_left)
     }
 
     /// The answer takes its share of the memory at once, because many may be made before any is sent.

@@ -18,6 +18,7 @@ mod compare;
 mod config;
 mod core;
 mod correction;
+mod deadline;
 mod error;
 mod found;
 mod host;

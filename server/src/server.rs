@@ -130,6 +130,7 @@ impl Server {
             applied: Mutex::default(),
             ready_upto: 0.into(),
             peers_ready: Mutex::default(),
+            headways: net::Headways::default(),
             applied_changed: Notify::new(),
             leadership_changed: Notify::new(),
             leadership,

@@ -25,13 +25,14 @@ async fn a_server_answers_in_the_newest_version_that_both_speak() {
     let cluster = Cluster::started(1).await;
     cluster.client().propose("a").await.unwrap();
     let unknown_field = [99, 2, 7, 7];
-    let cases: [(u8, &[u8], &[u8]); 6] = [
+    let cases: [(u8, &[u8], &[u8]); 7] = [
         (1, &[], &[0]),
         (2, &[], &[2, 2]),
         (3, &[], &[2, 3]),
         (4, &[], &[2, 4]),
         (5, &[], &[2, 5]),
-        (127, &unknown_field, &[2, 5]),
+        (6, &[], &[2, 6]),
+        (127, &unknown_field, &[2, 6]),
     ];
     for (offered, fields, welcome) in cases {
         let mut stream = TcpStream::connect(cluster.address(ID)).await.unwrap();
@@ -47,7 +48,7 @@ async fn a_client_greets_a_server_of_version_1_again() {
     let cluster = Cluster::stopped(1);
     let listener = cluster.ports[&ID].listen();
     let serve = async {
-        for (version, welcome) in [(5, &b"\x01\x02no"[..]), (1, &[0])] {
+        for (version, welcome) in [(6, &b"\x01\x02no"[..]), (1, &[0])] {
             let (mut stream, _) = listener.accept().await.unwrap();
             assert_eq!(read_frame(&mut stream).await[8], version);
             stream.write_all(&frame(welcome)).await.unwrap();

@@ -9,6 +9,7 @@ use super::dials::{Dialed, Dials};
 use super::{Client, Unsettled};
 use crate::addresses::PEERS_MAX;
 use crate::call::{Answer, Call};
+use crate::deadline::Deadline;
 use crate::net::{Dial, Line, Purpose, Target, Working, connect_timed_out, unless_silent};
 use crate::wire::{Version, WireError};
 use crate::{ClientConfig, Error, NodeId, lock, rt};
@@ -276,7 +277,11 @@ impl Client {
             self.patience(attempts, to),
         );
         let working = (call.is_some_and(Call::is_read) && patience < left).then(Working::default);
-        let attempt = self.attempt(to, line, call, was_sent, working.as_ref());
+        let deadline = Deadline {
+            began: attempts.began,
+            timeout: self.config.timeout,
+        };
+        let attempt = self.attempt(to, line, call, deadline, was_sent, working.as_ref());
         let attempt = unless_silent(left.min(patience), working.as_ref(), attempt);
         let answer = match working {
             None => attempt.await,
@@ -293,6 +298,7 @@ impl Client {
         to: NodeId,
         mut line: Line,
         call: Option<&Call>,
+        deadline: Deadline,
         was_sent: &mut bool,
         working: Option<&Working>,
     ) -> Result<Answer, WireError> {
@@ -323,7 +329,9 @@ impl Client {
                     self.pin.set(&line)?;
                 }
                 *was_sent = true;
-                let answer = line.exchange_reporting(call, working).await?;
+                let answer = line
+                    .exchange_reporting(call, Some(deadline), working)
+                    .await?;
                 // The last member of a lost cluster still answers a stale read.
                 let needs_quorum = !matches!(call, Call::ReadAfter(..));
                 if needs_quorum

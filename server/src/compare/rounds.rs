@@ -204,7 +204,7 @@ async fn commit_marker(shared: &Shared) -> Result<Index, Error> {
     let answer = if shared.is_leader() {
         shared.call(Call::Compare, None).await?.0
     } else {
-        forward::ask_leader(shared, &Call::Compare, None).await
+        forward::ask_leader(shared, &Call::Compare).await
     };
     match answer {
         Answer::Index(index) => Ok(Index(index)),

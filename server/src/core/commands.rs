@@ -1,5 +1,6 @@
 //! The commands of clients. They wait here until the state machine will soon have time for them: in
-//! the log, they could no longer be refused, and each linearizable read would wait for them.
+//! the log, they could no longer be refused or abandoned, and each linearizable read would wait for
+//! them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,17 +8,15 @@ use std::time::Duration;
 use afterimage_engine::__private::LaterRule;
 use afterimage_engine::node::{Request, RequestKind};
 
-use super::queue::{OVERLOADED, Queue};
+use super::queue::{OVERLOADED, Queue, SHORT_TICKS, UnderWay};
 use crate::Config;
 use crate::call::{Answer, Session};
 use crate::caller::Caller;
-use crate::config::ELECTION_TICKS;
 
 /// The node lets 4,096 requests wait. The rest of those places are for reads and for the server.
 const PROPOSED_MAX: usize = 4000;
-const PROPOSED_MIN: usize = 8;
-/// The next commands may be far slower than the last ones, so the window grows in steps.
-const GROWTH_MAX: f64 = 16.0;
+/// One command to apply, and one to commit meanwhile.
+const PROPOSED_MIN: usize = 2;
 
 pub struct Commands {
     held: Queue<Request>,
@@ -26,10 +25,10 @@ pub struct Commands {
     /// Only these take the node's answers. The node may still answer a caller that was dismissed,
     /// while the retry is held.
     proposed_callers: BTreeMap<Session, Caller>,
-    /// The state machine's time for the log in about the last election timeout.
-    busy: Duration,
-    /// A state machine that is less busy than this has time for more commands.
-    busy_min: Duration,
+    /// How long a commit has lately taken.
+    pub commit_time: Duration,
+    /// The log holds this much committed work, so that a slow commit leaves the state machine busy.
+    stock: Duration,
 }
 
 impl Commands {
@@ -38,12 +37,13 @@ impl Commands {
             held: Queue::new(config),
             held_callers: BTreeMap::new(),
             proposed_callers: BTreeMap::new(),
-            busy: Duration::ZERO,
-            busy_min: config.election_timeout / 4,
+            commit_time: Duration::ZERO,
+            stock: SHORT_TICKS * config.tick(),
         }
     }
 
     pub fn add(&mut self, session: Session, body: Vec<u8>, caller: Caller) {
+        let time_left = caller.time_left();
         // A retry of a command that still waits here takes its place. Proposing it again could be
         // refused, and that answer would be false for the first attempt.
         let callers = if self.proposed_callers.contains_key(&session) {
@@ -62,8 +62,17 @@ impl Commands {
             kind: RequestKind::Command,
             body,
         };
-        if let Err(request) = self.held.push(request, bytes) {
+        if self.held.is_hopeless(time_left, self.under_way()) {
             self.refuse(&request);
+        } else if let Err(request) = self.held.push(request, bytes) {
+            self.refuse(&request);
+        }
+    }
+
+    fn under_way(&self) -> UnderWay {
+        UnderWay {
+            calls: self.proposed_callers.len(),
+            transit: self.commit_time,
         }
     }
 
@@ -80,38 +89,49 @@ impl Commands {
         self.take_held_caller(request).1.turn_away(OVERLOADED);
     }
 
-    /// How many commands a leader keeps in its log: as many as it has answered in the last election
-    /// timeout, and more if its state machine has had time to spare.
+    /// How many commands a leader keeps in its log: those being committed, and the stock.
     fn window(&self) -> usize {
-        let growth = self
-            .busy_min
-            .div_duration_f64(self.busy)
-            .clamp(1.0, GROWTH_MAX);
-        let window = self.held.served_lately() as f64 * growth;
-        (window as usize).clamp(PROPOSED_MIN, PROPOSED_MAX)
+        let window = self.held.capacity(self.commit_time + self.stock);
+        window.clamp(PROPOSED_MIN, PROPOSED_MAX)
     }
 
     pub fn charge(&mut self, time: Duration) {
-        self.busy += time;
+        self.held.charge(time);
     }
 
-    /// Adds the commands that the node is to get now. A node that does not lead refuses them all.
-    pub fn release(&mut self, is_leader: bool, batch: &mut Vec<Request>) {
-        if self.held.is_empty() {
-            return;
+    /// How long the commands wait here. An overloaded queue is short only because of its refusals.
+    pub fn waited_ticks(&self) -> u32 {
+        match self.held.waited_ticks().try_into() {
+            Ok(ticks) if !self.held.is_overloaded() => ticks,
+            _ => u32::MAX,
         }
-        let window = if is_leader && LaterRule::ProposalsFollowTheMachine.is_kept() {
-            self.window()
-        } else {
-            usize::MAX
+    }
+
+    /// Adds the commands that the node is to get now, and returns their number. A leader has `room`
+    /// for so many, and any other node refuses them all.
+    pub fn release(&mut self, room: Option<usize>, batch: &mut Vec<Request>) -> usize {
+        if self.held.is_empty() {
+            return 0;
+        }
+        let before = self.proposed_callers.len();
+        let window = match room {
+            Some(room) if LaterRule::ProposalsFollowTheMachine.is_kept() => {
+                self.window().min(before.saturating_add(room))
+            }
+            _ => usize::MAX,
         };
         while self.proposed_callers.len() < window
             && let Some(request) = self.held.pop()
         {
             let (session, caller) = self.take_held_caller(&request);
-            self.proposed_callers.insert(session, caller);
-            batch.push(request);
+            if self.held.has_missed(caller.time_left(), self.under_way()) {
+                caller.turn_away(OVERLOADED);
+            } else {
+                self.proposed_callers.insert(session, caller);
+                batch.push(request);
+            }
         }
+        self.proposed_callers.len() - before
     }
 
     /// The caller of a command that the node has answered, unless it was dismissed.
@@ -124,7 +144,6 @@ impl Commands {
     }
 
     pub fn tick(&mut self) {
-        self.busy -= self.busy / ELECTION_TICKS;
         self.held.tick();
         while let Some(request) = self.held.pop_overdue() {
             self.refuse(&request);

@@ -27,8 +27,8 @@ impl Core {
             self.shared.activities.machine.lasting(0),
             Some(Doing::Apply(_) | Doing::Loading | Doing::Call("commit"))
         ) || !LaterRule::LagsCountOnlyApplies.is_kept();
-        self.pace
-            .tick(committed, self.node.applied_index(), is_applying);
+        let (applied, held_ticks) = (self.node.applied_index(), self.commands.waited_ticks());
+        self.pace.tick(committed, applied, is_applying, held_ticks);
         self.shared
             .is_apply_slow
             .store(self.is_apply_slow(), Relaxed);

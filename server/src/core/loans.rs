@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use afterimage_engine::__private::{LaterRule, can_query, lend_for_queries};
+use afterimage_engine::__private::{LaterRule, can_query, is_restoring, lend_for_queries};
 use afterimage_engine::Result;
 use afterimage_engine::node::Loan;
 
@@ -46,10 +46,17 @@ impl Core {
         // The other kinds would otherwise make up for one long call with a pause as long.
         let charged = took.min(self.shared.config.election_timeout);
         self.turns.charge(turn, charged);
-        if turn == Turn::Log {
-            self.commands.charge(took);
+        match turn {
+            Turn::Log => self.commands.charge(charged),
+            Turn::Reads | Turn::StaleReads => lock(&self.queries).charge(turn, charged),
         }
-        self.node.take_machine_back(loan)
+        let before = (!is_restoring(&self.node)).then(|| self.node.applied_index());
+        self.node.take_machine_back(loan)?;
+        let applied = self.node.applied_index();
+        if let Some(before) = before.filter(|before| *before < applied) {
+            self.horizon.count_applied(applied.0 - before.0, charged);
+        }
+        Ok(())
     }
 
     /// For the seeded bug with which the node lends nothing.

@@ -3,14 +3,17 @@
 
 mod admin;
 mod commands;
+mod commit_time;
 mod confirmations;
 mod fitness;
+mod horizon;
 mod loans;
 mod local;
 mod pace;
 mod queries;
 mod queue;
 mod report;
+mod speed;
 mod turns;
 mod upgrade;
 
@@ -18,6 +21,7 @@ use std::sync::{Arc, Mutex};
 
 use afterimage_engine::__private::{hold_log, replaces_unchecked, snapshot_in};
 use afterimage_engine::node::{Input, Loan, Node, Output, Reply, Request};
+use afterimage_engine::raft::LogView;
 use afterimage_engine::repair::Envelope;
 use afterimage_engine::{Error, Job, Result, Term};
 use tokio::sync::mpsc;
@@ -28,7 +32,9 @@ pub use self::turns::Turn;
 
 use self::admin::Pending;
 use self::commands::Commands;
+use self::commit_time::CommitTime;
 use self::confirmations::Confirmations;
+use self::horizon::Horizon;
 use self::pace::Pace;
 use self::turns::Turns;
 use self::upgrade::Upgrade;
@@ -65,6 +71,8 @@ pub struct Core {
     upgrade: Upgrade,
     ticks: u64,
     pace: Pace,
+    horizon: Horizon,
+    commit_time: CommitTime,
     /// Why a snapshot on demand has failed, until its caller asks again.
     save_failure: Option<String>,
     /// As of the last tick.
@@ -94,6 +102,8 @@ impl Core {
             upgrade: Upgrade::default(),
             ticks: 0,
             pace: Pace::default(),
+            horizon: Horizon::default(),
+            commit_time: CommitTime::default(),
             save_failure: None,
             was_stalled: false,
             was_removed: false,
@@ -133,6 +143,7 @@ impl Core {
         self.confirmations.tick();
         lock(&self.queries).tick();
         self.review_pace();
+        self.review_horizon();
         self.review_fitness()?;
         self.node.handle(Input::Tick)?;
         self.retry_transfers()?;
@@ -249,6 +260,10 @@ impl Core {
                 let why = "a backup needs a connection of its own".to_owned();
                 drop(caller.send(Answer::Refused(why)));
             }
+            Call::Withdraw(_) => {
+                let why = "only a call on a shared connection can be withdrawn".to_owned();
+                drop(caller.send(Answer::Refused(why)));
+            }
             Call::Status | Call::StatusOf(_) => {
                 drop(caller.send(Answer::Status(Box::new(self.status()))));
             }
@@ -286,9 +301,19 @@ impl Core {
 
     /// Returns whether the node has got any request.
     fn submit(&mut self) -> Result<bool> {
-        for commands in [&mut self.session_commands, &mut self.commands] {
-            commands.release(self.node.is_leader(), &mut self.batch);
-        }
+        let room = self.node.is_leader().then(|| {
+            let last_index = self.node.store().last_index();
+            self.commit_time
+                .observe(last_index, self.node.commit_index());
+            self.horizon.room_after(last_index)
+        });
+        // A commit that took longer has met a fault, which says nothing about the next one.
+        self.commands.commit_time =
+            (self.commit_time.last).min(self.shared.config.election_timeout);
+        // The commands of sessions cost the followers no time.
+        (self.session_commands).release(room.and(Some(usize::MAX)), &mut self.batch);
+        let proposed = self.commands.release(room, &mut self.batch);
+        self.horizon.count_proposed(proposed);
         self.batch.extend(self.confirmations.release());
         if self.batch.is_empty() {
             return Ok(false);

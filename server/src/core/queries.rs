@@ -1,7 +1,9 @@
 //! The reads that need only the state machine's time. Its thread takes them one by one, without the
 //! core's lock, so that the core can still answer the others while one query hangs.
 
-use super::queue::{OVERLOADED, Queue};
+use std::time::Duration;
+
+use super::queue::{OVERLOADED, Queue, UnderWay};
 use super::turns::Turn;
 use crate::Config;
 use crate::buffers::Held;
@@ -11,6 +13,8 @@ use crate::caller::Caller;
 pub struct Queries {
     linearizable: Queue<Caller>,
     stale: Queue<Caller>,
+    /// The kind of the query that is running.
+    running: Option<Turn>,
     /// The core sends these with its next output, which wakes the runtime once for many.
     pub answered: Vec<(Caller, Held)>,
 }
@@ -20,6 +24,7 @@ impl Queries {
         Queries {
             linearizable: Queue::new(config),
             stale: Queue::new(config),
+            running: None,
             answered: Vec::new(),
         }
     }
@@ -42,17 +47,36 @@ impl Queries {
     /// The state machine's present state is new enough for the caller's query, and so is any later.
     pub fn add(&mut self, turn: Turn, caller: Caller) {
         let bytes = caller.query.as_ref().map_or(0, Vec::len);
-        if let Err(caller) = self.queue(turn).push(caller, bytes) {
+        let under_way = UnderWay {
+            calls: usize::from(self.running == Some(turn)),
+            ..UnderWay::default()
+        };
+        if self.queue(turn).is_hopeless(caller.time_left(), under_way) {
+            caller.turn_away(OVERLOADED);
+        } else if let Err(caller) = self.queue(turn).push(caller, bytes) {
             caller.turn_away(OVERLOADED);
         }
     }
 
     /// The next caller that still waits.
     pub fn next(&mut self, turn: Turn) -> Option<Caller> {
-        self.queue(turn).drain().find(|caller| !caller.has_left())
+        let queue = self.queue(turn);
+        loop {
+            let caller = queue.pop()?;
+            if !queue.has_missed(caller.time_left(), UnderWay::default()) {
+                self.running = Some(turn);
+                return Some(caller);
+            }
+            caller.turn_away(OVERLOADED);
+        }
+    }
+
+    pub fn charge(&mut self, turn: Turn, time: Duration) {
+        self.queue(turn).charge(time);
     }
 
     pub fn finish(&mut self, turn: Turn, caller: Caller, answer: Held) {
+        self.running = None;
         self.queue(turn).count_served();
         self.answered.push((caller, answer));
     }

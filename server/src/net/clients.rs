@@ -1,11 +1,14 @@
 //! Serves the calls of one client: each after the answer to the one before, or many at once.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::pin::pin;
+use std::sync::Mutex;
 use std::time::Duration;
 
+use futures_util::future::{AbortHandle, Abortable, Aborted};
 use futures_util::{TryStreamExt, stream};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
@@ -17,13 +20,26 @@ use super::{CALLS_MAX, Shared, Stream, Working, forward};
 use crate::backup::Outgoing;
 use crate::buffers::Held;
 use crate::call::{Answer, Call};
-use crate::wire::{self, Field, Fields, Framed, Version, WireError};
-use crate::{Role, rt};
+use crate::deadline::Deadline;
+use crate::wire::{self, Field, Framed, Version, WireError};
+use crate::{Role, lock, rt};
 
 /// A client's connection is closed if it takes longer to send a call, or to take an answer.
 const IDLE: Duration = Duration::from_mins(1);
 /// While memory is short, a large call or answer must advance this much per election timeout.
 const PROGRESS_BYTES_MIN: usize = 64 << 10;
+/// On a shared connection, a frame of up to this size is read before there is room for another call,
+/// because it may withdraw one.
+const READ_AHEAD_BYTES_MAX: usize = 1 << 10;
+
+/// A call that has arrived.
+struct Received<'a> {
+    call: Call,
+    /// On a shared connection.
+    number: u64,
+    deadline: Option<Deadline>,
+    memory: Option<SemaphorePermit<'a>>,
+}
 
 pub async fn serve(
     shared: &Shared,
@@ -46,7 +62,12 @@ pub async fn serve(
             share = None;
             receive(shared, &mut framed).await
         });
-        let (call, _, _memory) = tokio::select! {
+        let Received {
+            call,
+            deadline,
+            memory: _memory,
+            ..
+        } = tokio::select! {
             biased;
             call = exchange => call?,
             () = replaced => return Err(WireError::Refused(TOO_MANY_CLIENTS.to_owned())),
@@ -58,7 +79,7 @@ pub async fn serve(
             &mut slot,
             access,
             &mut backup,
-            call,
+            (call, deadline),
             working.as_ref()
         ));
         let answer = loop {
@@ -100,43 +121,79 @@ pub async fn serve_shared(
     // Bounds the words of slow queries that wait for a client which does not read.
     let reports = Semaphore::new(CALLS_MAX);
     let (done, mut answers) = mpsc::unbounded_channel();
-    let calls = stream::try_unfold(reader, |mut reader| async move {
-        // A client that waits for an answer is not idle.
-        while own.available_permits() < CALLS_MAX {
-            if let Ok(next) = rt::timeout(IDLE, reader.next_len()).await {
-                next?;
-                break;
-            }
-        }
-        unless_idle(reader.next_len()).await?;
+    let under_way = &Mutex::new(BTreeMap::<u64, AbortHandle>::new());
+    let make_room = move || async move {
         let own = own.acquire().await;
         let common = tokio::select! {
             biased;
             permit = first.acquire() => permit,
             permit = slots.shared_calls.acquire() => permit,
         };
-        let call = unless_idle(receive(shared, &mut reader)).await?;
-        Ok(Some(((call, [own.ok(), common.ok()]), reader)))
+        [own.ok(), common.ok()]
+    };
+    let calls = stream::try_unfold(reader, |mut reader| async move {
+        loop {
+            // A client that waits for an answer is not idle.
+            while own.available_permits() < CALLS_MAX {
+                if let Ok(next) = rt::timeout(IDLE, reader.next_len()).await {
+                    next?;
+                    break;
+                }
+            }
+            let mut permits = None;
+            if unless_idle(reader.next_len()).await? > READ_AHEAD_BYTES_MAX {
+                permits = Some(make_room().await);
+            }
+            let received = unless_idle(receive(shared, &mut reader)).await?;
+            let Call::Withdraw(number) = received.call else {
+                let permits = match permits {
+                    Some(permits) => permits,
+                    None => make_room().await,
+                };
+                return Ok(Some(((received, permits), reader)));
+            };
+            let withdrawn = lock(under_way).remove(&number);
+            match withdrawn {
+                Some(call) => call.abort(),
+                // It is answered already. No permit bounds a run of these.
+                None => rt::yield_now().await,
+            }
+        }
     });
     let (done, version, reports) = (&done, writer.version, &reports);
-    let serve =
-        calls.try_for_each_concurrent(None, |((call, fields, memory), permits)| async move {
-            let number: u64 = fields.get(Field::CallNumber)?;
+    let serve = calls.try_for_each_concurrent(None, |(received, permits)| {
+        let Received {
+            call,
+            number,
+            deadline,
+            memory,
+        } = received;
+        // Before the next frame is read, which may withdraw the call.
+        let (abort, registration) = AbortHandle::new_pair();
+        lock(under_way).insert(number, abort);
+        async move {
             let working = working_for(&call, version);
-            let mut held = pin!(forward::route(shared, access, call, working.as_ref()));
+            let routed = forward::route(shared, access, call, deadline, working.as_ref());
+            let mut held = pin!(Abortable::new(routed, registration));
             let held = loop {
-                if let Some(held) = until_report(working.as_ref(), &mut held).await {
-                    break held.map_err(|_| WireError::Closed)?;
+                match until_report(working.as_ref(), &mut held).await {
+                    Some(Ok(held)) => break held.map_err(|_| WireError::Closed)?,
+                    Some(Err(Aborted)) => {
+                        break Held(Answer::Unknown("it was withdrawn".to_owned()), None);
+                    }
+                    None => {}
                 }
                 if let Ok(permit) = reports.try_acquire() {
                     let report = (number, Held(Answer::Working, None), [Some(permit), None]);
                     done.send(report).map_err(|_| WireError::Closed)?;
                 }
             };
+            lock(under_way).remove(&number);
             drop(memory);
             done.send((number, held, permits))
                 .map_err(|_| WireError::Closed)
-        });
+        }
+    });
     let reply = async {
         let mut batch = Vec::new();
         while answers.recv_many(&mut batch, CALLS_MAX).await > 0 {
@@ -173,7 +230,7 @@ async fn answer(
     slot: &mut Slot,
     access: Access,
     backup: &mut Outgoing,
-    call: Call,
+    (call, deadline): (Call, Option<Deadline>),
     working: Option<&Working>,
 ) -> Result<Held, crate::Error> {
     let mut _guest_call = None;
@@ -195,7 +252,7 @@ async fn answer(
         Call::Snapshot { node: None, .. } if access.may_operate => {
             Ok(Held(Box::pin(backup.prepare(shared, call)).await?, None))
         }
-        call => forward::route(shared, access, call, working).await,
+        call => forward::route(shared, access, call, deadline, working).await,
     }
 }
 
@@ -228,7 +285,7 @@ async fn send(
 async fn receive<'a>(
     shared: &'a Shared,
     framed: &mut Framed<impl AsyncRead + Unpin>,
-) -> Result<(Call, Fields, Option<SemaphorePermit<'a>>), WireError> {
+) -> Result<Received<'a>, WireError> {
     let memory = shared.buffers.reserve_call(framed.next_len().await?).await;
     let mut moved = framed.bytes_moved();
     while memory.is_some() && !is_done_in_time(shared, framed.fill()).await? {
@@ -241,7 +298,12 @@ async fn receive<'a>(
             framed.version.0
         )));
     }
-    Ok((call, fields, memory))
+    Ok(Received {
+        call,
+        number: fields.get(Field::CallNumber)?,
+        deadline: Deadline::from_fields(&fields)?,
+        memory,
+    })
 }
 
 async fn is_done_in_time(

@@ -10,6 +10,8 @@ use super::{Dial, Line, Shared, Working, unless_silent};
 use crate::activity::Doing;
 use crate::buffers::Held;
 use crate::call::{Answer, Call};
+use crate::caller::Remote;
+use crate::deadline::Deadline;
 use crate::wire::WireError;
 use crate::{Error, Index, NodeId, Status, lock, rt};
 
@@ -23,6 +25,7 @@ pub async fn route(
     shared: &Shared,
     access: Access,
     call: Call,
+    deadline: Option<Deadline>,
     working: Option<&Working>,
 ) -> Result<Held, Error> {
     if call.is_privileged() && !access.may_operate {
@@ -40,15 +43,16 @@ pub async fn route(
         Call::StatusOf(id) | Call::Snapshot { node: Some(id), .. }
             if forwards && id != shared.config.id.0 =>
         {
-            Box::pin(ask(shared, NodeId(id), &call, None)).await
+            Box::pin(ask(shared, NodeId(id), &call, None, None)).await
         }
         _ if forwards && is_for_leader && !shared.is_leader() => {
-            Box::pin(ask_leader(shared, &call, working)).await
+            Box::pin(forward(shared, &call, deadline, working)).await
         }
         call => {
+            let buffers = &shared.buffers;
             return tokio::select! {
                 biased;
-                held = shared.call(call, Some(&shared.buffers)) => held,
+                held = shared.call(call, Some(Remote { buffers, deadline })) => held,
                 never = report_slow_queries(shared, working) => match never {},
             };
         }
@@ -74,7 +78,7 @@ async fn report_slow_queries(shared: &Shared, working: Option<&Working>) -> Infa
 /// `None` if the peer gives none in time.
 pub async fn status_of(shared: &Shared, id: NodeId) -> Option<Status> {
     let limit = STATUS_TIMEOUTS * shared.config.election_timeout;
-    match rt::timeout(limit, ask(shared, id, &Call::Status, None)).await {
+    match rt::timeout(limit, ask(shared, id, &Call::Status, None, None)).await {
         Ok(Answer::Status(status)) => Some(*status),
         _ => None,
     }
@@ -86,7 +90,7 @@ pub async fn catch_up(shared: &Shared) -> Result<u64, String> {
     if !LaterRule::FollowersCatchUpToRead.is_kept() {
         return Ok(1);
     }
-    let index = match ask_leader(shared, &Call::ReadIndex, None).await {
+    let index = match ask_leader(shared, &Call::ReadIndex).await {
         Answer::Index(index) => index,
         Answer::Elsewhere(why) | Answer::Unknown(why) | Answer::Busy(why) => return Err(why),
         _ => return Err("the leader has changed".to_owned()),
@@ -108,7 +112,17 @@ pub async fn catch_up(shared: &Shared) -> Result<u64, String> {
     }
 }
 
-pub async fn ask_leader(shared: &Shared, call: &Call, working: Option<&Working>) -> Answer {
+/// Makes a call of this server's own.
+pub async fn ask_leader(shared: &Shared, call: &Call) -> Answer {
+    forward(shared, call, None, None).await
+}
+
+async fn forward(
+    shared: &Shared,
+    call: &Call,
+    deadline: Option<Deadline>,
+    working: Option<&Working>,
+) -> Answer {
     let changed = shared.leadership_changed.notified();
     let Some(leader) = lock(&shared.raft_leadership).leader else {
         return Answer::Elsewhere("it knows no leader".to_owned());
@@ -127,12 +141,18 @@ pub async fn ask_leader(shared: &Shared, call: &Call, working: Option<&Working>)
     };
     tokio::select! {
         biased;
-        answer = ask(shared, leader, call, working) => answer,
+        answer = ask(shared, leader, call, deadline, working) => answer,
         () = is_gone => lost("the leader has changed".to_owned()),
     }
 }
 
-async fn ask(shared: &Shared, to: NodeId, call: &Call, working: Option<&Working>) -> Answer {
+async fn ask(
+    shared: &Shared,
+    to: NodeId,
+    call: &Call,
+    deadline: Option<Deadline>,
+    working: Option<&Working>,
+) -> Answer {
     let line = connect(shared, to).await;
     let mut line = match line.and_then(|line| line.check_has(call).map(|()| line)) {
         Ok(line) => line,
@@ -144,7 +164,13 @@ async fn ask(shared: &Shared, to: NodeId, call: &Call, working: Option<&Working>
         }
     };
     let limit = ANSWER_TIMEOUTS * shared.config.election_timeout;
-    match unless_silent(limit, working, line.exchange_reporting(call, working)).await {
+    match unless_silent(
+        limit,
+        working,
+        line.exchange_reporting(call, deadline, working),
+    )
+    .await
+    {
         Some(Ok(answer)) => answer,
         Some(Err(why)) => lost(format!("node {to} has not answered: {why}")),
         None => lost(format!("node {to} has not answered in {limit:?}")),

@@ -99,6 +99,7 @@ async fn serve_peer(
                     Some(index) => lock(&shared.peers_ready).insert(peer, Index(index)),
                     None => lock(&shared.peers_ready).remove(&peer),
                 };
+                shared.headways.hear(peer, &fields)?;
             }
             while shared.cluster.must_store_id() {
                 rt::sleep(shared.config.tick()).await;

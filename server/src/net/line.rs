@@ -1,7 +1,11 @@
 //! The calling end of a connection: a caller's own, or one that many share. On a shared one each
 //! call has a number, and the answers come in any order.
+//!
+//! The server must learn of a caller that gives up. An own connection is then closed, and on a shared
+//! one the call is withdrawn.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -10,6 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{Dial, Stream, Working};
 use crate::call::{Answer, Call};
+use crate::deadline::Deadline;
 use crate::rt::{self, Task};
 use crate::wire::{self, Field, Fields, Framed, Version, WireError};
 use crate::{NodeId, lock};
@@ -93,20 +98,25 @@ impl Line {
 
     /// If this fails or is cancelled, drop the line: a late answer must not meet another call.
     pub async fn exchange(&mut self, call: &Call) -> Result<Answer, WireError> {
-        self.exchange_reporting(call, None).await
+        self.exchange_reporting(call, None, None).await
     }
 
     pub async fn exchange_reporting(
         &mut self,
         call: &Call,
+        deadline: Option<Deadline>,
         working: Option<&Working>,
     ) -> Result<Answer, WireError> {
         self.check_has(call)?;
         match self {
-            Line::Shared(shared) => shared.exchange(call.clone(), working.cloned()).await,
+            Line::Shared(shared) => {
+                shared
+                    .exchange(call.clone(), deadline, working.cloned())
+                    .await
+            }
             Line::Own(framed, cluster) => {
                 framed.allow(wire::FRAME_BYTES_MAX);
-                framed.push(call);
+                framed.push_with(call, &Deadline::to_fields(deadline));
                 framed.flush().await?;
                 loop {
                     match framed.receive::<Answer>().await? {
@@ -123,12 +133,21 @@ impl Line {
 }
 
 type Waiter = (oneshot::Sender<Answer>, Option<Working>);
-type Queued = (Call, Waiter);
+
+struct Queued {
+    number: u64,
+    call: Call,
+    deadline: Option<Deadline>,
+    waiter: Waiter,
+}
 
 pub struct Multiplexer {
     version: Version,
     patience: Duration,
     queue: mpsc::Sender<Queued>,
+    /// The numbers of the calls whose callers have left. Each has been through `queue`, which bounds them.
+    abandoned: mpsc::UnboundedSender<u64>,
+    last_number: AtomicU64,
     calls: Arc<Mutex<Calls>>,
     _task: Task,
 }
@@ -152,19 +171,40 @@ impl Drop for HangUp {
     }
 }
 
+/// A call whose answer has not come yet.
+struct Awaited<'a> {
+    number: u64,
+    answer: oneshot::Receiver<Answer>,
+    abandoned: &'a mpsc::UnboundedSender<u64>,
+}
+
+impl Drop for Awaited<'_> {
+    fn drop(&mut self) {
+        if !self.answer.is_terminated() {
+            // First, so that a call which is still queued is not sent after its withdrawal.
+            self.answer.close();
+            // If this fails, the connection has ended.
+            let _ = self.abandoned.send(self.number);
+        }
+    }
+}
+
 impl Multiplexer {
     fn new(framed: Framed<Stream>, cluster: NamedCluster, patience: Duration) -> Self {
         let (calls, (queue, mut queued)) =
             (Arc::<Mutex<Calls>>::default(), mpsc::channel(CALLS_MAX));
+        let (abandoned, mut to_withdraw) = mpsc::unbounded_channel();
         lock(&calls).cluster = cluster;
         let hang_up = HangUp(calls.clone());
         Multiplexer {
             version: framed.version,
             patience,
             queue,
+            abandoned,
+            last_number: AtomicU64::new(0),
             calls,
             _task: Task::spawn(async move {
-                let ended = carry(framed, &mut queued, &hang_up.0).await;
+                let ended = carry(framed, &mut queued, &mut to_withdraw, &hang_up.0).await;
                 lock(&hang_up.0).failure = ended.err().map(|error| error.to_string());
                 drop((queued, hang_up));
             }),
@@ -180,11 +220,28 @@ impl Multiplexer {
         !(calls.is_retired || is_silent || self.queue.is_closed())
     }
 
-    async fn exchange(&self, call: Call, working: Option<Working>) -> Result<Answer, WireError> {
+    async fn exchange(
+        &self,
+        call: Call,
+        deadline: Option<Deadline>,
+        working: Option<Working>,
+    ) -> Result<Answer, WireError> {
         let (sender, answer) = oneshot::channel();
+        let number = self.last_number.fetch_add(1, Relaxed) + 1;
+        let queued = Queued {
+            number,
+            call,
+            deadline,
+            waiter: (sender, working),
+        };
         // A closed queue drops the sender.
-        drop(self.queue.send((call, (sender, working))).await);
-        answer.await.map_err(|_| {
+        drop(self.queue.send(queued).await);
+        let mut awaited = Awaited {
+            number,
+            answer,
+            abandoned: &self.abandoned,
+        };
+        (&mut awaited.answer).await.map_err(|_| {
             lock(&self.calls)
                 .failure
                 .clone()
@@ -196,25 +253,31 @@ impl Multiplexer {
 async fn carry(
     mut framed: Framed<Stream>,
     queued: &mut mpsc::Receiver<Queued>,
+    abandoned: &mut mpsc::UnboundedReceiver<u64>,
     calls: &Mutex<Calls>,
 ) -> Result<(), WireError> {
     framed.allow(wire::FRAME_BYTES_MAX);
     let (mut reader, mut writer) = framed.split();
     let write = async {
-        let mut number = 0u64;
-        while let Some((call, (sender, working))) = queued.recv().await {
-            if !sender.is_closed() {
-                number += 1;
-                writer.push_with(&call, &Fields::default().with(Field::CallNumber, &number));
-                let mut calls = lock(calls);
-                calls.waiting.insert(number, (sender, working));
-                calls.silent_since.get_or_insert_with(rt::now);
+        loop {
+            tokio::select! {
+                biased;
+                Some(number) = abandoned.recv() => {
+                    if writer.version >= Version::V6 && lock(calls).waiting.contains_key(&number) {
+                        writer.push(&Call::Withdraw(number));
+                    }
+                }
+                next = queued.recv() => match next {
+                    Some(next) => push_call(&mut writer, next, calls),
+                    None => return Ok(()),
+                },
             }
-            if writer.unflushed_bytes() >= WRITE_BYTES || queued.is_empty() {
+            if writer.unflushed_bytes() >= WRITE_BYTES
+                || (queued.is_empty() && abandoned.is_empty())
+            {
                 writer.flush().await?;
             }
         }
-        Ok(())
     };
     let read = async {
         loop {
@@ -240,6 +303,18 @@ async fn carry(
         ended = read => ended,
         ended = write => ended,
     }
+}
+
+fn push_call<S>(writer: &mut Framed<S>, queued: Queued, calls: &Mutex<Calls>) {
+    let (sender, _) = &queued.waiter;
+    if sender.is_closed() {
+        return;
+    }
+    let fields = Deadline::to_fields(queued.deadline).with(Field::CallNumber, &queued.number);
+    writer.push_with(&queued.call, &fields);
+    let mut calls = lock(calls);
+    calls.waiting.insert(queued.number, queued.waiter);
+    calls.silent_since.get_or_insert_with(rt::now);
 }
 
 /// It is locked while a caller connects.

@@ -6,6 +6,7 @@
 mod clients;
 pub mod forward;
 mod handshake;
+mod headways;
 mod inbound;
 mod line;
 mod link;
@@ -32,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 pub use self::handshake::{Dial, Purpose};
+pub use self::headways::{Headway, Headways};
 pub use self::line::{CALLS_MAX, Line, Lines, NamedCluster};
 pub use self::link::{Links, NewLink};
 pub use self::tcp::{Target, connect_timed_out};
@@ -43,6 +45,7 @@ use crate::activity::Activities;
 use crate::addresses::Addresses;
 use crate::buffers::{Buffers, Held};
 use crate::call::{Answer, Call};
+use crate::caller::Remote;
 use crate::cluster::{Cluster, Origin, Standing};
 use crate::compare::{self, Comparisons};
 use crate::config::STUCK_TICKS;
@@ -89,6 +92,7 @@ pub struct Shared {
     pub ready_upto: AtomicU64,
     /// The last `ready_upto` of each peer. Older versions send none.
     pub peers_ready: Mutex<BTreeMap<NodeId, Index>>,
+    pub headways: Headways,
     /// The server itself waits on no `watch` channel: that wakes its tasks in an order which
     /// madsim's seed does not decide.
     pub applied_changed: Notify,
@@ -103,9 +107,8 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Makes a call. A client's answer takes its memory from `buffers`. The error means that the
-    /// call was not taken.
-    pub async fn call(&self, call: Call, buffers: Option<&Arc<Buffers>>) -> Result<Held, Error> {
+    /// Makes a call, for a client or else for this server. The error means that the call was not taken.
+    pub async fn call(&self, call: Call, remote: Option<Remote<'_>>) -> Result<Held, Error> {
         let objection = match call.validate() {
             // A backup begins with it, and then goes to another member.
             Ok(()) if call == Call::CatchUp => self.comparisons.alarm().map(Answer::Elsewhere),
@@ -139,7 +142,7 @@ impl Shared {
             call => call,
         };
         let is_read = call.is_read();
-        let held = self.inbox.call(call, buffers).await?;
+        let held = self.inbox.call(call, remote).await?;
         if let (true, Answer::Refused(why)) = (is_read, &held.0) {
             self.counters.query_panics.add(1);
             if lock(&self.warnings).allows(why) {

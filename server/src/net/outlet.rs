@@ -20,8 +20,8 @@ use crate::wire::{Field, Framed, Version, WireError};
 /// Messages that are queued together are written together, up to about this many bytes.
 pub const WRITE_BYTES: usize = 64 << 10;
 
-/// Whether `Field::ReadyUpto` goes with this envelope. That includes the greetings of a new process,
-/// which come before any message of it that counts.
+/// Whether `Field::ReadyUpto` and `Field::Headway` go with this envelope. That includes the greetings
+/// of a new process, which come before any message of it that counts.
 pub fn tells_readiness(envelope: &Envelope) -> bool {
     envelope
         .message()
@@ -41,10 +41,12 @@ impl Outlet {
             None => self.writer.version >= Version::V3,
         };
         if is_wanted {
-            let ready_upto = tells_readiness(&message).then(|| shared.ready_upto.load(Relaxed));
-            let fields = shared.cluster.announce(&mut self.announced);
-            self.writer
-                .push_envelope(message, fields.with(Field::ReadyUpto, &ready_upto));
+            let mut fields = shared.cluster.announce(&mut self.announced);
+            if tells_readiness(&message) {
+                fields = fields.with(Field::ReadyUpto, &Some(shared.ready_upto.load(Relaxed)));
+                fields = shared.headways.tell(*lock(&shared.applied), fields);
+            }
+            self.writer.push_envelope(message, fields);
             shared.counters.messages_sent.add(1);
         }
     }

@@ -73,6 +73,10 @@ pub enum Field {
     ReadyUpto = 29,
     /// In a message: the history of its `Envelope`.
     History = 30,
+    /// In a call: for how many more milliseconds its client waits.
+    TimeLeft = 31,
+    /// In a message: the sender's applied index, and for how many more entries it has room.
+    Headway = 32,
 }
 
 /// A frame can't make its reader remember more fields than this.

@@ -76,7 +76,9 @@ impl Version {
     pub const V4: Version = Version(4);
     /// Adds comparisons of the states, and the word that a query still runs.
     pub const V5: Version = Version(5);
-    pub const NEWEST: Version = Version::V5;
+    /// Adds the withdrawal of a call on a shared connection.
+    pub const V6: Version = Version(6);
+    pub const NEWEST: Version = Version::V6;
 
     /// Reads a frame of this version.
     pub fn decode<'a, T: Deserialize<'a>>(self, frame: &'a [u8]) -> Result<(T, Fields), WireError> {

@@ -11,6 +11,7 @@ use super::message::PeerMessage;
 use super::*;
 use crate::call::{Answer, Call, Session};
 use crate::cluster::Origin;
+use crate::net::{Headway, Headways};
 use crate::{Index, Membership, Metrics, NodeId, Role, Status, Term};
 
 fn frame(value: &impl Serialize) -> Vec<u8> {
@@ -375,4 +376,23 @@ fn calls_and_answers_of_version_4() {
 fn calls_and_answers_of_version_5() {
     check(Call::Compare, &[18]);
     check(Answer::Working, &[14]);
+}
+
+#[test]
+fn calls_of_version_6() {
+    check(Call::Withdraw(7), &[19, 7]);
+}
+
+#[test]
+fn the_headway_of_a_peer() {
+    let (own, told) = (Headways::default(), Headways::default());
+    own.set_room(300);
+    let fields = own.tell(Index(7), Fields::default());
+    assert_eq!(fields.encode(vec![]), [32, 4, 1, 7, 0xac, 2]);
+    told.hear(NodeId(2), &fields).unwrap();
+    let (applied, room) = (Index(7), 300);
+    assert_eq!(told.of_peer(NodeId(2)), Some(Headway { applied, room }));
+    // The peer has gone back to an older release.
+    told.hear(NodeId(2), &Fields::default()).unwrap();
+    assert_eq!(told.of_peer(NodeId(2)), None);
 }

@@ -8,9 +8,9 @@ use afterimage_engine::store::SnapshotReader;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::lanes::{Kind, Lanes};
-use crate::buffers::{Buffers, Held};
+use crate::buffers::Held;
 use crate::call::{Answer, Call};
-use crate::caller::Caller;
+use crate::caller::{Caller, Remote};
 use crate::{Error, rt};
 
 const QUEUE_MAX: usize = 1024;
@@ -122,12 +122,12 @@ impl Inbox {
     }
 
     /// The error means that the call was not taken.
-    pub async fn call(&self, call: Call, buffers: Option<&Arc<Buffers>>) -> Result<Held, Error> {
-        let (caller, answer) = Caller::new(&call, buffers);
+    pub async fn call(&self, call: Call, remote: Option<Remote<'_>>) -> Result<Held, Error> {
+        let (caller, answer) = Caller::new(&call, remote);
         let announcement = self.enqueue(Work::Call(call, caller)).await?;
         // The runtime first reads the other clients' calls that have arrived. A thread that was
         // woken now would spend a sync, and a message to each follower, on this one alone.
-        if buffers.is_some() && self.lanes.is_parked(announcement.1) {
+        if remote.is_some() && self.lanes.is_parked(announcement.1) {
             rt::yield_now().await;
         }
         drop(announcement);

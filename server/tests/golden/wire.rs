@@ -186,3 +186,8 @@ async fn a_server_speaks_versions_2_to_5_with_its_clients() {
     converse("v5/clients.txt", &server, &peer, &peer.listen(), timeout).await;
     server.shutdown().await.unwrap();
 }
+
+#[tokio::test]
+async fn a_server_speaks_version_6_with_its_clients() {
+    play("v6/clients.txt", tempfile::tempdir().unwrap().path(), NEVER).await;
+}

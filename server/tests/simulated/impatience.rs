@@ -43,12 +43,15 @@ impl Route {
             _ => small::client_config(&SERVERS[..1], LONG, LONG),
         };
         (config.timeout, config.attempt_timeout) = (patience, LONG);
-        let shared = SharedClient::new(config.clone()).unwrap();
-        let caller = |_| match self {
+        // A connection of madsim carries only one write per millisecond.
+        let shared = [(); 8].map(|()| SharedClient::new(config.clone()).unwrap());
+        let caller = |number: u32| match self {
             Route::OwnConnection | Route::ThroughAFollower => {
                 Caller::Client(Box::new(Client::new(config.clone()).unwrap()))
             }
-            Route::SharedConnection => Caller::Client(Box::new(shared.session())),
+            Route::SharedConnection => {
+                Caller::Client(Box::new(shared[number as usize % shared.len()].session()))
+            }
             Route::Handle => Caller::Handle(cluster.server(1)),
         };
         (0..count).map(caller).collect()
@@ -81,57 +84,18 @@ impl Caller {
 
 /// The kind of call, its route, how its caller leaves, the cost and the caller's patience in
 /// milliseconds, and the load as a multiple of the capacity.
-const CROWDS: [(Kind, Route, Leaving, u64, u64, u32); 7] = [
-    (
-        Kind::Command,
-        Route::OwnConnection,
-        Leaving::TimesOut,
-        10,
-        400,
-        3,
-    ),
-    (
-        Kind::Command,
-        Route::SharedConnection,
-        Leaving::Cancels,
-        20,
-        600,
-        3,
-    ),
-    (
-        Kind::Command,
-        Route::ThroughAFollower,
-        Leaving::TimesOut,
-        40,
-        200,
-        10,
-    ),
-    (Kind::Command, Route::Handle, Leaving::Cancels, 10, 400, 2),
-    (
-        Kind::Read,
-        Route::SharedConnection,
-        Leaving::TimesOut,
-        20,
-        200,
-        10,
-    ),
-    (
-        Kind::Read,
-        Route::ThroughAFollower,
-        Leaving::Cancels,
-        20,
-        400,
-        3,
-    ),
-    (
-        Kind::StaleRead,
-        Route::OwnConnection,
-        Leaving::TimesOut,
-        30,
-        200,
-        10,
-    ),
-];
+const CROWDS: [(Kind, Route, Leaving, u64, u64, u32); 7] = {
+    use {Kind::*, Leaving::*, Route::*};
+    [
+        (Command, OwnConnection, TimesOut, 20, 400, 3),
+        (Command, SharedConnection, Cancels, 20, 600, 2),
+        (Command, ThroughAFollower, TimesOut, 40, 200, 10),
+        (Command, Handle, Cancels, 10, 400, 2),
+        (Read, SharedConnection, TimesOut, 40, 200, 10),
+        (Read, OwnConnection, Cancels, 20, 400, 2),
+        (StaleRead, OwnConnection, TimesOut, 40, 200, 10),
+    ]
+};
 
 /// Each caller goes on to its next call when the last one has ended, in whatever way.
 async fn press(cluster: Cluster) -> Met {

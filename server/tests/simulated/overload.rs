@@ -20,8 +20,8 @@ use crate::small::{self, ELECTION_TIMEOUT, Met, pick};
 
 pub const SERVERS: [u64; 3] = [1, 2, 3];
 pub const LONG: Duration = Duration::from_secs(10);
-/// The longest wait in a queue, and twice the time for eight commands in a third of the machine.
-const ANSWER_TIME: Duration = ELECTION_TIMEOUT.saturating_mul(14);
+/// The longest wait in a queue, and the time for eight commands in a third of the machine.
+const ANSWER_TIME: Duration = ELECTION_TIMEOUT.saturating_mul(9);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
