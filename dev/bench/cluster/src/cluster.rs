@@ -20,6 +20,9 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 #[value(rename_all = "lower")]
 pub enum System {
     Afterimage,
+    /// With the state machine of `slow_node.rs`.
+    #[value(skip)]
+    SlowAfterimage,
     Etcd,
     OpenRaft,
 }
@@ -42,7 +45,7 @@ pub enum Client {
 impl Endpoint {
     pub async fn connect(self) -> Result<Client> {
         Ok(match self.system {
-            System::Afterimage => Client::afterimage(&[self])?,
+            System::Afterimage | System::SlowAfterimage => Client::afterimage(&[self])?,
             System::Etcd => Client::Etcd(etcd::Client::connect(self.address).await?),
             System::OpenRaft => Client::OpenRaft(open_raft::Client::connect(self.address).await?),
         })
@@ -257,12 +260,16 @@ fn node_command(node: Endpoint, addresses: &[SocketAddr], settings: &Settings) -
     let heartbeat = settings.heartbeat_ms().to_string();
     let mut command = Command::new(match node.system {
         System::Afterimage => std::env::current_exe()?.with_file_name("afterimage-kv"),
+        System::SlowAfterimage => std::env::current_exe()?.with_file_name("afterimage-slow"),
         System::Etcd => settings.etcd.clone(),
         System::OpenRaft => std::env::current_exe()?.with_file_name("openraft-kv"),
     });
     match node.system {
         System::Afterimage => {
             command.args(["--nodes", &list, "--election-ms", &election, "node", &id]);
+        }
+        System::SlowAfterimage => {
+            command.args([&id, &list, &election]);
         }
         System::OpenRaft => {
             command.args(["node", &id, &id, &list, &heartbeat, &election]);

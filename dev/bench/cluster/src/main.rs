@@ -12,6 +12,7 @@ mod cluster;
 #[path = "../../../../server/examples/kv/command.rs"]
 mod command;
 mod etcd;
+mod impatient;
 mod large;
 mod load;
 mod open_raft;
@@ -61,9 +62,15 @@ struct Settings {
     #[arg(long, value_name = "X,...", value_delimiter = ',', num_args = 0..=1,
           default_value = "0.5,1,2,5,10", value_parser = multiple)]
     overload: Vec<f64>,
-    /// For how long each of those loads lasts
+    /// For how long each of those loads lasts; half of it on the slow state machine
     #[arg(long, value_name = "N", default_value = "10000", value_parser = value_parser!(u64).range(1..))]
     overload_ms: u64,
+    /// Also offer those loads to a state machine of Afterimage that takes this long for a command; 0 skips that
+    #[arg(long, value_name = "N", default_value = "20")]
+    slow_ms: u64,
+    /// After this long, a caller of that state machine gives up
+    #[arg(long, value_name = "N", default_value = "1000", value_parser = value_parser!(u64).range(1..=10_000))]
+    patience_ms: u64,
     /// Also measure a snapshot and a backup of Afterimage with this much state on each node
     #[arg(long, value_name = "N")]
     state_mb: Option<usize>,
@@ -149,6 +156,9 @@ async fn run(settings: &Settings) -> Result {
         failovers(&mut clusters, settings).await?;
     }
     drop(clusters);
+    if settings.among.contains(&System::Afterimage) {
+        impatient::run(settings).await?;
+    }
     if let Some(state_mb) = settings.state_mb {
         large::run(state_mb, settings).await?;
     }
