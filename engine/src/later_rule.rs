@@ -224,6 +224,8 @@ pub enum LaterRule {
     ProposalsFollowTheMachine,
     /// A leader proposes no faster than a majority of the voters applies.
     ProposalsFollowAMajority,
+    /// A follower that the others have left behind ignores its backlog once a commit needs it.
+    NeededFollowersTakeTheLog,
     /// A call that would wait too long is refused.
     OverloadIsRefused,
     /// A queue that has failed a caller stays short while the overload lasts.

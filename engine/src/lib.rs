@@ -118,8 +118,8 @@ pub mod __private {
     pub use crate::later_rule::LaterRule;
     pub use crate::node::builder::ServerPreset;
     pub use crate::node::server_hooks::{
-        can_query, hold_log, is_restoring, lend_for_queries, rank_successors, replaces_unchecked,
-        snapshot_in,
+        can_query, forgive_backlog, hold_log, is_restoring, lend_for_queries, rank_successors,
+        replaces_unchecked, snapshot_in,
     };
     pub use crate::repair::file::OUTVOTED;
     pub use crate::store::lone_member::MemberStore;

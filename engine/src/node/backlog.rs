@@ -3,7 +3,8 @@
 //! entries wait, as a slow network would.
 //!
 //! Only what has come since the state machine last had nothing to do counts. So a node that replays
-//! its log, or restores a snapshot, still helps to commit.
+//! its log, or restores a snapshot, still helps to commit. The server also begins the count anew for
+//! a follower that a commit has come to depend on: see `forgive_backlog`.
 
 use std::collections::VecDeque;
 

@@ -1,6 +1,7 @@
 //! What the server tells its node about the members' state machines, which the engine can't see.
 
 use super::{Loan, Node, StateMachine};
+use crate::error::Result;
 use crate::ids::{Index, NodeId};
 use crate::repair::Envelope;
 
@@ -23,6 +24,12 @@ pub fn can_query<S: StateMachine>(node: &Node<S>) -> bool {
 /// Whether a snapshot is replacing the node's log or its state.
 pub fn is_restoring<S: StateMachine>(node: &Node<S>) -> bool {
     !node.receiving.may_apply()
+}
+
+/// Lets the node take its leader's entries again, however many wait for its state machine.
+pub fn forgive_backlog<S: StateMachine>(node: &mut Node<S>) -> Result<()> {
+    node.backlog.clear();
+    node.release_appends()
 }
 
 /// The server schedules its queries itself, because a fair share of time needs a clock. It does not

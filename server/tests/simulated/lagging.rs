@@ -23,6 +23,8 @@ const SUCCESSION_TIME: Duration = ELECTION_TIMEOUT.saturating_mul(8);
 enum Burden {
     StaleReadsAt(&'static [u64]),
     SlowFollowers,
+    /// Server 2 is so far behind that it takes no more entries than it applies.
+    FullBacklog,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -32,16 +34,18 @@ enum Succession {
 }
 
 /// With the share of its time that server 1 must still spend on commands while it leads.
-const CASES: [(Burden, Succession, f64); 4] = [
+const CASES: [(Burden, Succession, f64); 5] = [
     (Burden::StaleReadsAt(&[2, 3]), Succession::Failover, 0.4),
     (Burden::StaleReadsAt(&[2, 3]), Succession::Transfer, 0.4),
     (Burden::StaleReadsAt(&[2]), Succession::Failover, 0.9),
     (Burden::SlowFollowers, Succession::Failover, 0.08),
+    (Burden::FullBacklog, Succession::Failover, 0.9),
 ];
 
 async fn replace_the_leader(cluster: Cluster) -> Met {
     let case = CASES[Handle::current().seed() as usize % CASES.len()];
     let (burden, succession, share_min) = case;
+    cluster.get().backlog_max = matches!(burden, Burden::FullBacklog).then_some(50);
     cluster.start().await;
     match burden {
         Burden::StaleReadsAt(followers) => {
@@ -50,6 +54,7 @@ async fn replace_the_leader(cluster: Cluster) -> Met {
             }
         }
         Burden::SlowFollowers => cluster.get().limping = Limping::AllBut(1),
+        Burden::FullBacklog => load_at(&[2], Kind::StaleRead, 2, QUERY),
     }
     load_at(&SERVERS, Kind::Command, 16, COMMAND);
     sleep(LOAD_TIME).await;
@@ -94,6 +99,10 @@ fn a_successor_serves_soon_however_long_the_followers_were_slow() {
 
 #[test]
 fn seeded_bugs_are_detected() {
-    let bug = LaterRule::ProposalsFollowAMajority;
-    small::detect(bug, 0, "no successor serves", || run(replace_the_leader));
+    for (bug, seed) in [
+        (LaterRule::ProposalsFollowAMajority, 0),
+        (LaterRule::NeededFollowersTakeTheLog, 4),
+    ] {
+        small::detect(bug, seed, "no successor serves", || run(replace_the_leader));
+    }
 }

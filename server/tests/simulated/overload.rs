@@ -57,6 +57,8 @@ pub struct Records {
     servers: BTreeMap<u64, Server>,
     pub machines: BTreeMap<u64, madsim::task::NodeId>,
     pub limping: Limping,
+    /// For the servers that start later, in place of the default.
+    pub backlog_max: Option<u64>,
     /// The time of each state machine, by the kind of call.
     spent: BTreeMap<(u64, Kind), Duration>,
     last_applied_at: Duration,
@@ -126,6 +128,10 @@ impl Cluster {
     async fn serve(self, id: u64) {
         let mut config = small::config(id, &SERVERS);
         (config.snapshot_every, config.store.segment_bytes) = (1000, 1 << 16);
+        if let Some(backlog_max) = self.get().backlog_max {
+            // A snapshot would spare a follower its backlog.
+            (config.backlog_max, config.snapshot_every) = (backlog_max, 100_000);
+        }
         let server = Server::start(config, Costly(id, self.clone())).await;
         let server = server.unwrap();
         self.get().servers.insert(id, server.clone());
