@@ -11,6 +11,12 @@ pub(super) struct CommitTime {
 }
 
 impl CommitTime {
+    /// For how long the entry that is being measured has waited.
+    pub fn so_far(&self) -> Duration {
+        self.sample
+            .map_or(Duration::ZERO, |(_, since)| since.elapsed())
+    }
+
     /// Call it whenever either index may have changed.
     pub fn observe(&mut self, last_index: Index, commit_index: Index) {
         // A truncation ends the sample too.

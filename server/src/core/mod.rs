@@ -144,6 +144,7 @@ impl Core {
         lock(&self.queries).tick();
         self.review_pace();
         self.review_horizon();
+        self.review_need()?;
         self.review_fitness()?;
         self.node.handle(Input::Tick)?;
         self.retry_transfers()?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use crate::wire::{Field, Fields, WireError};
 use crate::{Index, NodeId, lock};
@@ -19,6 +19,10 @@ pub struct Headways {
     /// 0 until the first tick, when nothing is told yet.
     own_room: AtomicU64,
     peers: Mutex<BTreeMap<NodeId, Headway>>,
+    /// On a leader, the followers that are to ignore their backlog.
+    needed: Mutex<Vec<NodeId>>,
+    /// A leader has said that of this server since the last tick.
+    is_needed: AtomicBool,
 }
 
 impl Headways {
@@ -41,6 +45,25 @@ impl Headways {
             None => peers.remove(&peer),
         };
         Ok(())
+    }
+
+    pub fn set_needed(&self, followers: Vec<NodeId>) {
+        *lock(&self.needed) = followers;
+    }
+
+    pub fn tell_need(&self, follower: NodeId, fields: Fields) -> Fields {
+        fields.with(Field::IsNeeded, &lock(&self.needed).contains(&follower))
+    }
+
+    pub fn hear_need(&self, fields: &Fields) -> Result<(), WireError> {
+        if fields.get(Field::IsNeeded)? {
+            self.is_needed.store(true, Relaxed);
+        }
+        Ok(())
+    }
+
+    pub fn take_is_needed(&self) -> bool {
+        self.is_needed.swap(false, Relaxed)
     }
 
     pub fn of_peer(&self, id: NodeId) -> Option<Headway> {

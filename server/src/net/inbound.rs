@@ -101,6 +101,7 @@ async fn serve_peer(
                 };
                 shared.headways.hear(peer, &fields)?;
             }
+            shared.headways.hear_need(&fields)?;
             while shared.cluster.must_store_id() {
                 rt::sleep(shared.config.tick()).await;
             }

@@ -116,7 +116,7 @@ impl Line {
             }
             Line::Own(framed, cluster) => {
                 framed.allow(wire::FRAME_BYTES_MAX);
-                framed.push_with(call, &Deadline::to_fields(deadline));
+                framed.push_with(call, &Deadline::to_fields(deadline, framed.version));
                 framed.flush().await?;
                 loop {
                     match framed.receive::<Answer>().await? {
@@ -310,7 +310,8 @@ fn push_call<S>(writer: &mut Framed<S>, queued: Queued, calls: &Mutex<Calls>) {
     if sender.is_closed() {
         return;
     }
-    let fields = Deadline::to_fields(queued.deadline).with(Field::CallNumber, &queued.number);
+    let fields = Deadline::to_fields(queued.deadline, writer.version)
+        .with(Field::CallNumber, &queued.number);
     writer.push_with(&queued.call, &fields);
     let mut calls = lock(calls);
     calls.waiting.insert(queued.number, queued.waiter);

@@ -46,6 +46,9 @@ impl Outlet {
                 fields = fields.with(Field::ReadyUpto, &Some(shared.ready_upto.load(Relaxed)));
                 fields = shared.headways.tell(*lock(&shared.applied), fields);
             }
+            if let Some(Body::Heartbeat { .. }) = message.message().map(|message| &message.body) {
+                fields = shared.headways.tell_need(message.receiver(), fields);
+            }
             self.writer.push_envelope(message, fields);
             shared.counters.messages_sent.add(1);
         }

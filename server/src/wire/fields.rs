@@ -77,6 +77,8 @@ pub enum Field {
     TimeLeft = 31,
     /// In a message: the sender's applied index, and for how many more entries it has room.
     Headway = 32,
+    /// In a leader's heartbeat: a commit waits for the receiver, whose log is behind.
+    IsNeeded = 33,
 }
 
 /// A frame can't make its reader remember more fields than this.

@@ -392,6 +392,13 @@ fn the_headway_of_a_peer() {
     told.hear(NodeId(2), &fields).unwrap();
     let (applied, room) = (Index(7), 300);
     assert_eq!(told.of_peer(NodeId(2)), Some(Headway { applied, room }));
+    own.set_needed(vec![NodeId(3)]);
+    for (follower, bytes) in [(2, &[][..]), (3, &[33, 1, 1])] {
+        let fields = own.tell_need(NodeId(follower), Fields::default());
+        assert_eq!(fields.encode(vec![]), bytes);
+        told.hear_need(&fields).unwrap();
+        assert_eq!(told.take_is_needed(), follower == 3);
+    }
     // The peer has gone back to an older release.
     told.hear(NodeId(2), &Fields::default()).unwrap();
     assert_eq!(told.of_peer(NodeId(2)), None);
