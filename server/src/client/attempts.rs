@@ -138,7 +138,9 @@ impl Client {
             // Not twice in a row: two servers may name each other.
             may_follow_at_once = !(is_redirected && may_follow_at_once);
             if may_follow_at_once {
-                rt::sleep(backoff.min(self.time_left(attempts.began).unwrap_or_default())).await;
+                // An attempt in the last moment would be cut short, and leave the outcome unknown.
+                let left = self.time_left(attempts.began).unwrap_or_default();
+                rt::sleep(if left < 2 * backoff { left } else { backoff }).await;
                 backoff = (2 * backoff).min(BACKOFF_MAX);
             }
         }
