@@ -200,6 +200,9 @@ fn a_slow_query_runs_once_and_holds_up_writes_only_until_the_handover() {
                 )
             };
             let (read, (written, took)) = tokio::join!(biased; reader.read("slow"), write);
+            // The stale read may go to the successor. Within five machine timeouts that would make
+            // the handover look futile, and defer the next one.
+            sleep(10 * ELECTION_TIMEOUT).await;
             let stale = reader.read_any("slow", Freshness::Stale).await;
             assert_eq!(
                 world.monitor.state().slow_queries,
