@@ -99,7 +99,9 @@ async fn serve_peer(
                     Some(index) => lock(&shared.peers_ready).insert(peer, Index(index)),
                     None => lock(&shared.peers_ready).remove(&peer),
                 };
+                shared.headways.hear(peer, &fields)?;
             }
+            shared.headways.hear_need(&fields)?;
             while shared.cluster.must_store_id() {
                 rt::sleep(shared.config.tick()).await;
             }
