@@ -42,7 +42,7 @@ impl Choices<'_> {
 
     fn triggers_of(&self, id: NodeId, triggers: &mut Vec<Trigger>) {
         let (cluster, member) = (&self.cluster, self.cluster.member(id, self.table));
-        let mut inputs = vec![Input::Snapshot, Input::Restart];
+        let mut inputs = vec![Input::Snapshot, Input::DropUnwritten, Input::Restart];
         if member.age_ticks == ELECTION_TICKS {
             triggers.push(Trigger::Election(id));
         }

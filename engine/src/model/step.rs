@@ -19,6 +19,7 @@ pub(super) enum Cost {
     Changes,
     Handovers,
     Snapshots,
+    Drops,
     Restarts,
     Backups,
     Damages,
@@ -91,6 +92,7 @@ impl Trigger {
             }
             Trigger::Input((_, Input::HandOver(_))) => Cost::Handovers,
             Trigger::Input((_, Input::Snapshot)) => Cost::Snapshots,
+            Trigger::Input((_, Input::DropUnwritten)) => Cost::Drops,
             Trigger::Input((_, Input::Restart)) => Cost::Restarts,
             Trigger::Input((_, Input::Damage(_))) => Cost::Damages,
             Trigger::Input((_, Input::AcceptLoss)) => Cost::Consents,
@@ -204,6 +206,7 @@ fn describe_event((id, input): Event, table: &Table) -> String {
         Input::Remove(other) => &format!("removes {other}"),
         Input::HandOver(other) => &format!("hands over to {other}"),
         Input::Snapshot => "saves a snapshot",
+        Input::DropUnwritten => "drops its unwritten entries",
         Input::Restart => "restarts",
         Input::AcceptLoss => "accepts the loss",
         Input::Rejoin => "is emptied and joins",

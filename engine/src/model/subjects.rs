@@ -51,6 +51,20 @@ pub(super) const UNSYNCED: Bounds = Bounds {
     ..THREE
 };
 
+/// Member 2 has no space for an entry, and a new term waits behind that entry.
+pub(super) const FULL_LOG: Bounds = Bounds {
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 proposes [1 2], stall before 2 writes",
+        "1 campaigns [1 2 3]",
+    ],
+    steps: 3,
+    victims: &[2],
+    limits: &[(Drops, 1), (Elections, 1), (Restarts, 1)],
+    more: &[(Proposals, 1), (Delays, 1)],
+    ..THREE
+};
+
 /// Member 3 needs entries that may be purged, and a copy of one is on its way.
 pub(super) const SNAPSHOTS: Bounds = Bounds {
     opening: &[

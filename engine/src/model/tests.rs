@@ -32,6 +32,7 @@ searches! {
     figure_8: FIGURE_8,
     messages: MESSAGES,
     unsynced: UNSYNCED,
+    full_log: FULL_LOG,
     snapshots: SNAPSHOTS,
     changes: CHANGES,
     stand_in: STAND_IN,

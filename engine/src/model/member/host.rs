@@ -1,5 +1,6 @@
 //! Carries out what the core and the protocol ask for, in the order of `node/ready.rs`.
 
+use crate::ids::Index;
 use std::sync::Arc;
 
 use super::Member;
@@ -24,6 +25,7 @@ pub(super) enum Write {
         after_persist: Vec<Message>,
     },
     Install(SnapshotMeta),
+    Truncate(Index),
 }
 
 impl Member {
@@ -120,6 +122,7 @@ impl Member {
                 }
                 self.raft.persisted(seq, &self.log)?;
             }
+            Some(Write::Truncate(from)) => drop(files.log.cut(from)),
             Some(Write::Install(meta)) => {
                 let (_, data) = self.pieces.take().expect("all have arrived");
                 let words = data.as_chunks().0.iter();
@@ -133,6 +136,23 @@ impl Member {
             self.ask(Protocol::fetch)?;
         }
         Ok(())
+    }
+
+    /// As a node does whose log is full. The writer skips the dropped entries.
+    pub(super) fn drop_unwritten(&mut self) {
+        if self.pieces.is_some() {
+            return;
+        }
+        let Some(from) = self.raft.drop_unwritten(&self.log) else {
+            return;
+        };
+        self.log.cut(from);
+        for write in &mut self.writes {
+            if let Write::Batch { entries, .. } = write {
+                entries.retain(|entry| entry.index < from);
+            }
+        }
+        self.writes.push_back(Write::Truncate(from));
     }
 
     fn read_piece(&self, read: &SnapshotRead) -> Message {

@@ -49,6 +49,8 @@ pub(super) enum Input {
     HandOver(NodeId),
     /// Saves the applied state, and purges the log up to there.
     Snapshot,
+    /// Gives up the entries that wait for a stalled write.
+    DropUnwritten,
     // Each of these stops the member, loses what is not durable, and starts it again.
     Restart,
     Damage(Damage),
@@ -310,6 +312,7 @@ impl Member {
             Input::Write => self.write()?,
             Input::Save => self.save(),
             Input::Snapshot => self.save_snapshot(),
+            Input::DropUnwritten => self.drop_unwritten(),
             Input::Restart | Input::Damage(_) | Input::AcceptLoss | Input::Rejoin => {
                 self.restart(input, backups)?;
             }
