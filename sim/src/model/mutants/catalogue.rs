@@ -183,13 +183,13 @@ seeded_bugs! {
         "the commit hint runs ahead of what is durable in the local log",
         source: "Raft, figure 2: a follower learns of commits before its own copy is durable",
         cause: "write commit";
-    "hole-after-failed-write" in "store" by seed 46: Rule(Rule::FailedWritesDoNotMoveTheEnd),
+    "hole-after-failed-write" in "store" by seed 2: Rule(Rule::FailedWritesDoNotMoveTheEnd),
         breaks "recovery-available" or "acked-durable" or "store-reads",
         "a write that found no space moves the end of the log all the same",
         source: "raft-engine #200, #245",
         rows: &[12],
         cause: "write log-";
-    "append-behind-tear" in "store" by seed 50: Rule(Rule::NothingFollowsATornRecord),
+    "append-behind-tear" in "store" by seed 40: Rule(Rule::NothingFollowsATornRecord),
         breaks "acked-durable" or "recovery-idempotent" or "always-recoverable",
         "appends continue after a torn tail, where recovery never reads",
         source: "ClickHouse Keeper #75197",
@@ -243,7 +243,7 @@ seeded_bugs! {
         source: "raft-wal #31, #33",
         rows: &[23],
         cause: "rename segment.tmp -> log-";
-    "gap-refused" in "store" by seed 1230: Rule(Rule::SnapshotsBridgeGaps),
+    "gap-refused" in "store" by seed 927: Rule(Rule::SnapshotsBridgeGaps),
         breaks "recovery-available" or "always-recoverable",
         "a gap that a purge left below the snapshot's end is refused",
         source: "RATIS-1763, RATIS-2177",
@@ -394,7 +394,7 @@ seeded_bugs! {
         "a vote is never written to the disk",
         source: "Raft, figure 2",
         cause: " vote ";
-    "vote-without-log-check" in "raft-3" by seed 1: Rule(Rule::OnlyCompleteLogsAreElected),
+    "vote-without-log-check" in "raft-3" by seed 2: Rule(Rule::OnlyCompleteLogsAreElected),
         breaks "vote-evidence",
         "a vote is granted to a candidate whose log is behind",
         source: "Raft, 5.4.1",
@@ -414,12 +414,12 @@ seeded_bugs! {
         "a read is served without asking a quorum who leads",
         source: "Raft thesis, 6.4",
         cause: "reply";
-    "leader-counts-early" in "raft-3" by seed 2: Rule(Rule::LeadersCountWhatIsDurable),
+    "leader-counts-early" in "raft-3" by seed 1: Rule(Rule::LeadersCountWhatIsDurable),
         breaks "membership-safety",
         "a leader counts its own entries before they are durable",
         source: "Raft thesis, 10.2.1",
         cause: "commit";
-    "misses-newer-term" in "raft-3" by seed 767: Rule(Rule::LeadersStepDownForNewerTerms),
+    "misses-newer-term" in "raft-3" by seed 155: Rule(Rule::LeadersStepDownForNewerTerms),
         breaks "heeds-newer-term",
         "a leader does not step down for a newer term in an answer",
         source: "Raft, 5.1",
@@ -449,12 +449,12 @@ seeded_bugs! {
         "a truncated change stays in effect",
         source: "Camunda #57393",
         cause: "truncate";
-    "learners-count" in "membership-5" by seed 17: Rule(Rule::LearnersDoNotVote),
+    "learners-count" in "membership-5" by seed 3: Rule(Rule::LearnersDoNotVote),
         breaks "membership-safety",
         "learners vote, and what they have counts towards a quorum of the voters",
         source: "ra #427",
         cause: "role leader";
-    "snapshot-of-newest-members" in "membership-5" by seed 1: Rule(Rule::SnapshotsHaveTheMembersOfTheirEnd),
+    "snapshot-of-newest-members" in "membership-5" by seed 3: Rule(Rule::SnapshotsHaveTheMembersOfTheirEnd),
         breaks "membership-safety",
         "a snapshot has the newest membership, not that of its last entry",
         source: "canonical/raft #250",
@@ -505,7 +505,7 @@ seeded_bugs! {
     "thin-link-flooded" in "serving" by seed 174: Later(LaterRule::AppendsFollowTheLink),
         breaks "member-catches-up",
         "more entries are sent than a thin link can queue, and then sent again";
-    "promotion-needs-no-lag" in "serving" by seed 35: Later(LaterRule::LearnersThatKeepUpArePromoted),
+    "promotion-needs-no-lag" in "serving" by seed 4: Later(LaterRule::LearnersThatKeepUpArePromoted),
         breaks "learner-promoted",
         "a learner is promoted only at a moment when it has every committed entry";
     "live-voter-removed" in "serving" by seed 13: Later(LaterRule::ChangesKeepAWorkingMajority),
@@ -548,13 +548,13 @@ seeded_bugs! {
     "damaged-file-deleted" in "repair" by seed 39: Later(LaterRule::DamagedFilesAreKept),
         breaks "converges",
         "a damaged segment is deleted, with the only copies of its other entries";
-    "damaged-vote-ignored" in "repair" by seed 284: Later(LaterRule::LostVotesAreDoubted),
+    "damaged-vote-ignored" in "repair" by seed 1: Later(LaterRule::LostVotesAreDoubted),
         breaks "loss-admitted",
         "a member with a damaged hard state goes on with an older one";
     "end-of-log-forgotten" in "repair" by seed 19: Later(LaterRule::MembersRememberTheirEnd),
         breaks "loss-admitted",
         "a member does not notice that it has lost the last entry of an earlier term";
-    "missing-segment-unnoticed" in "repair" by seed 19: Later(LaterRule::MembersRememberTheirLog),
+    "missing-segment-unnoticed" in "repair" by seed 1: Later(LaterRule::MembersRememberTheirLog),
         breaks "loss-admitted",
         "a member does not notice that its last segment is gone";
     "votes-by-shortened-log" in "repair" by seed 39: Later(LaterRule::LostEntriesStillCountInVotes),
@@ -563,13 +563,13 @@ seeded_bugs! {
     "wiped-member-votes" in "repair" by seed 8: Later(LaterRule::ForgetfulMembersDoNotVote),
         breaks "doubt-limits-votes",
         "a member votes although it may have forgotten a vote";
-    "wiped-member-counted" in "repair" by seed 25: Later(LaterRule::ForgetfulMembersDoNotCount),
+    "wiped-member-counted" in "repair" by seed 40: Later(LaterRule::ForgetfulMembersDoNotCount),
         breaks "doubt-limits-commits",
         "a leader commits with the word of a member that may have forgotten a vote";
-    "catching-up-restores-vote" in "repair" by seed 11: Later(LaterRule::VotesReturnAfterANewCommit),
+    "catching-up-restores-vote" in "repair" by seed 5: Later(LaterRule::VotesReturnAfterANewCommit),
         breaks "doubt-lasts",
         "a wiped member counts again as soon as it has the leader's log";
-    "wipe-unnoticed" in "repair" by seed 5: Later(LaterRule::PeersRememberIncarnations),
+    "wipe-unnoticed" in "repair" by seed 30: Later(LaterRule::PeersRememberIncarnations),
         breaks "witness-heeded",
         "a member with an empty directory is taken for one that starts late";
     "rollback-unnoticed" in "repair" by seed 9: Later(LaterRule::PeersRememberPromises),
@@ -590,7 +590,7 @@ seeded_bugs! {
     "no-scrub" in "repair" by seed 61: Later(LaterRule::MembersScrub),
         breaks "converges",
         "damage stays on the disk until it is needed";
-    "backup-after-wipe-unnoticed" in "repair" by seed 79: Later(LaterRule::PeersRememberRepairs),
+    "backup-after-wipe-unnoticed" in "repair" by seed 134: Later(LaterRule::PeersRememberRepairs),
         breaks "witness-heeded",
         "an old copy that replaces a wiped disk takes the wipe for one that it has made good";
     "only-leaders-witness" in "repair" by seed 1: Later(LaterRule::FollowersTellEachOther),
@@ -623,7 +623,7 @@ seeded_bugs! {
     "dead-tail-blocks-fetch" in "repair" by seed 121: Later(LaterRule::DeadTailsAreGivenUp),
         breaks "converges",
         "without a leader, a member keeps a dead tail and can't fetch the entries that it needs";
-    "first-starter-wins-after-loss" in "repair" by seed 641: Later(LaterRule::TheBestLogWinsAfterALoss),
+    "first-starter-wins-after-loss" in "repair" by seed 205: Later(LaterRule::TheBestLogWinsAfterALoss),
         breaks "converges",
         "after an accepted loss the first majority to start decides, and the best log is overwritten";
     "late-message-outlives-restart" in "repair" by seed 9: Later(LaterRule::EarlierIncarnationsAreIgnored),
@@ -632,7 +632,7 @@ seeded_bugs! {
     "doubt-ends-before-sync" in "repair" by seed 1: Later(LaterRule::DoubtsEndWhenDurable),
         breaks "doubt-lasts",
         "a doubt ends when the lost entries are appended again, and not when they are durable";
-    "fetched-snapshot-keeps-term" in "repair" by seed 29: Later(LaterRule::GatheredSnapshotsRaiseTheTerm),
+    "fetched-snapshot-keeps-term" in "repair" by seed 45: Later(LaterRule::GatheredSnapshotsRaiseTheTerm),
         breaks "append-evidence",
         "without a leader, a member installs a snapshot of a later term than its own";
     "moved-before-doubted" in "salvage" by seed 2: Later(LaterRule::DoubtsAreRecordedFirst),
@@ -678,7 +678,7 @@ seeded_bugs! {
         breaks "options-kept",
         "a replaced snapshot keeps its descriptor and its space until another file is unlinked",
         cause: "snapshot";
-    "unsynced-segment-closed" in "store" by seed 13: Later(LaterRule::UnsyncedSegmentsStayOpen),
+    "unsynced-segment-closed" in "store" by seed 2: Later(LaterRule::UnsyncedSegmentsStayOpen),
         breaks "acked-durable" or "always-recoverable" or "recovery-available",
         "a segment is closed before its sync, which then misses a write-back error",
         cause: "sync";
@@ -710,7 +710,7 @@ seeded_bugs! {
         breaks "store-obeys",
         "after a full disk, the log waits for an install whose pieces never come",
         cause: "append";
-    "second-snapshot-sent" in "dense" by seed 201: Later(LaterRule::LogsContinueOlderSnapshots),
+    "second-snapshot-sent" in "dense" by seed 594: Later(LaterRule::LogsContinueOlderSnapshots),
         breaks "snapshot-evidence",
         "a member whose snapshot ends right before the leader's log gets another snapshot",
         cause: "snapshot";
@@ -722,13 +722,13 @@ seeded_bugs! {
         breaks "store-reads",
         "a reader does not notice that an entry was replaced by another of the same term",
         cause: "append";
-    "answer-in-doubt-counted-later" in "repair" by seed 113: Later(LaterRule::AnswersInDoubtNeverCount),
+    "answer-in-doubt-counted-later" in "repair" by seed 412: Later(LaterRule::AnswersInDoubtNeverCount),
         breaks "state-machine-safety",
         "a deposed leader counts what a member has acknowledged in doubt, once a later leader has repaired that member";
-    "joiner-awaits-nobody" in "repair" by seed 1: Later(LaterRule::JoinersWaitForUnknownPeers),
+    "joiner-awaits-nobody" in "repair" by seed 36: Later(LaterRule::JoinersWaitForUnknownPeers),
         breaks "start-awaits-peers",
         "a wiped joiner takes messages before a witness that no peer names has had time to greet it";
-    "later-member-not-awaited" in "repair" by seed 34: Later(LaterRule::NamedMembersAreAwaited),
+    "later-member-not-awaited" in "repair" by seed 37: Later(LaterRule::NamedMembersAreAwaited),
         breaks "start-awaits-peers",
         "a voter that was rolled back votes before it has heard a witness that joined later, although its peers know that member";
 }
