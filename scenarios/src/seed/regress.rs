@@ -172,7 +172,7 @@ struct Missed {
 }
 
 pub(super) struct Replayed {
-    /// The name of the verdict, so that a run outside the fault model meets no expectation.
+    /// The name of the verdict, so that a run outside the fault model meets no expectation by accident.
     pub got: String,
     /// The required coverage points that a run without a violation has not reached.
     pub missed: Vec<String>,
@@ -210,11 +210,16 @@ pub(super) fn verdict_of(
         _ => ran,
     };
     let missed = missed_points(&file.file.reaches, &report);
+    let must_be_outside = file.file.reaches.iter().any(|it| it == "unnoticed-loss");
     let got = match report.verdict {
         _ if let Some(refusal) = &report.refusal => {
             format!("no verdict, since {}", refusal.with_log())
         }
         Verdict::Pass if mutant.is_none() && !missed.is_empty() => Verdict::Vacuous.to_string(),
+        Verdict::Vacuous if must_be_outside => match report.outside_fault_model {
+            Some(_) => Verdict::Vacuous.to_string(),
+            None => "no loss outside the fault model".to_owned(),
+        },
         _ => report.verdict_name(),
     };
     let missed = if mutant.is_none() && report.violation.is_none() {
