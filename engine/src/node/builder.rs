@@ -10,7 +10,7 @@ use crate::host::Host;
 use crate::job::{Job, yield_now};
 use crate::membership::Membership;
 use crate::raft::Raft;
-use crate::recovery::{Role, mark_suspect};
+use crate::recovery::Role;
 use crate::repair::RepairOptions;
 use crate::repair::aside::Aside;
 use crate::rule::rule;
@@ -188,7 +188,7 @@ impl NodeBuilder {
                 match self.load(&host, &store, &report, &mut replica).await {
                     // The store has read only the end of its log.
                     Err(error) if error.is_damage() && std::mem::take(&mut may_retry) => {
-                        mark_suspect(&store.directory()).await?;
+                        store.mark_suspect().await?;
                         replica.reset();
                     }
                     raft => break (store, report, raft?),

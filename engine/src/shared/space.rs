@@ -135,7 +135,8 @@ impl Usage {
 
     /// Less space than this is not worth a snapshot.
     pub fn worthwhile_bytes(&self) -> u64 {
-        self.segment.max(self.snapshot / 8)
+        // On a tiny disk, even the smallest segment is larger than the whole log.
+        self.segment.min(self.capacity / 4).max(self.snapshot / 8)
     }
 
     /// Whether the next snapshot fits now, and might not after one more segment.

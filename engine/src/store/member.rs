@@ -1,5 +1,7 @@
 //! What a node that repairs itself needs of its store. `tasks/upkeep.rs` does the file operations.
 
+use crate::shared::Shared;
+use crate::shared::reserve::Loan;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -139,6 +141,11 @@ impl Store {
         });
     }
 
+    /// Makes the next open read everything.
+    pub(crate) async fn mark_suspect(&self) -> Result<()> {
+        mark_suspect(&self.shared).await
+    }
+
     /// See `Node::prepare_repair`.
     pub(crate) fn prepare_repair(
         &self,
@@ -150,9 +157,9 @@ impl Store {
         let memory = memory.map(|memory| self.with_durable_index(memory));
         Job::new(async move {
             let memory = memory.ok_or(Error::Misuse("the node does not repair itself"))?;
-            // Each part is worth trying even if an earlier one fails. A full disk has no room for the
-            // mark, but the promises need none, and the snapshot may use the reserve.
-            let marked = recovery::mark_suspect(&shared.dir).await;
+            // Each part is worth trying even if an earlier one fails. A disk without a reserve may have no
+            // room for the mark, but the promises need none.
+            let marked = mark_suspect(&shared).await;
             let saved = tasks::votes::save_memory(&shared, &memory).await;
             // A writer that has met the damage itself has stopped the store.
             shared.state().check_not_poisoned()?;
@@ -181,4 +188,14 @@ impl Store {
                 .and(restored)
         })
     }
+}
+
+/// The mark may borrow from the reserve. Otherwise a damaged member on a full disk would never begin its repair.
+async fn mark_suspect(shared: &Arc<Shared>) -> Result<()> {
+    let marked = recovery::mark_suspect(&shared.dir).await;
+    let mut loan = Loan::new(shared);
+    if loan.make_room_after(&marked).await? {
+        return recovery::mark_suspect(&shared.dir).await;
+    }
+    marked
 }
