@@ -142,8 +142,6 @@ struct MemberModel {
     last_save: LastSave,
     telling: Telling,
     opponents: Opponents,
-    /// The cluster's model lacks an election that is itself the violation.
-    leads: Option<Term>,
     /// `None` once this incarnation has taken more than a hello.
     start: Option<Start>,
     /// The newest incarnation of each peer from which this one has taken a message.
@@ -175,7 +173,7 @@ impl MemberModel {
             // The end of its doubt may have just become durable.
             self.lost = None;
         }
-        (self.incarnation, self.doubt, self.leads) = (incarnation, None, None);
+        (self.incarnation, self.doubt) = (incarnation, None);
         (self.telling, self.durable_before) = Default::default();
         (self.dropped_upto, self.unsaved_state) = Default::default();
         self.start = Some(Start::default());
@@ -385,8 +383,7 @@ impl RepairCheck {
             TraceEvent::Engine(Event::RoleChanged { .. }) => {
                 let member = self.member(id);
                 member.telling.changes_role();
-                member.leads = record.event.leads();
-                if let Some(term) = member.leads {
+                if let Some(term) = record.event.leads() {
                     // A sole voter's vote for itself is in no message.
                     member.word.term = member.word.term.max(term);
                     self.leaders.insert((term, id));

@@ -77,8 +77,6 @@ pub(crate) struct Act {
     pub cause: UnnoticedLoss,
     /// What was lost, and what the member did.
     pub what: String,
-    /// A commit in a later term than this shows that the cluster has come to no harm.
-    last_term: Term,
 }
 
 impl RepairCheck {
@@ -212,7 +210,6 @@ impl RepairCheck {
                 member: id,
                 cause,
                 what: format!("n{id} {what}"),
-                last_term: term.max(gap.said.term),
             };
             self.acts.insert((term, leader), act);
         }
@@ -220,14 +217,10 @@ impl RepairCheck {
     }
 
     /// The act that explains the violation, if that is outside the fault model. The candidate must
-    /// have won, and the cluster must not have moved on since.
+    /// have won. Its entries can come back in any later term.
     pub fn excuse(&self, violation: &Finding) -> Option<&Act> {
-        let explains = |&(&(term, leader), act): &(&(Term, NodeId), &Act)| {
-            let still_leads = self.members.get(&leader).and_then(|it| it.leads) == Some(term);
-            self.leaders.contains(&(term, leader))
-                && (still_leads || self.committed.term <= act.last_term)
-        };
-        let (_, act) = self.acts.iter().rev().find(explains)?;
+        let mut acts = self.acts.iter().rev();
+        let (_, act) = acts.find(|(election, _)| self.leaders.contains(election))?;
         CONSEQUENCES
             .contains(&violation.rule.invariant())
             .then_some(act)
