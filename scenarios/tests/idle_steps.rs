@@ -253,7 +253,7 @@ fn a_seed_file_can_require_a_defensive_branch() {
     let file = include_str!("../../seeds/learner-has-the-newest-log.toml");
     shell.put("a.toml", file);
     shell.text("regress .", 0);
-    shell.put("a.toml", &file.replace("s5 @174 promote", "# promote"));
+    shell.put("a.toml", &file.replace("s4 @1000 promote", "# promote"));
     let report = shell.json("regress .", 1);
     assert_eq!(report["failures"][0]["unreached"][0], "learner-stands-in");
 }

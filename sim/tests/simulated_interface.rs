@@ -55,7 +55,7 @@ fn blocks(text: &str, head: &str) -> String {
 #[test]
 fn each_public_call_of_a_store_and_a_node_is_made() {
     // These only return a field, or hand on to a call that is made.
-    let trivial = "change_is_pending dir hinter preparer into_machine is_removed leader machine machine_mut outputs role check_message";
+    let trivial = "dir hinter preparer into_machine leader machine outputs check_message";
     let engine = source("engine/src");
     let methods =
         blocks(&engine, "impl Store {") + &blocks(&engine, "impl<S: StateMachine> Node<S> {");

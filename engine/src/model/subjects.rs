@@ -215,7 +215,7 @@ pub(super) const WIPED_JOINER: Bounds = Bounds {
         "1 campaigns [1 2]",
         "1 adds 3 [1 2]",
         "time passes [1 3]",
-        "time passes [1 2]",
+        "1 proposes [1 2]",
         "time passes [1 3]",
         "1 promotes 3 [1 2]",
         "1 proposes [1 3]",

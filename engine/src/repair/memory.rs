@@ -15,7 +15,7 @@ pub(crate) const HISTORY: usize = 16;
 pub(crate) const OPENS: usize = 8;
 
 /// These bits of a lineage stay when its member is repaired.
-const DIRECTORY_BITS: u64 = !0 << 32;
+const DIRECTORY_BITS: u64 = 0xffff_ffff_0000_0000;
 
 /// One run of a member, from an open to its end.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]

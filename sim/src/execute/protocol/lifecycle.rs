@@ -36,6 +36,8 @@ impl ProtocolRun {
         let (protocol, mutant) = (self.protocol, self.world.options.mutant);
         let seed = self.world.plan.seed;
         let now_us = self.world.now_us;
+        // Its directory opens no more, and `replace_member` checks that refusal.
+        let has_stopped = self.repair().is_some_and(|it| it.has_rightly_stopped(node));
         let honest_cache = self.world.options.safeguard == Some(Safeguard::HonestCache);
         let machine = self.world.machine(node);
         if !machine.is_down() || machine.duty != Duty::Active {
@@ -54,8 +56,10 @@ impl ProtocolRun {
         machine.member.task_queued = Default::default();
         let incarnation = machine.member.incarnation;
         let draw = hash(&[seed, node.0, incarnation, now_us]);
-        let is_probed =
-            incarnation > 1 && draw.is_multiple_of(PROBE_EVERY) && !machine.disk.is_read_only();
+        let is_probed = incarnation > 1
+            && draw.is_multiple_of(PROBE_EVERY)
+            && !has_stopped
+            && !machine.disk.is_read_only();
         // `settled`: the disk has no unsynced writes, until this boot makes some. Only then may the
         // probe cut the power in the middle of its recovery and still expect the same result.
         let settled = std::mem::take(&mut machine.member.settled);

@@ -55,18 +55,7 @@ impl ProtocolRun {
         machine.disk.power_cut(&Fates::KeepAll);
         match loss {
             Loss::Wipe => {
-                // No peer tells a server that it has founded the cluster alone.
-                let members = &self.world.recorder.model().members;
-                let has_changed = members.as_ref().is_some_and(|(at, _)| *at > Index(0));
-                let joins = self.world.plan.cluster.nodes == 1 && has_changed;
-                self.wipe(
-                    node,
-                    if joins {
-                        Founding::Joins
-                    } else {
-                        Founding::KnowsFounders
-                    },
-                );
+                self.wipe(node);
                 stopped(node, "its disk is wiped")
             }
             Loss::RollBack { by_ms } => {
@@ -83,10 +72,18 @@ impl ProtocolRun {
         }
     }
 
-    pub(super) fn wipe(&mut self, node: NodeId, founding: Founding) {
+    pub(super) fn wipe(&mut self, node: NodeId) {
         // A node that does not repair itself is started as before.
         if self.repair().is_some() {
-            self.world.machine(node).member.founding = founding;
+            // No peer tells a server that it has founded the cluster alone.
+            let members = &self.world.recorder.model().members;
+            let has_changed = members.as_ref().is_some_and(|(at, _)| *at > Index(0));
+            let joins = self.world.plan.cluster.nodes == 1 && has_changed;
+            self.world.machine(node).member.founding = if joins {
+                Founding::Joins
+            } else {
+                Founding::KnowsFounders
+            };
         }
         let empty = self.world.plan.new_disk(node);
         self.replace_disk(node, empty, DISK_WIPED, RepairFact::BeginsEmpty);

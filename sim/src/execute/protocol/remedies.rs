@@ -8,7 +8,6 @@ use std::path::Path;
 use afterimage_engine::inspect::Inspector;
 use afterimage_engine::{Error as EngineError, Index, NodeId};
 
-use super::member_state::Founding;
 use super::repair::engine;
 use super::{ProtocolEvent, ProtocolRun};
 use crate::check::Exemption;
@@ -62,7 +61,7 @@ impl ProtocolRun {
         } else {
             "forked-member-replaced"
         });
-        self.wipe(node, Founding::Joins);
+        self.wipe(node);
         self.world.boot_in(node, REPLACE_US);
         true
     }
@@ -196,7 +195,7 @@ impl ProtocolRun {
             return false;
         }
         for id in unheard {
-            self.wipe(id, Founding::Joins);
+            self.wipe(id);
             let machine = self.world.machine(id);
             machine.end_faults();
             machine.duty = Duty::Active;

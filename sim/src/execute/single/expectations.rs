@@ -111,6 +111,8 @@ impl Single {
         let held = status.map_or(0, |status| status.reserved_bytes);
         let is_whole = held > 0 && held == self.plan.cluster.reserve_bytes;
         self.reserved = is_whole.then_some(held);
+        // A store that restores its reserve sees a full disk in the free space, without a failed operation.
+        self.found_disk_full |= self.has_reserve_failed;
     }
 
     /// On a full disk, and after an error of the reserve, the log may take entries only while the
@@ -348,6 +350,7 @@ impl Single {
                 if op.path.ends_with("reserve.tmp") && !is_full_disk {
                     self.reserved = None;
                     self.has_reserve_failed = true;
+                    self.found_disk_full |= self.is_space_limited;
                 }
                 self.failed_ops += 1;
                 self.attempt_may_fail = true;

@@ -61,7 +61,7 @@ pub(super) fn explain(run: &History, violation: &Finding) -> Explanation {
 
 /// Why convergence was due, which its checker does not say. Empty for any other violation.
 fn healing(run: &History, violation: &Finding) -> String {
-    let is_overdue = violation.rule == RuleId::Invariant(Invariant::Converges)
+    let is_overdue = violation.rule.invariant() == Invariant::Converges
         && matches!(
             run.event(run.failed_at),
             TraceEvent::Converged { within_us: None }
