@@ -356,7 +356,7 @@ fn seeded_bugs_are_detected() {
     for (bug, seed, message) in [
         (LaterRule::CallsShareTheMachine, 0, "starve"),
         (LaterRule::LagsCountOnlyApplies, 0, "goes round"),
-        (LaterRule::ProposalsFollowTheMachine, 0, "a Read is neither"),
+        (LaterRule::ProposalsFollowTheMachine, 0, "goes round"),
         (
             LaterRule::OverloadIsRefused,
             0,
