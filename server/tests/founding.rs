@@ -7,6 +7,7 @@ use std::sync::Arc;
 use afterimage_server::engine::fs::OsFs;
 use afterimage_server::engine::host::CountingEnv;
 use afterimage_server::engine::inspect::Inspector;
+use afterimage_server::engine::repair::Doubt;
 use afterimage_server::{Client, Config, Error, NodeId, Server, found};
 use tokio::time::timeout;
 
@@ -68,6 +69,9 @@ async fn unused_servers_with_other_founders_stop_and_can_be_corrected() {
     let mut config = cluster.config(IDS[1]);
     config.joins = true;
     cluster.start(config).await;
+    // The start that stopped has founded, and nothing of it may spare this one the doubt.
+    let joiner = cluster.servers[&IDS[1]].status().await.unwrap();
+    assert_eq!(joiner.repair.doubt, Some(Doubt::Votes));
     client
         .add_learner(IDS[1], cluster.address(IDS[1]))
         .await
@@ -230,6 +234,25 @@ fn joining(cluster: &Cluster, id: NodeId) -> Config {
     // No snapshot must tell a member who the voters are.
     config.snapshot_every = u64::MAX;
     config
+}
+
+#[tokio::test]
+async fn a_founder_that_has_kept_only_its_identity_founds_nothing() {
+    let mut cluster = Cluster::stopped(3);
+    let dir = cluster.config(IDS[0]).dir;
+    found("test", IDS[0], &dir, IDS).await.unwrap();
+    // The cluster has no ID yet, so only the first start may find the store missing.
+    for doubt in [None, Some(Doubt::Votes)] {
+        cluster.start(joining(&cluster, IDS[0])).await;
+        let status = cluster.servers[&IDS[0]].status().await.unwrap();
+        assert_eq!(status.repair.doubt, doubt);
+        cluster.stop(IDS[0]).await;
+        for file in fs::read_dir(&dir).unwrap().map(Result::unwrap) {
+            if !file.file_name().to_string_lossy().starts_with("identity") {
+                fs::remove_file(file.path()).unwrap();
+            }
+        }
+    }
 }
 
 #[tokio::test]
