@@ -167,7 +167,10 @@ pub(super) async fn salvage(host: &Host, dir: &Dir, member: &mut Member) -> Resu
     mark_suspect(dir).await?;
     let memory = &mut member.memory;
     memory.doubt = doubt;
-    memory.forget_log();
+    // Without a doubt, only this memory can show that what is kept goes missing later.
+    if doubt.is_some() {
+        memory.forget_log();
+    }
     // The file keeps its log ID. If it was missing or foreign, that shows even after a crash here.
     // So a first file would look foreign, and none is created unless there is a doubt to record.
     let has_record = doubt.is_some() || names.iter().any(|name| name == file::NAME);
