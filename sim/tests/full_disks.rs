@@ -1,6 +1,7 @@
 //! Whole runs of written plans whose disks are full when the faults end.
 
 use afterimage_sim::__private::{Outcome, Runner};
+use afterimage_sim::fault_model::WaitCause;
 use afterimage_sim::run::RunOptions;
 use afterimage_sim::verdict::Verdict;
 
@@ -30,10 +31,7 @@ fn the_operator_gives_space_only_to_a_majority_that_is_far_behind() {
         let outcome = run(plan);
         assert_eq!(outcome.verdict, Verdict::Pass, "{:?}", outcome.violation);
         assert_eq!(outcome.watermarks["disks-full-to-the-end"], 3);
-        let has_grown = outcome
-            .watermarks
-            .contains_key("disks-grown-by-the-operator");
-        assert_eq!(has_grown, is_grown);
+        assert_eq!(outcome.waited, is_grown.then_some(WaitCause::DisksFull));
     }
 }
 

@@ -56,7 +56,7 @@ impl fmt::Display for UnnoticedLoss {
     }
 }
 
-/// Why a cluster may still wait for a repair when the faults have long ended.
+/// Why a cluster may still wait for an operator when the faults have long ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum WaitCause {
@@ -68,6 +68,8 @@ pub enum WaitCause {
     VotesForgotten,
     /// No majority knows both its votes and where its log ended.
     LogEndsUnknown,
+    /// A majority has no space for the entries that a new leader must commit before any snapshot.
+    DisksFull,
 }
 
 impl WaitCause {
@@ -76,6 +78,7 @@ impl WaitCause {
         Self::NoIntactCopy,
         Self::VotesForgotten,
         Self::LogEndsUnknown,
+        Self::DisksFull,
     ];
 
     /// Its name in reports.
@@ -85,6 +88,7 @@ impl WaitCause {
             Self::NoIntactCopy => "no-intact-copy",
             Self::VotesForgotten => "votes-forgotten",
             Self::LogEndsUnknown => "log-ends-unknown",
+            Self::DisksFull => "disks-full",
         }
     }
 }
@@ -96,6 +100,7 @@ impl fmt::Display for WaitCause {
             Self::NoIntactCopy => "an entry has no intact copy",
             Self::VotesForgotten => "no majority knows its votes",
             Self::LogEndsUnknown => "no majority knows where its log ended",
+            Self::DisksFull => "no majority has space for the leader's log",
         })
     }
 }

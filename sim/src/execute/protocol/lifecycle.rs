@@ -1,6 +1,8 @@
 //! Starts and stops a member's process. The event queue calls `start_process` once, then `boot_step` until
 //! the member's store is open or has failed to open. Power cuts are in `world/power_cuts.rs`.
 
+use std::cell::Cell;
+
 use afterimage_engine::{Host, NodeId};
 
 use super::ProtocolRun;
@@ -8,6 +10,7 @@ use super::calls::{ProcessEvent, WAKE_US};
 use super::failed_reads::FailedReads;
 use super::member_state::Founding;
 use super::process::{CallResult, Command};
+use super::remedies::is_divergence;
 use crate::check::on_disk::stored;
 use crate::check::repair::RepairFact;
 use crate::check::{DiskDamage, Fact};
@@ -36,8 +39,6 @@ impl ProtocolRun {
         let (protocol, mutant) = (self.protocol, self.world.options.mutant);
         let seed = self.world.plan.seed;
         let now_us = self.world.now_us;
-        // Its directory opens no more, and `replace_member` checks that refusal.
-        let has_stopped = self.repair().is_some_and(|it| it.has_rightly_stopped(node));
         let honest_cache = self.world.options.safeguard == Some(Safeguard::HonestCache);
         let machine = self.world.machine(node);
         if !machine.is_down() || machine.duty != Duty::Active {
@@ -56,10 +57,8 @@ impl ProtocolRun {
         machine.member.task_queued = Default::default();
         let incarnation = machine.member.incarnation;
         let draw = hash(&[seed, node.0, incarnation, now_us]);
-        let is_probed = incarnation > 1
-            && draw.is_multiple_of(PROBE_EVERY)
-            && !has_stopped
-            && !machine.disk.is_read_only();
+        let is_probed =
+            incarnation > 1 && draw.is_multiple_of(PROBE_EVERY) && !machine.disk.is_read_only();
         // `settled`: the disk has no unsynced writes, until this boot makes some. Only then may the
         // probe cut the power in the middle of its recovery and still expect the same result.
         let settled = std::mem::take(&mut machine.member.settled);
@@ -100,13 +99,17 @@ impl ProtocolRun {
                 host,
                 ..start.clone()
             };
-            let recover = |host: Host| {
+            let has_diverged = Cell::new(false);
+            let recover = async |host: Host| {
                 let scope = Self::scope_of(protocol, &host);
                 let recovery = scope.enter(|| self.factory.recover(start_on(host)));
-                scope.around(recovery)
+                let found = scope.around(recovery).await;
+                found.inspect_err(|error| has_diverged.set(is_divergence(error)))
             };
             let reopen = || probe.reopen(&mut self.world.recorder, recover);
             match watched(node, Function::Open, || panics::caught(reopen)) {
+                // That refusal is the right result, and `replace_member` checks it in the real open.
+                Ok(_) if has_diverged.get() && self.has_rightly_stopped(node) => {}
                 Ok(reopened) => self.record(Some(node), reopened),
                 Err(panic) => return self.panicked(node, &panic),
             }

@@ -27,14 +27,22 @@ const START_GAP_TIMEOUTS_MAX: u64 = 8;
 /// One member in so many loses power while the cluster recovers from an accepted loss.
 const POWER_CUT_EVERY: u64 = 4;
 
+/// Whether a member refuses to run because its history has forked.
+pub(super) fn is_divergence(error: &Error) -> bool {
+    error.downcast_ref().is_some_and(EngineError::is_divergence)
+}
+
 impl ProtocolRun {
+    pub(super) fn has_rightly_stopped(&self, node: NodeId) -> bool {
+        self.repair().is_some_and(|it| it.has_rightly_stopped(node))
+    }
+
     /// Starts a member again as a joiner with an empty disk, if it has rightly stopped for good.
     /// Returns whether it has.
     pub(super) fn replace_member(&mut self, node: NodeId, error: &Error) -> bool {
         let Some(check) = self.repair() else {
             return false;
         };
-        let has_diverged = error.downcast_ref().is_some_and(EngineError::is_divergence);
         let machine = &self.world.machines[node.0 as usize - 1];
         // A read that has failed once may work at the next start.
         let is_damaged = Blame::of(&**error) == Blame::Corruption
@@ -47,7 +55,7 @@ impl ProtocolRun {
             && is_sole_founder
             && check.is_on_older_disk(node)
             && !self.world.recorder.model().is_quorum(|id| id == node);
-        if !(has_diverged && check.has_rightly_stopped(node) || has_outgrown_disk) {
+        if !(is_divergence(error) && self.has_rightly_stopped(node) || has_outgrown_disk) {
             return false;
         }
         let stopped = TraceEvent::Died {

@@ -11,6 +11,7 @@ use super::{ProtocolEvent, ProtocolRun};
 use crate::check::StoreModel;
 use crate::execute::world::Members;
 use crate::generate::capacity::Needs;
+use crate::model::fault_model::WaitCause;
 use crate::model::plan::timeout_us;
 
 /// A leader from before the end of the faults has stepped down after so many election timeouts, if it is going to.
@@ -81,7 +82,7 @@ impl ProtocolRun {
             machine.stays_full = false;
             machine.disk.limit_space(None);
         }
-        self.world.recorder.raise("disks-grown-by-the-operator", 1);
+        self.world.recorder.wait_for_operator(WaitCause::DisksFull);
         self.world.healed_us = Some(self.world.now_us);
         self.world.queue_in(0, ProtocolEvent::CheckConverged);
         true

@@ -410,3 +410,29 @@ fn limits_and_hosts_need_version_4_and_keep_its_defaults_apart() {
         assert!(error.contains(why), "{error}");
     }
 }
+
+#[test]
+fn only_a_step_that_may_leave_no_trace_lets_a_run_leave_the_fault_model() {
+    let is_best_effort = |step: &str| {
+        let text = format!("plan 4\nscenario repair\ns1 @100 kill n2\ns2 @200 {step}\n");
+        let plan: crate::model::Plan = text.parse().unwrap();
+        plan.may_lose_data_silently()
+    };
+    for step in [
+        "roll_back n1",
+        "delete n1",
+        "fail n1 op=write fault=lost",
+        "fail n1 op=write fault=misdirected",
+    ] {
+        assert!(is_best_effort(step), "{step}");
+    }
+    for step in [
+        "wipe n1",
+        "rot_entries n1",
+        "crash n1",
+        "fail n1 op=sync fault=eio",
+        "fail n1 op=write fault=enospc",
+    ] {
+        assert!(!is_best_effort(step), "{step}");
+    }
+}
