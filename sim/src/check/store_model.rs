@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use afterimage_engine::repair::Position;
 use afterimage_engine::{EntryId, Event, HardState, Index, SnapshotMeta, Term};
 
 use super::span::Span;
@@ -61,6 +62,12 @@ impl StoreModel {
     }
 
     /// The index up to which everything was acknowledged as durable, in the log or by the snapshot.
+    /// The end of the log, or of the snapshot if that is further.
+    pub fn last_position(&self) -> Position {
+        let index = self.last_index().max(self.snapshot_index());
+        Position::new(self.term(index).unwrap_or_default(), index)
+    }
+
     pub fn durable_index(&self) -> Index {
         self.durable.max(self.snapshot_index())
     }

@@ -190,11 +190,6 @@ fn durable_position(store: &StoreModel) -> Position {
     Position::new(store.term(index).unwrap_or_default(), index)
 }
 
-fn last_position(store: &StoreModel) -> Position {
-    let index = store.last_index().max(store.snapshot_index());
-    Position::new(store.term(index).unwrap_or_default(), index)
-}
-
 impl RepairCheck {
     pub fn new(timeout_ticks: u64) -> Self {
         RepairCheck {

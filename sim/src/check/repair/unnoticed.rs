@@ -8,7 +8,7 @@ use afterimage_engine::repair::{Doubt, Position};
 use afterimage_engine::{NodeId, Term};
 
 use super::witness::Word;
-use super::{Judged, RepairCheck, breaks, last_position};
+use super::{Judged, RepairCheck, breaks};
 use crate::check::ClusterModel;
 use crate::model::fault_model::UnnoticedLoss;
 use crate::model::verdict::Invariant;
@@ -114,7 +114,7 @@ impl RepairCheck {
     pub fn parted_from(&self, id: NodeId, model: &ClusterModel) -> Vec<NodeId> {
         let has_parted = |&(peer, word): &(NodeId, Word)| {
             model.lists_as_member(peer, peer)
-                && word.entry <= last_position(&model.node(peer).store)
+                && word.entry <= model.node(peer).store.last_position()
                 && !model.lists_as_member(peer, id)
                 && !model.lists_as_member(id, peer)
         };

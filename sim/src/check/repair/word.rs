@@ -4,7 +4,7 @@
 use afterimage_engine::repair::{Doubt, Position};
 use afterimage_engine::{Index, NodeId, Term};
 
-use super::{Judged, RepairCheck, breaks, durable_position, last_position};
+use super::{Judged, RepairCheck, breaks, durable_position};
 use crate::check::ClusterModel;
 use crate::check::model::is_majority;
 use crate::model::RuleId;
@@ -104,7 +104,7 @@ impl RepairCheck {
         self.review(id, model);
         let member = self.member(id);
         let last = if candidate == id {
-            last_position(&model.node(id).store)
+            model.node(id).store.last_position()
         } else {
             member.candidate
         };

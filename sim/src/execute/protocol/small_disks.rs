@@ -5,6 +5,7 @@
 //! operator for space in one case: a majority lacks more of that log than their reserves take.
 
 use afterimage_engine::Index;
+use afterimage_engine::repair::Position;
 
 use super::member_state::Machine;
 use super::{ProtocolEvent, ProtocolRun};
@@ -22,8 +23,8 @@ const SETTLING_TIMEOUTS: u64 = 10;
 pub(super) struct SpaceNeed {
     /// During the faults, a majority has lacked more entries than their full disks are sure to take.
     was_far_behind: bool,
-    /// When the faults ended.
-    committed: Index,
+    /// The end of the most recent log when the faults ended.
+    end: Position,
     /// A member has led since then. It may have resigned because it can't commit.
     has_had_leader: bool,
 }
@@ -35,7 +36,9 @@ impl ProtocolRun {
             return;
         }
         self.compare_full_logs();
-        self.space_need.committed = self.world.recorder.model().committed.last();
+        let nodes = self.world.recorder.model().nodes.values();
+        let ends = nodes.map(|node| node.store.last_position());
+        self.space_need.end = ends.max().unwrap_or_default();
         let mut kept = 0;
         for machine in self.world.machines.iter_mut().filter(|it| is_small(it)) {
             machine.stays_full = true;
@@ -72,7 +75,11 @@ impl ProtocolRun {
     /// space, after which the time begins again.
     pub(super) fn give_space(&mut self) -> bool {
         let need = std::mem::take(&mut self.space_need);
-        let has_committed = self.world.recorder.model().committed.last() > need.committed;
+        // The leader of the faults may still commit a part of its log, which need not free a segment.
+        let committed = &self.world.recorder.model().committed;
+        let last = committed.get(committed.last());
+        let has_committed =
+            last.is_some_and(|it| Position::new(it.entry.term, committed.last()) > need.end);
         let is_full = self.world.machines.iter().any(|it| it.stays_full);
         // Votes need no space, so a cluster that elects nobody has another problem.
         if !is_full || !need.was_far_behind || !need.has_had_leader || has_committed {
