@@ -3,6 +3,7 @@
 //! them.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::{Entry, OccupiedEntry};
 use std::time::Duration;
 
 use afterimage_engine::__private::LaterRule;
@@ -18,13 +19,19 @@ const PROPOSED_MAX: usize = 4000;
 /// One command to apply, and one to commit meanwhile.
 const PROPOSED_MIN: usize = 2;
 
+struct Waiter {
+    caller: Caller,
+    /// Only then does it take the node's answer. The node may still answer a caller that was
+    /// dismissed, while the retry is held.
+    is_proposed: bool,
+}
+
 pub struct Commands {
     held: Queue<Request>,
-    /// One for each command in `held`.
-    held_callers: BTreeMap<Session, Caller>,
-    /// Only these take the node's answers. The node may still answer a caller that was dismissed,
-    /// while the retry is held.
-    proposed_callers: BTreeMap<Session, Caller>,
+    /// One for each command that is in `held`, or proposed.
+    callers: BTreeMap<Session, Waiter>,
+    /// The number of those that are proposed.
+    proposed: usize,
     /// How long a commit has lately taken.
     pub commit_time: Duration,
     /// The log holds this much committed work, so that a slow commit leaves the state machine busy.
@@ -35,8 +42,8 @@ impl Commands {
     pub fn new(config: &Config) -> Self {
         Commands {
             held: Queue::new(config),
-            held_callers: BTreeMap::new(),
-            proposed_callers: BTreeMap::new(),
+            callers: BTreeMap::new(),
+            proposed: 0,
             commit_time: Duration::ZERO,
             stock: SHORT_TICKS * config.tick(),
         }
@@ -46,15 +53,17 @@ impl Commands {
         let time_left = caller.time_left();
         // A retry of a command that still waits here takes its place. Proposing it again could be
         // refused, and that answer would be false for the first attempt.
-        let callers = if self.proposed_callers.contains_key(&session) {
-            &mut self.proposed_callers
-        } else {
-            &mut self.held_callers
+        match self.callers.entry(session) {
+            Entry::Occupied(mut waiter) => {
+                let earlier = std::mem::replace(&mut waiter.get_mut().caller, caller);
+                let _ = earlier.send(Answer::Unknown("a retry has replaced it".to_owned()));
+                return;
+            }
+            Entry::Vacant(place) => place.insert(Waiter {
+                caller,
+                is_proposed: false,
+            }),
         };
-        if let Some(earlier) = callers.insert(session, caller) {
-            let _ = earlier.send(Answer::Unknown("a retry has replaced it".to_owned()));
-            return;
-        }
         let bytes = body.len();
         let request = Request {
             client: session.client,
@@ -71,22 +80,28 @@ impl Commands {
 
     fn under_way(&self) -> UnderWay {
         UnderWay {
-            calls: self.proposed_callers.len(),
+            calls: self.proposed,
             transit: self.commit_time,
         }
     }
 
-    fn take_held_caller(&mut self, request: &Request) -> (Session, Caller) {
+    fn held_waiter<'a>(
+        callers: &'a mut BTreeMap<Session, Waiter>,
+        request: &Request,
+    ) -> OccupiedEntry<'a, Session, Waiter> {
         let session = Session {
             client: request.client,
             sequence: request.sequence,
         };
-        let caller = self.held_callers.remove_entry(&session);
-        caller.expect("each held command has a caller")
+        match callers.entry(session) {
+            Entry::Occupied(waiter) => waiter,
+            Entry::Vacant(_) => unreachable!("each held command has a caller"),
+        }
     }
 
     fn refuse(&mut self, request: &Request) {
-        self.take_held_caller(request).1.turn_away(OVERLOADED);
+        let waiter = Self::held_waiter(&mut self.callers, request).remove();
+        waiter.caller.turn_away(OVERLOADED);
     }
 
     /// How many commands a leader keeps in its log: those being committed, and the stock.
@@ -113,30 +128,39 @@ impl Commands {
         if self.held.is_empty() {
             return 0;
         }
-        let before = self.proposed_callers.len();
+        let before = self.proposed;
         let window = match room {
             Some(room) if LaterRule::ProposalsFollowTheMachine.is_kept() => {
                 self.window().min(before.saturating_add(room))
             }
             _ => usize::MAX,
         };
-        while self.proposed_callers.len() < window
+        while self.proposed < window
             && let Some(request) = self.held.pop()
         {
-            let (session, caller) = self.take_held_caller(&request);
-            if self.held.has_missed(caller.time_left(), self.under_way()) {
-                caller.turn_away(OVERLOADED);
+            let under_way = self.under_way();
+            let mut waiter = Self::held_waiter(&mut self.callers, &request);
+            if self
+                .held
+                .has_missed(waiter.get().caller.time_left(), under_way)
+            {
+                waiter.remove().caller.turn_away(OVERLOADED);
             } else {
-                self.proposed_callers.insert(session, caller);
+                waiter.get_mut().is_proposed = true;
+                self.proposed += 1;
                 batch.push(request);
             }
         }
-        self.proposed_callers.len() - before
+        self.proposed - before
     }
 
     /// The caller of a command that the node has answered, unless it was dismissed.
     pub fn finish(&mut self, session: Session, answer: &Answer) -> Option<Caller> {
-        let caller = self.proposed_callers.remove(&session)?;
+        let caller = match self.callers.entry(session) {
+            Entry::Occupied(waiter) if waiter.get().is_proposed => waiter.remove().caller,
+            _ => return None,
+        };
+        self.proposed -= 1;
         if matches!(answer, Answer::Done(_)) {
             self.held.count_served();
         }
@@ -152,9 +176,9 @@ impl Commands {
 
     pub fn dismiss(&mut self, answer: &Answer) {
         self.held.drain().for_each(drop);
-        let callers = [&mut self.proposed_callers, &mut self.held_callers].map(std::mem::take);
-        for caller in callers.into_iter().flat_map(BTreeMap::into_values) {
-            let _ = caller.send(answer.clone());
+        self.proposed = 0;
+        for waiter in std::mem::take(&mut self.callers).into_values() {
+            let _ = waiter.caller.send(answer.clone());
         }
     }
 }

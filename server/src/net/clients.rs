@@ -173,8 +173,10 @@ pub async fn serve_shared(
         lock(under_way).insert(number, abort);
         async move {
             let working = working_for(&call, version);
-            let routed = forward::route(shared, access, call, deadline, working.as_ref());
-            let mut held = pin!(Abortable::new(routed, registration));
+            let mut held = pin!(Abortable::new(
+                forward::route(shared, access, call, deadline, working.as_ref()),
+                registration
+            ));
             let held = loop {
                 match until_report(working.as_ref(), &mut held).await {
                     Some(Ok(held)) => break held.map_err(|_| WireError::Closed)?,

@@ -85,6 +85,8 @@ pub enum Field {
 const FIELDS_MAX: usize = 256;
 /// The fields of a message between peers mostly fit into this many bytes.
 const USUAL_BYTES: usize = 256;
+/// Two numbers fit into this many bytes.
+const SMALL_BYTES: usize = 20;
 
 /// They stay encoded, so that a frame needs one allocation for all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -95,6 +97,10 @@ impl Fields {
     pub fn with<T: Serialize + Default + PartialEq>(self, field: Field, value: &T) -> Self {
         if *value == T::default() {
             return self;
+        }
+        // Each call and each answer has a few numbers, which need no allocation of their own.
+        if let Ok(bytes) = postcard::to_slice(value, &mut [0; SMALL_BYTES]) {
+            return self.with_bytes(field, bytes);
         }
         let bytes = postcard::to_allocvec(value).expect("every field can be encoded");
         self.with_bytes(field, &bytes)
