@@ -289,6 +289,11 @@ impl Inspector {
                 "a server's copy of its outvoted state, which only an operator deletes"
             } else if matches!(name.as_str(), "confirmed" | "disputed") {
                 "a server's record of its comparisons, which it needs"
+            } else if matches!(
+                name.as_str(),
+                "identity" | "identity.copy" | "identity.opened"
+            ) {
+                "a server's identity, which it needs"
             } else if is_unfinished(name) {
                 "unfinished"
             } else if name.ends_with(".tmp") {
