@@ -72,7 +72,7 @@ impl Protocol {
             || !raft.membership().voters.contains(&self.memory.id) || self.members(raft).is_empty();
         // A witness could only cause the doubt that the member has. But a member that accepts a loss
         // must hear of every peer that may have a better log.
-        let needs_no_witness = self.recall == Recall::Lost && !self.memory.accepts_loss();
+        let needs_no_witness = raft.doubt() == Some(Doubt::Votes) && !self.memory.accepts_loss();
         self.may_wait()
             && !needs_no_witness
             && ((is_outsider() && rule!(JoinersWaitForUnknownPeers))
