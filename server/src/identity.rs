@@ -134,15 +134,7 @@ impl Identity {
     /// Its directory entry is not durable yet.
     pub fn mark_opened(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
         match fs.create_new(&dir.join(OPENED_NAME)) {
-            // The next start tries again. A full disk must not keep this one from serving.
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    ErrorKind::AlreadyExists | ErrorKind::StorageFull
-                ) =>
-            {
-                Ok(())
-            }
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
             created => created.map(drop),
         }
     }

@@ -1,5 +1,6 @@
 //! Opens a server's directory, and starts its threads.
 
+use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
 
 use afterimage_engine::__private::ServerPreset;
@@ -197,7 +198,12 @@ fn open_node(
     // Also if the file was there: the process that renamed it may have died before this sync.
     let what = format!("write the identity of {}", dir.display());
     created
-        .and_then(|()| Identity::mark_opened(&*fs, dir))
+        .and_then(|()| match Identity::mark_opened(&*fs, dir) {
+            // An older release made this store. A full disk must not keep it from serving, and the
+            // next start tries again.
+            Err(error) if error.kind() == ErrorKind::StorageFull && !is_new(&report) => Ok(()),
+            marked => marked,
+        })
         .and_then(|()| fs.sync_dir(dir))
         .map_err(Error::io(what))?;
 

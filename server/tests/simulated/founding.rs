@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use afterimage_madsim::{Crash, NodeDisk};
+use afterimage_madsim::{Crash, FaultKind, NodeDisk};
 use afterimage_server::engine::__private::LaterRule;
-use afterimage_server::{Config, Error, NodeId};
+use afterimage_server::{Config, Error, NodeId, Server};
 use futures_util::FutureExt;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::sleep;
@@ -230,4 +230,37 @@ fn a_call_that_is_overtaken_by_an_election_adds_no_server_of_another_cluster() {
         );
     }
     crate::seeds(0..5).run(|| async { small::client_machine(1).spawn(scenario()).await.unwrap() });
+}
+
+/// Without that file, a start that finds the store gone would found the cluster a second time.
+#[test]
+fn a_founder_does_not_serve_until_it_has_marked_its_directory_as_opened() {
+    async fn scenario() {
+        let starts = Arc::new(Mutex::new(Vec::new()));
+        let results = starts.clone();
+        let machine = small::server_machine(1, move || {
+            let results = results.clone();
+            async move {
+                sleep(ELECTION_TIMEOUT).await;
+                let started =
+                    Server::start(small::config(1, &[1, 2]), Ledger::default().machine(1));
+                let started = started.await;
+                let error = started.as_ref().err().map(Error::to_string);
+                results.lock().unwrap().push(error);
+            }
+        });
+        let disk = NodeDisk::of(machine.id());
+        disk.fail(FaultKind::Enospc, "create:identity.opened");
+        sleep(10 * ELECTION_TIMEOUT).await;
+        Handle::current().restart(machine.id());
+        sleep(10 * ELECTION_TIMEOUT).await;
+        let starts = starts.lock().unwrap();
+        let is_refused = |error: &String| error.contains("write the identity of");
+        assert!(
+            matches!(&starts[..], [Some(error), None] if is_refused(error)),
+            "{starts:?}"
+        );
+        assert!(disk.durable_files().contains_key("raft/identity.opened"));
+    }
+    crate::seeds(0..2).run(scenario);
 }

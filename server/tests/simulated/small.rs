@@ -114,10 +114,14 @@ impl Ledger {
         server_machine(id, move || Ledger(weak.upgrade().unwrap()).serve(config()))
     }
 
+    /// A state machine that reports to this ledger.
+    pub fn machine(&self, id: u64) -> impl StateMachine + use<> {
+        Reporter(id, self.clone())
+    }
+
     async fn serve(self, config: Config) {
         let id = config.id.0;
-        let machine = Reporter(id, self.clone());
-        let server = Server::start(config, machine).await.unwrap();
+        let server = Server::start(config, self.machine(id)).await.unwrap();
         self.get().running.insert(id, server.clone());
         let error = server.stopped().await.unwrap_err();
         self.get().running.remove(&id);
