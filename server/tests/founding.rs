@@ -247,6 +247,11 @@ async fn a_founder_that_has_kept_only_its_identity_founds_nothing() {
         let status = cluster.servers[&IDS[0]].status().await.unwrap();
         assert_eq!(status.repair.doubt, doubt);
         cluster.stop(IDS[0]).await;
+        let inspector = Inspector::open_to_repair(Arc::new(OsFs), &dir).unwrap();
+        let mut listed = inspector.verify().unwrap().garbage;
+        drop(inspector);
+        listed.retain(|(_, why)| *why == "a server's identity, which it needs");
+        assert_eq!(listed.len(), 3, "{listed:?}");
         for file in fs::read_dir(&dir).unwrap().map(Result::unwrap) {
             if !file.file_name().to_string_lossy().starts_with("identity") {
                 fs::remove_file(file.path()).unwrap();
