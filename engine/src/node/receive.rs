@@ -250,6 +250,7 @@ impl<S: StateMachine> Node<S> {
             Err(error) => {
                 defensive!("install-failed");
                 self.report_if_retryable(error)?;
+                self.space.has_failed_install |= self.store.stalled().is_some();
                 if !rule!(HeldBatchesOutliveAFailedInstall) {
                     self.receiving = Receiving::Nothing;
                 }

@@ -1,5 +1,5 @@
 //! What a node does about the space on its disk at each tick: it asks for a snapshot. If none
-//! would help, it drops the entries that hold up a vote, and lets the log write those without which
+//! would help, it drops the entries that hold up a vote or an install, and lets the log write those without which
 //! nothing can be committed. `shared/space.rs` has the figures.
 
 use crate::defensive::defensive;
@@ -24,6 +24,8 @@ pub(super) struct SpaceWatch {
     /// When the last save began.
     at_save: Option<Usage>,
     futile_in_a_row: u32,
+    /// An install has failed since the log's writer began to wait for space.
+    pub has_failed_install: bool,
 }
 
 impl SpaceWatch {
@@ -51,6 +53,7 @@ impl SpaceWatch {
     /// Takes new figures. Returns whether a pause ends because the disk has got more space.
     fn update(&mut self, usage: Usage) -> bool {
         self.usage = Some(usage);
+        self.has_failed_install &= usage.is_full;
         let has_grown =
             |then: Usage| usage.capacity.saturating_sub(then.capacity) > then.worthwhile_bytes();
         let ends_pause = self.futile_in_a_row > 0 && self.at_save.is_some_and(has_grown);
@@ -85,13 +88,16 @@ impl<S: StateMachine> Node<S> {
         Ok(())
     }
 
-    /// A term or a vote needs no space, but is written after the entries that wait. Any number of
-    /// those may wait, so no share of the reserve is sure to take them. Returns whether any were dropped.
+    /// A term or a vote needs no space, and an install frees some, but each comes after the entries that
+    /// wait. Any number of those may wait, so no share of the reserve is sure to take them. Returns whether any were dropped.
     fn drop_unwritten(&mut self) -> Result<bool> {
         if !self.receiving.may_apply() || !rule!(FullLogsCanVote) {
             return Ok(false);
         }
-        let Some(from) = self.raft.drop_unwritten(&self.store) else {
+        let Some(from) = self
+            .raft
+            .drop_unwritten(&self.store, self.space.has_failed_install)
+        else {
             return Ok(false);
         };
         defensive!("unwritten-entries-dropped");
@@ -108,8 +114,10 @@ impl<S: StateMachine> Node<S> {
             return Ok(Some(Overdraft::Purge));
         }
         // After a restart nothing is known to be committed until an entry of the new term is. And
-        // an election waits for what could not be dropped: a truncation, or the entries of a repair.
-        let is_needed = self.store.term(durable)? < self.term() || !self.raft.is_in_lease();
+        // an election or an install waits for what could not be dropped: a truncation, or the entries of a repair.
+        let is_needed = self.store.term(durable)? < self.term()
+            || !self.raft.is_in_lease()
+            || self.space.has_failed_install;
         Ok(is_needed.then_some(Overdraft::Commit))
     }
 }

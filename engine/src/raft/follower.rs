@@ -76,13 +76,19 @@ impl Raft {
     }
 
     /// For a host whose log has no space: drops the entries that are neither durable nor committed,
-    /// if a term waits behind them or a vote soon may. That is safe because a crash may do the same.
-    /// Returns the first of them, from which the host must truncate `log`.
-    pub(crate) fn drop_unwritten(&mut self, log: &dyn LogView) -> Option<Index> {
+    /// if a term or the leader's snapshot waits behind them, or a vote soon may. That is safe because a
+    /// crash may do the same. Returns the first of them, from which the host must truncate `log`.
+    pub(crate) fn drop_unwritten(
+        &mut self,
+        log: &dyn LogView,
+        holds_up_install: bool,
+    ) -> Option<Index> {
         let from = self.durable_index().max(self.commit_index).next();
         let holds_up_vote = self.durability.hard_state_waits_for().is_some() || !self.is_in_lease();
         // A member in doubt does not vote, and its repair counts on the entries that it has fetched.
-        if from > log.last_index() || !holds_up_vote || self.is_leader() || self.doubt.is_some() {
+        let is_in_the_way =
+            (holds_up_vote && self.doubt.is_none()) || (holds_up_install && self.is_in_lease());
+        if from > log.last_index() || !is_in_the_way || self.is_leader() {
             return None;
         }
         assert!(self.fresh.is_empty(), "the host has all entries");

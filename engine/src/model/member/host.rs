@@ -143,7 +143,10 @@ impl Member {
         if self.pieces.is_some() {
             return;
         }
-        let Some(from) = self.raft.drop_unwritten(&self.log) else {
+        let Some(from) = self
+            .raft
+            .drop_unwritten(&self.log, /* holds_up_install */ true)
+        else {
             return;
         };
         self.log.cut(from);

@@ -64,7 +64,7 @@ fn follower(commit: u64) -> (Raft, FullLog) {
 fn a_new_term_drops_the_unwritten_entries_that_are_not_committed() {
     let (mut raft, mut log) = follower(1);
     assert_eq!(
-        raft.drop_unwritten(&log),
+        raft.drop_unwritten(&log, false),
         None,
         "its leader may commit them"
     );
@@ -76,7 +76,7 @@ fn a_new_term_drops_the_unwritten_entries_that_are_not_committed() {
     };
     receive(&mut raft, &mut log, 3, 2, probe);
     assert_eq!(raft.matched_index(), Index(3));
-    assert_eq!(raft.drop_unwritten(&log), Some(Index(2)));
+    assert_eq!(raft.drop_unwritten(&log, false), Some(Index(2)));
     assert_eq!(raft.matched_index(), Index(1));
     assert_eq!(raft.history.last, Index(1));
     raft.persisted(1, &log).unwrap();
@@ -84,10 +84,17 @@ fn a_new_term_drops_the_unwritten_entries_that_are_not_committed() {
 }
 
 #[test]
+fn a_snapshot_of_the_leader_drops_the_unwritten_entries_too() {
+    let (mut raft, log) = follower(1);
+    assert_eq!(raft.drop_unwritten(&log, true), Some(Index(2)));
+    assert_eq!(raft.matched_index(), Index(1));
+}
+
+#[test]
 fn a_candidate_that_drops_entries_gives_up_its_election() {
     let (mut raft, mut log) = follower(0);
     receive(&mut raft, &mut log, 2, 1, Body::TimeoutNow);
     assert!(matches!(raft.state, State::Candidate(_)));
-    assert_eq!(raft.drop_unwritten(&log), Some(Index(1)));
+    assert_eq!(raft.drop_unwritten(&log, false), Some(Index(1)));
     assert!(matches!(raft.state, State::Follower));
 }
