@@ -63,6 +63,25 @@ fn a_set_keeps_what_it_has_acknowledged() {
 }
 
 #[test]
+fn a_set_keeps_what_a_client_has_read() {
+    let set = |reads, status| {
+        let expected = ["", "previously read element: 2"][status as usize];
+        check(
+            "set",
+            &format!("ok add 1; info add 2; {reads}"),
+            status,
+            expected,
+        );
+    };
+    set("ok read [1,2]; final read [1]", 1);
+    set("ok read [1,2]; ok read [1]", 1);
+    set("final read [1]; ok read [1,2]", 0);
+    set("> read null; final read [1]; < read [1,2]", 0);
+    // The add may be on its way from one copy to the other.
+    set("final read [1,2]; final read [1]", 0);
+}
+
+#[test]
 fn a_queue_delivers_what_it_has_acknowledged() {
     let queue = |rest, status| {
         check(

@@ -274,6 +274,20 @@ static void datagrams(void) {
     assert(sendto(socket(AF_INET, SOCK_DGRAM, 0), "stranger", 8, 0, &sender, len) == 8);
     assert(sendto(server, "z", 1, 0, &sender, len) == 1 && read(client, received, 9) == 1);
     assert(!strcmp(received, "zb"));
+
+    assert(!setsockopt(server, SOL_IP, IP_PKTINFO, &(int){1}, sizeof(int)));
+    assert(!setsockopt(server, SOL_IP, IP_RECVTTL, &(int){1}, sizeof(int)));
+    long control[16];
+    struct msghdr message = {&sender, len, &(struct iovec){received, 9}, 1, control, sizeof control, 0};
+    assert(write(client, "q", 1) == 1 && recvmsg(server, &message, 0) == 1 && !message.msg_flags);
+    struct cmsghdr *first = CMSG_FIRSTHDR(&message), *second = CMSG_NXTHDR(&message, first);
+    struct in_pktinfo *info = (struct in_pktinfo *)CMSG_DATA(first);
+    assert(first->cmsg_type == IP_PKTINFO && info->ipi_addr.s_addr == htonl(INADDR_LOOPBACK) && info->ipi_ifindex == 1);
+    assert(second->cmsg_type == IP_TTL && *(int *)CMSG_DATA(second) == 64 && !CMSG_NXTHDR(&message, second));
+    // A reply names its source, as that of a DNS server does.
+    message.msg_controllen = CMSG_SPACE(sizeof *info);
+    assert(sendmsg(server, &message, 0) == 9 && read(client, received, 9) == 9);
+    assert(write(client, "q", 1) == 1 && recvmsg(server, &message, 0) == 1 && message.msg_flags == MSG_CTRUNC);
 }
 
 static void signal_descriptor(void) {

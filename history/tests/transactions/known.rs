@@ -154,6 +154,10 @@ fn only_a_final_read_must_have_each_acknowledged_append() {
     assert_eq!(check("a+1; a+2; a=1; a=12", 3), None);
     assert_eq!(check("a+1; a=1; a+2", 1), None);
     assert_eq!(check("a+1; a+2 info; a=1", 2), None);
+    // An append that was read has taken effect.
+    let lost = Some("lost-append");
+    assert_eq!(check("a+1; a+2 info; a=12; a=1", 3), lost);
+    assert_eq!(check("a+1; a+2 info; a=1; a=12", 2), None);
 }
 
 #[test]

@@ -260,3 +260,34 @@ fn a_file_with_adapters_is_checked() {
         shell.replays(&file, KILL, 2, &[expected]);
     }
 }
+
+#[test]
+fn an_adapter_may_begin_with_a_byte_order_mark() {
+    let shell = require!(with_python());
+    let marked = r#"'printf "\357\273\277"; BUG= exec /usr"#;
+    let file = toy_set("").replace("'BUG= exec /usr", marked);
+    assert!(!shell.replays(&file, KILL, 0, &[]).contains("warning"));
+}
+
+#[test]
+fn the_work_of_an_adapter_is_done_before_it_answers() {
+    let shell = require!(with_python());
+    let head = "import asyncio, struct\nfrom afterimage_adapter import serve\n\
+        async def ask(number):\n \
+            reader, writer = await asyncio.open_connection('n1', 7000)\n \
+            writer.write(struct.pack('i', number))\n \
+            line = await reader.readuntil()\n \
+            writer.close()\n \
+            return line\n\
+        class Set:\n def __init__(self, node): pass\n";
+    let add = " async def add(self, value): await ask(value)\n";
+    let read = " async def read(self):\n  for it in eval(await ask(0)): yield it\n";
+    for (add, read, status, expected) in [
+        (add, read, 0, "pass"),
+        (" def add(self, value): yield\n", read, 3, "a generator"),
+        (add, " def read(self): return [self]\n", 3, "is no data"),
+    ] {
+        shell.put("adapter.py", &format!("{head}{add}{read}serve(Set)\n"));
+        shell.replays(&toy_set(""), KILL, status, &[expected]);
+    }
+}

@@ -138,3 +138,17 @@ fn a_file_without_a_model_refuses_a_history() {
     let log = r#"echo '{"type":"info","text":"started"}'; echo invoke; BUG= ./toy client add >&2"#;
     shell.replays(&file(log), KILL, 0, &[]);
 }
+
+#[test]
+fn a_program_that_buffers_its_assertions_gets_a_warning() {
+    let shell = require!(toy());
+    let open = "exec 3> $ANTITHESIS_SDK_LOCAL_OUTPUT";
+    for (written, warns) in [("", true), ("{}\\n{", true), ("{}\\n", false)] {
+        let command = format!(
+            "{}; {open}; printf '{written}' >&3; sleep 999",
+            always(true)
+        );
+        let text = shell.replays(&without_model(&command), "", 0, &[]);
+        assert_eq!(text.contains("flushed its assertions"), warns, "{text}");
+    }
+}

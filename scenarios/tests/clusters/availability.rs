@@ -34,7 +34,9 @@ fn only_a_healthy_and_linked_majority_must_take_writes() {
         let has_failed = text.contains("fail(majority-writes)");
         assert_eq!(has_failed, fails, "{top} {more}: {text}");
         assert!(has_failed || text.contains("served"), "{text}");
-        assert_eq!(text.contains("the majority n1, n3"), has_failed, "{text}");
+        // This outage outlasts its limit too, but ends before a further operation has failed.
+        let is_reported = has_failed || top.contains("3s");
+        assert_eq!(text.contains("the majority n1, n3"), is_reported, "{text}");
     }
 }
 
@@ -65,5 +67,19 @@ fn a_run_warns_unless_a_write_succeeds_late_in_a_long_fault() {
         shell.put("a.plan", &plan);
         let text = shell.prints(REPLAY, 0, &[]);
         assert_eq!(text.contains("limit was not tested"), warns, "{text}");
+    }
+}
+
+#[test]
+fn an_outage_is_reported_whichever_node_the_client_has_asked() {
+    let shell = require!(toy());
+    // The client asks only n1, which may be the only node that refuses.
+    let file = needing_n2("available_within = '1s'").replace("serves = 'never'\n", "");
+    for (down_ms, is_reported) in [(1800, true), (500, false)] {
+        shell.put_cluster(&file, &format!("s1 @100 kill n1 down={down_ms}"));
+        shell.sh("sed -i s/ms=1000/ms=2000/ a.plan", 0);
+        let text = shell.prints(REPLAY, 0, &[]);
+        let warns = text.contains("warning   majority-writes: no write has succeeded");
+        assert_eq!(warns, is_reported, "{text}");
     }
 }

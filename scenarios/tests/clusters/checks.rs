@@ -434,35 +434,6 @@ fn a_reset_without_a_connection_has_no_effect() {
 }
 
 #[test]
-fn a_read_after_an_overwrite_does_not_check_the_older_write() {
-    let shell = require!(toy());
-    for (client, warns) in [("writes-first", true), ("", false)] {
-        // The node is down until the faults end, and the usual client then reads first.
-        let steps = "s1 @300 await n1 until=commits\ns2 @300 kill n1 down=5000";
-        let text = shell.replays(&cluster_file("register", 1, client), steps, 0, &[]);
-        assert_eq!(text.contains("were overwritten"), warns, "{text}");
-    }
-}
-
-#[test]
-fn a_write_with_an_unknown_outcome_may_have_overwritten_a_key() {
-    let shell = require!(toy());
-    // The node is down after one second, and has been started again after two.
-    for (seconds, outcome, warns) in [(3, "info", true), (3, "fail", false), (1, "info", false)] {
-        let entry = r#"{"process":1,"type":"invoke","f":"write","key":1,"value":777}"#;
-        shell.put("invoke", &format!("{entry}\n"));
-        shell.put("end", &format!("{}\n", entry.replace("invoke", outcome)));
-        let file = cluster_file("register", 1, "moves-on").replace(
-            r#"["./toy", "client", "write"]"#,
-            &format!("'(sleep {seconds}; cat invoke; sleep 1; cat end) & ./toy client write'"),
-        );
-        let steps = "s1 @300 await n1 until=commits\ns2 @300 kill n1 down=5000";
-        let text = shell.replays(&file, steps, 0, &[]);
-        assert_eq!(text.contains("were overwritten"), warns, "{text}");
-    }
-}
-
-#[test]
 fn the_kind_data_includes_what_is_sent_before_a_sync() {
     let shell = require!(toy());
     // With this bug, all data between the nodes is `data-unsynced`.

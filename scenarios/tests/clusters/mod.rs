@@ -14,6 +14,7 @@ mod cores;
 mod damage;
 mod evidence;
 mod files;
+mod findings;
 mod host;
 mod known;
 mod missing_syncs;

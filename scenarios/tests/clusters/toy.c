@@ -28,6 +28,7 @@ static void must(int holds, const char *what) {
     fprintf(stderr, "fatal: %s\n", what);
     if (getenv("FOR")) sleep(atoi(getenv("FOR")));
     if (has("segfaults")) raise(SIGSEGV);
+    if (has("divides")) raise(SIGFPE);
     if (has("aborts")) abort();
     exit(7);
 }
@@ -169,11 +170,6 @@ int main(int argc, char **argv) {
         while (has("half-line") && number == 15) printf("{"), fflush(stdout), pause();
         // The server has one register, so the late read of the first key gets a wrong answer.
         if (has("moves-on") || has("rereads")) key = number == 1 ? 1 : 2;
-        if (has("writes-first")) {
-            if (operate("10.0.0.1", "write", number)) operate("10.0.0.1", "read", LAST);
-            usleep(100000);
-            continue;
-        }
         const char *host = argc > 3 && number % 2 ? argv[3] : "10.0.0.1";
         must(operate(host, argv[2], number) || !has("gives-up"), "no answer");
         if (has("rereads") && number == 30) key = 1;
