@@ -24,6 +24,8 @@ struct Element {
     attempts: BTreeSet<usize>,
     acknowledged: Option<usize>,
     first_seen: Option<usize>,
+    /// The same among the reads that are not marked as final. Those may come from copies that lag.
+    seen_early: Option<usize>,
 }
 
 /// A successful `read` or `drain`.
@@ -48,12 +50,14 @@ pub(super) struct Contents {
 #[derive(Debug, PartialEq, Eq)]
 pub enum CollectionVerdict {
     Intact,
-    /// The lines are those of the acknowledgements. The read that lacks the elements ends at `read`.
+    /// The lines are those of the acknowledgements, or else of the first reads. The read that lacks the elements ends at `read`.
     /// Up to `excused` of them may have gone to dequeues whose outcome is unknown.
     Lost {
         elements: Vec<(usize, String)>,
         read: usize,
         excused: usize,
+        /// Some of them were only read, which shows that their adds have taken effect.
+        has_unacknowledged: bool,
     },
     /// The lines are those of the reads that returned the elements.
     Unexpected(Vec<(usize, String)>),
@@ -139,11 +143,11 @@ impl Contents {
         let mut elements = BTreeSet::new();
         for value in values {
             let name = register_value(value, numbers)?;
-            self.elements
-                .entry(name.clone())
-                .or_default()
-                .first_seen
-                .get_or_insert(line);
+            let element = self.elements.entry(name.clone()).or_default();
+            element.first_seen.get_or_insert(line);
+            if !open.is_final {
+                element.seen_early.get_or_insert(line);
+            }
             elements.insert(name);
         }
         let is_last = |other: &WholeRead| !other.is_final && other.invoked < open.line;
@@ -201,12 +205,22 @@ impl Contents {
             });
             is_covered |= elements.iter().all(|(line, _)| *line < read.invoked);
             elements.retain(|(line, _)| *line < read.invoked);
+            let is_early = |line: &usize| *line < read.invoked;
+            let only_read = self.select(|name, it| {
+                let is_missing = kind == Collection::Set && !read.elements.contains(name);
+                let is_listed = it.acknowledged.is_some_and(|line| is_early(&line));
+                (it.seen_early.filter(is_early)).filter(|_| is_missing && !is_listed)
+            });
+            let has_unacknowledged = !only_read.is_empty();
+            elements.extend(only_read);
+            elements.sort();
             if elements.len() > self.unknown_dequeues {
                 return match self.unknown_drains {
                     0 => Lost {
                         elements,
                         read: read.ended,
                         excused: self.unknown_dequeues,
+                        has_unacknowledged,
                     },
                     _ => Inconclusive(
                         "elements are missing, but a drain whose outcome is unknown may have taken them",
@@ -230,13 +244,17 @@ impl fmt::Display for CollectionVerdict {
             Self::Intact => return f.write_str("no element is lost"),
             Self::Inconclusive(why) => return f.write_str(why),
             Self::Lost {
-                elements, excused, ..
+                elements,
+                excused,
+                has_unacknowledged,
+                ..
             } => {
-                write!(
-                    f,
-                    "the final read lacks {}",
-                    counted(elements.len(), "acknowledged element")
-                )?;
+                let noun = if *has_unacknowledged {
+                    "acknowledged or previously read element"
+                } else {
+                    "acknowledged element"
+                };
+                write!(f, "the final read lacks {}", counted(elements.len(), noun))?;
                 if *excused > 0 {
                     write!(
                         f,

@@ -283,13 +283,38 @@ impl<'a> Inference<'a> {
                     is_earlier.then_some((writer, read.reader, &history.elements[*id].name))
                 })
             });
-            if let Some((writer, reader, name)) = lost.filter(|_| !versions.is_broken) {
+            if versions.is_broken {
+                continue;
+            }
+            if let Some((writer, reader, name)) = lost {
                 self.report(AnomalyKind::LostAppend, key, &[writer, reader], || {
                     format!(
                         "the final read T2 lacks {name}, though T1 was acknowledged before T2 began"
                     )
                 });
+            } else {
+                self.find_vanished_append(key);
             }
+        }
+    }
+
+    /// An append with an unknown outcome has taken effect once another transaction has read it.
+    fn find_vanished_append(&mut self, key: KeyId) {
+        let (history, reads) = (self.history, &self.versions.keys[key].reads);
+        let is_final = |read: &&ListRead| history.transactions[read.reader].is_final;
+        let found = reads.iter().filter(is_final).find_map(|last| {
+            let invoked = history.transactions[last.reader].invoked;
+            let earlier = reads.iter().filter(|it| !is_final(it)).find(|read| {
+                let ended = history.transactions[read.reader].acknowledged();
+                read.foreign_len > last.list.len() && ended.is_some_and(|at| at < invoked)
+            })?;
+            Some(([earlier.reader, last.reader], earlier.list[last.list.len()]))
+        });
+        if let Some((readers, id)) = found {
+            let name = &history.elements[id].name;
+            self.report(AnomalyKind::LostAppend, key, &readers, || {
+                format!("the final read T2 lacks {name}, though T1 had read it before T2 began")
+            });
         }
     }
 }
