@@ -1,11 +1,12 @@
 //! UDP and netlink sockets. A datagram travels as a packet of data that has no connection's tag.
 
 use std::collections::VecDeque;
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 use rustix::io::{Errno, Result};
 
 use super::address::Address;
+use super::options::Options;
 use super::packet::{Endpoint, Packet, PacketKind};
 use super::socket::{Link, Socket};
 use super::transfer::Transfer;
@@ -19,19 +20,46 @@ pub struct Inbox {
     /// The last argument of `socket`.
     pub protocol: i32,
     pub peer: Option<Address>,
-    /// Each datagram with its sender.
-    pub queue: VecDeque<(Address, Vec<u8>)>,
+    pub queue: VecDeque<Datagram>,
+}
+
+#[derive(Clone)]
+pub struct Datagram {
+    sender: Address,
+    /// `None` for netlink.
+    destination: Option<Ipv4Addr>,
+    pub bytes: Vec<u8>,
 }
 
 impl Inbox {
-    pub fn read(&mut self, to: &mut Transfer) -> Result<usize> {
-        let (sender, bytes) = self.queue.front().cloned().ok_or(Errno::AGAIN)?;
+    pub fn read(&mut self, to: &mut Transfer, options: &Options) -> Result<usize> {
+        let datagram = self.queue.front().cloned().ok_or(Errno::AGAIN)?;
         if !to.has(libc::MSG_PEEK) {
             self.queue.pop_front();
         }
-        to.address = Some(sender);
-        to.store(&bytes).and(Ok(bytes.len()))
+        to.address = Some(datagram.sender);
+        if let Some(destination) = datagram.destination {
+            to.control = control_messages(destination, options);
+        }
+        to.store(&datagram.bytes).and(Ok(datagram.bytes.len()))
     }
+}
+
+/// Those that the socket has asked for, in Linux's order. The network has no routers, and clears the
+/// type of service.
+fn control_messages(destination: Ipv4Addr, options: &Options) -> Vec<(i32, Vec<u8>)> {
+    let interface: i32 = if destination.is_loopback() { 1 } else { 2 };
+    let address = destination.octets();
+    let info = [interface.to_ne_bytes(), address, address].concat();
+    let all = [
+        (libc::IP_PKTINFO, libc::IP_PKTINFO, info),
+        (libc::IP_RECVTTL, libc::IP_TTL, 64_i32.to_ne_bytes().into()),
+        (libc::IP_RECVTOS, libc::IP_TOS, vec![0]),
+    ];
+    let wanted = all
+        .into_iter()
+        .filter(|(option, ..)| options.has_ip(*option));
+    wanted.map(|(_, kind, body)| (kind, body)).collect()
 }
 
 impl Objects {
@@ -50,8 +78,13 @@ impl Objects {
                 libc::NETLINK_SOCK_DIAG => vec![netlink::decline(&payload)?],
                 _ => netlink::answer(&payload, self.network.address)?,
             };
-            for answer in answers {
-                self.enqueue(id, Address::Netlink, answer);
+            for bytes in answers {
+                let answer = Datagram {
+                    sender: Address::Netlink,
+                    destination: None,
+                    bytes,
+                };
+                self.enqueue(id, answer);
             }
             return Ok(data.len);
         }
@@ -73,7 +106,12 @@ impl Objects {
 
     pub(super) fn deliver_datagram(&mut self, packet: Packet) {
         if let Some(id) = self.recipient(&packet) {
-            self.enqueue(id, Address::Inet(packet.from.address), packet.payload);
+            let datagram = Datagram {
+                sender: Address::Inet(packet.from.address),
+                destination: Some(*packet.to.address.ip()),
+                bytes: packet.payload,
+            };
+            self.enqueue(id, datagram);
         }
     }
 
@@ -87,9 +125,9 @@ impl Objects {
         users.find(|id| self.socket_ref(*id).is_some_and(takes))
     }
 
-    fn enqueue(&mut self, id: ObjectId, sender: Address, bytes: Vec<u8>) {
+    fn enqueue(&mut self, id: ObjectId, datagram: Datagram) {
         if self.inbox(id).queue.len() < QUEUED_MAX {
-            self.inbox(id).queue.push_back((sender, bytes));
+            self.inbox(id).queue.push_back(datagram);
             self.wake(id, IN);
         }
     }

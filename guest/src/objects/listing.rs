@@ -115,7 +115,7 @@ impl Objects {
                 Some(Address::Inet(peer)) => (peer, ESTABLISHED),
                 _ => (UNBOUND, CLOSE),
             };
-            let unread = inbox.queue.iter().map(|(_, bytes)| bytes.len()).sum();
+            let unread = inbox.queue.iter().map(|it| it.bytes.len()).sum();
             (local != UNBOUND).then_some(Row {
                 ends: [local, remote],
                 state,

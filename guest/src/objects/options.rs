@@ -36,14 +36,12 @@ fn describe(level: i32, name: i32) -> Option<(i32, Values)> {
         (SOL_TCP, libc::TCP_USER_TIMEOUT) => (0, Values::Range(0..=i32::MAX)),
         (SOL_SOCKET, libc::SO_SNDBUF) => (BUFFER_BYTES, Values::BufferSize { min: 4608 }),
         (SOL_SOCKET, libc::SO_RCVBUF) => (BUFFER_BYTES, Values::BufferSize { min: 2304 }),
-        // The others tune what is not simulated. They can be read back, and have no effect.
+        (SOL_IP, libc::IP_PKTINFO | libc::IP_RECVTOS | libc::IP_RECVTTL) => (0, Values::Flag),
+        // The others change only the timing of packets, or concern what this network never has, such
+        // as ICMP. They can be read back.
         (SOL_SOCKET, libc::SO_BROADCAST | libc::SO_OOBINLINE)
         | (SOL_TCP, libc::TCP_NODELAY | libc::TCP_CORK)
-        | (SOL_IP, libc::IP_BIND_ADDRESS_NO_PORT | libc::IP_PKTINFO | libc::IP_RECVERR) => {
-            (0, Values::Flag)
-        }
-        // Erlang copies these from a listener to each connection.
-        (SOL_IP, libc::IP_RECVTOS | libc::IP_RECVTTL) => (0, Values::Flag),
+        | (SOL_IP, libc::IP_BIND_ADDRESS_NO_PORT | libc::IP_RECVERR) => (0, Values::Flag),
         (SOL_TCP, libc::TCP_QUICKACK) => (1, Values::Flag),
         (SOL_SOCKET, libc::SO_PRIORITY)
         | (SOL_TCP, libc::TCP_DEFER_ACCEPT | libc::TCP_FASTOPEN | libc::TCP_NOTSENT_LOWAT)
@@ -82,6 +80,10 @@ impl Options {
 
     pub fn has(&self, name: i32) -> bool {
         self.number(SOL_SOCKET, name) == Some(1)
+    }
+
+    pub fn has_ip(&self, name: i32) -> bool {
+        self.number(SOL_IP, name) == Some(1)
     }
 
     pub fn tcp(&self, name: i32) -> u64 {

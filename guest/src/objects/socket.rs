@@ -68,7 +68,7 @@ impl Socket {
     pub fn unread(&self) -> Result<usize> {
         match &self.link {
             Link::None => Ok(0),
-            Link::Datagrams(inbox) => Ok(inbox.queue.front().map_or(0, |it| it.1.len())),
+            Link::Datagrams(inbox) => Ok(inbox.queue.front().map_or(0, |it| it.bytes.len())),
             Link::Listener(_) => Err(Errno::INVAL),
             Link::Tcp(connection) => Ok(connection.unread()),
             Link::Unix(end) => Ok(end.unread(self.style)),

@@ -30,6 +30,8 @@ pub struct Transfer {
     pub passed: Vec<Passed>,
     /// Whether the call has a way to return descriptors.
     pub takes_descriptors: bool,
+    /// The kind and the body of each control message of the level IP that has come with a datagram.
+    pub control: Vec<(i32, Vec<u8>)>,
     has_begun: bool,
     /// Whether a message was longer than the buffers.
     is_truncated: bool,
@@ -52,6 +54,7 @@ impl Transfer {
             address: None,
             passed: Vec::new(),
             takes_descriptors: false,
+            control: Vec::new(),
             has_begun: false,
             is_truncated: false,
         };
@@ -93,6 +96,26 @@ impl Transfer {
         let count = bytes.len().min(self.len);
         self.memory.scatter(&self.buffers, &bytes[..count])?;
         Ok(count)
+    }
+
+    /// Copies the control messages to the program. Returns their length, and whether one did not fit.
+    fn store_control(&self, [at, room]: Buffer) -> Result<(usize, bool)> {
+        const HEADER_BYTES: usize = size_of::<libc::cmsghdr>();
+        let room = when(at != 0, room as usize);
+        let (mut bytes, mut is_cut) = (Vec::new(), false);
+        for (kind, body) in &self.control {
+            let len = (HEADER_BYTES + body.len()).min(room - bytes.len());
+            is_cut |= len < HEADER_BYTES + body.len();
+            if len >= HEADER_BYTES {
+                bytes.extend(bytemuck::bytes_of(&[len as i32, 0, libc::SOL_IP, *kind]));
+                bytes.extend(&body[..len - HEADER_BYTES]);
+                bytes.resize(bytes.len().next_multiple_of(8).min(room), 0);
+            }
+        }
+        if !bytes.is_empty() {
+            self.memory.write(at, &bytes)?;
+        }
+        Ok((bytes.len(), is_cut))
     }
 
     /// Moves bytes from the front of a stream to the program. A peek leaves them in the stream.
@@ -225,7 +248,11 @@ impl Objects {
         if direction == IN && matches!(reply, Reply::Done(_)) {
             // The flags follow the length of the control messages.
             let echoed = transfer.flags & libc::MSG_CMSG_CLOEXEC;
-            let tail = [0, 0, echoed | when(transfer.is_truncated, libc::MSG_TRUNC)];
+            let control_at = at + offset_of!(libc::msghdr, msg_control) as u64;
+            let (len, is_cut) = transfer.store_control(cx.memory.get(control_at)?)?;
+            let flags =
+                when(transfer.is_truncated, libc::MSG_TRUNC) | when(is_cut, libc::MSG_CTRUNC);
+            let tail = [len as i32, 0, echoed | flags];
             cx.memory
                 .put(at + offset_of!(libc::msghdr, msg_controllen) as u64, tail)?;
         }
@@ -319,7 +346,7 @@ impl Objects {
             Kind::Socket(socket) => match &mut socket.link {
                 Link::Tcp(connection) => connection.read(to).inspect(|_| self.drive(id)),
                 Link::Unix(_) => self.unix_read(id, to),
-                Link::Datagrams(inbox) => inbox.read(to),
+                Link::Datagrams(inbox) => inbox.read(to, &socket.options),
                 _ if socket.local.family() == libc::AF_UNIX => Err(Errno::INVAL),
                 _ => Err(Errno::NOTCONN),
             },

@@ -63,6 +63,9 @@ impl Kernel<'_> {
                     let numbers = body.chunks_exact(size_of::<c_int>());
                     descriptors.extend(numbers.map(bytemuck::pod_read_unaligned::<c_int>));
                 }
+                // A reply names the address at which its request has arrived, and the route has that one.
+                // The network clears the type of service.
+                [SOL_IP, IP_PKTINFO | IP_TOS] => {}
                 [level, kind] => {
                     let what = format!("control message {kind} of level {level}");
                     return self.refuse(&what, Errno::OPNOTSUPP);
