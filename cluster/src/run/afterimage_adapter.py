@@ -8,18 +8,22 @@ one method for each operation of the cluster file's model:
     set          add(value), read() -> all elements
     queue        enqueue(value), dequeue() -> an element or None, drain() -> all elements
     list-append  txn(parts) -> the parts, with the list of each read filled in
+
+A method, and the function that makes the object, may be `async`.
 """
 
 from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import AsyncIterable, Awaitable, Callable, Generator, Iterable
 
 __all__ = ["Fail", "serve"]
 
 _READS = ("read", "get")
 _WITH_RESULT = (*_READS, "dequeue", "drain", "txn")
+# The one event loop of all operations, to which a client's connections belong.
+_run_in_loop: list[Callable[[Awaitable[object]], object]] = []
 
 
 class Fail(Exception):
@@ -43,14 +47,18 @@ def serve(connect: Callable[[str], object]) -> None:
             arguments += arguments.pop()
         try:
             if node not in clients:
-                clients[node] = connect(node)
+                clients[node] = _finish(connect(node))
             answer = _perform(clients[node], f, arguments)
         except Exception as error:  # noqa: BLE001 - a library may raise anything
             print(f"{f} at {node}: {type(error).__name__}: {error}{_place(error)}")
             is_certain = isinstance(error, Fail) or f in _READS or node not in clients
             answer = {"type": "fail" if is_certain else "info"}
             _close(clients.pop(node, None))
-        answers.write(json.dumps(answer, default=_plain) + "\n")
+        try:
+            text = json.dumps(answer, default=_plain)
+        except (TypeError, ValueError) as error:
+            text = json.dumps({"error": f"the result of {f} is no data: {error}"})
+        answers.write(text + "\n")
         answers.flush()
 
 
@@ -58,16 +66,41 @@ def _perform(client: object, f: str, arguments: list[object]) -> dict[str, objec
     """An answer without a type stops the simulator, which shows it to the user."""
     if not hasattr(client, f):
         return {"error": f"{type(client).__name__} has no method {f}"}
-    result = getattr(client, f)(*arguments)
+    result = _finish(getattr(client, f)(*arguments))
+    if isinstance(result, AsyncIterable):
+        result = _wait(_collect(result))
     if f == "cas":
         if not isinstance(result, bool):
             return {"error": f"cas must return True or False, not {result!r}"}
         return {"type": "ok" if result else "fail"}
     if f not in _WITH_RESULT:
+        if isinstance(result, Generator):
+            return {"error": f"{f} has returned a generator, so its work was not done"}
         return {"type": "ok"}
     # A generator does its work here, where an exception still counts for the operation.
     is_lazy = isinstance(result, Iterable) and not isinstance(result, (str, bytes, bytearray))
     return {"type": "ok", "value": list(result) if is_lazy else result}
+
+
+def _finish(result: object) -> object:
+    """Waits for work that a call has only begun. Otherwise an unsent write would be acknowledged."""
+    futures = sys.modules.get("concurrent.futures")
+    if futures is not None and isinstance(result, futures.Future):
+        return result.result()
+    return _wait(result) if isinstance(result, Awaitable) else result
+
+
+def _wait(work: Awaitable[object]) -> object:
+    if not _run_in_loop:
+        # The import would slow down the start of each other adapter.
+        import asyncio
+
+        _run_in_loop.append(asyncio.new_event_loop().run_until_complete)
+    return _run_in_loop[0](work)
+
+
+async def _collect(elements: AsyncIterable[object]) -> list[object]:
+    return [element async for element in elements]
 
 
 def _place(error: Exception) -> str:
@@ -83,13 +116,17 @@ def _place(error: Exception) -> str:
 def _plain(value: object) -> object:
     if isinstance(value, (bytes, bytearray, memoryview)):
         return bytes(value).decode(errors="backslashreplace")
-    return list(value) if isinstance(value, Iterable) else str(value)
+    if isinstance(value, Iterable):
+        return list(value)
+    if " at 0x" in str(value):
+        raise TypeError(str(value))
+    return str(value)
 
 
 def _close(client: object) -> None:
     close = getattr(client, "close", None)
     try:
         if close is not None:
-            close()
+            _finish(close())
     except Exception as error:  # noqa: BLE001 - the connection is broken already
         print(f"close: {type(error).__name__}: {error}")
