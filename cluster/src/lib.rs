@@ -33,10 +33,12 @@ mod subject;
 pub mod __private {
     pub use crate::explain::telling_time;
     pub use crate::file::ClusterFile;
-    pub use crate::known::{KnownText, Ruling, Signature, Triage, signature_groups, triage};
+    pub use crate::known::{
+        KnownText, Ruling, Signature, Triage, kind_of, signature_groups, triage,
+    };
     pub use crate::model::{
-        CoreFile, FaultClass, Halt, NodeFiles, ProgramFacts, ProgramOutcome, Start, TellingTime,
-        millis,
+        CoreFile, FaultClass, Focus, Halt, NodeFiles, ProgramFacts, ProgramFinding, ProgramOutcome,
+        Start, TellingTime, millis,
     };
     pub use crate::subject::{Cluster, ProgramRunner};
 }

@@ -10,12 +10,13 @@ use afterimage_sim::__private::external::{
 };
 use afterimage_sim::__private::{Budgets, ClusterSource, Outcome, Plan, Runner};
 use afterimage_sim::run::RunOptions;
+use afterimage_sim::verdict::Verdict;
 use afterimage_sim::walkthrough::Story;
 use serde_json::Value;
 
 use crate::explain::Reruns;
 use crate::file::ClusterFile;
-use crate::model::{Halt, RunSettings};
+use crate::model::{Focus, Halt, RunSettings};
 use crate::run::Machines;
 use crate::{explain, generate, shrink};
 
@@ -80,6 +81,9 @@ pub trait ProgramRunner {
     /// If there is a `cluster`, its programs take the place of the protocol.
     fn for_programs(self, cluster: Option<&Arc<Cluster>>) -> Self;
     fn halting(&self, halt: Halt) -> Self;
+    fn focused(&self, focus: Focus) -> Self;
+    /// A run with several failures gives this verdict, if one of them has it.
+    fn expecting(&self, verdict: Verdict) -> Self;
     /// For the explanation of a run that has failed. If it `seeks_cause`, that takes further runs.
     fn for_failure(&self, seeks_cause: bool) -> Self;
 }
@@ -95,6 +99,17 @@ impl ProgramRunner for Runner {
 
     fn halting(&self, halt: Halt) -> Self {
         with_settings(self, |settings| settings.halt = halt)
+    }
+
+    fn focused(&self, focus: Focus) -> Self {
+        with_settings(self, |settings| settings.focus = Some(focus))
+    }
+
+    fn expecting(&self, verdict: Verdict) -> Self {
+        match verdict {
+            Verdict::Fail(invariant) => self.focused(Focus::Invariant(invariant)),
+            _ => self.clone(),
+        }
     }
 
     fn for_failure(&self, seeks_cause: bool) -> Self {

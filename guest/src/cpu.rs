@@ -100,7 +100,7 @@ fn cpuid(leaf: u32, subleaf: u32) -> [u32; 4] {
 /// Real time decides only when the thread is examined. Each round of a spin is the same, and the
 /// thread is left at a fixed place of the round, so the run still repeats. The exception is a spin
 /// that counts its rounds in memory: the count varies, and the digest shows that once it matters.
-pub fn next_stop(tracee: Tracee) -> Result<Stop, GuestError> {
+pub fn next_stop(tracee: Tracee, is_interrupted: fn() -> bool) -> Result<Stop, GuestError> {
     let (mut first_ticks, mut patience) = (None, SUSPECT_TICKS);
     loop {
         match tracee.wait_briefly()? {
@@ -109,6 +109,7 @@ pub fn next_stop(tracee: Tracee) -> Result<Stop, GuestError> {
                 None => tracee.resume(0)?,
             },
             Some((_, stop)) => return Ok(stop),
+            None if is_interrupted() => return Err(GuestError::Interrupted),
             None => {
                 let [user, system] = tracee.ticks()?;
                 let [first_user, first_system] = *first_ticks.get_or_insert([user, system]);

@@ -67,6 +67,8 @@ pub enum Event {
     Line(Stream, String),
     /// The first process has ended by itself, and the others were killed.
     Exited(ExitStatus),
+    /// Another process, with this name, has died of a signal that stands for a crash.
+    Crashed(String, ExitStatus),
     /// The named call or feature is not simulated, and the program got an error. A machine reports
     /// each name once.
     Refused(String),
@@ -104,6 +106,8 @@ pub enum GuestError {
     Unsupported(String),
     #[error("the simulated disk and the data directory differ: {0}")]
     Diverged(String),
+    #[error("the run was interrupted")]
+    Interrupted,
     #[error("the program can't be followed: {0}")]
     Io(#[from] io::Error),
 }

@@ -41,6 +41,7 @@ pub struct Hardware {
     pub stalled: VecDeque<String>,
     pub cores: Option<Cores>,
     pub sites: Option<CallSites>,
+    pub is_interrupted: fn() -> bool,
 }
 
 /// Only the thread that has created a machine can trace its programs.
@@ -48,6 +49,7 @@ pub struct Machine {
     hardware: Hardware,
     system: Option<System>,
     has_power: bool,
+    may_have_lost_assertions: bool,
 }
 
 impl Machine {
@@ -71,11 +73,13 @@ impl Machine {
             stalled: VecDeque::new(),
             cores: None,
             sites: None,
+            is_interrupted: || false,
         };
         Machine {
             hardware,
             system: None,
             has_power: true,
+            may_have_lost_assertions: false,
         }
     }
 
@@ -212,6 +216,7 @@ impl Machine {
     /// Kills all processes, which closes their sockets. Call this before the disk's `kill`.
     pub fn kill(&mut self, now_us: u64) -> Result<(), GuestError> {
         self.advance(now_us);
+        self.may_have_lost_assertions |= self.hardware.objects.has_unflushed_assertions();
         let stopped = self
             .system
             .take()
@@ -265,6 +270,16 @@ impl Machine {
     /// Names the thread that has had most of the recent turns, and what it does in them.
     pub fn describe_loop(&self) -> String {
         self.hardware.turns.describe_loop(self.system.as_ref())
+    }
+
+    /// Once this returns true, `run` fails within moments, however long a thread computes.
+    pub fn stop_when(&mut self, is_interrupted: fn() -> bool) {
+        self.hardware.is_interrupted = is_interrupted;
+    }
+
+    /// Whether a killed process had the file for assertions open, and seemed to buffer its writes.
+    pub fn may_have_lost_assertions(&self) -> bool {
+        self.may_have_lost_assertions
     }
 
     /// From now on, a process that crashes leaves a core file, whose path begins with `prefix`.

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use afterimage_guest::__private::GuestError;
 use afterimage_prerequisites::require;
 
-use crate::support::{Node, compiled, program};
+use crate::support::{Node, compiled, program, shell};
 
 const SECOND_US: u64 = 1_000_000;
 
@@ -114,4 +115,13 @@ fn a_loop_over_calls_that_never_stop_is_given_up() {
         error.starts_with("a thread (first) has computed"),
         "{error}"
     );
+}
+
+#[test]
+fn an_interruption_does_not_wait_for_a_thread_that_computes() {
+    require!(compiled("scheduling"));
+    let mut node = Node::new(1, 1);
+    node.machine.stop_when(|| true);
+    let ended = node.run(&shell("while :; do : $((i += 1)); done"));
+    assert!(matches!(ended, Err(GuestError::Interrupted)), "{ended:?}");
 }

@@ -170,6 +170,7 @@ impl Node {
                 Event::Line(Stream::Stdout, line) => self.stdout.push(line),
                 Event::Line(_, line) | Event::Call(line) => self.stderr.push(line),
                 Event::Exited(status) => self.exit = Some(status),
+                Event::Crashed(name, status) => self.stderr.push(format!("{name}: {status}")),
                 Event::Refused(name) => self.refused.push(name),
             }
         }

@@ -10,7 +10,7 @@ use super::numbers::Numbers;
 use super::parse::{Reader, name_of, outcome, process};
 use super::syntax::Syntax;
 use super::transactions::{Isolation, TransactionHistory};
-use super::{Call, Done, Model, Unit, Wrong};
+use super::{Done, Model, Unit, Wrong};
 use crate::counts::counted;
 
 /// What a history can be checked against.
@@ -100,12 +100,8 @@ pub struct LiveEntry {
     pub process: String,
     /// `None` in a set, a queue or a transaction. A single register has the empty key.
     pub key: Option<String>,
-    /// What a write stores, a read has seen, or a `cas` expects.
-    pub value: Option<String>,
     /// A transaction is a write if it has an append.
     pub is_write: bool,
-    /// It replaces the value without looking at it.
-    pub overwrites: bool,
     /// A healthy system may fail it too: a `cas` or a `dequeue`.
     pub is_conditional: bool,
     /// Such as `write 7`.
@@ -156,7 +152,6 @@ impl LiveHistory {
         let done = outcome(&fields)?;
         let f = name_of(&fields, "f", "the name of an operation")?;
         let mut is_write = !matches!(f, "read" | "get" | "dequeue" | "drain");
-        let overwrites = matches!(f, "write" | "put");
         let is_conditional = matches!(f, "cas" | "dequeue");
         let shown = |field: &str| fields.get(field).map(|it| numbers.restore(&it.to_string()));
         let (invoked, mut description) = self.open.remove(&process).unwrap_or_else(|| {
@@ -192,25 +187,19 @@ impl LiveHistory {
         let entry = Value::Object(fields);
         self.text += &(numbers.restore(&entry.to_string()) + "\n");
         self.lines += 1;
-        let (key, value) = match &mut self.operations {
+        let key = match &mut self.operations {
             Operations::Linear(reader) => {
                 reader.entry(self.lines, entry)?;
-                let operation = reader.operation_at(invoked);
-                let value = match &operation.call {
-                    Call::Read { seen } => seen.clone(),
-                    Call::Write { value } | Call::Cas { from: value, .. } => Some(value.clone()),
-                    Call::Append { .. } => None,
-                };
-                (Some(operation.key.clone().unwrap_or_default()), value)
+                Some(reader.operation_at(invoked).key.clone().unwrap_or_default())
             }
             Operations::Collection(history) => {
                 history.entry(self.lines, entry)?;
-                (None, None)
+                None
             }
             Operations::Transactions(history, _) => {
                 history.entry(self.lines, &entry)?;
                 (is_write, description) = history.summary_at(invoked);
-                (None, None)
+                None
             }
         };
         Ok(LiveEntry {
@@ -218,9 +207,7 @@ impl LiveHistory {
             invoked,
             process,
             key,
-            value,
             is_write,
-            overwrites,
             is_conditional,
             description,
         })

@@ -20,6 +20,11 @@ use crate::status::Status;
 static REQUESTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 static TERMINATED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 
+static OVERDUE: AtomicBool = AtomicBool::new(false);
+
+/// A run of real programs that is under way when the time is up gets this long to finish.
+pub const GRACE: Duration = Duration::from_secs(10);
+
 /// What the first signal does.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum OnSignal {
@@ -34,7 +39,27 @@ pub fn requested() -> bool {
     REQUESTED.load(Ordering::SeqCst)
 }
 
-/// The same, as a flag that other code can read directly.
+/// From now on, [`must_stop`] also holds once this time and the grace are over. A thread keeps the
+/// time, because the thread of a run has no real clock.
+#[allow(clippy::disallowed_methods)] // The limit is in real time.
+pub fn limit_time(time: Duration) -> Result<(), Error> {
+    let wait = move || {
+        std::thread::sleep(time.saturating_add(GRACE));
+        OVERDUE.store(true, Ordering::SeqCst);
+    };
+    let thread = std::thread::Builder::new().name("time-limit".to_owned());
+    thread.spawn(wait).map(drop).map_err(Error::Interrupt)
+}
+
+pub fn is_overdue() -> bool {
+    OVERDUE.load(Ordering::SeqCst)
+}
+
+pub fn must_stop() -> bool {
+    requested() || is_overdue()
+}
+
+/// Like [`requested`], as a flag that other code can read directly.
 pub fn flag() -> &'static AtomicBool {
     &REQUESTED
 }

@@ -8,6 +8,7 @@ use afterimage_sim::__private::{Finding, RuleId};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::assertion_fields;
 use crate::model::{GuestRole, excerpt};
 
 const NAME_CHARS_MAX: usize = 200;
@@ -62,14 +63,13 @@ pub(crate) struct Assertions {
 impl Assertions {
     /// The error says why the line can't be read. It may have been a failure.
     pub fn follow(&mut self, role: GuestRole, line: &str) -> Result<Heard, String> {
-        // Python writes these words for floats, although they are not JSON.
-        let of_python = |error| {
-            let words = ["-Infinity", "Infinity", "NaN"];
-            let line = (words.iter()).fold(line.to_owned(), |line, it| line.replace(it, "null"));
-            serde_json::from_str(&line).or(Err(error))
+        let salvaged = |error| {
+            let fields = assertion_fields::salvage(line).map(Value::Object);
+            let assertion = fields.and_then(|it| serde_json::from_value(it).ok());
+            assertion.map(Some).ok_or(error)
         };
-        let parsed: Result<Line, _> = serde_json::from_str(line).or_else(of_python);
-        let Some(it) = parsed.map_err(|it| it.to_string())?.antithesis_assert else {
+        let parsed = serde_json::from_str(line).map(|it: Line| it.antithesis_assert);
+        let Some(it) = parsed.or_else(salvaged).map_err(|it| it.to_string())? else {
             return Ok(Heard::Other);
         };
         let name = excerpt(&it.message, NAME_CHARS_MAX);
@@ -160,6 +160,25 @@ mod tests {
             let found = [(false, false), (true, false), (true, true)]
                 .map(|(hit, condition)| read(kind, must_hit, hit, condition));
             assert_eq!(found, expected, "{kind}, {must_hit}");
+        }
+    }
+
+    #[test]
+    fn a_failure_counts_whatever_its_details_are() {
+        let fields = r#""assert_type":"always","must_hit":true,"hit":true,"message":"a, b""#;
+        let deep = "[".repeat(500) + &"]".repeat(500);
+        let decoy = r#"{"x": nan, "y": "},\"", "condition": true}"#;
+        for details in [r#""\ud800""#, "1e999", "{'x': None}", &deep, decoy] {
+            for condition in [true, false] {
+                let first = format!(r#""details":{details},{fields},"condition":{condition}}}}}"#);
+                let cut = format!(r#"{fields},"condition":{condition},"details":[{details},"#);
+                for rest in [first, cut] {
+                    let line = format!(r#"{{"antithesis_assert": {{{rest}"#);
+                    let heard = Assertions::default().follow(GuestRole::Node(1), &line);
+                    let is_broken = matches!(heard.unwrap(), Heard::Broken(_));
+                    assert_eq!(is_broken, !condition, "{line}");
+                }
+            }
         }
     }
 

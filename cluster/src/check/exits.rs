@@ -1,4 +1,4 @@
-//! Decides what it means when a node's program exits, or stays silent after a restart.
+//! Decides what it means when a process of a node ends, or the node stays silent after a restart.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -7,8 +7,19 @@ use afterimage_disk::disk::OpOutcome;
 use afterimage_engine::NodeId;
 use afterimage_sim::__private::{Finding, RuleId};
 
+use crate::model::Exemption;
+
 /// An injected error or a full disk excuses an exit until the node has run for this long at full speed.
 const EXCUSE_US: u64 = 10_000_000;
+
+/// The signals of a bad access, division or instruction. No fault of a disk is a reason for those.
+const MISTAKES: [(i32, &str); 3] = [
+    (libc::SIGSEGV, "SIGSEGV"),
+    (libc::SIGFPE, "SIGFPE"),
+    (libc::SIGILL, "SIGILL"),
+];
+/// How the runtimes of Go and Java name a signal before they exit. What follows its name comes second.
+const CRASH_REPORTS: [(&str, &str); 3] = [("[signal ", ":"), ("", ": "), ("#  ", " (0x")];
 
 /// What a process has left of [`EXCUSE_US`], for each cause. A new process has no excuse.
 #[derive(Default, Clone, Copy)]
@@ -46,14 +57,61 @@ impl Excuse {
     }
 }
 
+/// What could excuse the end of a process.
+#[derive(Clone, Copy)]
+pub(crate) struct Circumstances {
+    pub excuse: Excuse,
+    /// A program may learn this and the next from `statfs`, without any error.
+    pub is_full: bool,
+    pub is_read_only: bool,
+    /// The disk is damaged, or an action is removing the node.
+    pub is_expected: bool,
+}
+
+impl Circumstances {
+    /// A program may abort on purpose, but so does one whose heap is corrupt. So that gets a warning.
+    fn of_end(self, signal: Option<i32>) -> Option<Exemption> {
+        let reason = if MISTAKES.iter().any(|(it, _)| signal == Some(*it)) {
+            return None;
+        } else if self.is_full || self.excuse.has_full_disk() {
+            "on a full disk"
+        } else if self.excuse.applies() || self.is_read_only {
+            "after an injected I/O error"
+        } else if self.is_expected {
+            "on a damaged disk or during its removal"
+        } else {
+            return None;
+        };
+        let warns = matches!(signal, Some(libc::SIGABRT | libc::SIGBUS | libc::SIGTRAP));
+        Some(Exemption { reason, warns })
+    }
+
+    /// Until the cluster has served, a call that is not simulated may be the cause.
+    pub fn of_crash(self, signal: i32, has_served: bool) -> Option<Exemption> {
+        self.of_end(Some(signal))
+            .or((!has_served).then_some(Exemption {
+                reason: "before the cluster had served",
+                warns: true,
+            }))
+    }
+}
+
+/// The signal, if a runtime has caught it and prints this line on its way out.
+pub(crate) fn reported_crash(line: &str) -> Option<(i32, &'static str)> {
+    MISTAKES.into_iter().find(|(_, name)| {
+        CRASH_REPORTS.iter().any(|(before, after)| {
+            let rest = line
+                .strip_prefix(before)
+                .and_then(|it| it.strip_prefix(name));
+            rest.is_some_and(|rest| rest.starts_with(after))
+        })
+    })
+}
+
 pub(crate) struct NodeExit {
     pub node: NodeId,
     pub status: ExitStatus,
-    pub excuse: Excuse,
-    /// Its disk is full or read-only. A program may learn that from `statfs`, without any error.
-    pub cannot_write: bool,
-    /// Its disk is damaged, or an action is removing it.
-    pub is_expected: bool,
+    pub circumstances: Circumstances,
     /// The cluster has served, and a process of this node has sent data.
     pub has_ever_worked: bool,
     /// This process is a later one, and has not survived its start.
@@ -61,7 +119,7 @@ pub(crate) struct NodeExit {
 }
 
 pub(crate) enum ExitVerdict {
-    Excused,
+    Excused(Finding, Exemption),
     /// The setup is wrong, so the run proves nothing.
     NeverWorked,
     Broken(Finding),
@@ -70,22 +128,19 @@ pub(crate) enum ExitVerdict {
 impl NodeExit {
     pub fn check(&self) -> ExitVerdict {
         let NodeExit { node, status, .. } = *self;
-        // A shell reports the signal of its child as an exit code.
-        let signal = status.signal().or(status.code().map(|code| code - 128));
-        let has_cause = self.excuse.applies() || self.cannot_write;
-        if signal != Some(libc::SIGSEGV) && (has_cause || self.is_expected) {
-            return ExitVerdict::Excused;
-        }
-        if !self.has_ever_worked {
-            return ExitVerdict::NeverWorked;
-        }
         let (rule, what) = if self.is_restarting {
             (RuleId::NodeRestarts, "does not start again")
         } else {
             (RuleId::NodeStaysUp, "has exited by itself")
         };
-        let detail = format!("n{node} {what} ({status})");
-        ExitVerdict::Broken(Finding::of_node(node, rule, detail))
+        let found = Finding::of_node(node, rule, format!("n{node} {what} ({status})"));
+        // A shell reports the signal of its child as an exit code.
+        let signal = status.signal().or(status.code().map(|code| code - 128));
+        match self.circumstances.of_end(signal) {
+            Some(exemption) => ExitVerdict::Excused(found, exemption),
+            None if self.has_ever_worked => ExitVerdict::Broken(found),
+            None => ExitVerdict::NeverWorked,
+        }
     }
 }
 
@@ -95,4 +150,28 @@ pub(crate) fn stays_silent(node: NodeId) -> Finding {
         "n{node} has sent no data since its restart, although others keep trying to connect"
     );
     Finding::of_node(node, RuleId::NodeRestarts, detail)
+}
+
+#[test]
+fn a_crash_report_is_told_from_a_line_that_only_names_a_signal() {
+    for (line, signal) in [
+        (
+            "[signal SIGSEGV: segmentation violation code=0x1 addr=0x0 pc=0x47]",
+            Some("SIGSEGV"),
+        ),
+        (
+            "[signal SIGFPE: floating-point exception code=0x1]",
+            Some("SIGFPE"),
+        ),
+        ("SIGILL: illegal instruction", Some("SIGILL")),
+        (
+            "#  SIGSEGV (0xb) at pc=0x00007f, pid=7, tid=8",
+            Some("SIGSEGV"),
+        ),
+        ("installing a handler for SIGSEGV: done", None),
+        ("SIGSEGV handler installed", None),
+        ("SIGQUIT: quit", None),
+    ] {
+        assert_eq!(reported_crash(line).map(|it| it.1), signal, "{line}");
+    }
 }

@@ -2,11 +2,14 @@
 //!
 //! The time alone proves nothing, because each client may be waiting at another node. So once it is
 //! over, a further operation must also have failed at each node of that majority which takes clients.
+//! Without that proof, the outage is still reported.
 
 use std::collections::BTreeSet;
 
 use afterimage_engine::NodeId;
 use afterimage_sim::__private::{Finding, RuleId};
+
+use crate::model::{Exemption, ProgramFinding};
 
 pub(crate) type Majority = BTreeSet<NodeId>;
 
@@ -20,6 +23,8 @@ pub(crate) struct MajorityWrites {
     /// A write has succeeded during a fault that had already lasted for the limit. Without that, a
     /// cluster that serves nothing until each fault ends can pass.
     pub is_tested: bool,
+    /// The longest outage beyond the limit, in microseconds, and a majority that was healthy in it.
+    longest: Option<(u64, Majority)>,
 }
 
 /// A time without a successful write, and without a new fault.
@@ -42,6 +47,7 @@ impl MajorityWrites {
             outage: Outage::default(),
             fault: None,
             is_tested: false,
+            longest: None,
         }
     }
 
@@ -90,22 +96,40 @@ impl MajorityWrites {
                 ..Outage::default()
             };
         }
-        if now_us >= outage.since_us + self.limit_ms * 1000 {
+        let lasted_us = now_us - outage.since_us;
+        if lasted_us >= self.limit_ms * 1000 {
             outage.overdue_line.get_or_insert(lines);
+            if self.longest.as_ref().is_none_or(|(us, _)| *us < lasted_us) {
+                self.longest = outage.majorities.first().map(|it| (lasted_us, it.clone()));
+            }
         }
         let refuses = |majority: &&Majority| {
             let mut asked = majority.difference(&self.unasked).peekable();
             asked.peek().is_some() && asked.all(|node| outage.refusing.contains(node))
         };
         let majority = outage.majorities.iter().find(refuses)?;
-        let names = Vec::from_iter(majority.iter().map(|node| format!("n{node}")));
-        let detail = format!(
-            "no write has succeeded within {} ms, although the majority {} is healthy and linked",
-            self.limit_ms,
-            names.join(", "),
-        );
-        Some((Finding::new(RuleId::MajorityWrites, detail), majority))
+        Some((no_write(self.limit_ms, majority), majority))
     }
+
+    /// For a run in which `review` has proved nothing.
+    pub fn unproven_outage(&self) -> Option<ProgramFinding> {
+        let (lasted_us, majority) = self.longest.as_ref()?;
+        let exemption = Exemption {
+            reason: "but the clients did not ask each of its nodes after `available_within`",
+            warns: true,
+        };
+        let found = no_write(lasted_us / 1000, majority);
+        Some(ProgramFinding::new(found, Some(exemption)))
+    }
+}
+
+fn no_write(within_ms: u64, majority: &Majority) -> Finding {
+    let names = Vec::from_iter(majority.iter().map(|node| format!("n{node}")));
+    let detail = format!(
+        "no write has succeeded within {within_ms} ms, although the majority {} is healthy and linked",
+        names.join(", "),
+    );
+    Finding::new(RuleId::MajorityWrites, detail)
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! assertions, their packets and their exits.
 //! `run` passes those on, and acts on the answers.
 
+mod assertion_fields;
 pub(crate) mod assertions;
 pub(crate) mod contacts;
 pub(crate) mod exits;
@@ -9,6 +10,3 @@ pub(crate) mod history;
 pub(crate) mod majority;
 pub(crate) mod nodes;
 pub(crate) mod service;
-mod unread;
-
-pub(crate) use self::unread::UnreadSinceStart;

@@ -20,6 +20,8 @@ const RETURNS: u32 = 3;
 const GUESSES: u32 = 3;
 /// A node that no client has asked for this long is no longer waited for.
 const ASKED_US: u64 = 10_000_000;
+/// A node that has failed so many reads of old keys, and served none, does not serve reads again.
+const OLD_READS: u32 = 3;
 /// The names of a node's duties.
 const KINDS: [&str; 2] = ["read", "write"];
 
@@ -43,6 +45,15 @@ struct Node {
     successes: u64,
     is_exempt: bool,
     has_served_write_since_damage: bool,
+    /// The failed reads, after the faults, of keys that were written before. `None` once one has succeeded.
+    failed_old_reads: Option<u32>,
+}
+
+impl Node {
+    /// A replica that has lost its data may still answer for new keys.
+    fn has_served_again(&self, kind: usize) -> bool {
+        self.duties[kind].has_served_again && (kind == 1 || self.failed_old_reads < Some(OLD_READS))
+    }
 }
 
 pub(crate) struct NodeService {
@@ -56,6 +67,7 @@ impl NodeService {
     pub fn new(nodes: impl Iterator<Item = (NodeId, bool)>) -> Self {
         let idle = |is_exempt| Node {
             is_exempt,
+            failed_old_reads: Some(0),
             ..Node::default()
         };
         NodeService {
@@ -114,6 +126,19 @@ impl NodeService {
         }
     }
 
+    /// For a read after the faults, of a key that was written before.
+    pub fn follow_old_read(&mut self, done: Done, involved: &Involved) {
+        let nodes = match done {
+            Done::Ok => involved.answerer.as_slice(),
+            Done::Fail | Done::Info => &involved.asked,
+        };
+        for id in nodes {
+            let node = self.nodes.get_mut(id).expect("only nodes are asked");
+            let failed = node.failed_old_reads.filter(|_| done != Done::Ok);
+            node.failed_old_reads = failed.map(|count| count + 1);
+        }
+    }
+
     /// An operation that began after the faults still waits for this node, which is as bad as a failure.
     pub fn note_wait(&mut self, id: NodeId, is_write: bool, now_us: u64) {
         let node = self.nodes.get_mut(&id).expect("only nodes are asked");
@@ -123,15 +148,21 @@ impl NodeService {
     /// A node that must still serve again, if the clients have asked it lately or may yet begin to.
     /// The faults ended at `healed_us`, and the nodes have `limit_us` from then on.
     pub fn unserved(&self, now_us: u64, healed_us: u64, limit_us: u64) -> Option<Unserved> {
-        let is_awaited = |(kind, duty): (usize, &Duty)| {
+        let is_awaited = |node: &Node, kind: usize| {
+            let duty = node.duties[kind];
             let asked_us = duty.last_failure_us.unwrap_or(healed_us);
             self.is_shared(kind)
                 && duty.has_served
-                && !duty.has_served_again
+                && !node.has_served_again(kind)
                 && now_us < asked_us + ASKED_US.min(limit_us / 2)
         };
         self.checked().find_map(|(id, node)| {
-            let kind = KINDS[node.duties.iter().enumerate().position(is_awaited)?];
+            let kind = (0..2).find(|kind| is_awaited(node, *kind))?;
+            let kind = if node.duties[kind].has_served_again {
+                "read of an older key"
+            } else {
+                KINDS[kind]
+            };
             Some(Unserved {
                 machine: id,
                 what: format!("no {kind} through n{id} has succeeded"),
@@ -141,7 +172,13 @@ impl NodeService {
 
     /// For a run that has come to its end.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
-        self.checked().filter_map(|(id, Node { duties, .. })| {
+        self.checked().filter_map(|(id, node)| {
+            let duties = &node.duties;
+            if duties[0].has_served_again && node.failed_old_reads > Some(0) {
+                return Some(format!(
+                    "n{id} has failed each read of an older key since the faults"
+                ));
+            }
             let has_stopped = |kind: &usize| {
                 let duty = duties[*kind];
                 duty.has_served && !duty.has_served_again
@@ -187,7 +224,7 @@ mod tests {
     const SECOND_US: u64 = 1_000_000;
 
     /// One write per second: `+2` succeeds at n2, `?2` seems to, and `-2` fails there. `r2` is a
-    /// successful read. The faults end at `|`.
+    /// successful read. `o2` is one of an older key, and `x2` such a read that fails. The faults end at `|`.
     /// Returns the node that is awaited after the last write, and the warnings.
     fn after(writes: &str) -> (Option<u64>, String) {
         let ids = (1..=3).filter(|id| *id < 3 || writes.contains('3'));
@@ -201,13 +238,15 @@ mod tests {
                 continue;
             };
             let entry = LiveEntry {
-                done: Some(if outcome == "-" { Done::Info } else { Done::Ok }),
+                done: Some(if "-x".contains(outcome) {
+                    Done::Info
+                } else {
+                    Done::Ok
+                }),
                 invoked: 0,
                 process: String::new(),
                 key: None,
-                value: None,
-                is_write: outcome != "r",
-                overwrites: false,
+                is_write: !"rox".contains(outcome),
                 is_conditional: false,
                 description: String::new(),
             };
@@ -217,6 +256,9 @@ mod tests {
                 is_certain: outcome != "?",
             };
             service.follow(&entry, &involved, healed_us.map(|_| now_us));
+            if "ox".contains(outcome) {
+                service.follow_old_read(entry.done.unwrap(), &involved);
+            }
         }
         let unserved = service.unserved(now_us, healed_us.unwrap(), 6 * SECOND_US);
         (
@@ -245,6 +287,16 @@ mod tests {
         assert_eq!(awaited("+3 -3 +1 +1 -1 +2 +2"), None);
         assert_eq!(awaited(&format!("r3 -3 {SIDE_BY_SIDE}")), None);
         assert_eq!(awaited(&format!("-3 {SIDE_BY_SIDE}")), None);
+    }
+
+    #[test]
+    fn a_node_that_answers_only_for_new_keys_does_not_serve() {
+        let before = format!("{SIDE_BY_SIDE} {}", SIDE_BY_SIDE.replace('+', "r"));
+        let then = |rest| after(&format!("{before} | +1 +2 r1 r2 {rest}"));
+        assert_eq!(then("x2 r2 x2 r2 x2").0, Some(2));
+        assert_eq!(then("x2 x2 x2 o2 x2"), (None, String::new()));
+        let (awaited, warning) = then("x2 r2");
+        assert!(awaited.is_none() && warning.contains("n2 has failed each read of an older key"));
     }
 
     #[test]

@@ -36,7 +36,10 @@ pub fn account(failed: &Outcome, reruns: Option<&Reruns>) -> Option<Account> {
             transactions.iter().map(|line| safe_line(line)).collect(),
             trace.programs.quoted.clone(),
         ],
-        quotes_reason: matches!(trace.programs.focus, Some(LogFocus::Reason { .. })),
+        quotes_reason: matches!(
+            trace.programs.focus,
+            Some(LogFocus::Reason { .. } | LogFocus::Crash { .. })
+        ),
     })
 }
 

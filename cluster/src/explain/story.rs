@@ -69,7 +69,8 @@ pub(super) fn tell(
         });
     }
     if notes.is_empty() {
-        notes.push(note(last_event, Tone::Symptom, finding.clone()));
+        let at = trace.crash_line().unwrap_or(last_event);
+        notes.push(note(at, Tone::Symptom, finding.clone()));
     }
     let end = notes[0].at;
     let first_us = trace.first_sign_us(notes[notes.len() - 1].at);
@@ -145,6 +146,17 @@ fn tear(cut: &[FateRow]) -> Option<String> {
 }
 
 impl WholeTrace<'_> {
+    fn crash_line(&self) -> Option<usize> {
+        let Some(LogFocus::Crash { role, time_us }) = self.programs.focus else {
+            return None;
+        };
+        let mut lines = (self.events.len()..).zip(&self.programs.lines);
+        let found = lines.find(|(_, (_, line))| {
+            (line.verb, line.role, line.time_us) == ("crashed", role, time_us)
+        });
+        found.map(|(at, _)| at)
+    }
+
     /// `first_fact` is the first operation in conflict, or else the violation.
     fn first_sign_us(&self, first_fact: usize) -> u64 {
         match self.programs.focus {

@@ -9,7 +9,7 @@ use afterimage_sim::__private::{Outcome, Plan, RuleId};
 use afterimage_sim::verdict::Invariant;
 use serde::{Deserialize, Serialize};
 
-use crate::model::ProgramOutcome;
+use crate::model::{ProgramFinding, ProgramOutcome};
 
 const FAULTS_BEGIN: &str = " [faults: ";
 /// A time of day, once its numbers are masked.
@@ -26,8 +26,12 @@ pub struct Signature {
 impl Signature {
     /// `None` if the run has broken no rule.
     pub fn of(run: &Outcome) -> Option<Self> {
-        let rule = run.rule()?;
-        let detail = &without_machines(run.detail());
+        let verdict = run.programs().failures().next()?;
+        Some(Signature::of_finding(run, verdict))
+    }
+
+    pub(super) fn of_finding(run: &Outcome, finding: &ProgramFinding) -> Self {
+        let (rule, detail) = (finding.found.rule, &without_machines(&finding.found.detail));
         let mut symptom = match rule {
             // Their messages list operations, which differ in each run.
             RuleId::Invariant(Invariant::Linearizable)
@@ -39,20 +43,20 @@ impl Signature {
             RuleId::Own(_) => format!("{rule}: {}", before(before(detail, " at "), ", with ")),
             _ => format!("{rule}: {detail}"),
         };
-        for line in &run.programs().last_words {
+        for line in &finding.last_words {
             symptom += &format!(" | {}", without_numbers(line));
         }
         // A power cut is also a restart, even if it finds nothing unsynced.
         let has_struck = |kind: &str| kind == "crash" && run.activity.crashes > 0;
         let kinds = run.kinds.iter();
-        Some(Signature {
+        Signature {
             // Single quotes must be able to enclose it, in a shell and in TOML.
             symptom: safe_line(&symptom).replace('\'', "\""),
             faults: kinds
                 .filter(|(kind, had_effect)| **had_effect || has_struck(kind))
                 .map(|(kind, _)| fault_name(kind).to_owned())
                 .collect(),
-        })
+        }
     }
 
     /// Whether `other` has the same symptom, and at least these faults.
@@ -68,6 +72,22 @@ impl Signature {
             plan.net.reorder = afterimage_disk::rng::Ratio::NEVER;
         }
         plan
+    }
+}
+
+/// What excused findings of different runs have in common. Their last words only go into an example.
+pub fn kind_of(finding: &ProgramFinding) -> String {
+    let (rule, reason) = (
+        finding.found.rule,
+        finding.exemption.map_or("", |it| it.reason),
+    );
+    match rule {
+        // The length of the outage and the majority differ in each run.
+        RuleId::MajorityWrites => format!("{rule}, {reason}"),
+        _ => format!(
+            "{rule}: {}, {reason}",
+            without_machines(&finding.found.detail)
+        ),
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use afterimage_sim::__private::Outcome;
 use afterimage_sim::__private::external::Annex;
 
-use super::{GuestRole, NodeFiles, ProgramTrace};
+use super::{GuestRole, NodeFiles, ProgramFinding, ProgramTrace};
 
 #[derive(Debug, Clone)]
 pub struct CoreFile {
@@ -35,11 +35,8 @@ pub struct ProgramFacts {
     pub assertions: BTreeMap<String, bool>,
     /// The number of adapters that have run.
     pub adapters: u32,
-    /// The lines that say why the node of the violation has exited or hangs. Its exit status alone tells
-    /// few bugs apart.
-    pub last_words: Vec<String>,
-    /// What a node that exits or hangs has logged since its latest start. After a lack of service, all nodes.
-    pub node_logs: Vec<String>,
+    /// Those that fail the run come first, and the very first is its verdict.
+    pub findings: Vec<ProgramFinding>,
     /// The clients' history as JSON lines, if asked for.
     pub history: Option<String>,
     /// Of each node, if asked for. It is empty if the simulation has gone wrong.
@@ -47,6 +44,21 @@ pub struct ProgramFacts {
     pub cores: Vec<CoreFile>,
     /// It is empty unless a trace was asked for.
     pub(crate) trace: ProgramTrace,
+}
+
+impl ProgramFacts {
+    /// The findings without an exemption.
+    pub fn failures(&self) -> impl Iterator<Item = &ProgramFinding> {
+        self.findings.iter().filter(|it| it.exemption.is_none())
+    }
+
+    /// The failures beside the run's verdict, as text.
+    pub fn further_failures(&self) -> Vec<String> {
+        self.failures()
+            .skip(1)
+            .map(ProgramFinding::describe)
+            .collect()
+    }
 }
 
 impl Annex for ProgramFacts {}

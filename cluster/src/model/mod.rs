@@ -3,6 +3,7 @@
 mod actors;
 mod adapters;
 mod facts;
+mod findings;
 mod node_files;
 mod role;
 mod runbook;
@@ -15,10 +16,11 @@ pub use afterimage_sim::__private::script::FaultClass;
 pub(crate) use self::actors::{Actors, Contact};
 pub use self::adapters::AdapterSetup;
 pub use self::facts::{CoreFile, ProgramFacts, ProgramOutcome};
+pub use self::findings::{Exemption, ProgramFinding};
 pub use self::node_files::{Halt, NodeFiles, NodeTimes, Start, TellingTime};
 pub use self::role::GuestRole;
 pub use self::runbook::{ActionStep, ActionTarget, Runbook, RunbookAction};
-pub use self::settings::RunSettings;
+pub use self::settings::{Focus, RunSettings};
 pub(crate) use self::text::excerpt;
 pub use self::text::millis;
 pub(crate) use self::trace::{

@@ -1,5 +1,8 @@
 //! What a run of programs is asked for, besides its plan and the simulator's options.
 
+use afterimage_sim::__private::RuleId;
+use afterimage_sim::verdict::Invariant;
+
 use super::Halt;
 
 #[derive(Debug, Clone, Default)]
@@ -11,4 +14,24 @@ pub struct RunSettings {
     pub is_failure_confirmed: bool,
     /// The explanation of a failure may take no further runs.
     pub skips_cause: bool,
+    pub focus: Option<Focus>,
+}
+
+/// Which of several failures of a run is its verdict.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Focus {
+    /// A seed file knows no more than that.
+    Invariant(Invariant),
+    /// The failure with this message, or else one of this rule.
+    Finding(RuleId, String),
+}
+
+impl Focus {
+    /// Lower for a better match.
+    pub(crate) fn distance(&self, rule: RuleId, detail: &str) -> (bool, bool) {
+        match self {
+            Focus::Invariant(invariant) => (rule.invariant() != *invariant, false),
+            Focus::Finding(wanted, message) => (rule != *wanted, detail != message),
+        }
+    }
 }

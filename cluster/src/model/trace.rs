@@ -85,6 +85,8 @@ pub(crate) struct Conflict {
 /// Where the quoted logs show the beginning of the trouble.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum LogFocus {
+    /// A process has crashed, and the run has gone on.
+    Crash { role: GuestRole, time_us: u64 },
     /// This machine has then printed what looks like the reason for its end.
     Reason { role: GuestRole, time_us: u64 },
     /// The service has stopped after this time.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::mem;
-use std::process::ExitStatus;
+use std::os::unix::process::ExitStatusExt;
 
 use afterimage_disk::disk::{OpKind, OpRecord, SimFs};
 use afterimage_disk::rng::hash;
@@ -18,7 +18,7 @@ use super::log::LogTail;
 use super::recovery::Stage;
 use super::standing::Standing;
 use super::workload::ClientState;
-use crate::check::exits::{Excuse, ExitVerdict, NodeExit};
+use crate::check::exits::{Excuse, reported_crash};
 use crate::model::{GuestRole, LineKind, NodeTimes, ProgramLine, Start, excerpt};
 
 /// The time until a program that may exit is started again. It grows with each start.
@@ -44,7 +44,7 @@ pub(super) struct GuestState {
     pub asked_us: Option<u64>,
     pub excuse: Excuse,
     /// The IDs of the `full` steps that excuse an exit of the present process.
-    full_steps: BTreeSet<u32>,
+    pub full_steps: BTreeSet<u32>,
     pub syncs: Syncs,
     disk_draws: u64,
     /// The skew of the wall clock with which it ran last.
@@ -108,7 +108,6 @@ impl ProgramRun {
         let (incarnation, is_node) = (guest.starts, guest.role.is_node());
         let disk = if is_node {
             guest.log.clear();
-            (self.unread_since_start).start(&self.unread_keys, self.history.lines);
             self.note_restart();
             self.world.machine(id).state = ProcessState::Booting;
             self.record(Some(id), TraceEvent::Boot { incarnation });
@@ -150,6 +149,9 @@ impl ProgramRun {
     }
 
     fn unless_broken<T>(&mut self, id: NodeId, result: Result<T, GuestError>) -> Option<T> {
+        if matches!(result, Err(GuestError::Interrupted)) {
+            self.interrupt();
+        }
         self.is_trustworthy &= result.is_ok();
         let role = self.guest(id).role;
         let why = |error| {
@@ -238,7 +240,12 @@ impl ProgramRun {
         let is_line = |event: &&Event| matches!(event, Event::Line(..));
         let lines = events.iter().filter(is_line).count() as u64;
         for event in events {
-            if !(has_lost_power && matches!(event, Event::Sent(_) | Event::Exited(_))) {
+            if !(has_lost_power
+                && matches!(
+                    event,
+                    Event::Sent(_) | Event::Exited(_) | Event::Crashed(..)
+                ))
+            {
                 self.handle_guest_event(id, event);
             }
         }
@@ -270,7 +277,13 @@ impl ProgramRun {
         ops
     }
 
-    fn handle_guest_event(&mut self, id: NodeId, event: Event) {
+    fn handle_guest_event(&mut self, id: NodeId, mut event: Event) {
+        // Some runtimes begin their output with a byte order mark.
+        if let Event::Line(_, line) = &mut event
+            && let Some(rest) = line.strip_prefix('\u{feff}')
+        {
+            *line = rest.to_owned();
+        }
         // The last line of a killed client may be incomplete, so it goes to the log.
         let is_running = self.guest(id).started_us.is_some();
         match (event, self.guest(id).role) {
@@ -287,7 +300,15 @@ impl ProgramRun {
                 self.world.recorder.add_to_digest(&line);
                 let line = excerpt(&line, LINE_CHARS_MAX);
                 self.trace_program(id, LineKind::Log, "log", || line.clone());
+                let crash = reported_crash(&line);
                 self.guest(id).log.push(line);
+                if let Some((signal, name)) = crash {
+                    self.process_crashed(id, signal, &format!("{name}, by its log"));
+                }
+            }
+            (Event::Crashed(name, status), _) => {
+                let how = format!("{}, {status}", excerpt(&name, LINE_CHARS_MAX));
+                self.process_crashed(id, status.signal().unwrap_or_default(), &how);
             }
             (Event::Refused(name), _) => {
                 let name = excerpt(&name, LINE_CHARS_MAX);
@@ -350,59 +371,6 @@ impl ProgramRun {
                 guest.excuse.age(by_us);
                 if !guest.excuse.has_full_disk() {
                     guest.full_steps.clear();
-                }
-            }
-        }
-    }
-
-    /// A full disk that makes a program exit has had an effect, even if no write has failed.
-    fn credit_full_disk(&mut self, node: NodeId) {
-        let mut steps = mem::take(&mut self.guest(node).full_steps);
-        steps.extend(&self.world.machine(node).full_steps);
-        if !steps.is_empty() {
-            self.record(Some(node), TraceEvent::Fault { kind: "disk-full" });
-        }
-        for id in steps {
-            self.world.recorder.credit_step(id);
-        }
-    }
-
-    fn node_exited(&mut self, node: NodeId, status: ExitStatus) {
-        let starts = self.guest(node).starts;
-        let exit = NodeExit {
-            node,
-            status,
-            excuse: self.guest(node).excuse,
-            cannot_write: !self.world.machine(node).full_steps.is_empty()
-                || self.world.machine(node).disk.is_read_only(),
-            is_expected: self.is_exit_expected(node),
-            has_ever_worked: self.stage != Stage::Starting && self.guest(node).has_sent_data,
-            is_restarting: starts > 1 && !self.has_survived_start(node),
-        };
-        let verdict = exit.check();
-        let died = TraceEvent::Died {
-            error: status.to_string().into(),
-            excused: matches!(verdict, ExitVerdict::Excused),
-            corrupt: false,
-        };
-        world::end_process(self, node, died);
-        match verdict {
-            ExitVerdict::Excused => {
-                self.credit_full_disk(node);
-                self.world.boot_in(node, RESTART_US * starts.min(5));
-            }
-            ExitVerdict::Broken(violation) => self.violate_quoting(violation, &[node]),
-            ExitVerdict::NeverWorked => {
-                let hint = if status.success() {
-                    "; it must stay in the foreground"
-                } else {
-                    ""
-                };
-                let why = format!("n{node} does not start ({status}){hint}");
-                if starts == 1 {
-                    self.refuse_setup(why, &[node]);
-                } else {
-                    self.give_up(why, &[node]);
                 }
             }
         }

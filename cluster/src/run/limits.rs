@@ -5,7 +5,6 @@ use afterimage_disk::__private::{allocated_bytes, unsynced_bytes};
 use afterimage_disk::disk::OpRecord;
 use afterimage_disk::numbers::grouped;
 use afterimage_engine::NodeId;
-use afterimage_sim::__private::Refusal;
 use afterimage_sim::__private::external::report_progress;
 
 use super::ProgramRun;
@@ -75,7 +74,7 @@ impl ProgramRun {
         report_progress(now_us);
         self.unchecked_bytes += ops.iter().map(|op| op.len).sum::<u64>();
         if (self.is_interrupted)() {
-            self.world.refusal.get_or_insert(Refusal::Interrupted);
+            self.interrupt();
         } else if self.unchecked_bytes > UNCHECKED_BYTES_MAX {
             self.review_memory();
         }

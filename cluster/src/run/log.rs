@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 
-use super::log_excerpt::{Excerpt, LogLine, PAUSE_US, is_fatal, is_frame};
+use super::log_excerpt::{Excerpt, LogLine, PAUSE_US, is_complaint, is_fatal, is_frame};
 use crate::model::GuestRole;
 
 /// The logs of one quotation share about this many lines, but each has at least two.
@@ -74,9 +74,29 @@ impl LogTail {
         };
     }
 
-    /// The last line that reports a fatal error, and the last line of all, apart from stack frames.
-    /// Users keep signatures with these lines, so their choice must not change.
+    /// Users keep signatures with the final lines, so the reason can only follow them.
     pub fn last_words(&self) -> Vec<String> {
+        let mut words = self.final_lines();
+        words.extend(self.overlooked_reason(&words));
+        words
+    }
+
+    /// The last complaint, if it is indented and comes after the final lines, or if those have none.
+    fn overlooked_reason(&self, final_lines: &[String]) -> Option<String> {
+        let has_complaint = final_lines.iter().any(|it| is_complaint(it));
+        let recent = self.lines.iter().rev().take(SIGNATURE_LINES);
+        let mut texts = recent.map(|line| &line.text);
+        let last = texts
+            .clone()
+            .next()
+            .filter(|it| it.starts_with(' ') && !has_complaint);
+        let reason = texts.find(|it| is_complaint(it) || has_complaint && final_lines.contains(it));
+        let reason = reason.or(last).filter(|it| !final_lines.contains(it))?;
+        Some(reason.trim().to_owned())
+    }
+
+    /// The last line that reports a fatal error, and the last line of all, apart from indented ones.
+    fn final_lines(&self) -> Vec<String> {
         let is_fatal = |line: &&String| {
             let line = line.to_lowercase();
             ["panic", "fatal", "exception"]
@@ -111,10 +131,18 @@ impl LogTail {
     }
 
     /// The last lines, after the reason that a crash report has pushed out of them.
-    pub fn quote(&self, role: GuestRole, logs: usize) -> Vec<String> {
+    fn excerpt(&self, logs: usize) -> Vec<&str> {
         let lines = self.all();
-        let excerpt = Excerpt::of_end(&lines, share_of(logs), logs == 1);
-        self.with_name(role, &excerpt.texts(&lines))
+        Excerpt::of_end(&lines, share_of(logs), logs == 1).texts(&lines)
+    }
+
+    /// The lines that a quotation of this log alone has.
+    pub fn last_lines(&self) -> Vec<String> {
+        self.excerpt(1).into_iter().map(str::to_owned).collect()
+    }
+
+    pub fn quote(&self, role: GuestRole, logs: usize) -> Vec<String> {
+        self.with_name(role, &self.excerpt(logs))
     }
 
     /// The first lines from this time on, and the last lines.
@@ -163,6 +191,17 @@ mod tests {
             (
                 "OldException|IOException: no log|\tat Main|Exiting",
                 "IOException: no log|Exiting",
+            ),
+            (
+                "Starting|    [ERROR] bad ID|    [INFO] exits",
+                "Starting|[ERROR] bad ID",
+            ),
+            ("Starting|    the ID is short", "Starting|the ID is short"),
+            ("cannot open it|Shutdown", "Shutdown|cannot open it"),
+            ("cannot dial|cannot open it", "cannot open it"),
+            (
+                "Error starting:|  invalid ID|  at Error.raise",
+                "Error starting:|invalid ID",
             ),
         ] {
             let mut tail = LogTail::default();

@@ -73,6 +73,12 @@ fn is_trouble(line: &str) -> bool {
     has_word(line, TROUBLE, "error")
 }
 
+/// Unlike a stack frame, a line that is only indented can be one.
+pub(super) fn is_complaint(line: &str) -> bool {
+    let line = line.trim_start_matches(' ');
+    !line.starts_with("at ") && (is_fatal(line) || is_trouble(line))
+}
+
 /// Whether these lines begin with a stack trace or a dump.
 fn begins_report(lines: &[&LogLine]) -> bool {
     let shape = |line: &LogLine| line.text.replace(|c: char| c.is_ascii_digit(), "");

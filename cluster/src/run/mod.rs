@@ -8,6 +8,7 @@ mod adapter_lines;
 mod adapters;
 mod assertions;
 mod early_acks;
+mod exits;
 mod guests;
 mod halt;
 mod health;
@@ -55,13 +56,12 @@ use self::hub::Traffic;
 pub use self::machines::Machines;
 use self::packets::Delivery;
 use self::recovery::{Stage, Suspect};
-use crate::check::UnreadSinceStart;
 use crate::check::assertions::Assertions;
 use crate::check::majority::MajorityWrites;
 use crate::check::nodes::NodeService;
 use crate::check::service::{Service, Unserved};
 use crate::file::ClusterFile;
-use crate::model::{GuestRole, Halt, ProgramTrace, RunSettings};
+use crate::model::{GuestRole, Halt, ProgramFinding, ProgramTrace, RunSettings};
 
 /// The keys of a plan's sections that have a meaning for programs.
 const SETTINGS: &[&str] = &[
@@ -118,7 +118,10 @@ struct ProgramRun {
     healed_line: Option<usize>,
     /// The keys with an acknowledged write from before that, which no client has read since.
     unread_keys: BTreeSet<String>,
-    unread_since_start: UnreadSinceStart,
+    /// The same, with those that were read.
+    old_keys: BTreeSet<String>,
+    /// Those that have not ended the run.
+    findings: Vec<ProgramFinding>,
     /// When all clients had been served again.
     served_us: Option<u64>,
     has_written: bool,
@@ -172,7 +175,7 @@ impl Machines {
             run.start();
             world::run(&mut run);
             let suspect = run.suspect;
-            (run.report(), suspect)
+            (run.report(settings.focus.as_ref()), suspect)
         };
         let ((mut outcome, mut facts), suspect) = run(plan, options, sink, settings.halt.clone());
         // `keep=` names writes by their numbers, which change with the program.
@@ -195,9 +198,11 @@ impl Machines {
             let control = suspect.control_plan(plan);
             let ((calm, _), again) = run(&control, &RunOptions::default(), None, Halt::default());
             match calm.refusal {
+            Some(Refusal::Interrupted) => return Outcome::refused(plan.clone(), Refusal::Interrupted),
             Some(refusal) if again == Some(suspect) => {
                 outcome.refusal = Some(refusal);
                 (outcome.verdict, outcome.violation) = (Verdict::Vacuous, None);
+                facts.findings.retain(|it| it.exemption.is_some());
             }
             Some(other) => facts.warnings.push(format!(
                 "a run without faults did not show whether the clients and actions work: {other}"
@@ -423,8 +428,9 @@ impl ProgramRun {
         let traces_calls = options.trace == Some(Detail::Everything);
         let guests = cluster.machines.iter().enumerate().map(|(index, role)| {
             let id = NodeId(index as u64 + 1);
-            let (machine, program) =
+            let (mut machine, program) =
                 machines.create(index, hash(&[seed, id.0]), cpus, traces_calls);
+            machine.stop_when(runner.is_interrupted);
             GuestState::new(id, *role, machine, program)
         });
         let nodes = cluster.machines.iter().filter(|role| role.is_node());
@@ -463,7 +469,8 @@ impl ProgramRun {
             last_writer: None,
             healed_line: None,
             unread_keys: BTreeSet::new(),
-            unread_since_start: UnreadSinceStart::default(),
+            old_keys: BTreeSet::new(),
+            findings: Vec::new(),
             served_us: None,
             has_written: false,
             early_writes: 0,
@@ -492,6 +499,11 @@ impl ProgramRun {
         self.world
             .refusal
             .get_or_insert(Refusal::Untestable { why, log, is_setup });
+    }
+
+    /// What was found so far is dropped, because no repetition would end at the same point.
+    fn interrupt(&mut self) {
+        (self.world.refusal, self.is_trustworthy) = (Some(Refusal::Interrupted), false);
     }
 
     /// Like [`World::give_up`], for a mistake that no fault excuses.

@@ -220,10 +220,12 @@ impl ProgramRun {
 
     /// The node has exited. Returns whether an action or damage allows that.
     pub(super) fn is_exit_expected(&mut self, node: NodeId) -> bool {
+        self.actions.excuses_exit(node) || self.guest(node).standing.may_refuse()
+    }
+
+    pub(super) fn count_exit(&mut self, node: NodeId) {
         let standing = &mut self.guest(node).standing;
-        let may_refuse = standing.may_refuse();
-        standing.refusals += u32::from(may_refuse);
-        self.actions.excuses_exit(node) || may_refuse
+        standing.refusals += u32::from(standing.may_refuse());
     }
 
     /// Those of these nodes that are switched on, unless none is.

@@ -9,7 +9,10 @@ use afterimage_sim::verdict::Verdict;
 use super::ProgramRun;
 use super::adapters::Adapters;
 use crate::check::history::check;
-use crate::model::{GuestRole, ProgramFacts};
+use crate::check::majority::MajorityWrites;
+use crate::model::{
+    Conflict, Focus, GuestRole, LogFocus, ProgramFacts, ProgramFinding, ProgramTrace,
+};
 
 /// A shorter run may be a single failover.
 const SPARSE_FROM_S: u64 = 30;
@@ -33,8 +36,8 @@ impl ProgramRun {
                     "less than one write a second succeeded during the faults; perhaps the cluster was mostly down",
                 ),
                 (
-                    self.unread_since_start.has_overwritten,
-                    "after a restart, some keys were overwritten before they were read",
+                    (self.guests.iter()).any(|it| it.machine.may_have_lost_assertions()),
+                    "a program was killed before it had flushed its assertions, so a failed one may be lost; flush after each",
                 ),
                 (
                     !self.unread_keys.is_empty(),
@@ -82,11 +85,40 @@ impl ProgramRun {
         self.world.plan.steps.is_empty() && self.world.plan.kinds(&BTreeMap::new()).is_empty()
     }
 
-    pub(super) fn report(mut self) -> (Outcome, ProgramFacts) {
+    /// The finding that has ended the run.
+    fn last_finding(&mut self) -> Option<ProgramFinding> {
+        let found = self.world.recorder.violation()?.clone();
+        let (rule, node) = (found.rule, found.about.node);
+        if let (RuleId::NodeRestarts | RuleId::NodeStaysUp, Some(node)) = (rule, node) {
+            return Some(self.with_log(node, found, None));
+        }
+        let mut finding = ProgramFinding::new(found, None);
+        if matches!(rule, RuleId::ServesAgain | RuleId::MajorityWrites) {
+            let nodes = self.guests.iter().filter(|it| it.role.is_node());
+            finding.node_logs = nodes.flat_map(|it| it.log.texts()).collect();
+        }
+        Some(finding)
+    }
+
+    /// All but the finding of the history.
+    fn take_findings(&mut self) -> Vec<ProgramFinding> {
+        let last = self.last_finding();
+        let is_proven = (last.as_ref()).is_some_and(|it| it.found.rule == RuleId::MajorityWrites);
+        let majority = self.majority.as_ref().filter(|_| !is_proven);
+        let outage = majority.and_then(MajorityWrites::unproven_outage);
+        let all = last
+            .into_iter()
+            .chain(self.findings.drain(..))
+            .chain(outage);
+        all.filter(|_| self.is_trustworthy).collect()
+    }
+
+    pub(super) fn report(mut self, focus: Option<&Focus>) -> (Outcome, ProgramFacts) {
         let cores = self.write_cores();
         let files = self.stop_guests();
         let warnings = self.warnings();
         let is_calm = self.is_calm();
+        let mut findings = self.take_findings();
         let mut facts = ProgramFacts {
             has_written: self.has_written,
             warnings,
@@ -99,41 +131,21 @@ impl ProgramRun {
                 .collect(),
             ..ProgramFacts::default()
         };
-        let rule = self.world.recorder.violation().map(|found| found.rule);
-        let is_unserved = matches!(rule, Some(RuleId::ServesAgain | RuleId::MajorityWrites));
-        let stopped = (self.world.recorder.violation())
-            .filter(|found| matches!(found.rule, RuleId::NodeRestarts | RuleId::NodeStaysUp))
-            .and_then(|found| found.about.node);
         for guest in &self.guests {
-            if (is_unserved && guest.role.is_node()) || stopped == Some(guest.id) {
-                facts.node_logs.extend(guest.log.texts());
-            }
             self.world.recorder.add_to_digest(&guest.machine.digest());
-            if stopped == Some(guest.id) {
-                facts.last_words = guest.log.last_words();
-            }
             facts.refused_calls.extend(guest.log.refused_calls.clone());
         }
         facts.history = self.world.options.history.then_some(self.history.text);
-        let mut violation = self
-            .world
-            .recorder
-            .violation()
-            .filter(|_| self.is_trustworthy)
-            .cloned();
+        let mut conflict = None;
         // The beginning of a history may lack the reads that find its elements.
         if self.is_trustworthy && !self.is_halted {
             match check(self.history.operations, self.history.lines) {
                 // A wrong answer came before whatever has ended the run.
                 Ok(Some((found, ends))) => {
-                    violation = Some(found);
-                    if self.world.recorder.has_walkthrough() {
-                        self.trace.conflict = ends;
-                        self.trace.quoted.clear();
-                        self.trace.focus = None;
-                    }
+                    conflict = Some((found.rule, ends));
+                    findings.insert(0, ProgramFinding::new(found, None));
                 }
-                Err(why) if violation.is_none() && self.world.refusal.is_none() => {
+                Err(why) if self.world.refusal.is_none() => {
                     self.world.refusal = Some(Refusal::Untestable {
                         why,
                         log: Vec::new(),
@@ -143,10 +155,17 @@ impl ProgramRun {
                 Ok(None) | Err(_) => {}
             }
         }
-        if self.world.recorder.has_walkthrough() && violation.is_some() {
+        findings.sort_by_key(|it| {
+            let distance = focus.map(|focus| focus.distance(it.found.rule, &it.found.detail));
+            (it.exemption.is_some(), distance)
+        });
+        let first = findings.first().filter(|it| it.exemption.is_none());
+        let violation = first.map(|it| it.found.clone());
+        if let Some(first) = first.filter(|_| self.world.recorder.has_walkthrough()) {
+            point_at(&mut self.trace, first, conflict);
             self.trace.unsynced = self.sites.into_named(&self.guests);
         }
-        facts.trace = self.trace;
+        (facts.trace, facts.findings) = (self.trace, findings);
         let mut outcome =
             self.world
                 .recorder
@@ -166,5 +185,20 @@ impl ProgramRun {
         outcome.watermarks.clear();
         (outcome.violation, outcome.refusal) = (violation, refusal);
         (outcome, facts)
+    }
+}
+
+/// The trace is about what has ended the run, unless the verdict is a wrong answer or an earlier crash.
+fn point_at(
+    trace: &mut ProgramTrace,
+    verdict: &ProgramFinding,
+    conflict: Option<(RuleId, Conflict)>,
+) {
+    if let Some((_, ends)) = conflict.filter(|(rule, _)| *rule == verdict.found.rule) {
+        (trace.conflict, trace.quoted, trace.focus) = (ends, Vec::new(), None);
+    } else if let Some((role, time_us)) = verdict.crash {
+        let lines = verdict.quoted.iter();
+        trace.quoted = lines.map(|line| format!("{role} | {line}")).collect();
+        trace.focus = Some(LogFocus::Crash { role, time_us });
     }
 }

@@ -162,7 +162,13 @@ impl ProgramRun {
         }
         let after_faults_us = is_after_faults.then_some(self.world.now_us);
         (self.nodes).follow(&entry, &involved, after_faults_us);
-        self.unread_since_start.follow(&entry);
+        let is_old = (entry.key.as_ref()).is_some_and(|key| self.old_keys.contains(key));
+        if let Some(done) = entry
+            .done
+            .filter(|_| is_after_faults && is_old && !entry.is_write)
+        {
+            self.nodes.follow_old_read(done, &involved);
+        }
         if let Some(majority) = &mut self.majority {
             match entry.done {
                 Some(Done::Ok) if entry.is_write => self.note_successful_write(),
@@ -180,7 +186,8 @@ impl ProgramRun {
         self.world.recorder.count_client_operation();
         match entry.key {
             Some(key) if entry.is_write && healed_line.is_none() => {
-                _ = self.unread_keys.insert(key);
+                self.old_keys.insert(key.clone());
+                self.unread_keys.insert(key);
             }
             Some(key) if is_after_faults && (!entry.is_write || entry.is_conditional) => {
                 _ = self.unread_keys.remove(&key);

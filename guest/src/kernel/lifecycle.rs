@@ -11,7 +11,7 @@ use afterimage_disk::disk::SimFs;
 
 use super::{Kernel, Process, Stall, State, System, Thread, Wait, calls};
 use crate::data_dir::DataDir;
-use crate::interface::{GuestError, Program, Stream};
+use crate::interface::{Event, GuestError, Program, Stream};
 use crate::machine::Hardware;
 use crate::objects::{Progress, Table};
 use crate::sandbox::Sandbox;
@@ -21,6 +21,15 @@ use crate::{cpu, vdso};
 
 /// The code segment of a 64-bit program.
 const CODE_64: u64 = 0x33;
+/// `SIGQUIT` leaves a core too, but supervisors send it to stop their workers.
+const CRASHES: [i32; 6] = [
+    libc::SIGABRT,
+    libc::SIGBUS,
+    libc::SIGFPE,
+    libc::SIGILL,
+    libc::SIGSEGV,
+    libc::SIGTRAP,
+];
 
 pub fn killed_from_outside() -> GuestError {
     io::Error::other("a process was killed from outside, perhaps for lack of memory").into()
@@ -260,6 +269,11 @@ impl Kernel<'_> {
             return Err(killed_from_outside());
         }
         self.keep_core(status)?;
+        let end = ExitStatus::from_raw(status);
+        if self.process().parent.is_some() && end.signal().is_some_and(|it| CRASHES.contains(&it)) {
+            let name = process.name()?;
+            self.hardware.events.push(Event::Crashed(name, end));
+        }
         self.end_process(process, status);
         Ok(())
     }

@@ -60,7 +60,7 @@ impl Kernel<'_> {
         let mut stop = if is_exec && self.has_siblings() {
             stop_after_exec(tracee)?
         } else {
-            cpu::next_stop(tracee)?
+            cpu::next_stop(tracee, self.hardware.is_interrupted)?
         };
         if state == State::Restartable && matches!(stop, Stop::Signal(_)) {
             tracee.set_registers(Registers {
@@ -107,7 +107,7 @@ impl Kernel<'_> {
                     return Err(super::lifecycle::killed_from_outside());
                 }
             }
-            stop = cpu::next_stop(tracee)?;
+            stop = cpu::next_stop(tracee, self.hardware.is_interrupted)?;
         };
         self.end_turn(tracee.registers()?, next, stop == Stop::Interrupted);
         Ok(())

@@ -16,6 +16,7 @@ const LINE_BYTES_MAX: usize = 16 << 20;
 pub struct Output {
     stream: Stream,
     line: Vec<u8>,
+    has_had_line: bool,
 }
 
 impl Output {
@@ -23,6 +24,7 @@ impl Output {
         Output {
             stream,
             line: Vec::new(),
+            has_had_line: false,
         }
     }
 
@@ -45,6 +47,7 @@ impl Output {
 
     fn take_line(&mut self) -> Event {
         let line = mem::take(&mut self.line);
+        self.has_had_line = true;
         Event::Line(self.stream, String::from_utf8_lossy(&line).into_owned())
     }
 }
@@ -78,6 +81,14 @@ impl Objects {
             bytes.extend(text.as_bytes());
             self.wake(id, IN);
         }
+    }
+
+    /// A full buffer ends in the middle of a line, and one that has never filled leaves no line at all.
+    pub fn has_unflushed_assertions(&self) -> bool {
+        self.all.values().any(|object| {
+            matches!(&object.kind, Kind::Output(it)
+                if it.stream == Stream::Assertions && (!it.has_had_line || !it.line.is_empty()))
+        })
     }
 
     /// Some SDKs give up the file for their assertions unless they can truncate it, or seek in it.

@@ -3,9 +3,10 @@
 
 use std::path::Path;
 
-use afterimage_cluster::__private::{ProgramRunner, Signature};
+use afterimage_cluster::__private::{ProgramOutcome, ProgramRunner, Signature};
+use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{Outcome, Plan, RuleId};
+use afterimage_sim::__private::{Outcome, Plan, Refusal, RuleId};
 use afterimage_sim::shrink::StopReason;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -39,6 +40,9 @@ pub struct Failure {
     /// Only for real programs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signature: Option<Signature>,
+    /// The other failures of the seed's own run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    also: Vec<String>,
     /// `null` with `--no-shrink`, or if the run was too slow to be repeated.
     shrunk: Option<ShrunkFrom>,
     /// The explanation for the terminal; empty if there is no `page`.
@@ -69,6 +73,7 @@ impl Failure {
             detail: run.report.detail().to_owned(),
             signature: (run.report.resolved.cluster_file.as_ref())
                 .and_then(|_| Signature::of(&run.report)),
+            also: run.report.programs().further_failures(),
             shrunk: None,
             story: Vec::new(),
         }
@@ -142,9 +147,11 @@ impl Failure {
             let replay = cli::replay_command(&path, mutant.map(|mutant| mutant.name));
             let runner = runner.for_failure(/* seeks_cause */ handling.shrinks);
             let explained = runner.explain(&report.resolved, replay);
-            let page = path.with_extension("html");
-            self.story = explained.text();
-            self.page = files::attach(&page, &explained.html(&explained.document()));
+            if !matches!(explained.report.refusal, Some(Refusal::Interrupted)) {
+                let page = path.with_extension("html");
+                self.story = explained.text();
+                self.page = files::attach(&page, &explained.html(&explained.document()));
+            }
         }
     }
 
@@ -173,6 +180,8 @@ impl Failure {
     pub fn text(&self, mutant: Option<&str>) -> String {
         let mut lines = vec![self.headline()];
         lines.extend(self.story.iter().cloned());
+        let also = self.also.iter();
+        lines.extend(also.map(|other| format!("  also      {}", safe_line(other))));
         if let Some(shrunk) = &self.shrunk {
             let caveat = if shrunk.minimal {
                 ""

@@ -4,9 +4,9 @@ use afterimage_disk::numbers::plural;
 use afterimage_sim::verdict::Verdict;
 use quick_junit::{NonSuccessKind, TestCaseStatus};
 
-use super::SeedRun;
 use super::known::KnownRun;
 use super::report::{CampaignReport, Totals};
+use super::{SeedRun, excused};
 use crate::junit::{Junit, failure, passed, skipped};
 
 /// The suite for what concerns no single seed.
@@ -84,6 +84,11 @@ pub fn add_totals(junit: &mut Junit, totals: &Totals) {
 pub fn finish(mut junit: Junit, campaign: &CampaignReport) {
     for gap in &campaign.inconclusive {
         junit.add_gap(CAMPAIGN, gap);
+    }
+    let programs = campaign.totals.programs.iter();
+    for (name, kind) in programs.flat_map(|it| it.excused.kinds()) {
+        let why = format!("{}: {}", excused::row_name(kind.warns), kind.describe());
+        junit.add(CAMPAIGN, name, skipped(&why));
     }
     for what in campaign
         .skipped_in_words()

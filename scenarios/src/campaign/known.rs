@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use afterimage_cluster::__private::signature_groups;
+use afterimage_cluster::__private::{ProgramOutcome, signature_groups};
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::plural;
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,9 @@ pub struct KnownRun {
     pub detail: String,
     /// The text that it has matched.
     pub known: String,
+    /// The other failures of the run, which are known too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    also: Vec<String>,
 }
 
 impl KnownRun {
@@ -33,6 +36,7 @@ impl KnownRun {
             rule: rule.to_string(),
             detail: run.report.detail().to_owned(),
             known,
+            also: run.report.programs().further_failures(),
         }
     }
 }
@@ -58,7 +62,16 @@ pub fn rows(report: &CampaignReport) -> Vec<(&'static str, String)> {
         let warning = format!("--known {} matches no failure", shell_word(text));
         ("warning", warning)
     });
-    suppressed.chain(unmatched).collect()
+    let (known_runs, runs) = (report.totals.set_aside, report.totals.seeds);
+    let crowded = (2 * known_runs > runs).then(|| {
+        let runs = plural(runs, "run");
+        let warning = format!(
+            "{known_runs} of {runs} had a known failure, which can cut a run short or hide another; \
+             leave its faults out of `faults`"
+        );
+        ("warning", warning)
+    });
+    suppressed.chain(unmatched).chain(crowded).collect()
 }
 
 /// Lists the signatures of the failures, as the text to paste.

@@ -6,6 +6,7 @@ pub mod commands;
 mod corpus;
 pub mod digest;
 pub mod excess;
+pub mod excused;
 mod failure;
 mod github;
 pub mod junit;
@@ -106,7 +107,10 @@ impl Campaign {
         mut take: impl FnMut(SeedRun, Triage) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
         let runner = Runner::new(self.mutant).for_programs(self.cluster.as_ref());
-        let runner = runner.jobs(self.jobs).until(interrupt::requested);
+        let runner = runner.jobs(self.jobs).until(interrupt::must_stop);
+        if let Some(time) = self.time.filter(|_| self.cluster.is_some()) {
+            interrupt::limit_time(time)?;
+        }
         let source_of = |number| {
             let (turn, nth) = self.shares.turn(self.in_campaign(number));
             let (scenario, seed) = (self.scenarios[turn], self.first_seed.wrapping_add(nth));

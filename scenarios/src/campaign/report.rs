@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use afterimage_cluster::__private::ProgramOutcome;
+use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::shard::Shard;
 use afterimage_sim::__private::{FAULT_NAMES, SearchProgress};
@@ -12,8 +13,9 @@ use afterimage_sim::report::Activity;
 use afterimage_sim::verdict::Verdict;
 use serde::{Deserialize, Serialize};
 
+use super::excused::{self, Excused};
 use super::failure::Failure;
-use super::known::KnownRun;
+use super::known::{self, KnownRun};
 use super::labels::{Name, Reached, Unreached};
 use super::outside::OutsideRun;
 use super::turns::Shares;
@@ -58,6 +60,9 @@ pub struct CampaignReport {
     /// The known texts that no failure has matched.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmatched_known: Vec<String>,
+    /// A warning makes the campaign inconclusive.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub denies_warnings: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard: Option<ShardRuns>,
 }
@@ -138,6 +143,8 @@ pub struct ProgramTotals {
     pub with_writes: u64,
     pub refused_calls: Counts,
     pub warnings: Counts,
+    #[serde(default, skip_serializing_if = "Excused::is_empty")]
+    pub excused: Excused,
     /// The successful operations, by the node that answered them.
     #[serde(default)]
     pub served: Counts,
@@ -166,6 +173,7 @@ impl ProgramTotals {
             warnings: (facts.warnings.iter().cloned())
                 .map(|it| (it.into(), 1))
                 .collect(),
+            excused: Excused::of_run(run),
             served: (facts.served.iter())
                 .map(|(node, count)| (node.clone().into(), *count))
                 .collect(),
@@ -181,6 +189,7 @@ impl ProgramTotals {
         add_counts(&mut self.untested, other.untested);
         add_counts(&mut self.refused_calls, other.refused_calls);
         add_counts(&mut self.warnings, other.warnings);
+        self.excused.add(other.excused);
         add_counts(&mut self.served, other.served);
         add_counts(&mut self.assertions, other.assertions);
     }
@@ -198,8 +207,7 @@ impl Totals {
         )
     }
 
-    /// The name and the text of each row that only the summary of real programs has.
-    pub fn rows_of_programs(&self) -> Vec<(&'static str, String)> {
+    fn rows_of_programs(&self) -> Vec<(&'static str, String)> {
         let Some(programs) = &self.programs else {
             return Vec::new();
         };
@@ -228,6 +236,8 @@ impl Totals {
                 );
             }
         }
+        let kinds = programs.excused.kinds();
+        rows.extend(kinds.map(|(_, it)| (excused::row_name(it.warns), it.describe())));
         rows.extend(self.gap_of_programs().map(|it| ("unproven", it.to_owned())));
         rows
     }
@@ -393,6 +403,11 @@ impl CampaignReport {
         self.shard.as_ref().is_some_and(|runs| runs.shard.of > 1)
     }
 
+    /// The name and the text of each row that only the summary of real programs has.
+    pub fn rows_of_programs(&self) -> Vec<(&'static str, String)> {
+        [self.totals.rows_of_programs(), known::rows(self)].concat()
+    }
+
     pub fn early_end(&self) -> Option<String> {
         let error = self
             .error
@@ -426,6 +441,9 @@ impl CampaignReport {
         gaps.extend(totals.missed.iter().map(Unreached::to_string));
         gaps.extend(excess::of_scenarios(self));
         gaps.extend(totals.gap_of_programs().map(str::to_owned));
+        let warnings = self.rows_of_programs().into_iter();
+        let denied = warnings.filter(|(name, _)| *name == "warning" && self.denies_warnings);
+        gaps.extend(denied.map(|(_, text)| format!("denied warning: {}", safe_line(&text))));
         gaps
     }
 

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
-use afterimage_cluster::__private::{Ruling, Triage};
+use afterimage_cluster::__private::{ProgramRunner, Ruling, Triage};
 use afterimage_disk::__private::ThreadRefused;
 use afterimage_disk::numbers::plural;
 use afterimage_sim::__private::{Refusal, note_failure};
@@ -63,6 +63,7 @@ pub struct Handling<'a> {
     pub keeps_going: bool,
     pub shrinks: bool,
     pub prints_stats: bool,
+    pub denies_warnings: bool,
     /// The report is for `merge`.
     pub is_shard: bool,
     /// The reader is new, and is told what to try next.
@@ -135,6 +136,7 @@ pub fn run(mut campaign: Campaign, handling: &Handling) -> Result<Status, Error>
         inconclusive: Vec::new(),
         skipped,
         unmatched_known: tally.unmatched_known,
+        denies_warnings: handling.denies_warnings,
         shard: handling.is_shard.then(|| ShardRuns {
             shard: campaign.shard,
             runs: tally.run_digests,
@@ -184,6 +186,17 @@ impl Tally {
         progress: &mut Progress,
         out: &mut Out,
     ) -> Result<ControlFlow<()>, Error> {
+        let uncovered = match &triage.ruling {
+            Ruling::Undecided => return Ok(ControlFlow::Continue(())),
+            Ruling::Uncovered(plan, focus) => {
+                run.runner = run.runner.focused(focus.clone());
+                Some(run.runner.run(plan))
+            }
+            Ruling::Stands | Ruling::Suppressed => None,
+        };
+        if (uncovered.iter()).any(|it| matches!(it.refusal, Some(Refusal::Interrupted))) {
+            return Ok(ControlFlow::Continue(()));
+        }
         let own = Totals::of_run(&run);
         let restarts = own.activity.crashes + own.activity.kills;
         if (campaign.cluster.as_ref()).is_some_and(|cluster| cluster.file.restart_limit.is_none())
@@ -202,22 +215,18 @@ impl Tally {
         }
         (self.unmatched_known).retain(|text| !triage.matched.contains(text));
         let mut command = None;
-        match triage.ruling {
-            Ruling::Stands => {}
-            Ruling::Uncovered(failed) => {
-                run.report = *failed;
-                command = Some(command_for_plan(campaign, &run)?);
+        if let Some(failed) = uncovered {
+            run.report = failed;
+            command = Some(command_for_plan(campaign, &run)?);
+        } else if matches!(triage.ruling, Ruling::Suppressed) {
+            let known = KnownRun::of(&run, triage.matched[0].clone());
+            if let Some(junit) = &mut self.junit {
+                junit::add_known(junit, &known);
             }
-            Ruling::Suppressed => {
-                let known = KnownRun::of(&run, triage.matched[0].clone());
-                if let Some(junit) = &mut self.junit {
-                    junit::add_known(junit, &known);
-                }
-                self.totals.set_aside += 1;
-                self.totals.known_failures.push(known);
-                progress.advance(|| failures_so_far(&self.totals));
-                return Ok(ControlFlow::Continue(()));
-            }
+            self.totals.set_aside += 1;
+            self.totals.known_failures.push(known);
+            progress.advance(|| failures_so_far(&self.totals));
+            return Ok(ControlFlow::Continue(()));
         }
         let text = record_run(
             campaign,

@@ -12,8 +12,8 @@ use anstyle::Style;
 use super::labels::Name;
 use super::report::{CampaignReport, Counts, Planned, Totals};
 use super::{Campaign, excess, known, outside};
-use crate::cli;
 use crate::out::style::{RED, YELLOW, styled};
+use crate::{cli, interrupt};
 
 /// The width of the column with the names of the rows.
 const INDENT: usize = 12;
@@ -61,6 +61,13 @@ pub fn print(
     {
         row(&format!("{YELLOW}partial{YELLOW:#}   "), &what)?;
     }
+    if interrupt::is_overdue() {
+        let grace = seconds(interrupt::GRACE);
+        row(
+            "cut",
+            &format!("what was still under way {grace} after --time was given up"),
+        )?;
+    }
     if let Some(waited) = totals.waited_in_words() {
         row("waited", &waited)?;
     }
@@ -92,7 +99,7 @@ pub fn print(
             row("corpus", &corpus)?;
         }
     }
-    for (name, text) in [totals.rows_of_programs(), known::rows(report)].concat() {
+    for (name, text) in report.rows_of_programs() {
         row(name, &safe_line(&text))?;
     }
     if stats {

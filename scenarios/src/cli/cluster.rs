@@ -22,7 +22,7 @@ pub struct ClusterArgs {
     /// First seed: a number, or any other string, which is hashed
     #[arg(long, value_name = "S", default_value = "1")]
     pub first_seed: Seed,
-    /// Stop starting new seeds after this time, such as 90s, 5m or 1h30m
+    /// Stop starting new seeds after this time, such as 90s, 5m or 1h30m, and give up the rest 10 s later
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub time: Option<Duration>,
     /// Number of seeds to run in parallel [default: one per core]
@@ -37,6 +37,9 @@ pub struct ClusterArgs {
     /// Suppress failures whose message or signature contains TEXT; may be repeated
     #[arg(long, value_name = "TEXT", value_parser = |text: &str| KnownText::try_from(text.to_owned()))]
     pub known: Vec<KnownText>,
+    /// Exit with 3 if the summary has a warning
+    #[arg(long)]
+    pub deny_warnings: bool,
     /// Do not shrink failures, and leave the search for a missing sync to `replay`
     #[arg(long)]
     pub no_shrink: bool,

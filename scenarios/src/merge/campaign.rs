@@ -70,6 +70,7 @@ impl Report for CampaignReport {
         self.totals.add(other.totals);
         self.jobs += other.jobs;
         self.interrupted |= other.interrupted;
+        self.denies_warnings |= other.denies_warnings;
         self.error = self.error.take().or(other.error);
         let counts = self.not_run.zip(other.not_run);
         self.not_run = counts.map(|(own, other)| Number(own.0.saturating_add(other.0)));
@@ -159,7 +160,7 @@ fn print(report: &CampaignReport, shards: &Shards, out: &mut Out) -> Result<(), 
     for excess in excess::of_scenarios(report) {
         writeln!(out, "  too many  {excess}")?;
     }
-    for (name, text) in [totals.rows_of_programs(), known::rows(report)].concat() {
+    for (name, text) in report.rows_of_programs() {
         writeln!(out, "  {name:<10}{}", safe_line(&text))?;
     }
     writeln!(out, "  digest    {}", report.digest)?;

@@ -10,7 +10,8 @@ mod perfetto;
 use std::io::Write;
 use std::path::Path;
 
-use afterimage_cluster::__private::{Halt, ProgramOutcome, ProgramRunner};
+use afterimage_cluster::__private::{Halt, ProgramFinding, ProgramOutcome, ProgramRunner};
+use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::{grouped, plural, seconds};
 use afterimage_sim::__private::{
     Explained, IdleStep, Outcome, Plan, Refusal, RuleId, Runner, idle_steps, note_failure,
@@ -23,6 +24,7 @@ use afterimage_sim::verdict::{Invariant, Verdict};
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::campaign::excused;
 use crate::campaign::report::{assertion_rows, served_in_words};
 use crate::cli::{self, PACKED_PREFIX, ReplayArgs, Seed, SeedOrFile};
 use crate::clock::Stopwatch;
@@ -163,6 +165,9 @@ fn run_and_report(args: &ReplayArgs, loaded: LoadedPlan) -> Result<Status, Error
         wall_s: json::seconds(wall),
         idle_steps: idle_steps(report),
         refusal: report.refusal.as_ref().map(Refusal::with_log),
+        findings: (report.programs().findings.iter())
+            .map(JsonFinding::of)
+            .collect(),
     };
     json::write(json, &json_report);
     if args.cores.is_some() {
@@ -231,6 +236,28 @@ struct JsonReport<'a> {
     idle_steps: Vec<IdleStep>,
     #[serde(skip_serializing_if = "Option::is_none")]
     refusal: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    findings: Vec<JsonFinding<'a>>,
+}
+
+#[derive(Serialize)]
+struct JsonFinding<'a> {
+    rule: &'static str,
+    detail: &'a str,
+    /// The reason. `None` for a failure.
+    excused: Option<&'static str>,
+    last_words: &'a [String],
+}
+
+impl<'a> JsonFinding<'a> {
+    fn of(finding: &'a ProgramFinding) -> Self {
+        JsonFinding {
+            rule: finding.found.rule.name(),
+            detail: &finding.found.detail,
+            excused: finding.exemption.map(|it| it.reason),
+            last_words: &finding.last_words,
+        }
+    }
 }
 
 /// Says where the run may not be the one that the user meant.
@@ -251,6 +278,11 @@ fn print_notes(
     }
     for warning in &report.programs().warnings {
         writeln!(out, "  warning   {warning}")?;
+    }
+    let verdicts = usize::from(report.violation.is_some());
+    for finding in report.programs().findings.iter().skip(verdicts) {
+        let name = (finding.exemption).map_or("also", |it| excused::row_name(it.warns));
+        writeln!(out, "  {name:<9} {}", safe_line(&finding.describe()))?;
     }
     let nodes = loaded.plan.cluster.nodes;
     if loaded.is_hand_written

@@ -36,7 +36,11 @@ impl LoadedPlan {
     /// The runner with the plan's members.
     pub fn runner(&self, mutant: Option<&'static MutantInfo>) -> Runner {
         let runner = Runner::new(mutant).for_programs(self.cluster.as_ref());
-        runner.until(crate::interrupt::requested)
+        let runner = runner.until(crate::interrupt::requested);
+        match self.expect.first() {
+            Some(expected) => runner.expecting(expected.verdict),
+            None => runner,
+        }
     }
 }
 

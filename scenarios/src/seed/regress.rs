@@ -193,7 +193,9 @@ pub(super) fn verdict_of(
             options = options.traced(Detail::Story);
         }
         let runner = Runner::new(mutant).for_programs(file.cluster.as_ref());
-        let mut report = runner.run_bounded(plan, options, |_| {});
+        let mut report = runner
+            .expecting(expected)
+            .run_bounded(plan, options, |_| {});
         if file.is_hand_written {
             require_effects(&mut report);
         }

@@ -168,6 +168,7 @@ fn renew_file(
         return Ok(Err(not_found(&format!("fails with {invariant}"), budget)));
     };
     let runner = Runner::new(mutant).for_programs(file.cluster.as_ref());
+    let runner = runner.expecting(Verdict::Fail(invariant));
     let shrunk = smallest_with_progress(runner, &goal, failed, jobs, budgets.shrink_renewed);
     let plan = shrunk.report.resolved.clone();
     replace_plan(path, &plan)?;
@@ -202,7 +203,9 @@ fn find(
         let plan = plan.unwrap_or_else(|| near(old, seed));
         let run = |plan: &Plan, &(mutant, verdict): &(_, Verdict)| {
             let runner = Runner::new(mutant).for_programs(file.cluster.as_ref());
-            let report = runner.run_with(plan, RunOptions::with_mutant(mutant));
+            let report = runner
+                .expecting(verdict)
+                .run_with(plan, RunOptions::with_mutant(mutant));
             let is_reached =
                 mutant.is_some() || regress::missed_points(reaches, &report).is_empty();
             (report.verdict == verdict && is_reached).then_some(report)

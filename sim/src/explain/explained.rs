@@ -28,8 +28,11 @@ impl Runner {
     /// Runs the plan with its trace, and explains the run.
     pub fn explain(&self, plan: &Plan, replay: String) -> Explained {
         let options = self.options().traced(Detail::Story);
-        // Even after a signal, a failure that was found is worth one more run.
-        let finishing = self.clone().until(|| false);
+        // Even after a signal, a failure that was found is worth one more run, unless that takes long.
+        let finishing = match self.external() {
+            Some(_) => self.clone(),
+            None => self.clone().until(|| false),
+        };
         let mut report = finishing.run_bounded(plan, options, |_| {});
         if report.violation.is_some() {
             report = finishing
