@@ -78,8 +78,9 @@ def _perform(client: object, f: str, arguments: list[object]) -> dict[str, objec
             return {"error": f"{f} has returned a generator, so its work was not done"}
         return {"type": "ok"}
     # A generator does its work here, where an exception still counts for the operation.
-    is_lazy = isinstance(result, Iterable) and not isinstance(result, (str, bytes, bytearray))
-    return {"type": "ok", "value": list(result) if is_lazy else result}
+    if isinstance(result, Iterable) and not isinstance(result, (str, bytes, bytearray)):
+        result = list(result)
+    return {"type": "ok", "value": result}
 
 
 def _finish(result: object) -> object:
