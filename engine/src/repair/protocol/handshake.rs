@@ -70,9 +70,10 @@ impl Protocol {
         // Those may name witnesses that the member does not know.
         let is_outsider =
             || !raft.membership().voters.contains(&self.memory.id) || self.members(raft).is_empty();
-        // A witness could only cause the doubt that the member has. But a member that accepts a loss
+        // A witness could only cause the doubt that the member has. But a member with a consent
         // must hear of every peer that may have a better log.
-        let needs_no_witness = raft.doubt() == Some(Doubt::Votes) && !self.memory.accepts_loss();
+        let needs_no_witness =
+            raft.doubt() == Some(Doubt::Votes) && self.memory.agreed_index.is_none();
         self.may_wait()
             && !needs_no_witness
             && ((is_outsider() && rule!(JoinersWaitForUnknownPeers))
