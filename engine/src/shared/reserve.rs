@@ -42,6 +42,9 @@ const OPEN_DIVISOR: u64 = 4;
 /// On a nearly full disk, a *group* (the batches written together) is at most 1/32 of the reserve,
 /// because the next open writes the group again.
 const GROUP_DIVISOR: u64 = 32;
+/// Any other group takes at most a quarter of the space that the next snapshot does not need. It is
+/// written whole or not at all, and the space for that snapshot is checked only between segments.
+const SPARE_DIVISOR: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(crate) struct Reserve {
@@ -58,6 +61,8 @@ pub(crate) struct Reserve {
     borrowers: u32,
     /// The disk is nearly full, see [`update_is_nearly_full`].
     is_nearly_full: bool,
+    /// The free space at that time, less the size of the snapshot. `None` without a reserve.
+    spare_bytes: Option<u64>,
     /// Granted to the writer's next group.
     pub overdraft: Option<Overdraft>,
 }
@@ -105,6 +110,13 @@ impl Reserve {
     /// synced, because the next open may have no space to rewrite more than one.
     pub fn group_bytes(&self) -> Option<u64> {
         self.is_nearly_full.then_some(self.size / GROUP_DIVISOR)
+    }
+
+    /// The size limit of any group, with the headers of its records.
+    pub fn group_bytes_max(&self) -> u64 {
+        let of_spare = |spare: u64| (spare / SPARE_DIVISOR).max(self.size / GROUP_DIVISOR);
+        let limit = self.group_bytes().or(self.spare_bytes.map(of_spare));
+        limit.unwrap_or(u64::MAX)
     }
 }
 
@@ -154,13 +166,14 @@ pub(crate) async fn begin(shared: &Shared) -> Result<()> {
     }
 }
 
-/// Brings the file to its full size before entries are appended at `base`.
+/// Brings the file to its full size before entries are appended at `base`. Returns whether a
+/// commit or a purge waits for them, so that they may take less.
 ///
 /// # Errors
 ///
 /// There is no space for that: the log has to wait.
-pub(crate) async fn refill_before_append(shared: &Shared, base: Index) -> Result<()> {
-    let (size, overdraft) = {
+pub(crate) async fn refill_before_append(shared: &Shared, base: Index) -> Result<bool> {
+    let (size, is_exempt, overdraft) = {
         let mut state = shared.state();
         let overdraft = state.reserve.overdraft.take();
         let follows_snapshot = base.prev() <= state.snapshot_index();
@@ -169,10 +182,10 @@ pub(crate) async fn refill_before_append(shared: &Shared, base: Index) -> Result
         sometimes!(BegunAfterSnapshot, is_exempt && !state.reserve.is_whole());
         let size = if is_exempt { 0 } else { state.reserve.size };
         let floor = overdraft.map(|overdraft| overdraft.floor(state.reserve.size));
-        (size, floor)
+        (size, is_exempt, floor)
     };
     let Some(floor) = overdraft else {
-        return refill(shared, size).await;
+        return refill(shared, size).await.map(|()| is_exempt);
     };
     if let Some(_claim) = Claim::new(shared) {
         match shrink(shared, floor).await {
@@ -181,7 +194,7 @@ pub(crate) async fn refill_before_append(shared: &Shared, base: Index) -> Result
             result => drop(result?),
         }
     }
-    refill(shared, size.min(floor)).await
+    refill(shared, size.min(floor)).await.map(|()| true)
 }
 
 /// Gives up what the file has above `to`. Returns whether that was anything. Needs the [`Claim`].
@@ -366,8 +379,13 @@ pub(crate) fn update_is_nearly_full(shared: &Shared) -> bool {
     let to_rewrite = (shared.state().unsynced.bytes() + segment_bytes).min(unsynced_bytes);
     // Enough is room for that, for two more segments, and for a reserve.
     let enough = (to_rewrite + 2 * segment_bytes).saturating_add(reserve_bytes);
-    let is_nearly_full =
-        reserve_bytes > 0 && shared.dir.free_space().is_some_and(|free| free < enough);
-    shared.state().reserve.is_nearly_full = is_nearly_full;
+    let free_bytes = (reserve_bytes > 0)
+        .then(|| shared.dir.free_space())
+        .flatten();
+    let is_nearly_full = free_bytes.is_some_and(|free| free < enough);
+    let mut state = shared.state();
+    let snapshot_bytes = state.snapshot.as_ref().map_or(0, |s| s.data_len());
+    state.reserve.spare_bytes = free_bytes.map(|free| free.saturating_sub(snapshot_bytes));
+    state.reserve.is_nearly_full = is_nearly_full;
     is_nearly_full
 }

@@ -139,11 +139,16 @@ impl Usage {
         self.segment.min(self.capacity / 4).max(self.snapshot / 8)
     }
 
+    /// The size of the next snapshot, if the state grows slowly.
+    fn next_snapshot(&self) -> u64 {
+        self.snapshot + self.snapshot / 16
+    }
+
     /// Whether the next snapshot fits now, and might not after one more segment.
     fn is_last_chance(&self) -> bool {
         let used = self.reserve - self.lendable + self.snapshot + self.log;
         let for_snapshot = self.capacity.saturating_sub(used);
-        let safe = self.snapshot + self.snapshot / 16 + self.segment;
+        let safe = self.next_snapshot() + self.segment;
         (self.snapshot..safe).contains(&for_snapshot)
     }
 }
@@ -216,16 +221,23 @@ fn base_after(state: &State, bytes: u64) -> Index {
     base
 }
 
-/// Called before the writer begins a segment.
+/// Called before the writer begins a segment. `is_exempt`: a commit or a purge waits for that segment.
 ///
 /// # Errors
 ///
 /// "No space", if the next snapshot needs that space. Without the snapshot nothing could be purged.
-pub(crate) fn check_new_segment(shared: &Shared) -> Result<()> {
+pub(crate) fn check_new_segment(shared: &Shared, is_exempt: bool) -> Result<()> {
     measure(shared);
     let state = shared.state();
     let usage = Usage::of(shared, &state, Index(0));
-    if state.space.can_free && usage.is_some_and(|usage| usage.is_last_chance()) {
+    // If no snapshot would free anything yet, only the reserve could take one that is due later.
+    let keeps_room = |usage: &Usage| {
+        state.space.can_free || (!is_exempt && usage.next_snapshot() > usage.lendable)
+    };
+    if usage
+        .filter(keeps_room)
+        .is_some_and(|usage| usage.is_last_chance())
+    {
         return Err(shared.dir.no_space(crate::snapshot::NAME));
     }
     Ok(())

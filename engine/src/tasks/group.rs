@@ -58,15 +58,18 @@ impl Group {
         // `Some` on a nearly full disk. The next open must have space to rewrite what may be
         // unsynced. So a group is small then, its records' headers count, and it is always synced.
         let disk_limit = state.reserve.group_bytes();
-        let usual_max = room.max(GROUP_BYTES.get()).min(GROUP_BYTES_ROOMY.get());
-        let bytes_max = disk_limit.unwrap_or(usual_max);
-        let mut bytes = 0;
+        let data_max = room.max(GROUP_BYTES.get()).min(GROUP_BYTES_ROOMY.get());
+        let data_max = disk_limit.unwrap_or(data_max);
+        let on_disk_max = state.reserve.group_bytes_max();
+        let (mut data, mut on_disk) = (0, 0);
         while let Some(batch) = state.queue.front() {
-            bytes += match disk_limit {
-                Some(_) => bytes_on_disk(&batch.entries),
-                None => batch.entries.iter().map(|e| e.data.len() as u64).sum(),
-            };
-            if bytes > bytes_max && !group.is_empty() {
+            data += batch
+                .entries
+                .iter()
+                .map(|e| e.data.len() as u64)
+                .sum::<u64>();
+            on_disk += bytes_on_disk(&batch.entries);
+            if (data > data_max || on_disk > on_disk_max) && !group.is_empty() {
                 break;
             }
             group.add(state.queue.pop_front()?, state.written_index);

@@ -214,7 +214,7 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
         (state.active.clone(), segment_bytes)
     };
     // Fails with a shortage if the space that is held back for a snapshot can't be allocated.
-    reserve::refill_before_append(shared, base).await?;
+    let is_exempt = reserve::refill_before_append(shared, base).await?;
     match active {
         Some(active) if group.cut.is_none() && active.end.offset < segment_bytes => {
             shared.observe(Event::Begin(Phase::Append));
@@ -233,7 +233,7 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
             shared.observe(Event::End(Phase::Truncate));
         }
         _ => {
-            space::check_new_segment(shared)?;
+            space::check_new_segment(shared, is_exempt)?;
             let phase = if group.cut.is_some() {
                 Phase::Truncate
             } else {
