@@ -10,6 +10,7 @@ mod faults;
 mod fixes;
 mod home;
 mod isolation;
+mod kills;
 mod later_saves;
 mod memory;
 mod observe;
