@@ -74,6 +74,7 @@ pub mod __private {
     pub use crate::explain::entries::{destination, is_within};
     pub use crate::explain::fixes::Fixes;
     pub use crate::explain::outcome::suppressed_images;
+    pub use crate::explain::remedy::{Remedy, is_named_like_a_lock};
     pub use crate::explain::replacement::abandoned_rewrite;
     pub use crate::explain::text::groups;
     pub use crate::explain::timeline::pending_before;

@@ -6,17 +6,19 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use super::entries::EntryKind;
+use super::entries::{EntryKind, is_within};
 use super::finding::{Finding, Kind, Missing};
 use super::fixes::{Fixes, Trial};
+use super::new_directory::NewDirectory;
 use super::patterns::{Edit, Pattern};
+use super::remedy::Remedy;
 use super::rewrites::Rewrite;
 use super::sqlite::Databases;
 use super::teller::Teller;
 use crate::diagnostic::{Diagnostic, Topic, render_all};
 use crate::numbers::plural;
 use crate::recording::origin::Origin;
-use crate::recording::{Recording, named};
+use crate::recording::{Op, Recording, named, role};
 
 /// How many files or source lines a finding names.
 const NAMED_MAX: usize = 6;
@@ -55,11 +57,17 @@ impl Fixes {
         }
         let databases = LazyCell::new(|| Databases::of(recording));
         let known = sqlite_patterns(recording, findings);
-        // Findings with one pattern share a fix.
+        let directories = NewDirectory::all(recording, findings);
+        let groups = groups(recording, findings);
+        // The findings of a group share a fix.
         let fixed = (0..findings.len()).filter(|index| self.has_fix(&findings[*index]));
-        let fixed = fixed.map(|at| known[at].as_ref().map(|it| &it.1).ok_or(at));
+        let fixed = fixed.map(|at| match &known[at] {
+            Some((_, database)) => Ok(&**database),
+            None => groups[at].as_deref().ok_or(at),
+        });
         let fixed = BTreeSet::from_iter(fixed).len();
-        let diagnostic = |(found, own): (&Finding, &Option<(&Pattern, Arc<str>)>)| {
+        let diagnostic = |(index, found): (usize, &Finding)| {
+            let own = &known[index];
             let (mut it, mut topic) = (teller.facts(found), teller.topic(found));
             if let Some((pattern, path)) = own {
                 topic = pattern.topic;
@@ -90,6 +98,8 @@ impl Fixes {
                         teller.add_syncs(&mut it, member, has_fix);
                     }
                 }
+            } else if let Some(directory) = directories.iter().find(|it| it.has(index)) {
+                teller.add_syncs_of_directory(&mut it, directory, findings, self.has_fix(found));
             } else if found.kind == Kind::MissingSync {
                 teller.add_syncs(&mut it, found, self.has_fix(found));
             } else if !self.rewrites_of(found).is_empty() {
@@ -104,6 +114,12 @@ impl Fixes {
                     "note",
                     "no fsync helps: it also fails with all earlier changes synced",
                 );
+            }
+            if let Some(remedy) = teller.remedy(found)
+                && own.is_none()
+                && !self.has_fix(found)
+            {
+                remedy.add_to(&mut it);
             }
             let is_setting = own.as_ref().is_some_and(|it| it.0.edit == Edit::AddSyncs);
             if let Some(proof) = self
@@ -122,7 +138,7 @@ impl Fixes {
             }
             it
         };
-        findings.iter().zip(&known).map(diagnostic).collect()
+        findings.iter().enumerate().map(diagnostic).collect()
     }
 
     fn has_fix(&self, found: &Finding) -> bool {
@@ -215,9 +231,17 @@ impl Fixes {
 
 /// For each finding, a key that it shares with the others that have the same cause and fix.
 pub fn groups(recording: &Recording, findings: &[Finding]) -> Vec<Option<String>> {
-    let known = sqlite_patterns(recording, findings).into_iter();
-    let key = |(pattern, path): (&Pattern, _)| format!("{}:{path}", pattern.name);
-    known.map(|it| it.map(key)).collect()
+    let directories = NewDirectory::all(recording, findings);
+    let known = sqlite_patterns(recording, findings).into_iter().enumerate();
+    let keys = known.map(|(index, known)| match known {
+        Some((pattern, path)) => Some(format!("{}:{path}", pattern.name)),
+        None => {
+            let directory = directories.iter().find(|directory| directory.has(index))?;
+            let profile = findings[index].profile;
+            Some(format!("new-directory:{profile}:{}", role(&directory.path)))
+        }
+    });
+    keys.collect()
 }
 
 /// For each finding, its pattern and its database.
@@ -231,6 +255,18 @@ fn sqlite_patterns(
         Some((Pattern::of_sqlite(&failure)?, failure.database))
     };
     findings.iter().map(pattern).collect()
+}
+
+fn add_sync_note(it: &mut Diagnostic, syncs: String, is_verified: bool) {
+    if is_verified {
+        it.note("fix", syncs);
+    } else {
+        it.note("missing", syncs);
+        it.note(
+            "note",
+            "that prevents this crash state; it is not verified for all others",
+        );
+    }
 }
 
 /// The event whose source line a finding shows.
@@ -308,6 +344,10 @@ impl Teller<'_> {
     }
 
     fn add_syncs(&self, it: &mut Diagnostic, found: &Finding, is_verified: bool) {
+        add_sync_note(it, self.syncs(found), is_verified);
+    }
+
+    fn syncs(&self, found: &Finding) -> String {
         let others = found.other_paths(self.recording, &self.outline);
         let mut syncs = Vec::from_iter(found.missing.iter().map(|missing| self.sync(missing)));
         // An alternative was verified with other paths of its own, which the finding does not have.
@@ -323,14 +363,68 @@ impl Teller<'_> {
         if found.places.len() > found.sync_count() + others.len() {
             text += ", each time";
         }
-        if is_verified {
-            it.note("fix", text);
-        } else {
-            it.note("missing", text);
-            it.note(
-                "note",
-                "that prevents this crash state; it is not verified for all others",
-            );
+        text
+    }
+
+    /// A report shows only one finding of the directory, whose fix must do for all of them.
+    fn add_syncs_of_directory(
+        &self,
+        it: &mut Diagnostic,
+        directory: &NewDirectory,
+        findings: &[Finding],
+        is_verified: bool,
+    ) {
+        let path = &directory.path;
+        it.note(
+            "cause",
+            format!("the files of the new directory {path} are not synced"),
+        );
+        let files = Vec::from_iter(directory.files.iter().map(|index| &findings[*index]));
+        let mut paths = Vec::from_iter(files.iter().map(|found| found.missing[0].path.clone()));
+        paths.extend(
+            files
+                .iter()
+                .flat_map(|found| found.other_paths(self.recording, &self.outline)),
+        );
+        // The same files in the directories of later saves are named once.
+        let mut roles = BTreeSet::new();
+        paths.retain(|file| roles.insert(role(file)) || is_within(file, path));
+        let prefix = format!("{path}/");
+        let names = paths.iter().filter_map(|file| file.strip_prefix(&prefix));
+        let elsewhere = paths.iter().filter(|file| !file.starts_with(&prefix));
+        let deadlines = files.iter().map(|found| found.missing[0].before);
+        let mut text = format!(
+            "fsync {prefix}{{{}}}, each after its last write and before {}{}. Do so in each such \
+             directory",
+            Vec::from_iter(names).join(", "),
+            self.refer_briefly(deadlines.min().expect("there are several")),
+            self.likewise(&Vec::from_iter(elsewhere.map(|file| &**file))),
+        );
+        for index in &directory.entries {
+            text += &format!(". Also {}", self.syncs(&findings[*index]));
+        }
+        add_sync_note(it, text, is_verified);
+    }
+
+    /// For a failure that no sync prevents.
+    fn remedy(&self, found: &Finding) -> Option<Remedy<'_>> {
+        if found.kind == Kind::MissingSync || found.unexplained {
+            return None;
+        }
+        let event = found.lost.last().map(|loss| loss.event).or(found.fatal)?;
+        let step = &self.outline.steps[event];
+        let is_write = matches!(self.recording.events[event].op, Op::Write { .. });
+        if found.kind == Kind::Torn && is_write && !step.in_place {
+            return Some(Remedy::for_torn_append(&step.path));
+        }
+        Remedy::for_lock(&step.path)
+    }
+
+    /// The evidence shows the event with its number and path.
+    fn refer_briefly(&self, event: usize) -> String {
+        match self.outline.steps[event].number {
+            Some(number) => format!("the {} ({number})", self.recording.events[event].op.kind()),
+            None => self.refer(event),
         }
     }
 
@@ -341,15 +435,10 @@ impl Teller<'_> {
             Missing { pages: true, .. } => format!("msync {path}"),
             _ => format!("fsync {path}"),
         };
-        // The evidence shows both events with their numbers and paths.
-        let refer = |event: usize| match self.outline.steps[event].number {
-            Some(number) => format!("the {} ({number})", self.recording.events[event].op.kind()),
-            None => self.refer(event),
-        };
         format!(
             "{call} after {}, before {}",
-            refer(missing.after),
-            refer(missing.before)
+            self.refer_briefly(missing.after),
+            self.refer_briefly(missing.before)
         )
     }
 

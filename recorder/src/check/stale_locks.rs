@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_disk::__private::backdate;
+use afterimage_disk::__private::{backdate, is_named_like_a_lock};
 use afterimage_disk::disk::{Entry, SimFs};
 
 use crate::recording::{Op, Recording};
@@ -35,10 +35,4 @@ impl<'a> Locks<'a> {
         }
         older
     }
-}
-
-fn is_named_like_a_lock(path: &str) -> bool {
-    let name = path.rsplit('/').next().unwrap_or(path).to_ascii_lowercase();
-    let mut words = name.split(|letter: char| !letter.is_ascii_alphabetic());
-    words.any(|word| matches!(word, "lock" | "lockfile" | "lockdir" | "locked" | "lck"))
 }
