@@ -3,6 +3,7 @@
 mod faults;
 mod known;
 mod log;
+mod on_ext4;
 mod recovery;
 mod replay;
 mod vacuous;

@@ -78,6 +78,14 @@ impl Effort {
         }
     }
 
+    /// For a further search after the first failure, which has been announced.
+    pub fn after_failure() -> Self {
+        Effort {
+            failed_at_us: OnceLock::from(0),
+            ..Effort::new()
+        }
+    }
+
     pub fn limit_time(&self, limit: TimeLimit) {
         self.time_limit.get_or_init(|| limit);
     }

@@ -6,6 +6,8 @@
 //! replayed, and the first one replaces the series that the search found. So the explanation, the
 //! trace and the replay key are of one crash.
 
+use std::collections::BTreeSet;
+
 use super::effort::Limit;
 use super::fault_report;
 use super::process::{self, ProcessRun};
@@ -178,20 +180,24 @@ impl<'a> Recorded<'a> {
         let fixes = Fixes::verify(&self.recording, options, self, &mut outcome);
         let findings = &outcome.explained.findings;
         let diagnostics = fixes.diagnostics_with_numbers(&self.recording, findings, &self.numbers);
-        let replayed = findings
-            .iter()
-            .zip(diagnostics)
-            .filter_map(|(finding, mut diagnostic)| {
+        let groups = explain::text::groups(&self.recording, findings);
+        let replayed = findings.iter().zip(diagnostics).zip(groups).filter_map(
+            |((finding, mut diagnostic), group)| {
                 let mut series = series.clone();
                 *series.crashes.last_mut()? = self.crash_of(&finding.crash)?;
                 let replay = Replay::of(under_test, &series);
                 diagnostic.message = replay.violation?;
                 self.note_inherited(finding, &mut diagnostic);
-                (!finding.unexplained).then_some((diagnostic, series, replay.key))
-            });
+                (!finding.unexplained).then_some((group, (diagnostic, series, replay.key)))
+            },
+        );
         let mut all = Vec::from_iter(replayed);
         let is_chosen = |diagnostic: &Diagnostic| under_test.filter.is_chosen(&diagnostic.message);
-        all.sort_by_key(|(diagnostic, ..)| (!is_chosen(diagnostic), diagnostic.rank));
+        all.sort_by_key(|(_, (diagnostic, ..))| (!is_chosen(diagnostic), diagnostic.rank));
+        // Each finding of a group has the fix for all of them.
+        let mut shown = BTreeSet::new();
+        all.retain(|(group, _)| group.clone().is_none_or(|group| shown.insert(group)));
+        let all = Vec::from_iter(all.into_iter().map(|(_, explained)| explained));
         match all.first() {
             Some((diagnostic, first, _)) => {
                 is_chosen(diagnostic).then(|| (Some(first.clone()), text(&all)))
@@ -294,7 +300,7 @@ pub(super) fn numbers_of(stage: &Stage) -> Vec<Option<u32>> {
     numbers
 }
 
-fn paragraph(text: &str) -> String {
+pub(super) fn paragraph(text: &str) -> String {
     wrapped("", "", text).join("\n") + "\n"
 }
 

@@ -9,6 +9,7 @@ mod fault_report;
 mod faults;
 mod known;
 pub(crate) mod launcher;
+mod on_ext4;
 mod position;
 mod process;
 mod replay;

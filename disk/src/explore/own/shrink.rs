@@ -3,7 +3,7 @@
 use super::replay::{Replay, Stage};
 use super::series::Series;
 use super::under_test::StoreUnderTest;
-use super::{Failure, explanation};
+use super::{Failure, explanation, on_ext4};
 use crate::explore::point::CrashKind;
 
 const SECTORS_OF_A_PAGE: usize = 8;
@@ -28,7 +28,11 @@ impl StoreUnderTest<'_> {
         self.announce(&found);
         let chosen = self.for_chosen_failure();
         let shrunk = chosen.shrink(chosen.simpler(&found).unwrap_or(found));
-        let (series, explanation) = explanation::explain(&chosen, shrunk);
+        let (series, mut explanation) = explanation::explain(&chosen, shrunk);
+        if let Some(remark) = on_ext4::remark(&chosen, &series).filter(|_| !explanation.is_empty())
+        {
+            explanation += &format!("\n{}", explanation::paragraph(&remark));
+        }
         let mut replay = Replay::of(self, &series);
         let stages = std::mem::take(&mut replay.stages);
         (

@@ -91,6 +91,14 @@ impl<'a> StoreUnderTest<'a> {
         }
     }
 
+    /// The same, for a search after the failure. It may cost as much as one stage of shrinking.
+    pub fn for_one_stage(&self, explore: Explore) -> Self {
+        StoreUnderTest {
+            effort: Arc::new(Effort::after_failure()),
+            ..self.anew(explore)
+        }
+    }
+
     fn suppressing(&self, suppressed: Suppressed) -> Self {
         StoreUnderTest {
             suppressed,
