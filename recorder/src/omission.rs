@@ -31,6 +31,16 @@ pub(crate) enum Omission {
     )]
     PrintsEarly,
     #[error(
+        "durability: some data shows only after the last printed line, so a kill loses it. If a \
+         line stands for that data, the program prints before it saves; if not, print one after it"
+    )]
+    SavesAfterLastLine,
+    #[error(
+        "whether the data is right next to an acknowledgement at which --observe fails: there is \
+         nothing to compare it with"
+    )]
+    NoReference,
+    #[error(
         "all crash states: the program changes no file that was there before it. Put its files \
          there with --copy, or test new ones with --observe"
     )]
@@ -75,6 +85,23 @@ pub(crate) enum Omission {
          so --observe can't tell what is right; write a --check that saves too"
     )]
     LaterSavesUnlike,
+    #[error(
+        "saving after a kill: the next run is unlike that after a clean exit, so --observe can't \
+         tell what is right; print the records themselves, or write a --check that saves too"
+    )]
+    RestartAfterKillUnlike,
+    #[error(
+        "saving after some crashes: the next run saves the same data again, which would hide a \
+         loss. Make the workload save new records in each run"
+    )]
+    LaterSavesRepeat,
+    #[error(
+        "saving after some crashes: a run after a crash reaches files outside of its directory, so \
+         no further crash was tried"
+    )]
+    LaterSavesChangeOutside,
+    #[error("saving after a crash: the next run can't be recorded: {0}")]
+    LaterSavesUnrecorded(String),
 
     // I/O faults.
     #[error("{0}")]
@@ -143,6 +170,8 @@ pub(crate) enum Omission {
          and saves the same, so --observe can't tell what is right; write a --check"
     )]
     RestartUnlike,
+    #[error("what some runs with an I/O fault do: their changes of your own files were refused")]
+    RefusedAfterFault,
 
     // Merged shards.
     #[error("unknown: a shard of an earlier version did not record its coverage")]

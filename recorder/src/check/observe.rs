@@ -4,12 +4,16 @@
 //! A *mark* is the state at the start, at an acknowledgement, or at the end. After `n`
 //! acknowledgements, a crash state must be observed like mark `n` or mark `n + 1`.
 //! `oracle` runs the observer.
+//!
+//! The mark at an acknowledgement has the files of a killed program, so it is not simply right. It
+//! is no reference if the observer fails on it, and `oracle` compares the last one with the end.
 
 mod command;
 mod diff;
 mod lines;
 mod oracle;
 mod output;
+mod times;
 mod unfinished;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,14 +29,16 @@ use crate::lock;
 use crate::recording::Recording;
 
 pub(super) use command::command;
+pub(super) use diff::lines_added;
 pub(super) use lines::Lines;
 pub(super) use oracle::Observing;
 pub(super) use output::{Output, Outputs};
+use times::without_times;
 use unfinished::unfinished;
 
 /// What one run of a command has shown. It does not depend on the acknowledgements, if the command
 /// is an observer. A check has no `output`.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone)]
 pub(crate) struct Observation {
     /// The error has the status and the message. So "no such file" before the program has started
     /// does not excuse "unexpected end of file" after a crash.
@@ -44,6 +50,25 @@ impl Observation {
     pub fn timeout(&self) -> Option<&Rejection> {
         self.verdict.as_ref().err().filter(|it| it.is_timeout)
     }
+}
+
+impl PartialEq for Observation {
+    fn eq(&self, other: &Self) -> bool {
+        // A library may print its error on standard output.
+        let error_text = |seen: &Observation| {
+            let text = seen.output.text.as_ref().filter(|_| seen.verdict.is_err());
+            text.map(|text| without_times(&String::from_utf8_lossy(text)))
+        };
+        end_alike(&self.verdict, &other.verdict)
+            && (self.output == other.output
+                || error_text(self).is_some_and(|text| Some(text) == error_text(other)))
+    }
+}
+
+/// Libraries put durations and times of day into their error messages. Those do not count.
+fn end_alike(one: &Verdict, other: &Verdict) -> bool {
+    let timeless = |verdict: &Verdict| verdict.clone().map_err(|error| error.map(without_times));
+    one == other || timeless(one) == timeless(other)
 }
 
 impl From<Verdict> for Observation {
@@ -198,6 +223,13 @@ impl<'a> Observer<'a> {
         Ok(observer)
     }
 
+    /// The run without a fault.
+    pub(super) fn without_fault(&self) -> &Observer<'a> {
+        self.reference
+            .as_ref()
+            .map_or(self, |(reference, _)| reference)
+    }
+
     pub(super) fn has_fault(&self) -> bool {
         self.reference.is_some()
     }
@@ -274,6 +306,6 @@ impl<'a> Observer<'a> {
         let between = lock(&self.between).get(&mark).cloned().unwrap_or_default();
         let marks = self.marks[mark..=mark + 1].iter();
         let mut seen = marks.filter_map(|mark| mark.seen.get()).chain(&*between);
-        seen.any(|seen| seen.verdict == *verdict)
+        seen.any(|seen| end_alike(&seen.verdict, verdict))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_disk::disk::{Kind, Profile, SimFs};
 
-use super::observe::{Lines, Observation};
+use super::observe::{Lines, Observation, lines_added};
 use super::{Checker, Checking, Trouble};
 use crate::omission::Omission;
 use crate::recording::{Recording, finished};
@@ -44,6 +44,14 @@ impl View {
                 seen.output.text.as_deref().map(String::from_utf8_lossy)
             }
             _ => None,
+        }
+    }
+
+    /// How many lines of the observer's output `earlier` lacks.
+    pub fn lines_added_to(&self, earlier: &View) -> usize {
+        match (self, earlier) {
+            (View::Observed(seen), View::Observed(earlier)) => lines_added(earlier, seen),
+            _ => 0,
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use afterimage_disk::lines::printable;
 use afterimage_disk::recording::short;
 
-use super::Observation;
+use super::{Observation, end_alike};
 use crate::check::message::Rejection;
 
 /// At most this many bytes of a line are shown, and this many of them precede the difference.
@@ -16,7 +16,8 @@ const LINES_MAX: usize = 2;
 
 /// The failure of a state that is not accepted. Each of the marks comes with its name.
 pub fn closest_difference(marks: &[(&str, Observation)], seen: &Observation) -> Rejection {
-    let has_other_output = |mark: &Observation| mark.verdict == seen.verdict && mark != seen;
+    let has_other_output =
+        |mark: &Observation| end_alike(&mark.verdict, &seen.verdict) && mark != seen;
     if let Err(failure) = &seen.verdict
         && !marks.iter().any(|(_, mark)| has_other_output(mark))
     {
@@ -24,7 +25,7 @@ pub fn closest_difference(marks: &[(&str, Observation)], seen: &Observation) -> 
     }
     let distance = |mark: &Observation| {
         let lines = Lines::of(mark, seen).map(|lines| lines.removed.len() + lines.added.len());
-        (mark.verdict != seen.verdict, lines)
+        (!end_alike(&mark.verdict, &seen.verdict), lines)
     };
     let others = marks.iter().filter(|(_, mark)| mark != seen);
     let closest = others.min_by_key(|(_, mark)| distance(mark));
@@ -80,8 +81,14 @@ fn lines(of: &Observation) -> Option<Vec<&[u8]>> {
     Some(text.split_inclusive(|byte| *byte == b'\n').collect())
 }
 
+/// How many lines only `later` has. Of outputs that are too large to keep, any difference is one.
+pub fn lines_added(earlier: &Observation, later: &Observation) -> usize {
+    let lines = Lines::of(earlier, later);
+    lines.map_or(usize::from(earlier != later), |lines| lines.added.len())
+}
+
 pub fn difference(expected: &Observation, seen: &Observation) -> String {
-    if expected.verdict != seen.verdict {
+    if !end_alike(&expected.verdict, &seen.verdict) {
         let [expected, seen] = [expected, seen].map(|one| match &one.verdict {
             Ok(()) => "it succeeds",
             Err(failure) => &failure.message,

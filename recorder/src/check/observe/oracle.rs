@@ -2,14 +2,15 @@
 //!
 //! What is cached is the observation of a state, never its verdict: that depends on the marks.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex};
 
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{CrashState, Finding};
 
-use super::diff::{closest_difference, difference, with_output};
+use super::diff::{closest_difference, difference, lines_added, with_output};
 use super::{Moment, Observation, Observer};
 use crate::check::executor::{Cache, Executor};
 use crate::check::oracle::{Attempt, Caveats, Halt, Oracle, unless_halted};
@@ -23,7 +24,7 @@ pub struct Observing<'a> {
     /// Whether the observer shows the same at all acknowledgements.
     is_constant: AtomicBool,
     /// What it has turned out not to test.
-    doubt: OnceLock<Omission>,
+    doubts: Mutex<BTreeSet<Omission>>,
 }
 
 impl<'a> Oracle<'a> for Observing<'a> {
@@ -35,10 +36,16 @@ impl<'a> Oracle<'a> for Observing<'a> {
         // A repeat looks at the marks again too: the output may have the time of day in it.
         let accepted = self.observer.accepted(interval);
         let mut others = Vec::new();
+        let mut lacks_reference = false;
         for (name, mark) in accepted.marks {
-            others.push((name, self.look(mark, cache)?));
-            if others.last().is_some_and(|(_, mark)| *mark == seen) {
+            let expected = self.look(mark, cache)?;
+            if expected.verdict.is_err() && !self.is_before_setup(mark)? {
+                lock(&self.doubts).insert(Omission::NoReference);
+                lacks_reference = true;
+            } else if expected == seen {
                 return Ok(Ok(()));
+            } else {
+                others.push((name, expected));
             }
         }
         for (name, mark) in accepted.doubtful {
@@ -52,6 +59,10 @@ impl<'a> Oracle<'a> for Observing<'a> {
             if self.between(run, mark)?.contains(&seen) {
                 return Ok(Ok(()));
             }
+        }
+        // The kill at that acknowledgement is the finding, and this data may be what it hides.
+        if lacks_reference && seen.verdict.is_ok() {
+            return Ok(Ok(()));
         }
         Ok(Err(closest_difference(&others, &seen)))
     }
@@ -82,8 +93,9 @@ impl<'a> Oracle<'a> for Observing<'a> {
 
     fn caveats(&self, findings: &[Finding]) -> Result<Caveats, Trouble> {
         let mut caveats = self.executor.caveats();
-        caveats.left_out.extend(self.doubt.get().cloned());
-        caveats.warnings.extend(self.warning(findings)?);
+        caveats.left_out.extend(lock(&self.doubts).iter().cloned());
+        caveats.left_out.extend(late_data(&self.observer));
+        caveats.warnings.extend(self.warnings(findings)?);
         Ok(caveats)
     }
 
@@ -106,7 +118,7 @@ impl<'a> Observing<'a> {
             observer,
             executor,
             is_constant: AtomicBool::new(false),
-            doubt: OnceLock::new(),
+            doubts: Mutex::default(),
         }
     }
 
@@ -140,6 +152,27 @@ impl<'a> Observing<'a> {
         Ok(seen)
     }
 
+    /// Whether the observer may fail at this mark, because the program has not made its store yet.
+    /// The observer must then have failed alike since the start, and the lines so far must not be the
+    /// only ones for what the program has written.
+    fn is_before_setup(&self, mark: &Moment) -> Result<bool, Halt> {
+        let run = self.observer.without_fault();
+        let at_start = self.look(&run.marks[0], Cache::Use)?;
+        for earlier in run
+            .marks
+            .iter()
+            .take_while(|earlier| earlier.events <= mark.events)
+        {
+            if self.look(earlier, Cache::Use)? != at_start {
+                return Ok(false);
+            }
+        }
+        let mut events = run.recording.events[..mark.events].iter();
+        let at_last_line = &run.marks[run.marks.len() - 2];
+        Ok(events.all(|event| event.op.is_print())
+            || self.look(at_last_line, Cache::Use)?.verdict.is_ok())
+    }
+
     /// The observations between a mark and the next that `--in-between` accepts.
     fn between(&self, observer: &Observer<'_>, mark: usize) -> Result<Arc<[Observation]>, Halt> {
         if let Some(known) = lock(&observer.between).get(&mark) {
@@ -150,7 +183,13 @@ impl<'a> Observing<'a> {
             .observe_in_time(&observer.marks[mark].disk, Cache::Use)?;
         let mut all = Vec::new();
         // Until the program has set up its files, the observer may fail in several ways.
-        let mut is_set_up = first.verdict.is_ok() || observer.has_fault();
+        let mut is_set_up = first.verdict.is_ok()
+            || observer.has_fault()
+            || !self.is_before_setup(&observer.marks[mark])?;
+        // Where it still fails at the next acknowledgement, that is more than a setup.
+        let next = &observer.marks[mark + 1];
+        is_set_up = is_set_up
+            || self.look(next, Cache::Use)?.verdict.is_err() && !self.is_before_setup(next)?;
         for state in observer.states_after(mark).map_err(Trouble::Play)? {
             let seen = self.executor.observe_in_time(&state.disk, Cache::Use)?;
             is_set_up |= seen.verdict.is_ok();
@@ -173,13 +212,9 @@ impl<'a> Observing<'a> {
         let (end, others) = observer.marks.split_last().expect("there are two or more");
         self.look(end, Cache::Use)?;
         let at_end = self.look(end, Cache::Bypass)?;
-        if let [start, first, ..] = others {
-            let look = |mark| self.look(mark, Cache::Use);
-            let is_early =
-                look(start)? == look(first)? && look(&others[others.len() - 1])? != at_end;
-            if is_early {
-                self.doubt.get_or_init(|| Omission::PrintsEarly);
-            }
+        // `late_data` needs these, even if the search ends early.
+        for mark in others.iter().take(2).chain(others.last()) {
+            self.look(mark, Cache::Use)?;
         }
         for mark in others {
             if self.look(mark, Cache::Use)? != at_end {
@@ -192,7 +227,7 @@ impl<'a> Observing<'a> {
         }
         // The reader of a cache makes again what is missing, and may still fail on what is damaged.
         if !at_end.output.is_empty() && self.executor.files.has_opened.load(Ordering::Relaxed) {
-            self.doubt.get_or_init(|| Omission::ShowsNoLoss);
+            lock(&self.doubts).insert(Omission::ShowsNoLoss);
             return Ok(false);
         }
         let what = if at_end.output.is_empty() {
@@ -207,18 +242,26 @@ impl<'a> Observing<'a> {
         Err(self.refusal(why).into())
     }
 
-    fn warning(&self, findings: &[Finding]) -> Result<Option<String>, Trouble> {
-        let warning = if !self.observer.accepts_in_between && self.has_kill_in_between(findings)? {
-            "a kill leaves a state that the program passes through between two acknowledgements. \
-             If it makes several commits per printed line, or prints its lines late, print a line \
-             right after each commit, or accept such states with --in-between"
-        } else if self.is_constant.load(Ordering::Relaxed) && findings.is_empty() {
-            "--observe prints the same from the start to the end. This shows that the old data \
-             survives, and nothing about what the program adds"
-        } else {
-            return Ok(idle_lines(&self.observer).filter(|_| findings.is_empty()));
-        };
-        Ok(Some(warning.to_owned()))
+    fn warnings(&self, findings: &[Finding]) -> Result<Vec<String>, Trouble> {
+        let mut warnings = Vec::new();
+        if !self.observer.accepts_in_between && self.has_kill_in_between(findings)? {
+            let warning = "a kill leaves a state that the program passes through between two \
+                acknowledgements. If it makes several commits per printed line, or prints its lines \
+                late, print a line right after each commit, or accept such states with --in-between";
+            warnings.push(warning.to_owned());
+        }
+        let lines = self.observer.marks.len() - 2;
+        if self.is_constant.load(Ordering::Relaxed) {
+            let warning = "--observe prints the same from the start to the end. This shows that the \
+                old data survives, and nothing about what the program adds";
+            warnings.push(warning.to_owned());
+        } else if let idle @ 1.. = idle_lines(&self.observer) {
+            warnings.push(format!(
+                "--observe shows nothing new at {idle} of {lines} acknowledgements. If they stand \
+                 for data that is saved later, its loss is not found"
+            ));
+        }
+        Ok(warnings)
     }
 
     /// Whether `--in-between` would accept a kill among these findings.
@@ -244,14 +287,29 @@ impl<'a> Observing<'a> {
     }
 }
 
-/// A warning if acknowledgements were seen to add nothing to the data: they may come too early.
-fn idle_lines(observer: &Observer<'_>) -> Option<String> {
+/// How many acknowledgements were seen to add nothing to the data: they may come too early.
+fn idle_lines(observer: &Observer<'_>) -> usize {
     let pairs = observer.marks[..observer.marks.len() - 1].windows(2);
-    let (lines, seen) = (pairs.len(), |mark: &Moment| mark.seen.get().cloned());
-    let idle = pairs.filter(|pair| seen(&pair[0]).is_some() && seen(&pair[0]) == seen(&pair[1]));
-    let idle = Some(idle.count()).filter(|idle| *idle > 0)?;
-    Some(format!(
-        "--observe shows nothing new at {idle} of {lines} acknowledgements. If they stand for data \
-         that is saved later, its loss is not found"
-    ))
+    let is_idle = |pair: &&[Moment]| {
+        let before = pair[0].seen.get();
+        before.is_some() && before == pair[1].seen.get()
+    };
+    pairs.filter(is_idle).count()
+}
+
+/// The gap if the clean exit shows data that a kill at the last acknowledgement does not. Lines that
+/// only disappear at the exit, such as the name of a lock, count only if an acknowledgement is idle.
+fn late_data(observer: &Observer<'_>) -> Option<Omission> {
+    let [start, .., last, end] = &observer.marks[..] else {
+        return None;
+    };
+    let (at_last, at_end) = (last.seen.get()?, end.seen.get()?);
+    if at_last == at_end {
+        return None;
+    }
+    if start.seen.get()? == observer.marks[1].seen.get()? {
+        return Some(Omission::PrintsEarly);
+    }
+    let may_be_early = lines_added(at_last, at_end) > 0 || idle_lines(observer) > 0;
+    (may_be_early && at_last.verdict.is_ok()).then_some(Omission::SavesAfterLastLine)
 }
