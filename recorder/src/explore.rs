@@ -17,7 +17,7 @@ use crate::limits::{self, MemoryWatch};
 use crate::omission::Omission;
 use crate::recording::Recording;
 use crate::recovery::crash_recoveries;
-use crate::report::{Found, TestReport, TestResult};
+use crate::report::{Found, TestReport, TestResult, add_new};
 use crate::resume::Resume;
 
 /// At most this many *sound* states (which passed the check) are kept for a second crash.
@@ -145,6 +145,9 @@ pub fn search_from<'a>(
     checker.verify()?;
     report.notes.extend(recording.notes_on_disks());
     report.notes.extend(caveats.notes);
+    let mut reached = later_saves.reached;
+    reached.extend(checker.reached());
+    add_new(&mut report.notes, reached.notes("a crash", recording));
     report.notes.extend(earlier.note());
     Ok(TestResult {
         resume: outcome

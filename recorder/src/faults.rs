@@ -33,7 +33,9 @@ use afterimage_disk::explain::Progress;
 use crate::check::{Budget, Checking, Explore, Trouble};
 use crate::error::TestError;
 use crate::omission::{EarlyEnd, NoTarget, Omission};
+use crate::outside::Reached;
 use crate::recording::Recording;
+use crate::report::add_new;
 use crate::report::{FaultReport, TestResult};
 use crate::run::{Program, RecordError, Recorder};
 use crate::tmpdir;
@@ -44,7 +46,7 @@ use launch::{FaultRun, Launcher};
 use target::Site;
 
 pub(crate) use saves::{Point, Saved, Saves};
-pub(crate) use states::{Moment, moments};
+pub(crate) use states::{Moment, moment, moments};
 pub use target::Faults;
 
 /// What the runs with faults need besides the result of the search without them.
@@ -118,8 +120,13 @@ impl<'a> FaultSearch<'a> {
         let mut recorder = Recorder::new(self.program)?;
         (recorder.is_setup_quiet, recorder.defers_stacks) = (true, true);
         recorder.has_tmpdir = tmpdir::is_recorded(result.recording);
-        let launcher = Launcher::new(self, &recorder, &budget, stop);
-        let ended = self.try_all(result, launcher, &budget, &mut tally, on_progress);
+        let mut launcher = Launcher::new(self, &recorder, &budget, stop);
+        let ended = self.try_all(result, &mut launcher, &budget, &mut tally, on_progress);
+        tally.reached.extend(launcher.reached.into_inner());
+        let refused = tally.reached.has_refused_any();
+        tally
+            .left_out
+            .extend(refused.then_some(Omission::RefusedAfterFault));
         verify_bytes(result.recording).map_err(Trouble::Play)?;
         recorder.close().map_err(RecordError::Io)?;
         let (all, missed) = (tally.report.targets, tally.not_reached);
@@ -149,6 +156,8 @@ impl<'a> FaultSearch<'a> {
             .iter()
             .map(|kind| format!("not tested: {kind}"));
         report.notes.extend(lacking);
+        let reached = tally.reached.notes("an I/O fault", result.recording);
+        add_new(&mut report.notes, reached);
         if tally.has_unseen_stores {
             report.notes.push(
                 "mapped pages of a failed sync count as saved by the next one, because a store of \
@@ -169,7 +178,7 @@ impl<'a> FaultSearch<'a> {
     fn try_all(
         &self,
         result: &TestResult<'_>,
-        mut launcher: Launcher<'_>,
+        launcher: &mut Launcher<'_>,
         budget: &Budget<'_>,
         tally: &mut Tally,
         on_progress: &mut dyn FnMut(u64, u64),
@@ -189,7 +198,7 @@ impl<'a> FaultSearch<'a> {
             tally.lacking = lacking;
         }
         targets.retain(|planned| planned.target.is_in(self.explore.options.shard));
-        let baseline = Baseline::new(self, result, &clean, &launcher, budget, tally)?;
+        let baseline = Baseline::new(self, result, &clean, launcher, budget, tally)?;
         let mut judge = Judge::new(&baseline);
         tally.report.plan = plan;
         tally.report.targets = targets.len() as u64;
@@ -273,4 +282,6 @@ struct Tally {
     slow_checks: u64,
     /// See `states::maybe_stored_again`.
     has_unseen_stores: bool,
+    /// What the runs and their checks have changed outside of their directory.
+    reached: Reached,
 }

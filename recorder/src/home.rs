@@ -45,7 +45,7 @@ pub fn relink(link: &Path, dir: &Path) -> io::Result<()> {
 }
 
 /// The user's own home and XDG directories, each with its place in a recorded home.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct RealHome(Vec<(PathBuf, &'static str)>);
 
 impl RealHome {
@@ -77,11 +77,25 @@ impl RealHome {
 
     /// Whether a program finds this path through its home. The files of a project in the home
     /// directory are found through `current_dir` instead.
-    pub fn has_state_at(&self, path: &Path, current_dir: &Path) -> bool {
+    fn has_state_at(&self, path: &Path, current_dir: &Path) -> bool {
         self.0.iter().any(|(root, _)| {
             let is_project = current_dir != root && current_dir.starts_with(root);
             path.starts_with(root) && !(is_project && path.starts_with(current_dir))
         })
+    }
+}
+
+/// The user's home, and the directory in which the test was started.
+#[derive(Clone)]
+pub struct UserPlaces {
+    pub home: RealHome,
+    pub current_dir: PathBuf,
+}
+
+impl UserPlaces {
+    /// Whether `--home` would move this path to the tested disk.
+    pub fn is_in_home(&self, path: &Path) -> bool {
+        self.home.has_state_at(path, &self.current_dir)
     }
 }
 

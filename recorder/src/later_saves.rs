@@ -1,19 +1,24 @@
 //! Tests what a program saves after a crash. A crash may leave correct data together with half a
 //! record, a temporary file or a lock, which spoils only the next save.
 //!
-//! The program is run again on a `sample` of crash states, in which interrupted `appends` come
-//! first. `judge` decides what each run has shown, and `describe` makes the finding.
+//! The program is run again on a `sample` of crash states, which differ in their `leftovers`; kills
+//! at acknowledgements and interrupted `appends` come first. `rerun` records each run and crashes it
+//! again, `judge` decides what it has shown, and `describe` makes the finding.
 
 mod appends;
 mod describe;
 mod judge;
+mod leftovers;
+mod rerun;
 mod sample;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ffi::OsString;
+use std::ops::ControlFlow;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{CheckError, CheckRequest, Progress, StateChecker, Verdict};
 use afterimage_disk::recording::Outline;
 
@@ -21,10 +26,12 @@ use crate::capture::notes::Note;
 use crate::check::{Check, Checker, Checking, Explore, LaterSaves, Trouble};
 use crate::omission::Omission;
 use crate::originals::named;
+use crate::outside::Reached;
 use crate::recording::Recording;
 use crate::report::LaterSaveReport;
-use judge::{Controls, Judge, Outcome};
-use sample::Sampled;
+use judge::{Judge, Outcome, Runs};
+use rerun::{Rerunner, SavingLines};
+use sample::{LastEvent, Sampled, Sampler, Tear};
 
 const MANUAL: &str = "docs/io-errors.md#after-a-crash";
 
@@ -62,6 +69,8 @@ type UntestedLogs = fn(String) -> Untested;
 /// Why the test ends early.
 enum Stop {
     OutOfTime,
+    /// The program can't be run again, or must not be.
+    LeftOut(Omission),
     Trouble(Trouble),
 }
 
@@ -86,7 +95,11 @@ pub(crate) struct LaterSaveTest<'a, 'c> {
 struct Tested {
     /// `None` until the crashes are chosen.
     queue: Option<VecDeque<Sampled>>,
-    controls: Controls,
+    runs: Runs,
+    /// The kinds of crash after which a run has saved new data, and data that was there already.
+    with_new_data: BTreeSet<(LastEvent, Tear)>,
+    with_old_data: BTreeSet<(LastEvent, Tear)>,
+    reached: Reached,
     has_interrupted_search: bool,
     report: LaterSaveReport,
     untested: BTreeSet<Untested>,
@@ -105,6 +118,8 @@ pub(crate) struct LaterSaveResult {
     pub known: u64,
     /// The texts that they match.
     pub matched: BTreeSet<String>,
+    /// What the runs have changed outside of their directory.
+    pub reached: Reached,
 }
 
 impl<'a, 'c> LaterSaveTest<'a, 'c> {
@@ -147,6 +162,9 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         if !self.advance(&mut tested, Duration::MAX)? {
             tested.left_out.insert(Omission::LaterSavesStopped);
         }
+        if !tested.with_old_data.is_subset(&tested.with_new_data) {
+            tested.left_out.insert(Omission::LaterSavesRepeat);
+        }
         if tested.report.tried > 0 {
             // A workload that continues where it stopped has nothing to save near its end.
             tested.untested.remove(&Untested::ControlIdle);
@@ -161,82 +179,149 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             left_out: tested.left_out,
             known: tested.known,
             matched: tested.matched,
+            reached: tested.reached,
         })
     }
 
-    /// Begins no new crash once the search has spent `until`. Returns whether all are tested.
+    /// Begins no new crash once the search has spent `until`. Returns whether none is left.
     fn advance(&self, tested: &mut Tested, until: Duration) -> Result<bool, Trouble> {
-        let budget = self.checker.budget;
         let Some(program) = self.program else {
             return Ok(true);
         };
-        let judge = Judge {
-            checker: self.checker,
-            recording: self.recording,
-            explore: self.explore,
-            program,
-        };
-        if tested.queue.is_none() {
-            if budget.is_cancelled() {
-                return Ok(false);
+        match self.test_sample(program, tested, until) {
+            Ok(()) | Err(Stop::OutOfTime) => (),
+            Err(Stop::LeftOut(why)) => {
+                tested.left_out.insert(why);
+                tested.queue = Some(VecDeque::new());
             }
-            tested.queue = Some(self.sample(&judge)?);
+            Err(Stop::Trouble(trouble)) => return Err(trouble),
         }
-        let mut queue = tested.queue.take().unwrap_or_default();
-        while let Some(state) = queue.front().filter(|_| budget.spent() < until) {
-            match self.test(&judge, state, tested) {
-                Ok(true) => drop(queue.pop_front()),
-                Ok(false) => queue.clear(),
-                Err(Stop::OutOfTime) => break,
-                Err(Stop::Trouble(trouble)) => return Err(trouble),
-            }
-        }
-        Ok(tested.queue.insert(queue).is_empty())
+        Ok(tested.queue.as_ref().is_some_and(VecDeque::is_empty))
     }
 
-    fn sample(&self, judge: &Judge<'_, '_>) -> Result<VecDeque<Sampled>, Trouble> {
-        let (recording, options) = (self.recording, &self.explore.options);
-        let outline = Outline::of(recording);
-        let appends = appends::appends(recording, &outline);
-        let reference = |acknowledged| judge.reference(acknowledged);
-        let all = sample::sample(recording, &outline, &appends, options.profile, reference);
-        let all = all.map_err(Trouble::Play)?.into_iter();
-        Ok(all
-            .filter(|state| options.shard.has(state.crash.at))
-            .collect())
-    }
-
-    /// Returns whether to go on with other crashes.
-    fn test(
+    fn test_sample(
         &self,
-        judge: &Judge<'_, '_>,
-        state: &Sampled,
+        program: &[OsString],
         tested: &mut Tested,
-    ) -> Result<bool, Stop> {
-        let (outcome, has_timed_out) = judge.outcome(state, &mut tested.controls)?;
+        until: Duration,
+    ) -> Result<(), Stop> {
+        let budget = self.checker.budget;
+        if budget.is_cancelled() || tested.queue.as_ref().is_some_and(VecDeque::is_empty) {
+            return Ok(());
+        }
+        let profile = self.explore.options.profile;
+        let saving_lines = SavingLines::of(self.checker, self.recording, profile)?;
+        if tested.queue.is_none() {
+            tested.queue = Some(self.sample(saving_lines)?);
+        }
+        if tested.queue.as_ref().is_some_and(VecDeque::is_empty) {
+            return Ok(());
+        }
+        let (checker, recording, explore) = (self.checker, self.recording, self.explore);
+        let mut runs = std::mem::take(&mut tested.runs);
+        let mut judge = Judge {
+            checker,
+            recording,
+            explore,
+            rerunner: Rerunner::new(checker, recording, explore, program, saving_lines)?,
+            runs: &mut runs,
+        };
+        let mut queue = tested.queue.take().unwrap_or_default();
+        let mut result = Ok(());
+        while let Some(state) = queue.front().filter(|_| budget.spent() < until) {
+            match judge
+                .outcome(state)
+                .map(|outcome| self.count(state, outcome, tested))
+            {
+                Ok(ControlFlow::Continue(())) => drop(queue.pop_front()),
+                Ok(ControlFlow::Break(())) => queue.clear(),
+                Err(stop) => {
+                    result = Err(stop);
+                    break;
+                }
+            }
+        }
+        tested.queue = Some(queue);
+        tested.reached.extend(judge.rerunner.reached());
+        judge.rerunner.end()?;
+        tested.runs = runs;
+        result
+    }
+
+    fn sample(&self, saving_lines: Option<SavingLines>) -> Result<VecDeque<Sampled>, Trouble> {
+        let options = &self.explore.options;
+        let outline = Outline::of(self.recording);
+        let sampler = Sampler {
+            recording: self.recording,
+            outline: &outline,
+            appends: &appends::appends(self.recording, &outline),
+            profile: options.profile,
+            reference: &|acknowledged| reference(self.checker, acknowledged),
+        };
+        let saves = saving_lines
+            .iter()
+            .flat_map(|lines| [lines.first, lines.last]);
+        let all = sampler
+            .sample(&Vec::from_iter(saves))
+            .map_err(Trouble::Play)?;
+        let is_ours = |state: &Sampled| options.shard.has(state.crash.at);
+        Ok(all.into_iter().filter(is_ours).collect())
+    }
+
+    /// Adds an outcome to the result, and says whether to go on with other crashes.
+    fn count(&self, state: &Sampled, outcome: Outcome, tested: &mut Tested) -> ControlFlow<()> {
+        // These crashes leave a log, or all that a clean exit would have tidied up.
+        let is_essential = state.last_event <= LastEvent::Append;
+        let crash_kind = (state.last_event, state.tear);
         match outcome {
             Outcome::FailsCheck => (),
-            Outcome::Saved => tested.report.tried += 1,
-            Outcome::Untested(Untested::Unlike) if state.is_append => {
-                tested.left_out.insert(Omission::LaterSavesUnlike);
+            Outcome::Saved => {
+                tested.report.tried += 1;
+                tested.with_new_data.insert(crash_kind);
+            }
+            Outcome::SavedAgain => {
+                tested.report.tried += 1;
+                tested
+                    .with_old_data
+                    .extend(is_essential.then_some(crash_kind));
+            }
+            Outcome::Untested(Untested::Unlike) if is_essential => {
+                tested.left_out.insert(match state.last_event {
+                    LastEvent::Acknowledgement => Omission::RestartAfterKillUnlike,
+                    _ => Omission::LaterSavesUnlike,
+                });
             }
             Outcome::Untested(reason) => drop(tested.untested.insert(reason)),
-            Outcome::Harmed { harm, says, rerun } => {
+            Outcome::Hangs(reason) => {
+                tested.untested.insert(reason);
+                return ControlFlow::Break(());
+            }
+            Outcome::Harmed(harmed) => {
                 tested.report.tried += 1;
                 let known = self.explore.known.iter();
-                let matched = Vec::from_iter(known.filter(|text| says.contains(*text)).cloned());
+                let matched = Vec::from_iter(known.filter(|text| harmed.loss.says.contains(*text)));
                 if matched.is_empty() {
-                    let finding = describe::finding(self.recording, state, &rerun, harm, says);
+                    let finding = describe::finding(self.recording, state, &harmed);
                     tested.report.findings.push(finding);
-                    return Ok(false);
+                    return ControlFlow::Break(());
                 }
                 tested.known += 1;
-                tested.matched.extend(matched);
+                tested.matched.extend(matched.into_iter().cloned());
+                // Each further run that hangs would take as long.
+                if harmed.rerun.has_timed_out {
+                    tested.left_out.insert(Omission::LaterSavesStopped);
+                    return ControlFlow::Break(());
+                }
             }
         }
-        // Each further run that hangs would take as long.
-        Ok(!has_timed_out)
+        ControlFlow::Continue(())
     }
+}
+
+/// The files without a crash after so many acknowledgements, or at the exit if there are fewer.
+fn reference<'a>(checker: &'a Checker<'_>, acknowledged: usize) -> &'a SimFs {
+    let files = checker.oracle.reference_state(acknowledged);
+    files.expect("only an observer's program is run again")
 }
 
 /// The names of the files that the program appends to.

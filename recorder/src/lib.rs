@@ -33,6 +33,7 @@ mod scratch;
 mod seccomp;
 #[doc(hidden)]
 pub mod source;
+mod state_recorder;
 mod supervisor;
 mod sys;
 mod test;

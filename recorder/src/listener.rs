@@ -5,12 +5,13 @@ mod restarter;
 
 use std::io;
 use std::net::Shutdown;
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 use std::sync::{Arc, LazyLock};
 use std::thread::{Builder, JoinHandle};
 
-use libc::{SECCOMP_RET_USER_NOTIF, c_long, seccomp_notif};
+use libc::{SECCOMP_RET_USER_NOTIF, c_long, seccomp_notif, sock_filter};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use rustix::process::Pid;
@@ -35,11 +36,23 @@ const ALWAYS: &[(c_long, Only)] = &[
     (libc::SYS_rename, Only::Always),
     (libc::SYS_renameat, Only::Always),
     (libc::SYS_renameat2, Only::Always),
-    (libc::SYS_statfs, Only::Always),
-    (libc::SYS_fstatfs, Only::Always),
     (libc::SYS_ptrace, Only::Is(0, libc::PTRACE_TRACEME as _)),
     (libc::SYS_ptrace, Only::Is(0, libc::PTRACE_ATTACH as _)),
     (libc::SYS_ptrace, Only::Is(0, libc::PTRACE_SEIZE as _)),
+];
+
+/// With [`ALWAYS`] and the opens, the calls that destroy a file's content.
+const REMOVALS: &[(c_long, Only)] = &[
+    #[cfg(target_arch = "x86_64")]
+    (libc::SYS_unlink, Only::Always),
+    (libc::SYS_unlinkat, Only::Always),
+    (libc::SYS_truncate, Only::Always),
+];
+
+/// The calls that are answered for a recorded directory.
+const STATFS: &[(c_long, Only)] = &[
+    (libc::SYS_statfs, Only::Always),
+    (libc::SYS_fstatfs, Only::Always),
 ];
 
 /// The calls after which a program may change files unseen: `io_uring_setup`, and the `mmap2` and
@@ -76,10 +89,10 @@ impl Listener {
         see: impl Fn(&seccomp_notif) + Send + 'static,
     ) -> io::Result<Self> {
         let (socket, ours) = UnixStream::pair()?;
-        other.extend(ALWAYS.iter().chain(OPENS).chain(LOCKS).copied().map(native));
+        let calls = [ALWAYS, STATFS, OPENS, LOCKS].concat();
+        other.extend(calls.into_iter().map(native));
         if !outside.originals.is_empty() {
-            let changes = OUTSIDE_CHANGES.iter().chain(OLD_CHANGES);
-            other.extend(changes.map(|number| native((*number, Only::Always))));
+            other.extend(other_changes());
             other.extend(BLINDING.map(|(arch, number)| (arch, number, Only::Always)));
         }
         if variable(command, NO_SECCOMP).is_none() && *IS_AVAILABLE {
@@ -104,8 +117,42 @@ impl Listener {
             see(held);
             answer(&outside, held, &read_link)
         };
+        let receive_and_listen = move || {
+            wait(&mut [PollFd::new(&ours, PollFlags::IN)])?;
+            let Some((process, listener)) = handover::receive(&ours) else {
+                return Ok(false);
+            };
+            let restarter = start_restarter(Pid::from_raw(process as i32), other);
+            listen(&ours, &listener, restarter, &answer)
+        };
+        Listener::spawn(socket, receive_and_listen)
+    }
+
+    /// The filter for the supervisor of a job, whose checks inherit it. `None` without seccomp.
+    pub fn filter_for_job(outside: &Outside) -> Option<Vec<sock_filter>> {
+        IS_AVAILABLE.then(|| filter(holds_of_job(outside), SECCOMP_RET_USER_NOTIF))
+    }
+
+    /// Serves that filter. `supervisor` has installed it, and has not started a check yet.
+    pub fn of_job(
+        listener: OwnedFd,
+        supervisor: Option<Pid>,
+        outside: Arc<Outside>,
+    ) -> io::Result<Self> {
+        let (socket, ours) = UnixStream::pair()?;
+        let restarter = start_restarter(supervisor, holds_of_job(&outside));
+        seccomp::wake_in_turn(&listener);
+        // The files of a crash state are in the job's namespace, so their links can't be read here.
+        let answer = move |held: &seccomp_notif| answer(&outside, held, &|_| None);
+        Listener::spawn(socket, move || listen(&ours, &listener, restarter, &answer))
+    }
+
+    fn spawn(
+        socket: UnixStream,
+        listen: impl FnOnce() -> io::Result<bool> + Send + 'static,
+    ) -> io::Result<Self> {
         let thread = Builder::new().name("afterimage-listener".into());
-        let thread = Some(thread.spawn(move || listen(&ours, other, &answer))?);
+        let thread = Some(thread.spawn(listen)?);
         Ok(Listener { socket, thread })
     }
 
@@ -124,6 +171,30 @@ impl Drop for Listener {
         // Only `end` can report an error.
         let _ = self.end();
     }
+}
+
+/// The changes that need no open file.
+fn other_changes() -> impl Iterator<Item = Hold> {
+    let changes = OUTSIDE_CHANGES.iter().chain(OLD_CHANGES);
+    changes.map(|number| native((*number, Only::Always)))
+}
+
+/// Each held call slows down thousands of checks, so the others are held only to refuse them.
+fn holds_of_job(outside: &Outside) -> Vec<Hold> {
+    let mut holds = Vec::from_iter(ALWAYS.iter().chain(OPENS).copied().map(native));
+    if outside.originals.is_empty() {
+        holds.extend(REMOVALS.iter().copied().map(native));
+    } else {
+        holds.extend(other_changes());
+    }
+    holds
+}
+
+fn start_restarter(program: Option<Pid>, holds: Vec<Hold>) -> Option<Restarter> {
+    // FUSE has to work where ptrace is refused.
+    let warn = |error| tracing::warn!(%error, "signals may interrupt file operations");
+    let program = program.filter(|_| IS_X86)?;
+    Restarter::start(program, holds).map_err(warn).ok()
 }
 
 fn join<T>(thread: JoinHandle<io::Result<T>>) -> io::Result<T> {
@@ -147,32 +218,25 @@ fn answer(outside: &Outside, held: &seccomp_notif, read_link: ReadLink<'_>) -> O
 
 fn listen(
     socket: &UnixStream,
-    holds: Vec<Hold>,
+    listener: &OwnedFd,
+    mut restarter: Option<Restarter>,
     answer: &dyn Fn(&seccomp_notif) -> Option<i64>,
 ) -> io::Result<bool> {
-    wait(&mut [PollFd::new(socket, PollFlags::IN)])?;
-    let Some((process, listener)) = handover::receive(socket) else {
-        return Ok(false);
-    };
-    let program = Pid::from_raw(process as i32).filter(|_| IS_X86);
-    // FUSE has to work where ptrace is refused.
-    let warn = |error| tracing::warn!(%error, "signals may interrupt file operations");
-    let mut restarter = program.and_then(|it| Restarter::start(it, holds).map_err(warn).ok());
     let mut detach = || restarter.take().map_or(Ok(()), Restarter::end);
     loop {
         let mut ready = [
-            PollFd::new(&listener, PollFlags::IN),
+            PollFd::new(listener, PollFlags::IN),
             PollFd::new(socket, PollFlags::IN),
         ];
         wait(&mut ready)?;
         if !ready[0].revents().contains(PollFlags::IN) {
             return detach().map(|()| true);
         }
-        let served = seccomp::held_call(&listener).and_then(|held| {
+        let served = seccomp::held_call(listener).and_then(|held| {
             if c_long::from(held.data.nr) == libc::SYS_ptrace {
                 detach()?;
             }
-            seccomp::answer_call(&listener, held.id, answer(&held))
+            seccomp::answer_call(listener, held.id, answer(&held))
         });
         match served.as_ref().map_err(Errno::from_io_error) {
             // The caller was killed or interrupted meanwhile.

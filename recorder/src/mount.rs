@@ -141,6 +141,10 @@ impl Mount {
         true
     }
 
+    pub(crate) fn library(&self) -> Option<&Path> {
+        self.library.as_deref()
+    }
+
     /// Records the same three calls where the program makes them without libc, and tells `outside`
     /// what the program does there.
     pub(crate) fn listen(

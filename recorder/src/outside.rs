@@ -7,6 +7,8 @@
 
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
+mod reached;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io;
@@ -17,10 +19,13 @@ use afterimage_disk::__private::LOCKED;
 use libc::{c_int, c_long};
 
 use crate::capture::notes::Note;
+use crate::home::UserPlaces;
 use crate::lock;
 use crate::originals::{CACHES, Originals, Stamp, is_in_cache, named};
 use crate::tracee::filter::{OPEN_CHANGES, SYS_FCHMODAT2, SYS_SETXATTRAT};
 use crate::tracee::{Call, Caller, in_modern_form};
+use reached::ChangedFile;
+pub use reached::Reached;
 
 /// The kernel follows no more symbolic links in one path.
 const LINKS_MAX: usize = 40;
@@ -55,8 +60,10 @@ enum Change {
 
 pub struct Outside {
     pub originals: Originals,
-    /// The directory that contains the recorded ones, without symbolic links.
-    inside: PathBuf,
+    /// The directories that contain the recorded ones, without symbolic links.
+    inside: Vec<PathBuf>,
+    /// `None` if the recorded directory is the home.
+    user: Option<UserPlaces>,
     seen: Mutex<Seen>,
 }
 
@@ -75,12 +82,33 @@ struct Seen {
 
 impl Outside {
     /// `dir`: the recorded directory.
-    pub fn new(originals: Originals, dir: &Path) -> io::Result<Outside> {
+    pub fn new(originals: Originals, dir: &Path, user: Option<UserPlaces>) -> io::Result<Outside> {
+        Outside::beyond(originals, [dir.parent().unwrap_or(dir)], user)
+    }
+
+    /// `inside`: the directories that contain the recorded ones, or those of crash states.
+    pub fn beyond<'p>(
+        originals: Originals,
+        inside: impl IntoIterator<Item = &'p Path>,
+        user: Option<UserPlaces>,
+    ) -> io::Result<Outside> {
+        let inside = inside.into_iter().map(Path::canonicalize);
         Ok(Outside {
             originals,
-            inside: dir.parent().unwrap_or(dir).canonicalize()?,
+            inside: inside.collect::<io::Result<_>>()?,
+            user,
             seen: Mutex::default(),
         })
+    }
+
+    /// The rest of a path that is inside.
+    fn within<'p>(&self, path: &'p Path) -> Option<&'p Path> {
+        let mut inside = self.inside.iter();
+        inside.find_map(|dir| path.strip_prefix(dir).ok())
+    }
+
+    fn is_in_home(&self, path: &Path) -> bool {
+        self.user.as_ref().is_some_and(|user| user.is_in_home(path))
     }
 
     pub fn set_blind(&self) {
@@ -95,7 +123,7 @@ impl Outside {
         }
         if let libc::SYS_flock | libc::SYS_fcntl = number {
             let path = caller.descriptor(args[0]).read_link().ok()?;
-            let path = PathBuf::from_iter(path.strip_prefix(&self.inside).ok()?.iter().skip(1));
+            let path = PathBuf::from_iter(self.within(&path)?.iter().skip(1));
             lock(&self.seen).locked.insert(path);
             return None;
         }
@@ -106,7 +134,7 @@ impl Outside {
         });
         let mut changes = Vec::from_iter(changes);
         let count = changes.len();
-        changes.retain(|(path, _)| !path.starts_with(&self.inside));
+        changes.retain(|(path, _)| self.within(path).is_none());
         let mut seen = lock(&self.seen);
         seen.is_blind |= caller.is_hidden.get();
         for (path, change) in &changes {
@@ -147,7 +175,7 @@ impl Outside {
             _ => caller.path(libc::AT_FDCWD as u64, file)?,
         };
         let path = self.resolve(&path, /* follows */ true, read_link)?;
-        if !path.starts_with(&self.inside) || read_link(&path).is_none() {
+        if self.within(&path).is_none() || read_link(&path).is_none() {
             return None;
         }
         let kind = libc::EXT4_SUPER_MAGIC as u64;
@@ -170,7 +198,7 @@ impl Outside {
                 real.push(name);
                 let target = match () {
                     () if left.is_empty() && !follows => None,
-                    () if real.starts_with(&self.inside) => read_link(&real),
+                    () if self.within(&real).is_some() => read_link(&real),
                     () => real.read_link().ok(),
                 };
                 if let Some(target) = target.filter(|target| !target.as_os_str().is_empty()) {
@@ -202,11 +230,16 @@ impl Outside {
 
     /// A note on the refused changes, if there were any.
     pub fn refusal(&self) -> Option<String> {
-        list(Note::Original, lock(&self.seen).refused.iter())
+        let refused = &lock(&self.seen).refused;
+        let mut note = list(Note::Original, refused.iter())?;
+        if refused.iter().any(|path| self.is_in_home(path)) {
+            note += ". With --home, the program finds the copy in a home on the tested disk";
+        }
+        Some(note)
     }
 
     /// The files outside of the recorded directory that the program has changed.
-    pub fn changed(&self) -> Vec<PathBuf> {
+    fn changed(&self) -> Vec<PathBuf> {
         let seen = lock(&self.seen);
         let changed = seen.touched.iter().filter(|(path, before)| {
             let after = path.symlink_metadata().ok().as_ref().map(Stamp::of);
@@ -219,15 +252,42 @@ impl Outside {
         changed.map(|(path, _)| path.clone()).collect()
     }
 
+    /// What the calls have changed so far, or have tried to.
+    pub fn reached(&self) -> Reached {
+        let changed = self.changed();
+        let seen = lock(&self.seen);
+        let refused = seen.refused.iter().filter(|it| !is_in_cache(it, &CACHES));
+        let temporary = std::env::temp_dir();
+        let changes = changed.into_iter().map(|path| {
+            let is_in_home = self.is_in_home(&path);
+            let is_new = seen.touched.get(&path).is_some_and(Option::is_none);
+            let file = ChangedFile {
+                is_in_home,
+                is_scratch: is_new && !is_in_home && path.starts_with(&temporary),
+            };
+            (path, file)
+        });
+        Reached {
+            changed: changes.collect(),
+            refused: refused.cloned().collect(),
+        }
+    }
+
     pub fn notes(&self) -> Vec<String> {
-        let changed = list(Note::Elsewhere, self.changed().iter());
+        let changed = self.changed();
+        let on_home = match &self.user {
+            None => Some(Note::Home),
+            Some(_) => (changed.iter().any(|path| self.is_in_home(path))).then_some(Note::RealHome),
+        };
+        let on_home = on_home.map(|note| note.to_string());
+        let changed = list(Note::Elsewhere, changed.iter());
         let (refusal, seen) = (self.refusal(), lock(&self.seen));
         let crossed = list(Note::CrossDevice, seen.crossed.iter());
         let locked = seen
             .locked
             .iter()
             .map(|it| format!("{LOCKED}{}", it.display()));
-        [refusal, changed, crossed]
+        [refusal, changed, crossed, on_home]
             .into_iter()
             .flatten()
             .chain(locked)

@@ -5,14 +5,9 @@
 //! check is run in a recorded directory, and the power is cut at each point of that recording.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
-use std::process::Command;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use afterimage_disk::__private::Fixes;
-use afterimage_disk::disk::{Entry, Kind, SimFs};
 use afterimage_disk::explain::{
     CheckError, CheckRequest, Crash, CrashState, Explained, Options, Progress, StateChecker,
     Verdict, search_recording,
@@ -21,14 +16,11 @@ use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{FileNames, Outline};
 use afterimage_disk::shard::Shard;
 
-use crate::capture::Changes;
 use crate::capture::notes::Note;
-use crate::check::{CheckRunner, Checker, Executor, Explore, Trouble, trouble_in};
-use crate::layout::lay_out;
+use crate::check::{Checker, Executor, Explore, Trouble, trouble_in};
 use crate::omission::Omission;
-use crate::recording::{Detail, Existing, FileId, Node, Op, Recording};
-use crate::run::{Backend, Capture, Dir, RecordError};
-use crate::tmpdir;
+use crate::recording::Recording;
+use crate::state_recorder::{Recorded, StateRecorder};
 
 /// The result of cutting the power during recoveries.
 #[derive(Debug)]
@@ -95,25 +87,14 @@ pub(crate) fn crash_recoveries(
     // findings, because a missing sync would be reported again after each kill.
     let mut profiles = first.findings.iter().map(|found| found.profile);
     let with_kills = profiles.all(|profile| profile != explore.options.profile);
-    let capture = capture_for(recording)?;
-    let lacks_library = AtomicBool::new(false);
-    let preload = |command: &mut Command| {
-        lacks_library.fetch_or(!capture.preload(command), Ordering::Relaxed);
+    let Some(states) = StateRecorder::new(recording, executor, Recorded::Check)? else {
+        return Ok(all_left_out(Omission::RecoveriesInProcess));
     };
-    let runner = executor.runner(&preload)?;
-    let mut tracing = None;
-    if let Capture::Ptrace(scratch, _) = &capture {
-        let Some(parent) = runner.parent().map_err(Trouble::Play)? else {
-            return Ok(all_left_out(Omission::RecoveriesInProcess));
-        };
-        tracing = Some(scratch.attach(parent).map_err(Trouble::Play)?);
-    }
     let mut recorder = RecoveryRecorder {
         program: recording,
         checker,
         executor,
-        capture: &capture,
-        runner,
+        states,
         check_limit: explore.check_limit,
         left_out: BTreeSet::new(),
     };
@@ -175,14 +156,11 @@ pub(crate) fn crash_recoveries(
             }
         }
     }
-    if lacks_library.load(Ordering::Relaxed) {
+    if recorder.states.misses_syncs() {
         recorder.left_out.insert(Omission::RecoverySyncs);
     }
     second.is_complete = recorder.left_out.is_empty();
-    // The tracer ends with the processes of the check.
-    drop(recorder.runner);
-    let ended = tracing.map_or(Ok(()), crate::trace::Tracing::end);
-    ended.map_err(Trouble::Play)?;
+    recorder.states.end()?;
     Ok((second, recorder.left_out, fixes))
 }
 
@@ -195,27 +173,12 @@ fn all_left_out(why: Omission) -> (SecondCrashes, BTreeSet<Omission>, Fixes) {
     (second, BTreeSet::from([why]), Fixes::default())
 }
 
-/// The recoveries of a program that was recorded with ptrace are recorded with that, too.
-fn capture_for(recording: &Recording) -> Result<Capture, Trouble> {
-    let backend = Some(Backend::of(recording)).filter(|of| *of == Backend::Ptrace);
-    Capture::new(backend, |_| None).map_err(trouble)
-}
-
-fn trouble(error: RecordError) -> Trouble {
-    match error {
-        RecordError::Mount(error) => error.into(),
-        RecordError::Tree(error) => error.into(),
-        other => Trouble::Play(std::io::Error::other(other)),
-    }
-}
-
 /// Records what the user's check does to the files that a crash of the program left.
 struct RecoveryRecorder<'a, 'c> {
     program: &'a Recording,
     checker: &'a Checker<'c>,
     executor: &'a Executor<'c>,
-    capture: &'a Capture,
-    runner: CheckRunner<'a>,
+    states: StateRecorder<'a, 'c>,
     check_limit: Duration,
     left_out: BTreeSet<Omission>,
 }
@@ -229,42 +192,25 @@ impl RecoveryRecorder<'_, '_> {
         promised: usize,
         is_kill: bool,
     ) -> Result<Option<Recording>, Trouble> {
-        let mut state = CrashState::of(self.program, crash).map_err(Trouble::Play)?;
-        let locks = &self.executor.files.locks;
-        if let Some(rebooted) = locks.after_reboot(&state.disk, &state.disk.entries()) {
-            state.disk = rebooted;
-        }
+        let state = CrashState::of(self.program, crash).map_err(Trouble::Play)?;
         // After a kill, both sets of events share one recording, so their file IDs must agree.
         let names = is_kill.then(|| FileNames::at(self.program, crash.at));
-        let (before, data) = files(&state.disk, names.as_ref());
-        let dir = self.capture.put(&before, data.clone()).map_err(trouble)?;
-        if let Dir::Ptrace(..) = dir {
-            let laid_out = lay_out(&state.disk, &self.program.rights(), dir.path());
-            laid_out
-                .and_then(|()| dir.import())
-                .map_err(Trouble::Play)?;
-        }
-        dir.with_tree(|tree| {
-            tree.set_stats(&state.disk, &self.program.owners);
-            if is_kill {
-                tree.log.number_files_from(self.program.next_file());
-            }
-        });
         // This state has already passed. The check is run only to record its file operations.
-        let (states, limit) = (&self.executor.files, self.check_limit);
-        let seen = states.run_in(dir.path(), &mut self.runner, promised, limit)?;
+        let (files, limit) = (&self.executor.files, self.check_limit);
+        let (seen, recovery) = self
+            .states
+            .record(&state.disk, names.as_ref(), |dir, runner| {
+                files.run_in(dir.path(), runner, promised, limit)
+            })?;
         if !self.checker.oracle.may_end_with(&seen.verdict, promised) {
             // It may have needed an operation that the recorder refuses, or more time.
             self.left_out.insert(Omission::RecoveryFailed);
         }
-        if let Dir::Ptrace(traced, ..) = &dir
-            && let Err(error) = traced.verify()
-        {
-            tracing::warn!(%error, "a recovery is left out");
+        let Some(recovery) = recovery else {
             self.left_out.insert(Omission::RecoveryUnseen);
             return Ok(None);
-        }
-        let (changes, mut details) = dir.take_with_details();
+        };
+        let changes = &recovery.changes;
         let mut notes = changes.notes.keys().filter_map(|note| Note::decode(note));
         if notes.any(|note| matches!(note, Note::Uncollected | Note::UnseenCompletion)) {
             self.left_out.insert(Omission::RecoveryAsynchronous);
@@ -272,38 +218,12 @@ impl RecoveryRecorder<'_, '_> {
         if changes.events.iter().all(|event| event.op.is_print()) {
             return Ok(None);
         }
-        let mut recovery = if is_kill {
-            self.program.until(crash.at)
+        Ok(Some(if is_kill {
+            recovery.after(self.program.until(crash.at))
         } else {
-            let path = self.program.directory();
-            details.splice(..0, path.and_then(|path| Detail::directory(&path)));
-            details.splice(..0, self.program.disks().details());
-            Recording {
-                command: vec!["the recovery".to_owned()],
-                before,
-                data: Arc::unwrap_or_clone(data),
-                ..Recording::default()
-            }
-        };
-        append(&mut recovery, changes, details);
-        Ok(Some(recovery))
+            recovery.alone(self.program)
+        }))
     }
-}
-
-/// Appends the check's events to the recording, and shifts their data ranges to match.
-fn append(recording: &mut Recording, changes: Changes, new_details: Vec<Detail>) {
-    let mut details = recording.take_details();
-    let events = recording.events.len();
-    details.extend(new_details.into_iter().map(|detail| detail.after(events)));
-    let before = recording.data.len();
-    recording.data.extend_from_slice(&changes.data);
-    for mut event in changes.events {
-        if let Op::Write { data, .. } = &mut event.op {
-            *data = data.start + before..data.end + before;
-        }
-        recording.events.push(event);
-    }
-    recording.set_details(&details);
 }
 
 /// Checks the files after the second crash against the lines printed (`promised`) before the first.
@@ -334,39 +254,4 @@ impl StateChecker for SecondCheck<'_, '_> {
             ..self.before
         })
     }
-}
-
-/// Converts a disk to the initial files of a recording, and the buffer that their extents point
-/// into. With `names`, files keep their IDs from the program's recording.
-fn files(disk: &SimFs, names: Option<&FileNames>) -> (Vec<Existing>, Arc<Vec<u8>>) {
-    let mut data = Vec::new();
-    let mut seen = BTreeSet::new();
-    let entries = tmpdir::visible_entries(disk).into_iter();
-    let entries = entries.map(|Entry { path, id, kind }| {
-        let (default_mode, node) = match kind {
-            Kind::Dir => (0o755, Node::Dir),
-            Kind::File { len, .. } => {
-                let mut extents = Vec::new();
-                // Of several hard links to a file, only the first has the extents.
-                if seen.insert(id) {
-                    let all = disk.extents(id, usize::MAX, |offset, bytes| {
-                        let from = data.len();
-                        data.extend_from_slice(bytes);
-                        extents.push((offset, from..data.len()));
-                        ControlFlow::<()>::Continue(())
-                    });
-                    assert!(all.is_continue(), "the closure never breaks");
-                }
-                let known = names.and_then(|names| names.get(&path));
-                let file = known.unwrap_or(FileId(id));
-                (0o644, Node::File { file, len, extents })
-            }
-            Kind::Symlink { target } => (0o777, Node::Symlink { target }),
-            Kind::Fifo => (0o644, Node::Fifo),
-            Kind::Socket => (0o755, Node::Socket),
-        };
-        let mode = disk.attributes(id).mode.unwrap_or(default_mode);
-        Existing { path, mode, node }
-    });
-    (entries.collect(), Arc::new(data))
 }

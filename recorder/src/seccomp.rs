@@ -166,6 +166,15 @@ pub fn listen_to_calls(filter: &[sock_filter]) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(listener as RawFd) })
 }
 
+/// Makes a caller and the listener's thread take turns on one processor, which spares each held call
+/// two wake-ups of another. Before Linux 6.6 this has no effect.
+pub fn wake_in_turn(listener: &OwnedFd) {
+    const SET_FLAGS: u32 = 0x4008_2104;
+    const SYNC_WAKE_UP: libc::c_ulong = 1;
+    // SAFETY: no pointer is passed.
+    unsafe { libc::ioctl(listener.as_raw_fd(), SET_FLAGS as _, SYNC_WAKE_UP) };
+}
+
 /// The next call that the filter of `listener` holds.
 pub fn held_call(listener: &OwnedFd) -> io::Result<libc::seccomp_notif> {
     // SAFETY: the struct has only integers. The kernel wants it zeroed, and writes no more than it.

@@ -29,9 +29,11 @@ use rustix::io::Errno;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use rustix::process::{Pid, WaitOptions, waitpid};
 
-use crate::lock;
+use crate::listener::Listener;
+use crate::outside::Outside;
 use crate::recording::End;
 use crate::sys::{checked, close_others, is_readable_before, now};
+use crate::{handover, lock};
 pub(super) use namespaces::Namespaces;
 use reaper::Reaper;
 
@@ -75,6 +77,8 @@ pub(super) struct Supervisor {
     socket: Arc<UnixStream>,
     /// Its `/proc/PID/mountinfo`.
     mounts: Option<File>,
+    /// Looks at the calls of a job's checks.
+    listener: Option<Listener>,
 }
 
 /// A started command, with all processes that it starts. They are killed when this is dropped.
@@ -91,6 +95,7 @@ impl Supervisor {
             process,
             socket,
             mounts: None,
+            listener: None,
         }
     }
 
@@ -124,13 +129,25 @@ impl Supervisor {
         })
     }
 
-    /// Starts the supervisor of a job.
+    /// Starts the supervisor of a job. Where seccomp allows it, `outside` sees the calls of its checks.
     #[allow(clippy::disallowed_methods)] // About a process, not a file of our own.
-    pub fn start(namespaces: Option<&Namespaces>) -> io::Result<Arc<Self>> {
+    pub fn start(
+        namespaces: Option<&Namespaces>,
+        outside: Option<&Arc<Outside>>,
+    ) -> io::Result<Arc<Self>> {
         let (ours, theirs) = UnixStream::pair()?;
-        let process = child::fork(theirs, namespaces)?;
+        let filter = outside.and_then(|outside| Listener::filter_for_job(outside));
+        let process = child::fork(theirs, namespaces, filter.as_deref())?;
         let mut supervisor = Self::connected(process, ours);
         supervisor.reply()?;
+        if let Some(outside) = outside.filter(|_| filter.is_some()) {
+            let sent = &mut [PollFd::new(&supervisor.socket, PollFlags::IN)];
+            rustix::io::retry_on_intr(|| poll(sent, None))?;
+            if let Some((_, calls)) = handover::receive(&supervisor.socket) {
+                let inner = supervisor.inner_process()?;
+                supervisor.listener = Some(Listener::of_job(calls, inner, outside.clone())?);
+            }
+        }
         supervisor.mounts = File::open(format!("/proc/{}/mountinfo", process.as_raw_pid())).ok();
         Ok(Arc::new(supervisor))
     }
@@ -141,6 +158,10 @@ impl Supervisor {
             let changed = &mut [PollFd::new(mounts, PollFlags::PRI)];
             poll(changed, Some(&Timespec::default())) != Ok(0)
         })
+    }
+
+    pub fn is_listened_to(&self) -> bool {
+        self.listener.is_some()
     }
 
     /// The ancestor of all processes of the checks.

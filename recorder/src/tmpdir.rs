@@ -3,7 +3,9 @@
 //! The program finds it beside its own directory. A recording has it inside, under [`NAME`], so that
 //! its operations are like any others. No check sees it: a reboot may empty it.
 
-use std::os::unix::fs::MetadataExt;
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::disk::{Entry, SimFs};
@@ -24,6 +26,13 @@ pub fn visible_entries(disk: &SimFs) -> Vec<Entry> {
     let mut entries = disk.entries();
     entries.retain(|entry| !contains(&entry.path));
     entries
+}
+
+/// Makes it inside a real directory.
+#[allow(clippy::disallowed_methods)] // A program runs there.
+pub fn create_in(dir: &Path) -> io::Result<()> {
+    fs::create_dir_all(dir.join(NAME))?;
+    fs::set_permissions(dir.join(NAME), Permissions::from_mode(MODE))
 }
 
 pub fn is_recorded(recording: &Recording) -> bool {

@@ -113,6 +113,14 @@ impl Scratch {
         })
     }
 
+    pub fn path(&self) -> PathBuf {
+        self.point.path()
+    }
+
+    pub fn library(&self) -> Option<&Path> {
+        self.library.as_deref()
+    }
+
     /// Makes a program preload the library that keeps its output line-buffered.
     pub fn preload(&self, command: &mut Command) {
         if let Some(library) = &self.library {

@@ -21,6 +21,7 @@ use super::runner::Method;
 use super::written::WrittenCheck;
 use super::{Budget, Explore, Trouble, Verdict};
 use crate::lock;
+use crate::outside::Reached;
 use crate::recording::Recording;
 
 pub(crate) struct Checker<'a> {
@@ -122,6 +123,14 @@ impl<'a> Checker<'a> {
     pub fn matched(&self) -> BTreeSet<String> {
         let matches = lock(&self.matches);
         matches.values().flatten().copied().cloned().collect()
+    }
+
+    /// What the checks have changed outside of their directory.
+    pub fn reached(&self) -> Reached {
+        self.oracle
+            .executor()
+            .map(Executor::reached)
+            .unwrap_or_default()
     }
 
     pub fn slow_checks(&self) -> u64 {

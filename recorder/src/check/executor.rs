@@ -1,27 +1,31 @@
 //! Runs a command or a closure on crash states: side by side where that works, once for states that
 //! it can't tell apart, and again after a timeout.
 
-mod rerun;
 mod trial;
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use afterimage_disk::disk::SimFs;
 
-use super::isolation::Jobs;
+use super::isolation::{Jobs, WITHOUT_NAMESPACES};
 use super::observe::Observation;
-use super::oracle::{Caveats, Halt};
+use super::oracle::{Caveats, Halt, unless_halted};
 use super::runner::Method;
 use super::state_dir::StateDir;
 use super::states::{Slot, StateFiles};
 use super::verdicts::Verdicts;
-use super::{Budget, Check, CheckRunner, Checking, Explore, Trouble};
+use super::{Budget, Check, CheckRunner, Checking, Explore, Trouble, View};
+use crate::home::{RealHome, UserPlaces};
 use crate::lock;
-use crate::originals::namesakes;
+use crate::originals::{Originals, namesakes};
+use crate::outside::{Outside, Reached};
 use crate::recording::Recording;
+use crate::seccomp::NO_SECCOMP;
+use crate::sys::variable;
 use crate::tmpdir;
 
 pub(crate) struct Executor<'a> {
@@ -44,6 +48,10 @@ pub(crate) struct Executor<'a> {
     /// How many checks timed out, and passed when they were repeated.
     slow_checks: AtomicU64,
     has_timed_out: AtomicBool,
+    /// Notes what the checks change elsewhere. It refuses nothing: their namespaces do that.
+    outside: Arc<Outside>,
+    /// Whether the calls of some job can't be seen.
+    is_unwatched: AtomicBool,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -70,13 +78,20 @@ impl<'a> Executor<'a> {
         let is_closure = matches!(method, Method::Check(Check::Function(_), _));
         let originals = original_paths(&explore.check, checking, recording);
         let root = files.root.path();
+        let jobs = Jobs::new(is_closure, checking.isolation, originals, recording, root);
+        let outside = user_places(checking)
+            .and_then(|user| Outside::beyond(Originals::default(), jobs.directories(), user));
+        let outside = outside.map_err(|source| Trouble::LayOut {
+            dir: root.to_owned(),
+            source,
+        })?;
         Ok(Executor {
             method,
             explore,
             checking,
             budget,
             idle: Mutex::default(),
-            jobs: Jobs::new(is_closure, checking.isolation, originals, recording, root),
+            jobs,
             files,
             verdicts: Mutex::default(),
             running: RwLock::default(),
@@ -84,6 +99,8 @@ impl<'a> Executor<'a> {
             failure_in_namespaces: OnceLock::new(),
             slow_checks: AtomicU64::new(0),
             has_timed_out: AtomicBool::new(false),
+            outside: Arc::new(outside),
+            is_unwatched: AtomicBool::new(false),
         })
     }
 
@@ -109,10 +126,17 @@ impl<'a> Executor<'a> {
         });
         let clash = self.clash.get().filter(|_| self.explore.options.jobs > 1);
         let clash = clash.map(|why| format!("checks ran one at a time: {why}"));
+        let unwatched = self.is_unwatched.load(Ordering::Relaxed).then(|| {
+            format!(
+                "{WITHOUT_NAMESPACES} a seccomp filter, so their changes outside of the recorded \
+                 directory are not seen"
+            )
+        });
+        let notes = [self.jobs.note(), unwatched, clash];
         Caveats {
             left_out: Vec::new(),
             warnings: Vec::from_iter(not_isolated),
-            notes: self.jobs.note().into_iter().chain(clash).collect(),
+            notes: notes.into_iter().flatten().collect(),
         }
     }
 
@@ -129,20 +153,50 @@ impl<'a> Executor<'a> {
         Ok(seen.verdict.is_ok() || seen.timeout().is_some())
     }
 
-    /// A runner with a job of its own. `prepare` changes each command before it is started.
-    pub fn runner<'p>(
+    /// Watches the runs of the program itself, whose files are in `recorded`. As in the recorded
+    /// run, their changes of the originals are refused.
+    pub fn outside_of_program(&self, recorded: &Path) -> io::Result<Outside> {
+        let inside = self.jobs.directories().chain([recorded]);
+        Outside::beyond(
+            self.jobs.originals_now(),
+            inside,
+            user_places(self.checking)?,
+        )
+    }
+
+    /// The files outside of their directory that the checks have changed.
+    pub fn reached(&self) -> Reached {
+        self.outside.reached().without_scratch_files()
+    }
+
+    /// A runner with a job of its own, whose calls `outside` sees. Its commands preload `library`.
+    pub fn runner(
         &self,
-        prepare: &'p (dyn Fn(&mut Command) + Sync),
-    ) -> Result<CheckRunner<'p>, Trouble>
-    where
-        'a: 'p,
-    {
-        let job = self.jobs.start().map_err(|source| Trouble::Start {
+        library: Option<PathBuf>,
+        outside: Option<&Arc<Outside>>,
+    ) -> Result<CheckRunner<'a>, Trouble> {
+        let environment = &self.checking.environment;
+        let mut probe = Command::new("");
+        probe.envs(environment.iter().cloned());
+        let listened = outside.filter(|_| variable(&probe, NO_SECCOMP).is_none());
+        let job = self.jobs.start(listened).map_err(|source| Trouble::Start {
             command: "the check's supervisor".to_owned(),
             source,
         })?;
-        let (method, environment) = (self.method.clone(), &self.checking.environment);
-        Ok(CheckRunner::new(method, environment, job, prepare))
+        if outside.is_some()
+            && job
+                .supervisor
+                .as_ref()
+                .is_some_and(|it| !it.is_listened_to())
+        {
+            self.is_unwatched.store(true, Ordering::Relaxed);
+        }
+        Ok(CheckRunner::new(
+            self.method.clone(),
+            environment,
+            job,
+            library,
+        ))
     }
 
     fn new_slot(&self) -> Result<Slot<'a>, Trouble> {
@@ -151,7 +205,7 @@ impl<'a> Executor<'a> {
             Method::Check(Check::Server(_) | Check::Function(_), _)
         );
         Ok(Slot {
-            runner: self.runner(&|_command| ())?,
+            runner: self.runner(/* library */ None, Some(&self.outside))?,
             files: StateDir::new(lives_on),
         })
     }
@@ -221,6 +275,18 @@ impl<'a> Executor<'a> {
         Ok(seen)
     }
 
+    /// What the observer shows of a state. `None` if the time is up.
+    pub fn view(&self, disk: &SimFs) -> Result<Option<View>, Trouble> {
+        let seen = unless_halted(self.observe_in_time(disk, Cache::Use))?;
+        Ok(seen.map(View::Observed))
+    }
+
+    /// No check runs during `work`, which may need a fixed port.
+    pub fn alone<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _alone = self.running.write().unwrap_or_else(PoisonError::into_inner);
+        work()
+    }
+
     /// Runs the check on a state, or returns a cached result. A timeout counts only if it recurs:
     /// the machine may have been busy.
     fn run(
@@ -285,6 +351,14 @@ impl<'a> Executor<'a> {
             slot.runner.end_server();
         }
     }
+}
+
+fn user_places(checking: &Checking) -> io::Result<Option<UserPlaces>> {
+    let places = UserPlaces {
+        home: RealHome::find(&checking.environment),
+        current_dir: std::env::current_dir()?,
+    };
+    Ok((!checking.isolation.has_home).then_some(places))
 }
 
 /// The user's own files, which the check must not change.

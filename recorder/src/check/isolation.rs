@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use super::place::Place;
 use crate::lock;
 use crate::originals::Originals;
+use crate::outside::Outside;
 use crate::recording::{Node, Op, Recording};
 use crate::scratch::remove_tree;
 use crate::supervisor::{Namespaces, Supervisor};
@@ -122,15 +123,16 @@ impl Jobs {
         }
     }
 
-    pub fn start(&self) -> io::Result<Job> {
+    /// `outside` sees the calls of the job, where that is possible.
+    pub fn start(&self, outside: Option<&Arc<Outside>>) -> io::Result<Job> {
         let number = self.made.fetch_add(1, Ordering::Relaxed);
         let mut level = lock(&self.level);
         if let Level::Untried = *level {
             let without_pids = |error: io::Error| {
-                let job = self.in_namespaces(number, /* has_pids */ false)?;
+                let job = self.in_namespaces(number, /* has_pids */ false, outside)?;
                 Ok((Level::NoPids(error.to_string()), job))
             };
-            let job = self.in_namespaces(number, /* has_pids */ true);
+            let job = self.in_namespaces(number, /* has_pids */ true, outside);
             let started: io::Result<_> = job.map(|job| (Level::All, job)).or_else(without_pids);
             match started {
                 Ok((possible, job)) => {
@@ -145,7 +147,10 @@ impl Jobs {
                 let why = format!("it has no namespaces ({why})");
                 self.originals().warn("the check", &why);
             }
-            let supervisor = (!self.is_in_process).then(|| Supervisor::start(None));
+            // A filter takes `sudo` from an ordinary user, and that may be why there are none.
+            let keeps_rights = rustix::process::geteuid().is_root();
+            let outside = outside.filter(|_| keeps_rights);
+            let supervisor = (!self.is_in_process).then(|| Supervisor::start(None, outside));
             return Ok(Job {
                 number,
                 supervisor: supervisor.transpose()?,
@@ -154,10 +159,15 @@ impl Jobs {
                 has_home: self.has_home,
             });
         }
-        self.in_namespaces(number, matches!(*level, Level::All))
+        self.in_namespaces(number, matches!(*level, Level::All), outside)
     }
 
-    fn in_namespaces(&self, number: u64, has_pids: bool) -> io::Result<Job> {
+    fn in_namespaces(
+        &self,
+        number: u64,
+        has_pids: bool,
+        outside: Option<&Arc<Outside>>,
+    ) -> io::Result<Job> {
         let mut namespaces = Namespaces::new();
         namespaces.has_pids = has_pids;
         namespaces.has_network = self.wants_network;
@@ -177,7 +187,7 @@ impl Jobs {
         }
         Ok(Job {
             number,
-            supervisor: Some(Supervisor::start(Some(&namespaces))?),
+            supervisor: Some(Supervisor::start(Some(&namespaces), outside)?),
             view,
             tmpdir,
             has_home: self.has_home,
@@ -191,8 +201,18 @@ impl Jobs {
     }
 
     pub fn originals(&self) -> &Originals {
-        let find = || Originals::new(self.original_paths.clone());
-        self.originals.get_or_init(find)
+        self.originals.get_or_init(|| self.originals_now())
+    }
+
+    /// A snapshot of the originals for a filter that refuses their changes.
+    pub fn originals_now(&self) -> Originals {
+        Originals::new(self.original_paths.clone())
+    }
+
+    /// The directories in which the jobs have the files of crash states.
+    pub fn directories(&self) -> impl Iterator<Item = &Path> {
+        let place = self.place.iter().flatten();
+        place.map(|place| &*place.base).chain([&*self.scratch])
     }
 
     pub fn verify_originals(&self) -> io::Result<()> {

@@ -60,7 +60,7 @@ pub(super) fn failure_in(output: &mut File) -> io::Result<Option<Rejection>> {
 }
 
 /// The last [`OUTPUT_MAX`] bytes of an output.
-pub(super) fn end_of(output: &mut File) -> io::Result<String> {
+fn end_of(output: &mut File) -> io::Result<String> {
     let len = output.seek(SeekFrom::End(0))?;
     output.seek(SeekFrom::Start(len.saturating_sub(OUTPUT_MAX)))?;
     let mut text = Vec::new();

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::process::ExitStatusExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use afterimage_disk::panics;
 use super::isolation::Job;
 use super::message::Rejection;
 use super::observe::{self, Observation, Observer, Output};
-use super::process::{deadline_after, end_of, failure_in, failure_or, failure_with, wait};
+use super::process::{deadline_after, failure_in, failure_or, failure_with, wait};
 use super::server::{Answer, Server};
 use super::{Check, Trouble, Verdict};
-use crate::home;
 use crate::recording::{End, Recording};
 use crate::run::{Workplace, print_at_once};
 use crate::supervisor::Supervisor;
 use crate::sys::now;
+use crate::{home, mount, tmpdir};
 
 /// What is run on each state.
 #[derive(Clone)]
@@ -39,17 +39,14 @@ pub(crate) struct ProgramRun {
     pub end: Option<End>,
     /// The same in words, with its error message.
     pub ending: String,
-    /// If this was a retry: how the first attempt ended.
-    pub first_ending: Option<String>,
-    pub lines: Vec<String>,
     pub duration: Duration,
 }
 
 pub(crate) struct CheckRunner<'a> {
     method: Method<'a>,
     environment: &'a [(OsString, OsString)],
-    /// Changes each command before it is started.
-    prepare: &'a (dyn Fn(&mut Command) + Sync),
+    /// What each command preloads, if it is recorded.
+    library: Option<PathBuf>,
     /// The process of a `Check::Server`, which is kept running between states.
     server: Option<Server>,
     pub(super) job: Job,
@@ -60,12 +57,12 @@ impl<'a> CheckRunner<'a> {
         method: Method<'a>,
         environment: &'a [(OsString, OsString)],
         job: Job,
-        prepare: &'a (dyn Fn(&mut Command) + Sync),
+        library: Option<PathBuf>,
     ) -> Self {
         CheckRunner {
             method,
             environment,
-            prepare,
+            library,
             server: None,
             job,
         }
@@ -150,11 +147,12 @@ impl<'a> CheckRunner<'a> {
     }
 
     /// Runs the tested program on the files in `dir`, isolated like a check.
-    pub(super) fn program(
+    pub fn program(
         &self,
         program: &[OsString],
         recording: &Recording,
         dir: &Path,
+        output: &File,
         limit: Duration,
     ) -> Result<ProgramRun, Trouble> {
         let seen = self.seen(dir);
@@ -162,7 +160,11 @@ impl<'a> CheckRunner<'a> {
             let (mut command, input) = restart_command(program, recording, seen)?;
             let supervisor = self.prepare(&mut command, seen);
             print_at_once(&mut command);
-            let (mut output, mut errors) = (tempfile::tempfile()?, tempfile::tempfile()?);
+            // A rename from or to it works only within the recorded directory.
+            if tmpdir::is_recorded(recording) {
+                command.env("TMPDIR", seen.join(tmpdir::NAME));
+            }
+            let mut errors = tempfile::tempfile()?;
             let began = now();
             let status = self.in_view(dir, |mount| {
                 let streams = [input.as_fd(), output.as_fd(), errors.as_fd()];
@@ -190,12 +192,9 @@ impl<'a> CheckRunner<'a> {
                 }
                 Err(error) => return Err(error),
             };
-            let masked = |text: &str| text.replace(&*seen.to_string_lossy(), "DIR");
             Ok(ProgramRun {
                 end,
-                ending: masked(&ending),
-                first_ending: None,
-                lines: end_of(&mut output)?.lines().map(masked).collect(),
+                ending: ending.replace(&*seen.to_string_lossy(), "DIR"),
                 duration: began.elapsed(),
             })
         };
@@ -206,7 +205,7 @@ impl<'a> CheckRunner<'a> {
     }
 
     /// The path at which a command finds the files of `dir`.
-    fn seen<'p>(&'p self, dir: &'p Path) -> &'p Path {
+    pub fn seen<'p>(&'p self, dir: &'p Path) -> &'p Path {
         self.job.view.as_ref().map_or(dir, |view| &view.place.path)
     }
 
@@ -230,7 +229,9 @@ impl<'a> CheckRunner<'a> {
         command.envs(self.environment.iter().cloned());
         command.env("AFTERIMAGE_JOB", self.job.number.to_string());
         command.envs(self.job.tmpdir.iter().map(|dir| ("TMPDIR", dir)));
-        (self.prepare)(command);
+        if let Some(library) = &self.library {
+            mount::preload(library, command);
+        }
         let supervisor = self.job.supervisor.as_ref();
         supervisor.expect("only the job of a function has none")
     }

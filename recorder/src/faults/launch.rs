@@ -17,6 +17,7 @@ use super::{FaultSearch, Stop, describe};
 use crate::capture::{Call, CallKind, Decision, FaultHook};
 use crate::check::{Budget, Explore};
 use crate::lock;
+use crate::outside::Reached;
 use crate::recording::{Frame, Op, Recording};
 use crate::run::{Program, RecordError, Recorder, Run, RunOptions, Session};
 use crate::sys::now;
@@ -38,6 +39,8 @@ pub(super) struct Launcher<'a> {
     checks_restarts: bool,
     /// The stacks that have been resolved so far.
     stacks: RefCell<Vec<Vec<Frame>>>,
+    /// What all runs so far have changed outside of their directory.
+    pub reached: RefCell<Reached>,
 }
 
 /// A run of the program and its restart, in one recording.
@@ -111,6 +114,7 @@ impl<'a> Launcher<'a> {
             restarts: true,
             checks_restarts: search.checking.may_restart(),
             stacks: RefCell::default(),
+            reached: RefCell::default(),
         }
     }
 
@@ -159,7 +163,7 @@ impl<'a> Launcher<'a> {
         let (short, long) = self.time_limits();
         let time_limit = if self.checks_restarts { long } else { short };
         let restart = self.restart(&mut session, time_limit)?;
-        let recording = session.finish()?;
+        let recording = self.finish(session)?;
         // Too few calls would make a pass mean little. Some programs vary, so this is lenient.
         let (now, then) = (first.events.len(), recorded.events.len());
         if 2 * now < then {
@@ -186,7 +190,7 @@ impl<'a> Launcher<'a> {
         let mut session =
             self.prepare(Box::new(|_| Decision::Proceed), /* with_reads */ false)?;
         self.start(&mut session, self.time_limits().1)?;
-        Ok(session.finish()?)
+        Ok(self.finish(session)?)
     }
 
     /// A run without a fault, and its restart. With `kill_after`, the first process is killed at its
@@ -201,7 +205,7 @@ impl<'a> Launcher<'a> {
         let first = self.start(&mut session, time_limit)?;
         let restart = Some(self.restart(&mut session, time_limit)?);
         Ok(FaultRun {
-            recording: session.finish()?,
+            recording: self.finish(session)?,
             first,
             restart,
             fault: None,
@@ -289,7 +293,7 @@ impl<'a> Launcher<'a> {
             );
         let restart = (may_restart && keeps_cache).then(|| self.restart(&mut session, limit));
         let mut restart = restart.transpose()?;
-        let recording = session.finish()?;
+        let recording = self.finish(session)?;
         // As in the messages of checks: the path differs from run to run.
         if let Some(dir) = recording.directory() {
             for process in std::iter::once(&mut first).chain(&mut restart) {
@@ -321,6 +325,12 @@ impl<'a> Launcher<'a> {
         let mut session = session.ok_or(Stop::Stopped)?;
         session.set_hook(hook, with_reads);
         Ok(session)
+    }
+
+    fn finish(&self, session: Session<'_>) -> Result<Recording, RecordError> {
+        let reached = session.reached().without_scratch_files();
+        self.reached.borrow_mut().extend(reached);
+        session.finish()
     }
 
     /// The disk is healthy again, and has space.

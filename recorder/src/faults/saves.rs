@@ -63,6 +63,20 @@ impl Saves {
             && (self.end.view.has_data_of(&control.end.view) || has_more())
     }
 
+    /// A line that the data has at the start and in all of `lasting`, and lacks at the end. Other
+    /// lines do not count: a workload may replace or delete data.
+    pub fn drops_line_of(&self, lasting: &[&View]) -> Option<String> {
+        let (start, end) = (self.start.text()?, self.end.view.text()?);
+        let kept = BTreeSet::from_iter(end.lines());
+        let mut dropped = Vec::from_iter(start.lines().filter(|line| !kept.contains(line)));
+        for view in lasting {
+            let text = view.text()?;
+            let lines = BTreeSet::from_iter(text.lines());
+            dropped.retain(|line| lines.contains(line));
+        }
+        dropped.first().map(|line| (*line).to_owned())
+    }
+
     pub fn compared_with(&self, control: &Saves) -> Saved {
         let positions = self.positions_of(&control.lines, outline);
         let pairs = positions.iter().flatten().enumerate();

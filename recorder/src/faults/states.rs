@@ -74,7 +74,7 @@ pub(crate) fn moments<'a>(
     }))
 }
 
-pub(super) fn moment(recording: &Recording, profile: Profile, at: usize) -> io::Result<Moment> {
+pub(crate) fn moment(recording: &Recording, profile: Profile, at: usize) -> io::Result<Moment> {
     let mut moments = moments(recording, profile, [at])?;
     moments.next().expect("one is wanted")
 }
@@ -86,6 +86,13 @@ impl Moment {
         let disk = self.disk.fork();
         disk.power_cut_unreported(&Fates::Explicit(self.disk.predictor().keep(&kept)));
         disk
+    }
+
+    /// What a power cut leaves that loses as much as the profile permits.
+    pub fn without_unsynced(&self) -> SimFs {
+        let mut crash = Crash::kill(self.profile, self.at);
+        crash.lost_events = self.pending.iter().map(|effect| effect.event).collect();
+        self.after(&crash)
     }
 
     pub(super) fn crashes(&self, recording: &Recording, loss: Loss) -> Vec<Crash> {

@@ -1,89 +1,112 @@
-//! Runs the program on a crash state, and decides whether it has lost what it saved.
+//! Decides whether a run of the program on a crash state has lost data. It is compared with two runs:
 //!
-//! The observer's output is compared with that after a *control*: a run of the program on files that
-//! show the same data, and that no crash has touched.
+//! - The *clean restart* starts on the files that the recorded run has left at its exit. Only that
+//!   run shows what the program means to do: all other files are those of a killed program. So it
+//!   decides whether a restart may fail, and whether it may remove data.
+//! - A *control* starts on files that show the same data as the crash state, and that no crash has
+//!   torn. It shows what the restart has to save.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::sync::Arc;
-use std::time::Duration;
 
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{CheckRequest, Verdict};
+use afterimage_disk::lines::printable;
+use afterimage_disk::recording::quoted;
 
-use super::sample::{Sampled, Tear, files_of};
-use super::{Stop, Untested};
-use crate::check::{Checker, Executor, Explore, ProgramRun, View};
-use crate::faults::{Point, Saved, Saves};
-use crate::recording::{End, Recording};
-
-/// A run that takes ten times as long as its control, and this much more, probably waits for a lock.
-const SUSPICIOUS: Duration = Duration::from_secs(2);
+use super::leftovers::files_of;
+use super::rerun::{Ending, Rerun, Rerunner, view};
+use super::sample::{LastEvent, Sampled, Tear};
+use super::{Stop, Untested, reference};
+use crate::check::{Checker, Explore};
+use crate::faults::{Saved, Saves};
+use crate::omission::Omission;
+use crate::recording::Recording;
 
 pub(super) enum Outcome {
     /// The state is wrong before any further save. The search of crash states reports it.
     FailsCheck,
     Saved,
-    Harmed {
-        harm: Harm,
-        says: String,
-        rerun: Arc<Rerun>,
-    },
+    /// Nothing is missing, but the run has saved data that was there already.
+    SavedAgain,
+    Harmed(Box<Harmed>),
     Untested(Untested),
+    /// Each further run would take as long.
+    Hangs(Untested),
+}
+
+pub(super) struct Harmed {
+    pub loss: Loss,
+    pub rerun: Arc<Rerun>,
+    /// The kill that does the harm without the tear of the sampled crash, if it does.
+    pub kill: Option<Sampled>,
+    pub works_after_exit: bool,
+}
+
+enum Comparison {
+    Decided(Outcome),
+    /// The loss is not confirmed yet.
+    Lacks(Loss),
+}
+
+pub(super) struct Loss {
+    pub harm: Harm,
+    pub ending: Ending,
+    pub says: String,
 }
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Harm {
     /// The program reports success, and the observer does not show what it has saved.
     Lost,
+    /// The observer no longer shows what it has shown before the run.
+    Dropped,
     /// The observer fails after the program has run.
     Unreadable,
-    /// The program fails on a torn write, and works on the whole one.
     NoRestart,
 }
 
-/// A run of the program on a state, and the data before and after it.
-pub(super) struct Rerun {
-    pub saves: Saves,
-    /// It has ended like the recorded run.
-    has_succeeded: bool,
-    has_timed_out: bool,
-    pub ending: String,
-    /// If the first attempt has failed: how. All else is about the retry.
-    pub first_ending: Option<String>,
-    duration: Duration,
-}
+/// The runs so far, by the hash of the files that they started on, and by their number among the
+/// runs on those files. A control is often a state of the sample too.
+pub(super) type Runs = BTreeMap<(u64, Round), Arc<Rerun>>;
 
-/// Files that no crash has touched.
+/// The data may have times or random names in it, so only a second run confirms a difference.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Origin {
-    Acknowledged(usize),
-    /// After this many events, for a state that only `--in-between` accepts.
-    Between(usize),
+pub(super) enum Round {
+    First,
+    Second,
 }
-
-pub(super) type Controls = BTreeMap<Origin, Arc<Rerun>>;
 
 pub(super) struct Judge<'a, 'c> {
     pub checker: &'a Checker<'c>,
     pub recording: &'a Recording,
     pub explore: &'a Explore,
-    pub program: &'a [OsString],
+    pub rerunner: Rerunner<'a, 'c>,
+    pub runs: &'a mut Runs,
 }
 
-impl<'c> Judge<'_, 'c> {
-    /// The files without a crash after so many acknowledgements.
-    pub fn reference(&self, acknowledged: usize) -> &SimFs {
-        let files = self.checker.oracle.reference_state(acknowledged);
-        files.expect("only an observer's program is run again")
+impl<'a> Judge<'a, '_> {
+    pub fn outcome(&mut self, state: &Sampled) -> Result<Outcome, Stop> {
+        if self.rerunner.reached().has_changed_any() {
+            return Err(Stop::LeftOut(Omission::LaterSavesChangeOutside));
+        }
+        let outcome = self.outcome_as_sampled(state)?;
+        // A finding must not blame a tear that makes no difference.
+        if matches!(outcome, Outcome::Harmed(_)) && state.tear != Tear::None {
+            let kill = state.without_tear();
+            match self.outcome_as_sampled(&kill) {
+                Ok(Outcome::Harmed(mut harmed)) => {
+                    harmed.kill = Some(kill);
+                    return Ok(Outcome::Harmed(harmed));
+                }
+                Ok(_) | Err(Stop::OutOfTime | Stop::LeftOut(_)) => (),
+                Err(trouble @ Stop::Trouble(_)) => return Err(trouble),
+            }
+        }
+        Ok(outcome)
     }
 
-    /// Also returns whether the program has run into its time limit.
-    pub fn outcome(
-        &self,
-        state: &Sampled,
-        controls: &mut Controls,
-    ) -> Result<(Outcome, bool), Stop> {
+    fn outcome_as_sampled(&mut self, state: &Sampled) -> Result<Outcome, Stop> {
         if !self.checker.budget.has_time() {
             return Err(Stop::OutOfTime);
         }
@@ -91,205 +114,314 @@ impl<'c> Judge<'_, 'c> {
         match self.checker.verdict(&request)? {
             Verdict::Pass => (),
             Verdict::Stopped => return Err(Stop::OutOfTime),
-            _ => return Ok((Outcome::FailsCheck, false)),
+            _ => return Ok(Outcome::FailsCheck),
         }
         let origins = self.origins(state)?;
-        let Some(&origin) = origins.first() else {
-            return Ok((Outcome::Untested(Untested::Unlike), false));
-        };
-        let control = self.control(origin, controls)?;
-        let failure = match control.saves.end.view.error() {
-            _ if !control.has_succeeded => Some(control.ending.clone()),
-            error => error.map(|error| format!("the observer: {error}")),
-        };
-        if let Some(how) = failure {
-            let outcome = Outcome::Untested(Untested::ControlFails(how));
-            return Ok((outcome, control.has_timed_out));
-        }
-        let rerun = Arc::new(self.after_crash(state, &state.disk, &control)?);
-        let outcome = match self.compare(state, &rerun, &origins, controls)? {
-            Outcome::Saved if !control.saves.changes_data() => {
-                Outcome::Untested(Untested::ControlIdle)
+        if let Some(origin) = origins.first() {
+            let control = self.control(origin, Round::First)?;
+            if let Some(how) = control.failure()
+                && !self.works_after_exit()?
+            {
+                return Ok(untested(Untested::ControlFails(how), &control));
             }
-            outcome => outcome,
+        }
+        let rerun = self.after_crash(state, Round::First)?;
+        let mut found = None;
+        if self.may_have_destroyed(&rerun)? {
+            let works_after_exit = self.works_after_exit()?;
+            // A workload that can run only once on its files has no clean restart.
+            let model_files = match origins.first() {
+                Some(origin) if !works_after_exit => origin,
+                _ => self.at_exit(),
+            };
+            let model = self.control(model_files, Round::First)?;
+            if let Some(how) = model.failure() {
+                return Ok(untested(Untested::ControlFails(how), &model));
+            }
+            let mut loss = self.destruction(&rerun, &model);
+            if loss.is_none() && !rerun.has_succeeded {
+                if !works_after_exit && !self.works_without_tear(state, &rerun)? {
+                    return Ok(untested(Untested::Refused(rerun.exit.clone()), &rerun));
+                }
+                loss = Some(refusal(&rerun));
+            }
+            found = loss.map(|loss| (loss, model_files));
+        }
+        let (loss, control_files) = match found {
+            Some(found) => found,
+            None => match self.compare(state, &rerun, &origins)? {
+                Comparison::Decided(outcome) => return Ok(outcome),
+                Comparison::Lacks(loss) => (loss, origins[0]),
+            },
         };
-        Ok((outcome, rerun.has_timed_out))
+        let Some(loss) = self.confirmed(state, loss, control_files)? else {
+            return Ok(Outcome::Untested(Untested::Unlike));
+        };
+        Ok(Outcome::Harmed(Box::new(Harmed {
+            loss,
+            rerun,
+            kill: None,
+            works_after_exit: std::ptr::eq(control_files, self.at_exit()),
+        })))
     }
 
-    /// The controls of a state. The first one shows the same data. The program may also begin by
-    /// completing or undoing the interrupted save, and so act like one of the others.
-    fn origins<'s>(&'s self, state: &'s Sampled) -> Result<Vec<(Origin, &'s SimFs)>, Stop> {
-        let (data, files) = (self.view(&state.disk)?, files_of(&state.disk));
-        let around = [state.acknowledged, state.acknowledged + 1];
-        let around = around.map(|count| (Origin::Acknowledged(count), self.reference(count)));
-        let between = [
-            (Origin::Between(state.crash.at - 1), &state.before),
-            (Origin::Between(state.crash.at), &state.after),
-        ];
-        for (origin, disk) in around.into_iter().chain(between) {
-            if files_of(disk) != files && self.view(disk)?.has_data_of(&data) {
-                let others = around.into_iter().filter(|(other, _)| *other != origin);
-                return Ok([(origin, disk)].into_iter().chain(others).collect());
+    fn at_exit(&self) -> &'a SimFs {
+        reference(self.checker, usize::MAX)
+    }
+
+    fn works_after_exit(&mut self) -> Result<bool, Stop> {
+        let clean = self.control(self.at_exit(), Round::First)?;
+        Ok(clean.failure().is_none())
+    }
+
+    /// Most runs succeed and remove no lasting data, and then need no clean restart.
+    fn may_have_destroyed(&self, rerun: &Rerun) -> Result<bool, Stop> {
+        let at_exit = view(self.checker, self.at_exit())?;
+        let is_suspect = |saves: &Saves| {
+            !saves.end.view.is_readable() || saves.drops_line_of(&[&at_exit]).is_some()
+        };
+        Ok(!rerun.has_succeeded || rerun.saves.values().any(is_suspect))
+    }
+
+    /// The files on which the controls of a state start. The first shows the same data. The program
+    /// may also begin by completing or undoing the interrupted save, and so act as on the others.
+    fn origins<'s>(&self, state: &'s Sampled) -> Result<Vec<&'s SimFs>, Stop>
+    where
+        'a: 's,
+    {
+        let data = view(self.checker, &state.disk)?;
+        let files = files_of(&state.disk);
+        let around = match state.last_event {
+            LastEvent::Acknowledgement => vec![self.at_exit()],
+            _ => Vec::from_iter(
+                [state.acknowledged, state.acknowledged + 1]
+                    .map(|count| reference(self.checker, count)),
+            ),
+        };
+        // The last two are for a state that only `--in-between` accepts.
+        for origin in around.iter().copied().chain([&state.before, &state.after]) {
+            if files_of(origin) != files && view(self.checker, origin)?.has_data_of(&data) {
+                let others = around.iter().filter(|other| !std::ptr::eq(**other, origin));
+                return Ok([origin].into_iter().chain(others.copied()).collect());
             }
         }
         Ok(Vec::new())
     }
 
-    fn compare(
-        &self,
-        state: &Sampled,
-        rerun: &Arc<Rerun>,
-        origins: &[(Origin, &SimFs)],
-        controls: &mut Controls,
-    ) -> Result<Outcome, Stop> {
-        let control = self.control(origins[0], controls)?;
-        if rerun.has_succeeded && rerun.saves.includes(&control.saves) {
-            return Ok(Outcome::Saved);
-        }
-        let mut harm = self.harm(rerun, &control);
-        if harm.is_none() && !rerun.has_succeeded {
-            // A program may refuse to start while a lock is there. A kill leaves the lock too.
-            let is_torn = state.tear != Tear::None && !rerun.has_timed_out;
-            if !is_torn
-                || !self
-                    .after_crash(state, &state.after, &control)?
-                    .has_succeeded
-            {
-                return Ok(Outcome::Untested(Untested::Refused(rerun.ending.clone())));
-            }
-            harm = Some((Harm::NoRestart, rerun.ending.clone()));
-        }
-        // A run that has saved nothing must not be excused by a control with nothing to save.
-        let may_excuse = harm.is_none() || rerun.saves.changes_data();
-        if may_excuse && rerun.has_succeeded && rerun.saves.end.view.is_readable() {
-            for origin in &origins[1..] {
-                let other = self.control(*origin, controls)?;
-                if other.has_succeeded && rerun.saves.compared_with(&other.saves) == Saved::Alike {
-                    return Ok(Outcome::Saved);
-                }
-            }
-        }
-        // The data may have times or random names in it, and then differs from run to run.
-        let again = self.run(
-            origins[0].1,
-            self.explore.check_limit,
-            /* retries */ false,
-        )?;
-        let Some((harm, mut says)) = harm else {
-            let is_varying = !again.saves.end.view.has_data_of(&control.saves.end.view);
-            let has_lost_nothing = is_varying && rerun.saves.claims_as_much_as(&control.saves);
-            return Ok(if has_lost_nothing || self.explore.integrity {
-                Outcome::Saved
-            } else {
-                Outcome::Untested(Untested::Unlike)
-            });
-        };
-        if !again.has_succeeded || self.harm(&again, &control).is_some() {
-            return Ok(Outcome::Untested(Untested::Unlike));
-        }
-        if self.checker.budget.left() < rerun.duration {
-            says += " (no time was left to confirm it)";
-        } else {
-            let repeat = self.after_crash(state, &state.disk, &control)?;
-            let recurs = match harm {
-                Harm::NoRestart => !repeat.has_succeeded,
-                Harm::Lost | Harm::Unreadable => self.harm(&repeat, &again).is_some(),
-            };
-            if !recurs {
-                return Ok(Outcome::Untested(Untested::Unlike));
-            }
-        }
-        let rerun = rerun.clone();
-        Ok(Outcome::Harmed { harm, says, rerun })
+    fn works_without_tear(&mut self, state: &Sampled, rerun: &Rerun) -> Result<bool, Stop> {
+        let may_be_the_tear = state.tear != Tear::None && !rerun.has_timed_out;
+        Ok(may_be_the_tear && self.control(&state.after, Round::First)?.has_succeeded)
     }
 
-    /// What the observer proves to be wrong after a run.
-    fn harm(&self, rerun: &Rerun, control: &Rerun) -> Option<(Harm, String)> {
-        let (start, end) = (&rerun.saves.start, &rerun.saves.end.view);
-        if let Some(error) = end.error() {
-            // A run that was killed at its time limit has had a second crash.
-            let is_to_blame = rerun.has_succeeded || !rerun.has_timed_out && start.is_readable();
-            return is_to_blame.then(|| (Harm::Unreadable, error.to_owned()));
-        }
-        match rerun.saves.compared_with(&control.saves) {
-            Saved::Lost { says, .. } if rerun.has_succeeded && !self.explore.integrity => {
-                Some((Harm::Lost, says))
+    /// What a run has destroyed, and `model` has not. The two need not start on the same data.
+    fn destruction(&self, rerun: &Rerun, model: &Rerun) -> Option<Loss> {
+        comparable(rerun, model).find_map(|(ending, ours, theirs)| {
+            if let Some(error) = ours.end.view.error() {
+                // A run that was killed at its time limit has had a second crash.
+                let is_to_blame =
+                    rerun.has_succeeded || !rerun.has_timed_out && ours.start.is_readable();
+                return is_to_blame.then(|| Loss {
+                    harm: Harm::Unreadable,
+                    ending,
+                    says: error.to_owned(),
+                });
             }
-            _ => None,
-        }
-    }
-
-    fn control(
-        &self,
-        (origin, files): (Origin, &SimFs),
-        controls: &mut Controls,
-    ) -> Result<Arc<Rerun>, Stop> {
-        if let Some(known) = controls.get(&origin) {
-            return Ok(known.clone());
-        }
-        let control =
-            Arc::new(self.run(files, self.explore.check_limit, /* retries */ false)?);
-        controls.insert(origin, control.clone());
-        Ok(control)
-    }
-
-    /// Runs the program on `files`, which are those of the state or of a kill at its crash point.
-    fn after_crash(&self, state: &Sampled, files: &SimFs, control: &Rerun) -> Result<Rerun, Stop> {
-        // A program may wait for some time before it takes over a stale lock. That is worth the
-        // wait only for an interrupted append.
-        let mut limit = self.explore.check_limit.saturating_add(control.duration);
-        limit = limit.saturating_mul(2);
-        if !state.is_append {
-            limit = limit.min(SUSPICIOUS + 10 * control.duration);
-        }
-        // A user tries again after an error. The failed save may have buried the torn record, so
-        // that the next one makes the damage visible.
-        self.run(files, limit, /* retries */ state.tear != Tear::None)
-    }
-
-    /// Like a check, a run may go on for one `--check-limit` after the end of the search.
-    fn run(&self, disk: &SimFs, limit: Duration, retries: bool) -> Result<Rerun, Stop> {
-        let (budget, start) = (self.checker.budget, self.view(disk)?);
-        let overrun = budget.limit_of_repeat(self.explore.check_limit);
-        let allowed = budget
-            .left()
-            .saturating_add(overrun.ok_or(Stop::OutOfTime)?);
-        let has_timed_out = |run: &ProgramRun| run.end == Some(End::Stopped);
-        let has_succeeded = |run: &ProgramRun| {
-            let is_usual = |end: &End| *end == End::Exit(0) || *end == self.recording.end;
-            !has_timed_out(run) && run.end.as_ref().is_some_and(is_usual)
-        };
-        let must_retry = |run: &ProgramRun| retries && !has_succeeded(run) && !has_timed_out(run);
-        let (program, recording) = (self.program, self.recording);
-        let ended =
-            self.executor()
-                .rerun(disk, program, recording, limit.min(allowed), must_retry)?;
-        let (run, view) = ended.ok_or(Stop::OutOfTime)?;
-        if has_timed_out(&run) && allowed < limit {
-            return Err(Stop::OutOfTime);
-        }
-        Ok(Rerun {
-            has_succeeded: has_succeeded(&run),
-            has_timed_out: has_timed_out(&run),
-            ending: run.ending,
-            first_ending: run.first_ending,
-            duration: run.duration,
-            saves: Saves {
-                after: "crash",
-                lines: run.lines,
-                start,
-                acknowledged: BTreeMap::new(),
-                end: Point { at: 0, view },
-            },
+            let line = ours.drops_line_of(&[&theirs.start, &theirs.end.view])?;
+            let line = quoted(&printable(&line));
+            (!self.explore.integrity).then(|| Loss {
+                harm: Harm::Dropped,
+                ending,
+                says: format!(
+                    "the output has {line} before the restart, and lacks it afterwards; a restart \
+                     without the crash keeps that"
+                ),
+            })
         })
     }
 
-    fn view(&self, disk: &SimFs) -> Result<View, Stop> {
-        self.executor().view(disk)?.ok_or(Stop::OutOfTime)
+    /// Whether a run that has succeeded saves what its control saves.
+    fn compare(
+        &mut self,
+        state: &Sampled,
+        rerun: &Rerun,
+        origins: &[&SimFs],
+    ) -> Result<Comparison, Stop> {
+        let Some((origin, other_origins)) = origins.split_first() else {
+            // No clean exit leaves the data of an early acknowledgement.
+            return Ok(Comparison::Decided(match state.last_event {
+                LastEvent::Acknowledgement => Outcome::Saved,
+                _ => Outcome::Untested(Untested::Unlike),
+            }));
+        };
+        let control = self.control(origin, Round::First)?;
+        if let Some(how) = control.failure() {
+            return Ok(Comparison::Decided(untested(
+                Untested::ControlFails(how),
+                &control,
+            )));
+        }
+        let mut is_unlike = false;
+        for (ending, ours, theirs) in comparable(rerun, &control) {
+            if ours.includes(theirs) {
+                continue;
+            }
+            let loss = self.lost_save(ending, ours, theirs);
+            // A run that has saved nothing must not be excused by a control with nothing to save.
+            let may_excuse = loss.is_none() || ours.changes_data();
+            if may_excuse && self.acts_as_on(other_origins, ending, ours)? {
+                continue;
+            }
+            if let Some(loss) = loss {
+                return Ok(Comparison::Lacks(loss));
+            }
+            let again = self.control(origin, Round::Second)?;
+            let again = again.saves.get(&ending);
+            let is_varying =
+                again.is_none_or(|again| !again.end.view.has_data_of(&theirs.end.view));
+            let has_lost_nothing = is_varying && ours.claims_as_much_as(theirs);
+            is_unlike |= !has_lost_nothing && !self.explore.integrity;
+        }
+        Ok(Comparison::Decided(if is_unlike {
+            Outcome::Untested(Untested::Unlike)
+        } else if self.saves_old_data(control.at_exit())? && self.is_about_data(state)? {
+            Outcome::SavedAgain
+        } else if !control.saves.values().any(Saves::changes_data) {
+            Outcome::Untested(Untested::ControlIdle)
+        } else {
+            Outcome::Saved
+        }))
     }
 
-    fn executor(&self) -> &Executor<'c> {
-        let executor = self.checker.oracle.executor();
-        executor.expect("an observer is a command")
+    fn lost_save(&self, ending: Ending, ours: &Saves, theirs: &Saves) -> Option<Loss> {
+        let Saved::Lost { says, .. } = ours.compared_with(theirs) else {
+            return None;
+        };
+        let harm = Harm::Lost;
+        (!self.explore.integrity).then_some(Loss { harm, ending, says })
     }
+
+    fn acts_as_on(
+        &mut self,
+        origins: &[&SimFs],
+        ending: Ending,
+        ours: &Saves,
+    ) -> Result<bool, Stop> {
+        for origin in origins {
+            let other = self.control(origin, Round::First)?;
+            let theirs = other.saves.get(&ending).filter(|_| other.has_succeeded);
+            if theirs.is_some_and(|theirs| ours.compared_with(theirs) == Saved::Alike) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether a run acknowledges as much as the recorded one, and adds less to the data.
+    fn saves_old_data(&self, saves: &Saves) -> Result<bool, Stop> {
+        let initial = view(self.checker, reference(self.checker, 0))?;
+        let recorded = view(self.checker, self.at_exit())?.lines_added_to(&initial);
+        Ok(saves.lines.len() >= self.recording.printed().count()
+            && saves.end.view.lines_added_to(&saves.start) < recorded)
+    }
+
+    /// False for a crash in a write that the observer does not show, as to a file of messages.
+    fn is_about_data(&self, state: &Sampled) -> Result<bool, Stop> {
+        Ok(state.last_event == LastEvent::Acknowledgement
+            || !view(self.checker, &state.after)?.has_data_of(&view(self.checker, &state.before)?))
+    }
+
+    /// The loss, if a second run has it too, and a second run on `control_files` does not.
+    fn confirmed(
+        &mut self,
+        state: &Sampled,
+        mut loss: Loss,
+        control_files: &SimFs,
+    ) -> Result<Option<Loss>, Stop> {
+        let control = self.control(control_files, Round::First)?;
+        let again = self.control(control_files, Round::Second)?;
+        if again.failure().is_some() || self.has_loss(&loss, &again, &control) {
+            return Ok(None);
+        }
+        if self.checker.budget.left() < self.after_crash(state, Round::First)?.duration {
+            loss.says += " (no time was left to confirm it)";
+            return Ok(Some(loss));
+        }
+        let repeat = self.after_crash(state, Round::Second)?;
+        Ok(self.has_loss(&loss, &repeat, &again).then_some(loss))
+    }
+
+    fn has_loss(&self, loss: &Loss, rerun: &Rerun, control: &Rerun) -> bool {
+        match loss.harm {
+            Harm::NoRestart => !rerun.has_succeeded,
+            Harm::Unreadable => self.destruction(rerun, control).is_some(),
+            // A workload that changes random records drops another one each time.
+            Harm::Dropped => {
+                (self.destruction(rerun, control)).is_some_and(|it| it.says == loss.says)
+            }
+            Harm::Lost => comparable(rerun, control)
+                .any(|(ending, ours, theirs)| self.lost_save(ending, ours, theirs).is_some()),
+        }
+    }
+
+    fn control(&mut self, files: &SimFs, round: Round) -> Result<Arc<Rerun>, Stop> {
+        self.run(files, round, /* retries */ false)
+    }
+
+    /// A user tries again after an error. The failed save may have buried the torn record, so that
+    /// the next one makes the damage visible.
+    fn after_crash(&mut self, state: &Sampled, round: Round) -> Result<Arc<Rerun>, Stop> {
+        self.run(
+            &state.disk,
+            round,
+            /* retries */ state.tear != Tear::None,
+        )
+    }
+
+    fn run(&mut self, files: &SimFs, round: Round, retries: bool) -> Result<Arc<Rerun>, Stop> {
+        let key = (files.image_hash(), round);
+        if let Some(known) = self.runs.get(&key) {
+            return Ok(known.clone());
+        }
+        let mut limit = self.explore.check_limit;
+        // A program may wait for some time before it takes over a stale lock.
+        if !std::ptr::eq(files, self.at_exit()) {
+            let successes = self.runs.values().filter(|run| run.has_succeeded);
+            let usual = successes.map(|run| run.duration).min().unwrap_or_default();
+            limit = limit.saturating_add(usual).saturating_mul(2);
+        }
+        let rerun = Arc::new(self.rerunner.run(files, limit, retries)?);
+        self.runs.insert(key, rerun.clone());
+        Ok(rerun)
+    }
+}
+
+fn untested(reason: Untested, run: &Rerun) -> Outcome {
+    if run.has_timed_out {
+        Outcome::Hangs(reason)
+    } else {
+        Outcome::Untested(reason)
+    }
+}
+
+fn refusal(rerun: &Rerun) -> Loss {
+    Loss {
+        harm: Harm::NoRestart,
+        ending: Ending::Exit,
+        says: rerun.exit.clone(),
+    }
+}
+
+/// The endings that both runs have, and that `control` survives. The search of crash states reports
+/// a program that survives no crash at all.
+fn comparable<'r>(
+    rerun: &'r Rerun,
+    control: &'r Rerun,
+) -> impl Iterator<Item = (Ending, &'r Saves, &'r Saves)> {
+    rerun.saves.iter().filter_map(|(ending, ours)| {
+        let theirs = control.saves.get(ending)?;
+        let data = &theirs.end.view;
+        let is_durable = *ending != Ending::PowerCutAtLastSave
+            || data.has_data_of(&control.saves[&Ending::KillAtLastSave].end.view);
+        (data.is_readable() && is_durable).then_some((*ending, ours, theirs))
+    })
 }

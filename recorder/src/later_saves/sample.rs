@@ -1,30 +1,36 @@
 //! Chooses the crashes after which the program is run again.
 //!
-//! A run of the program costs much more than a check, so only one crash is taken for each kind of
-//! *leftover*: each way in which the files differ from those at the acknowledgements around the crash.
+//! A run of the program costs much more than a check, so the sample is small. It has kills at
+//! acknowledgements, and crashes that interrupt one operation and keep all earlier ones. Crashes
+//! that leave the same kind of files have the same [`Signature`], and only the first is taken.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use afterimage_disk::disk::{Kind, Part, Profile, SimFs};
+use afterimage_disk::disk::{Part, Profile, SimFs};
 use afterimage_disk::explain::{Crash, Effect};
 use afterimage_disk::recording::{By, Outline, role};
 
+use super::leftovers::{Files, Leftover, files_of, leftovers};
 use crate::faults::{Moment, moments};
 use crate::recording::{Op, Recording};
-use crate::tmpdir;
 
 const SECTOR: u64 = 512;
 const PAGE: u64 = 4096;
-/// At most this many kinds of operation are interrupted, and this many crashes are chosen.
+/// At most this many kinds of operation are interrupted.
 const KINDS_MAX: usize = 48;
+/// At most this many crashes interrupt an operation.
 const CRASHES_MAX: usize = 12;
+/// A record may take two writes, so this many appends are interrupted at each end of the run.
+const APPENDS_AT_EACH_END: usize = 2;
 
 /// What a crash does to the last operation before it. The order is that of the tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Tear {
     /// The file ends within the write.
     Length,
+    /// All sectors of the write are lost, and the file has its new length.
+    Zeros,
     /// The later sectors of the write are lost.
     End,
     /// Its first sector is lost.
@@ -33,110 +39,195 @@ pub(super) enum Tear {
     None,
 }
 
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Leftover {
-    /// The path is as at the next acknowledgement.
-    Finished,
-    Missing,
-    NewAndEmpty,
-    New,
-    Changed,
+/// The last event before a crash. The order is that of the tests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum LastEvent {
+    Acknowledgement,
+    /// An append to a log.
+    Append,
+    /// A write to a new file that the next acknowledgement relies on. The file may be a log with
+    /// only one record so far.
+    FirstRecord,
+    Other,
 }
 
 pub(super) struct Sampled {
     pub crash: Crash,
     pub tear: Tear,
-    /// Whether the crash interrupts an append to a log.
-    pub is_append: bool,
+    pub last_event: LastEvent,
+    /// The file of the last event. After an acknowledgement, the first of the leftovers.
+    pub path: String,
     pub acknowledged: usize,
     pub disk: SimFs,
-    /// The files without a crash, before the last operation and after it.
+    /// The files without a crash, before the last event and after it.
     pub before: SimFs,
     pub after: SimFs,
     pub leftovers: Vec<(String, Leftover)>,
 }
 
-pub(super) type Files = BTreeMap<String, Kind>;
-
-pub(super) fn files_of(disk: &SimFs) -> Files {
-    let entries = tmpdir::visible_entries(disk).into_iter();
-    entries.map(|entry| (entry.path, entry.kind)).collect()
+impl Sampled {
+    /// A kill at the same crash point.
+    pub fn without_tear(&self) -> Sampled {
+        Sampled {
+            crash: Crash::kill(self.crash.profile, self.crash.at),
+            tear: Tear::None,
+            path: self.path.clone(),
+            disk: self.after.fork(),
+            before: self.before.fork(),
+            after: self.after.fork(),
+            leftovers: self.leftovers.clone(),
+            ..*self
+        }
+    }
 }
 
-/// The crashes to test, the most promising first. `reference` gives the files after so many
-/// acknowledgements.
-pub(super) fn sample<'a>(
-    recording: &Recording,
-    outline: &Outline,
-    appends: &BTreeSet<usize>,
-    profile: Profile,
-    reference: impl Fn(usize) -> &'a SimFs,
-) -> io::Result<Vec<Sampled>> {
-    let events = interrupted_events(recording, outline, appends);
-    let wanted = BTreeSet::from_iter(events.keys().flat_map(|event| [*event, event + 1]));
-    let (mut chosen, mut known) = (Vec::new(), BTreeSet::new());
-    let mut previous: Option<Moment> = None;
-    for moment in moments(recording, profile, wanted)? {
-        let moment = moment?;
-        let before = previous.take().filter(|before| before.at + 1 == moment.at);
-        if let Some(before) = before
-            && let Some(is_late) = events.get(&before.at)
-        {
-            let is_append = appends.contains(&before.at);
-            let [last, next] = [0, 1].map(|more| files_of(reference(moment.acknowledged + more)));
-            let mut seen = vec![last.clone(), next.clone()];
-            let whole = [&before.disk, &moment.disk].map(files_of);
-            for (tear, crash) in crashes(&moment, profile) {
-                let disk = moment.after(&crash);
-                let files = files_of(&disk);
-                // The profile's rules may have kept or lost the whole write.
-                if seen.contains(&files) || tear != Tear::None && whole.contains(&files) {
-                    continue;
-                }
-                let leftovers = leftovers(&files, &last, &next);
-                seen.push(files);
-                let roles = leftovers
-                    .iter()
-                    .map(|(path, how)| (role(path), how.clone()));
-                let append = is_append.then_some((tear, *is_late));
-                if known.insert((BTreeSet::from_iter(roles), append)) {
-                    chosen.push(Sampled {
-                        crash,
-                        tear,
-                        is_append,
-                        acknowledged: moment.acknowledged,
-                        disk,
-                        before: before.disk.fork(),
-                        after: moment.disk.fork(),
-                        leftovers,
-                    });
-                }
+/// Whether an operation is among the first of its kind, or the last.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Early,
+    Late,
+}
+
+/// Crashes with the same signature are taken to have the same effect on the next run.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Signature {
+    /// Each path is a [`role`].
+    leftovers: BTreeSet<(String, Leftover)>,
+    /// The reader of a log treats each kind of damaged end in its own way.
+    end_of_log: Option<(Tear, Phase)>,
+}
+
+impl Signature {
+    fn of(state: &Sampled, phase: Phase) -> Self {
+        let leftovers = state.leftovers.iter();
+        let end_of_log = match (state.last_event, state.tear) {
+            (LastEvent::Acknowledgement | LastEvent::Other, _) => None,
+            // Zeros do not depend on the record or on its place.
+            (_, Tear::Zeros) => Some((Tear::Zeros, Phase::Early)),
+            (_, tear) => Some((tear, phase)),
+        };
+        Signature {
+            leftovers: leftovers.map(|(path, how)| (role(path), *how)).collect(),
+            end_of_log,
+        }
+    }
+}
+
+/// Writes of one kind also agree in whether they cross the end of a sector, and of a page.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct OperationKind {
+    is_append: bool,
+    shape: u32,
+    stack: Option<u32>,
+    crosses: [bool; 2],
+}
+
+pub(super) struct Sampler<'a> {
+    pub recording: &'a Recording,
+    pub outline: &'a Outline,
+    /// The events that append to a log.
+    pub appends: &'a BTreeSet<usize>,
+    pub profile: Profile,
+    /// The files without a crash after so many acknowledgements, or at the end if there are fewer.
+    pub reference: &'a dyn Fn(usize) -> &'a SimFs,
+}
+
+impl Sampler<'_> {
+    /// The crashes to test, the most promising first. `saves`: the acknowledgements to kill at,
+    /// counted from 1.
+    pub fn sample(&self, saves: &[usize]) -> io::Result<Vec<Sampled>> {
+        let mut interrupted = self.interrupted_operations()?;
+        put_in_order(&mut interrupted);
+        interrupted.truncate(CRASHES_MAX);
+        let kills = self.kills_at_acknowledgements(saves).into_iter();
+        Ok(kills.chain(interrupted).collect())
+    }
+
+    /// Their leftovers are what a clean exit would have changed. Later kills come first.
+    fn kills_at_acknowledgements(&self, saves: &[usize]) -> Vec<Sampled> {
+        let events = self.recording.events.iter().enumerate();
+        let prints = Vec::from_iter(events.filter(|(_, event)| event.op.is_print()));
+        let at_exit = files_of((self.reference)(usize::MAX));
+        let mut signatures = BTreeSet::new();
+        let mut kills = Vec::new();
+        for &acknowledged in saves.iter().rev() {
+            let disk = (self.reference)(acknowledged);
+            let leftovers = leftovers(&files_of(disk), &at_exit, &at_exit);
+            let Some((path, _)) = leftovers.first() else {
+                continue;
+            };
+            // Earlier data differs anyway, so an earlier kill is worth a run only for a further file.
+            let has_new_file = leftovers.iter().any(|(_, how)| how.is_new());
+            if Some(&acknowledged) != saves.last() && !has_new_file {
+                continue;
+            }
+            let (print, _) = prints[acknowledged - 1];
+            let kill = Sampled {
+                crash: Crash::kill(self.profile, print + 1),
+                tear: Tear::None,
+                last_event: LastEvent::Acknowledgement,
+                path: path.clone(),
+                acknowledged,
+                disk: disk.fork(),
+                before: disk.fork(),
+                after: disk.fork(),
+                leftovers,
+            };
+            if signatures.insert(Signature::of(&kill, Phase::Early)) {
+                kills.push(kill);
             }
         }
-        previous = Some(moment);
+        kills
     }
-    // Each log gets its first crash before any log gets its second.
-    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-    chosen.sort_by_key(|state| (!state.is_append, state.tear));
-    chosen.sort_by_cached_key(|state| {
-        let path = &outline.steps[state.crash.at - 1].path;
-        let count = counts.entry(role(path)).or_default();
-        *count += 1;
-        (!state.is_append, *count)
-    });
-    chosen.truncate(CRASHES_MAX);
-    Ok(chosen)
-}
 
-/// The first operation of each kind, and whether it is late in the run. Of appends, the first two
-/// and the last two are taken, because a record may take two writes.
-fn interrupted_events(
-    recording: &Recording,
-    outline: &Outline,
-    appends: &BTreeSet<usize>,
-) -> BTreeMap<usize, bool> {
-    let mut kinds: BTreeMap<_, Vec<usize>> = BTreeMap::new();
-    for (index, (event, step)) in recording.events.iter().zip(&outline.steps).enumerate() {
+    /// One crash for each signature, in the order of the events.
+    fn interrupted_operations(&self) -> io::Result<Vec<Sampled>> {
+        let operations = self.operations();
+        let around = operations.keys().flat_map(|event| [*event, event + 1]);
+        let mut signatures = BTreeSet::new();
+        let mut chosen = Vec::new();
+        let mut previous: Option<Moment> = None;
+        for moment in moments(self.recording, self.profile, BTreeSet::from_iter(around))? {
+            let after = moment?;
+            if let Some(before) = previous.take()
+                && let Some(phase) = operations.get(&before.at)
+            {
+                let states = self.crashes_between(&before, &after).into_iter();
+                chosen
+                    .extend(states.filter(|state| signatures.insert(Signature::of(state, *phase))));
+            }
+            previous = Some(after);
+        }
+        Ok(chosen)
+    }
+
+    /// The events to interrupt: the first operation of each kind, and some more appends.
+    fn operations(&self) -> BTreeMap<usize, Phase> {
+        let mut kinds: BTreeMap<OperationKind, Vec<usize>> = BTreeMap::new();
+        for event in 0..self.recording.events.len() {
+            if let Some(kind) = self.kind_of(event) {
+                kinds.entry(kind).or_default().push(event);
+            }
+        }
+        let mut kinds = Vec::from_iter(kinds);
+        kinds.sort_by_key(|(kind, events)| (!kind.is_append, events[0]));
+        let mut chosen = BTreeMap::new();
+        for (kind, events) in kinds.into_iter().take(KINDS_MAX) {
+            let mut early_count = 1;
+            if kind.is_append {
+                early_count = APPENDS_AT_EACH_END;
+                let late = events.iter().rev().take(APPENDS_AT_EACH_END);
+                chosen.extend(late.map(|event| (*event, Phase::Late)));
+            }
+            let early = events.iter().take(early_count);
+            chosen.extend(early.map(|event| (*event, Phase::Early)));
+        }
+        chosen
+    }
+
+    /// `None` for an event that leaves nothing half done.
+    fn kind_of(&self, index: usize) -> Option<OperationKind> {
+        let event = &self.recording.events[index];
         let crosses = match &event.op {
             // The order in which mapped pages were recorded is arbitrary.
             Op::Write { by: By::Map, .. }
@@ -145,64 +236,106 @@ fn interrupted_events(
             | Op::Sync { .. }
             | Op::SyncDir { .. }
             | Op::SyncRange { .. }
-            | Op::SyncAll => continue,
+            | Op::SyncAll => return None,
             Op::Write { offset, data, .. } => {
                 [SECTOR, PAGE].map(|unit| offset % unit + data.len() as u64 > unit)
             }
             _ => [false; 2],
         };
-        let kind = (appends.contains(&index), step.shape, event.stack, crosses);
-        kinds.entry(kind).or_default().push(index);
+        Some(OperationKind {
+            is_append: self.appends.contains(&index),
+            shape: self.outline.steps[index].shape,
+            stack: event.stack,
+            crosses,
+        })
     }
-    let mut kinds = Vec::from_iter(kinds);
-    kinds.sort_by_key(|((is_append, ..), events)| (!is_append, events[0]));
-    let mut chosen = BTreeMap::new();
-    for ((is_append, ..), events) in kinds.into_iter().take(KINDS_MAX) {
-        let (early, late) = if is_append { (2, 2) } else { (1, 0) };
-        chosen.extend(events.iter().rev().take(late).map(|event| (*event, true)));
-        chosen.extend(events.iter().take(early).map(|event| (*event, false)));
+
+    /// The different states that a crash in one operation leaves, except those that the program
+    /// also has at an acknowledgement.
+    fn crashes_between(&self, before: &Moment, after: &Moment) -> Vec<Sampled> {
+        let at_last = files_of((self.reference)(after.acknowledged));
+        let at_next = files_of((self.reference)(after.acknowledged + 1));
+        let untorn = [files_of(&before.disk), files_of(&after.disk)];
+        let mut seen = vec![at_last.clone(), at_next.clone()];
+        let mut states = Vec::new();
+        for (tear, crash) in tears(after, self.profile) {
+            let disk = after.after(&crash);
+            let files = files_of(&disk);
+            // The profile's rules may have kept or lost the whole write.
+            let is_tear_void = tear != Tear::None && untorn.contains(&files);
+            if is_tear_void || seen.contains(&files) {
+                continue;
+            }
+            states.push(Sampled {
+                crash,
+                tear,
+                last_event: self.last_event(before.at, &at_next),
+                path: self.outline.steps[before.at].path.to_string(),
+                acknowledged: after.acknowledged,
+                disk,
+                before: before.disk.fork(),
+                after: after.disk.fork(),
+                leftovers: leftovers(&files, &at_last, &at_next),
+            });
+            seen.push(files);
+        }
+        states
     }
-    chosen
+
+    /// `at_next`: the files at the acknowledgement that follows the event.
+    fn last_event(&self, event: usize, at_next: &Files) -> LastEvent {
+        let step = &self.outline.steps[event];
+        let op = &self.recording.events[event].op;
+        let is_mapped = || {
+            let mut pages = self.recording.events.iter().filter_map(|it| it.op.page());
+            pages.any(|(file, _)| Some(file) == op.file())
+        };
+        let grows_file = matches!(op, Op::Write { .. }) && !step.in_place;
+        if self.appends.contains(&event) {
+            LastEvent::Append
+        } else if grows_file && at_next.contains_key(&*step.path) && !is_mapped() {
+            LastEvent::FirstRecord
+        } else {
+            LastEvent::Other
+        }
+    }
 }
 
 /// The crashes at this moment that keep everything but a part of the last operation.
-fn crashes(moment: &Moment, profile: Profile) -> Vec<(Tear, Crash)> {
-    let own = |effect: &&Effect| effect.event + 1 == moment.at;
-    let effects = Vec::from_iter(moment.pending.iter().filter(own).copied());
-    let has = |is_wanted: fn(Part) -> bool| {
-        Vec::from_iter(effects.iter().copied().filter(|one| is_wanted(one.part)))
+fn tears(moment: &Moment, profile: Profile) -> Vec<(Tear, Crash)> {
+    let pending = |is_wanted: fn(Part) -> bool| -> Vec<Effect> {
+        let all = moment.pending.iter().copied();
+        let of_last = all.filter(|effect| effect.event + 1 == moment.at);
+        of_last.filter(|effect| is_wanted(effect.part)).collect()
     };
-    let sectors = has(|part| matches!(part, Part::Sector(_)));
-    let lengths = has(|part| matches!(part, Part::PartialSize(1..) | Part::Size));
-    // Some filesystems write new blocks before the length, and can lose only the earlier sectors.
-    let all = [
+    let lengths = pending(|part| matches!(part, Part::PartialSize(1..) | Part::Size));
+    let sectors = pending(|part| matches!(part, Part::Sector(_)));
+    let (first_sector, later_sectors) = sectors.split_at(sectors.len().min(1));
+    let losses = [
         (Tear::Length, &lengths[..]),
-        (Tear::End, &sectors[sectors.len().min(2) / 2..]),
-        (Tear::Start, &sectors[..sectors.len().min(1)]),
+        (Tear::Zeros, &sectors[..]),
+        (Tear::End, later_sectors),
+        // Some filesystems write new blocks before the length, and can lose only the earlier sectors.
+        (Tear::Start, first_sector),
     ];
     let kill = Crash::kill(profile, moment.at);
-    let torn = all.into_iter().filter(|(_, lost)| !lost.is_empty());
-    let torn = torn.map(|(tear, lost)| {
+    let mut crashes = Vec::new();
+    for (tear, lost) in losses.into_iter().filter(|(_, lost)| !lost.is_empty()) {
         let mut crash = kill.clone();
         crash.lost.extend(lost);
-        (tear, crash)
-    });
-    torn.chain([(Tear::None, kill.clone())]).collect()
+        crashes.push((tear, crash));
+    }
+    crashes.push((Tear::None, kill));
+    crashes
 }
 
-/// Each path that is not as at the `last` acknowledgement.
-fn leftovers(files: &Files, last: &Files, next: &Files) -> Vec<(String, Leftover)> {
-    let paths = BTreeSet::from_iter(files.keys().chain(last.keys()));
-    let changed = paths.into_iter().filter_map(|path| {
-        let leftover = match (files.get(path), last.get(path)) {
-            (found, old) if found == old => return None,
-            (found, _) if found == next.get(path) => Leftover::Finished,
-            (None, _) => Leftover::Missing,
-            (Some(Kind::File { len: 0, .. }), None) => Leftover::NewAndEmpty,
-            (Some(_), None) => Leftover::New,
-            (Some(_), Some(_)) => Leftover::Changed,
-        };
-        Some((path.clone(), leftover))
+/// Logs come first, and each file gets its first crash before any file gets its second.
+fn put_in_order(states: &mut [Sampled]) {
+    states.sort_by_key(|state| (state.last_event, state.tear));
+    let mut turns: BTreeMap<String, usize> = BTreeMap::new();
+    states.sort_by_cached_key(|state| {
+        let turn = turns.entry(role(&state.path)).or_default();
+        *turn += 1;
+        (state.last_event != LastEvent::Append, *turn)
     });
-    changed.collect()
 }

@@ -46,8 +46,14 @@ fn of_later_saves(report: &TestReport, replay: ReplayCommand<'_>) -> Vec<ListedF
         let mut diagnostic = finding.diagnostic.clone();
         if let Some(command) = replay(report.recording_file.as_deref(), &finding.crash) {
             let then = "run the program on DIR, and then the observer".to_owned();
-            diagnostic.commands =
-                vec![("reproduce".to_owned(), command), ("then".to_owned(), then)];
+            // A finding that needs a second crash has its own steps.
+            let then = diagnostic
+                .commands
+                .pop()
+                .unwrap_or(("then".to_owned(), then));
+            diagnostic.commands = vec![("reproduce".to_owned(), command), then];
+        } else {
+            diagnostic.commands.clear();
         }
         ListedFinding {
             list: FindingList::LaterSave,

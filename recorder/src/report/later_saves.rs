@@ -22,11 +22,12 @@ pub struct LaterSaveReport {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LaterSaveFinding {
-    /// `lost`, `unreadable` or `no-restart`.
+    /// `lost`, `dropped`, `unreadable` or `no-restart`.
     pub kind: String,
     /// What the observer's output lacks, or the error of the observer or the program.
     pub says: String,
-    /// The file of the last operation before the crash.
+    /// The file of the last operation before the crash. After a kill at an acknowledgement, a file
+    /// that a clean exit would have changed.
     pub path: String,
     /// The crash, as `replay --crash` takes it.
     pub crash: String,

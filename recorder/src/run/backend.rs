@@ -1,8 +1,9 @@
 //! Chooses between the two back ends, and gives them one interface.
 
 use std::fmt;
+use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -123,14 +124,19 @@ impl Capture {
         })
     }
 
-    /// Makes a program preload our library. Returns whether all syncs that libc makes are seen.
-    pub fn preload(&self, command: &mut Command) -> bool {
+    /// The directory that contains the recorded ones.
+    pub fn path(&self) -> PathBuf {
         match self {
-            Capture::Fuse(mount) => mount.preload(command),
-            Capture::Ptrace(scratch, _) => {
-                scratch.preload(command);
-                true
-            }
+            Capture::Fuse(mount) => mount.path(),
+            Capture::Ptrace(scratch, _) => scratch.path(),
+        }
+    }
+
+    /// What a recorded program has to preload. Without it, FUSE misses some of libc's syncs.
+    pub fn library(&self) -> Option<&Path> {
+        match self {
+            Capture::Fuse(mount) => mount.library(),
+            Capture::Ptrace(scratch, _) => scratch.library(),
         }
     }
 
@@ -163,6 +169,14 @@ impl Dir<'_> {
         match self {
             Dir::Fuse(..) => Ok(()),
             Dir::Ptrace(dir, ..) => dir.import(),
+        }
+    }
+
+    /// The file for a program's output, whose lines become events.
+    pub fn output(&self) -> io::Result<File> {
+        match self {
+            Dir::Fuse(dir, _) => dir.output(/* show */ None),
+            Dir::Ptrace(dir, ..) => dir.output(/* show */ None),
         }
     }
 

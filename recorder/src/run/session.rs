@@ -20,10 +20,10 @@ use super::copy::Copies;
 use super::{Program, RecordError, Workplace, print_at_once, program};
 use crate::capture::FaultHook;
 use crate::capture::guard::{self, Guard};
-use crate::capture::notes::{Note, refusals};
-use crate::home::{self, RealHome};
+use crate::capture::notes::refusals;
+use crate::home::{self, RealHome, UserPlaces};
 use crate::originals::{Originals, namesakes};
-use crate::outside::Outside;
+use crate::outside::{Outside, Reached};
 use crate::recording::{BackedRecording, Detail, Disks, End, Existing, Recording};
 use crate::source::Sampler;
 use crate::tmpdir;
@@ -52,8 +52,6 @@ pub struct Session<'a> {
     recorder: &'a Recorder,
     dir: Dir<'a>,
     has_copies: bool,
-    /// The user's home and current directory. `None` if the recorded directory is the home.
-    real_home: Option<(RealHome, PathBuf)>,
     outside: Arc<Outside>,
     command: Vec<String>,
     before: Vec<Existing>,
@@ -139,6 +137,10 @@ impl Recorder {
         if program.has_home {
             home::create_directories(dir.path())?;
         }
+        let user = (!program.has_home).then(|| UserPlaces {
+            home: real_home,
+            current_dir: from.clone(),
+        });
         if let Some(setup) = &program.setup {
             let mut command = program::shell(setup, &from);
             // Printed lines count as promises of durability, so keep the setup's out of the recording.
@@ -161,7 +163,8 @@ impl Recorder {
                 }
                 stop.load(Ordering::Relaxed) || guard::result(&guard).is_err()
             };
-            let outside = Arc::new(Outside::new(Originals::new(originals()), dir.path())?);
+            let outside = Outside::new(Originals::new(originals()), dir.path(), user.clone());
+            let outside = Arc::new(outside?);
             let watched = (!program.copies.is_empty()).then(|| outside.clone());
             let (end, _) = dir.run_untraced(command, setup, watched, &must_stop)?;
             outside.verify()?;
@@ -187,13 +190,12 @@ impl Recorder {
         // Drops the setup's events. The files that it left are the recording's initial state.
         let before = dir.with_tree(|tree| tree.restart()).unwrap_or_default();
         let originals = Originals::new(namesakes(&before, &from).chain(originals()));
-        let outside = Outside::new(originals, dir.path())?;
+        let outside = Outside::new(originals, dir.path(), user)?;
         let text = |word: &OsString| word.to_string_lossy().into_owned();
         Ok(Some(Session {
             recorder: self,
             dir,
             has_copies: program.has_copies,
-            real_home: (!program.has_home).then_some((real_home, from)),
             outside: Arc::new(outside),
             command: program.command.iter().map(text).collect(),
             before,
@@ -314,14 +316,8 @@ impl Session<'_> {
         Ok(self.disks.is_empty() && dir.is_some_and(|dir| self.outside.has_crossed_to(&dir)))
     }
 
-    fn note_on_home(&self) -> Option<Note> {
-        let Some((home, from)) = &self.real_home else {
-            return Some(Note::Home);
-        };
-        let mut changed = self.outside.changed().into_iter();
-        changed
-            .any(|path| home.has_state_at(&path, from))
-            .then_some(Note::RealHome)
+    pub(crate) fn reached(&self) -> Reached {
+        self.outside.reached()
     }
 
     pub fn finish(self) -> Result<Recording, RecordError> {
@@ -335,7 +331,6 @@ impl Session<'_> {
 
     pub fn finish_backed(self) -> Result<BackedRecording, RecordError> {
         let file = self.dir.with_tree(|tree| tree.log.bytes.file());
-        let on_home = self.note_on_home().map(|note| note.to_string());
         let (mut changes, mut details) = self.dir.take_with_details();
         details.splice(..0, self.has_copies.then_some(Detail::Copies { at: 0 }));
         guard::result(&self.guard)?;
@@ -345,12 +340,7 @@ impl Session<'_> {
         details.splice(..0, Detail::directory(self.dir.path()));
         drop(self.dir);
         let sampler = &self.recorder.sampler;
-        for note in sampler
-            .notes()
-            .into_iter()
-            .chain(self.outside.notes())
-            .chain(on_home)
-        {
+        for note in sampler.notes().into_iter().chain(self.outside.notes()) {
             changes.notes.insert(note, /* count */ 1);
         }
         let stacks = (!self.recorder.defers_stacks).then(|| self.recorder.stacks());

@@ -23,6 +23,7 @@ use rustix::process::{Pid, Signal, WaitOptions, chdir, getpid, kill_process, wai
 use super::reaper::{Reaper, reply};
 use super::{Header, Namespaces, STOP};
 use crate::sys::checked;
+use crate::{handover, seccomp};
 
 /// The size of a request's strings. By default, Linux passes no more to a program.
 pub const STRINGS_LEN_MAX: usize = 2 << 20;
@@ -36,7 +37,13 @@ struct Buffers {
 }
 
 /// Starts a supervisor that is connected to `socket`, and returns its outer process.
-pub fn fork(socket: UnixStream, namespaces: Option<&Namespaces>) -> io::Result<Pid> {
+///
+/// With a `filter`, its first reply is followed by the filter's listener, or by an error.
+pub fn fork(
+    socket: UnixStream,
+    namespaces: Option<&Namespaces>,
+    filter: Option<&[libc::sock_filter]>,
+) -> io::Result<Pid> {
     let mut buffers = Buffers {
         strings: vec![0; STRINGS_LEN_MAX],
         pointers: Vec::with_capacity(STRINGS_MAX),
@@ -50,7 +57,7 @@ pub fn fork(socket: UnixStream, namespaces: Option<&Namespaces>) -> io::Result<P
         libc::pthread_sigmask(libc::SIG_SETMASK, &all, &mut before);
         let forked = checked(libc::fork());
         if let Ok(0) = forked {
-            if let Err(error) = outer(&socket, namespaces, &mut buffers, search) {
+            if let Err(error) = outer(&socket, namespaces, filter, &mut buffers, search) {
                 reply(&socket, Err(error));
             }
             libc::_exit(0);
@@ -66,6 +73,7 @@ pub fn fork(socket: UnixStream, namespaces: Option<&Namespaces>) -> io::Result<P
 unsafe fn outer(
     socket: &UnixStream,
     namespaces: Option<&Namespaces>,
+    filter: Option<&[libc::sock_filter]>,
     buffers: &mut Buffers,
     search: Pid,
 ) -> io::Result<()> {
@@ -92,6 +100,11 @@ unsafe fn outer(
             null,
         };
         reply(socket, Ok(0));
+        match filter.map(seccomp::listen_to_calls) {
+            Some(Ok(listener)) => handover::send(socket, /* number */ 0, listener)?,
+            Some(Err(error)) => reply(socket, Err(error)),
+            None => (),
+        }
         while inner.serve(buffers).is_some() {}
         return Ok(());
     }

@@ -208,7 +208,10 @@ impl Mirror {
                 }
                 let compare = |(name, child)| {
                     let path = match (node, name) {
-                        (ROOT, tmpdir::NAME) => path.with_extension(tmpdir::EXTENSION),
+                        // A run on a crash state has it inside.
+                        (ROOT, tmpdir::NAME) if !path.join(name).exists() => {
+                            path.with_extension(tmpdir::EXTENSION)
+                        }
                         _ => path.join(name),
                     };
                     self.compare(child, &path).transpose()

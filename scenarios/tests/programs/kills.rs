@@ -104,7 +104,11 @@ fn a_save_that_shows_only_after_the_exit_is_a_gap_that_no_finding_hides() {
     // What only disappears at the exit is no save.
     let removes = format!("touch pid; {}; rm pid", twice(REPLACE));
     let show = "cat log; [ $(wc -l < log) = 1 ] || ls pid 2> /dev/null || :";
-    test(&shell(show, &removes), &format!("{OBSERVE} --no-later-saves"), 0);
+    test(
+        &shell(show, &removes),
+        &format!("{OBSERVE} --no-later-saves"),
+        0,
+    );
 }
 
 #[test]
@@ -132,6 +136,10 @@ fn a_later_save_must_survive_a_power_cut() {
     let (text, _) = later_finding(&program(":"), "");
     assert_has(&text, &["the power is cut again"]);
     assert_quiet(&program("sync"), "");
+    // A sync that each run lacks is one cause, which the first crash shows.
+    let never_syncs = "for i in 1 2; do echo $i > t; mv t f; echo $i; done";
+    let (_, report) = test(&shell("cat f", never_syncs), OBSERVE, 1);
+    assert_eq!(report["later_saves"]["findings"], json!([]));
 }
 
 #[test]
@@ -233,4 +241,28 @@ fn a_torn_log_and_a_torn_lock_file_get_a_concrete_fix() {
     let repaired = format!("{TRIM}; {REPLACE}; echo saved");
     let (text, _) = test(&shell("ls; cat log", &repaired), &options, 1);
     assert_has(&text, &["!unverified fix"]);
+}
+
+#[test]
+fn the_unsynced_files_of_a_new_directory_are_one_finding() {
+    require!(recorder());
+    let show =
+        "cat log; for part in part-*; do [ ! -e $part ] || cat $part/a $part/b $part/c; done";
+    let program = |syncs: &str| {
+        let fill = "mkdir tmp-$i; echo a > tmp-$i/a; echo b > tmp-$i/b; echo c > tmp-$i/c";
+        twice(&format!("{fill}; {syncs}; mv tmp-$i part-$i")).replace("sync log", "sync .")
+    };
+    let run = |syncs: &str, status| {
+        let options = "--copy log --observe ./show --no-later-saves --jobs 1";
+        let line = format!("afterimage test {options} -- ./program");
+        let output = shell(show, &program(syncs)).run_expecting(&line, status);
+        Vec::from_iter(String::from_utf8_lossy(&output.stdout).split_whitespace()).join(" ")
+    };
+    let text = run(":", 1);
+    assert_has(
+        &text,
+        &["1 finding on", "new directory tmp-1", "tmp-1/{a, b, c}"],
+    );
+    run("sync tmp-$i/*", 0);
+    assert_has(&run("sync tmp-$i/[ab]", 1), &["!new directory"]);
 }

@@ -100,16 +100,17 @@ fn half_a_record_or_a_lock_that_a_kill_leaves_spoils_the_next_save() {
 }
 
 #[test]
-fn a_program_may_refuse_a_lock_but_not_a_torn_append() {
+fn a_program_may_refuse_neither_a_stale_lock_nor_a_torn_append() {
     require!(recorder());
     let locks = format!(
         "mkdir lock; {}; rmdir lock; sync .; echo saved",
         ADD_JSON.replace("log", "log; sync log")
     );
-    let (text, _) = test(&shell(JSONL, &locks), OBSERVE, 0);
-    assert_has(
-        &text,
-        &["Not tested: saving after some crashes, on whose files the program fails"],
+    let (_, report) = test(&shell(JSONL, &locks), OBSERVE, 1);
+    let found = finding(&report);
+    assert_eq!(
+        (&found["kind"], &found["kill"]),
+        (&json!("no-restart"), &json!(true))
     );
     let strict = format!(
         "[ $(tr -cd '\\0' < log | wc -c) = 0 ]; {TRIM}; {}",
@@ -132,12 +133,13 @@ fn times_and_a_record_of_the_recovery_are_no_loss() {
         OBSERVE,
         0,
     );
-    // A count that differs proves nothing, and must not pass either.
-    let (text, _) = test(
-        &shell(&format!("{JSONL} | wc -l"), &twice(ADD_JSON)),
-        OBSERVE,
-        3,
-    );
+    // A count that stays the same at the first save shows the loss.
+    let count = format!("{JSONL} | wc -l");
+    test(&shell(&count, &twice(ADD_JSON)), OBSERVE, 1);
+    // A count that differs in another way proves nothing, and must not pass either.
+    let seal = seal.replace("{recovered}", "{a}\\n{b}\\n{c}");
+    let sealing = shell(&count, &format!("{seal}; {}", twice(ADD_JSON)));
+    let (text, _) = test(&sealing, OBSERVE, 3);
     assert_has(
         &text,
         &["Not tested: saving after some interrupted appends"],

@@ -1,0 +1,234 @@
+//! Records what a command does to the files that a crash has left, so that it can be crashed too.
+//! The command is the check, for `recovery`, or the program itself, for `later_saves`. It is
+//! isolated like any check.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use afterimage_disk::disk::{Entry, Kind, SimFs};
+use afterimage_disk::recording::FileNames;
+
+use crate::capture::Changes;
+use crate::check::{CheckRunner, Executor, Trouble};
+use crate::layout::lay_out;
+use crate::outside::{Outside, Reached};
+use crate::recording::{Detail, Existing, FileId, Node, Op, Recording};
+use crate::run::{Backend, Capture, Dir, RecordError};
+use crate::tmpdir;
+use crate::trace::Tracing;
+
+/// What is run on the crash states.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Recorded {
+    /// It has run on each of these states before, and was watched then.
+    Check,
+    Program,
+}
+
+pub(crate) struct StateRecorder<'a, 'c> {
+    program: &'a Recording,
+    executor: &'a Executor<'c>,
+    /// It comes before the other two, so that its processes end first.
+    runner: CheckRunner<'c>,
+    tracing: Option<Tracing>,
+    capture: Capture,
+    /// `None` for a check.
+    outside: Option<Arc<Outside>>,
+}
+
+/// What a command has done to a crash state.
+pub(crate) struct StateChanges {
+    before: Vec<Existing>,
+    data: Arc<Vec<u8>>,
+    pub changes: Changes,
+    details: Vec<Detail>,
+}
+
+impl<'a, 'c> StateRecorder<'a, 'c> {
+    /// `None` for a closure under ptrace, which can't trace this process.
+    pub fn new(
+        program: &'a Recording,
+        executor: &'a Executor<'c>,
+        recorded: Recorded,
+    ) -> Result<Option<Self>, Trouble> {
+        // What follows a program that was recorded with ptrace is recorded with that, too.
+        let backend = Some(Backend::of(program)).filter(|of| *of == Backend::Ptrace);
+        let capture = Capture::new(backend, |_| None).map_err(trouble)?;
+        let outside = (recorded == Recorded::Program)
+            .then(|| executor.outside_of_program(&capture.path()).map(Arc::new));
+        let outside = outside.transpose().map_err(Trouble::Play)?;
+        // A tracer tells `outside` itself, and a process can't have a second one.
+        let listening = outside
+            .as_ref()
+            .filter(|_| matches!(capture, Capture::Fuse(_)));
+        let runner = executor.runner(capture.library().map(Into::into), listening)?;
+        let mut tracing = None;
+        if let Capture::Ptrace(scratch, _) = &capture {
+            let Some(parent) = runner.parent().map_err(Trouble::Play)? else {
+                return Ok(None);
+            };
+            tracing = Some(scratch.attach(parent).map_err(Trouble::Play)?);
+        }
+        Ok(Some(StateRecorder {
+            program,
+            executor,
+            runner,
+            tracing,
+            capture,
+            outside,
+        }))
+    }
+
+    /// Whether `sync_file_range`, `syncfs` and `sync` are not seen.
+    pub fn misses_syncs(&self) -> bool {
+        matches!(self.capture, Capture::Fuse(_)) && self.capture.library().is_none()
+    }
+
+    /// What the runs of the program have changed elsewhere so far.
+    pub fn reached(&self) -> Reached {
+        let outside = self.outside.as_ref();
+        outside.map_or_else(Reached::default, |outside| outside.reached())
+    }
+
+    /// Calls `run` on a recorded directory with the files of `state`. With `names`, the files keep
+    /// their IDs from the program's recording. The changes are `None` if ptrace has missed some.
+    pub fn record<T>(
+        &mut self,
+        state: &SimFs,
+        names: Option<&FileNames>,
+        run: impl FnOnce(&Dir<'_>, &mut CheckRunner<'c>) -> Result<T, Trouble>,
+    ) -> Result<(T, Option<StateChanges>), Trouble> {
+        let locks = &self.executor.files.locks;
+        let rebooted = locks.after_reboot(state, &state.entries());
+        let state = rebooted.as_ref().unwrap_or(state);
+        let (mut before, data) = files(state, names);
+        let has_tmpdir = self.outside.is_some() && tmpdir::is_recorded(self.program);
+        before.extend(has_tmpdir.then(|| Existing {
+            path: tmpdir::NAME.to_owned(),
+            mode: tmpdir::MODE,
+            node: Node::Dir,
+        }));
+        let dir = self.capture.put(&before, data.clone()).map_err(trouble)?;
+        if let Dir::Ptrace(traced, ..) = &dir {
+            lay_out(state, &self.program.rights(), dir.path()).map_err(Trouble::Play)?;
+            if has_tmpdir {
+                tmpdir::create_in(dir.path()).map_err(Trouble::Play)?;
+            }
+            dir.import().map_err(Trouble::Play)?;
+            if let Some(outside) = &self.outside {
+                traced.watch(outside.clone());
+            }
+        }
+        dir.with_tree(|tree| {
+            tree.set_stats(state, &self.program.owners);
+            if names.is_some() {
+                tree.log.number_files_from(self.program.next_file());
+            }
+        });
+        let result = run(&dir, &mut self.runner)?;
+        if let Dir::Ptrace(traced, ..) = &dir
+            && let Err(error) = traced.verify()
+        {
+            tracing::warn!(%error, "a run on a crash state is left out");
+            return Ok((result, None));
+        }
+        let (changes, details) = dir.take_with_details();
+        let changes = StateChanges {
+            before,
+            data,
+            changes,
+            details,
+        };
+        Ok((result, Some(changes)))
+    }
+
+    pub fn end(self) -> Result<(), Trouble> {
+        // The tracer ends with the processes of the job.
+        drop(self.runner);
+        let ended = self.tracing.map_or(Ok(()), Tracing::end);
+        ended.map_err(Trouble::Play)
+    }
+}
+
+impl StateChanges {
+    /// A recording that starts on the crash state of `program`.
+    pub fn alone(mut self, program: &Recording) -> Recording {
+        let path = program.directory();
+        (self.details).splice(..0, path.and_then(|path| Detail::directory(&path)));
+        self.details.splice(..0, program.disks().details());
+        let mut recording = Recording {
+            command: vec!["the recovery".to_owned()],
+            before: self.before,
+            data: Arc::unwrap_or_clone(self.data),
+            ..Recording::default()
+        };
+        append(&mut recording, self.changes, self.details);
+        recording
+    }
+
+    /// Continues the recording of the killed program.
+    pub fn after(self, mut killed: Recording) -> Recording {
+        append(&mut killed, self.changes, self.details);
+        killed
+    }
+}
+
+fn trouble(error: RecordError) -> Trouble {
+    match error {
+        RecordError::Mount(error) => error.into(),
+        RecordError::Tree(error) => error.into(),
+        other => Trouble::Play(std::io::Error::other(other)),
+    }
+}
+
+/// Appends the command's events to the recording, and shifts their data ranges to match.
+fn append(recording: &mut Recording, changes: Changes, new_details: Vec<Detail>) {
+    let mut details = recording.take_details();
+    let events = recording.events.len();
+    details.extend(new_details.into_iter().map(|detail| detail.after(events)));
+    let before = recording.data.len();
+    recording.data.extend_from_slice(&changes.data);
+    for mut event in changes.events {
+        if let Op::Write { data, .. } = &mut event.op {
+            *data = data.start + before..data.end + before;
+        }
+        recording.events.push(event);
+    }
+    recording.set_details(&details);
+}
+
+/// Converts a disk to the initial files of a recording, and the buffer that their extents point
+/// into. With `names`, files keep their IDs from the program's recording.
+fn files(disk: &SimFs, names: Option<&FileNames>) -> (Vec<Existing>, Arc<Vec<u8>>) {
+    let mut data = Vec::new();
+    let mut seen = BTreeSet::new();
+    let entries = tmpdir::visible_entries(disk).into_iter();
+    let entries = entries.map(|Entry { path, id, kind }| {
+        let (default_mode, node) = match kind {
+            Kind::Dir => (0o755, Node::Dir),
+            Kind::File { len, .. } => {
+                let mut extents = Vec::new();
+                // Of several hard links to a file, only the first has the extents.
+                if seen.insert(id) {
+                    let all = disk.extents(id, usize::MAX, |offset, bytes| {
+                        let from = data.len();
+                        data.extend_from_slice(bytes);
+                        extents.push((offset, from..data.len()));
+                        ControlFlow::<()>::Continue(())
+                    });
+                    assert!(all.is_continue(), "the closure never breaks");
+                }
+                let known = names.and_then(|names| names.get(&path));
+                let file = known.unwrap_or(FileId(id));
+                (0o644, Node::File { file, len, extents })
+            }
+            Kind::Symlink { target } => (0o777, Node::Symlink { target }),
+            Kind::Fifo => (0o644, Node::Fifo),
+            Kind::Socket => (0o755, Node::Socket),
+        };
+        let mode = disk.attributes(id).mode.unwrap_or(default_mode);
+        Existing { path, mode, node }
+    });
+    (entries.collect(), Arc::new(data))
+}
