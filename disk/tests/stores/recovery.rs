@@ -66,10 +66,11 @@ fn an_append_after_a_torn_record_is_not_blamed_on_a_buffer() {
 }
 
 #[test]
-fn a_record_without_a_checksum_gets_the_facts_and_no_fix() {
+fn a_record_without_a_checksum_gets_the_facts_and_no_verified_fix() {
     let found = failure(explore(Explore::new(), Variant::NoChecksum));
     assert_explains(&found, &["no fsync helps", "#torn-writes"]);
-    assert!(!found.explanation.contains("fix:"), "{found}");
+    assert_explains(&found, &["= unverified fix: give each record of log"]);
+    assert!(!found.explanation.contains("= fix:"), "{found}");
 }
 
 /// The recovery acknowledges what it finds, and writes nothing.
