@@ -36,6 +36,11 @@ pub(crate) enum Omission {
     )]
     SavesAfterLastLine,
     #[error(
+        "durability: a line that reads like an acknowledgement adds no data, and more arrives with a \
+         later line, so the program may print before it saves"
+    )]
+    SavesAfterLine,
+    #[error(
         "whether the data is right next to an acknowledgement at which --observe fails: there is \
          nothing to compare it with"
     )]

@@ -6,10 +6,11 @@
 //! `oracle` runs the observer.
 //!
 //! The mark at an acknowledgement has the files of a killed program, so it is not simply right. It
-//! is no reference if the observer fails on it, and `oracle` compares the last one with the end.
+//! is no reference if the observer fails on it, and `early` compares it with the later ones.
 
 mod command;
 mod diff;
+mod early;
 mod lines;
 mod oracle;
 mod output;

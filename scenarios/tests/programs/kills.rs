@@ -101,6 +101,17 @@ fn a_save_that_shows_only_after_the_exit_is_a_gap_that_no_finding_hides() {
     assert_has(&test(&program(LOG), OBSERVE, 3).0, &remarks);
     let unsynced = program(&LOG.replace("sync log", ":"));
     assert_has(&test(&unsynced, OBSERVE, 1).0, &remarks);
+    // A later line does not hide it, but a save may be idle if nothing follows from it.
+    let save = |line: &str| format!("{REPLACE}; echo {line}");
+    let (first, third) = (save("saved 1"), save("saved 3"));
+    for (rest, status) in [
+        (save("closed"), 3),
+        (REPLACE.replace("new", "a; echo b") + "; echo saved 3", 3),
+        (third, 0),
+    ] {
+        let program = shell("cat log", &format!("{first}; echo saved 2; {rest}"));
+        test(&program, &format!("{OBSERVE} --no-later-saves"), status);
+    }
     // What only disappears at the exit is no save.
     let removes = format!("touch pid; {}; rm pid", twice(REPLACE));
     let show = "cat log; [ $(wc -l < log) = 1 ] || ls pid 2> /dev/null || :";

@@ -10,7 +10,8 @@ use std::sync::{Arc, Mutex};
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{CrashState, Finding};
 
-use super::diff::{closest_difference, difference, lines_added, with_output};
+use super::diff::{closest_difference, difference, with_output};
+use super::early::{idle_lines, late_data};
 use super::{Moment, Observation, Observer};
 use crate::check::executor::{Cache, Executor};
 use crate::check::oracle::{Attempt, Caveats, Halt, Oracle, unless_halted};
@@ -285,31 +286,4 @@ impl<'a> Observing<'a> {
         }
         Ok(false)
     }
-}
-
-/// How many acknowledgements were seen to add nothing to the data: they may come too early.
-fn idle_lines(observer: &Observer<'_>) -> usize {
-    let pairs = observer.marks[..observer.marks.len() - 1].windows(2);
-    let is_idle = |pair: &&[Moment]| {
-        let before = pair[0].seen.get();
-        before.is_some() && before == pair[1].seen.get()
-    };
-    pairs.filter(is_idle).count()
-}
-
-/// The gap if the clean exit shows data that a kill at the last acknowledgement does not. Lines that
-/// only disappear at the exit, such as the name of a lock, count only if an acknowledgement is idle.
-fn late_data(observer: &Observer<'_>) -> Option<Omission> {
-    let [start, .., last, end] = &observer.marks[..] else {
-        return None;
-    };
-    let (at_last, at_end) = (last.seen.get()?, end.seen.get()?);
-    if at_last == at_end {
-        return None;
-    }
-    if start.seen.get()? == observer.marks[1].seen.get()? {
-        return Some(Omission::PrintsEarly);
-    }
-    let may_be_early = lines_added(at_last, at_end) > 0 || idle_lines(observer) > 0;
-    (may_be_early && at_last.verdict.is_ok()).then_some(Omission::SavesAfterLastLine)
 }

@@ -1,0 +1,60 @@
+//! Finds signs that the program prints a line before it has saved what the line stands for. The mark
+//! at such a line lacks that data, so no crash state is blamed for lacking it too.
+
+use std::collections::BTreeSet;
+
+use super::diff::lines_added;
+use super::{Moment, Observer};
+use crate::omission::Omission;
+
+/// How many acknowledgements were seen to add nothing to the data: they may come too early.
+pub fn idle_lines(observer: &Observer<'_>) -> usize {
+    let pairs = observer.marks[..observer.marks.len() - 1].windows(2);
+    let is_idle = |pair: &&[Moment]| {
+        let before = pair[0].seen.get();
+        before.is_some() && before == pair[1].seen.get()
+    };
+    pairs.filter(is_idle).count()
+}
+
+/// The gap if the clean exit shows data that a kill at the last acknowledgement does not. Lines that
+/// only disappear at the exit, such as the name of a lock, count only if an acknowledgement is idle.
+pub fn late_data(observer: &Observer<'_>) -> Option<Omission> {
+    let [start, .., last, end] = &observer.marks[..] else {
+        return None;
+    };
+    let (at_last, at_end) = (last.seen.get()?, end.seen.get()?);
+    if at_last == at_end {
+        return has_overdue_line(observer).then_some(Omission::SavesAfterLine);
+    }
+    if start.seen.get()? == observer.marks[1].seen.get()? {
+        return Some(Omission::PrintsEarly);
+    }
+    let may_be_early = lines_added(at_last, at_end) > 0 || idle_lines(observer) > 0;
+    (may_be_early && at_last.verdict.is_ok()).then_some(Omission::SavesAfterLastLine)
+}
+
+/// Whether a line reads like an earlier acknowledgement of a save and adds nothing, and its data
+/// then seems to arrive: with a line of another kind, such as `closed`, or on top of the next save.
+fn has_overdue_line(observer: &Observer<'_>) -> bool {
+    let mut saving_kinds = BTreeSet::new();
+    let mut idle_kind = None;
+    let mut added_max = 0;
+    for (line, marks) in observer.recording.printed().zip(observer.marks.windows(2)) {
+        let (Some(before), Some(after)) = (marks[0].seen.get(), marks[1].seen.get()) else {
+            continue;
+        };
+        let kind = line.replace(char::is_numeric, "");
+        if before == after {
+            idle_kind = idle_kind.or(saving_kinds.get(&kind).cloned());
+            continue;
+        }
+        let added = lines_added(before, after);
+        if (idle_kind.take()).is_some_and(|idle| idle != kind || added > added_max) {
+            return true;
+        }
+        added_max = added_max.max(added);
+        saving_kinds.insert(kind);
+    }
+    false
+}
