@@ -62,7 +62,8 @@ impl<'a, 'c> StateRecorder<'a, 'c> {
         let listening = outside
             .as_ref()
             .filter(|_| matches!(capture, Capture::Fuse(_)));
-        let runner = executor.runner(capture.library().map(Into::into), listening)?;
+        let library = capture.library().map(Into::into);
+        let runner = executor.runner(library, listening, recorded == Recorded::Program)?;
         let mut tracing = None;
         if let Capture::Ptrace(scratch, _) = &capture {
             let Some(parent) = runner.parent().map_err(Trouble::Play)? else {

@@ -174,15 +174,19 @@ impl<'a> Executor<'a> {
         &self,
         library: Option<PathBuf>,
         outside: Option<&Arc<Outside>>,
+        runs_program: bool,
     ) -> Result<CheckRunner<'a>, Trouble> {
         let environment = &self.checking.environment;
         let mut probe = Command::new("");
         probe.envs(environment.iter().cloned());
         let listened = outside.filter(|_| variable(&probe, NO_SECCOMP).is_none());
-        let job = self.jobs.start(listened).map_err(|source| Trouble::Start {
-            command: "the check's supervisor".to_owned(),
-            source,
-        })?;
+        let job = self
+            .jobs
+            .start(listened, runs_program)
+            .map_err(|source| Trouble::Start {
+                command: "the check's supervisor".to_owned(),
+                source,
+            })?;
         if outside.is_some()
             && job
                 .supervisor
@@ -204,8 +208,9 @@ impl<'a> Executor<'a> {
             self.method,
             Method::Check(Check::Server(_) | Check::Function(_), _)
         );
+        let is_restart = matches!(self.method, Method::Check(Check::Restart(_), _));
         Ok(Slot {
-            runner: self.runner(/* library */ None, Some(&self.outside))?,
+            runner: self.runner(/* library */ None, Some(&self.outside), is_restart)?,
             files: StateDir::new(lives_on),
         })
     }

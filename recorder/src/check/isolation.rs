@@ -123,8 +123,9 @@ impl Jobs {
         }
     }
 
-    /// `outside` sees the calls of the job, where that is possible.
-    pub fn start(&self, outside: Option<&Arc<Outside>>) -> io::Result<Job> {
+    /// `outside` sees the calls of the job, where that is possible. `runs_program`: the job runs only
+    /// the tested program, which was recorded under a filter too.
+    pub fn start(&self, outside: Option<&Arc<Outside>>, runs_program: bool) -> io::Result<Job> {
         let number = self.made.fetch_add(1, Ordering::Relaxed);
         let mut level = lock(&self.level);
         if let Level::Untried = *level {
@@ -147,9 +148,9 @@ impl Jobs {
                 let why = format!("it has no namespaces ({why})");
                 self.originals().warn("the check", &why);
             }
-            // A filter takes `sudo` from an ordinary user, and that may be why there are none.
+            // A filter takes `sudo` from an ordinary user, and a check without namespaces may need it.
             let keeps_rights = rustix::process::geteuid().is_root();
-            let outside = outside.filter(|_| keeps_rights);
+            let outside = outside.filter(|_| keeps_rights || runs_program);
             let supervisor = (!self.is_in_process).then(|| Supervisor::start(None, outside));
             return Ok(Job {
                 number,
