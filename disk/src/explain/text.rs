@@ -233,13 +233,13 @@ impl Fixes {
 pub fn groups(recording: &Recording, findings: &[Finding]) -> Vec<Option<String>> {
     let directories = NewDirectory::all(recording, findings);
     let known = sqlite_patterns(recording, findings).into_iter().enumerate();
-    let keys = known.map(|(index, known)| match known {
-        Some((pattern, path)) => Some(format!("{}:{path}", pattern.name)),
-        None => {
-            let directory = directories.iter().find(|directory| directory.has(index))?;
-            let profile = findings[index].profile;
-            Some(format!("new-directory:{profile}:{}", role(&directory.path)))
+    let keys = known.map(|(index, known)| {
+        if let Some((pattern, path)) = known {
+            return Some(format!("{}:{path}", pattern.name));
         }
+        let directory = directories.iter().find(|directory| directory.has(index))?;
+        let profile = findings[index].profile;
+        Some(format!("new-directory:{profile}:{}", role(&directory.path)))
     });
     keys.collect()
 }
