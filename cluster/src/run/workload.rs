@@ -163,10 +163,8 @@ impl ProgramRun {
         let after_faults_us = is_after_faults.then_some(self.world.now_us);
         (self.nodes).follow(&entry, &involved, after_faults_us);
         let is_old = (entry.key.as_ref()).is_some_and(|key| self.old_keys.contains(key));
-        if let Some(done) = entry
-            .done
-            .filter(|_| is_after_faults && is_old && !entry.is_write)
-        {
+        let reads_old_key = is_after_faults && is_old && !entry.is_write;
+        if let Some(done) = entry.done.filter(|_| reads_old_key) {
             self.nodes.follow_old_read(done, &involved);
         }
         if let Some(majority) = &mut self.majority {

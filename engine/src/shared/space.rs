@@ -139,17 +139,15 @@ impl Usage {
         self.segment.min(self.capacity / 4).max(self.snapshot / 8)
     }
 
-    /// The size of the next snapshot, if the state grows slowly.
-    fn next_snapshot(&self) -> u64 {
-        self.snapshot + self.snapshot / 16
-    }
-
-    /// Whether the next snapshot fits now, and might not after one more segment.
+    /// Whether a snapshot like the current one fits now, and the next one might not after one more segment.
     fn is_last_chance(&self) -> bool {
         let used = self.reserve - self.lendable + self.snapshot + self.log;
         let for_snapshot = self.capacity.saturating_sub(used);
-        let safe = self.next_snapshot() + self.segment;
-        (self.snapshot..safe).contains(&for_snapshot)
+        // Nothing here tells how much the state has grown, or the leader's. So the space is kept
+        // for the largest snapshot that the disk is meant for: it takes 2.5 of those, and the reserve.
+        let largest = self.capacity.saturating_sub(self.reserve) / 5 * 2;
+        let next = largest.max(self.snapshot + self.snapshot / 16);
+        (self.snapshot..next + self.segment).contains(&for_snapshot)
     }
 }
 
@@ -230,14 +228,8 @@ pub(crate) fn check_new_segment(shared: &Shared, is_exempt: bool) -> Result<()> 
     measure(shared);
     let state = shared.state();
     let usage = Usage::of(shared, &state, Index(0));
-    // If no snapshot would free anything yet, only the reserve could take one that is due later.
-    let keeps_room = |usage: &Usage| {
-        state.space.can_free || (!is_exempt && usage.next_snapshot() > usage.lendable)
-    };
-    if usage
-        .filter(keeps_room)
-        .is_some_and(|usage| usage.is_last_chance())
-    {
+    let may_wait = state.space.can_free || !is_exempt;
+    if may_wait && usage.is_some_and(|usage| usage.is_last_chance()) {
         return Err(shared.dir.no_space(crate::snapshot::NAME));
     }
     Ok(())
