@@ -37,6 +37,7 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     let has_slow_machine = seed % 10 == 9;
     let hardship = match seed % 10 {
         _ if has_slow_machine => slow_machine,
+        _ if small_disks::has_backlog(seed) => small_disks::backlog,
         2 => small_disks::filling,
         6 => small_disks::filled,
         _ => hardship,
@@ -63,7 +64,7 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
         plan.cluster.heal = Heal::Nobody;
     }
     plan.steps = faults::numbered(generator.planned, plan.cluster.duration_ms);
-    if small_disks::deposes_leaders(seed) {
+    if small_disks::deposes_leaders(seed) || small_disks::has_backlog(seed) {
         return plan;
     }
     let mut node = NodeSetup {

@@ -75,6 +75,37 @@ pub(super) fn deposes_leaders(seed: u64) -> bool {
     seed % 20 == 16
 }
 
+/// Whether the seed has the hardship [`backlog`]. Such a plan has nodes of its own.
+pub(super) fn has_backlog(seed: u64) -> bool {
+    seed % 80 == 42
+}
+
+/// Clients add entries faster than the disks take them, while the state is still growing and the
+/// leader is cut off. The snapshots are larger than a reserve, so the logs must leave room for them.
+pub(super) fn backlog(plan: &mut Plan, generator: &mut FaultGenerator) {
+    large_commands(plan, generator);
+    let rng = &mut generator.rng;
+    plan.workload = Workload {
+        clients: *rng.pick(&[24, 48]),
+        keys: *rng.pick(&[64, 90]),
+        value_bytes_max: 1000,
+        think_ms_max: 100,
+        timeout_ms: *rng.pick(&[10, 20]),
+        ..plan.workload
+    };
+    plan.cluster.duration_ms = 1500;
+    plan.cluster.append_bytes_max = 1000;
+    plan.cluster.segment_bytes = *rng.pick(&[4 << 10, 64 << 10]);
+    plan.cluster.snapshot_every = *rng.pick(&[50, 100_000]);
+    plan.cluster.reserve_bytes = Needs::of(plan).reserve_bytes;
+    let at_ms = rng.between(400, 800);
+    for target in members(plan) {
+        generator.push(0, left(target, Needs::of(plan).disk_bytes() * 9 / 8));
+    }
+    generator.cut_off(at_ms, Side::Leader, false, 700);
+    without_ways_out(plan);
+}
+
 /// Turns off what would tell a restarted member the commit index, turn clients away, or save a snapshot early.
 pub(super) fn without_ways_out(plan: &mut Plan) {
     plan.cluster.commit_hint_every = 0;
