@@ -6,7 +6,7 @@
 //!
 //! 1. Segments that the snapshot covers are purged, although the trail or a follower wants them.
 //! 2. A snapshot is due, and no segment is preallocated.
-//! 3. The log waits for that snapshot, rather than take the space that the snapshot needs.
+//! 3. The log waits, rather than take the space that the next snapshot may need.
 //!
 //! Only the tasks ask the filesystem for its free space, because that call may hang with the disk.
 
