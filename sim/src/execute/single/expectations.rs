@@ -182,9 +182,22 @@ impl Single {
         (has_room && is_covered).then(|| up.store().written())
     }
 
+    /// A member's log may wait before any operation fails, to leave room for a snapshot.
+    fn may_keep_room(&self) -> bool {
+        let free = (self.up.as_ref()).and_then(|up| up.fs.free_space(Path::new(DIR)));
+        let is_short = |(free, files): (u64, FileSizes)| {
+            is_short_of_room(free, files.bytes_of(""), self.plan.cluster.segment_bytes)
+        };
+        self.ledger.is_some()
+            && self.is_space_limited
+            && free.zip(FileSizes::read(&self.disk)).is_some_and(is_short)
+    }
+
     pub(super) fn expect_done(&mut self, task: Task, step: Step) {
+        let keeps_room = (task, step) == (Task::Writer, Step::Stalled) && self.may_keep_room();
+        self.found_disk_full |= keeps_room;
         let Some(up) = &mut self.up else { return };
-        let may_lack_space = self.found_disk_full && self.attempt_may_fail;
+        let may_lack_space = keeps_room || (self.found_disk_full && self.attempt_may_fail);
         if task == Task::Writer && step != Step::Ran {
             // The next attempt begins.
             self.attempt_may_fail = self.is_space_limited || up.may_have_lent_reserve();
@@ -193,7 +206,7 @@ impl Single {
             (Task::Writer, Step::Stalled) if !may_lack_space => Some(format!(
                 "{task:?} waits for space on a disk that is not full"
             )),
-            (_, Step::Stalled) if !self.had_io_error => {
+            (_, Step::Stalled) if !self.had_io_error && !keeps_room => {
                 Some(format!("{task:?} was put off, and nothing has failed"))
             }
             // What was written before the batch must become durable all the same: then a snapshot
@@ -359,5 +372,22 @@ impl Single {
                 }
             }
         }
+    }
+}
+
+/// A log has no reason to wait while the free space would take a copy of all files, and two more segments.
+fn is_short_of_room(free_bytes: u64, used_bytes: u64, segment_bytes: u64) -> bool {
+    free_bytes < used_bytes + 2 * segment_bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_short_of_room;
+
+    #[test]
+    fn a_log_may_wait_only_on_a_disk_that_is_about_half_full() {
+        assert!(is_short_of_room(0, 0, 1024));
+        assert!(is_short_of_room(12_047, 10_000, 1024));
+        assert!(!is_short_of_room(12_048, 10_000, 1024));
     }
 }
