@@ -698,7 +698,7 @@ seeded_bugs! {
         breaks "doubt-explained" or "bad-file-reported",
         "a member with a damaged log also doubts its votes",
         cause: "votes";
-    "last-sector-left-short" in "member-store" by seed 257: Later(LaterRule::LastSectorsAreCompleted),
+    "last-sector-left-short" in "member-store" by seed 79: Later(LaterRule::LastSectorsAreCompleted),
         breaks "always-recoverable" or "set-aside-explained" or "doubt-explained",
         "a short write that stops in its last sector is not synced, so a power cut can look like damage",
         cause: "short";
@@ -706,7 +706,7 @@ seeded_bugs! {
         breaks "bad-file-reported",
         "a store with a bad slot of its hard state does not open on a full disk",
         cause: "hardstate";
-    "stalled-install-blocks-log" in "member-store" by seed 79: Later(LaterRule::OnlyBorrowersHoldUpTheLog),
+    "stalled-install-blocks-log" in "member-store" by seed 551: Later(LaterRule::OnlyBorrowersHoldUpTheLog),
         breaks "store-obeys",
         "after a full disk, the log waits for an install whose pieces never come",
         cause: "append";
