@@ -74,7 +74,8 @@ fn finds_in(plan: &Plan, mutant: &str, depth: u32, invariant: &str) {
         ..Bounds::default()
     };
     let explored = explore(plan, Some(mutant), bounds, &mut |_| true);
-    let found = explored.violations.first().expect("it is found");
+    let found = explored.violations.first();
+    let found = found.unwrap_or_else(|| panic!("{} is not found in\n{plan}", mutant.name));
     let verdict = Verdict::Fail(found.violation.invariant);
     assert_eq!(verdict.to_string(), format!("fail({invariant})"));
     assert_eq!(found.replayed, verdict, "{}", describe(&explored));
