@@ -67,6 +67,7 @@ pub mod __private {
     pub use crate::disk::callers::Callers;
     pub use crate::disk::entries::entries_at;
     pub use crate::disk::error::has_failed_operation;
+    pub use crate::disk::expiry::{AgeLimits, FLUSH_EVERY_US, date_operations, expire_changes};
     pub use crate::disk::inserted_sync::{SyncTarget, next_number};
     pub use crate::disk::lost_errors::lose_errors_on_close;
     pub use crate::disk::page_cache::{cached_len, pages_of_failed_syncs, write_buffered};

@@ -126,12 +126,17 @@ impl State {
             let pending = self.names.pending.iter();
             let pending = pending.filter(|op| op.change.volume == volume && chosen(op));
             if let Some(last) = pending.map(|op| op.op).max() {
-                let last = self.end_of_commit(volume, last);
-                match self.profile.tear {
-                    Tear::Journal => self.write_log_with_data(volume, last),
-                    _ => self.write_log(volume, |op| op <= last),
-                }
+                self.write_log_until(volume, last);
             }
+        }
+    }
+
+    /// Commits the shared log at least up to the operation `last`.
+    pub fn write_log_until(&mut self, volume: Volume, last: OpId) {
+        let last = self.end_of_commit(volume, last);
+        match self.profile.tear {
+            Tear::Journal => self.write_log_with_data(volume, last),
+            _ => self.write_log(volume, |op| op <= last),
         }
     }
 

@@ -114,8 +114,9 @@ impl State {
         }
         self.names.replace_with(tree);
         self.freed = freed;
+        let report = report.finish(&self.op_times);
         self.power_on();
-        report.finish()
+        report
     }
 
     /// The files that the cut may change, sorted. Also drops the lost directories from `tree`.

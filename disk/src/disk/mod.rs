@@ -36,6 +36,7 @@ mod crash_predictor;
 mod decay;
 pub(crate) mod entries;
 pub(crate) mod error;
+pub(crate) mod expiry;
 mod failed_sync;
 mod fates;
 mod files;

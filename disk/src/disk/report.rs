@@ -1,6 +1,7 @@
 //! The report on a power cut: which pending (unsynced) effects became durable, and which were lost.
 //! `crash.rs` fills in the report.
 
+use super::expiry::OpTimes;
 use super::image::start_of;
 use super::inode::Version;
 use super::keep::{Keep, OpId, Part, Unit};
@@ -47,6 +48,8 @@ pub struct FateRow {
     pub path: String,
     pub effect: Effect,
     pub line: String,
+    /// The time of the operation, if it was dated: see `expiry.rs`.
+    pub made_us: Option<u64>,
 }
 
 /// What an operation has changed.
@@ -205,13 +208,18 @@ impl ReportWriter {
                 path,
                 effect,
                 line,
+                made_us: None,
             },
         ));
     }
 
-    pub fn finish(mut self) -> (CrashReport, Vec<FateRow>) {
+    pub fn finish(mut self, times: &OpTimes) -> (CrashReport, Vec<FateRow>) {
         self.rows.sort_by_key(|(unit, _)| *unit);
-        let rows = Vec::from_iter(self.rows.into_iter().map(|(_, row)| row));
+        let dated = self.rows.into_iter().map(|(unit, row)| FateRow {
+            made_us: times.of(unit.op),
+            ..row
+        });
+        let rows = Vec::from_iter(dated);
         self.report.fates = rows.iter().map(|row| row.line.clone()).collect();
         (self.report, rows)
     }

@@ -11,6 +11,7 @@ use imbl::{OrdMap, OrdSet};
 
 use super::attributes::AttributeTable;
 use super::callers::Callers;
+use super::expiry::OpTimes;
 use super::freed::FreedByVolume;
 use super::inode::Inode;
 use super::names::Namespace;
@@ -68,6 +69,7 @@ pub(super) struct State {
     pub scratch: Option<Arc<DataFile>>,
     /// See `write_back.rs`.
     pub has_written_back: bool,
+    pub op_times: OpTimes,
     /// The faults and the power cut that are scheduled for future operations.
     pub armed: Armed,
     /// The most sectors that may be allocated in total.
@@ -130,6 +132,7 @@ impl State {
         self.power_lost = false;
         self.read_only = false;
         self.is_journal_aborted = false;
+        self.op_times = OpTimes::default();
         self.boot = 0;
         self.mutations = 0;
     }
@@ -146,6 +149,7 @@ impl State {
     pub fn fork(&self) -> State {
         let mut fork = State {
             armed: Armed::default(),
+            op_times: OpTimes::default(),
             sector_limit: None,
             refusals_left: None,
             short_io: Ratio::default(),

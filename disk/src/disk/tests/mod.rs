@@ -18,6 +18,7 @@ mod allocate;
 mod crash_points;
 mod decay;
 mod entries;
+mod expiry;
 mod failed_sync;
 mod faults;
 mod names;

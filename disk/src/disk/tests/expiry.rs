@@ -1,0 +1,111 @@
+//! Old changes become durable without a sync.
+
+use super::*;
+use crate::__private::{AgeLimits, date_operations, expire_changes, power_cut_with_rows};
+
+const SECOND_US: u64 = 1_000_000;
+
+impl Rig {
+    fn run_at(&mut self, second: u64, script: &str) {
+        self.run(script);
+        date_operations(&self.disk, second * SECOND_US);
+    }
+
+    fn worst_at(&self, now_us: u64) -> String {
+        expire_changes(&self.disk, now_us);
+        self.left_by(&Fates::Lose)
+    }
+}
+
+#[test]
+fn an_entry_and_its_data_last_from_their_limits_on_and_no_sooner() {
+    for (profile, entry_s, data_s) in [
+        (Profile::EXT4_ORDERED, 6, 41),
+        (Profile::EXT4_WRITEBACK, 6, 41),
+        (Profile::EXT4_NOAUTODA, 6, 41),
+        (Profile::EXT4_JOURNAL, 6, 6),
+        (Profile::XFS, 32, 67),
+        (Profile::BTRFS, 32, 67),
+    ] {
+        let mut rig = Rig::after_on(profile, "");
+        rig.run_at(100, "mkdir d; create d/f; write d/f A5000");
+        let (entry_us, data_us) = ((100 + entry_s) * SECOND_US, (100 + data_s) * SECOND_US);
+        assert_eq!(rig.worst_at(entry_us - 1), "", "{profile}");
+        if data_s > entry_s {
+            assert_eq!(rig.worst_at(entry_us), "d/f=", "{profile}");
+            assert_eq!(rig.worst_at(data_us - 1), "d/f=", "{profile}");
+        }
+        assert_eq!(rig.worst_at(data_us), "d/f=A5000", "{profile}");
+        assert_eq!(rig.disk.pending(), []);
+    }
+}
+
+#[test]
+fn nothing_expires_on_posix_worst_or_after_an_error() {
+    let mut rig = Rig::new();
+    rig.run_at(0, "create f; write f A5");
+    assert_eq!(rig.worst_at(u64::MAX), "");
+
+    let mut rig = Rig::after_on(Profile::EXT4_ORDERED, "create f; write f A5; sync");
+    rig.run_at(0, "write f @0 B5; fail_sync f");
+    assert_eq!(rig.worst_at(999 * SECOND_US), "f=A5");
+    rig.run_at(999, "create g");
+    rig.fail("create h", "create", FaultKind::Erofs);
+    expire_changes(&rig.disk, u64::MAX);
+    assert_eq!(rig.durable(), "f=A5");
+}
+
+#[test]
+fn a_later_change_of_an_old_file_stays_pending_across_a_kill() {
+    let mut rig = Rig::after_on(Profile::EXT4_ORDERED, "");
+    rig.run_at(0, "create f; write f A5");
+    rig.run_at(20, "kill; write f B5; write f @0 C1");
+    assert_eq!(rig.worst_at(50 * SECOND_US), "f=A5");
+    rig.run_at(50, "rename f g");
+    let (_, rows) = power_cut_with_rows(&rig.disk, &Fates::Lose);
+    let times = BTreeSet::from_iter(rows.iter().map(|row| row.made_us));
+    assert_eq!(times, [20, 50].map(|s| Some(s * SECOND_US)).into());
+    // The numbers of the operations begin again, and must not get the times of earlier ones.
+    rig.run_at(51, "kill; write f D5");
+    // The journal has the length of an append within a block before its data.
+    assert_eq!(rig.worst_at(90 * SECOND_US), "f=A5 .5");
+}
+
+#[test]
+fn an_expiry_leaves_what_a_sync_at_that_age_could_have_left() {
+    let steps = [
+        "create f; write f A5000",
+        "create t; write t B600",
+        "rename t f",
+        "write f C5000",
+        "set_len f 100",
+        "write f @50 D9000; mkdir d",
+        "rename f d/f; punch d/f @4096 4096",
+        "create g; allocate g 8192; write g @0 E10",
+        "unlink d/f",
+    ];
+    let limited = Profile::ALL.map(|profile| Some((profile, AgeLimits::of(&profile)?)));
+    for (profile, limits) in limited.into_iter().flatten() {
+        for gap_s in [3, 11, 25] {
+            let mut timed = Rig::after_on(profile, "");
+            for (number, step) in (0..).zip(steps) {
+                timed.run_at(number * gap_s, step);
+                expire_changes(&timed.disk, number * gap_s * SECOND_US);
+                let mut synced = Rig::after_on(profile, "");
+                for (earlier, step) in (0..=number).zip(steps) {
+                    synced.run(step);
+                    let age_us = (number - earlier) * gap_s * SECOND_US;
+                    if age_us >= limits.data_us {
+                        synced.run("sync");
+                    } else if age_us >= limits.journal_us {
+                        synced.run("mkdir commit; rmdir commit; sync_dir");
+                    }
+                }
+                assert_eq!(timed.cached(), synced.cached());
+                let left = files_after(&timed.disk, &Fates::Lose);
+                let is_possible = synced.disk.can_leave(&left, &[]);
+                assert!(is_possible, "{profile}, {gap_s}, {step}: {}", show(&left));
+            }
+        }
+    }
+}
