@@ -127,7 +127,7 @@ fn a_plan_without_its_first_line_is_told_so() {
         "keep in.plan",
         "regress .",
     ] {
-        shell.refuses(line, "line 1: expected `plan 4`, found `scenario store`");
+        shell.refuses(line, "line 1: expected `plan 5`, found `scenario store`");
     }
 }
 

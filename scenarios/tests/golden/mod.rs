@@ -319,6 +319,16 @@ fn a_plan_of_version_4_is_read_whole() {
     assert!(text.contains(&file.plan.to_string()));
 }
 
+/// The public types would drop the section `programs`, so they refuse it.
+#[test]
+fn a_plan_of_version_5_is_read_whole() {
+    let text = read(&golden("plan-5.plan"));
+    let plan: afterimage_sim::__private::Plan = text.parse().expect("a plan");
+    assert_eq!(plan.to_string(), text);
+    let refusal = text.parse::<FullSeedFile>().unwrap_err().to_string();
+    assert!(refusal.contains("only for the command line"), "{refusal}");
+}
+
 /// Reports name their recording by its fingerprint, and `merge` compares it.
 #[test]
 fn released_recordings_keep_their_fingerprints() {

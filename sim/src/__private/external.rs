@@ -22,6 +22,7 @@ pub use crate::model::plan::action_name::ActionName;
 pub use crate::model::plan::disk_fault_text::damage_in;
 pub use crate::model::plan::loss::{DISK_WIPED, Loss};
 pub use crate::model::plan::milestone::{Handling, Naming};
+pub use crate::model::plan::programs::ProgramSetup;
 use crate::model::run_options::{RunOptions, Safeguard};
 pub use crate::model::step_note::StepNote;
 pub use crate::model::story::Account;

@@ -2,7 +2,7 @@
 //! digest (a hash of the run), the checkers, the counters and the trace. At the end it makes the
 //! report. It is unrelated to the crate `afterimage-recorder`, which records real programs.
 
-use afterimage_disk::__private::{power_cut_with_rows, safe_line};
+use afterimage_disk::__private::{FateRow, power_cut_with_rows, safe_line};
 use afterimage_engine::__private::take_branch;
 use afterimage_engine::repair::Position;
 use afterimage_engine::{Event, NodeId, Role};
@@ -288,10 +288,14 @@ impl Recorder {
     /// Cuts the power of the disk. The caller records the report.
     pub fn cut_power(&mut self, disk: &SimFs, fates: &Fates) -> CrashReport {
         let (report, rows) = power_cut_with_rows(disk, fates);
+        self.keep_fates(rows);
+        report
+    }
+
+    pub fn keep_fates(&mut self, rows: Vec<FateRow>) {
         if let Some(walkthrough) = &mut self.walkthrough {
             walkthrough.keep_fates(rows);
         }
-        report
     }
 
     /// Adds the events of a *probe*, a trial recovery on a copy of a disk, to the walkthrough. The

@@ -151,6 +151,10 @@ impl Runner {
     fn execute(&self, plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>) -> Outcome {
         match &self.subject {
             Subject::External(subject) => subject.run(self, plan, options, sink),
+            Subject::Protocol(_) if plan.programs != Default::default() => {
+                let why = "the section `programs` needs a cluster file".to_owned();
+                Outcome::refused(plan.clone(), Refusal::of_setup(why, Vec::new()))
+            }
             Subject::Protocol(protocol) if plan.is_for_a_store() && !protocol.is_foreign => {
                 single::run_store(plan, options)
             }

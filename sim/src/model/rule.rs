@@ -161,6 +161,8 @@ rules! {
         "No acknowledged element of a set or a queue is lost.",
     ElementsAdded = "elements-added" under NoResurrection, Other:
         "A set or a queue returns only elements that a client may have added.",
+    CopiesAgree = "copies-agree" under Converges, Other:
+        "Within the cluster file's `lag_limit` after the last write, each node's copy of a set has each element that must be kept.",
     Isolated = "isolated" under Linearizable, Other:
         "Transactions show no anomaly that their isolation level forbids.",
     NodeStaysUp = "node-stays-up" under NoPanic, Other:

@@ -3,6 +3,7 @@
 //! An implementation owns a [`World`] and its own state. It calls the world's methods directly. The
 //! functions of the world that may stop a member or add a record call it back through this trait.
 
+use afterimage_disk::__private::FateRow;
 use afterimage_engine::NodeId;
 
 use super::World;
@@ -45,6 +46,8 @@ pub trait Members: Sized {
 
     /// Copies the disks, some time before a `roll_back` step.
     fn back_up(&mut self, _step_id: u32) {}
+    /// A power cut has kept and lost these changes.
+    fn note_fates(&mut self, _node: NodeId, _fates: &[FateRow]) {}
     /// A step has delayed a message that was already on its way.
     fn note_held(&mut self, _link: Link, _held_us: u64) {}
     /// A step that held these links has ended early, so their connections deliver at the `sooner` time.

@@ -4,6 +4,7 @@
 //! cut at the chosen one. A step with `during` first *waits* for that moment, and is armed then.
 //! The members' implementation sees that the cut has fired, and calls `cut_power`.
 
+use afterimage_disk::__private::power_cut_with_rows;
 use afterimage_engine::NodeId;
 
 use super::{Members, Stop, World};
@@ -87,9 +88,10 @@ pub fn lose_power(members: &mut impl Members, node: NodeId, mut fates: Fates) ->
     }
     let was_running = !members.world_mut().machine(node).is_down();
     members.stop(node, Stop::PowerCut);
+    let (report, rows) = power_cut_with_rows(&members.world_mut().machine(node).disk, &fates);
+    members.note_fates(node, &rows);
     let world = members.world_mut();
-    let disk = world.machine(node).disk.clone();
-    let report = world.recorder.cut_power(&disk, &fates);
+    world.recorder.keep_fates(rows);
     // The recorder counts only a cut that finds unsynced writes. A user's protocol may never
     // have any between two calls, and still loses its memory.
     if world.traits.is_foreign && was_running && report.lost + report.kept == 0 {

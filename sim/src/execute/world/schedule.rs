@@ -63,9 +63,9 @@ pub(super) fn give_up_waiting(members: &mut impl Members, step_id: u32) {
 }
 
 impl<M: Members> World<M> {
-    /// Makes the present the plan's time 0.
-    pub fn begin_plan_now(&mut self) {
-        self.schedule.waited_us = self.now_us;
+    /// Sets the plan's time 0.
+    pub fn begin_plan_in(&mut self, delay_ms: u64) {
+        self.schedule.waited_us = self.now_us + delay_ms * 1000;
         self.queue_steps(0);
     }
 

@@ -26,6 +26,7 @@ pub(crate) mod milestone;
 mod named;
 mod node;
 mod problem;
+pub(crate) mod programs;
 mod sections;
 mod store_op;
 mod store_op_text;
@@ -66,7 +67,7 @@ pub use crate::compat::plan::{FullPlan, Plan, Step};
 pub use crate::compat::target::{Side, Target};
 
 /// The newest version of the text form. A plan is written in the oldest one that can say it.
-const VERSION: u32 = 4;
+const VERSION: u32 = 5;
 
 /// The scenario whose steps drive one store directly: all of them are
 /// store operations, and no cluster has such steps.

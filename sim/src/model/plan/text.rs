@@ -31,6 +31,8 @@
 //! always needs a `FullPlan`. `plan 4` differs from it in two defaults: reads are lent, and a scenario
 //! such as `raft-5` has that many members. It adds the sections `limits` and `host`.
 //!
+//! `plan 5` adds the section `programs`, which only real programs follow.
+//!
 //! A plan of the scenario `store` drives one store, step by step:
 //!
 //! ```text
@@ -58,8 +60,8 @@ use crate::model::protocol;
 use crate::model::{Action, Plan, Step};
 
 const SCENARIO_BYTES_MAX: usize = 64;
-pub(super) const SECTIONS: [&str; 9] = [
-    "scenario", "seed", "cluster", "node", "limits", "host", "net", "disk", "workload",
+pub(super) const SECTIONS: [&str; 10] = [
+    "scenario", "seed", "cluster", "node", "limits", "host", "net", "disk", "workload", "programs",
 ];
 
 impl fmt::Display for Plan {
@@ -70,7 +72,9 @@ impl fmt::Display for Plan {
             .iter()
             .any(|step| matches!(step.action, Action::LoseData { .. }));
         let node_fields = |version| fields::changed_from(node, &NodeSetup::of_version(version));
+        let programs = fields::changed(&self.programs);
         let version = match node.kind {
+            _ if !programs.is_empty() => 5,
             _ if node.needs_version_4() => 4,
             NodeKind::Server => 3,
             _ if has_losses || !node_fields(2).is_empty() => 2,
@@ -100,6 +104,7 @@ impl fmt::Display for Plan {
         write_section(f, "net", &fields::changed(&self.net))?;
         write_section(f, "disk", &fields::changed(&self.disk))?;
         write_section(f, "workload", &fields::changed(&self.workload))?;
+        write_section(f, "programs", &programs)?;
         self.steps.iter().try_for_each(|step| writeln!(f, "{step}"))
     }
 }
@@ -128,6 +133,16 @@ impl Plan {
     pub(crate) fn parse_without_nodes(text: &str) -> Result<Plan, PlanError> {
         let parser = Parser {
             is_base_only: true,
+            drops_programs: true,
+            ..Parser::default()
+        };
+        parser.read(text)
+    }
+
+    /// The same for a caller that would drop only the section `programs`.
+    pub(crate) fn parse_without_programs(text: &str) -> Result<Plan, PlanError> {
+        let parser = Parser {
+            drops_programs: true,
             ..Parser::default()
         };
         parser.read(text)
@@ -158,6 +173,7 @@ fn without_comment(line: &str) -> &str {
 #[derive(Default)]
 struct Parser {
     is_base_only: bool,
+    drops_programs: bool,
     /// 0 until it is read.
     version: u32,
     /// The plan so far. Sections that were not read have their defaults.
@@ -211,8 +227,13 @@ impl Parser {
             "net" => fields::read(&mut plan.net, rest)?,
             "disk" => fields::read(&mut plan.disk, rest)?,
             "workload" => fields::read(&mut plan.workload, rest)?,
+            "programs" => {
+                self.check_programs()?;
+                fields::read(&mut self.plan.programs, rest)?;
+            }
             _ => unreachable!("{name} is not one of the sections"),
         }
+        let plan = &mut self.plan;
         self.has_size |= name == "cluster" && rest.iter().any(|it| fields::name_of(it) == "nodes");
         if self.version >= 4 && !self.has_size {
             plan.cluster.nodes = plan.size_in_name().unwrap_or(plan.cluster.nodes);
@@ -265,6 +286,17 @@ impl Parser {
             return self.check_is_full("a section", name);
         };
         Err(Problem::invalid("a section", name, allowed))
+    }
+
+    fn check_programs(&self) -> Result<(), Problem> {
+        let allowed = if self.drops_programs {
+            "only for the command line, which runs real programs"
+        } else if self.version < 5 {
+            "only after the line `plan 5`"
+        } else {
+            return Ok(());
+        };
+        Err(Problem::invalid("a section", "programs", allowed))
     }
 
     /// Refuses what the released `Plan` would drop.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use crate::model::Action;
 use crate::model::plan::action_text::{cluster_actions, loss_actions};
 use crate::model::plan::fields::{Bounds, Line, Number, Visit};
+use crate::model::plan::programs::ProgramSetup;
 use crate::model::plan::store_op_text::store_actions;
 use crate::model::plan::text::SECTIONS;
 use crate::model::plan::words::{HOUR_MS, Word};
@@ -84,7 +85,7 @@ impl Visit for Fields {
     }
 }
 
-fn sections() -> [(&'static str, Fields); 7] {
+fn sections() -> [(&'static str, Fields); 8] {
     let mut limits = fields(Limits::default());
     for (_, default, _) in &mut limits.keys {
         *default = Some(String::new());
@@ -97,6 +98,7 @@ fn sections() -> [(&'static str, Fields); 7] {
         ("net", fields(Net::default())),
         ("disk", fields(Disk::default())),
         ("workload", fields(Workload::default())),
+        ("programs", fields(ProgramSetup::default())),
     ]
 }
 

@@ -58,8 +58,8 @@ fn refusals_of_seed_files() {
         "line 5: target is missing",
     );
     assert_refused(
-        &format!("{pass}plan = \"plan 5\""),
-        "line 3: plan version 5, this build knows up to 4",
+        &format!("{pass}plan = \"plan 6\""),
+        "line 3: plan version 6, this build knows up to 5",
     );
     assert_refused(
         "# a bare plan\nplan 1\nnet x=1",
@@ -71,10 +71,10 @@ fn refusals_of_seed_files() {
     for first in ["scenario raft-3", "net loss=1/9", "Plan 1", "plan1", "plan"] {
         assert_refused(
             &format!("# why\n{first}\ns1 kill n1"),
-            &format!("line 2: expected `plan 4`, found `{first}`"),
+            &format!("line 2: expected `plan 5`, found `{first}`"),
         );
     }
-    assert_refused("", "line 1: expected `plan 4`, found nothing");
+    assert_refused("", "line 1: expected `plan 5`, found nothing");
 
     assert_refused(pass, "line 1: missing field `plan`");
     assert_refused(plan, "line 1: missing field `about`");

@@ -181,17 +181,17 @@ fn the_defaults_of_version_1() {
 
 #[test]
 fn refusals_of_the_header() {
-    check("", "line 1: expected `plan 4`, found nothing");
-    check("\n# x\n", "line 2: expected `plan 4`, found nothing");
-    check("plan 5", "line 1: plan version 5, this build knows up to 4");
-    check("plan 0", "line 1: expected `plan 4`, found `plan 0`");
+    check("", "line 1: expected `plan 5`, found nothing");
+    check("\n# x\n", "line 2: expected `plan 5`, found nothing");
+    check("plan 6", "line 1: plan version 6, this build knows up to 5");
+    check("plan 0", "line 1: expected `plan 5`, found `plan 0`");
     check(
         "plan one two",
-        "line 1: expected `plan 4`, found `plan one two`",
+        "line 1: expected `plan 5`, found `plan one two`",
     );
     check(
         "scenario store",
-        "line 1: expected `plan 4`, found `scenario store`",
+        "line 1: expected `plan 5`, found `scenario store`",
     );
     check("plan 1\n\n", "line 2: section `scenario` is missing");
     check(
@@ -240,7 +240,7 @@ fn refusals_of_sections() {
           ! line 4: section `net` after the first step; sections come first
         nett
           ! line 3: unknown section or step `nett`; \
-            known: scenario, seed, cluster, node, limits, host, net, disk, workload, and steps such as `s1`
+            known: scenario, seed, cluster, node, limits, host, net, disk, workload, programs, and steps such as `s1`
         net \u{7}
           ! line 3: a control character";
     check_refusals("raft-3", cases);
@@ -396,6 +396,7 @@ fn limits_and_hosts_need_version_4_and_keep_its_defaults_apart() {
     }
     for (text, why) in [
         ("plan 3\nscenario store\nlimits open_files=1", "`plan 4`"),
+        ("plan 4\nscenario toy\nprograms write_back", "`plan 5`"),
         (
             "plan 4\nhost audits\nscenario raft-3",
             "only for a single store",
