@@ -155,6 +155,12 @@ impl Machine {
         Ok(mem::take(&mut self.hardware.events))
     }
 
+    /// Passes the stores into shared maps of any size on to the disk, where they are still unsynced.
+    pub fn flush_maps(&mut self) -> Result<(), GuestError> {
+        let system = self.system.as_mut();
+        Ok(system.map_or(Ok(()), System::flush_maps)?)
+    }
+
     fn collect_events(&mut self) {
         self.hardware
             .events

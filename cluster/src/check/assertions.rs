@@ -19,6 +19,8 @@ const POINTS_MAX: usize = 10_000;
 #[derive(Deserialize)]
 struct Line {
     antithesis_assert: Option<Assertion>,
+    #[serde(default)]
+    antithesis_setup: Value,
 }
 
 #[derive(Deserialize)]
@@ -46,6 +48,7 @@ enum AssertType {
 pub(crate) enum Heard {
     /// A declaration, or another event of the SDK.
     Other,
+    SetupComplete,
     /// The assertion with this name was evaluated.
     Evaluated(String),
     Broken(Finding),
@@ -68,7 +71,11 @@ impl Assertions {
             let assertion = fields.and_then(|it| serde_json::from_value(it).ok());
             assertion.map(Some).ok_or(error)
         };
-        let parsed = serde_json::from_str(line).map(|it: Line| it.antithesis_assert);
+        let parsed = serde_json::from_str::<Line>(line);
+        if (parsed.as_ref()).is_ok_and(|it| it.antithesis_setup["status"] == "complete") {
+            return Ok(Heard::SetupComplete);
+        }
+        let parsed = parsed.map(|it| it.antithesis_assert);
         let Some(it) = parsed.or_else(salvaged).map_err(|it| it.to_string())? else {
             return Ok(Heard::Other);
         };
@@ -187,6 +194,7 @@ mod tests {
         let follow = |line| Assertions::default().follow(GuestRole::Final, line);
         assert!(follow(r#"{"antithesis_assert": {"hit": true}}"#).is_err());
         assert!(follow("half a line").is_err());
-        assert!(follow(r#"{"antithesis_setup": {"status": "complete"}}"#).is_ok());
+        let setup = follow(r#"{"antithesis_setup": {"status": "complete"}}"#);
+        assert!(matches!(setup, Ok(Heard::SetupComplete)));
     }
 }

@@ -1,71 +1,138 @@
 //! Checks the clients' history against its model, at the end of a run.
 
-use afterimage_history::__private::{CollectionVerdict, Operations};
-use afterimage_history::{Judgement, Semantics, check_with};
+use afterimage_history::__private::{
+    AnomalyKind, CollectionHistory, CollectionVerdict, Isolation, Operations, TransactionHistory,
+};
+use afterimage_history::{History, Judgement, Semantics, check_with};
 use afterimage_sim::__private::{Finding, RuleId};
 use afterimage_sim::verdict::Invariant;
 
-use crate::model::{Conflict, excerpt};
+use super::wrong_read;
+use crate::model::{Conflict, Headline, ProgramFinding, excerpt};
 
 const DETAIL_CHARS_MAX: usize = 600;
+
+/// What the history shows.
+struct Violation {
+    rule: RuleId,
+    headline: Headline,
+    detail: String,
+    conflict: Conflict,
+}
 
 /// The error says why the history decides nothing.
 pub(crate) fn check(
     operations: Operations,
     lines: usize,
-) -> Result<Option<(Finding, Conflict)>, String> {
-    let mut anomaly = None;
-    let (rule, detail, mut ends) = match operations {
-        Operations::Linear(reader) => match check_with(&reader.finish(lines), &Semantics::jepsen())
-        {
-            Judgement::Linearizable => return Ok(None),
-            Judgement::Undecided { configurations } => {
-                return Err(format!(
-                    "linearizability is undecided after {configurations} configurations; write unique \
-                     values, use more keys, or report `fail` for a request that was never sent"
-                ));
-            }
-            Judgement::Fails(found) => {
-                let ends = found.stuck.iter().filter_map(|it| Some(it.ended?.0));
-                (
-                    Invariant::Linearizable.into(),
-                    found.to_string(),
-                    ends.collect(),
-                )
-            }
-        },
-        Operations::Collection(history) => {
-            let found = history.with_marked_reads_only().check();
-            match &found.verdict {
-                CollectionVerdict::Intact => return Ok(None),
-                CollectionVerdict::Inconclusive(_) => return Err(found.to_string()),
-                CollectionVerdict::Unexpected(elements) => (
-                    RuleId::ElementsAdded,
-                    found.to_string(),
-                    vec![elements[0].0],
-                ),
-                CollectionVerdict::Lost { elements, read, .. } => (
-                    RuleId::ElementsKept,
-                    found.to_string(),
-                    vec![elements[0].0, elements[elements.len() - 1].0, *read],
-                ),
-            }
+    copies_may_lag: bool,
+) -> Result<Option<(ProgramFinding, Conflict)>, String> {
+    let violation = match operations {
+        Operations::Linear(reader) => check_registers(&reader.finish(lines))?,
+        Operations::Collection(history) => check_collection(history, copies_may_lag)?,
+        Operations::Transactions(history, level) => check_transactions(&history, level)?,
+    };
+    Ok(violation.map(|mut violation| {
+        violation.conflict.ends.sort_unstable();
+        violation.conflict.ends.dedup();
+        let detail = excerpt(&violation.detail, DETAIL_CHARS_MAX);
+        let mut finding = ProgramFinding::new(Finding::new(violation.rule, detail), None);
+        finding.headline = violation.headline;
+        (finding, violation.conflict)
+    }))
+}
+
+fn conflict(ends: impl IntoIterator<Item = usize>) -> Conflict {
+    Conflict {
+        ends: Vec::from_iter(ends),
+        anomaly: None,
+    }
+}
+
+fn check_registers(history: &History) -> Result<Option<Violation>, String> {
+    match check_with(history, &Semantics::jepsen()) {
+        Judgement::Linearizable => Ok(None),
+        Judgement::Undecided { configurations } => Err(format!(
+            "linearizability is undecided after {configurations} configurations; write unique \
+             values, use more keys, or report `fail` for a request that was never sent"
+        )),
+        Judgement::Fails(found) => Ok(Some(Violation {
+            rule: Invariant::Linearizable.into(),
+            headline: wrong_read::headline(history, &found.last),
+            detail: found.to_string(),
+            conflict: conflict(found.stuck.iter().filter_map(|it| Some(it.ended?.0))),
+        })),
+    }
+}
+
+fn check_collection(
+    history: CollectionHistory,
+    copies_may_lag: bool,
+) -> Result<Option<Violation>, String> {
+    let history = history.with_marked_reads_only();
+    let mut found = history.check();
+    let mut is_held_elsewhere = false;
+    if matches!(found.verdict, CollectionVerdict::Lost { .. }) {
+        let of_all_copies = history.with_merged_final_reads().check();
+        match of_all_copies.verdict {
+            CollectionVerdict::Intact => is_held_elsewhere = true,
+            CollectionVerdict::Lost { .. } => found = of_all_copies,
+            _ => {}
         }
-        Operations::Transactions(history, level) => {
-            let verdict = history.check(level);
-            let Some(found) = verdict.most_serious() else {
-                return (verdict.why_inconclusive()).map_or(Ok(None), |why| Err(why.to_owned()));
+    }
+    let (rule, headline, ends) = match &found.verdict {
+        CollectionVerdict::Intact => return Ok(None),
+        CollectionVerdict::Inconclusive(_) => return Err(found.to_string()),
+        CollectionVerdict::Unexpected(elements) => (
+            RuleId::ElementsAdded,
+            Headline::UnwrittenData,
+            vec![elements[0].0],
+        ),
+        CollectionVerdict::Lost {
+            elements,
+            read,
+            unacknowledged,
+            ..
+        } => {
+            let (rule, headline) = match is_held_elsewhere {
+                true if copies_may_lag => (RuleId::CopiesAgree, Headline::CopiesDiffer),
+                true => (RuleId::ElementsKept, Headline::StaleCopy),
+                false if *unacknowledged == elements.len() => {
+                    (RuleId::ElementsKept, Headline::ReadDataGone)
+                }
+                false => (RuleId::ElementsKept, Headline::WriteGone),
             };
-            let transactions = found.transactions.iter();
-            let ends = transactions.filter_map(|transaction| transaction.ended);
-            anomaly = Some((level, found.clone()));
-            (RuleId::Isolated, found.to_string(), ends.collect())
+            let ends = vec![elements[0].0, elements[elements.len() - 1].0, *read];
+            (rule, headline, ends)
         }
     };
-    ends.sort_unstable();
-    ends.dedup();
-    Ok(Some((
-        Finding::new(rule, excerpt(&detail, DETAIL_CHARS_MAX)),
-        Conflict { ends, anomaly },
-    )))
+    Ok(Some(Violation {
+        rule,
+        headline,
+        detail: found.to_string(),
+        conflict: conflict(ends),
+    }))
+}
+
+fn check_transactions(
+    history: &TransactionHistory,
+    level: Isolation,
+) -> Result<Option<Violation>, String> {
+    let verdict = history.check(level);
+    let Some(found) = verdict.most_serious() else {
+        return (verdict.why_inconclusive()).map_or(Ok(None), |why| Err(why.to_owned()));
+    };
+    let transactions = found.transactions.iter();
+    Ok(Some(Violation {
+        rule: RuleId::Isolated,
+        headline: match found.kind {
+            AnomalyKind::LostAppend => Headline::MissedWrite,
+            AnomalyKind::GarbageRead => Headline::UnwrittenData,
+            _ => Headline::Anomaly,
+        },
+        detail: found.to_string(),
+        conflict: Conflict {
+            anomaly: Some((level, found.clone())),
+            ..conflict(transactions.filter_map(|transaction| transaction.ended))
+        },
+    }))
 }

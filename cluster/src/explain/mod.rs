@@ -2,6 +2,7 @@
 
 mod document;
 mod lost_writes;
+mod settings;
 mod story;
 mod whole_trace;
 
@@ -20,10 +21,12 @@ use crate::model::{LogFocus, ProgramOutcome, TellingTime};
 pub fn account(failed: &Outcome, reruns: Option<&Reruns>) -> Option<Account> {
     let (trace, violation) = (WholeTrace::of(failed)?, failed.violation.as_ref()?);
     let last_event = failed_event(trace.walkthrough)?;
-    let mut story = story::tell(&trace, last_event, violation, &failed.resolved);
+    let verdict = failed.programs().failures().next()?;
+    let mut story = story::tell(&trace, last_event, verdict, &failed.resolved);
     let source_lines = lost_writes::blame(&trace, violation, &failed.resolved, reruns, &mut story);
     let anomaly = trace.programs.conflict.anomaly.as_ref();
     let transactions = anomaly.map_or(Vec::new(), |(_, anomaly)| anomaly.lines(Unit::Line));
+    settings::remark(failed, verdict, &mut story);
     Some(Account {
         times_us: story
             .notes

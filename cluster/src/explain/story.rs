@@ -1,6 +1,6 @@
 //! The explanation of a failure of real programs: the faults, and the operations in conflict.
 
-use afterimage_disk::__private::{Effect, FateRow, safe_line};
+use afterimage_disk::__private::{AgeLimits, Effect, FateRow, safe_line};
 use afterimage_disk::disk::CrashReport;
 use afterimage_sim::__private::external::{
     Fate, capital, fates_at, losses, omission, power_cut, step_notes,
@@ -10,7 +10,7 @@ use afterimage_sim::verdict::Invariant;
 use afterimage_sim::walkthrough::{Note, Story, Tone};
 
 use super::whole_trace::WholeTrace;
-use crate::model::{LineKind, LogFocus};
+use crate::model::{Headline, LineKind, LogFocus, ProgramFinding};
 
 const FAULTS_MAX: usize = 12;
 const OPERATIONS_MAX: usize = 8;
@@ -18,16 +18,24 @@ const OPERATIONS_MAX: usize = 8;
 pub(super) fn tell(
     trace: &WholeTrace,
     last_event: usize,
-    violation: &Finding,
+    verdict: &ProgramFinding,
     plan: &Plan,
 ) -> Story {
-    let conflict = &trace.programs.conflict;
+    let (conflict, violation) = (&trace.programs.conflict, &verdict.found);
+    let headline = verdict.headline.text();
     let finding = match violation.rule.invariant() {
         _ if let Some((level, anomaly)) = &conflict.anomaly => {
             let name = anomaly.kind.name();
-            format!("The transactions show the anomaly {name}, which {level} forbids.")
+            let headline = match verdict.headline {
+                Headline::Anomaly => String::new(),
+                _ => format!("{headline}. "),
+            };
+            format!("{headline}The transactions show the anomaly {name}, which {level} forbids.")
         }
-        Invariant::Linearizable => "The clients' operations have no valid order.".to_owned(),
+        Invariant::Linearizable => format!("{headline}."),
+        _ if !conflict.ends.is_empty() => {
+            format!("{headline}. {}.", capital(violation.detail.clone()))
+        }
         _ if violation.about.node.is_some() => format!("{}.", violation.detail),
         _ => format!("{}.", capital(violation.detail.clone())),
     };
@@ -84,10 +92,11 @@ pub(super) fn tell(
             .filter_map(|(at, _)| {
                 let cut = &fates_at(trace.walkthrough, at);
                 let text = format!(
-                    "The power of n{} is cut. {}{}",
+                    "The power of n{} is cut. {}{}{}",
                     trace.events[at].record.node?,
                     losses(cut),
-                    tear(cut).unwrap_or_default()
+                    tear(cut).unwrap_or_default(),
+                    trace.age_of_loss(at, plan).unwrap_or_default()
                 );
                 Some(note(at, Tone::Fault, text))
             }),
@@ -146,6 +155,30 @@ fn tear(cut: &[FateRow]) -> Option<String> {
 }
 
 impl WholeTrace<'_> {
+    /// Says how old the oldest change was that the power cut at this index has lost.
+    fn age_of_loss(&self, at: usize, plan: &Plan) -> Option<String> {
+        let cut = &self.events[at].record;
+        let mut losses = self.oldest_losses.iter();
+        let loss = losses.find(|it| (Some(it.node), it.cut_us) == (cut.node, cut.time_us))?;
+        let age_us = loss.cut_us - loss.made_us;
+        let age = match age_us.div_ceil(1000) {
+            ms @ ..10_000 => format!("{ms} ms"),
+            ms => format!("{} s", ms / 1000),
+        };
+        let mut text = format!(" The oldest lost change, to `{}`, was {age} old", loss.path);
+        if loss.is_of_first_start {
+            text += ", and of the first start";
+        }
+        let limits = AgeLimits::of(&plan.disk.profile).filter(|_| !plan.programs.write_back);
+        if let Some(limits) = limits.filter(|limits| age_us > limits.data_us) {
+            let limit_s = limits.data_us / 1_000_000;
+            text += &format!(
+                "; Linux writes data back within {limit_s} s, but the plan lacks `write_back`"
+            );
+        }
+        Some(text + ".")
+    }
+
     fn crash_line(&self) -> Option<usize> {
         let Some(LogFocus::Crash { role, time_us }) = self.programs.focus else {
             return None;

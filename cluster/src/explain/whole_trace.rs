@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use afterimage_sim::__private::Outcome;
 use afterimage_sim::walkthrough::{TraceLine, Walkthrough};
 
-use crate::model::{LineKind, ProgramLine, ProgramOutcome, ProgramTrace};
+use crate::model::{LineKind, OldestLoss, ProgramLine, ProgramOutcome, ProgramTrace};
 
 pub(super) struct WholeTrace<'a> {
     pub walkthrough: &'a Walkthrough,
@@ -13,6 +13,7 @@ pub(super) struct WholeTrace<'a> {
     /// The number of early events that a long run has dropped.
     omitted: u64,
     pub programs: &'a ProgramTrace,
+    pub oldest_losses: &'a [OldestLoss],
 }
 
 impl<'a> WholeTrace<'a> {
@@ -24,6 +25,7 @@ impl<'a> WholeTrace<'a> {
             events: &walkthrough.events,
             omitted: outcome.omitted_events(),
             programs: &outcome.programs().trace,
+            oldest_losses: &outcome.programs().oldest_losses,
         })
     }
 

@@ -18,6 +18,8 @@ pub struct ClusterFile {
     pub faults: Vec<FaultClass>,
     /// A generated plan draws no more faults that restart nodes once it has this many.
     pub restart_limit: Option<u32>,
+    /// In one run, only a minority of the nodes ever loses power.
+    pub cuts_only_minority: bool,
     /// The number of episodes in a generated plan with faults.
     pub episodes: u32,
     /// The nodes come first.
@@ -39,6 +41,8 @@ pub struct ClusterFile {
     pub recovery_limit_ms: u64,
     /// The same for a healthy majority during the faults, if that is checked.
     pub available_within_ms: Option<u64>,
+    /// The simulated time after the last write within which the copies of a set must agree, if they may lag.
+    pub lag_limit_ms: Option<u64>,
     pub known: Vec<KnownText>,
     /// What may be a mistake, each with its line.
     pub warnings: Vec<String>,

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Component, Path};
 
-use afterimage_history::__private::{DataModel, ModelName};
+use afterimage_history::__private::{Collection, DataModel, ModelName};
 use afterimage_sim::__private::line_of;
 use serde::Deserialize;
 use toml::Spanned;
@@ -54,6 +54,8 @@ struct RawFile {
     start_limit: Option<Spanned<String>>,
     recovery_limit: Option<Spanned<String>>,
     available_within: Option<Spanned<String>>,
+    lag_limit: Option<Spanned<String>>,
+    power_cuts: Option<Spanned<PowerCuts>>,
     call_limit: Option<Spanned<u64>>,
     restart_limit: Option<Spanned<i64>>,
     episodes: Option<Spanned<i64>>,
@@ -81,6 +83,14 @@ struct RawProgram {
     serves: Option<Spanned<Serves>>,
     upgrade: Option<Spanned<RawCommand>>,
     spare: Option<Spanned<bool>>,
+}
+
+/// Which nodes may lose power in one run.
+#[derive(Deserialize, PartialEq)]
+#[serde(rename_all = "kebab-case")]
+enum PowerCuts {
+    All,
+    Minority,
 }
 
 /// When a node takes clients.
@@ -157,8 +167,13 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
     let model = data_model(&raw)?;
     let nodes = repeated(&raw.node, 1, NODES_MAX, "nodes")?;
     let (clients, adapters) = clients(&raw, model, &nodes)?;
+    let founders = nodes.iter().filter(|it| !it.is_spare()).count();
     if let Some(list) = &raw.faults {
-        runbook::check_damage(list, nodes.iter().filter(|it| !it.is_spare()).count())?;
+        runbook::check_damage(list, founders)?;
+    }
+    let minority = (raw.power_cuts.as_ref()).filter(|it| *it.get_ref() == PowerCuts::Minority);
+    if let Some(key) = minority.filter(|_| founders < 3) {
+        return mistake(key, "a minority needs three nodes or more");
     }
     let faults = match &raw.faults {
         None => FaultClass::ALL.into(),
@@ -207,6 +222,7 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
     Ok(ClusterFile {
         call_limit: raw.call_limit.as_ref().map_or(Ok(CALL_LIMIT), call_limit)?,
         restart_limit: raw.restart_limit.as_ref().map(restart_limit).transpose()?,
+        cuts_only_minority: minority.is_some(),
         episodes: raw.episodes.as_ref().map_or(Ok(EPISODES), episodes)?,
         known: raw.known.clone(),
         exempt_nodes: exempt.map(|(id, _)| GuestRole::Node(id)).collect(),
@@ -223,6 +239,12 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
         available_within_ms: match &raw.available_within {
             Some(limit) if model.is_none() => {
                 return mistake(limit, "`available_within` needs a `model`");
+            }
+            limit => limit.as_ref().map(limit_ms).transpose()?,
+        },
+        lag_limit_ms: match &raw.lag_limit {
+            Some(limit) if model != Some(DataModel::Collection(Collection::Set)) => {
+                return mistake(limit, "`lag_limit` needs the model set");
             }
             limit => limit.as_ref().map(limit_ms).transpose()?,
         },

@@ -16,6 +16,7 @@ pub(super) struct Episodes {
     script: Script,
     pub cluster: Arc<ClusterFile>,
     pub agenda: Agenda,
+    pub clocks_heal: bool,
 }
 
 impl Deref for Episodes {
@@ -38,6 +39,7 @@ impl Episodes {
             script: Script::new(cluster.nodes(), cluster.faults.clone(), seed),
             cluster: cluster.clone(),
             agenda: Agenda::of(cluster),
+            clocks_heal: false,
         }
     }
 

@@ -13,15 +13,18 @@ mod tests;
 
 use std::sync::Arc;
 
+use afterimage_disk::__private::AgeLimits;
 use afterimage_disk::disk::{CrashPoint, FailTrigger, FaultKind, Keep, Profile};
 use afterimage_disk::rng::{Ratio, SimRng};
 use afterimage_history::__private::{Collection, DataModel};
-use afterimage_sim::__private::external::{Handling, every_message, message_kind, ratio};
+use afterimage_sim::__private::external::{
+    Handling, ProgramSetup, every_message, message_kind, ratio,
+};
 use afterimage_sim::__private::script::{
     IDS_PER_EPISODE, JUMP_MS_MAX, OUTAGE_MS_MAX, Slowdown, sends,
 };
 use afterimage_sim::__private::{Action, Plan, Side, Target};
-use afterimage_sim::plan::{CountFrom, Milestone};
+use afterimage_sim::plan::{CountFrom, Milestone, NodeSetup};
 
 use self::episodes::Episodes;
 use self::operations::DAMAGE_EPISODES;
@@ -35,6 +38,8 @@ const USUAL_EPISODES: u32 = 6;
 const STALLS_MAX: u64 = 8;
 /// More than the threads of most servers.
 const THREAD_CHOICES: u64 = 1000;
+/// One plan in so many attacks what the first start has left unsynced.
+const UNSYNCED_START_EVERY: u64 = 5;
 /// The length of a plan for a cluster that allows no faults.
 const CALM_MS: u64 = 5000;
 
@@ -80,6 +85,17 @@ pub fn plan_of_seed(cluster: &Arc<ClusterFile>, seed: u64, profile: Profile) -> 
         ..Plan::default()
     };
     (plan.cluster.nodes, plan.disk.profile) = (cluster.nodes(), profile);
+    // `posix-worst` has no such limits, and gets all the harshness of a written plan.
+    if AgeLimits::of(&profile).is_some() {
+        plan.programs = ProgramSetup {
+            write_back: true,
+            synced_start: SimRng::new(seed, "plan/start").below(UNSYNCED_START_EVERY) != 0,
+            clocks_heal: true,
+        };
+        // The version of the text that has this section has these nodes.
+        plan.node = NodeSetup::server();
+    }
+    script.clocks_heal = plan.programs.clocks_heal;
     if cluster.adapters.is_some() {
         let clients = cluster.machines.iter().filter(|role| role.is_client());
         plan.workload.clients = clients.count() as u32;
@@ -154,7 +170,9 @@ impl Episodes {
             }
             mix.retain(|(class, _)| self.may(*class));
             // Each episode has its own, so that the shrinker can remove the others.
-            if number > 1 && self.classes.contains(&FaultClass::PowerCut) {
+            let may_cut_all =
+                self.classes.contains(&FaultClass::PowerCut) && !self.cluster.cuts_only_minority;
+            if number > 1 && may_cut_all {
                 self.push(Action::CrashOnAck {
                     down_ms: OUTAGE_MS_MAX,
                 });
@@ -431,9 +449,11 @@ impl Episodes {
     }
 
     /// Nodes that share a time server jump together. A timer on the wall clock matters only once the leader
-    /// fails, and a restart clears it, so this episode ends a plan.
+    /// fails, and a restart clears it, so this episode ends a plan. If the end of the faults sets the clocks
+    /// right, a jump ahead makes them go back then.
     fn jump_together(&mut self) -> u64 {
-        let (by_ms, back) = (self.spread(60_000, JUMP_MS_MAX), !self.one_in(4));
+        let by_ms = self.spread(60_000, JUMP_MS_MAX);
+        let back = self.one_in(4) == self.clocks_heal;
         for target in self.all_nodes() {
             self.push(Action::Jump {
                 target,

@@ -34,6 +34,8 @@ pub(crate) struct Request {
     pub key: Option<u64>,
     /// Null for a read.
     pub value: Value,
+    /// The node to ask, in place of one of the adapter's own.
+    pub node: Option<u8>,
     /// The keys that it may change.
     written: Vec<u64>,
     /// How many requests had ended when it was drawn.
@@ -122,6 +124,7 @@ impl Requests {
             f,
             key,
             value,
+            node: None,
             written: Vec::new(),
             after: self.ended,
         }
@@ -129,6 +132,14 @@ impl Requests {
 
     fn read_of(&self, key: Option<u64>) -> Request {
         self.request(self.read.0, key, Value::Null)
+    }
+
+    /// A read of this node's copy of a set.
+    pub fn read_of_copy(&self, node: u8) -> Request {
+        Request {
+            node: Some(node),
+            ..self.read_of(None)
+        }
     }
 
     pub fn next(&mut self) -> Request {

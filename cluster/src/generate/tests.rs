@@ -17,6 +17,8 @@ fn described(nodes: u8, faults: &[FaultClass]) -> ClusterFile {
         adapters: None,
         faults: faults.to_vec(),
         restart_limit: None,
+        cuts_only_minority: false,
+        lag_limit_ms: None,
         episodes: 6,
         machines: (1..=nodes).map(GuestRole::Node).collect(),
         exempt_nodes: Vec::new(),
@@ -228,13 +230,24 @@ fn only_the_later_episodes_of_plans_with_power_cuts_watch_the_acknowledgements()
 }
 
 #[test]
+fn most_plans_have_a_synced_start_and_those_of_posix_worst_stay_harsh() {
+    let plans = plans(described(3, &FaultClass::ALL));
+    assert!((plans.iter()).all(|it| it.programs.write_back && it.programs.clocks_heal));
+    let synced = plans.iter().filter(|it| it.programs.synced_start).count();
+    assert!((70..=90).contains(&synced), "{synced}");
+    let worst = plan_of_seed(&cluster(3, &FaultClass::ALL), 1, Profile::POSIX_WORST);
+    assert_eq!(worst.programs, ProgramSetup::default());
+}
+
+#[test]
 fn some_plans_end_with_all_clocks_set_back_by_more_than_a_minute() {
+    // The end of the faults takes a jump ahead back.
     let is_far_back = |step: &&Step| {
         matches!(
             step.action,
             Action::Jump {
                 by_ms: 60_001..,
-                back: true,
+                back: false,
                 ..
             }
         )

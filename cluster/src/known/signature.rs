@@ -36,6 +36,7 @@ impl Signature {
             // Their messages list operations, which differ in each run.
             RuleId::Invariant(Invariant::Linearizable)
             | RuleId::ElementsKept
+            | RuleId::CopiesAgree
             | RuleId::ElementsAdded => rule.to_string(),
             // After the anomaly's name come its transactions.
             RuleId::Isolated => format!("{rule}: {}", before(detail, ":")),

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::sync::LazyLock;
 
+use afterimage_engine::NodeId;
 use afterimage_sim::__private::Outcome;
 use afterimage_sim::__private::external::Annex;
 
@@ -19,6 +20,17 @@ pub struct CoreFile {
     pub program: Result<PathBuf, String>,
     /// `None` if the process was still running.
     pub end: Option<ExitStatus>,
+}
+
+/// The oldest change that one power cut has lost.
+#[derive(Debug, Clone)]
+pub struct OldestLoss {
+    pub node: NodeId,
+    pub cut_us: u64,
+    pub made_us: u64,
+    pub path: String,
+    /// It was made before the cluster was ready, in a plan that does not sync that.
+    pub is_of_first_start: bool,
 }
 
 /// What only a run of programs reports.
@@ -42,6 +54,9 @@ pub struct ProgramFacts {
     /// Of each node, if asked for. It is empty if the simulation has gone wrong.
     pub files: Vec<NodeFiles>,
     pub cores: Vec<CoreFile>,
+    /// The node whose wall clock is most wrong after the faults, and by how many milliseconds it is ahead.
+    pub(crate) wrong_clock: Option<(NodeId, i64)>,
+    pub(crate) oldest_losses: Vec<OldestLoss>,
     /// It is empty unless a trace was asked for.
     pub(crate) trace: ProgramTrace,
 }
@@ -50,6 +65,11 @@ impl ProgramFacts {
     /// The findings without an exemption.
     pub fn failures(&self) -> impl Iterator<Item = &ProgramFinding> {
         self.findings.iter().filter(|it| it.exemption.is_none())
+    }
+
+    /// Whether a power cut has lost something that was written before the cluster was ready.
+    pub fn has_lost_first_start(&self) -> bool {
+        self.oldest_losses.iter().any(|loss| loss.is_of_first_start)
     }
 
     /// The failures beside the run's verdict, as text.

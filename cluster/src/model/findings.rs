@@ -1,8 +1,8 @@
 //! What the checkers have found in one run. An exemption marks a finding, and never drops it.
 
-use afterimage_sim::__private::Finding;
+use afterimage_sim::__private::{Finding, RuleId};
 
-use super::GuestRole;
+use super::{GuestRole, Headline};
 
 /// Why a finding does not fail its run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,6 +16,7 @@ pub struct Exemption {
 #[derive(Debug, Clone)]
 pub struct ProgramFinding {
     pub found: Finding,
+    pub headline: Headline,
     pub exemption: Option<Exemption>,
     /// The lines that say why a process has ended or hangs. Its exit status alone tells few bugs apart.
     pub last_words: Vec<String>,
@@ -29,8 +30,18 @@ pub struct ProgramFinding {
 
 impl ProgramFinding {
     pub(crate) fn new(found: Finding, exemption: Option<Exemption>) -> Self {
+        let headline = match found.rule {
+            RuleId::NodeRestarts => Headline::NoRestart,
+            RuleId::NodeStaysUp => Headline::NodeEnds,
+            RuleId::ServesAgain => Headline::NoService,
+            RuleId::MajorityWrites => Headline::NoWrites,
+            RuleId::Own(_) => Headline::Assertion,
+            // The check of the history knows more.
+            _ => Headline::Contradiction,
+        };
         ProgramFinding {
             found,
+            headline,
             exemption,
             last_words: Vec::new(),
             quoted: Vec::new(),

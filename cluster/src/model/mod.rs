@@ -4,6 +4,7 @@ mod actors;
 mod adapters;
 mod facts;
 mod findings;
+mod harm;
 mod node_files;
 mod role;
 mod runbook;
@@ -15,8 +16,9 @@ pub use afterimage_sim::__private::script::FaultClass;
 
 pub(crate) use self::actors::{Actors, Contact};
 pub use self::adapters::AdapterSetup;
-pub use self::facts::{CoreFile, ProgramFacts, ProgramOutcome};
+pub use self::facts::{CoreFile, OldestLoss, ProgramFacts, ProgramOutcome};
 pub use self::findings::{Exemption, ProgramFinding};
+pub use self::harm::{Harm, Headline};
 pub use self::node_files::{Halt, NodeFiles, NodeTimes, Start, TellingTime};
 pub use self::role::GuestRole;
 pub use self::runbook::{ActionStep, ActionTarget, Runbook, RunbookAction};

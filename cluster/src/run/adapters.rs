@@ -13,6 +13,7 @@ use afterimage_sim::__private::Plan;
 use serde_json::Value;
 
 use super::adapter_lines::Sent;
+use super::copies::CopyWatch;
 use super::guests::RESTART_US;
 use super::recovery::{SETTLE_US, Stage};
 use super::workload::Origin;
@@ -36,10 +37,18 @@ const ANSWER_CHARS_MAX: usize = 400;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Load,
+    /// A read that shows whether the copies agree yet.
+    Poll,
     /// A final read that some adapter must get through.
     Required,
     /// A final read that this adapter tries once.
     Optional,
+}
+
+impl Purpose {
+    fn is_final(self) -> bool {
+        matches!(self, Purpose::Required | Purpose::Optional)
+    }
 }
 
 struct Adapter {
@@ -65,6 +74,8 @@ pub(super) struct Adapters {
     rng: SimRng,
     each: Vec<Adapter>,
     required_reads: VecDeque<Request>,
+    /// Present if the copies may lag.
+    copies: Option<CopyWatch>,
     /// The number of the plan's steps that had begun when the adapters last hurried.
     steps_seen: usize,
     /// The operations that have been tried, but never with success.
@@ -98,6 +109,7 @@ impl Adapters {
             rng: SimRng::new(plan.seed, "adapters"),
             each: ids.iter().enumerate().map(idle).collect(),
             required_reads: VecDeque::new(),
+            copies: cluster.lag_limit_ms.map(CopyWatch::new),
             steps_seen: 0,
             unsuccessful: Vec::new(),
             successful: Vec::new(),
@@ -143,7 +155,14 @@ impl Adapters {
         }
     }
 
-    pub fn begin_last_reads(&mut self) {
+    /// Each of the nodes in `copies` must answer one, once they agree.
+    pub fn begin_last_reads(&mut self, copies: &[u8]) {
+        if let Some(watch) = self.copies.as_mut().filter(|_| !copies.is_empty()) {
+            watch.begin(copies);
+            let reads = copies.iter().map(|node| self.requests.read_of_copy(*node));
+            self.required_reads = reads.collect();
+            return;
+        }
         self.required_reads = self.requests.last_reads();
         for adapter in &mut self.each {
             adapter.optional_reads = self.requests.last_reads_of_each();
@@ -280,6 +299,10 @@ impl ProgramRun {
             Stage::LastReads { since_us }
                 if now_us >= since_us && !adapters.has_open(Purpose::Load) =>
             {
+                if let Some(watch) = (adapters.copies.as_mut()).filter(|it| it.is_waiting(now_us)) {
+                    let node = watch.take_due_node(now_us)?;
+                    return Some((adapters.requests.read_of_copy(node), Purpose::Poll));
+                }
                 // A read that hangs at a node which does not serve would hold up the end.
                 let is_fit = |it: &Adapter| !it.is_failing && it.open.is_none();
                 let gives_way = adapters.adapter(id).is_failing && adapters.each.iter().any(is_fit);
@@ -299,8 +322,8 @@ impl ProgramRun {
         let nodes = self.prefer_switched_on(nodes);
         let adapters = self.adapters();
         let sent = Sent {
+            node: (request.node).unwrap_or_else(|| *adapters.rng.pick(&nodes)),
             request,
-            node: *adapters.rng.pick(&nodes),
         };
         let timeout_us = match purpose {
             Purpose::Load => adapters.setup.timeout_ms * 1000,
@@ -344,6 +367,9 @@ impl ProgramRun {
         let adapters = self.adapters();
         adapters.requests.follow(&sent.request, done, value);
         adapters.count(sent.request.f, done);
+        if let Some(watch) = adapters.copies.as_mut().filter(|_| done == Done::Ok) {
+            watch.follow(sent.node, value);
+        }
         let is_reading_on = purpose != Purpose::Load && done == Done::Ok;
         let due_us = if is_reading_on {
             now_us
@@ -354,7 +380,7 @@ impl ProgramRun {
         };
         let adapter = adapters.adapter(id);
         (adapter.due_us, adapter.is_failing) = (due_us, done != Done::Ok);
-        if purpose != Purpose::Load && done != Done::Ok {
+        if purpose.is_final() && done != Done::Ok {
             adapter.has_failed_last_read = true;
             adapter.optional_reads.clear();
             if purpose == Purpose::Required {
@@ -395,7 +421,7 @@ impl ProgramRun {
 
 fn origin(sent: &Sent, purpose: Purpose) -> Origin {
     Origin {
-        is_final: purpose != Purpose::Load,
+        is_final: purpose.is_final(),
         node: Some(GuestRole::Node(sent.node)),
     }
 }

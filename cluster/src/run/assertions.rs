@@ -31,14 +31,19 @@ impl ProgramRun {
     pub(super) fn take_assertion(&mut self, id: NodeId, line: &str) {
         self.world.recorder.add_to_digest(&line);
         let (role, is_running) = (self.guest(id).role, self.guest(id).started_us.is_some());
-        match self.assertions.follow(role, line) {
+        let heard = self.assertions.follow(role, line);
+        self.hear_sdk(matches!(heard, Ok(Heard::SetupComplete)));
+        match heard {
             Ok(Heard::Other) => {}
+            Ok(Heard::SetupComplete) => {
+                self.trace_program(id, LineKind::Log, "log", || "(setup_complete)".to_owned());
+            }
             Ok(Heard::Evaluated(name)) => {
                 self.trace_program(id, LineKind::Log, "assert", || name);
                 // Without a model, nothing else shows that the programs are at work.
                 if self.cluster.model.is_none() && is_running {
                     self.mark_up(id);
-                    self.has_served = true;
+                    self.readiness.has_served = true;
                     self.begin_faults_if_ready();
                 }
             }

@@ -77,6 +77,9 @@ pub(super) enum AckWatch {
 
 impl ProgramRun {
     pub(super) fn watch_acks(&mut self, step_index: usize) -> StepNote {
+        if self.cluster.cuts_only_minority {
+            return Skipped("the file limits power cuts to a minority".to_owned());
+        }
         let watch = &mut self.ack_watch;
         if matches!(watch, AckWatch::Spent) {
             return Skipped("a run has only one such power cut".to_owned());

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::os::unix::process::ExitStatusExt;
 
+use afterimage_disk::__private::date_operations;
 use afterimage_disk::disk::{OpKind, OpRecord, SimFs};
 use afterimage_disk::rng::hash;
 use afterimage_engine::NodeId;
@@ -24,6 +25,14 @@ use crate::model::{GuestRole, LineKind, NodeTimes, ProgramLine, Start, excerpt};
 /// The time until a program that may exit is started again. It grows with each start.
 pub(super) const RESTART_US: u64 = 300_000;
 const LINE_CHARS_MAX: usize = 600;
+
+/// What a machine gets its turn for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Turn {
+    Run,
+    /// Only its kernel acts, and passes the stores into maps on to the disk.
+    FlushMaps,
+}
 
 pub(super) struct GuestState {
     pub id: NodeId,
@@ -201,6 +210,10 @@ impl ProgramRun {
     pub(super) fn run_guest(&mut self, id: NodeId) {
         self.guest(id).log.now_us = self.world.now_us;
         self.drive_adapter(id);
+        self.take_turn(id, Turn::Run);
+    }
+
+    pub(super) fn take_turn(&mut self, id: NodeId, turn: Turn) {
         let (now_us, seed, timing) = (
             self.world.now_us,
             self.world.plan.seed,
@@ -215,7 +228,9 @@ impl ProgramRun {
             None => (false, 0, 1),
         };
         let guest = self.guest(id);
-        guest.clock_ahead_ms = ahead_ms;
+        if turn == Turn::Run {
+            guest.clock_ahead_ms = ahead_ms;
+        }
         // Other changes only reach the page cache, so a slow disk does not hold them up.
         let mut disk_us = |is_sync| {
             let (low, high) = if is_sync {
@@ -231,7 +246,10 @@ impl ProgramRun {
             clock_ahead_ms: ahead_ms,
             disk_us: &mut disk_us,
         };
-        let ran = guest.machine.run(now_us, &mut conditions);
+        let ran = match turn {
+            Turn::Run => guest.machine.run(now_us, &mut conditions),
+            Turn::FlushMaps => guest.machine.flush_maps().map(|()| Vec::new()),
+        };
         let ops = self.take_file_operations(id);
         self.follow_sites(id, &ops);
         let has_lost_power = !ops.is_empty() && self.world.machine(id).disk.crash_fired();
@@ -264,6 +282,9 @@ impl ProgramRun {
     fn take_file_operations(&mut self, node: NodeId) -> Vec<OpRecord> {
         let machine = self.world.machines.get(node.0 as usize - 1);
         let ops = machine.map(|it| it.disk.take_ops()).unwrap_or_default();
+        if let Some(machine) = machine.filter(|_| !ops.is_empty()) {
+            date_operations(&machine.disk, self.world.now_us);
+        }
         for op in ops.iter().cloned() {
             let is_opening = !self.world.machine(node).is_up() || self.stage == Stage::Starting;
             self.world.op_stats.count(is_opening, &op);

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use afterimage_guest::__private::{ASSERTIONS_PATH, Machine, Program, Setup};
 
+use super::readiness::SetupEvent;
 use crate::file::{ClusterFile, MachineCommand, search_path};
 
 /// Where adapters find the Python module.
@@ -17,6 +18,7 @@ pub struct Machines {
     /// In the order of the file's machines.
     each: Vec<(Setup, Program)>,
     pub(super) runbook: Vec<Program>,
+    pub(super) setup_event: OnceLock<SetupEvent>,
 }
 
 impl Machines {
@@ -64,6 +66,7 @@ impl Machines {
         Ok(Machines {
             file: file.clone(),
             each,
+            setup_event: OnceLock::new(),
             runbook: runbook.collect::<Result<_, _>>()?,
         })
     }

@@ -7,6 +7,7 @@ mod actions;
 mod adapter_lines;
 mod adapters;
 mod assertions;
+mod copies;
 mod early_acks;
 mod exits;
 mod guests;
@@ -19,6 +20,7 @@ mod log_excerpt;
 mod machines;
 mod packets;
 mod quotes;
+mod readiness;
 mod recovery;
 mod sites;
 mod stalls;
@@ -26,10 +28,13 @@ mod standing;
 mod steps;
 mod verdict;
 mod workload;
+mod write_back;
 
 use std::collections::BTreeSet;
+use std::mem;
 use std::sync::Arc;
 
+use afterimage_disk::__private::{AgeLimits, FateRow};
 use afterimage_disk::disk::{DamageKind, Keep};
 use afterimage_disk::rng::hash;
 use afterimage_engine::NodeId;
@@ -55,13 +60,16 @@ use self::guests::GuestState;
 use self::hub::Traffic;
 pub use self::machines::Machines;
 use self::packets::Delivery;
+use self::readiness::{Readiness, SetupEvent};
 use self::recovery::{Stage, Suspect};
 use crate::check::assertions::Assertions;
 use crate::check::majority::MajorityWrites;
 use crate::check::nodes::NodeService;
 use crate::check::service::{Service, Unserved};
 use crate::file::ClusterFile;
-use crate::model::{GuestRole, Halt, ProgramFinding, ProgramTrace, RunSettings};
+use crate::model::{
+    GuestRole, Halt, LineKind, OldestLoss, ProgramFinding, ProgramTrace, RunSettings,
+};
 
 /// The keys of a plan's sections that have a meaning for programs.
 const SETTINGS: &[&str] = &[
@@ -88,6 +96,8 @@ enum ProgramEvent {
     Deliver(Delivery),
     /// Looks at the limits and at the progress of the run.
     Review,
+    /// The sync of a `synced_start`.
+    SyncDisks,
     /// Cuts the power for a `crash_on_ack` step. The write was `invoked` in this line of the history.
     CrashOnAck {
         step_index: usize,
@@ -129,11 +139,8 @@ struct ProgramRun {
     early_writes: u64,
     /// False once the simulation or the history has gone wrong, so that a violation would prove nothing.
     is_trustworthy: bool,
-    /// An operation has succeeded, which for adapters is a write. Without a model, an assertion was
-    /// evaluated.
-    has_served: bool,
-    /// `[ready]` has succeeded, or there is none.
-    is_ready: bool,
+    readiness: Readiness,
+    oldest_losses: Vec<OldestLoss>,
     /// The bytes that were written since the memory was last checked.
     unchecked_bytes: u64,
     /// A run may take minutes, so a signal does not wait for its end.
@@ -167,13 +174,25 @@ impl Machines {
         if let Some(why) = misfit(&self.file, plan, options) {
             return Outcome::refused(plan.clone(), Refusal::of_setup(why, Vec::new()));
         }
-        let run = |plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>, halt| {
-            let mut run = ProgramRun::new(self, plan, options, runner);
-            run.world.limit_trace(sink);
-            run.prepare_halt(halt);
-            run.prepare_sites(settings.synced_site);
-            run.start();
-            world::run(&mut run);
+        let run = |plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>, halt: Halt| {
+            let attempt = |setup_event| {
+                let mut run = ProgramRun::new(self, plan, options, runner, setup_event);
+                run.world.limit_trace(sink);
+                run.prepare_halt(halt.clone());
+                run.prepare_sites(settings.synced_site);
+                run.start();
+                world::run(&mut run);
+                run
+            };
+            let mut run = attempt(SetupEvent::Unknown);
+            // A run that is halted early must be the beginning of the whole run.
+            let may_hear_later = run.is_halted && run.stage != Stage::Starting;
+            if run.readiness.needs_repeat
+                || may_hear_later && self.setup_event(runner) == SetupEvent::Awaited
+            {
+                drop(run);
+                run = attempt(self.setup_event(runner));
+            }
             let suspect = run.suspect;
             (run.report(settings.focus.as_ref()), suspect)
         };
@@ -224,6 +243,11 @@ fn misfit(cluster: &ClusterFile, plan: &Plan, options: &RunOptions) -> Option<St
     } else if options.mutant.is_some() || configures_engine(plan) {
         Some(
             "seeded bugs and the sections `node` and `limits` have no meaning for programs"
+                .to_owned(),
+        )
+    } else if plan.programs.write_back && AgeLimits::of(&plan.disk.profile).is_none() {
+        Some(
+            "`write_back` needs the profile of a filesystem, such as `disk profile=ext4-ordered`"
                 .to_owned(),
         )
     } else if cluster.adapters.is_some() && plan.workload.clients == 0 {
@@ -297,7 +321,9 @@ impl Members for ProgramRun {
     fn message_of(event: &ProgramEvent) -> Option<(Link, &'static str)> {
         match event {
             ProgramEvent::Deliver(delivery) => Some((delivery.link, delivery.kind())),
-            ProgramEvent::Review | ProgramEvent::CrashOnAck { .. } => None,
+            ProgramEvent::Review | ProgramEvent::SyncDisks | ProgramEvent::CrashOnAck { .. } => {
+                None
+            }
         }
     }
 
@@ -326,10 +352,12 @@ impl Members for ProgramRun {
                 self.world.queue_in(REVIEW_EVERY_US, ProgramEvent::Review);
                 self.age_excuses(REVIEW_EVERY_US);
                 report_progress(self.world.now_us);
+                self.review_write_back();
                 self.review_memory();
                 self.review_majority();
                 self.review_stage();
             }
+            ProgramEvent::SyncDisks => self.sync_disks(),
             ProgramEvent::CrashOnAck {
                 step_index,
                 invoked,
@@ -385,9 +413,14 @@ impl Members for ProgramRun {
         self.guest(node).machine.move_syncs(end_us);
     }
 
+    fn note_fates(&mut self, node: NodeId, fates: &[FateRow]) {
+        self.note_oldest_loss(node, fates);
+    }
+
     fn end_faults(&mut self) {
         world::heal_network(self, |_| false);
         for node in Vec::from_iter(self.world.active()) {
+            self.heal_program(node);
             world::heal_machine(self, node);
             world::restart_if_needed(self, node);
         }
@@ -410,6 +443,17 @@ impl ProgramRun {
         self.world.queue_in(REVIEW_EVERY_US, ProgramEvent::Review);
     }
 
+    /// Ends the faults of a node that the world leaves in force.
+    fn heal_program(&mut self, node: NodeId) {
+        self.guest(node).machine.end_stalls();
+        if self.world.plan.programs.clocks_heal
+            && mem::take(&mut self.world.machine(node).clock_ahead_ms) != 0
+        {
+            let text = || "(its clock is set right)".to_owned();
+            self.trace_program(node, LineKind::Log, "log", text);
+        }
+    }
+
     fn guest(&mut self, id: NodeId) -> &mut GuestState {
         &mut self.guests[id.0 as usize - 1]
     }
@@ -422,7 +466,13 @@ impl ProgramRun {
             .collect()
     }
 
-    fn new(machines: &Machines, plan: &Plan, options: &RunOptions, runner: &Runner) -> Self {
+    fn new(
+        machines: &Machines,
+        plan: &Plan,
+        options: &RunOptions,
+        runner: &Runner,
+        setup_event: SetupEvent,
+    ) -> Self {
         let (cluster, seed) = (&machines.file, plan.seed);
         let cpus = 1 + (hash(&[seed]) % 2) as u32;
         let traces_calls = options.trace == Some(Detail::Everything);
@@ -480,8 +530,8 @@ impl ProgramRun {
             majority: (cluster.available_within_ms)
                 .map(|ms| MajorityWrites::new(ms, unasked.map(|(id, _)| id).collect())),
             actions: ActionQueue::default(),
-            has_served: false,
-            is_ready: !cluster.machines.contains(&GuestRole::Ready),
+            readiness: Readiness::new(cluster, setup_event),
+            oldest_losses: Vec::new(),
             unchecked_bytes: 0,
             is_interrupted: runner.is_interrupted,
             unserved: None,

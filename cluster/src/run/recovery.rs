@@ -19,15 +19,13 @@ const START_US: u64 = 1_000_000;
 const SILENT_START_US: u64 = 10_000_000;
 /// The clients go on for at least this long after the faults. The last reads begin this long after them.
 pub(super) const SETTLE_US: u64 = 500_000;
-/// The pause between two attempts of `[ready]`.
-const READY_EVERY_US: u64 = 1_000_000;
 /// Once they are served, the clients have this long to read each key that they have written.
 /// Without a model, they always get that time.
 const READ_BACK_US: u64 = 4_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// No operation has succeeded yet, or `[ready]` has not.
+    /// The cluster is not ready yet: see `readiness.rs`.
     Starting,
     Faults,
     Recovering {
@@ -64,43 +62,6 @@ impl Suspect {
 }
 
 impl ProgramRun {
-    pub(super) fn begin_faults_if_ready(&mut self) {
-        if self.stage == Stage::Starting && self.has_served && self.is_ready {
-            self.stage = Stage::Faults;
-            self.world.begin_plan_now();
-        }
-    }
-
-    pub(super) fn ready_exited(&mut self, id: NodeId, status: ExitStatus) {
-        self.kill_guest(id);
-        if status.success() {
-            self.is_ready = true;
-            self.begin_faults_if_ready();
-        } else {
-            self.guest(id).log.push(format!("({status})"));
-            self.world.boot_in(id, READY_EVERY_US);
-        }
-    }
-
-    /// The cluster has not become ready in time.
-    fn does_not_start(&mut self) {
-        let (what, asks): (_, fn(GuestRole) -> bool) = if self.has_served {
-            ("[ready] has not succeeded", |role| role == GuestRole::Ready)
-        } else if self.cluster.model.is_none() {
-            (
-                "the file has no `model`, and no assertion was evaluated",
-                GuestRole::is_client,
-            )
-        } else if self.adapters.is_some() {
-            ("no write has succeeded", GuestRole::is_client)
-        } else {
-            ("no operation has succeeded", GuestRole::is_client)
-        };
-        let limit = self.cluster.start_limit_ms;
-        let quoted = self.guest_ids(|role| role.is_node() || asks(role));
-        self.give_up(format!("{what} within {limit} ms of the start"), &quoted);
-    }
-
     pub(super) fn await_service(&mut self) {
         let since_us = self.world.now_us;
         (self.stage, self.healed_line) = (Stage::Recovering { since_us }, Some(self.history.lines));
@@ -255,16 +216,32 @@ impl ProgramRun {
     fn end_workload(&mut self, last_reader: Option<NodeId>) {
         self.stage = Stage::Ending;
         let Some(id) = last_reader else { return };
+        // A cluster that does not serve gets no time for its copies.
+        let lag_limit_ms = (self.cluster.lag_limit_ms).filter(|_| self.unserved.is_none());
+        let mut wait_us = SETTLE_US;
+        if self.adapters.is_none() {
+            // Only adapters can ask each node whether its copy is complete.
+            wait_us += lag_limit_ms.unwrap_or(0) * 1000;
+        }
         self.stage = Stage::LastReads {
-            since_us: self.world.now_us + SETTLE_US,
+            since_us: self.world.now_us + wait_us,
         };
+        let copies = lag_limit_ms.map_or(Vec::new(), |_| self.nodes_with_copies());
         if let Some(adapters) = &mut self.adapters {
-            return adapters.begin_last_reads();
+            return adapters.begin_last_reads(&copies);
         }
         for client in self.guest_ids(GuestRole::is_client) {
             self.kill_guest(client);
         }
-        self.world.boot_in(id, SETTLE_US);
+        self.world.boot_in(id, wait_us);
+    }
+
+    /// The numbers of the nodes that must each answer a final read.
+    fn nodes_with_copies(&self) -> Vec<u8> {
+        let numbers = self.required_nodes().into_iter().map(|id| id.0 as u8);
+        let is_exempt =
+            |number: &u8| (self.cluster.exempt_nodes).contains(&GuestRole::Node(*number));
+        numbers.filter(|number| !is_exempt(number)).collect()
     }
 
     pub(super) fn final_exited(&mut self, id: NodeId, status: ExitStatus) {

@@ -25,6 +25,8 @@ pub(super) struct Standing {
     /// The place in the plan of an upgrade that waits for the node's next start.
     upgrade_step: Option<usize>,
     is_damaged: bool,
+    /// It is among the minority whose power may be cut.
+    may_lose_power: bool,
     pub may_be_removed: bool,
     /// Its exits since it may refuse.
     refusals: u32,
@@ -64,6 +66,14 @@ impl ProgramRun {
             Action::LoseData { .. } | Action::Damage { .. } if !self.may_damage(node) => Skipped(
                 format!("with n{node}, the damaged nodes would be no minority"),
             ),
+            Action::Crash { .. } if self.cluster.cuts_only_minority => {
+                if !self.may_damage(node) {
+                    let why = "the nodes that lose power would be no minority";
+                    return Some(Skipped(format!("with n{node}, {why}")));
+                }
+                self.guest(node).standing.may_lose_power = true;
+                return None;
+            }
             Action::LoseData { down_ms, .. } => self.wipe(node, down_ms),
             Action::Damage { damage, .. } => self.flip_bit(node, step_index, &damage),
             Action::KillAfter { .. } => self.arm_kill(node, step_index),
@@ -189,7 +199,10 @@ impl ProgramRun {
         let in_change = self.actions.node_in_change();
         let mut members = Vec::from_iter(self.world.active().filter(|id| Some(*id) != in_change));
         let total = members.len() + usize::from(in_change.is_some());
-        members.retain(|id| *id != node && !self.guest(*id).standing.is_damaged);
+        members.retain(|id| {
+            let standing = &self.guest(*id).standing;
+            *id != node && !standing.is_damaged && !standing.may_lose_power
+        });
         2 * members.len() > total
     }
 

@@ -52,6 +52,10 @@ impl ProgramRun {
                     "no write succeeded in a fault that had lasted for `available_within` beside a healthy majority, so that limit was not tested",
                 ),
                 (
+                    self.readiness.is_setup_late,
+                    "`setup_complete` came after the faults had begun, because a run without faults had not sent it within `start_limit`",
+                ),
+                (
                     has_probe && self.probed_leader.is_none(),
                     "[leader] never named a node",
                 ),
@@ -124,6 +128,11 @@ impl ProgramRun {
             warnings,
             files,
             cores,
+            oldest_losses: self.oldest_losses,
+            wrong_clock: (self.world.machines.iter())
+                .map(|machine| (machine.id, machine.clock_ahead_ms))
+                .filter(|(_, ahead_ms)| *ahead_ms != 0 && self.world.is_healed())
+                .max_by_key(|(_, ahead_ms)| ahead_ms.abs()),
             assertions: self.assertions.points,
             adapters: self.adapters.iter().flat_map(Adapters::ids).count() as u32,
             served: (self.nodes.successes())
@@ -139,11 +148,12 @@ impl ProgramRun {
         let mut conflict = None;
         // The beginning of a history may lack the reads that find its elements.
         if self.is_trustworthy && !self.is_halted {
-            match check(self.history.operations, self.history.lines) {
+            let copies_may_lag = self.cluster.lag_limit_ms.is_some();
+            match check(self.history.operations, self.history.lines, copies_may_lag) {
                 // A wrong answer came before whatever has ended the run.
-                Ok(Some((found, ends))) => {
-                    conflict = Some((found.rule, ends));
-                    findings.insert(0, ProgramFinding::new(found, None));
+                Ok(Some((finding, ends))) => {
+                    conflict = Some((finding.found.rule, ends));
+                    findings.insert(0, finding);
                 }
                 Err(why) if self.world.refusal.is_none() => {
                     self.world.refusal = Some(Refusal::Untestable {

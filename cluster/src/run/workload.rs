@@ -210,7 +210,7 @@ impl ProgramRun {
             self.world
                 .reach_milestone(writer, |it| it == Milestone::Commits);
         }
-        self.has_served |= entry.is_write || origin.node.is_none();
+        self.readiness.has_served |= entry.is_write || origin.node.is_none();
         self.begin_faults_if_ready();
     }
 

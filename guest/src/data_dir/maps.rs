@@ -47,16 +47,21 @@ impl DataDir {
     }
 
     /// Keeps the simulated disk up to date between syncs. Returns false if the maps are too large for
-    /// that. After a fault the stores stay in the map, and the next write-back tries again.
+    /// that.
     pub fn write_back_small_maps(&mut self) -> io::Result<bool> {
         let writable = self.mapped.values().filter(|mapped| mapped.was_writable);
         let sizes = writable.map(|mapped| Ok(mapped.real.metadata()?.blocks() * 512));
         if sizes.sum::<io::Result<u64>>()? > SMALL_MAPS_BYTES {
             return Ok(false);
         }
+        self.try_write_back().map(|()| true)
+    }
+
+    /// After a fault the stores stay in the map, and the next write-back tries again.
+    pub fn try_write_back(&mut self) -> io::Result<()> {
         match self.write_back(None) {
-            Err(error) if is_injected(&error) || self.disk.crash_fired() => Ok(true),
-            result => result.map(|()| true),
+            Err(error) if is_injected(&error) || self.disk.crash_fired() => Ok(()),
+            result => result,
         }
     }
 

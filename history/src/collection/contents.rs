@@ -56,8 +56,8 @@ pub enum CollectionVerdict {
         elements: Vec<(usize, String)>,
         read: usize,
         excused: usize,
-        /// Some of them were only read, which shows that their adds have taken effect.
-        has_unacknowledged: bool,
+        /// So many of them were only read, which shows that their adds have taken effect.
+        unacknowledged: usize,
     },
     /// The lines are those of the reads that returned the elements.
     Unexpected(Vec<(usize, String)>),
@@ -177,6 +177,17 @@ impl Contents {
         self.final_reads.retain(|read| read.is_final);
     }
 
+    /// Afterwards an element is missing only if each final read lacks it.
+    pub fn merge_final_reads(&mut self) {
+        let merged = self.final_reads.drain(..).reduce(|mut all, read| {
+            all.invoked = all.invoked.min(read.invoked);
+            all.ended = all.ended.max(read.ended);
+            all.elements.extend(read.elements);
+            all
+        });
+        self.final_reads.extend(merged);
+    }
+
     /// In an intact history, only dequeues with an unknown outcome explain such elements.
     pub fn has_unseen_elements(&self) -> bool {
         self.unknown_dequeues > 0
@@ -211,7 +222,7 @@ impl Contents {
                 let is_listed = it.acknowledged.is_some_and(|line| is_early(&line));
                 (it.seen_early.filter(is_early)).filter(|_| is_missing && !is_listed)
             });
-            let has_unacknowledged = !only_read.is_empty();
+            let unacknowledged = only_read.len();
             elements.extend(only_read);
             elements.sort();
             if elements.len() > self.unknown_dequeues {
@@ -220,7 +231,7 @@ impl Contents {
                         elements,
                         read: read.ended,
                         excused: self.unknown_dequeues,
-                        has_unacknowledged,
+                        unacknowledged,
                     },
                     _ => Inconclusive(
                         "elements are missing, but a drain whose outcome is unknown may have taken them",
@@ -246,10 +257,10 @@ impl fmt::Display for CollectionVerdict {
             Self::Lost {
                 elements,
                 excused,
-                has_unacknowledged,
+                unacknowledged,
                 ..
             } => {
-                let noun = if *has_unacknowledged {
+                let noun = if *unacknowledged > 0 {
                     "acknowledged or previously read element"
                 } else {
                     "acknowledged element"

@@ -198,6 +198,12 @@ impl CollectionHistory {
         self
     }
 
+    /// For copies that may differ: an element is then lost only if no final read has it.
+    pub fn with_merged_final_reads(mut self) -> Self {
+        (self.keys.values_mut()).for_each(Contents::merge_final_reads);
+        self
+    }
+
     pub fn has_unseen_elements(&self) -> bool {
         self.keys.values().any(Contents::has_unseen_elements)
     }

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use afterimage_cluster::__private::{ProgramOutcome, ProgramRunner, Signature};
+use afterimage_cluster::__private::{Harm, ProgramOutcome, ProgramRunner, Signature};
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::plural;
 use afterimage_sim::__private::{Outcome, Plan, Refusal, RuleId};
@@ -40,6 +40,9 @@ pub struct Failure {
     /// Only for real programs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signature: Option<Signature>,
+    /// Only for real programs, in the run that `file` replays. Missing in the reports of older versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub impact: Option<Impact>,
     /// The other failures of the seed's own run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     also: Vec<String>,
@@ -48,6 +51,26 @@ pub struct Failure {
     /// The explanation for the terminal; empty if there is no `page`.
     #[serde(skip)]
     story: Vec<String>,
+}
+
+/// What a failure means for the user of the system.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Impact {
+    pub harm: Harm,
+    pub headline: String,
+    /// A power cut has lost something that the first start had left unsynced.
+    pub first_start: bool,
+}
+
+impl Impact {
+    fn of(failed: &Outcome) -> Option<Self> {
+        let headline = failed.programs().failures().next()?.headline;
+        Some(Impact {
+            harm: headline.harm(),
+            headline: headline.text().to_owned(),
+            first_start: failed.programs().has_lost_first_start(),
+        })
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -73,6 +96,7 @@ impl Failure {
             detail: run.report.detail().to_owned(),
             signature: (run.report.resolved.cluster_file.as_ref())
                 .and_then(|_| Signature::of(&run.report)),
+            impact: Impact::of(&run.report),
             also: run.report.programs().further_failures(),
             shrunk: None,
             story: Vec::new(),
@@ -128,6 +152,7 @@ impl Failure {
             if let Some(file) = save(&shrunk_path, &smallest.report) {
                 (report, path) = (smallest.report, shrunk_path);
                 report.detail().clone_into(&mut self.detail);
+                self.impact = Impact::of(&report);
                 // Shrinking keeps only the rule, and the signature must still match the seed's own run.
                 if let Some(own) = &mut self.signature
                     && let Some(smaller) = Signature::of(&report).filter(|it| it.covers(own))

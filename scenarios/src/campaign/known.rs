@@ -1,5 +1,6 @@
 //! `cluster --known`: reports on the failures that the user knows.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use afterimage_cluster::__private::{ProgramOutcome, signature_groups};
@@ -74,25 +75,37 @@ pub fn rows(report: &CampaignReport) -> Vec<(&'static str, String)> {
     suppressed.chain(unmatched).chain(crowded).collect()
 }
 
-/// Lists the signatures of the failures, as the text to paste.
+/// Lists the signatures of the failures as the text to paste, with the most harmful first.
 pub fn print_signatures(out: &mut impl Write, report: &CampaignReport) -> io::Result<()> {
-    let failures = report.totals.failures.iter();
-    let groups =
-        signature_groups(failures.filter_map(|it| Some((it.signature.as_ref()?, it.seed.0))));
+    let failures = &report.totals.failures;
+    let signed = (failures.iter()).filter_map(|it| Some((it.signature.as_ref()?, it.seed.0)));
+    let mut groups = Vec::from_iter(signature_groups(signed).into_iter().map(|group| {
+        let members = failures
+            .iter()
+            .filter(|it| group.seeds.contains(&it.seed.0));
+        let impacts = Vec::from_iter(members.filter_map(|it| it.impact.as_ref()));
+        (group, impacts)
+    }));
+    // Shards of older versions have no impacts, and come last.
+    groups.sort_by_key(|(_, impacts)| (impacts.is_empty(), impacts.iter().map(|it| it.harm).min()));
     if !groups.is_empty() {
         writeln!(
             out,
             "\nTo get past a failure, pass its signature, or add it to `known` in the cluster file:"
         )?;
     }
-    for group in groups {
+    for (group, impacts) in groups {
+        for headline in BTreeSet::from_iter(impacts.iter().map(|it| &it.headline)) {
+            writeln!(out, "  # {}.", safe_line(headline))?;
+        }
         let text = shell_word(&safe_line(&group.signature.to_string()));
         let runs = plural(group.seeds.len() as u64, "run");
-        writeln!(
-            out,
-            "  --known {text}  # {runs}, first {:#x}",
-            group.seeds[0]
-        )?;
+        let early = match impacts.iter().filter(|it| it.first_start).count() {
+            0 => String::new(),
+            count => format!("; in {count}, writes of the first start were lost"),
+        };
+        let first = group.seeds[0];
+        writeln!(out, "  --known {text}  # {runs}, first {first:#x}{early}")?;
     }
     out.flush()
 }

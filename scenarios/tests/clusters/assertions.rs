@@ -12,7 +12,7 @@ fn without_model(command: &str) -> String {
 }
 
 /// A shell command that reports an `always`.
-fn always(condition: bool) -> String {
+pub fn always(condition: bool) -> String {
     let fields = r#""assert_type":"always","hit":true,"must_hit":true,"message":"it\u001b holds""#;
     let place = r#""location":{"file":"a.c","begin_line":7}"#;
     let line = format!(r#"{{"antithesis_assert":{{{fields},"condition":{condition},{place}}}}}"#);

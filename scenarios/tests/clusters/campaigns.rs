@@ -188,7 +188,7 @@ fn logs_and_file_names_stay_text() {
     );
     shell.put("toy.toml", &file);
     let text = shell.prints(
-        "cluster toy.toml --seeds 1 --no-shrink --junit j",
+        "cluster toy.toml --seeds 1 --no-shrink --junit j --profile posix-worst",
         1,
         &[r"a##\[error]"],
     );

@@ -14,8 +14,14 @@ use super::{Handled, SUCCESS, require};
 use crate::data_dir::{
     MappedFile, MappedPage, PAGE, SMALL_MAPS_BYTES, open_whatever_the_mode, own_path,
 };
-use crate::kernel::{Kernel, State};
+use crate::kernel::{Kernel, State, System};
 use crate::tracee::Tracee;
+
+impl System {
+    pub fn flush_maps(&mut self) -> io::Result<()> {
+        self.data.try_write_back()
+    }
+}
 
 impl Kernel<'_> {
     pub(super) fn map_shared(&mut self, Call { number, args }: Call) -> Handled {

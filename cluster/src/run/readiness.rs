@@ -1,0 +1,168 @@
+//! Waits for the cluster's first start, and then begins the faults.
+//!
+//! Programs with an SDK of Antithesis may send `setup_complete`, and rely on meeting no fault before it.
+//! Only a run without faults shows whether they do. So a run that hears an SDK, and has begun its faults
+//! without that event, is given up and repeated once the answer is known.
+
+use std::process::ExitStatus;
+
+use afterimage_engine::NodeId;
+use afterimage_sim::__private::external::world;
+use afterimage_sim::__private::{Plan, Runner};
+use afterimage_sim::run::RunOptions;
+
+use super::recovery::Stage;
+use super::{Machines, ProgramEvent, ProgramRun};
+use crate::file::ClusterFile;
+use crate::model::GuestRole;
+
+/// The pause between two attempts of `[ready]`.
+const READY_EVERY_US: u64 = 1_000_000;
+/// A majority can serve before the other nodes have written their first files, so the sync of a
+/// `synced_start` comes this much later.
+const SYNC_AFTER_MS: u64 = 2000;
+
+/// What a run does about `setup_complete`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SetupEvent {
+    /// Whether the programs send it is unknown.
+    Unknown,
+    /// The run finds that out, and then ends.
+    Sought,
+    Awaited,
+    NotSent,
+}
+
+pub(super) struct Readiness {
+    /// An operation has succeeded, which for adapters is a write. Without a model, an assertion was
+    /// evaluated.
+    pub has_served: bool,
+    /// `[ready]` has succeeded, or there is none.
+    has_passed_ready: bool,
+    setup_event: SetupEvent,
+    has_heard_sdk: bool,
+    pub is_setup_complete: bool,
+    /// When the cluster became ready.
+    pub ready_us: u64,
+    /// The run was given up, because its faults may have come too early.
+    pub needs_repeat: bool,
+    /// `setup_complete` has come after the cluster was taken for ready.
+    pub is_setup_late: bool,
+}
+
+impl Readiness {
+    pub fn new(cluster: &ClusterFile, setup_event: SetupEvent) -> Self {
+        Readiness {
+            has_served: false,
+            has_passed_ready: !cluster.machines.contains(&GuestRole::Ready),
+            setup_event,
+            has_heard_sdk: false,
+            is_setup_complete: false,
+            ready_us: 0,
+            needs_repeat: false,
+            is_setup_late: false,
+        }
+    }
+}
+
+impl Machines {
+    /// Finds out whether the programs send `setup_complete` within their `start_limit`. All runs share the
+    /// answer, so its plan depends on none of them.
+    pub(super) fn setup_event(&self, runner: &Runner) -> SetupEvent {
+        // A job that waited for another would look hung, so several may do this work at once.
+        if let Some(known) = self.setup_event.get() {
+            return *known;
+        }
+        let mut plan = Plan::default();
+        plan.cluster.nodes = self.file.nodes();
+        let clients = self.file.machines.iter().filter(|role| role.is_client());
+        plan.workload.clients = clients.count() as u32;
+        let options = RunOptions::default();
+        let mut run = ProgramRun::new(self, &plan, &options, runner, SetupEvent::Sought);
+        run.start();
+        world::run(&mut run);
+        *self
+            .setup_event
+            .get_or_init(|| match run.readiness.is_setup_complete {
+                true => SetupEvent::Awaited,
+                false => SetupEvent::NotSent,
+            })
+    }
+}
+
+impl ProgramRun {
+    pub(super) fn begin_faults_if_ready(&mut self) {
+        let readiness = &mut self.readiness;
+        let is_set_up = match readiness.setup_event {
+            SetupEvent::Unknown | SetupEvent::NotSent => true,
+            SetupEvent::Awaited => readiness.is_setup_complete,
+            SetupEvent::Sought => {
+                self.world.is_finished |= readiness.is_setup_complete;
+                false
+            }
+        };
+        let is_ready = is_set_up && readiness.has_served && readiness.has_passed_ready;
+        if self.stage == Stage::Starting && is_ready {
+            self.stage = Stage::Faults;
+            readiness.ready_us = self.world.now_us;
+            let is_synced = self.world.plan.programs.synced_start;
+            if is_synced {
+                (self.world).queue_in(SYNC_AFTER_MS * 1000, ProgramEvent::SyncDisks);
+            }
+            (self.world).begin_plan_in(if is_synced { SYNC_AFTER_MS } else { 0 });
+        }
+        let readiness = &mut self.readiness;
+        let may_be_early = self.stage != Stage::Starting
+            && readiness.has_heard_sdk
+            && (readiness.is_setup_late || !readiness.is_setup_complete);
+        if may_be_early && readiness.setup_event == SetupEvent::Unknown {
+            readiness.needs_repeat = true;
+            self.world.is_finished = true;
+        }
+    }
+
+    /// A program has written a line of an SDK.
+    pub(super) fn hear_sdk(&mut self, is_setup_event: bool) {
+        let readiness = &mut self.readiness;
+        readiness.has_heard_sdk = true;
+        if is_setup_event && !readiness.is_setup_complete {
+            readiness.is_setup_complete = true;
+            readiness.is_setup_late = self.stage != Stage::Starting;
+        }
+        self.begin_faults_if_ready();
+    }
+
+    pub(super) fn ready_exited(&mut self, id: NodeId, status: ExitStatus) {
+        self.kill_guest(id);
+        if status.success() {
+            self.readiness.has_passed_ready = true;
+            self.begin_faults_if_ready();
+        } else {
+            self.guest(id).log.push(format!("({status})"));
+            self.world.boot_in(id, READY_EVERY_US);
+        }
+    }
+
+    /// The cluster has not become ready in time.
+    pub(super) fn does_not_start(&mut self) {
+        let (what, asks): (_, fn(GuestRole) -> bool) = match &self.readiness {
+            Readiness {
+                has_served: true,
+                has_passed_ready: true,
+                ..
+            } => ("no program has sent `setup_complete`", GuestRole::is_client),
+            Readiness {
+                has_served: true, ..
+            } => ("[ready] has not succeeded", |role| role == GuestRole::Ready),
+            _ if self.cluster.model.is_none() => (
+                "the file has no `model`, and no assertion was evaluated",
+                GuestRole::is_client,
+            ),
+            _ if self.adapters.is_some() => ("no write has succeeded", GuestRole::is_client),
+            _ => ("no operation has succeeded", GuestRole::is_client),
+        };
+        let limit = self.cluster.start_limit_ms;
+        let quoted = self.guest_ids(|role| role.is_node() || asks(role));
+        self.give_up(format!("{what} within {limit} ms of the start"), &quoted);
+    }
+}
