@@ -7,7 +7,7 @@ use afterimage_history::{History, Judgement, Semantics, check_with};
 use afterimage_sim::__private::{Finding, RuleId};
 use afterimage_sim::verdict::Invariant;
 
-use super::wrong_read;
+use super::wrong_read::{self, Answerers};
 use crate::model::{Conflict, Headline, ProgramFinding, excerpt};
 
 const DETAIL_CHARS_MAX: usize = 600;
@@ -24,10 +24,11 @@ struct Violation {
 pub(crate) fn check(
     operations: Operations,
     lines: usize,
+    answerers: &Answerers,
     copies_may_lag: bool,
 ) -> Result<Option<(ProgramFinding, Conflict)>, String> {
     let violation = match operations {
-        Operations::Linear(reader) => check_registers(&reader.finish(lines))?,
+        Operations::Linear(reader) => check_registers(&reader.finish(lines), answerers)?,
         Operations::Collection(history) => check_collection(history, copies_may_lag)?,
         Operations::Transactions(history, level) => check_transactions(&history, level)?,
     };
@@ -48,7 +49,7 @@ fn conflict(ends: impl IntoIterator<Item = usize>) -> Conflict {
     }
 }
 
-fn check_registers(history: &History) -> Result<Option<Violation>, String> {
+fn check_registers(history: &History, answerers: &Answerers) -> Result<Option<Violation>, String> {
     match check_with(history, &Semantics::jepsen()) {
         Judgement::Linearizable => Ok(None),
         Judgement::Undecided { configurations } => Err(format!(
@@ -57,7 +58,7 @@ fn check_registers(history: &History) -> Result<Option<Violation>, String> {
         )),
         Judgement::Fails(found) => Ok(Some(Violation {
             rule: Invariant::Linearizable.into(),
-            headline: wrong_read::headline(history, &found.last),
+            headline: wrong_read::headline(history, &found.last, answerers),
             detail: found.to_string(),
             conflict: conflict(found.stuck.iter().filter_map(|it| Some(it.ended?.0))),
         })),

@@ -10,4 +10,4 @@ pub(crate) mod history;
 pub(crate) mod majority;
 pub(crate) mod nodes;
 pub(crate) mod service;
-mod wrong_read;
+pub(crate) mod wrong_read;

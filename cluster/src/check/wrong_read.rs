@@ -3,18 +3,25 @@
 //! A value names its write only if no other write of the key has that value. Where that or the order of
 //! two operations is in doubt, the headline claims less.
 
+use std::collections::BTreeMap;
+
+use afterimage_engine::NodeId;
 use afterimage_history::{Call, Done, History, Operation};
 
 use crate::model::Headline;
 
+/// The node that has answered each successful operation, by the line of its invocation.
+pub(crate) type Answerers = BTreeMap<usize, NodeId>;
+
 /// `last` is the operation at whose end the history fails.
-pub(super) fn headline(history: &History, last: &Operation) -> Headline {
+pub(super) fn headline(history: &History, last: &Operation, nodes: &Answerers) -> Headline {
     let all = history.operations.iter();
     let of_key = Vec::from_iter(all.filter(|operation| operation.key == last.key));
     let has_appends = (of_key.iter()).any(|it| matches!(it.call, Call::Append { .. }));
     let key = Key {
         operations: of_key,
         initial: history.model.initial(),
+        nodes,
     };
     (seen(last).filter(|_| !has_appends))
         .and_then(|value| key.of_read(last, value))
@@ -24,6 +31,7 @@ pub(super) fn headline(history: &History, last: &Operation) -> Headline {
 struct Key<'a> {
     operations: Vec<&'a Operation>,
     initial: &'a str,
+    nodes: &'a Answerers,
 }
 
 impl Key<'_> {
@@ -64,8 +72,18 @@ impl Key<'_> {
         let is_back = |&(invoked, value): &(usize, &str)| {
             invoked > ended && missed.iter().any(|write| stored(write) == Some(value))
         };
-        // One read can't tell a loss from a stale answer.
-        let stays_old = later_values.iter().any(|(invoked, _)| *invoked > ended)
+        // A stale node answers like one that has lost the data, so the node that had the data must miss it too.
+        let is_holder = |node: &NodeId| {
+            let mut evidence = self.operations.iter().filter(|it| {
+                let value = seen(it).or(stored(it));
+                missed.iter().any(|write| stored(write) == value)
+            });
+            evidence.any(|it| self.nodes.get(&it.invoked) == Some(node))
+        };
+        let is_confirmed = |(invoked, _): &(usize, &str)| {
+            *invoked > ended && self.nodes.get(invoked).is_some_and(is_holder)
+        };
+        let stays_old = later_values.iter().any(is_confirmed)
             && later_values.iter().all(|(_, other)| *other == value);
         let is_acknowledged = missed.iter().any(|write| succeeded(write).is_some());
         Some(match (stays_old, is_acknowledged) {
@@ -106,13 +124,13 @@ mod tests {
     use super::*;
 
     /// The operations follow each other. `w1` writes 1, `u1` has an unknown outcome, `f1` fails, and
-    /// `r1` reads 1.
+    /// `r1` reads 1. `s1` reads 1 at a second node.
     fn headline_of(script: &str) -> Headline {
         let operation = |(index, word): (usize, &str)| {
             let (kind, value) = word.split_at(1);
             let value = if value.is_empty() { "null" } else { value }.to_owned();
             let (call, done) = match kind {
-                "r" => (Call::Read { seen: Some(value) }, Done::Ok),
+                "r" | "s" => (Call::Read { seen: Some(value) }, Done::Ok),
                 "u" => (Call::Write { value }, Done::Info),
                 "f" => (Call::Write { value }, Done::Fail),
                 _ => (Call::Write { value }, Done::Ok),
@@ -134,7 +152,9 @@ mod tests {
         let Judgement::Fails(found) = check_with(&history, &Semantics::jepsen()) else {
             panic!("{script} is linearizable");
         };
-        headline(&history, &found.last)
+        let node = |word: &str| NodeId(1 + u64::from(word.starts_with('s')));
+        let nodes = (1..).step_by(2).zip(script.split(' ').map(node)).collect();
+        headline(&history, &found.last, &nodes)
     }
 
     #[test]
@@ -145,6 +165,8 @@ mod tests {
             ("u1 r1 r r", Headline::ReadDataGone),
             ("w1 r r r1", Headline::StaleRead),
             ("u1 r1 w2 r1 r2", Headline::StaleRead),
+            ("w1 s r", Headline::WriteGone),
+            ("w1 s s s", Headline::MissedWrite),
             ("w1 r", Headline::MissedWrite),
             ("w1 r w2 r2", Headline::MissedWrite),
             ("w1 r7", Headline::UnwrittenData),

@@ -66,6 +66,7 @@ use crate::check::assertions::Assertions;
 use crate::check::majority::MajorityWrites;
 use crate::check::nodes::NodeService;
 use crate::check::service::{Service, Unserved};
+use crate::check::wrong_read::Answerers;
 use crate::file::ClusterFile;
 use crate::model::{
     GuestRole, Halt, LineKind, OldestLoss, ProgramFinding, ProgramTrace, RunSettings,
@@ -115,6 +116,7 @@ struct ProgramRun {
     client_net: SimNet,
     /// It stays empty without a model.
     history: LiveHistory,
+    answerers: Answerers,
     adapters: Option<Adapters>,
     assertions: Assertions,
     traffic: Traffic,
@@ -510,6 +512,7 @@ impl ProgramRun {
             guests: guests.collect(),
             client_net: SimNet::new(seed, only_latency(&plan.net)),
             history: LiveHistory::new(cluster.model.unwrap_or(DataModel::Linear(Model::Register))),
+            answerers: Answerers::new(),
             adapters,
             assertions: Assertions::default(),
             traffic: Traffic::default(),

@@ -149,7 +149,12 @@ impl ProgramRun {
         // The beginning of a history may lack the reads that find its elements.
         if self.is_trustworthy && !self.is_halted {
             let copies_may_lag = self.cluster.lag_limit_ms.is_some();
-            match check(self.history.operations, self.history.lines, copies_may_lag) {
+            match check(
+                self.history.operations,
+                self.history.lines,
+                &self.answerers,
+                copies_may_lag,
+            ) {
                 // A wrong answer came before whatever has ended the run.
                 Ok(Some((finding, ends))) => {
                     conflict = Some((finding.found.rule, ends));

@@ -135,6 +135,7 @@ impl ProgramRun {
         let contact = (self.guest(id).client.contacts).follow(entry.invoked, entry.done);
         if entry.done == Some(Done::Ok) {
             let now_us = self.world.now_us;
+            (self.answerers).extend(involved.answerer.map(|node| (entry.invoked, node)));
             for machine in involved.answerer.into_iter().chain([id]) {
                 (self.guest(machine).client.last_success).note(entry.is_write, now_us);
             }
