@@ -47,6 +47,7 @@ struct Node {
     has_served_write_since_damage: bool,
     /// The failed reads, after the faults, of keys that were written before. `None` once one has succeeded.
     failed_old_reads: Option<u32>,
+    last_old_failure_us: u64,
 }
 
 impl Node {
@@ -127,7 +128,7 @@ impl NodeService {
     }
 
     /// For a read after the faults, of a key that was written before.
-    pub fn follow_old_read(&mut self, done: Done, involved: &Involved) {
+    pub fn follow_old_read(&mut self, done: Done, involved: &Involved, now_us: u64) {
         let nodes = match done {
             Done::Ok => involved.answerer.as_slice(),
             Done::Fail | Done::Info => &involved.asked,
@@ -136,6 +137,7 @@ impl NodeService {
             let node = self.nodes.get_mut(id).expect("only nodes are asked");
             let failed = node.failed_old_reads.filter(|_| done != Done::Ok);
             node.failed_old_reads = failed.map(|count| count + 1);
+            node.last_old_failure_us = now_us;
         }
     }
 
@@ -150,7 +152,11 @@ impl NodeService {
     pub fn unserved(&self, now_us: u64, healed_us: u64, limit_us: u64) -> Option<Unserved> {
         let is_awaited = |node: &Node, kind: usize| {
             let duty = node.duties[kind];
-            let asked_us = duty.last_failure_us.unwrap_or(healed_us);
+            // Old keys may have failed in an election, and count only while the clients ask for them.
+            let asked_us = match duty.has_served_again {
+                true => node.last_old_failure_us,
+                false => duty.last_failure_us.unwrap_or(healed_us),
+            };
             self.is_shared(kind)
                 && duty.has_served
                 && !node.has_served_again(kind)
@@ -257,7 +263,7 @@ mod tests {
             };
             service.follow(&entry, &involved, healed_us.map(|_| now_us));
             if "ox".contains(outcome) {
-                service.follow_old_read(entry.done.unwrap(), &involved);
+                service.follow_old_read(entry.done.unwrap(), &involved, now_us);
             }
         }
         let unserved = service.unserved(now_us, healed_us.unwrap(), 6 * SECOND_US);
@@ -295,8 +301,10 @@ mod tests {
         let then = |rest| after(&format!("{before} | +1 +2 r1 r2 {rest}"));
         assert_eq!(then("x2 r2 x2 r2 x2").0, Some(2));
         assert_eq!(then("x2 x2 x2 o2 x2"), (None, String::new()));
-        let (awaited, warning) = then("x2 r2");
-        assert!(awaited.is_none() && warning.contains("n2 has failed each read of an older key"));
+        for rest in ["x2 r2", "x2 x2 x2 r2 r2 r2 r2"] {
+            let (awaited, warning) = then(rest);
+            assert!(awaited.is_none() && warning.contains("n2 has failed each read of an older"));
+        }
     }
 
     #[test]

@@ -42,6 +42,23 @@ pub(crate) struct Request {
     after: u64,
 }
 
+impl Request {
+    pub fn key_name(&self) -> Option<String> {
+        self.key.map(|number| format!("k{number}"))
+    }
+
+    pub fn is_read(&self) -> bool {
+        self.value.is_null()
+    }
+
+    pub fn at(&self, node: u8) -> Request {
+        Request {
+            node: Some(node),
+            ..self.clone()
+        }
+    }
+}
+
 /// A key that still takes writes.
 struct LiveKey {
     number: u64,
@@ -136,10 +153,7 @@ impl Requests {
 
     /// A read of this node's copy of a set.
     pub fn read_of_copy(&self, node: u8) -> Request {
-        Request {
-            node: Some(node),
-            ..self.read_of(None)
-        }
+        self.read_of(None).at(node)
     }
 
     pub fn next(&mut self) -> Request {

@@ -14,10 +14,9 @@ pub(super) struct Sent {
 
 impl Sent {
     fn fields(&self, value: &Value) -> Map<String, Value> {
-        let key = self.request.key.map(|number| format!("k{number}"));
         let all = [
             ("f", json!(self.request.f)),
-            ("key", json!(key)),
+            ("key", json!(self.request.key_name())),
             ("value", value.clone()),
             ("node", json!(format!("n{}", self.node))),
         ];
@@ -56,7 +55,7 @@ impl Sent {
             None if let Some(error) = answer["error"].as_str() => return Err(error.to_owned()),
             _ => return Err("`type` must be `ok`, `fail` or `info`".to_owned()),
         };
-        let has_result = self.request.value.is_null() || self.request.f == "txn";
+        let has_result = self.request.is_read() || self.request.f == "txn";
         if done != Done::Ok || !has_result {
             return Ok((done, self.request.value.clone()));
         }

@@ -63,6 +63,8 @@ struct Adapter {
     /// Its latest operation did not succeed.
     is_failing: bool,
     has_failed_last_read: bool,
+    /// A read of a key from before the end of the faults, until it succeeds. The load seldom asks for those.
+    read_to_repeat: Option<Request>,
     /// It is drawn once for each outage of the adapter's node.
     only_reads: Option<bool>,
 }
@@ -100,6 +102,7 @@ impl Adapters {
             optional_reads: VecDeque::new(),
             is_failing: false,
             has_failed_last_read: false,
+            read_to_repeat: None,
             only_reads: None,
         };
         Some(Adapters {
@@ -152,6 +155,12 @@ impl Adapters {
         for adapter in self.each.iter_mut().filter(|it| it.open.is_none()) {
             let spread_us = 1 << self.rng.between(0, SPREAD_LOG2_MAX);
             adapter.due_us = adapter.due_us.min(now_us + self.rng.below(spread_us));
+        }
+    }
+
+    pub fn end_faults(&mut self) {
+        for adapter in &mut self.each {
+            adapter.read_to_repeat = self.requests.fresh_read();
         }
     }
 
@@ -293,6 +302,11 @@ impl ProgramRun {
             Stage::Faults if only_reads && let Some(read) = adapters.requests.fresh_read() => {
                 Some((read, Purpose::Load))
             }
+            Stage::Recovering { .. }
+                if adapters.adapter(id).read_to_repeat.is_some() && adapters.rng.below(2) == 0 =>
+            {
+                Some((adapters.adapter(id).read_to_repeat.take()?, Purpose::Load))
+            }
             Stage::Starting | Stage::Faults | Stage::Recovering { .. } => {
                 Some((adapters.requests.next(), Purpose::Load))
             }
@@ -363,6 +377,10 @@ impl ProgramRun {
         let open = self.adapters().adapter(id).open.take();
         let (sent, purpose) = open.expect("the caller has checked that");
         self.add_to_history(id, &sent.entry(Some((done, value))), origin(&sent, purpose));
+        let is_old = (sent.request.key_name()).is_some_and(|key| self.old_keys.contains(&key));
+        if self.healed_line.is_some() && is_old && sent.request.is_read() && done != Done::Ok {
+            self.adapters().adapter(id).read_to_repeat = Some(sent.request.at(sent.node));
+        }
         let is_rushed = self.world.schedule.awaited_commits() > RUSH_WRITES;
         let adapters = self.adapters();
         adapters.requests.follow(&sent.request, done, value);

@@ -7,6 +7,7 @@ use afterimage_sim::__private::external::world::Members;
 use afterimage_sim::__private::{Action, Plan, Step};
 use afterimage_sim::trace::TraceEvent;
 
+use super::adapters::Adapters;
 use super::guests::RESTART_US;
 use super::{ProgramRun, only_latency};
 use crate::check::exits::stays_silent;
@@ -65,6 +66,7 @@ impl ProgramRun {
     pub(super) fn await_service(&mut self) {
         let since_us = self.world.now_us;
         (self.stage, self.healed_line) = (Stage::Recovering { since_us }, Some(self.history.lines));
+        self.adapters.iter_mut().for_each(Adapters::end_faults);
     }
 
     pub(super) fn has_survived_start(&mut self, node: NodeId) -> bool {

@@ -166,7 +166,8 @@ impl ProgramRun {
         let is_old = (entry.key.as_ref()).is_some_and(|key| self.old_keys.contains(key));
         let reads_old_key = is_after_faults && is_old && !entry.is_write;
         if let Some(done) = entry.done.filter(|_| reads_old_key) {
-            self.nodes.follow_old_read(done, &involved);
+            self.nodes
+                .follow_old_read(done, &involved, self.world.now_us);
         }
         if let Some(majority) = &mut self.majority {
             match entry.done {

@@ -57,6 +57,7 @@ fn unknown(level: i32, name: i32) -> Result<Reply> {
     let is_probe = matches!(
         (level, name),
         (SOL_TCP, libc::TCP_INQ | libc::TCP_FASTOPEN_CONNECT)
+            | (SOL_SOCKET, libc::SO_INCOMING_NAPI_ID)
     );
     require(!is_probe && level != libc::SOL_IPV6, Errno::NOPROTOOPT)?;
     super::refuse(

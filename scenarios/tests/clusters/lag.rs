@@ -1,4 +1,4 @@
-//! Copies that may lag behind each other, with `lag_limit`.
+//! Copies that may lag behind each other, and replicas that are late to serve.
 
 use afterimage_prerequisites::{program, require};
 
@@ -45,4 +45,25 @@ fn a_final_program_waits_for_the_whole_limit() {
     assert!(report["simulated_s"].as_f64().unwrap() > 30.0, "{report}");
     shell.put_cluster(&limited("queue"), "");
     shell.refuses(REPLAY, "line 1: `lag_limit` needs the model set");
+}
+
+#[test]
+fn a_node_that_fails_its_old_keys_is_asked_for_them_again() {
+    let shell = require!(toy());
+    require!(program("/usr/bin/python3"));
+    shell.put("node.py", include_str!("forgetful.py"));
+    let command = |role| format!("command = 'exec /usr/bin/python3 -S node.py {role}'\n");
+    let file = |mode| {
+        let nodes = format!("[[node]]\n{}[[node]]\n{}", command("store"), command(mode));
+        let adapters = format!(
+            "[[adapter]]\n{}[workload]\npause = '20ms'",
+            command("adapter")
+        );
+        format!("version = 1\nmodel = 'register'\nrecovery_limit = '8s'\n{nodes}{adapters}")
+    };
+    let restart = "s1 @999 kill n2";
+    let text = shell.replays(&file("late"), restart, 0, &[]);
+    assert!(!text.contains("older key"), "{text}");
+    let lack = "no read of an older key through n2 has succeeded";
+    shell.replays(&file("never"), restart, 1, &[lack]);
 }
