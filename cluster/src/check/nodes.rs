@@ -153,9 +153,10 @@ impl NodeService {
         let is_awaited = |node: &Node, kind: usize| {
             let duty = node.duties[kind];
             // Old keys may have failed in an election, and count only while the clients ask for them.
-            let asked_us = match duty.has_served_again {
-                true => node.last_old_failure_us,
-                false => duty.last_failure_us.unwrap_or(healed_us),
+            let asked_us = if duty.has_served_again {
+                node.last_old_failure_us
+            } else {
+                duty.last_failure_us.unwrap_or(healed_us)
             };
             self.is_shared(kind)
                 && duty.has_served

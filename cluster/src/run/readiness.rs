@@ -81,12 +81,12 @@ impl Machines {
         let mut run = ProgramRun::new(self, &plan, &options, runner, SetupEvent::Sought);
         run.start();
         world::run(&mut run);
-        *self
-            .setup_event
-            .get_or_init(|| match run.readiness.is_setup_complete {
-                true => SetupEvent::Awaited,
-                false => SetupEvent::NotSent,
-            })
+        let found = if run.readiness.is_setup_complete {
+            SetupEvent::Awaited
+        } else {
+            SetupEvent::NotSent
+        };
+        *self.setup_event.get_or_init(|| found)
     }
 }
 

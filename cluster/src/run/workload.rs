@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use afterimage_engine::NodeId;
-use afterimage_history::__private::is_invocation;
+use afterimage_history::__private::{LiveEntry, is_invocation};
 use afterimage_history::Done;
 use afterimage_sim::plan::Milestone;
 
 use super::ProgramRun;
 use super::quotes::LastSuccess;
-use crate::check::contacts::Contacts;
+use crate::check::contacts::{Contacts, Involved};
 use crate::check::majority::MajorityWrites;
 use crate::model::{Actors, GuestRole, LineKind, excerpt};
 
@@ -169,17 +169,7 @@ impl ProgramRun {
             self.nodes
                 .follow_old_read(done, &involved, self.world.now_us);
         }
-        if let Some(majority) = &mut self.majority {
-            match entry.done {
-                Some(Done::Ok) if entry.is_write => self.note_successful_write(),
-                // A healthy cluster may fail a conditional operation.
-                Some(Done::Fail) if entry.is_conditional => {}
-                Some(Done::Fail | Done::Info) => {
-                    majority.note_failure(entry.invoked, &involved.asked);
-                }
-                Some(Done::Ok) | None => {}
-            }
-        }
+        self.follow_for_majority(&entry, &involved);
         if entry.done != Some(Done::Ok) {
             return;
         }
@@ -214,6 +204,20 @@ impl ProgramRun {
         }
         self.readiness.has_served |= entry.is_write || origin.node.is_none();
         self.begin_faults_if_ready();
+    }
+
+    fn follow_for_majority(&mut self, entry: &LiveEntry, involved: &Involved) {
+        if let Some(majority) = &mut self.majority {
+            match entry.done {
+                Some(Done::Ok) if entry.is_write => self.note_successful_write(),
+                // A healthy cluster may fail a conditional operation.
+                Some(Done::Fail) if entry.is_conditional => {}
+                Some(Done::Fail | Done::Info) => {
+                    majority.note_failure(entry.invoked, &involved.asked);
+                }
+                Some(Done::Ok) | None => {}
+            }
+        }
     }
 
     /// A line that names no node, with or without a port, says that the probe knows of no leader.
