@@ -7,7 +7,7 @@ from antithesis.assertions import always, sometimes
 
 first, second = (os.open(f"/data/{name}", os.O_RDWR | os.O_CREAT) for name in "ab")
 os.fsync(os.open("/data", os.O_RDONLY))
-sizes = [os.fstat(file).st_size for file in (first, second)]
+sizes = [os.pread(file, 1 << 20, 0).count(b"x") for file in (first, second)]
 always(sizes[0] >= sizes[1], "a is not behind b", {"sizes": sizes})
 sometimes(sizes[0] > 0, "a restart finds data", {})
 sometimes(sizes[0] > 1000, "a gets long", {})
