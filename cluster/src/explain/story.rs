@@ -169,7 +169,7 @@ impl WholeTrace<'_> {
         if loss.is_of_first_start {
             text += ", and of the first start";
         }
-        let limits = AgeLimits::of(&plan.disk.profile).filter(|_| !plan.programs.write_back);
+        let limits = AgeLimits::of(&plan.disk.profile).filter(|_| !plan.external.write_back);
         if let Some(limits) = limits.filter(|limits| age_us > limits.data_us) {
             let limit_s = limits.data_us / 1_000_000;
             text += &format!(

@@ -18,7 +18,7 @@ use afterimage_disk::disk::{CrashPoint, FailTrigger, FaultKind, Keep, Profile};
 use afterimage_disk::rng::{Ratio, SimRng};
 use afterimage_history::__private::{Collection, DataModel};
 use afterimage_sim::__private::external::{
-    Handling, ProgramSetup, every_message, message_kind, ratio,
+    ExternalSetup, Handling, every_message, message_kind, ratio,
 };
 use afterimage_sim::__private::script::{
     IDS_PER_EPISODE, JUMP_MS_MAX, OUTAGE_MS_MAX, Slowdown, sends,
@@ -87,7 +87,7 @@ pub fn plan_of_seed(cluster: &Arc<ClusterFile>, seed: u64, profile: Profile) -> 
     (plan.cluster.nodes, plan.disk.profile) = (cluster.nodes(), profile);
     // `posix-worst` has no such limits, and gets all the harshness of a written plan.
     if AgeLimits::of(&profile).is_some() {
-        plan.programs = ProgramSetup {
+        plan.external = ExternalSetup {
             write_back: true,
             synced_start: SimRng::new(seed, "plan/start").below(UNSYNCED_START_EVERY) != 0,
             clocks_heal: true,
@@ -95,7 +95,7 @@ pub fn plan_of_seed(cluster: &Arc<ClusterFile>, seed: u64, profile: Profile) -> 
         // The version of the text that has this section has these nodes.
         plan.node = NodeSetup::server();
     }
-    script.clocks_heal = plan.programs.clocks_heal;
+    script.clocks_heal = plan.external.clocks_heal;
     if cluster.adapters.is_some() {
         let clients = cluster.machines.iter().filter(|role| role.is_client());
         plan.workload.clients = clients.count() as u32;

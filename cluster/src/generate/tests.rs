@@ -232,11 +232,11 @@ fn only_the_later_episodes_of_plans_with_power_cuts_watch_the_acknowledgements()
 #[test]
 fn most_plans_have_a_synced_start_and_those_of_posix_worst_stay_harsh() {
     let plans = plans(described(3, &FaultClass::ALL));
-    assert!((plans.iter()).all(|it| it.programs.write_back && it.programs.clocks_heal));
-    let synced = plans.iter().filter(|it| it.programs.synced_start).count();
+    assert!((plans.iter()).all(|it| it.external.write_back && it.external.clocks_heal));
+    let synced = plans.iter().filter(|it| it.external.synced_start).count();
     assert!((70..=90).contains(&synced), "{synced}");
     let worst = plan_of_seed(&cluster(3, &FaultClass::ALL), 1, Profile::POSIX_WORST);
-    assert_eq!(worst.programs, ProgramSetup::default());
+    assert_eq!(worst.external, ExternalSetup::default());
 }
 
 #[test]

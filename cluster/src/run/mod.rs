@@ -247,7 +247,7 @@ fn misfit(cluster: &ClusterFile, plan: &Plan, options: &RunOptions) -> Option<St
             "seeded bugs and the sections `node` and `limits` have no meaning for programs"
                 .to_owned(),
         )
-    } else if plan.programs.write_back && AgeLimits::of(&plan.disk.profile).is_none() {
+    } else if plan.external.write_back && AgeLimits::of(&plan.disk.profile).is_none() {
         Some(
             "`write_back` needs the profile of a filesystem, such as `disk profile=ext4-ordered`"
                 .to_owned(),
@@ -448,7 +448,7 @@ impl ProgramRun {
     /// Ends the faults of a node that the world leaves in force.
     fn heal_program(&mut self, node: NodeId) {
         self.guest(node).machine.end_stalls();
-        if self.world.plan.programs.clocks_heal
+        if self.world.plan.external.clocks_heal
             && mem::take(&mut self.world.machine(node).clock_ahead_ms) != 0
         {
             let text = || "(its clock is set right)".to_owned();

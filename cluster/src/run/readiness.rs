@@ -105,7 +105,7 @@ impl ProgramRun {
         if self.stage == Stage::Starting && is_ready {
             self.stage = Stage::Faults;
             readiness.ready_us = self.world.now_us;
-            let is_synced = self.world.plan.programs.synced_start;
+            let is_synced = self.world.plan.external.synced_start;
             if is_synced {
                 (self.world).queue_in(SYNC_AFTER_MS * 1000, ProgramEvent::SyncDisks);
             }

@@ -15,7 +15,7 @@ impl ProgramRun {
     /// Comes at each review, whose times are multiples of its period.
     pub(super) fn review_write_back(&mut self) {
         let now_us = self.world.now_us;
-        if !self.world.plan.programs.write_back || !now_us.is_multiple_of(EXPIRE_EVERY_US) {
+        if !self.world.plan.external.write_back || !now_us.is_multiple_of(EXPIRE_EVERY_US) {
             return;
         }
         for node in self.world.ids() {
@@ -44,7 +44,7 @@ impl ProgramRun {
             return;
         };
         let is_of_first_start =
-            !self.world.plan.programs.synced_start && made_us <= self.readiness.ready_us;
+            !self.world.plan.external.synced_start && made_us <= self.readiness.ready_us;
         self.oldest_losses.push(OldestLoss {
             node,
             cut_us: self.world.now_us,

@@ -74,7 +74,7 @@ impl From<Plan> for model::Plan {
     fn from(it: Plan) -> Self {
         Self {
             cluster_file: None,
-            programs: Default::default(),
+            external: Default::default(),
             scenario: it.scenario,
             seed: it.seed,
             cluster: it.cluster,
@@ -151,7 +151,7 @@ impl FromStr for FullPlan {
     type Err = PlanError;
 
     fn from_str(text: &str) -> Result<FullPlan, PlanError> {
-        model::Plan::parse_without_programs(text).map(Into::into)
+        model::Plan::parse_without_external(text).map(Into::into)
     }
 }
 

@@ -151,7 +151,7 @@ impl Runner {
     fn execute(&self, plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>) -> Outcome {
         match &self.subject {
             Subject::External(subject) => subject.run(self, plan, options, sink),
-            Subject::Protocol(_) if plan.programs != Default::default() => {
+            Subject::Protocol(_) if plan.external != Default::default() => {
                 let why = "the section `programs` needs a cluster file".to_owned();
                 Outcome::refused(plan.clone(), Refusal::of_setup(why, Vec::new()))
             }

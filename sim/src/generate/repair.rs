@@ -106,7 +106,7 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     steps.sort_by_key(|step| step.at_ms);
     Plan {
         cluster_file: None,
-        programs: Default::default(),
+        external: Default::default(),
         scenario: REPAIR.to_owned(),
         seed,
         cluster: Cluster {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use afterimage_engine::NodeId;
 
-use super::programs::ProgramSetup;
+use super::external::ExternalSetup;
 use super::{
     Cluster, Disk, Loss, MEMBER_STORE, NODES_MAX, Net, NodeSetup, STORE, StoreOp, Workload,
 };
@@ -25,7 +25,7 @@ pub struct Plan {
     pub net: Net,
     pub disk: Disk,
     pub workload: Workload,
-    pub programs: ProgramSetup,
+    pub external: ExternalSetup,
     /// Carried out in the order of their times; steps with the same time in the order of this list.
     pub steps: Vec<Step>,
     /// Describes the members if they are real programs. A seed file has it beside the plan's text.

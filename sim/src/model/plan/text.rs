@@ -72,9 +72,9 @@ impl fmt::Display for Plan {
             .iter()
             .any(|step| matches!(step.action, Action::LoseData { .. }));
         let node_fields = |version| fields::changed_from(node, &NodeSetup::of_version(version));
-        let programs = fields::changed(&self.programs);
+        let external = fields::changed(&self.external);
         let version = match node.kind {
-            _ if !programs.is_empty() => 5,
+            _ if !external.is_empty() => 5,
             _ if node.needs_version_4() => 4,
             NodeKind::Server => 3,
             _ if has_losses || !node_fields(2).is_empty() => 2,
@@ -104,7 +104,7 @@ impl fmt::Display for Plan {
         write_section(f, "net", &fields::changed(&self.net))?;
         write_section(f, "disk", &fields::changed(&self.disk))?;
         write_section(f, "workload", &fields::changed(&self.workload))?;
-        write_section(f, "programs", &programs)?;
+        write_section(f, "programs", &external)?;
         self.steps.iter().try_for_each(|step| writeln!(f, "{step}"))
     }
 }
@@ -133,16 +133,16 @@ impl Plan {
     pub(crate) fn parse_without_nodes(text: &str) -> Result<Plan, PlanError> {
         let parser = Parser {
             is_base_only: true,
-            drops_programs: true,
+            drops_external: true,
             ..Parser::default()
         };
         parser.read(text)
     }
 
     /// The same for a caller that would drop only the section `programs`.
-    pub(crate) fn parse_without_programs(text: &str) -> Result<Plan, PlanError> {
+    pub(crate) fn parse_without_external(text: &str) -> Result<Plan, PlanError> {
         let parser = Parser {
-            drops_programs: true,
+            drops_external: true,
             ..Parser::default()
         };
         parser.read(text)
@@ -173,7 +173,7 @@ fn without_comment(line: &str) -> &str {
 #[derive(Default)]
 struct Parser {
     is_base_only: bool,
-    drops_programs: bool,
+    drops_external: bool,
     /// 0 until it is read.
     version: u32,
     /// The plan so far. Sections that were not read have their defaults.
@@ -228,8 +228,8 @@ impl Parser {
             "disk" => fields::read(&mut plan.disk, rest)?,
             "workload" => fields::read(&mut plan.workload, rest)?,
             "programs" => {
-                self.check_programs()?;
-                fields::read(&mut self.plan.programs, rest)?;
+                self.check_external()?;
+                fields::read(&mut self.plan.external, rest)?;
             }
             _ => unreachable!("{name} is not one of the sections"),
         }
@@ -288,8 +288,8 @@ impl Parser {
         Err(Problem::invalid("a section", name, allowed))
     }
 
-    fn check_programs(&self) -> Result<(), Problem> {
-        let allowed = if self.drops_programs {
+    fn check_external(&self) -> Result<(), Problem> {
+        let allowed = if self.drops_external {
             "only for the command line, which runs real programs"
         } else if self.version < 5 {
             "only after the line `plan 5`"

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use crate::model::Action;
 use crate::model::plan::action_text::{cluster_actions, loss_actions};
+use crate::model::plan::external::ExternalSetup;
 use crate::model::plan::fields::{Bounds, Line, Number, Visit};
-use crate::model::plan::programs::ProgramSetup;
 use crate::model::plan::store_op_text::store_actions;
 use crate::model::plan::text::SECTIONS;
 use crate::model::plan::words::{HOUR_MS, Word};
@@ -98,7 +98,7 @@ fn sections() -> [(&'static str, Fields); 8] {
         ("net", fields(Net::default())),
         ("disk", fields(Disk::default())),
         ("workload", fields(Workload::default())),
-        ("programs", fields(ProgramSetup::default())),
+        ("programs", fields(ExternalSetup::default())),
     ]
 }
 

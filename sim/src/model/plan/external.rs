@@ -4,7 +4,7 @@
 use super::fields::{Line, Visit};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ProgramSetup {
+pub struct ExternalSetup {
     /// Old changes become durable without a sync, as by the timers of Linux.
     pub write_back: bool,
     /// The disks are synced before the faults begin, as in a cluster that is not new.
@@ -13,7 +13,7 @@ pub struct ProgramSetup {
     pub clocks_heal: bool,
 }
 
-impl Line for ProgramSetup {
+impl Line for ExternalSetup {
     fn visit(&mut self, v: &mut impl Visit) {
         v.flag("write_back", &mut self.write_back);
         v.flag("synced_start", &mut self.synced_start);
