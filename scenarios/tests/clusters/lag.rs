@@ -2,7 +2,7 @@
 
 use afterimage_prerequisites::{program, require};
 
-use super::{REPLAY, cluster_file, toy};
+use super::{KILL, REPLAY, cluster_file, toy};
 
 /// One adapter asks both nodes, so a final read at a random node could miss a copy.
 fn lagging(key: &str, mode: &str) -> String {
@@ -43,6 +43,11 @@ fn a_final_program_waits_for_the_whole_limit() {
     shell.put_cluster(&limited("set"), "");
     let report = shell.json(REPLAY, 0);
     assert!(report["simulated_s"].as_f64().unwrap() > 30.0, "{report}");
+    // Copies get their time also if the cluster does not serve again.
+    let broken = limited("set").replace("BUG = ''", "BUG = 'wipes'");
+    shell.put_cluster(&broken, KILL);
+    let report = shell.json(REPLAY, 1);
+    assert!(report["simulated_s"].as_f64().unwrap() > 35.0, "{report}");
     shell.put_cluster(&limited("queue"), "");
     shell.refuses(REPLAY, "line 1: `lag_limit` needs the model set");
 }
