@@ -218,8 +218,7 @@ impl ProgramRun {
     fn end_workload(&mut self, last_reader: Option<NodeId>) {
         self.stage = Stage::Ending;
         let Some(id) = last_reader else { return };
-        // A cluster that does not serve gets no time for its copies.
-        let lag_limit_ms = (self.cluster.lag_limit_ms).filter(|_| self.unserved.is_none());
+        let lag_limit_ms = self.cluster.lag_limit_ms;
         let mut wait_us = SETTLE_US;
         if self.adapters.is_none() {
             // Only adapters can ask each node whether its copy is complete.
